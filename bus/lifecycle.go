@@ -109,7 +109,7 @@ func (r Report) String() string {
 }
 
 // left says in a line what was not finished, and where; "" is nothing.
-func (r *Report) left() string {
+func (r Report) left() string {
 	var parts []string
 	for i := range r.Stats.Stages {
 		if s := &r.Stats.Stages[i]; s.Abandoned > 0 {
@@ -123,7 +123,7 @@ func (r *Report) left() string {
 }
 
 // sum is left without the stages, for an error.
-func (r *Report) sum() string {
+func (r Report) sum() string {
 	var parts []string
 	if n := r.Stats.Abandoned; n > 0 {
 		parts = append(parts, fmt.Sprintf("%d abandoned", n))
@@ -139,7 +139,7 @@ func (r *Report) sum() string {
 }
 
 // untold says who had not been told, or had not returned.
-func (r *Report) untold() (parts []string) {
+func (r Report) untold() (parts []string) {
 	if n := r.Stats.Pending; n > 0 {
 		parts = append(parts, fmt.Sprintf("%d still held by a journal or a ClonePayload that has not returned", n))
 	}

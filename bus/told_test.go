@@ -40,28 +40,28 @@ func (s *tardy) Handle(ctx context.Context, _ string, _ *bus.Envelope, _ time.Du
 	return ctx, func(error) { s.at("tracer done") }
 }
 
-// tardyWork is a payload, and the error that its handler returns.
-type tardyWork struct {
+// tardyError is a payload, and the error that its handler returns.
+type tardyError struct {
 	*tardy
 	n int
 }
 
-func (w tardyWork) Error() string {
+func (w tardyError) Error() string {
 	w.at("error text")
 	return "failed"
 }
 
-func (w tardyWork) Size() int {
+func (w tardyError) Size() int {
 	w.at("size")
 	return 1
 }
 
-func (w tardyWork) ClonePayload() any {
+func (w tardyError) ClonePayload() any {
 	w.at("clone")
 	return w
 }
 
-func (w tardyWork) handle(_ context.Context, e *bus.Envelope) error {
+func (w tardyError) handle(_ context.Context, e *bus.Envelope) error {
 	switch w.n % 10 {
 	case 3:
 		return bus.Discard("old")
@@ -109,7 +109,7 @@ func balanceWhile(t *testing.T, where string, shards int, box string) {
 	}
 	synctest.Test(t, func(t *testing.T) {
 		b := newBus(t, c)
-		h := func(ctx context.Context, e *bus.Envelope) error { return e.Payload.(tardyWork).handle(ctx, e) }
+		h := func(ctx context.Context, e *bus.Envelope) error { return e.Payload.(tardyError).handle(ctx, e) }
 		if box != "" {
 			bustest.Stage(t, b, box, bus.StageConfig{Capacity: 5000}, acknowledge)
 		}
@@ -124,7 +124,7 @@ func balanceWhile(t *testing.T, where string, shards int, box string) {
 		ends := 0
 		go func() {
 			for i := range n {
-				e := bus.Envelope{Payload: tardyWork{slow, i}, OnDone: func(bus.Result) { ends++; slow.at("callback") }}
+				e := bus.Envelope{Payload: tardyError{slow, i}, OnDone: func(bus.Result) { ends++; slow.at("callback") }}
 				if i%2 == 0 {
 					e.Slip = bus.Via([]string{"next", "topic", "pull"}[i/2%3])
 				}

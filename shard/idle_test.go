@@ -111,10 +111,10 @@ func TestBrakeWakesALoopThatWentToSleep(t *testing.T) {
 			idle := 0
 			asleep, inside := make(chan struct{}), make(chan struct{})
 			rt := start(t, shard.Config[item]{Shards: 2, Transit: 1, Handle: func(s *shard.Shard[item], it *item) {
-				switch {
-				case it.hops == 1:
+				switch it.hops {
+				case 1:
 					require.NoError(t, s.Keep(item{hops: 2}))
-				case it.hops == 2:
+				case 2:
 					<-inside
 				}
 				handled.Add(1)
