@@ -82,11 +82,15 @@ func TestReshardKeepsOrder(t *testing.T) {
 				}
 			}
 			require.NoError(t, b.Start())
+			first.Suspend(bus.Hold{}) // or all may be over before the first change
 			wait := publishKeys(t, first, keys, each, bus.Via("b", "c"))
 			done := make(chan struct{})
 			go func() { wait(); close(done) }()
 			changes := 0
 			for running := true; running; changes++ {
+				if changes == 2 {
+					first.Resume("")
+				}
 				select {
 				case <-done:
 					running = false
