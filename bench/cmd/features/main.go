@@ -26,7 +26,7 @@ import (
 func main() {
 	rounds := flag.Int("rounds", 5, "how often each is measured, by turns")
 	dur := flag.Duration("dur", 60*time.Millisecond, "how long one measurement publishes")
-	only := flag.String("only", "", "features, separated by commas; default all")
+	only := flag.String("only", "", "features by a part of their names, such as ByKey,shedder; default all")
 	flag.Parse()
 	if err := run(os.Stdout, *rounds, *dur, *only); err != nil {
 		fmt.Fprintln(os.Stderr, "features:", err)
@@ -85,9 +85,9 @@ func choose(only string) ([]feature, error) {
 	}
 	chosen := features[:1:1]
 	for name := range strings.SplitSeq(only, ",") {
-		i := slices.IndexFunc(features, func(f feature) bool { return f.name == name })
+		i := slices.IndexFunc(features, func(f feature) bool { return strings.Contains(f.name, name) })
 		if i < 0 {
-			return nil, fmt.Errorf("no feature is called %q", name)
+			return nil, fmt.Errorf("no feature has %q in its name", name)
 		}
 		if i > 0 {
 			chosen = append(chosen, features[i])

@@ -11,7 +11,7 @@ import (
 
 // Produce sends what src makes through the form's API.
 func (in *instance) Produce(src *load.Source) error {
-	f := &filler{in: in, slip: in.slips[0]}
+	f := &filler{in: in, slip: in.slips[0], more: in.keys != nil || in.exact || !in.spec.Bare()}
 	if in.done != nil {
 		f.onDone = in.done.next()
 	}
@@ -35,6 +35,7 @@ type filler struct {
 	in     *instance
 	slip   bus.Slip
 	onDone func(bus.Result)
+	more   bool // envelopes have more than a payload and the slip
 }
 
 // headers of the mixed workload. The bus never changes the elements, so one
@@ -44,9 +45,15 @@ var headers = []bus.Header{{Name: "tenant", Value: "acme"}, {Name: "trace", Valu
 // fill sets everything that differs from envelope to envelope, and on a fresh
 // envelope the rest as well.
 func (f *filler) fill(e *bus.Envelope, m *load.Msg) {
-	in := f.in
 	e.Payload = m
 	e.Slip = f.slip
+	if f.more {
+		f.fillMore(e, m)
+	}
+}
+
+func (f *filler) fillMore(e *bus.Envelope, m *load.Msg) {
+	in := f.in
 	if in.keys != nil {
 		e.Key = in.keys[m.Key]
 	}

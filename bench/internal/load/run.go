@@ -16,8 +16,8 @@ type Run struct {
 	spec    Spec
 	sources []*Source
 	tallies []*Tally
-	// lastSeq holds the last sequence number by producer and key. An entry
-	// belongs to whoever handles the key at the moment.
+	// lastSeq holds the last sequence number by key and producer. An entry belongs
+	// to whoever handles the key at the moment; with eight producers so does its cache line.
 	lastSeq []uint64
 	plain   bool // neither work nor order to check, nor delays to measure
 	delays  *delays
@@ -165,7 +165,7 @@ func (r *Run) work(m *Msg) {
 		spin10()
 	}
 	if r.spec.Keys > 0 {
-		last := &r.lastSeq[int(m.Prod)*r.spec.Keys+int(m.Key)]
+		last := &r.lastSeq[int(m.Key)*r.spec.Producers+int(m.Prod)]
 		if m.Seq <= *last {
 			r.disorder.Add(1)
 		}

@@ -50,7 +50,7 @@ func Floors() []Floor {
 	for _, sys := range []string{"publish", "handle"} {
 		floors = append(floors,
 			Floor{Row: fromBare("W3mix", sys), Of: Throughput, Bound: 0.6},
-			ch("W5", sys, 0.95), ch("W6", sys, 0.95),
+			nonInferior(beside("W5", sys, plain), Throughput), nonInferior(beside("W6", sys, plain), Throughput),
 			Floor{Row: beside("W6", sys, plain), Of: CPUTime, Bound: 0.8})
 	}
 	return append(floors, shardedFloors()...)
