@@ -134,7 +134,7 @@ func recoversFromDeadlines(d *bed) {
 	d.mustPublish(s, 0, 100)
 	time.Sleep(255 * time.Second) // until a little after the last of them
 	healthy.Store(true)
-	refused := 0
+	refused, before := 0, d.stageStats(s).Completed
 	for n := 100; n < 200; n++ {
 		switch err := d.try(s, d.due(n, time.Second)); {
 		case errors.Is(err, bus.ErrShed):
@@ -145,6 +145,8 @@ func recoversFromDeadlines(d *bed) {
 		time.Sleep(10 * time.Second)
 	}
 	d.want(refused < 50, "refused for their deadlines although the handlers were quick again: %d of 100", refused)
+	done := d.stageStats(s).Completed - before
+	d.want(done >= 70, "handled in time since the handlers are quick again: %d of 100", done)
 	d.mustDrain()
 }
 

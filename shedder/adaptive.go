@@ -22,7 +22,10 @@ import (
 //   - A burst may wait in a much longer queue. Refusals spend this burst budget
 //     while more is asked for than can be done, by more than chance explains;
 //     idle workers give it back.
-//   - Work that is predicted to miss its deadline is refused.
+//   - Work that is predicted to miss its deadline is refused. But when no service
+//     has borne the prediction out for 16 service times, or for 10 s and four times
+//     what the deadline allows, a free worker tries one unit. If that is in time, as
+//     after an outage, the service time is learnt anew.
 //   - Once the bound was reached, low classes are refused first, and may be
 //     pushed out. Before that there is room for every class.
 //   - While work is refused, senders get equal shares of what is done, and none
@@ -32,7 +35,8 @@ import (
 // deadline, nor does one of which too little has ended to know it. One that is
 // held refuses nothing at all: its queue knows its own capacity.
 //
-// Failed work counts like any other: it took a worker for as long as it did.
+// Failed work counts like any other: it took a worker for as long as it did. Only
+// what is usual in the long term is not learnt from calls that fail at once.
 //
 // An Adaptive is a [Policy]: not safe for concurrent use.
 type Adaptive struct {
@@ -48,6 +52,8 @@ type Adaptive struct {
 	demand  demand
 	habit   habit
 	spares  spares
+	doubt   doubt
+	hangs   float64       // calls that were taken for such of late
 	spareAt time.Duration // when a request found an idle worker last
 	idles   float64       // how many such requests in an overload may yet be chance
 	supply  float64       // drain, as the demand is compared with it
@@ -155,6 +161,10 @@ func (a *Adaptive) admit(r *Request, v *Verdict) {
 		a.cold(r, v)
 	} else {
 		a.judge(r, l, c, v)
+	}
+	if r.Deadline != 0 && v.Action != Refuse && a.probes(r, l) {
+		a.doubt.tried, a.doubt.within = a.now, r.Deadline-a.now
+		v.Service = 0 // or a later stage would refuse it for that
 	}
 	if c != nil && v.Action != Refuse {
 		c.tokens = max(c.tokens-1, -mostDebt)
@@ -288,8 +298,10 @@ func (a *Adaptive) late(r *Request, l *Load, v *Verdict, wait, ahead float64) bo
 	if done <= float64(r.Deadline) {
 		return false
 	}
-	if a.probe(l) && start <= float64(r.Deadline) {
-		return false
+	if start <= float64(r.Deadline) && spare(l) {
+		if a.doubt.costly = true; a.probes(r, l) {
+			return false
+		}
 	}
 	a.refused = true
 	v.Action, v.Rule, v.Reason = Refuse, RuleDeadline, reason.ShedDeadline
@@ -297,15 +309,6 @@ func (a *Adaptive) late(r *Request, l *Load, v *Verdict, wait, ahead float64) bo
 	v.RetryAfter = quantise(v.Wait)
 	return true
 }
-
-// probe says that nothing is left to learn from: without it, one long outage
-// could make every deadline look hopeless for ever.
-func (a *Adaptive) probe(l *Load) bool {
-	return l.Busy == 0 && l.Waiting == 0 && l.Inbound == 0 &&
-		float64(a.now-a.ended) > probeAfter*a.mean
-}
-
-const probeAfter = 16 // mean service times without a completion
 
 // cold decides while too little is known: only work that is late already is
 // refused.
@@ -321,6 +324,9 @@ func (a *Adaptive) cold(r *Request, v *Verdict) {
 
 // Undo takes an admission back.
 func (a *Adaptive) Undo(r *Request) {
+	if r.Deadline != 0 && spare(&a.load) {
+		a.doubt.undo(r)
+	}
 	if r.Sender != "" {
 		a.fair.undo(r.Sender)
 	}
@@ -341,6 +347,7 @@ func (a *Adaptive) Done(d *Done) {
 	}
 	busy := a.load.Busy >= a.load.Concurrency
 	l := a.advance(d.Now, &d.Load)
+	a.verify(d)
 	service, squares := a.resume(d, l, busy)
 	a.ended = a.now
 	a.idles = min(a.idles+float64(d.N)*a.k.idleOften, a.k.idleMost)
@@ -349,7 +356,7 @@ func (a *Adaptive) Done(d *Done) {
 	if a.drain > 0 {
 		most = a.k.outlier * (float64(d.N) + a.workers) / a.drain
 	}
-	a.service.Add(d.N, service, squares, a.window())
+	a.learn(d, service, squares)
 	a.leaving.Add(a.now, d.N, l.Waiting, a.satWindow(), most)
 	if a.guarded || d.Guards.measured() {
 		a.guard(d.Guards)

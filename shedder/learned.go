@@ -3,6 +3,8 @@ package shedder
 import (
 	"math"
 	"time"
+
+	"github.com/sedabus/seda/internal/drain"
 )
 
 const (
@@ -10,6 +12,8 @@ const (
 	unitMeans = 10 // mean service times in a unit
 	learnSpan = 64 // units of work over which the mean moves
 	spans     = 8  // units of time for which a short service time is remembered
+	// doomsAtMost is for how long after the latest end work is doomed: a probe must start.
+	doomsAtMost = drain.StaleAfter / 2
 )
 
 // learned is what the shell itself knows of service times: for Doomed and Unit,
@@ -38,7 +42,7 @@ func (l *learned) reset() {
 
 // add takes in what ended.
 func (l *learned) add(d *Done) {
-	l.advance(d.Now)
+	l.advance(d.Now, d.Service)
 	l.least[l.cur] = min(l.least[l.cur], max(0, d.Shortest))
 	if d.Service < 0 {
 		return
@@ -53,8 +57,9 @@ func (l *learned) add(d *Done) {
 	l.unit = max(leastUnit, time.Duration(min(unitMeans*l.mean, float64(time.Hour))))
 }
 
-// advance makes the current span that of now.
-func (l *learned) advance(now time.Duration) {
+// advance makes the current span that of now. What the work that ends then took counts as
+// one span at most: after all calls have hung, theirs would be the shortest time known.
+func (l *learned) advance(now, took time.Duration) {
 	passed := now - l.at
 	if passed < 0 { // the clock jumped
 		l.at = now
@@ -64,7 +69,7 @@ func (l *learned) advance(now time.Duration) {
 		return
 	}
 	l.at += passed - passed%l.unit
-	for range min(passed/l.unit, spans) {
+	for range min(max(1, (passed-max(0, took))/l.unit), spans) {
 		l.cur = (l.cur + 1) % spans
 		l.least[l.cur] = unseen
 	}

@@ -26,6 +26,7 @@ type Shedder struct {
 	passed   atomic.Uint64 // admitted without asking the policy
 	bound    atomic.Int64  // as the policy says
 	shortest atomic.Int64  // service time of late
+	learnt   atomic.Int64  // when work ended last, in whole milliseconds
 	unit     atomic.Int64
 	exempt   atomic.Uint32 // bits of the classes in Guards.Exempt
 	shedAt   atomic.Int64  // time of the latest refusal for overload; never is none
@@ -305,6 +306,7 @@ func (s *Shedder) doneLocked(d *Done) {
 	s.mu.learned.add(d)
 	change(&s.unit, int64(s.mu.learned.unit))
 	change(&s.shortest, int64(s.mu.learned.shortest()))
+	change(&s.learnt, int64(d.Now.Truncate(time.Millisecond)))
 	s.tell(d)
 }
 
@@ -345,7 +347,8 @@ func (s *Shedder) Bound() int {
 // Doomed says whether work that starts now cannot meet its deadline, judged by
 // the shortest service time of late (the last eight units of time, see
 // [Shedder.Unit]). While nothing is shed only a deadline that has passed is
-// missed. A deadline of 0 is none.
+// missed. So it is when nothing has ended for a unit, or 5 s: work that is dropped
+// cannot show that services are quick again. A deadline of 0 is none.
 //
 // hot: 0 allocs, no locks, no clock
 func (s *Shedder) Doomed(now, deadline time.Duration) bool {
@@ -356,7 +359,7 @@ func (s *Shedder) Doomed(now, deadline time.Duration) bool {
 		return now > deadline
 	}
 	left := deadline - now // wraps around below 0 when it is huge
-	return left >= 0 && int64(left) < s.shortest.Load()
+	return left >= 0 && int64(left) < s.shortest.Load() && int64(now)-s.learnt.Load() < min(s.unit.Load(), int64(doomsAtMost))
 }
 
 // Overloaded says whether something was shed within the last unit of time, see

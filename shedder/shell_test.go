@@ -41,8 +41,11 @@ func TestDoomedByTheShortestOfLate(t *testing.T) {
 	require.InDelta(t, float64(50*milli), float64(s.Unit()), float64(2*milli))
 	require.True(t, s.Doomed(now, now+5*milli-1), "the 2 ms are more than 8 units ago")
 	require.False(t, s.Doomed(now, now+5*milli))
+	now += 40 * milli
+	require.True(t, s.Doomed(now, now+5*milli-1), "what was seen last counts for a unit")
+	now += 70 * milli
+	require.False(t, s.Doomed(now, now+5*milli-1), "and not for two, or nothing would ever start again")
 	now += time.Hour
-	require.True(t, s.Doomed(now, now+5*milli-1), "what was seen last counts when nothing ends")
 	tell(s, now, 7*milli)
 	require.True(t, s.Doomed(now, now+7*milli-1))
 

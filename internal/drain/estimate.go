@@ -72,6 +72,22 @@ func (s *Service) Add(count int, sum, squares, window float64) {
 	s.Slow += (sum/n - s.Slow) * weight
 }
 
+// AddFailed is Add for work that failed. Calls that fail at once stay out of the
+// long-term mean: after them sound ones would look degraded for hours.
+func (s *Service) AddFailed(count int, sum, squares, window float64) {
+	slow, n := s.Slow, s.slowN
+	s.Add(count, sum, squares, window)
+	switch {
+	case n == 0:
+		s.Slow, s.slowN = s.Mean(), 0
+	case sum < slow*float64(count)/atOnce:
+		s.Slow, s.slowN = slow, n
+	}
+}
+
+// atOnce is how much quicker than usual such calls are.
+const atOnce = 8
+
 // Mean returns the mean service time in ns, at least 1.
 func (s *Service) Mean() float64 {
 	if s.n == 0 {

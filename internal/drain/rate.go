@@ -1,6 +1,9 @@
 package drain
 
-import "math"
+import (
+	"math"
+	"time"
+)
 
 const (
 	// ServiceWindow is how many completions a worker the service time is estimated
@@ -20,6 +23,13 @@ const (
 	// Warm is how many units must have ended, beyond the number of workers, before
 	// the estimates are used.
 	Warm = 8
+	// BearsOut is the part of a mean from which a service takes about that long.
+	BearsOut = 0.75
+	// StaleMeans is after how many means without such a one the mean is in doubt, and
+	// StaleAfter after what time: an outage may have made it an hour.
+	StaleMeans = 16
+	// StaleAfter see StaleMeans.
+	StaleAfter = 10 * time.Second
 )
 
 // Noise returns by what part a mean of n service times may be off by chance,

@@ -1,0 +1,81 @@
+package shedder
+
+import (
+	"time"
+
+	"github.com/sedabus/seda/internal/drain"
+)
+
+// A service time that was learnt in an outage makes every deadline look hopeless, and
+// what is refused teaches nothing better. So it is believed only for as long as services
+// bear it out.
+
+// doubt is what speaks against the mean service time.
+type doubt struct {
+	since  time.Duration // when a service took about that long last
+	tried  time.Duration // since, or when a probe was admitted after that
+	within time.Duration // the time that this had; 0 is no probe
+	costly bool          // it was held against work for which a worker was free
+}
+
+// undo notes that a later stage has refused r, maybe for the time that it takes here.
+func (d *doubt) undo(r *Request) {
+	if d.costly = true; d.tried == r.Now {
+		d.tried, d.within = d.since, 0
+	}
+}
+
+// probeDeadlines is how many times as long as a probe may take passes between two.
+const probeDeadlines = 4
+
+// spare says that a worker is free, and wanted by nobody.
+func spare(l *Load) bool { return l.Busy < l.Concurrency && l.Waiting == 0 && l.Inbound == 0 }
+
+// probes says whether r, which has a deadline, is to put the mean to the test.
+func (a *Adaptive) probes(r *Request, l *Load) bool {
+	after := min(drain.StaleMeans*a.mean, max(float64(drain.StaleAfter), probeDeadlines*float64(r.Deadline-a.now)))
+	return spare(l) && float64((a.now-a.doubt.tried).Abs()) > after // the clock may have jumped
+}
+
+// verify holds d against the mean, and forgets one that a probe has shown to be wrong:
+// from one probe to the next it would take hours to follow.
+func (a *Adaptive) verify(d *Done) {
+	n := float64(d.N)
+	switch took := float64(d.Service); {
+	case a.frozen || took >= drain.BearsOut*a.mean*n:
+	case a.doubt.costly && took < float64(a.doubt.within)*n:
+		a.service = drain.Service{}
+		a.leaving.Reset()
+	default:
+		return
+	}
+	a.doubt = doubt{since: a.now, tried: a.now}
+}
+
+const (
+	// A call has hung if it took longer than hangFrom and hangMeans mean service times.
+	hangFrom  = 5 * time.Second
+	hangMeans = 100
+	// hangRate is the share of calls from which those are a kind of work instead.
+	hangRate = 0.001
+)
+
+// learn adds the sums of d's service times to the estimate. A call that has hung counts
+// as a usual one: it is over, and says nothing about the next.
+func (a *Adaptive) learn(d *Done, service, squares float64) {
+	n := float64(d.N)
+	if a.hangs > 0 {
+		a.hangs -= n * hangRate
+	}
+	if service > float64(hangFrom) && a.warm && a.hangs+1 <= a.workers {
+		if mean := a.service.Mean(); service > hangMeans*n*mean {
+			a.hangs = max(a.hangs, 0) + 1
+			service, squares = n*mean, n*mean*mean
+		}
+	}
+	if d.Failed >= d.N {
+		a.service.AddFailed(d.N, service, squares, a.window())
+		return
+	}
+	a.service.Add(d.N, service, squares, a.window())
+}
