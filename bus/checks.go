@@ -24,14 +24,14 @@ func (s *Stage) checkLocked() {
 		m.desk.check()
 	}
 	invariant.Check(c.end[1].total() <= c.copies || m.moved, "stage %q: more copies ended than were made", s.name)
-	invariant.Check(s.free.Load() <= int64(s.capacityNow()) || s.whole != nil,
+	invariant.Check(s.free.Load() <= int64(s.capacityNow()) || s.whole != nil || s.parts() != nil,
 		"stage %q: %d places free of %d: one was given back twice", s.name, s.free.Load(), s.capacityNow())
 }
 
 // unstartedLocked is how many envelopes executors have claimed and not started.
 func (s *Stage) unstartedLocked() (n int) {
 	for _, ex := range s.mu.execs {
-		if w := ex.claim.Load(); ex.working && !ex.single {
+		if w := ex.claim.Load(); ex.working && !ex.single && s.mu.topic == nil { // a topic begins all at once
 			n += claimLim(w) - claimCur(w)
 		}
 	}

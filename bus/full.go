@@ -91,15 +91,7 @@ func (s *Stage) enterFull(ctx context.Context, e *Envelope, par *parent, now int
 	}
 	switch s.mu.cfg.Full {
 	case DropOldest:
-		var victim Envelope
-		if !faults.On(faults.NoEviction) && !s.evictLocked(&victim) {
-			s.unlockAndStart()
-			return s.enterByEviction(ctx, e, par, now)
-		}
-		s.admitLocked(e, par, now)
-		s.unlockAndStart()
-		s.dropped(&victim, reason.Evicted)
-		return nil
+		return s.displaceLocked(ctx, func() { s.admitLocked(e, par, now) }) // unlocks
 	case DropNewest:
 		s.unlockAndStart()
 		if faults.On(faults.NewestAccepted) {
@@ -137,48 +129,6 @@ func (s *Stage) fullLocked() reason.Reason {
 // shutToLocked says whether a publish with ctx comes too late.
 func (s *Stage) shutToLocked(ctx context.Context) bool {
 	return s.mu.closed || (s.mu.draining && (ctx == nil || !s.bus.isInside(ctx)))
-}
-
-// evictLocked takes the oldest envelope that was never started; its token
-// stays taken for the newcomer.
-func (s *Stage) evictLocked(victim *Envelope) bool {
-	if s.mu.arrivals.Len() > 0 || s.mu.waiters.n > 0 {
-		return false // others come first
-	}
-	switch {
-	case faults.On(faults.EvictsRetries) && s.mu.due.Len() > 0:
-		s.mu.due.Pop(&s.mu.pool, victim)
-	case s.mu.keyed != nil:
-		if !s.mu.keyed.evict(&s.mu.pool, victim) {
-			return false
-		}
-	case s.mu.classes != nil && s.mu.classes.evict(&s.mu.pool, victim):
-	case s.evictHeldLocked(victim):
-	case s.mu.back.Len() > 0:
-		s.mu.back.Pop(&s.mu.pool, victim)
-	case s.mu.q.Len() > 0:
-		s.mu.q.Pop(&s.mu.pool, victim)
-	default:
-		return false
-	}
-	s.endLocked(victim, Dropped, reason.Evicted)
-	return true
-}
-
-// evictHeldLocked takes the oldest of those set aside for want of room in
-// their next stage: they were ahead of all in the queue.
-func (s *Stage) evictHeldLocked(victim *Envelope) bool {
-	var from *fifo
-	for _, e := range s.mu.edges {
-		if first := e.held.Front(); first != nil && (from == nil || first.entered < from.Front().entered) {
-			from = &e.held
-		}
-	}
-	if from == nil {
-		return false
-	}
-	from.Pop(&s.mu.pool, victim)
-	return true
 }
 
 // wait blocks until e was entered or will not be; with batch that is what is left

@@ -133,7 +133,7 @@ func (s *Stage) takeFreeLocked() bool {
 		return false
 	}
 	free := s.free.Add(-1)
-	if free < s.mu.shut {
+	for free < s.mu.shut { // a sibling may borrow it back
 		s.free.Add(1)
 		if s.sated() || s.borrow(lendLot) == 0 {
 			return false
@@ -150,11 +150,17 @@ func (s *Stage) takeAnyLocked() bool {
 	if s.takeFreeLocked() {
 		return true
 	}
+	s.reclaimLocked()
+	return !s.mu.closed && s.takeFreeLocked()
+}
+
+// reclaimLocked frees the places that others hold and do not use, on all shards. It may
+// release s.mu meanwhile.
+func (s *Stage) reclaimLocked() {
 	s.helpLocked()
 	if s.whole != nil && s.free.Load() <= s.mu.shut {
 		s.askSiblingsLocked()
 	}
-	return !s.mu.closed && s.takeFreeLocked()
 }
 
 // admitLocked enters a new envelope, which holds a token, into the account and

@@ -24,7 +24,7 @@ func (s *Stage) AwaitRoom(ctx context.Context) error {
 			return overBecause(ctx)
 		}
 		s.mu.Lock()
-		s.helpLocked()
+		s.reclaimLocked()
 		if s.roomOrEndLocked() {
 			closed := s.shutToLocked(ctx)
 			s.unlockAndStart()

@@ -156,13 +156,7 @@ func (s *Stage) reserve(ctx context.Context, e *Envelope, par *parent, asked *as
 		asked.stepAside()
 		return s.wait(ctx, e, par, true, nil)
 	case s.mu.cfg.Full == DropOldest:
-		var victim Envelope
-		if s.evictLocked(&victim) {
-			s.mu.journaled++
-			s.unlockAndStart()
-			s.dropped(&victim, reason.Evicted)
-			return nil
-		}
+		return s.displaceLocked(ctx, func() { s.mu.journaled++ }) // unlocks
 	case s.mu.cfg.Full == DropNewest:
 		s.unlockAndStart()
 		return s.refuse(reason.Newest, nil)

@@ -2,8 +2,6 @@ package bus
 
 import (
 	"context"
-
-	"github.com/sedabus/seda/reason"
 )
 
 // The places of a stage in sharded mode are one set, spread over its parts:
@@ -217,42 +215,4 @@ func (s *Stage) reshare(more, add, take int) (took int) {
 	m.minFree = s.free.Load()
 	s.unlockAndStart()
 	return took
-}
-
-// enterByEviction enters e, for which the part has no room and nobody to evict,
-// in the place of the oldest evictable envelope of a sibling. No lock is held.
-func (s *Stage) enterByEviction(ctx context.Context, e *Envelope, par *parent, now int64) error {
-	if s.whole == nil {
-		return s.refuse(reason.Full, nil)
-	}
-	var victim Envelope
-	for _, o := range s.whole.parts() {
-		if o == s {
-			continue
-		}
-		o.mu.Lock()
-		ok := o.evictLocked(&victim)
-		if ok {
-			o.lent.Add(-1)
-		}
-		o.unlockAndStart()
-		if !ok {
-			continue
-		}
-		s.mu.Lock()
-		s.lent.Add(1)
-		shut := s.shutToLocked(ctx)
-		if shut {
-			s.releaseAsideLocked(1)
-		} else {
-			s.admitLocked(e, par, now)
-		}
-		s.unlockAndStart()
-		o.dropped(&victim, reason.Evicted)
-		if shut {
-			return s.refuse(reason.Closed, nil)
-		}
-		return nil
-	}
-	return s.refuse(reason.Full, nil)
 }

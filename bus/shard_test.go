@@ -249,8 +249,14 @@ func TestShardsKeepTheWindow(t *testing.T) {
 
 // DropOldest evicts on another shard if there is nobody to evict on its own.
 func TestShardsEvictElsewhere(t *testing.T) {
+	t.Run("plain", func(t *testing.T) { evictElsewhere(t, nil) })
+	t.Run("journal", func(t *testing.T) { evictElsewhere(t, &logbook{}) })
+}
+
+func evictElsewhere(t *testing.T, journal bus.Journal) {
+	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		b := newBus(t, bus.Config{Shards: 4})
+		b := newBus(t, bus.Config{Shards: 4, Journal: journal})
 		s := addStage(t, b, "s", bus.StageConfig{Capacity: 8, Full: bus.DropOldest}, ack)
 		require.NoError(t, b.Start())
 		s.Suspend(bus.Hold{})

@@ -1,0 +1,75 @@
+package bus_test
+
+import (
+	"context"
+	"runtime"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+)
+
+// While a publisher looks at one shard after the other, places and envelopes to evict come
+// and go. Handlers have far fewer in hand than the capacity, so there is always either.
+func TestDropOldestRefusesNothingWhileShardsFillAndDrain(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(4))
+	b := bustest.New(t, bus.Config{Shards: 2})
+	s := bustest.Stage(t, b, "s", bus.StageConfig{Full: bus.DropOldest, Capacity: 32, Batch: 4}, ack)
+	bustest.Start(t, b)
+	each := 50_000
+	if underRace {
+		each = 3_000
+	}
+	var all sync.WaitGroup
+	for range 4 {
+		all.Go(func() {
+			for i := range each {
+				_ = s.TryPublish(&bus.Envelope{Key: "abcdefgh"[i/40%8:]})
+				if i%50 == 0 {
+					runtime.Gosched()
+				}
+			}
+		})
+	}
+	all.Wait()
+	bustest.Drain(t, b)
+	require.Zero(t, bustest.RequireBalanced(t, b).Refused)
+}
+
+// Places that a producer has leased on one shard, and does not use, are room on all.
+func TestAwaitRoomFindsPlacesThatAreLeasedOnAnotherShard(t *testing.T) {
+	const capacity = 64
+	for filled := capacity / 2; filled < capacity; filled++ {
+		bustest.Run(t, bus.Config{Shards: 4}, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "s", bus.StageConfig{Capacity: capacity}, ack)
+			bustest.Start(t, b)
+			s.Suspend(bus.Hold{})
+			defer s.Resume("")
+			p := s.Producer()
+			defer p.Close()
+			require.NoError(t, p.TryPublish(&bus.Envelope{}))
+			for range filled - 1 {
+				require.NoError(t, s.TryPublish(&bus.Envelope{Key: "k"}))
+			}
+			s.Producer().Close() // shards are dealt out in turn: the next is not that of p
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			require.NoError(t, s.AwaitRoom(ctx), "with %d of %d", filled, capacity)
+		})
+	}
+}
+
+// The places are with the parts: the assertion build must not count those of the whole.
+func TestShardedTopicTakesSubscribersAfterItsCapacityWasLowered(t *testing.T) {
+	bustest.Run(t, bus.Config{Shards: 2}, func(t *testing.T, b *bus.Bus) {
+		topic := bustest.Stage(t, b, "t", bus.StageConfig{Delivery: bus.PubSub}, nil)
+		bustest.Start(t, b)
+		require.NoError(t, topic.Tune(func(c *bus.StageConfig) { c.Capacity = 10 }))
+		_, err := topic.Subscribe("s", bus.StageConfig{}, bus.LagWait, ack)
+		require.NoError(t, err)
+	})
+}
