@@ -117,7 +117,7 @@ func (b *Batch) enterMany(ctx context.Context) error {
 	if ctx == nil || b.c.Size() < 2 || s.gates.Load() != 0 || (s.mu.classes != nil && b.lane == nil) || ended(ctx) || !b.prepare() {
 		return nil
 	}
-	s.mu.Lock()
+	s.mu.LockPatiently()
 	if s.mu.moved && b.anyAstrayLocked(b.c.Rd, b.c.N) {
 		s.mu.Unlock()
 		return nil
@@ -153,13 +153,13 @@ func (b *Batch) prepare() bool {
 		if e.deadline != 0 || s.bus.cloggedFor(e) {
 			return false
 		}
-		if e.Slip != slip || (e.Meta != nil && s.home != nil) {
+		if e.Slip != slip || e.rekeyed() {
 			b.c.Alike = false
 		}
 		e.begin(id+uint64(i), nil, now)
 		e.member = b.acct.tag
-		if s.marks != nil {
-			e.member = s.marks.mark(e.Key)
+		if k := s.marks.Load(); k != nil {
+			e.member = k.mark(e.Key)
 		}
 	}
 	b.ready = true

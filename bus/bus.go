@@ -48,6 +48,7 @@ type Bus struct {
 	layout        atomic.Pointer[layout.Layout] // of the shards that there are
 	moves         atomic.Uint32                 // of stages in sharded mode, counted before they show
 	spread        spread                        // of envelopes without a key
+	_             [64]byte                      // above read for each envelope, below written for each turn
 	tickets       atomic.Uint64                 // of parts that wait for permits
 	timers        timers
 	permits       permits
@@ -262,10 +263,8 @@ func (b *Bus) newStage(name string, c StageConfig, index int) (*Stage, error) {
 	s.info.Store(&c)
 	if s.ordered = c.Order != Unordered; s.ordered {
 		m.keyed = newKeyed(c.Order, c.Concurrency)
-		s.apart = !m.keyed.narrow
-		if s.apart && !c.isPart {
-			s.marks, m.keyed.marked = m.keyed, true
-		}
+		m.keyed.marked = !c.isPart
+		s.markSlotsLocked()
 	}
 	if len(c.Classes) > 0 {
 		m.classes = newLanes(c.Classes)

@@ -18,6 +18,7 @@ import (
 type callbacks struct {
 	bus    *Bus
 	chunks *sync.Pool
+	loop   func()       // run, as a value, so that starting it does not allocate
 	left   atomic.Int64 // added and not begun
 
 	mu struct {
@@ -48,7 +49,7 @@ const (
 )
 
 func (c *callbacks) init(b *Bus) {
-	c.bus = b
+	c.bus, c.loop = b, c.run
 	c.chunks = queue.NewShared[callback]()
 	c.mu.pool = queue.NewPool[callback](c.chunks)
 }
@@ -76,7 +77,7 @@ func (c *callbacks) startUnlock() {
 	c.mu.running = true
 	c.mu.Unlock()
 	if start {
-		go c.run() // ends when there is nothing left to call
+		go c.loop() // ends when there is nothing left to call
 	}
 }
 
@@ -162,27 +163,29 @@ func (c *callbacks) throttle() {
 }
 
 // giveWay lets others catch up with ex before it takes more: callbacks, or a lone
-// publisher.
-func (ex *executor) giveWay() {
-	callbacks := &ex.stage.bus.callbacks
+// publisher. It returns the time then, and how long it has paused for the publisher: that is
+// no service time, or fast handlers would look slow. What callbacks take is: it limits the stage.
+func (ex *executor) giveWay() (now, paused int64) {
 	hops := ex.tally.hopped > 0
-	crowded := callbacks.crowded()
-	if ex.chases || crowded {
+	if callbacks := &ex.stage.bus.callbacks; callbacks.crowded() {
 		ex.letGo()
-	}
-	if crowded {
 		ex.stage.mu.Lock()
 		ex.stage.mu.count.take(&ex.tally) // it may be a while
 		ex.stage.mu.Unlock()
 		callbacks.throttle()
 	}
-	switch {
-	case !ex.chases:
-	case hops:
+	end := ex.lookUp()
+	if !ex.chases {
+		return end, 0
+	}
+	ex.letGo()
+	if hops {
 		runtime.Gosched() // who gets what it has handed on may wait for this processor
-	default:
+	} else {
 		spin.Pause()
 	}
+	now = ex.lookUp()
+	return now, max(0, now-end)
 }
 
 // pending is the number of callbacks that have not begun.

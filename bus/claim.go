@@ -65,6 +65,14 @@ func (ex *executor) begin() *Envelope {
 	return &ex.c.Items[cur]
 }
 
+// advance starts the next envelope and returns its index, unless the claim is at its
+// end or somebody else is at it. It is small enough to be inlined.
+func (ex *executor) advance() (cur uint8, ok bool) {
+	w := ex.claim.Load()
+	cur = uint8(w >> claimCurShift)
+	return cur, w < claimLost && cur < uint8(w) && ex.claim.CompareAndSwap(w, w+1<<claimCurShift)
+}
+
 // beginSlow is begin at the end of the claim, or when somebody else is at it.
 func (ex *executor) beginSlow() *Envelope {
 	if ex.redo {
@@ -277,6 +285,7 @@ func (s *Stage) prepareLocked(ex *executor) {
 	ex.handler, ex.timeout = m.handler, m.cfg.HandlerTimeout
 	ex.timed = m.cfg.ExactTiming
 	ex.minds = ex.timed || ex.timeout > 0
+	ex.patient = m.batch > 1 && len(m.lanes)+len(m.sources) > 0
 }
 
 // followMovesLocked looks whether keys have other shards than at the last claim.
@@ -317,7 +326,7 @@ func (s *Stage) claimPlain(ex *executor, force bool) bool {
 // share of what waits.
 func (s *Stage) shareLocked() int {
 	m := &s.mu
-	if m.batch <= 1 || m.cfg.Concurrency <= 1 || (m.per > 0 && m.per < worthSharing) {
+	if m.batch <= 1 || m.cfg.Concurrency <= 1 || m.quick() {
 		return m.batch // sharing costs more than it brings, or cannot be
 	}
 	if m.ready.n > 1 {

@@ -75,8 +75,6 @@ func (ex *executor) callTimed(e *Envelope) error {
 	if limit := ex.timeLimit(e, now); limit > 0 {
 		limited := ex.timedContextFor(now + int64(limit))
 		defer limited.end()
-		ex.overdue.Store(now + int64(limit))
-		defer ex.overdue.Store(0)
 		ctx = limited
 	}
 	if e.Meta != nil && e.Meta.Values != nil {

@@ -230,7 +230,7 @@ func (s *Stage) allowedLocked(ex *executor, c *chunk, n int, force bool) int {
 	if s.mu.topic != nil { // its envelopes travel on when their copies have ended
 		return n * s.allowedOne(ex, &c.Items[c.Rd], false)
 	}
-	if e := &c.Items[c.Rd]; c.Alike {
+	if e := &c.Items[c.Rd]; c.Alike || goingAlike(c.Items[c.Rd:c.Rd+n]) == n {
 		var ahead ahead
 		if e.Slip.route == nil {
 			return n
@@ -244,24 +244,19 @@ func (s *Stage) allowedLocked(ex *executor, c *chunk, n int, force bool) int {
 
 // allowedMixed is allowedLocked for n envelopes that may go different ways.
 func (s *Stage) allowedMixed(ex *executor, c *chunk, n int) int {
-	var ahead ahead
-	var last *reservation // of the envelope before
+	var aheads aheads
 	for i := range n {
 		e := &c.Items[c.Rd+i]
 		if e.Slip.route == nil {
 			continue
 		}
-		if e.Slip != ahead.slip {
-			ahead.follow(s, e)
-			s.mu.desk.goesTo(ahead.next)
-		}
-		to := ahead.of(s, e)
-		if last != nil && last.to == to && last.spare > 0 {
-			last.spare--
+		to := aheads.of(s, e)
+		if r := ex.resv.find(to); r != nil && r.spare > 0 {
+			r.spare--
 			continue
 		}
+		s.mu.desk.goesTo(e.Slip.resolve(s.bus))
 		if to == nil || (!s.overtakes(ex, to) && s.reservePlace(ex, to, n-i)) {
-			last = ex.resv.find(to)
 			continue
 		}
 		if i == 0 {
@@ -296,6 +291,7 @@ func (s *Stage) reservePlace(ex *executor, to *Stage, n int) bool {
 	}
 	if r.spare == 0 {
 		lot := to.lotFor(n)
+		to.growTo(n)
 		got := to.takeForHops(lot, n)
 		if got == 0 && s.borrowAhead(to, n) {
 			got = to.takeForHops(lot, n)

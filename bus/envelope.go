@@ -69,10 +69,10 @@ type Envelope struct {
 	entered  int64 // bus clock, when the envelope entered the stage
 	attempt  uint16
 	failures uint16
-	flags    flags
 	member   uint8 // of a copy: its index in the pub/sub group; else keyed.mark, or in sharded mode the tag of its Producer
 	disp     disp  // what to do at the end of the chunk
 	redrives uint8 // how often it came back from the dead-letter store
+	flags    flags // last, so that the compiler can set those before it in one go
 }
 
 type flags uint8
@@ -133,22 +133,22 @@ func (e *Envelope) Redelivered() bool {
 // zero time removes the deadline. Call it before publishing; in a handler it
 // counts from the next hop on.
 func (e *Envelope) SetDeadline(t time.Time) {
-	switch {
+	switch sec := t.Unix(); {
 	case t.IsZero():
 		e.deadline = 0
-	case t.Year() > maxYear:
+	case sec >= year2262:
 		e.deadline = 0 // beyond what nanoseconds can say, and beyond any wait
-	case t.Year() < minYear:
+	case sec < year1971:
 		e.deadline = 1
 	default:
-		e.deadline = max(1, t.UnixNano())
+		e.deadline = t.UnixNano()
 	}
 }
 
-// Years whose instants fit into Unix nanoseconds.
+// The Unix seconds between which instants are positive Unix nanoseconds.
 const (
-	minYear = 1971
-	maxYear = 2261
+	year1971 = 31_536_000
+	year2262 = 9_214_646_400
 )
 
 // Deadline returns the deadline and whether there is one.

@@ -2,7 +2,6 @@ package bus
 
 import (
 	"context"
-	"runtime/debug"
 	"sync/atomic"
 	"time"
 
@@ -34,10 +33,9 @@ type executor struct {
 	handler  Handler
 	ctx      context.Context //nolint:containedctx // the handlers' context, one for many calls
 	cancel   context.CancelCauseFunc
-	limited  *timedContext // of the calls that have a time limit; nil is none yet
-	canceled atomic.Uint64 // the envelope whose call was cancelled by id; 0 is none
-	overdue  atomic.Int64  // bus clock at which the running call should have returned; 0 is none
-	begun    atomic.Int64  // bus clock at which the running call was started, if it is timed
+	limited  atomic.Pointer[timedContext] // of the calls that have a time limit; nil is none yet
+	canceled atomic.Uint64                // the envelope whose call was cancelled by id; 0 is none
+	begun    atomic.Int64                 // bus clock at which the running call was started, if it is timed
 	timeout  time.Duration
 
 	pass     *passage // its stage has moved since it began; guarded by stage.mu
@@ -53,6 +51,7 @@ type executor struct {
 	redo     bool      // handle the current envelope once more
 	ended    bool      // the work loop came to its end
 	single   bool      // the claim is of one envelope
+	patient  bool      // work comes to the stage in chunks, by lanes or from others
 	fetches  bool      // ask for the next payload while one is handled
 	keeps    bool      // the places of the claim are given back when its envelopes have left
 	key      string
@@ -100,7 +99,7 @@ func (ex *executor) renewContext() {
 	base, cancel := context.WithCancelCause(ex.stage.root)
 	ex.ctx = &handlerContext{Context: base, ex: ex}
 	ex.cancel = cancel
-	ex.limited = nil
+	ex.limited.Store(nil)
 	ex.canceled.Store(0)
 }
 
@@ -110,75 +109,6 @@ func (ex *executor) forgetCancel() {
 	defer ex.stage.mu.Unlock()
 	ex.cancel(nil)
 	ex.renewContext()
-	ex.overdue.Store(0)
-}
-
-func (ex *executor) workOff() {
-	if ex.stage.mu.topic != nil { // immutable once registered
-		ex.fanOut()
-		return
-	}
-	for ex.ended = false; !ex.ended; {
-		ex.work()
-	}
-	ex.settle()
-}
-
-// work calls the handler for what is left of the claim. It returns early when
-// a handler panics.
-func (ex *executor) work() {
-	defer ex.recoverCall()
-	for {
-		e := ex.begin()
-		if e == nil {
-			ex.ended = true
-			return
-		}
-		if id := ex.canceled.Load(); id != 0 && id != e.id {
-			ex.forgetCancel() // it hit the call before just after its end
-		}
-		for {
-			ex.tally.delivered++
-			var err error
-			if ex.minds || e.flags&flagTimed != 0 {
-				err = ex.callTimed(e)
-			} else {
-				err = ex.handler(ex.ctx, e)
-			}
-			if faults.On(faults.DeliverTwice) && e.id%64 == 0 {
-				err = ex.handler(ex.ctx, e)
-			}
-			if (err == nil && ex.canceled.Load() == 0) || !ex.refused(e, err) {
-				break
-			}
-		}
-	}
-}
-
-// recoverCall turns a panic or a Goexit into a nack of the envelope that was
-// being handled.
-func (ex *executor) recoverCall() {
-	if ex.ended {
-		return
-	}
-	err := &PanicError{Value: recover(), Stack: debug.Stack()}
-	e := ex.current()
-	ex.stage.panicked(e, err)
-	if e != nil {
-		ex.redo = ex.refused(e, err)
-	}
-	ex.ended = faults.On(faults.PanicLosesRest) && err.Value != nil
-}
-
-// current is the envelope that was started last, or nil if it is no longer
-// this executor's.
-func (ex *executor) current() *Envelope {
-	w := ex.claim.Load()
-	cur := claimCur(w)
-	if cur == 0 || w&claimLost != 0 {
-		return nil
-	}
-	return &ex.c.Items[cur-1]
 }
 
 // next hands the last claim's results in and makes the next claim; it reports
@@ -186,9 +116,8 @@ func (ex *executor) current() *Envelope {
 // place, or nil.
 func (ex *executor) next() (then *executor, ok bool) {
 	s := ex.stage
-	ex.giveWay()
-	now := ex.lookUp()
-	s.mu.Lock()
+	now, paused := ex.giveWay()
+	ex.lock()
 	if ex.single && s.slow.Load() {
 		if served, ok := ex.goOnLocked(now); ok {
 			s.unlockBusy()
@@ -196,7 +125,7 @@ func (ex *executor) next() (then *executor, ok bool) {
 			return nil, true
 		}
 	}
-	s.finishLocked(ex, now)
+	s.finishLocked(ex, now-paused)
 	if ex.mayLeaveLocked() {
 		return s.leaveLocked(ex), false
 	}
@@ -236,11 +165,26 @@ func (ex *executor) next() (then *executor, ok bool) {
 
 // chasesLocked says whether ex has caught up with what is published here by one or
 // few: it takes small claims one after another, and each takes the lock and what it
-// guards away from who publishes. A pause before the next claim makes that larger.
+// guards away from who publishes, and the processor from the next stage. A pause before
+// the next claim makes that larger.
 func (s *Stage) chasesLocked(ex *executor) bool {
 	m := &s.mu
-	return ex.size < queue.Len/2 && ex.permitRun > 2 && len(m.lanes) <= 1 && s.upstream.list.Load() == nil &&
-		m.per < worthSharing && !ex.timed && !s.slow.Load() && m.due.Len() == 0
+	if ex.size >= queue.Len/2 || ex.permitRun <= 2 || len(m.lanes) > 1 || s.upstream.list.Load() != nil || ex.timed || s.slow.Load() {
+		return false
+	}
+	first := &ex.c.Items[ex.c.Rd]
+	if m.due.Len()+m.waiters.n > 0 || s.queuedLocked() >= s.enoughForClaimsLocked() || first.par != nil {
+		return false // there is more already, or a caller waits instead of publishing
+	}
+	return m.per < worthSharing || (first.Slip.route != nil && s.home == nil)
+}
+
+// enoughForClaimsLocked is how many have to wait for claims of half the size.
+func (s *Stage) enoughForClaimsLocked() int {
+	if k := s.mu.keyed; k != nil {
+		return len(k.slots) * (s.mu.batch / 2)
+	}
+	return s.mu.batch / 2
 }
 
 // retireLocked takes ex off the list of those at work.
@@ -352,6 +296,9 @@ func (s *Stage) worthAnotherLocked() bool {
 	if s.slow.Load() || m.batch <= 1 || m.due.Len() > 0 || free <= 0 {
 		return true
 	}
+	if m.keyed != nil && m.keyed.swift {
+		return false
+	}
 	queued := s.queuedLocked()
 	if m.per > worthSharing && time.Duration(queued)*m.per > slowHandler*time.Duration(free) {
 		return true
@@ -361,20 +308,26 @@ func (s *Stage) worthAnotherLocked() bool {
 
 // oneTooManyLocked says whether the others would do as well without one of
 // them: in a stage of fast handlers that gets its envelopes one by one, small
-// claims by several keep the lock from those who publish.
+// claims by several keep the lock from those who publish; a swift ordered one has
+// work for one only.
 func (s *Stage) oneTooManyLocked() bool {
 	m := &s.mu
 	rest := m.active - m.heldUp - 1
-	if rest < 1 || len(m.lanes) > 0 || m.keyed != nil || s.slow.Load() || m.batch < queue.Len ||
-		m.per > worthSharing || m.due.Len() > 0 || m.ready.n > rest {
+	if rest < 1 || s.slow.Load() || m.batch <= 1 || m.due.Len() > 0 {
 		return false // worthAnotherLocked would start it again at once
 	}
-	return s.queuedLocked() < m.batch*rest
+	if m.keyed != nil {
+		return m.keyed.swift
+	}
+	return len(m.lanes) == 0 && m.batch == queue.Len && m.per <= worthSharing && m.ready.n <= rest && s.queuedLocked() < m.batch*rest
 }
 
 // worthSharing is the service time from which the time that a backlog takes, not
 // its length, says whether another executor helps.
 const worthSharing = 500 * time.Nanosecond
+
+// quick says that the handlers of the last claim were measured below that.
+func (m *stageMu) quick() bool { return m.per > 0 && m.per < worthSharing }
 
 // claimableLocked says whether a claim would find something.
 func (s *Stage) claimableLocked() bool {
@@ -405,8 +358,21 @@ func (s *Stage) mustYieldLocked(ex *executor) bool {
 		(ex.permit.whole == nil && s.whole.limits.limited.Load())) {
 		return true // it was started without one
 	}
-	return ex.permitRun > 1 && ex.permit.wanted(ex.seq%uint64(1+s.mu.active/wholeTurns) == 0)
+	return ex.permitRun > ex.claimsATurnLocked() && ex.permit.wanted(ex.seq%uint64(1+s.mu.active/wholeTurns) == 0)
 }
+
+// claimsATurnLocked is how many claims ex makes before it lets another stage have its
+// permit. On a shard quick handlers get several, so that what they send different ways
+// comes together in whole chunks there.
+func (ex *executor) claimsATurnLocked() int {
+	if ex.permit.bus == nil && ex.permit.whole == nil && ex.stage.mu.quick() {
+		return quickTurn
+	}
+	return 1
+}
+
+// quickTurn claims of quick handlers take 128 µs at most.
+const quickTurn = 4
 
 // unlockAndStart unlocks s.mu, starts an executor if one is worth it, and
 // tells upstreams that their parked envelopes entered.

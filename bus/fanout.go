@@ -18,6 +18,7 @@ type group struct {
 	par       parent // what the copies point to
 	stage     *Stage
 	c         *chunk // the published envelopes
+	solo      *chunk // serves as c for a single one
 	subs      []*subscription
 	done      []doneMask
 	plain     uint64        // publishes that need no more than to be counted when they complete
@@ -36,7 +37,7 @@ type doneMask struct {
 }
 
 var groupPool = sync.Pool{New: func() any { //nolint:gochecknoglobals // groups carry no state between uses
-	g := &group{}
+	g := &group{solo: queue.New[Envelope](1)}
 	g.par.group = g
 	return g
 }}
@@ -77,8 +78,11 @@ func (ex *executor) fanOut() {
 	}
 	g, _ := groupPool.Get().(*group)
 	g.stage, g.subs = s, subs
-	g.c = c
-	g.plain = s.plainOnes(c)
+	if g.c = c; c == ex.solo { // that stays with the executor
+		g.c = g.solo
+		g.c.Append(c, c.Rd, c.N)
+	}
+	g.plain = s.plainOnes(g.c)
 	g.ended.Store(0)
 	g.refs.Store(int32(n * len(subs)))
 	if cap(g.done) < len(subs) {
@@ -124,10 +128,9 @@ func (s *Stage) plainOnes(c *chunk) (mask uint64) {
 // detachLocked gives the claim's chunk away to the group.
 func (ex *executor) detachLocked() {
 	ex.claim.Store(0)
-	if ex.c == ex.solo {
-		ex.solo = nil
+	if ex.c != ex.solo {
+		ex.c = ex.stage.mu.pool.Get() // an empty one takes its place
 	}
-	ex.c = ex.stage.mu.pool.Get() // an empty one takes its place
 }
 
 // noSubscribers ends a claim of a topic that has lost its last subscriber.
@@ -183,14 +186,20 @@ func (g *group) copyTo(i int, c *chunk, ids *idBlock) {
 func (g *group) copyAll(c *chunk) (plain bool) {
 	plain = true
 	cloners := false
-	for k := range g.c.Size() {
-		if !g.copyOne(&c.Items[k], k) {
-			plain = false
-			_, own := c.Items[k].Payload.(Cloner)
-			cloners = cloners || own
+	c.Append(g.c, g.c.Rd, g.c.N)
+	items := c.Items[:c.N]
+	for k := range items {
+		e := &items[k]
+		e.par, e.OnDone, e.Slip = &g.par, nil, Slip{}
+		e.attempt, e.failures, e.member, e.disp = 1, 0, uint8(k), dispAck
+		e.flags = flagCopy | e.flags&flagTimed
+		if len(e.Headers) > 0 && !faults.On(faults.HeadersShared) {
+			e.Headers, plain = slices.Clone(e.Headers), false
+		}
+		if _, own := e.Payload.(Cloner); own {
+			cloners, plain = true, false
 		}
 	}
-	c.N = g.c.Size()
 	if cloners {
 		g.clonePayloads(c)
 	}
@@ -211,21 +220,6 @@ func (g *group) clonePayloads(c *chunk) {
 			}
 		})
 	}
-}
-
-func (g *group) copyOne(dst *Envelope, k int) (plain bool) {
-	plain = true
-	*dst = g.c.Items[g.c.Rd+k]
-	dst.par, dst.OnDone, dst.Slip = &g.par, nil, Slip{}
-	dst.flags = flagCopy | dst.flags&flagTimed
-	dst.member = uint8(k)
-	dst.attempt, dst.failures, dst.disp = 1, 0, dispAck
-	if len(dst.Headers) > 0 && !faults.On(faults.HeadersShared) {
-		dst.Headers = slices.Clone(dst.Headers)
-		plain = false
-	}
-	_, cloner := dst.Payload.(Cloner)
-	return plain && !cloner
 }
 
 // arriveCopies enters c's copies, or does with them what the subscription's
@@ -501,7 +495,7 @@ func (g *group) failures(i int) []Result {
 }
 
 func (g *group) recycle() {
-	if g.c.Reset(); len(g.c.Items) == queue.Len {
+	if g.c.Reset(); g.c != g.solo {
 		g.stage.bus.chunks.Put(g.c)
 	}
 	g.c, g.stage, g.subs = nil, nil, nil

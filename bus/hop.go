@@ -102,21 +102,23 @@ func (s *Stage) moveOn(c *chunk, a, b int) (now int64) {
 		return 0
 	}
 	now = s.stampHere()
-	moveOnAt(c, a, b, now)
-	if s.marks != nil {
-		s.marks.markAll(c, a, b)
+	moveOnAt(c.Items[a:b], now)
+	if k := s.marks.Load(); k != nil {
+		k.markAll(c, a, b)
 	}
 	return now
 }
 
-func moveOnAt(c *chunk, a, b int, now int64) {
-	items := c.Items[a:b]
+// moveOnAt makes the envelopes ones that enter their next stage at now.
+func moveOnAt(items []Envelope, now int64) {
 	for i := range items {
 		e := &items[i]
-		e.hop()
-		e.entered, e.attempt = now, 1
-		if e.deadline != 0 || e.Meta != nil {
-			e.flags |= timedFlag(e)
+		e.step()
+		e.entered = now
+		e.attempt, e.failures, e.member, e.disp = 1, 0, 0, dispAck
+		e.flags = e.flags&keepFlags | flagHopped | timedFlag(e)
+		if e.rekeyed() {
+			e.takeKey()
 		}
 	}
 }
@@ -127,7 +129,7 @@ func (s *Stage) arriveLocked(from *Stage, by *executor, c *chunk, a, b, reserved
 	m := &s.mu
 	if now == 0 {
 		now = s.stampHere()
-		moveOnAt(c, a, b, now)
+		moveOnAt(c.Items[a:b], now)
 	}
 	for ; reserved > 0 && m.arrivals.Len() > 0 && !m.closed && !m.emptied; reserved-- {
 		s.enterArrivalLocked() // who waits already comes first
@@ -166,7 +168,7 @@ func (s *Stage) arriveLocked(from *Stage, by *executor, c *chunk, a, b, reserved
 // nil is none.
 func (s *Stage) arriveWhole(from *Stage, by *executor, c *chunk) (empty *chunk, parked int, ok bool) {
 	now := s.moveOn(c, c.Rd, c.N)
-	s.mu.Lock()
+	s.mu.LockPatiently()
 	m := &s.mu
 	if m.arrivals.Len() > 0 || (m.keyed != nil && !m.keyed.whole()) || s.turnsAwayLocked(c, c.Rd, c.N) {
 		if now != 0 {
@@ -177,7 +179,7 @@ func (s *Stage) arriveWhole(from *Stage, by *executor, c *chunk) (empty *chunk, 
 	}
 	if now == 0 {
 		now = s.stampHere()
-		moveOnAt(c, c.Rd, c.N, now)
+		moveOnAt(c.Items[c.Rd:c.N], now)
 	}
 	s.cameLocked(from, EdgeHop, c.Size())
 	switch {

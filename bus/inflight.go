@@ -60,11 +60,16 @@ func (ex *executor) handledLocked(w uint32) *Envelope {
 
 func (ex *executor) describe(e *Envelope, now int64) InFlight {
 	start := max(ex.start, ex.begun.Load())
-	due := ex.overdue.Load()
 	return InFlight{
 		ID: e.id, Key: e.Key, Attempt: int(e.attempt),
-		Age: time.Duration(max(0, now-start)), Overdue: due != 0 && now >= due,
+		Age: time.Duration(max(0, now-start)), Overdue: ex.overdue(now),
 	}
+}
+
+// overdue says whether the running call should have returned by now.
+func (ex *executor) overdue(now int64) bool {
+	c := ex.limited.Load()
+	return ex.canceled.Load() != 0 || (c != nil && c.state.Load()&timedCall != 0 && now >= c.until.Load())
 }
 
 func (l *Lease) describe(now int64) InFlight {
@@ -100,7 +105,6 @@ func (s *Stage) Cancel(id uint64) bool {
 		found := e != nil && e.id == id
 		if found {
 			ex.canceled.Store(id)
-			ex.overdue.Store(s.bus.clock.Now())
 			ex.cancel(errCanceledByID)
 		}
 		ex.claim.Store(w)

@@ -15,16 +15,16 @@ import (
 // when a key is held by a retry, claims are of one envelope and hold just its
 // key, so that the other keys of the slot pass.
 type keyed struct {
-	slots []keySlot
-	// serial says that all keys are one, and narrow that the stage was made for one
-	// handler: then a single slot does, and chunks move in and out whole. Immutable.
-	serial, narrow bool
-	seed           maphash.Seed
-	marked         bool // envelopes may have marks; in sharded mode the field has another use
-	ready          slotList
-	n              int  // envelopes in all slots and side lists
-	aside          int  // of them: follow a retry that waits for its time, while other keys pass
-	stuck          bool // a slot that has something was not offered again: its next stage had no room
+	slots  []keySlot
+	serial bool // all keys are one; immutable
+	swift  bool // one executor does best, see keyed_width.go
+	votes  int  // for that, 0 to swiftVotes
+	seed   maphash.Seed
+	marked bool // envelopes may have marks; in sharded mode the field has another use
+	ready  slotList
+	n      int  // envelopes in all slots and side lists
+	aside  int  // of them: follow a retry that waits for its time, while other keys pass
+	stuck  bool // a slot that has something was not offered again: its next stage had no room
 
 	// In sharded mode, where a key is handled one at a time in any stage:
 	loose  bool // the stage is unordered: no key is none, and a retry lets others pass
@@ -91,25 +91,13 @@ func (l *slotList) pop() *keySlot {
 }
 
 func newKeyed(o Order, handlers int) *keyed {
-	k := &keyed{serial: o == InOrder, narrow: o == InOrder || handlers <= 1, seed: maphash.MakeSeed()}
+	k := &keyed{serial: o == InOrder, seed: maphash.MakeSeed()}
 	n := 1
-	if !k.narrow {
+	if !k.serial && handlers > 1 {
 		n = keySlots()
 	}
 	k.slots = make([]keySlot, n)
 	return k
-}
-
-// widenLocked gives a stage that was made for one handler, and may have several by
-// now, the slots for that, at a moment when nobody has the only one.
-func (s *Stage) widenLocked() {
-	k := s.mu.keyed
-	if k.serial || k.loose || len(k.slots) > 1 || s.mu.cfg.Concurrency <= 1 || k.slots[0].busy || len(k.slots[0].held) > 0 {
-		return
-	}
-	q := k.slots[0].q
-	k.slots, k.ready, k.n = make([]keySlot, keySlots()), slotList{}, 0
-	k.pushAll(&s.mu.pool, &q)
 }
 
 // orderKey is the key under which e is held.
@@ -178,10 +166,28 @@ func (k *keyed) pushAll(p *queue.Pool[Envelope], q *fifo) {
 	}
 	for q.Len() > 0 {
 		c := q.TakeHead()
-		for i := c.Rd; i < c.N; i++ {
-			k.push(p, &c.Items[i])
-		}
+		k.pushRange(p, c, c.Rd, c.N)
 		p.Put(c)
+	}
+}
+
+// pushRange copies c.Items[a:b] into the slots.
+func (k *keyed) pushRange(p *queue.Pool[Envelope], c *chunk, a, b int) {
+	if len(k.slots) == 1 {
+		k.n += b - a
+		k.slots[0].q.PushRange(p, c, a, b)
+		k.offer(&k.slots[0])
+		return
+	}
+	for i := a; i < b; i++ {
+		e := &c.Items[i]
+		if q := &k.slotFor(e).q; q.Open() != nil && !k.stuck && !faults.On(faults.KeysMixed) { // it has been offered
+			q.Open().Alike = false
+			*q.Extend() = *e
+			k.n++
+			continue
+		}
+		k.push(p, e)
 	}
 }
 
@@ -213,7 +219,7 @@ func (k *keyed) offerAll() {
 
 // claim makes ex's claim from the first slot that has something to start.
 func (k *keyed) claim(s *Stage, ex *executor, force bool) bool {
-	s.widenLocked()
+	s.fitSlotsLocked()
 	s.spreadLanes()
 	for k.ready.n > 0 {
 		slot := k.ready.pop()
@@ -224,6 +230,10 @@ func (k *keyed) claim(s *Stage, ex *executor, force bool) bool {
 		} else if k.claimOne(s, ex, slot, force) {
 			return true
 		}
+	}
+	if s.slotBlockedLocked() {
+		k.swift, k.votes = false, 0
+		return k.claim(s, ex, force)
 	}
 	return false
 }
@@ -314,12 +324,16 @@ func (k *keyed) taken(key string) bool {
 }
 
 func (slot *keySlot) hold(key string) {
+	if slot.held[key] == nil {
+		slot.holdWith(key, new(followers))
+	}
+}
+
+func (slot *keySlot) holdWith(key string, side *followers) {
 	if slot.held == nil {
 		slot.held = map[string]*followers{}
 	}
-	if slot.held[key] == nil {
-		slot.held[key] = new(followers)
-	}
+	slot.held[key] = side
 }
 
 // release lets key's followers go on, before what came later.

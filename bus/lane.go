@@ -116,7 +116,7 @@ func (s *Stage) newLane() *lane {
 // hot: 0 allocs, no locks, no time unless the stage is slow
 func (l *lane) put(ctx context.Context, e *Envelope) error {
 	for {
-		c := l.c
+		s, c := l.stage, l.c
 		var w uint32
 		if c != nil {
 			w = c.Mark.Load()
@@ -128,13 +128,13 @@ func (l *lane) put(ctx context.Context, e *Envelope) error {
 			}
 			continue
 		}
-		slot := &c.Items[n]
+		slot, now := &c.Items[n], s.bus.clock.Coarse()
 		*slot = *e
-		if (n > 0 && e.Slip != l.slip) || (e.Meta != nil && l.stage.home != nil) {
-			l.mixed = true
+		slot.begin(l.ids.id(s.bus), nil, now)
+		slot.member = l.tag
+		if e.Slip != l.slip || e.rekeyed() || s.marks.Load() != nil || s.slow.Load() {
+			l.complete(slot, n == 0)
 		}
-		l.slip = e.Slip
-		l.init(slot)
 		if c.Mark.CompareAndSwap(w, w+1) {
 			if !l.ready.Load() && !l.ready.Swap(true) {
 				l.offer(c, int(n))
@@ -144,12 +144,15 @@ func (l *lane) put(ctx context.Context, e *Envelope) error {
 	}
 }
 
-func (l *lane) init(e *Envelope) {
+// complete does for e, the next in the open chunk, what few envelopes need.
+func (l *lane) complete(e *Envelope, first bool) {
 	s := l.stage
-	e.begin(l.ids.id(s.bus), nil, s.stamp())
-	e.member = l.tag
-	if s.marks != nil {
-		e.member = s.marks.mark(e.Key)
+	if (!first && e.Slip != l.slip) || e.rekeyed() {
+		l.mixed = true
+	}
+	l.slip, e.entered = e.Slip, s.stamp()
+	if k := s.marks.Load(); k != nil {
+		e.member = k.mark(e.Key)
 	}
 }
 
@@ -174,7 +177,7 @@ func (l *lane) offer(c *chunk, i int) {
 func (l *lane) lease(ctx context.Context, e *Envelope) (leased bool, err error) {
 	s := l.stage
 	now := s.stamp()
-	s.mu.Lock()
+	s.mu.LockPatiently()
 	m := &s.mu
 	if m.desk != nil {
 		return l.leaseCreditLocked(ctx, e, now) // unlocks
@@ -201,10 +204,15 @@ func (l *lane) lease(ctx context.Context, e *Envelope) (leased bool, err error) 
 	return true, nil
 }
 
-// lot is how many places to lease: a chunk's worth, and fewer when the stage
-// has few left for all its lanes.
+// lot is how many places to lease: a chunk's worth, and fewer when the stage has few
+// left for all its lanes. Where handlers are fast the last ones go in one lot: a lease
+// costs more than several envelopes there, and is called back if it is not used.
 func (l *lane) lot() int {
-	return int(min(max(1, l.stage.free.Load()/4), queue.Len))
+	s := l.stage
+	if s.slow.Load() || s.mu.desk != nil {
+		return int(min(max(1, s.free.Load()/4), queue.Len))
+	}
+	return int(min(max(1, int64(min(queue.Len/2, s.capacityNow()/max(4, len(s.mu.lanes)))), s.free.Load()/4), queue.Len))
 }
 
 // leaseLocked adds places to the open chunk, opening a new one if it is used
@@ -353,6 +361,13 @@ func (s *Stage) claimLane(ex *executor, limit int, force bool) bool {
 		if l.full.Len() == 0 {
 			l.gatherLocked()
 		}
+		if limit == queue.Len && l.worthPoolingLocked() {
+			s.poolLanesLocked(l)
+			if s.claimFrom(ex, &s.mu.back, limit, force) {
+				return true
+			}
+			continue
+		}
 		before := l.full.Len()
 		ok := before > 0 && s.claimFrom(ex, &l.full, limit, force)
 		s.mu.laned -= before - l.full.Len()
@@ -365,6 +380,30 @@ func (s *Stage) claimLane(ex *executor, limit int, force bool) bool {
 		}
 	}
 	return false
+}
+
+// worthPoolingLocked says whether l has too few for a claim of their own, and others have
+// something.
+func (l *lane) worthPoolingLocked() bool {
+	return l.full.Len() < scattered && l.stage.mu.ready.n > 0 && l.stage.mu.quick()
+}
+
+// poolLanesLocked puts the few envelopes of l, and of the next lanes that have few, at the
+// front of the queue for one claim. Producers that have waited for room leave one each.
+func (s *Stage) poolLanesLocked(l *lane) {
+	m := &s.mu
+	for left := m.ready.n; ; left-- {
+		m.laned -= l.full.Len()
+		for l.full.Len() > 0 {
+			m.back.Append(&m.pool, l.full.TakeHead())
+		}
+		l.relistLocked()
+		if next := m.ready.head; left == 0 || m.back.Len() > queue.Len/2 || next.full.Len()+next.unreadLocked() >= scattered {
+			return
+		}
+		l = m.ready.pop()
+		l.gatherLocked()
+	}
 }
 
 // longLocked says whether twice as much waits in l as in the lanes that have
@@ -471,9 +510,7 @@ func (l *lane) sortLocked() {
 			m.classes.push(&m.pool, &c.Items[i])
 		}
 	default:
-		for i := c.Rd; i < n; i++ {
-			m.keyed.push(&m.pool, &c.Items[i])
-		}
+		m.keyed.pushRange(&m.pool, c, c.Rd, n)
 	}
 	clear(c.Items[c.Rd:n])
 	c.Rd = n
@@ -486,8 +523,9 @@ func (s *Stage) spreadLanes() {
 	k := s.mu.keyed
 	for first := true; s.mu.ready.n > 0 && (first || k.n < len(k.slots)*queue.Len/2); first = false {
 		l := s.mu.ready.pop()
-		l.spillLocked()
-		if first || k.n < len(k.slots)*queue.Len/2 {
+		if l.full.Len() > 0 {
+			l.spillLocked() // the open chunk may be full by its next turn, and need no copy
+		} else {
 			l.sortLocked()
 		}
 		l.relistLocked()

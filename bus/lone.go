@@ -51,11 +51,8 @@ func (s *Stage) startWithLocked(from *Stage, e *Envelope, now int64) *executor {
 	ex := s.startLocked(p)
 	s.prepareLocked(ex)
 	ex.permitRun = 1
-	c := ex.soloSlot()
-	*c = *e
-	c.hop()
-	c.entered, c.attempt = now, 1
-	c.flags |= timedFlag(c)
+	*ex.soloSlot() = *e
+	moveOnAt(ex.c.Items, now)
 	s.cameLocked(from, EdgeHop, 1)
 	s.startClaimLocked(ex, now)
 	if invariant.Enabled {

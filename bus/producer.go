@@ -56,7 +56,11 @@ func (p *Producer) Publish(ctx context.Context, e *Envelope) error {
 		return s.Publish(ctx, e) // says what is wrong
 	}
 	if p.parts != nil {
-		p = p.partFor(e)
+		if p.staysHome(e) {
+			p = p.parts.near
+		} else {
+			p = p.partFor(e)
+		}
 		s, l = p.stage, p.lane
 	}
 	if l == nil {

@@ -20,13 +20,17 @@ func (s *Stage) Publish(ctx context.Context, e *Envelope) error {
 	if ctx == nil || e == nil {
 		return s.refuse(reason.Invalid, nilArgument(ctx, e))
 	}
-	if s.gates.Load() != 0 || e.deadline != 0 || s.bus.cloggedFor(e) {
-		return s.publishSlow(ctx, e, nil)
+	to := s
+	if gates(s.gates.Load())&gateSharded != 0 {
+		to = s.partFor(e)
+	}
+	if to.gates.Load() != 0 || e.deadline != 0 || s.bus.cloggedFor(e) {
+		return to.publishSlow(ctx, e, nil)
 	}
 	if ctx.Err() != nil {
-		return s.refuse(reason.Canceled, overBecause(ctx))
+		return to.refuse(reason.Canceled, overBecause(ctx))
 	}
-	return s.enter(ctx, e, nil)
+	return to.enter(ctx, e, nil)
 }
 
 // TryPublish is Publish that never waits: in a full stage with Block it is
@@ -66,8 +70,17 @@ func (s *Stage) PublishBatch(ctx context.Context, es []Envelope, verdicts []erro
 //
 // hot: 0 allocs, no time unless the stage is slow or idle
 func (s *Stage) enter(ctx context.Context, e *Envelope, par *parent) error {
-	now := s.stamp()
-	s.mu.LockAmong(&s.entering)
+	now, slow := s.bus.clock.Coarse(), s.slow.Load()
+	if slow {
+		now = s.bus.clock.Tick()
+	}
+	if !s.mu.TryLock() {
+		s.mu.LockAmong(&s.entering)
+	}
+	if !slow && par == nil && s.joinLocked(e, now) {
+		s.mu.Unlock()
+		return nil
+	}
 	if !s.takePlaceLocked(e, par) {
 		return s.enterFull(ctx, e, par, now) // unlocks
 	}
@@ -92,7 +105,7 @@ func (s *Stage) stamp() int64 {
 // stampHere is stamp for who does not hold the lock, nor will look again.
 func (s *Stage) stampHere() int64 {
 	if s.idle.Load() {
-		return s.bus.clock.Tick() // nobody has looked at the clock for a while
+		return s.bus.clock.Touch() // nobody may have looked at the clock for a while
 	}
 	return s.stamp()
 }

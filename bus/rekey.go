@@ -45,6 +45,11 @@ func (b *Bus) metaFor(key string, id uint64) *Meta {
 		return newMeta(key, hash)
 	}
 	m := newMeta(strings.Clone(key), hash) // it may be part of something large
+	for i := range set {
+		if set[i].CompareAndSwap(nil, m) { // most keys are found at the first look then
+			return m
+		}
+	}
 	set[dice/rekeyRare%rekeyWays].Store(m)
 	return m
 }

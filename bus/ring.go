@@ -44,15 +44,13 @@ func (s *Stage) aheadLocked(list []*Stage) []*Stage {
 // ring returns the stages that wait for s and that s waits for, over others,
 // itself included: none if it is part of no ring. It holds one lock at a time.
 func (s *Stage) ring() []*Stage {
+	if !s.waitsOverOthers() {
+		return nil
+	}
 	seen, index := []*Stage{s}, map[*Stage]int{s: 0}
 	var ahead [][]*Stage
 	for i := 0; i < len(seen); i++ {
-		seen[i].mu.Lock()
-		next := seen[i].aheadLocked(nil)
-		seen[i].mu.Unlock()
-		if w := seen[i].whole; w != nil && w.owed.Load() > 0 {
-			next = append(next, w.parts()...) // it lets nobody in before they have given places up
-		}
+		next := seen[i].waitsFor(nil)
 		ahead = append(ahead, next)
 		for _, to := range next {
 			if _, known := index[to]; !known {
@@ -82,6 +80,29 @@ func (s *Stage) ring() []*Stage {
 		}
 	}
 	return ring
+}
+
+// waitsOverOthers says whether a stage that s waits for waits for one in turn. Mostly they
+// only wait for their turn, and it takes no memory to find that out.
+func (s *Stage) waitsOverOthers() bool {
+	var near, far [8]*Stage
+	for _, to := range s.waitsFor(near[:0]) {
+		if len(to.waitsFor(far[:0])) > 0 {
+			return true
+		}
+	}
+	return false
+}
+
+// waitsFor appends to list the stages that have to get on before s can.
+func (s *Stage) waitsFor(list []*Stage) []*Stage {
+	s.mu.Lock()
+	list = s.aheadLocked(list)
+	s.mu.Unlock()
+	if w := s.whole; w != nil && w.owed.Load() > 0 {
+		list = append(list, w.parts()...) // it lets nobody in before they have given places up
+	}
+	return list
 }
 
 // inRingLocked says whether to is a stage of the ring that is to be moved.

@@ -2,6 +2,7 @@ package bus
 
 import (
 	faults "github.com/sedabus/seda/internal/fault"
+	"github.com/sedabus/seda/internal/queue"
 	"github.com/sedabus/seda/reason"
 )
 
@@ -13,22 +14,51 @@ func (ex *executor) settleRange(a, b int) {
 			return
 		}
 	}
-	if a == c.Rd && b == c.N && b-a > 1 && ex.stage.bus.cfg.Journal == nil {
-		to, alike := ex.stage.sameNext(c)
-		if c.Alike = alike; to != nil {
-			if ex.passWhole(to) {
-				return
-			}
-		}
+	if a == c.Rd && b == c.N && b-a > 1 && ex.stage.bus.cfg.Journal == nil && ex.settleWhole() {
+		return
 	}
 	ex.stage.settleChunk(ex, c, a, b, &ex.resv, &ex.tally)
+}
+
+// settleWhole settles all of the claim at once, if the same is to be done with each
+// envelope.
+func (ex *executor) settleWhole() bool {
+	c := ex.c
+	if c.Items[c.Rd].Slip.route == nil {
+		return ex.endWhole(c.Items[c.Rd:c.N])
+	}
+	to, alike := ex.stage.sameNext(c)
+	c.Alike = alike
+	return to != nil && ex.passWhole(to)
+}
+
+// endWhole completes the envelopes if all were acknowledged at the end of their way, and
+// nobody waits for them but the one group of which they are copies.
+func (ex *executor) endWhole(items []Envelope) bool {
+	par := items[0].par
+	if par != nil && items[0].flags&flagCopy == 0 {
+		return false
+	}
+	var members uint64
+	for i := range items {
+		e := &items[i]
+		if e.disp != dispAck || e.Slip.route != nil || e.OnDone != nil || e.par != par {
+			return false
+		}
+		members |= 1 << (e.member % queue.Len)
+	}
+	ex.tally.completed[copyIndex(&items[0])] += uint64(len(items))
+	if par != nil {
+		par.group.end(ex.stage, members)
+	}
+	return true
 }
 
 // passWhole hands the whole chunk to the next stage if it holds a place there
 // for each envelope.
 func (ex *executor) passWhole(to *Stage) bool {
 	n := ex.c.Size()
-	if !to.takesChunks() {
+	if !to.takesAll() {
 		return false
 	}
 	got := ex.resv.use(to, n)
@@ -49,10 +79,6 @@ func (ex *executor) passWhole(to *Stage) bool {
 	return true
 }
 
-// takesChunks says whether hops can enter as a chunk, if the stage has places for
-// them.
-func (s *Stage) takesChunks() bool { return !s.apart && s.takesAll() }
-
 func (r *reservations) restore(to *Stage, n int) {
 	for i := range r.n {
 		if r.r[i].to == to {
@@ -61,36 +87,41 @@ func (r *reservations) restore(to *Stage, n int) {
 	}
 }
 
-// sameNext returns the next stage if every envelope of c was acknowledged and
-// goes to the same one, else nil; alike says that they have the same slip.
+// sameNext returns the next stage if every envelope of c was acknowledged and goes to
+// the same one as the first, else nil; alike says that they have the same slip.
 func (s *Stage) sameNext(c *chunk) (to *Stage, alike bool) {
 	items := c.Items[c.Rd:c.N]
-	slip := items[0].Slip
-	if slip.route == nil {
-		return nil, false
-	}
 	var ahead ahead
 	ahead.follow(s, &items[0])
-	to, alike = ahead.of(s, &items[0]), true
+	to = ahead.of(s, &items[0])
+	if ahead.to != nil {
+		items = items[goingAlike(items):]
+	}
 	for i := range items {
 		e := &items[i]
-		if e.disp != dispAck || e.flags&flagCopy != 0 {
+		if e.disp != dispAck || e.flags&flagCopy != 0 || e.Slip.route == nil {
 			return nil, false
 		}
-		if e.Slip == slip && (s.home == nil || (e.Meta == nil && ahead.to != nil)) {
-			continue
-		}
-		if e.Slip.route == nil {
-			return nil, false
-		}
-		if alike = false; e.Slip != ahead.slip {
+		if e.Slip != ahead.slip {
 			ahead.follow(s, e)
 		}
 		if ahead.of(s, e) != to {
 			return nil, false
 		}
 	}
-	return to, alike
+	return to, len(items) == 0
+}
+
+// goingAlike returns how many of the envelopes, from the first on, were acknowledged and
+// go on with the same slip and their keys.
+func goingAlike(items []Envelope) int {
+	slip := items[0].Slip
+	for i := range items {
+		if e := &items[i]; e.disp != dispAck || e.flags&flagCopy != 0 || e.Slip != slip || e.rekeyed() {
+			return i
+		}
+	}
+	return len(items)
 }
 
 // settleChunk settles the finished envelopes c.Items[a:b]: those at the end of
@@ -144,7 +175,7 @@ func (s *Stage) completed(done *gathered, e *Envelope) {
 
 // hopOut collects e for its next stage.
 func (s *Stage) hopOut(out *sorter, e *Envelope, resv *reservations, t *tally) {
-	to := s.nextFor(e)
+	to := out.aheads.of(s, e)
 	if to == nil {
 		s.letterHop(e, e.Slip.next(), reason.NoStage)
 		return
@@ -170,10 +201,11 @@ func (s *Stage) hopOut(out *sorter, e *Envelope, resv *reservations, t *tally) {
 
 // sorter collects what leaves a stage by next stage.
 type sorter struct {
-	ways  [sortWays]sortWay
-	n     int
-	moves uint32    // of the bus, as of the last envelope
-	by    *executor // that has handled it, or nil
+	aheads aheads
+	ways   [sortWays]sortWay
+	n      int
+	moves  uint32    // of the bus, as of the last envelope
+	by     *executor // that has handled it, or nil
 }
 
 type sortWay struct {
@@ -207,7 +239,7 @@ func (o *sorter) flush(s *Stage, resv *reservations, t *tally) {
 		if s.home != nil && n-held > 1 { // several that have another key than was known before
 			held += way.to.takeForHops(n-held, n-held)
 		}
-		whole := held == n && way.to.takesChunks()
+		whole := held == n && way.to.takesAll()
 		parked, lettered := 0, 0
 		if whole {
 			way.c, parked, whole = way.to.arriveWhole(s, o.by, way.c)

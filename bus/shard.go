@@ -2,10 +2,7 @@ package bus
 
 import (
 	"context"
-	"math"
 	"slices"
-	"sync"
-	"sync/atomic"
 
 	"github.com/sedabus/seda/internal/layout"
 )
@@ -20,6 +17,7 @@ type runLoop struct {
 	index   int
 	permits permits
 	watch   loopWatch
+	_       [64]byte // the next one is another processor's
 }
 
 // initShards makes the shards of a bus in sharded mode.
@@ -157,37 +155,59 @@ func (s *Stage) partAhead(to *Stage, e *Envelope) *Stage {
 // ahead is where envelopes with one slip go from a stage. Most that are looked at in
 // a row have the same, and are not asked for more than that.
 type ahead struct {
-	slip Slip
-	next *Stage // nil is unknown
-	to   *Stage // of all but those with a new key, if that is so; else nil
+	slip  Slip
+	next  *Stage     // nil is unknown
+	there *placement // of next; nil is none
+	to    *Stage     // of all but those with a new key, if that is so; else nil
 }
 
 func (a *ahead) follow(s *Stage, e *Envelope) {
-	a.slip, a.next, a.to = e.Slip, e.Slip.resolve(s.bus), nil
+	a.slip, a.next, a.there, a.to = e.Slip, e.Slip.resolve(s.bus), nil, nil
 	if s.home == nil || a.next == nil {
 		a.to = a.next
 		return
 	}
 	here := s.whole.place.Load()
-	if there := a.next.place.Load(); there != nil && here.alignedWith(there) && here.gathers(there) {
-		a.to = there.at(s.home.index)
+	if a.there = a.next.place.Load(); a.there != nil && here.alignedWith(a.there) && here.gathers(a.there) {
+		a.to = a.there.at(s.home.index)
 	}
 }
 
 // of is the next stage, or part of one, of an envelope with that slip.
 func (a *ahead) of(s *Stage, e *Envelope) *Stage {
-	if a.to != nil && (e.Meta == nil || s.home == nil) {
+	if a.to != nil && (!e.rekeyed() || s.home == nil) {
 		return a.to
 	}
 	return s.partAhead(a.next, e)
 }
 
+// aheads are those of the last few slips, for a chunk in which several take turns.
+type aheads struct {
+	known [sortWays]ahead
+	n     int // looked up so far
+}
+
+// of is Stage.nextFor, for an envelope whose slip is not empty.
+func (w *aheads) of(s *Stage, e *Envelope) *Stage {
+	for i := range w.known {
+		a := &w.known[i]
+		switch {
+		case a.slip != e.Slip || (a.there != nil && a.there != a.next.place.Load()):
+		case a.to != nil && (s.home == nil || !e.rekeyed()):
+			return a.to
+		default:
+			return s.partAhead(a.next, e)
+		}
+	}
+	a := &w.known[w.n%sortWays]
+	w.n++
+	a.follow(s, e)
+	return a.of(s, e)
+}
+
 // spreadRun is how many envelopes that have lost their key go to the same shard in
 // a row.
 const spreadRun = 16
-
-// spreadLot is how many publishes without a key to stages of fast handlers do.
-const spreadLot = 1024
 
 // partFor is the part that e is published to.
 func (s *Stage) partFor(e *Envelope) *Stage {
@@ -196,14 +216,6 @@ func (s *Stage) partFor(e *Envelope) *Stage {
 		return p.ofKey(e.Key)
 	}
 	return p.spreadOut(&s.bus.spread)
-}
-
-// spreadOut is the part of something that may go to any.
-func (p *placement) spreadOut(over *spread) *Stage {
-	if p.parts[0].slow.Load() {
-		return p.at(over.turn()) // each handler is to have some
-	}
-	return p.at(over.pick(p.n))
 }
 
 // partOf is the part for what comes from nowhere: dead letters and redrives.
@@ -235,38 +247,6 @@ func (s *Stage) publishPart(ctx context.Context, e *Envelope, par *parent) error
 	}
 	return part.enter(ctx, e, nil)
 }
-
-// spread spreads work without a key over the shards. Who publishes on the same
-// processor publishes a run of envelopes to the same shard, as long as the
-// collector lets it.
-type spread struct {
-	next atomic.Uint32
-	pool sync.Pool
-}
-
-// spreadState is what is left of a processor's run to one shard.
-type spreadState struct{ to, left int }
-
-// pick returns the shard of one envelope, of n.
-func (p *spread) pick(n int) int {
-	r, ok := p.pool.Get().(*spreadState)
-	if !ok {
-		return 0
-	}
-	if r.left--; r.left < 0 {
-		r.left = spreadLot - 1
-		r.to++
-	}
-	if r.to >= n {
-		r.to %= n
-	}
-	to := r.to
-	p.pool.Put(r)
-	return to
-}
-
-// turn is the shard, for placement.at, of the next one that is to have one of its own.
-func (p *spread) turn() int { return int(p.next.Add(1) & math.MaxInt32) }
 
 // shareOf is the i-th of n parts of what there is.
 func shareOf(whole, i, n int) int {

@@ -66,7 +66,7 @@ func (ex *executor) goAlong() {
 func (ex *executor) handIn() {
 	s := ex.stage
 	now := ex.lookUp()
-	s.mu.Lock()
+	ex.lock()
 	s.finishLocked(ex, now)
 	past := ex.pass
 	ex.pass = nil

@@ -2,6 +2,9 @@ package bus
 
 import (
 	"context"
+	"math"
+
+	"github.com/sedabus/seda/internal/queue"
 )
 
 // The places of a stage in sharded mode are one set, spread over its parts:
@@ -14,26 +17,45 @@ const lendLot = 16
 func (s *Stage) capacityNow() int { return s.mu.cfg.Capacity + int(s.lent.Load()) }
 
 // borrow takes up to n free places from the siblings and returns how many there
-// were. It needs no lock: whoever has a place to spare has it in its free.
+// were. It needs no lock: whoever has a place to spare has it in its free. Those that
+// have borrowed some themselves are asked last, so that places gather where work is.
 func (s *Stage) borrow(n int) int {
 	if s.whole == nil {
 		return 0
 	}
-	got, all := 0, s.whole.parts() // there may be more at the next look
-	for i := range all {
-		o := all[(s.home.index+1+i)%len(all)]
-		if o == s || got == n {
-			continue
+	got := s.borrowUpTo(n, 0)
+	return got + s.borrowUpTo(n-got, math.MaxInt64)
+}
+
+// borrowUpTo is borrow from those that have at most that many above their share.
+func (s *Stage) borrowUpTo(n int, above int64) (got int) {
+	at, all := s.home.index, s.whole.parts() // there may be more at the next look
+	for i := 0; i < len(all) && got < n; i++ {
+		if at++; at >= len(all) {
+			at = 0
 		}
-		k := o.takeLeaving(o.beyond.Load(), 1, n-got)
-		o.lent.Add(-int64(k))
-		got += k
+		if o := all[at]; o != s && o.free.Load() > 0 && o.lent.Load() <= above {
+			k := o.takeLeaving(o.beyond.Load(), 1, n-got)
+			o.lent.Add(-int64(k))
+			got += k
+		}
 	}
 	if got > 0 {
 		s.lent.Add(int64(got))
 		s.free.Add(int64(got))
 	}
 	return got
+}
+
+// growTo lets a part that has fewer than n places in all borrow the rest: with many shards
+// a share is less than a claim, while those of shards without work lie idle.
+func (s *Stage) growTo(n int) {
+	if s.whole == nil {
+		return
+	}
+	if short := n - s.info.Load().Capacity - int(s.lent.Load()); short > 0 {
+		s.borrow(short)
+	}
 }
 
 // borrowAhead lets to, a next stage, have places of its siblings, unless it is sated.
@@ -50,7 +72,11 @@ func (s *Stage) sated() bool {
 		return false
 	}
 	share := int64(s.info.Load().Capacity)
-	return share+s.lent.Load()-s.free.Load() >= max(share/2, 1)
+	enough := max(share/2, 1)
+	if enough < queue.Len && !s.ordered { // keys give work to all parts, so that none has places to spare
+		enough = max(enough, int64(min(queue.Len, s.whole.info.Load().Capacity/8)))
+	}
+	return share+s.lent.Load()-s.free.Load() >= enough
 }
 
 // payLocked gives up to n places that come back here to a capacity that was

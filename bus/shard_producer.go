@@ -5,6 +5,7 @@ import (
 	"math"
 	"sync/atomic"
 
+	"github.com/sedabus/seda/internal/layout"
 	"github.com/sedabus/seda/internal/queue"
 )
 
@@ -62,8 +63,20 @@ func (l *siblings) add(i int, p *Producer) bool {
 	}
 }
 
+// staysHome says that e goes where the last one without a key went, with nothing else to
+// be done for that.
+func (p *Producer) staysHome(e *Envelope) bool {
+	return e.Key == "" && p.parts.near != nil && p.parts.place == p.stage.place.Load() && !p.stage.holdsCredit.Load()
+}
+
 func (p *Producer) partFor(e *Envelope) *Producer {
-	return p.partIn(p.stage.place.Load(), e)
+	place := p.stage.place.Load()
+	if e.Key != "" && place == p.parts.place && place.homes == place.n && !place.spread && !p.stage.holdsCredit.Load() {
+		if to := p.parts.of(place.layout.Of(layout.Hash(e.Key))); to != nil {
+			return to // as partIn would say, but quicker
+		}
+	}
+	return p.partIn(place, e)
 }
 
 // partIn is partFor by that placement.

@@ -87,8 +87,7 @@ type Stage struct {
 	gate        atomic.Int32                  // of a whole: reasons for which nothing of it starts
 	locals      []localState                  // guarded by Bus.tuning
 	ordered     bool                          // immutable: Order is not Unordered
-	apart       bool                          // immutable: its keys are spread over slots, so that hops enter one by one
-	marks       *keyed                        // immutable: marks who belongs to which slot; nil is none
+	marks       atomic.Pointer[keyed]         // marks who belongs to which slot; nil is no need
 	starves     atomic.Bool                   // of a part: somebody waits for room there
 	ticket      atomic.Uint64                 // of a part: its place among those that wait for permits; 0 is none
 	hungry      atomic.Int32                  // of a whole: how many starve
@@ -123,7 +122,10 @@ type Stage struct {
 	// entering counts publishers that try to get the lock.
 	entering atomic.Int32
 
-	_ [84]byte
+	// feed is until when, by the bus's clock, a processor has its run of publishes here.
+	feed atomic.Int64
+
+	_ [72]byte
 
 	// free is the number of free places: the capacity less what holds a token.
 	// Taken by anyone; given back with mu held, so that those who wait come

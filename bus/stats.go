@@ -329,7 +329,7 @@ func (s *Stage) readInFlightLocked(dst *StageStats, now int64) {
 		}
 		dst.InFlight++
 		dst.OldestInFlight = max(dst.OldestInFlight, time.Duration(now-ex.start))
-		if due := ex.overdue.Load(); due != 0 && now >= due {
+		if ex.overdue(now) {
 			dst.Stuck++
 		}
 	}

@@ -25,18 +25,20 @@ type timedContext struct {
 	}
 }
 
-// The states of a timedContext. Once asked it belongs to that call for good.
+// The bits of a timedContext's state.
 const (
-	timedIdle uint32 = iota
-	timedCall
-	timedAsked
+	timedIdle  uint32 = 0
+	timedCall  uint32 = 1 // its call is under way
+	timedAsked uint32 = 2 // it belongs to that call for good
 )
 
 // timedContextFor returns the context of a call that is to end at until.
 func (ex *executor) timedContextFor(until int64) *timedContext {
-	c := ex.limited
+	c := ex.limited.Load()
 	if c != nil && c.state.Load() == timedIdle {
-		c.until.Store(until)
+		if c.until.Load() != until { // a store is a fence
+			c.until.Store(until)
+		}
 		if c.state.CompareAndSwap(timedIdle, timedCall) {
 			return c
 		}
@@ -44,7 +46,7 @@ func (ex *executor) timedContextFor(until int64) *timedContext {
 	c = &timedContext{Context: ex.ctx, clock: ex.stage.bus.clock}
 	c.until.Store(until)
 	c.state.Store(timedCall)
-	ex.limited = c
+	ex.limited.Store(c)
 	return c
 }
 
@@ -72,7 +74,7 @@ func (c *timedContext) make() context.Context {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.mu.real == nil {
-		over := c.state.Swap(timedAsked) == timedIdle
+		over := c.state.Or(timedAsked) == timedIdle
 		c.mu.real, c.mu.cancel = context.WithDeadlineCause(c.Context, c.clock.Wall(c.until.Load()), errHandlerTimeout) //nolint:fatcontext // made once
 		if over {
 			c.mu.cancel()
@@ -88,5 +90,6 @@ func (c *timedContext) end() {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	c.state.Store(timedAsked)
 	c.mu.cancel()
 }

@@ -17,7 +17,9 @@ import (
 // A Clock is safe for concurrent use and must not be copied.
 type Clock struct {
 	origin time.Time    // immutable; carries a monotonic reading
+	_      [40]byte     // who reads the clock need not wait for the line of who has ticked
 	coarse atomic.Int64 // written by Tick only, never goes down
+	_      [56]byte
 }
 
 // New returns a Clock whose origin is now. Its coarse reading starts at 1.

@@ -116,6 +116,23 @@ func (q *FIFO[T]) Slot(p *Pool[T]) (slot *T, opened bool) {
 	return slot, opened
 }
 
+// Open returns the last chunk if it has room for a value, else nil.
+func (q *FIFO[T]) Open() *Chunk[T] {
+	if t := q.tail; t != nil && t.N < Len {
+		return t
+	}
+	return nil
+}
+
+// Extend is Slot for a queue that is Open. Alike is left to the caller.
+func (q *FIFO[T]) Extend() *T {
+	t := q.tail
+	slot := &t.Items[t.N]
+	t.N++
+	q.n++
+	return slot
+}
+
 // Push copies *v behind the last value.
 func (q *FIFO[T]) Push(p *Pool[T], v *T) {
 	slot, _ := q.Slot(p)

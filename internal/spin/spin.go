@@ -17,6 +17,8 @@ const (
 	tries  = 24 // attempts before the processor is given away
 	yields = 12 // rounds of attempts before parking
 
+	patience = 1_000 // attempts of LockPatiently: about a microsecond
+
 	pauseTurns = 10_000 // of an empty loop: two to five microseconds
 	asideTurns = 3_000  // the same, between two looks at a lock that several want
 )
@@ -32,12 +34,21 @@ func (m *Mutex) Lock() {
 	if m.mu.TryLock() {
 		return
 	}
-	m.lockSlow()
+	m.lockSlow(tries)
 }
 
-func (m *Mutex) lockSlow() {
+// LockPatiently is Lock for who comes once for many messages. It outwaits what an owner does
+// for as many, since who gives the processor away may continue on another one, without what
+// it had in the cache. For single messages that is worse: two processors take turns for each.
+func (m *Mutex) LockPatiently() {
+	if !m.mu.TryLock() {
+		m.lockSlow(patience)
+	}
+}
+
+func (m *Mutex) lockSlow(attempts int) {
 	for range yields {
-		for range tries {
+		for range attempts {
 			if m.mu.TryLock() {
 				return
 			}

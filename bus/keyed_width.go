@@ -1,0 +1,114 @@
+package bus
+
+import (
+	"slices"
+	"time"
+)
+
+// To spread envelopes over slots is a hash and a copy for each, the copy under the lock.
+// Where a handler takes no longer than that, one executor that gets whole chunks does
+// more than any number that share them. So an ordered stage has a single slot while it
+// has one handler, or its handlers are that swift and no key is held.
+
+const (
+	// A claim with a service time below swiftBelow votes for a single slot, one from
+	// swiftUpTo on against it; it takes a lead of swiftVotes to change.
+	swiftBelow = 100 * time.Nanosecond
+	swiftUpTo  = 150 * time.Nanosecond
+	swiftVotes = 16
+	// swiftBacklog is how many may wait at most for that: each change copies them all.
+	swiftBacklog = 1024
+)
+
+// fitSlotsLocked gives the stage the slots that suit it, at a moment when nobody owns one.
+func (s *Stage) fitSlotsLocked() {
+	m, k := &s.mu, s.mu.keyed
+	if k.serial || k.loose || m.cfg.Concurrency <= 1 {
+		return
+	}
+	// Else keys are held by others than its executors, too.
+	own := s.home == nil && m.pull == nil
+	if own {
+		k.vote(m.per, s.slow.Load())
+	}
+	switch {
+	case k.swift == k.whole() || slices.ContainsFunc(k.slots, func(slot keySlot) bool { return slot.busy }):
+	case k.swift:
+		s.reslotLocked(1)
+	case own || !k.holds():
+		s.reslotLocked(keySlots())
+	}
+}
+
+// vote counts the service time of the last claim.
+func (k *keyed) vote(per time.Duration, slow bool) {
+	switch {
+	case slow || (k.votes > 0 && k.holds()):
+		k.votes = 0
+	case per >= swiftUpTo:
+		k.votes = max(0, k.votes-1)
+	case per > 0 && per < swiftBelow:
+		k.votes = min(swiftVotes, k.votes+1)
+	}
+	k.swift = (k.votes == swiftVotes && k.n <= swiftBacklog) || (k.swift && k.votes > 0)
+}
+
+// holds says whether some key is held.
+func (k *keyed) holds() bool {
+	for i := range k.slots {
+		if len(k.slots[i].held) > 0 {
+			return true
+		}
+	}
+	return false
+}
+
+// reslotLocked moves what waits, and the keys that are held, to n new slots. Each key is
+// in one slot before and after, and so keeps its order; the oldest stay at the front.
+func (s *Stage) reslotLocked(n int) {
+	k := s.mu.keyed
+	old := k.slots
+	k.slots, k.ready = make([]keySlot, n), slotList{}
+	for q := oldestOf(old); q != nil; q = oldestOf(old) {
+		k.n--
+		k.push(&s.mu.pool, q.Front())
+		q.Skip(&s.mu.pool, 1)
+	}
+	for i := range old {
+		for key, side := range old[i].held {
+			k.slotOf(key).holdWith(key, side)
+		}
+	}
+	for _, ex := range s.mu.execs {
+		if ex.slot != nil {
+			ex.slot = k.slotOf(ex.key)
+		}
+	}
+	s.markSlotsLocked()
+}
+
+// oldestOf returns the queue of the slot whose first envelope has entered first, or nil.
+func oldestOf(slots []keySlot) (q *fifo) {
+	for i := range slots {
+		if e := slots[i].q.Front(); e != nil && (q == nil || e.before(q.Front())) {
+			q = &slots[i].q
+		}
+	}
+	return q
+}
+
+// slotBlockedLocked says that the only slot of swift handlers waits for a next stage which has
+// no room soon. Other keys may go elsewhere.
+func (s *Stage) slotBlockedLocked() bool {
+	k, to := s.mu.keyed, s.blockedOn.Load()
+	return k.swift && k.stuck && to != nil && (to.slow.Load() || to.idle.Load())
+}
+
+// markSlotsLocked tells publishers whether to mark their envelopes.
+func (s *Stage) markSlotsLocked() {
+	k := s.mu.keyed
+	if !k.marked || k.whole() {
+		k = nil
+	}
+	s.marks.Store(k)
+}

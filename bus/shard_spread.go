@@ -1,0 +1,66 @@
+package bus
+
+import (
+	"math"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// spreadLot is how many publishes without a key to stages of fast handlers do.
+const spreadLot = 1024
+
+// spread spreads work without a key over the shards. Who publishes on the same
+// processor publishes a run of envelopes to the same shard, as long as the
+// collector lets it.
+type spread struct {
+	next atomic.Uint32
+	pool sync.Pool
+}
+
+// spreadState is what is left of a processor's run to one shard.
+type spreadState struct {
+	to, left int
+	took     int64    // what it has left in that part's feed
+	_        [40]byte // the next one is another processor's
+}
+
+// spreadHold is for how long after the beginning of a run others keep away from its part.
+const spreadHold = int64(time.Millisecond)
+
+// spreadOut is the part of something that may go to any.
+func (p *placement) spreadOut(over *spread) *Stage {
+	if p.homes == 1 {
+		return p.parts[p.first]
+	}
+	if p.parts[p.first].slow.Load() {
+		return p.at(over.turn()) // each handler is to have some
+	}
+	r, _ := over.pool.Get().(*spreadState)
+	if r.left--; r.left < 0 {
+		r.moveOn(p)
+	}
+	to := p.at(r.to)
+	over.pool.Put(r)
+	return to
+}
+
+// moveOn begins the next run: at the next part that no other processor is publishing to,
+// since two take longer at one lock than one alone. That may be the same part again.
+func (r *spreadState) moveOn(p *placement) {
+	was := p.at(r.to)
+	now := was.bus.clock.Now()
+	was.feed.CompareAndSwap(r.took, 0)
+	r.left, r.took = spreadLot-1, now+spreadHold
+	for range p.homes {
+		r.to = (r.to + 1) % p.n
+		feed := &p.at(r.to).feed
+		if until := feed.Load(); until <= now && feed.CompareAndSwap(until, r.took) {
+			return
+		}
+	}
+	r.to = (r.to + 1) % p.n
+}
+
+// turn is the shard, for placement.at, of the next one that is to have one of its own.
+func (p *spread) turn() int { return int(p.next.Add(1) & math.MaxInt32) }

@@ -1,0 +1,110 @@
+package bus
+
+import (
+	"runtime/debug"
+
+	faults "github.com/sedabus/seda/internal/fault"
+)
+
+// workOff handles and settles ex's claim. No lock is held.
+func (ex *executor) workOff() {
+	if ex.stage.mu.topic != nil { // immutable once registered
+		ex.fanOut()
+		return
+	}
+	for ex.ended = false; !ex.ended; {
+		ex.work()
+	}
+	ex.settle()
+}
+
+// lock locks the stage at the end of a claim.
+func (ex *executor) lock() {
+	if ex.patient {
+		ex.stage.mu.LockPatiently()
+		return
+	}
+	ex.stage.mu.Lock()
+}
+
+// work calls the handler for what is left of the claim. It returns early when
+// a handler panics.
+func (ex *executor) work() {
+	defer ex.recoverCall()
+	for e := ex.begin(); e != nil; e = ex.begin() {
+		if !ex.minds && !ex.fetches && !faults.On(faults.DeliverTwice) {
+			e = ex.callPlain(e)
+		}
+		if e != nil {
+			ex.deliver(e)
+		}
+	}
+	ex.ended = true
+}
+
+// callPlain calls the handler for e, which is started, and goes on with the claim for as
+// long as a call is all that there is to do. It returns the started envelope that needs
+// more, or nil.
+func (ex *executor) callPlain(e *Envelope) *Envelope {
+	for e.flags&flagTimed == 0 && ex.canceled.Load() == 0 {
+		ex.tally.delivered++
+		if err := ex.handler(ex.ctx, e); (err != nil || ex.canceled.Load() != 0) && ex.refused(e, err) {
+			break
+		}
+		cur, ok := ex.advance()
+		if !ok {
+			return nil
+		}
+		e = &ex.c.Items[cur]
+	}
+	return e
+}
+
+// deliver calls the handler for e, which is started, until it is not to be tried again
+// at once.
+func (ex *executor) deliver(e *Envelope) {
+	if id := ex.canceled.Load(); id != 0 && id != e.id {
+		ex.forgetCancel() // it hit the call before just after its end
+	}
+	for {
+		ex.tally.delivered++
+		var err error
+		if ex.minds || e.flags&flagTimed != 0 {
+			err = ex.callTimed(e)
+		} else {
+			err = ex.handler(ex.ctx, e)
+		}
+		if faults.On(faults.DeliverTwice) && e.id%64 == 0 {
+			err = ex.handler(ex.ctx, e)
+		}
+		if (err == nil && ex.canceled.Load() == 0) || !ex.refused(e, err) {
+			return
+		}
+	}
+}
+
+// recoverCall turns a panic or a Goexit into a nack of the envelope that was
+// being handled.
+func (ex *executor) recoverCall() {
+	if ex.ended {
+		return
+	}
+	err := &PanicError{Value: recover(), Stack: debug.Stack()}
+	e := ex.current()
+	ex.stage.panicked(e, err)
+	if e != nil {
+		ex.redo = ex.refused(e, err)
+	}
+	ex.ended = faults.On(faults.PanicLosesRest) && err.Value != nil
+}
+
+// current is the envelope that was started last, or nil if it is no longer
+// this executor's.
+func (ex *executor) current() *Envelope {
+	w := ex.claim.Load()
+	cur := claimCur(w)
+	if cur == 0 || w&claimLost != 0 {
+		return nil
+	}
+	return &ex.c.Items[cur-1]
+}
