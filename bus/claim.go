@@ -204,6 +204,7 @@ func (s *Stage) recordLocked(ex *executor, now int64) {
 	took := now - ex.start
 	s.mu.svc.Add(took/int64(n), uint64(n))
 	s.mu.total.Add(ex.waited+took, uint64(n))
+	s.mu.pace.add(time.Duration(took/int64(n)), now)
 	s.adaptLocked(time.Duration(took/int64(n)), n)
 }
 

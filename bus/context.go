@@ -87,6 +87,7 @@ func (ex *executor) callTimed(e *Envelope) error {
 		s.mu.wait.Add(now-e.entered, 1)
 		s.mu.svc.Add(end-now, 1)
 		s.mu.total.Add(end-e.entered, 1)
+		s.mu.pace.add(time.Duration(end-now), end)
 		s.adaptLocked(time.Duration(end-now), s.mu.batch)
 		s.mu.Unlock()
 	}

@@ -60,6 +60,7 @@ type keySlot struct {
 type followers struct {
 	fifo
 	delayed bool     // it is held by a retry that waits for its time
+	stuck   bool     // or, with delayed, by a handler that does not return
 	guest   *passage // or by a handler on another shard
 }
 
@@ -401,6 +402,14 @@ func (k *keyed) delay(key string, on bool) {
 		k.aside += side.Len()
 	} else {
 		k.aside -= side.Len()
+	}
+}
+
+// stick counts the followers of a handler that is stuck like those of a delayed retry.
+func (k *keyed) stick(side *followers) {
+	if side != nil && !side.delayed {
+		side.delayed, side.stuck = true, true
+		k.aside += side.Len()
 	}
 }
 

@@ -151,6 +151,7 @@ func (s *Stage) settleLeaseLocked(l *Lease, e Envelope, err error, o outcome) bo
 	delete(m.pull.out, l.given.id)
 	s.heldLessLocked()
 	m.svc.Add(now-l.start, 1)
+	m.pace.add(time.Duration(now-l.start), now)
 	m.total.Add(now-l.given.entered, 1)
 	if l.cancel != nil {
 		defer l.cancel(l.overBecause(err))

@@ -318,6 +318,9 @@ func (s *Stage) pushFrontLocked(c *chunk, i int) {
 		q := &slot.q
 		if side := slot.held[m.keyed.orderKey(key)]; side != nil {
 			q = &side.fifo // it comes before those that follow the one in the handler
+			if side.delayed {
+				m.keyed.aside++
+			}
 		}
 		q.PushFrontRange(&m.pool, c, i, i+1)
 		m.keyed.n++

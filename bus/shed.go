@@ -195,6 +195,7 @@ func (a *asking) settle(b *Bus, admitted bool) {
 func (s *Stage) describeLoad(a *asking, e *Envelope, own int32, r *shedder.Request) {
 	m := &s.mu
 	s.mu.Lock()
+	behind := s.behindStuckLocked(e.Key, int64(a.now))
 	*r = shedder.Request{Now: a.now, Transit: a.transit, Later: a.later, Key: e.Key, Load: s.loadLocked()}
 	if m.classes != nil {
 		m.classes.describe(r, e, s.shed)
@@ -209,8 +210,8 @@ func (s *Stage) describeLoad(a *asking, e *Envelope, own int32, r *shedder.Reque
 		}
 	}
 	others := int(s.door.asking.Add(1) - 1 - own) // at the door together: each counts for the next
-	r.Waiting += others
-	r.Ahead += others
+	r.Waiting += others + behind
+	r.Ahead += others + behind
 	if e.deadline != 0 {
 		r.Deadline = time.Duration(e.deadline - s.bus.epoch)
 	}
@@ -289,14 +290,15 @@ func (l *lanes) describe(r *shedder.Request, e *Envelope, sh *shedder.Shedder) {
 	}
 }
 
-// guess passes a stage without shedder: it takes a mean service, and the queue's.
+// guess passes a stage without shedder: it takes a service as of late, and the queue's.
 func (a *asking) guess(s *Stage) {
 	s.mu.Lock()
-	l := s.loadLocked()
-	each := s.mu.svc.Mean()
+	l, pace := s.loadLocked(), s.mu.pace
 	a.before += s.insideLocked(&l)
 	s.mu.Unlock()
-	a.pass(time.Duration(min(float64(each)*(1+float64(l.Waiting)/float64(l.Concurrency)), float64(maxDuration))))
+	if l.Waiting > 0 || l.Busy >= l.Concurrency || !pace.stale(int64(a.now)) {
+		a.pass(time.Duration(min(float64(pace.mean)*(1+float64(l.Waiting)/float64(l.Concurrency)), float64(maxDuration))))
+	}
 }
 
 // shedInside asks the stage's own shedder about work under way and returns why

@@ -3,6 +3,7 @@ package bus
 import (
 	"time"
 
+	"github.com/sedabus/seda/internal/drain"
 	"github.com/sedabus/seda/shedder"
 )
 
@@ -108,4 +109,55 @@ func (s *Stage) boundHopsLocked() {
 		s.feedArrivalsLocked()
 		s.tellRoomLocked()
 	}
+}
+
+// pace is the service time of late, for the shedders behind a stage that has none. They may
+// refuse all work because of it, so it is believed only while services bear it out.
+type pace struct {
+	mean  time.Duration
+	borne int64 // bus clock, when one did last
+}
+
+// paceSpan is over how many claims the mean moves.
+const paceSpan = 16
+
+func (p *pace) stale(now int64) bool {
+	since := time.Duration(now - p.borne)
+	return since > drain.StaleAfter || since/drain.StaleMeans > p.mean
+}
+
+func (p *pace) add(per time.Duration, now int64) {
+	quicker := float64(per) < drain.BearsOut*float64(p.mean)
+	if p.mean < paceSpan || (quicker && p.stale(now)) {
+		p.mean, quicker = per, false
+	}
+	p.mean += min((per-p.mean)/paceSpan, p.mean) // a call that has hung doubles it at most
+	if !quicker {
+		p.borne = now
+	}
+}
+
+// stuckAfter is how long a handler has had its key at least when that is taken for stuck.
+const stuckAfter = time.Second
+
+// behindStuckLocked takes what waits behind stuck handlers out of the queue's length, and
+// returns how many do behind key: they are in the way of no other.
+func (s *Stage) behindStuckLocked(key string, now int64) int {
+	m, k := &s.mu, s.mu.keyed
+	if k == nil || k.serial || k.n == 0 {
+		return 0
+	}
+	if k.n > k.aside && k.ready.n == 0 { // all wait for their keys
+		limit := int64(max(stuckAfter, drain.StaleMeans*m.pace.mean))
+		for _, ex := range m.execs {
+			if ex.working && ex.holding && now-ex.start > limit {
+				k.stick(ex.slot.held[ex.key])
+				s.noteLoadLocked()
+			}
+		}
+	}
+	if side := k.slotOf(key).held[key]; side != nil && side.stuck && side.delayed {
+		return side.Len()
+	}
+	return 0
 }

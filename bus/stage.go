@@ -215,8 +215,9 @@ type stageMu struct {
 	heldUp  int           // of them: those that the watchdog found held up in a handler
 	idle    []*executor   // kept for the next burst
 	per     time.Duration // service time of the last claim's envelopes
-	again   float64       // retries that an overloaded stage may still make
-	sparing bool          // it was overloaded, and has not earned all of them since
+	pace    pace
+	again   float64 // retries that an overloaded stage may still make
+	sparing bool    // it was overloaded, and has not earned all of them since
 	wait    stat.Histogram
 	svc     stat.Histogram
 	total   stat.Histogram

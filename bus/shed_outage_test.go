@@ -1,0 +1,190 @@
+package bus_test
+
+import (
+	"context"
+	"fmt"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/shedder"
+)
+
+// outage is a time in which the calls of one of three stages take longer than any
+// deadline allows.
+type outage struct {
+	Shards, Stage int
+	Heeds         bool // calls return when their deadline has passed
+	Bare          bool // the stage has no shedder, while the others have
+	Trickle       bool // one message in 10 s has no deadline, as a health check may
+}
+
+// What was learnt in an outage makes every deadline look hopeless, and what is refused or
+// dropped for that teaches nothing better.
+func TestWorkWithDeadlinesIsHandledAgainAfterAnOutage(t *testing.T) {
+	for stage := range 3 {
+		for _, o := range []outage{{}, {Heeds: true}, {Shards: 2}, {Bare: true}, {Trickle: true}} {
+			o.Stage = stage
+			t.Run(fmt.Sprintf("%+v", o), func(t *testing.T) { bustest.Run(t, bus.Config{Shards: o.Shards}, o.run) })
+		}
+	}
+}
+
+func (o outage) run(t *testing.T, b *bus.Bus) {
+	t.Helper()
+	const service, deadline, hang, gap = 10 * time.Millisecond, time.Second, 2 * time.Second, 200 * time.Millisecond
+	var down atomic.Bool
+	for i := range 3 {
+		c := bus.StageConfig{Concurrency: 16, Blocking: true}
+		if !o.Bare || i != o.Stage {
+			c.Shedder = shedder.Default("")
+		}
+		bustest.Stage(t, b, fmt.Sprint("s", i), c, func(ctx context.Context, e *bus.Envelope) error {
+			switch _, limited := e.Deadline(); {
+			case i != o.Stage || !down.Load():
+				time.Sleep(service)
+			case o.Heeds && limited:
+				<-ctx.Done()
+			default:
+				time.Sleep(hang)
+			}
+			return ctx.Err()
+		})
+	}
+	bustest.Start(t, b)
+	offer := func(d time.Duration, limited bool) float64 { // the share that completes
+		var done atomic.Int64
+		for i := range d / gap {
+			e := bus.Envelope{Slip: bus.Via("s1", "s2"), OnDone: func(r bus.Result) {
+				if r.End == bus.Completed {
+					done.Add(1)
+				}
+			}}
+			if limited && (!o.Trickle || i%50 != 0) {
+				e.SetDeadline(time.Now().Add(deadline))
+			}
+			_ = b.Stages()[0].TryPublish(&e)
+			time.Sleep(gap)
+		}
+		return float64(done.Load()) / float64(d/gap)
+	}
+	require.InDelta(t, 1, offer(10*time.Second, true), 0)
+	down.Store(true)
+	offer(3*time.Minute, o.Heeds) // without deadlines it is learnt to the full
+	offer(time.Minute, true)
+	down.Store(false)
+	offer(15*time.Second, true)
+	require.InDelta(t, 1, offer(time.Minute, true), 0.02)
+}
+
+// patient is a stage of eight handlers of 100 ms at half of its capacity, with a shedder.
+type patient struct {
+	stage *bus.Stage
+	hang  atomic.Int32 // so many calls wait for the gate
+	gate  *bustest.Gate
+	slow  atomic.Bool // calls take longer than their deadlines
+	fail  atomic.Bool // calls fail at once
+	keys  int
+}
+
+func newPatient(t *testing.T, b *bus.Bus, order bus.Order) *patient {
+	t.Helper()
+	p := &patient{gate: bustest.NewGate()}
+	c := bus.StageConfig{Concurrency: 8, Blocking: true, Order: order, Shedder: shedder.Default("")}
+	p.stage = bustest.Stage(t, b, "s", c, func(ctx context.Context, _ *bus.Envelope) error {
+		switch {
+		case p.hang.Add(-1) >= 0:
+			return p.gate.Wait(context.WithoutCancel(ctx))
+		case p.fail.Load():
+			time.Sleep(200 * time.Microsecond)
+			return bus.Discard("down")
+		case p.slow.Load():
+			time.Sleep(5 * time.Second)
+		}
+		time.Sleep(100 * time.Millisecond)
+		return nil
+	})
+	bustest.Start(t, b)
+	return p
+}
+
+// offer publishes for d, burst at a time, and returns the share that completes meanwhile.
+func (p *patient) offer(d time.Duration, burst int) float64 {
+	const gap = 25 * time.Millisecond
+	var done atomic.Int64
+	for i := range int(d / gap) {
+		p.keys++
+		e := bus.Envelope{Key: fmt.Sprint(p.keys % 50), OnDone: func(r bus.Result) {
+			if r.End == bus.Completed {
+				done.Add(1)
+			}
+		}}
+		e.SetDeadline(time.Now().Add(2 * time.Second))
+		if _ = p.stage.TryPublish(&e); (i+1)%burst == 0 {
+			time.Sleep(time.Duration(burst) * gap)
+		}
+	}
+	return float64(done.Load()) / float64(d/gap)
+}
+
+func TestSheddersGetOverIncidents(t *testing.T) {
+	const moment = 10 * time.Second
+	hang := func(p *patient, calls int32, d time.Duration) {
+		p.hang.Store(calls)
+		p.offer(d, 1)
+	}
+	for _, tc := range []struct {
+		name     string
+		order    bus.Order
+		shards   int
+		cold     bool
+		incident func(*patient)
+	}{
+		{name: "all calls hang for an hour", incident: func(p *patient) {
+			hang(p, 8, moment)
+			time.Sleep(time.Hour)
+			p.gate.Open()
+		}},
+		{name: "the first calls hang", cold: true, incident: func(p *patient) {
+			hang(p, 8, time.Minute)
+			p.gate.Open()
+			p.offer(2*moment, 1)
+		}},
+		{name: "one call comes back after a minute", incident: func(p *patient) {
+			hang(p, 1, time.Minute)
+			p.gate.Open()
+		}},
+		{name: "one call of an outage never comes back", incident: func(p *patient) {
+			p.slow.Store(true)
+			hang(p, 1, time.Minute)
+			p.slow.Store(false)
+			p.offer(2*moment, 1)
+		}},
+		{name: "one key is stuck", order: bus.ByKey, incident: func(p *patient) { hang(p, 1, 3*time.Minute) }},
+		{name: "one key is stuck on a shard", order: bus.ByKey, shards: 2, incident: func(p *patient) { hang(p, 1, 3*time.Minute) }},
+		{name: "the first calls fail at once", cold: true, incident: func(p *patient) {
+			p.fail.Store(true)
+			p.offer(time.Minute, 1)
+			p.fail.Store(false)
+			p.offer(moment, 1)
+		}},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			bustest.Run(t, bus.Config{Shards: tc.shards}, func(t *testing.T, b *bus.Bus) {
+				p := newPatient(t, b, tc.order)
+				defer p.gate.Open()
+				if !tc.cold {
+					p.offer(moment, 1)
+				}
+				tc.incident(p)
+				require.Greater(t, p.offer(moment, 1), 0.95)
+				require.Greater(t, p.offer(moment, 25), 0.95, "in bursts")
+				require.Less(t, bustest.RequireBalanced(t, b).Stages[0].Depth, 140, "what waits for a stuck key is bounded")
+			})
+		})
+	}
+}
