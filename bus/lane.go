@@ -356,6 +356,9 @@ func (l *lane) appendLocked(e *Envelope, now int64) {
 
 // claimLane makes ex's claim from the first lane that has something to start.
 func (s *Stage) claimLane(ex *executor, limit int, force bool) bool {
+	if s.sortsLanes() {
+		return false // it would overtake what has gone from the lane to the queue
+	}
 	for s.mu.ready.n > 0 && !s.mu.stalled {
 		l := s.mu.ready.pop()
 		if l.full.Len() == 0 {
