@@ -428,9 +428,8 @@ func (s *Stage) unlockAndStartAfter(permit permitSet, inline bool) (then *execut
 	if permit != (permitSet{}) {
 		grants = s.handBackSetLocked(permit, grants)
 	}
-	if s.mu.waiters.n > 0 || s.mu.room != nil {
-		s.serveWaitingLocked()
-	}
+	s.feedIdleLocked()
+	s.serveWaitingLocked()
 	if s.whole != nil {
 		s.noteLoadLocked()
 		s.shareRoomLocked()

@@ -252,8 +252,8 @@ func (s *Stage) enterCopies(g *group, sub int, c *chunk) *chunk {
 	// group.
 	from, subscription := g.stage, g.subs[sub]
 	lag := subscription.lag
-	if lag != LagWait && s.roomForCopies() < c.N {
-		s.searchForCopiesLocked()
+	if s.roomForCopies() < c.N {
+		s.searchForCopiesLocked(lag)
 	}
 	if m.closed {
 		s.mu.Unlock()
@@ -304,9 +304,9 @@ func (s *Stage) roomForCopies() int { return int(s.free.Load() - s.beyond.Load()
 
 // searchForCopiesLocked lets everybody give back what he holds and does not use, before
 // a copy is taken for one that finds no room. It may release s.mu meanwhile.
-func (s *Stage) searchForCopiesLocked() {
+func (s *Stage) searchForCopiesLocked(lag Lag) {
 	s.helpLocked()
-	if s.whole != nil {
+	if s.whole != nil && lag != LagWait { // else siblings tell of room
 		s.mu.Unlock()
 		s.callBack()
 		s.mu.Lock()

@@ -300,6 +300,14 @@ func (s *Stage) feedArrivalsLocked() {
 	}
 }
 
+// feedIdleLocked is feedArrivalsLocked where no executor will give a place back: those that
+// producers hold and do not use come back by ways that serve nobody.
+func (s *Stage) feedIdleLocked() {
+	if s.mu.active == 0 && s.mu.arrivals.Len() > 0 && s.hopRoom() > 0 {
+		s.feedArrivalsLocked()
+	}
+}
+
 // enterArrivalLocked lets the first parked hop enter; there is a place for it.
 func (s *Stage) enterArrivalLocked() {
 	m := &s.mu
@@ -362,7 +370,9 @@ func (s *Stage) unparked(n note) (more []note) {
 		more, s.mu.notes = s.mu.notes, nil
 	}
 	s.unlockAndStart()
-	s.bus.settled()
+	if n.n > 0 { // else the end of the bus, which looks again then, would cause the next note
+		s.bus.settled()
+	}
 	return more
 }
 

@@ -263,7 +263,9 @@ func (m *mix) leave() {
 	}
 	t := m.topics[m.rnd.IntN(len(m.topics))]
 	if names := t.Subscribers(); len(names) > 0 && m.chance(50) {
-		require.NoError(m.t, t.Unsubscribe(names[m.rnd.IntN(len(names))]))
+		if err := t.Unsubscribe(names[m.rnd.IntN(len(names))]); !m.has(withLag) || !errors.Is(err, bus.ErrNoStage) { // detached meanwhile
+			require.NoError(m.t, err)
+		}
 		return
 	}
 	m.join(t)

@@ -60,6 +60,7 @@ const (
 	withCancels
 	withBlocking // Blocking and Spread
 	withSmall    // capacities of a few places
+	withQuick    // handlers that are measured in nanoseconds
 	allTraits    = 1<<iota - 1
 )
 
@@ -497,6 +498,9 @@ func (m *mix) account() {
 		require.Equal(m.t, ends[bus.Abandoned], st.Abandoned, "abandoned")
 	}
 	for i, n := range st.Refused {
+		if reason.Reason(i) == reason.Closed && !m.bubble && m.books.cutting() {
+			continue // abandoned handlers may still be publishing
+		}
 		require.EqualValues(m.t, m.books.refused[i], n, "refused for %v", reason.Reason(i))
 	}
 	require.Zero(m.t, st.Pending)
@@ -547,6 +551,18 @@ func (m *mix) run(steps int) {
 		m.step()
 	}
 	m.finish()
+}
+
+// These runs have shown faults, each in some of its schedules: a Close that never
+// returned, copies that waited at an empty stage, an assertion that was wrong.
+func TestMixAgain(t *testing.T) {
+	rounds := 6
+	if underRace {
+		rounds = 1
+	}
+	for _, seed := range slices.Repeat([]uint64{1003, 1573, 891}, rounds) {
+		synctest.Test(t, func(t *testing.T) { newMix(t, seed, true, allTraits).run(250) })
+	}
 }
 
 // TestMix lets all features of the bus meet in random graphs under random

@@ -22,6 +22,9 @@ func (m *mix) handler(st *mixStage) bus.Handler {
 		defer func() { // also after a panic
 			c.end(acked, e.Slip.Stages())
 		}()
+		if m.has(withQuick) {
+			m.wait(quickCall)
+		}
 		err = m.work(ctx, c, e)
 		acked = err == nil
 		return err
