@@ -145,8 +145,8 @@ func (w *loopWatch) judge(now, limit int64) bool {
 	}
 	if start == 0 || ex != w.by || seq != w.seen || word != w.word {
 		w.by, w.seen, w.word, w.since = ex, seq, word, now
-		if claimCur(word) <= claimSettled(word)+1 {
-			w.since = start // it is the first of its claim
+		if claimCur(word) == claimSettled(word)+1 {
+			w.since = start // the first of its claim is in the handler
 		}
 		w.behind.Store(nil)
 	}
