@@ -374,7 +374,9 @@ func TestJournalThatTakesLong(t *testing.T) {
 		synctest.Wait()
 		close(writing)
 		require.ErrorIs(t, <-first, bus.ErrClosed, "the bus was closed meanwhile")
-		require.ErrorIs(t, <-closed, bus.ErrNotDrained)
+		err := <-closed
+		require.ErrorIs(t, err, bus.ErrNotDrained)
+		require.ErrorContains(t, err, "1 publishes in a journal that has not returned")
 		require.Equal(t, []string{"accept s 1", "refuse s 1"}, l.said())
 		st := bustest.RequireBalanced(t, b)
 		require.Zero(t, st.Accepted)

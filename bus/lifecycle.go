@@ -74,6 +74,7 @@ type Report struct {
 	Took time.Duration
 
 	calling bool // a callback had not returned
+	writing int  // publishes that waited for the journal; they are refused
 }
 
 // AbandonedInfo is an envelope that was given up.
@@ -127,21 +128,22 @@ func (r Report) sum() string {
 	var parts []string
 	if n := r.Stats.Abandoned; n > 0 {
 		parts = append(parts, fmt.Sprintf("%d abandoned", n))
+	} else if n := r.Stats.Copies.Abandoned; n > 0 {
+		parts = append(parts, fmt.Sprintf("%d copies abandoned", n))
 	}
 	if n := len(r.Stuck); n > 0 {
 		parts = append(parts, fmt.Sprintf("%d stuck", n))
 	}
-	parts = append(parts, r.untold()...)
-	if len(parts) == 0 {
-		return "its time was over just before the last work ended"
-	}
-	return strings.Join(parts, ", ")
+	return strings.Join(append(parts, r.untold()...), ", ")
 }
 
 // untold says who had not been told, or had not returned.
 func (r Report) untold() (parts []string) {
 	if n := r.Stats.Pending; n > 0 {
 		parts = append(parts, fmt.Sprintf("%d still held by a journal or a ClonePayload that has not returned", n))
+	}
+	if r.writing > 0 {
+		parts = append(parts, fmt.Sprintf("%d publishes in a journal that has not returned", r.writing))
 	}
 	if r.Callbacks > 0 {
 		parts = append(parts, fmt.Sprintf("%d callbacks left", r.Callbacks))
@@ -183,8 +185,8 @@ func (b *Bus) Shutdown(ctx context.Context) (Report, error) {
 	began := b.clock.Now()
 	b.refuseWaiters()
 	b.fireState(StateInfo{State: "draining"})
-	drained := b.drain(ctx)
-	b.conclude(ctx, began, drained)
+	b.drain(ctx)
+	b.conclude(ctx, began)
 	return b.lastReport()
 }
 
@@ -242,25 +244,20 @@ func (b *Bus) cut() {
 }
 
 // drain waits until nothing is pending, or until ctx or hope ends.
-func (b *Bus) drain(ctx context.Context) bool {
+func (b *Bus) drain(ctx context.Context) {
 	for !faults.On(faults.DrainGivesUp) {
 		pending, hopeless := b.pendingNow(ctx)
-		if pending == 0 && b.toldAll() {
-			return true
-		}
-		if hopeless {
-			return false
+		if hopeless || (pending == 0 && b.toldAll()) {
+			return
 		}
 		select {
 		case <-b.wake:
 		case <-ctx.Done():
-			pending, _ = b.pendingNow(ctx)
-			return pending == 0 && b.toldAll()
+			return
 		case <-b.cutNow:
-			return false
+			return
 		}
 	}
-	return false
 }
 
 // toldAll says whether the journal, the hooks and the callbacks have been told
@@ -310,7 +307,7 @@ func (b *Bus) pendingNow(ctx context.Context) (pending int, hopeless bool) {
 }
 
 // conclude abandons what is left and writes the report.
-func (b *Bus) conclude(ctx context.Context, began int64, drained bool) {
+func (b *Bus) conclude(ctx context.Context, began int64) {
 	r := &Report{}
 	b.phase.Store(stateClosed)
 	for _, s := range b.stagesNow() {
@@ -325,15 +322,29 @@ func (b *Bus) conclude(ctx context.Context, began int64, drained bool) {
 	toldAll := b.callbacks.wait(ctx, b.cutNow)
 	r.Callbacks, r.calling = b.callbacks.pending(), !toldAll
 	r.Untold = max(0, int(b.untold.Load())) + b.drops.left()
+	r.writing = b.inJournal()
 	r.Took = time.Duration(b.clock.Now() - began)
 	b.ReadStats(&r.Stats)
-	r.Drained = drained && toldAll && r.Untold == 0 && len(r.Stuck) == 0 && len(r.Abandoned) == 0
+	r.Drained = r.sum() == "" // also if the last work has ended only after ctx
 	b.mu.Lock()
 	b.mu.report = r
 	close(b.mu.ending)
 	b.mu.Unlock()
 	b.changes.flush()
 	b.fireState(StateInfo{State: "closed", Why: r.left()})
+}
+
+// inJournal counts the publishes that wait for the journal.
+func (b *Bus) inJournal() (n int) {
+	if b.cfg.Journal == nil {
+		return 0
+	}
+	for _, s := range b.stagesNow() {
+		s.mu.Lock()
+		n += s.mu.journaled
+		s.mu.Unlock()
+	}
+	return n
 }
 
 // settleTime bounds how long the end waits for what moves at that moment; only

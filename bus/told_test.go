@@ -158,3 +158,18 @@ func consumeLikeHandler(s *bus.Stage, h bus.Handler) {
 		_ = l.Ack()
 	}
 }
+
+// A caller has its Result a moment before the bus has noted that it was told.
+func TestCloseIsNoErrorIfAllHasEndedMeanwhile(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBus(t, bus.Config{Hooks: bus.Hooks{DeadLetter: func(bus.LetterInfo) { time.Sleep(time.Millisecond) }}})
+		s := addStage(t, b, "work", bus.StageConfig{}, func(context.Context, *bus.Envelope) error {
+			return errors.New("failed")
+		})
+		bustest.Start(t, b)
+		require.NoError(t, s.Publish(t.Context(), &bus.Envelope{}))
+		synctest.Wait()
+		require.NoError(t, b.Close())
+		require.EqualValues(t, 1, finish(t, b).Stats.DeadLettered)
+	})
+}

@@ -341,7 +341,7 @@ func TestScrapesAtOnceWhileTheBusWorks(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	require.NoError(t, b.Close())
+	bustest.Drain(t, b)
 }
 
 func TestHandlerIsReadOnly(t *testing.T) {
