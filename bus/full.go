@@ -357,6 +357,9 @@ func (s *Stage) releaseLocked(n int) {
 	}
 	s.free.Add(int64(n))
 	s.feedArrivalsLocked()
+	if s.whole != nil {
+		s.yieldLocked()
+	}
 	if s.mu.waiters.n > 0 && s.worthWakingLocked() {
 		s.feedWaitersLocked()
 	}

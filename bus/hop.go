@@ -24,6 +24,7 @@ const forever = math.MaxInt64
 type note struct {
 	up, to *Stage
 	n      int
+	places int  // up is a sibling of to, which sends it so many
 	copies bool // they are copies of a pub/sub stage, not its own hops
 	lend   bool // up is a sibling of to, which has places to lend
 	fit    bool // no up: the windows of to and its siblings are to be fitted, see fitWindows
@@ -327,8 +328,8 @@ func (s *Stage) enterArrivalLocked() {
 // or, with 0, that there is room for more.
 func (s *Stage) noteLocked(up *Stage, n int, copies bool) {
 	for i := range s.mu.notes {
-		if s.mu.notes[i].up == up && s.mu.notes[i].copies == copies {
-			s.mu.notes[i].n += n
+		if o := &s.mu.notes[i]; o.up == up && o.copies == copies && o.places == 0 && !o.lend {
+			o.n += n
 			return
 		}
 	}
@@ -353,6 +354,8 @@ func tell(notes []note) {
 func (s *Stage) unparked(n note) (more []note) {
 	s.mu.Lock()
 	switch {
+	case n.places > 0:
+		s.receiveLocked(n.places)
 	case n.lend:
 		s.mu.told = true
 	case n.n == 0:

@@ -35,7 +35,7 @@ func (s *Stage) borrowUpTo(n int, above int64) (got int) {
 			at = 0
 		}
 		if o := all[at]; o != s && o.free.Load() > 0 && o.lent.Load() <= above {
-			k := o.takeLeaving(o.beyond.Load(), 1, n-got)
+			k := o.takeLeaving(o.kept(), 1, n-got)
 			o.lent.Add(-int64(k))
 			got += k
 		}

@@ -42,6 +42,9 @@ func (ex *executor) goOnLocked(now int64) (served *waiter, ok bool) {
 	s.noteHotLocked(ex.solo)
 	ex.claim.Store(claimOf(0, 0, 1))
 	s.free.Add(1)
+	if s.whole != nil {
+		s.yieldLocked()
+	}
 	if m.waiters.n > 0 && s.worthWakingLocked() {
 		served = s.admitWaitersLocked()
 	}
@@ -114,7 +117,7 @@ func (s *Stage) unlockBusy() {
 	if m.waiters.n > 0 {
 		quiet = s.mayWaitLocked()
 	}
-	if !most || !quiet || m.room != nil || invariant.Enabled {
+	if !most || !quiet || m.room != nil || len(m.notes) > 0 || invariant.Enabled {
 		s.unlockAndStart()
 		return
 	}

@@ -147,6 +147,7 @@ type stageMu struct {
 	looping     bool  // one of them has the shard's permit
 	lined       bool  // waits for a permit for one more
 	told        bool  // of a part: a sibling has places to lend
+	given       bool  // the places that are being released come from a sibling
 	watched     int32 // of those at work: whose claim keeps more than the envelope in the handler
 	executed    int   // executors inside a claim
 	claimed     int   // unstarted envelopes in claims of more than one

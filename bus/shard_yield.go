@@ -1,0 +1,75 @@
+package bus
+
+// A part borrows places that are free, and serves those who wait there before it has any
+// free itself. So one busy key or producer would come to have all places, and keep them
+// for as long as it has more to publish. Hence places that come back go to a sibling first,
+// if somebody waits there and it has far fewer.
+
+// usable is how many places of the part are for publishes, whether in use or not. It
+// needs no lock.
+func (s *Stage) usable() int {
+	c := s.info.Load()
+	if c.Full == Credit {
+		return int(s.most.Load()) + int(s.lent.Load())
+	}
+	return c.Capacity + int(s.lent.Load())
+}
+
+// poorer returns the sibling with the fewest places among those that starve, if it has
+// less than half as many as s, and how many would make them even. Of equals it is the next
+// one, so that places go round where there are fewer than parts.
+func (s *Stage) poorer() (to *Stage, n int) {
+	if s.whole.hungry.Load() == 0 {
+		return nil, 0
+	}
+	own := s.usable()
+	least := (own + 1) / 2
+	at, all := s.home.index, s.whole.parts()
+	for range all {
+		if at++; at >= len(all) {
+			at = 0
+		}
+		if o := all[at]; o != s && o.starves.Load() {
+			if has := o.usable(); has < least {
+				to, least = o, has
+			}
+		}
+	}
+	return to, max(1, (own-least)/2)
+}
+
+// yieldLocked sends free places to such a sibling. On their way they are in use there,
+// like those that an executor has reserved: free ones would be borrowed back at once.
+func (s *Stage) yieldLocked() {
+	to, n := s.poorer()
+	if to == nil || s.mu.given {
+		return
+	}
+	s.sendLocked(to, s.takeLeaving(s.mu.shut, 1, n))
+}
+
+// sendLocked hands n places that were taken here over to a sibling.
+func (s *Stage) sendLocked(to *Stage, n int) {
+	if n > 0 {
+		s.lent.Add(-int64(n))
+		to.lent.Add(int64(n))
+		s.mu.notes = append(s.mu.notes, note{up: to, to: s, places: n})
+	}
+}
+
+// receiveLocked takes places that a sibling has sent. They are not passed on in turn, or
+// the last one could go round without serving anybody.
+func (s *Stage) receiveLocked(n int) {
+	s.mu.given = true
+	s.releaseAsideLocked(n)
+	s.mu.given = false
+}
+
+// kept is how many of its free places a part does not lend: those outside its window and,
+// while it starves, those for hops, which it has to have before a publish gets one.
+func (s *Stage) kept() int64 {
+	if most := s.most.Load(); most > 0 && s.starves.Load() {
+		return max(s.beyond.Load(), int64(s.info.Load().Capacity)-int64(most))
+	}
+	return s.beyond.Load()
+}
