@@ -113,13 +113,13 @@ func TestShedderIsToldTheLoad(t *testing.T) {
 		time.Sleep(time.Second)
 		gate.Open()
 		synctest.Wait()
-		n, last := 0, shedder.Done{}
-		for _, d := range a.done {
+		n, left := 0, 4
+		for _, d := range a.done { // of two executors, in any order
 			n += d.N
-			last = d
+			left = min(left, d.Waiting)
 		}
 		require.Equal(t, 4, n)
-		require.Zero(t, last.Waiting)
+		require.Zero(t, left)
 		require.GreaterOrEqual(t, a.done[0].Service, time.Second)
 		require.NoError(t, s.TryPublish(&bus.Envelope{}))
 		require.Zero(t, a.asks[5].Deadline)
