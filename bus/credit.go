@@ -20,7 +20,7 @@ import (
 type desk struct {
 	stage     *Stage
 	ledger    *credit.Ledger
-	sizer     *credit.Sizer
+	sizer     *sizer
 	window    int               // in force
 	plain     []*account        // of publishes without a Producer, one a class
 	accounts  []*account        // all that have an entry in the ledger
@@ -48,7 +48,7 @@ func newDesk(s *Stage) *desk {
 	d.ledger = made(credit.NewLedger(credit.Config{
 		Exclusive: c.Credit.Exclusive, Lease: c.Credit.Lease, Classes: classes,
 	}))
-	d.sizer = made(credit.NewSizer(credit.SizerConfig{TargetFactor: c.Credit.TargetFactor}))
+	d.sizer = newSizer(&c.Credit)
 	for i := range max(1, len(classes)) {
 		a := newAccount(s)
 		a.class, a.plain = i, true

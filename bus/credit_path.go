@@ -338,5 +338,5 @@ func (s *Stage) reserveForHopsLocked(window int) int {
 	if len(d.ring) > 0 {
 		sum = max(sum, window/4*3)
 	}
-	return max(0, min(sum, window-s.bus.handlersAtMost(c.Concurrency)))
+	return max(0, min(sum, window-s.shareOfLocked(s.workersLocked())))
 }

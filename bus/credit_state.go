@@ -76,8 +76,10 @@ func (s *Stage) ReadCredit(dst *CreditState) {
 	dst.Free = max(0, free-int(s.beyond.Load()))
 	dst.Waiting = m.waiters.n
 	dst.Blocked = d.blocked
-	state := d.sizer.State()
-	dst.Target, dst.Drain = state.Target, state.Rate
+	if !s.pooledLocked() || s.leads() {
+		state := s.sizerLocked().state()
+		dst.Target, dst.Drain = state.Target, state.Rate
+	}
 	dst.Note = s.clampNoteLocked()
 }
 

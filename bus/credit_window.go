@@ -108,8 +108,8 @@ func (s *Stage) tuneCreditLocked() {
 			s.bus.timers.remove(d.lapsing)
 			d.lapsing = s.bus.timers.push(s.bus.clock.Now(), (*lapse)(d))
 		}
-		_ = m.desk.sizer.Tune(credit.SizerConfig{TargetFactor: c.TargetFactor}) // validated
 	}
+	s.sizerLocked().tune(&m.cfg.Credit)
 	s.setWindowLocked()
 }
 
@@ -157,7 +157,7 @@ func (s *Stage) setWindowLocked() {
 	case CreditNone:
 		asked = 0
 	case 0:
-		asked = max(d.sizer.Window(s.bus.handlersAtMost(c.Concurrency), c.Capacity), min(s.claimsRoomLocked(), c.Capacity))
+		asked = s.adaptiveWindowLocked()
 		usual := asked
 		asked = max(asked, s.stretchLocked(asked))
 		d.stretched = asked > usual
@@ -203,8 +203,8 @@ func (s *Stage) setWindowLocked() {
 // full claims: one for each of its handlers, and as many that wait as are worked off
 // in the target, two to eight. In a smaller one claims are small; each then takes long
 // for what it brings, by which the stage looks slow, and the window would stay small.
-func (s *Stage) claimsRoomLocked() int {
-	c, st := &s.mu.cfg, s.mu.desk.sizer.State()
+func (s *Stage) claimsRoomLocked(st *credit.SizerState) int {
+	c := &s.mu.cfg
 	if !st.Warm || st.Service >= slowHandler {
 		return 0
 	}
@@ -213,7 +213,7 @@ func (s *Stage) claimsRoomLocked() int {
 		lot = min(c.Batch, lot)
 	}
 	wait := int(st.Target / (max(1, st.Service) * time.Duration(lot)))
-	return (min(s.bus.handlersAtMost(c.Concurrency), mostClaims) + min(max(wait, 2), mostClaims)) * lot
+	return (min(s.workersLocked(), mostClaims) + min(max(wait, 2), mostClaims)) * lot
 }
 
 // mostClaims bounds how many claims of fast handlers, and how many that wait, a window
@@ -285,43 +285,6 @@ func (s *Stage) refuseAboveLocked(most int) {
 			w.ready <- reason.NoCredit
 		}
 		w = next
-	}
-}
-
-// tellEvery is how often the sizer of a stage of fast handlers is told at most:
-// it costs as much as some of them.
-const tellEvery = 200 * time.Microsecond
-
-// sizeWindowLocked tells the sizer what ex's claim has done.
-func (s *Stage) sizeWindowLocked(ex *executor, now int64) {
-	m := &s.mu
-	d := m.desk
-	if faults.On(faults.CreditFailKeeps) && ex.tally.failed > 0 {
-		s.free.Add(-1)
-	}
-	n := int(ex.tally.delivered)
-	took := time.Duration(max(0, now-ex.start))
-	t := &ex.sized // its own: what producers read of the desk stays in their caches
-	t.N += n
-	t.Service += took
-	t.Squares += float64(took) * float64(took/time.Duration(n))
-	if since := time.Duration(now) - t.Now; !s.slow.Load() && since >= 0 && since < tellEvery {
-		return
-	}
-	t.Now, t.Waiting, t.Workers = time.Duration(now), s.startableLocked(), s.bus.handlersAtMost(m.cfg.Concurrency)
-	d.sizer.Ended(*t)
-	t.N, t.Service, t.Squares = 0, 0, 0
-	if m.cfg.Credit.Window == 0 || d.edgesMade != s.bus.edgesMade.Load() {
-		s.setWindowLocked()
-	}
-}
-
-// starvedLocked tells the sizer of an executor that found nothing to do although
-// producers wait for credits.
-func (s *Stage) starvedLocked(now int64) {
-	if m := &s.mu; m.waiters.n > 0 && m.cfg.Credit.Window == 0 && s.startableLocked() == 0 {
-		m.desk.sizer.Starved(time.Duration(now))
-		s.setWindowLocked()
 	}
 }
 

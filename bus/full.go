@@ -351,9 +351,11 @@ func (s *Stage) releaseLocked(n int) {
 			return // else a hop may have the place above capacity now
 		}
 	}
-	if n > 0 && s.mu.escape {
-		s.mu.escape = false
-		n--
+	if s.mu.escape {
+		if n -= s.shrinkByLocked(n); n > 0 {
+			s.mu.escape = false
+			n--
+		}
 	}
 	s.free.Add(int64(n))
 	s.feedArrivalsLocked()

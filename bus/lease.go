@@ -153,6 +153,9 @@ func (s *Stage) settleLeaseLocked(l *Lease, e Envelope, err error, o outcome) bo
 	m.svc.Add(now-l.start, 1)
 	m.pace.add(time.Duration(now-l.start), now)
 	m.total.Add(now-l.given.entered, 1)
+	if m.desk != nil {
+		s.sizeByLeaseLocked(l, now, err)
+	}
 	if l.cancel != nil {
 		defer l.cancel(l.overBecause(err))
 	}

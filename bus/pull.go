@@ -14,7 +14,8 @@ type pullState struct {
 	claimer *executor // makes the claims; never runs
 	out     map[uint64]*Lease
 	waiting receiverList
-	most    int // that was ever out at once
+
+	consumers consumers // of a whole: those of all parts
 
 	// Of a whole, whose parts share MaxOutstanding; used without its lock.
 	held  atomic.Int32  // deliveries that are out
@@ -295,7 +296,7 @@ func (s *Stage) leaseLocked(ctx context.Context, now int64, expired *[]Envelope)
 	m.count.delivered++
 	m.pull.out[l.given.id] = l
 	m.maxInFlight = max(m.maxInFlight, len(m.pull.out))
-	m.pull.most = max(m.pull.most, len(m.pull.out))
+	s.countConsumersLocked()
 	s.armLeaseLocked(l, m.cfg.Lease, now)
 	return l
 }

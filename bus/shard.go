@@ -52,7 +52,7 @@ func (b *Bus) split(s *Stage, c StageConfig) error {
 	if l == nil {
 		return nil
 	}
-	s.limits.kind = ofWhole
+	s.limits.kind, s.sizer = ofWhole, newSizer(&c.Credit)
 	place := placeFor(s.index, &c, l)
 	for i := range l.Shards() {
 		part, err := b.newPart(s, place, &c, i)

@@ -17,6 +17,22 @@ func (s *Stage) fetchShut() {
 	}
 }
 
+// repayLocked is fetchShut by who has borrowed them: while producers wait there, none is
+// ever free to be fetched. It gives those outside its own window, and grants nothing until
+// as many have come back.
+func (s *Stage) repayLocked() {
+	for _, o := range s.whole.parts() {
+		borrowed := int(s.lent.Load())
+		if borrowed <= 0 {
+			return
+		}
+		if need := int(o.beyond.Load()-o.lent.Load()) - o.info.Load().Capacity; need > 0 && o != s {
+			s.mu.desk.tellLocked() // what was granted from the window that there was
+			s.sendLocked(o, s.takePlaces(min(need, borrowed)))
+		}
+	}
+}
+
 // refuseTooMany answers those who wait, at any part, for more credits than all parts can
 // grant now that the settings have changed.
 func (s *Stage) refuseTooMany() {

@@ -232,18 +232,25 @@ func (s *Stage) loadLocked() shedder.Load {
 		s.sortLanesLocked() // what is on its way in waits as well
 	}
 	l := shedder.Load{
-		Waiting: s.startableLocked(), Busy: m.executed, Concurrency: s.bus.handlersAtMost(m.cfg.Concurrency),
+		Waiting: s.startableLocked(), Busy: m.executed, Concurrency: s.workersLocked(),
 		Capacity: m.cfg.Capacity, Held: !s.runnableLocked(),
 	}
 	if s.whole != nil {
 		s.addSiblings(&l)
 	}
 	if m.pull != nil {
-		// How many consume at once is not known: as many as ever did.
-		l.Busy, l.Concurrency = len(m.pull.out), max(1, m.pull.most)
+		l.Busy, l.Concurrency = s.outstandingLocked(), s.workersLocked()
 	}
 	l.Ahead = l.Waiting
 	return l
+}
+
+// workersLocked is how many envelopes handlers or consumers can have at once.
+func (s *Stage) workersLocked() int {
+	if s.mu.pull != nil {
+		return max(1, min(int(s.consumers().n.Load()), s.mu.cfg.MaxOutstanding))
+	}
+	return s.bus.handlersAtMost(s.mu.cfg.Concurrency)
 }
 
 // handlersAtMost is how many of n handlers the bus lets run at once.

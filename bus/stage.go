@@ -125,7 +125,9 @@ type Stage struct {
 	// feed is until when, by the bus's clock, a processor has its run of publishes here.
 	feed atomic.Int64
 
-	_ [72]byte
+	sizer *sizer // of a whole: what its parts know together of their windows
+
+	_ [64]byte
 
 	// free is the number of free places: the capacity less what holds a token.
 	// Taken by anyone; given back with mu held, so that those who wait come

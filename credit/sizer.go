@@ -76,6 +76,7 @@ type Sizer struct {
 type Sample struct {
 	Now     time.Duration
 	N       int           // units that ended
+	Failed  int           // of them; what fails at once is not taken for the usual
 	Service time.Duration // their service times, the sum
 	Squares float64       // and the sum of their squares, in ns²
 	Waiting int           // what waits to be started
@@ -136,7 +137,11 @@ func (s *Sizer) Ended(d Sample) {
 		most = drain.Outlier * (float64(d.N) + w) / s.rate
 	}
 	d.believe(s.service.Mean())
-	s.service.Add(d.N, float64(d.Service), d.Squares, max(drain.ServiceWindow*w, drain.ServiceFloor))
+	if span := max(drain.ServiceWindow*w, drain.ServiceFloor); d.Failed >= d.N {
+		s.service.AddFailed(d.N, float64(d.Service), d.Squares, span)
+	} else {
+		s.service.Add(d.N, float64(d.Service), d.Squares, span)
+	}
 	s.leaving.Add(d.Now, d.N, d.Waiting, s.departures(), most)
 	was := s.rate
 	s.rate = s.drain()

@@ -1,0 +1,178 @@
+package bus
+
+import (
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/sedabus/seda/credit"
+	faults "github.com/sedabus/seda/internal/fault"
+)
+
+// An adaptive window is for the workers that take work from it. In sharded mode a part with
+// a handler of its own has a sizer of its own. Parts that share their handlers or consumers
+// share one, and each has its part of that window.
+
+// sizer is a credit.Sizer that several parts may use. Its lock is a leaf.
+type sizer struct {
+	mu struct {
+		sync.Mutex
+		*credit.Sizer
+	}
+	usual atomic.Int64 // of a whole: about the smallest window that a part has found for itself; 0 is none
+}
+
+func newSizer(c *CreditConfig) *sizer {
+	z := &sizer{}
+	z.mu.Sizer = made(credit.NewSizer(credit.SizerConfig{TargetFactor: c.TargetFactor}))
+	return z
+}
+
+func (z *sizer) tune(c *CreditConfig) {
+	z.mu.Lock()
+	defer z.mu.Unlock()
+	_ = z.mu.Tune(credit.SizerConfig{TargetFactor: c.TargetFactor}) // validated
+}
+
+func (z *sizer) state() credit.SizerState {
+	z.mu.Lock()
+	defer z.mu.Unlock()
+	return z.mu.State()
+}
+
+// pooledLocked says whether s is a part that shares its workers with its siblings.
+func (s *Stage) pooledLocked() bool {
+	c := &s.mu.cfg
+	return s.whole != nil && c.Delivery != PubSub && (c.Pull || c.Concurrency > 1)
+}
+
+func (s *Stage) sizerLocked() *sizer {
+	if s.pooledLocked() {
+		return s.whole.sizer
+	}
+	return s.mu.desk.sizer
+}
+
+// shareOfLocked is what falls to s of a number that is for all who share its workers,
+// rounded up.
+func (s *Stage) shareOfLocked(n int) int {
+	if !s.pooledLocked() {
+		return n
+	}
+	homes := s.whole.place.Load().homes
+	return (n + homes - 1) / homes
+}
+
+// adaptiveWindowLocked is the window that keeps the workers busy and the wait at its target.
+func (s *Stage) adaptiveWindowLocked() int {
+	z := s.sizerLocked()
+	z.mu.Lock()
+	window, st := z.mu.Window(s.workersLocked(), maxCapacity), z.mu.State()
+	z.mu.Unlock()
+	switch {
+	case s.pooledLocked():
+		window = s.shareOfLocked(window)
+	case s.whole != nil:
+		window = s.likeSiblingsLocked(window, st.Warm)
+	}
+	return min(max(window, s.claimsRoomLocked(&st)), s.mu.cfg.Capacity)
+}
+
+// likeSiblingsLocked lets a part that has had too little work to know its window go by one
+// that does: it would else lend its large first window to those that have work.
+func (s *Stage) likeSiblingsLocked(window int, warm bool) int {
+	usual := &s.whole.sizer.usual
+	known := int(usual.Load())
+	if !warm && known > 0 {
+		return min(window, known)
+	}
+	if warm && (known == 0 || 2*window <= known) {
+		usual.Store(int64(window))
+		s.fitLaterLocked()
+	}
+	return window
+}
+
+// followSizerLocked puts into force what the sizer has just learnt, also in the parts that
+// share it.
+func (s *Stage) followSizerLocked() {
+	was := s.mu.desk.window
+	s.setWindowLocked()
+	if s.mu.desk.window != was && s.pooledLocked() {
+		s.fitLaterLocked()
+	}
+}
+
+// tellEvery is how often the sizer of a stage of fast handlers is told at most:
+// it costs as much as some of them.
+const tellEvery = 200 * time.Microsecond
+
+// sizeWindowLocked tells the sizer what ex's claim has done.
+func (s *Stage) sizeWindowLocked(ex *executor, now int64) {
+	if faults.On(faults.CreditFailKeeps) && ex.tally.failed > 0 {
+		s.free.Add(-1)
+	}
+	n := int(ex.tally.delivered)
+	took := time.Duration(max(0, now-ex.start))
+	t := &ex.sized // its own: what producers read of the desk stays in their caches
+	t.N += n
+	t.Failed += int(ex.tally.failed)
+	t.Service += took
+	t.Squares += float64(took) * float64(took/time.Duration(n))
+	if since := time.Duration(now) - t.Now; !s.slow.Load() && since >= 0 && since < tellEvery {
+		return
+	}
+	t.Now = time.Duration(now)
+	s.tellSizerLocked(t)
+	*t = credit.Sample{Now: t.Now}
+}
+
+// sizeByLeaseLocked is sizeWindowLocked for a pull consumer's delivery.
+func (s *Stage) sizeByLeaseLocked(l *Lease, now int64, err error) {
+	took := time.Duration(max(0, now-l.start))
+	t := credit.Sample{Now: time.Duration(now), N: 1, Service: took, Squares: float64(took) * float64(took)}
+	if err != nil {
+		t.Failed = 1
+	}
+	s.tellSizerLocked(&t)
+}
+
+func (s *Stage) tellSizerLocked(t *credit.Sample) {
+	m, z := &s.mu, s.sizerLocked()
+	t.Waiting, t.Workers = s.startableLocked(), s.workersLocked()
+	z.mu.Lock()
+	z.mu.Ended(*t)
+	z.mu.Unlock()
+	if m.cfg.Credit.Window == 0 || m.desk.edgesMade != s.bus.edgesMade.Load() {
+		s.followSizerLocked()
+	}
+	if s.whole != nil {
+		s.repayLocked()
+	}
+}
+
+// starvedLocked tells the sizer of an executor that found nothing to do although
+// producers wait for credits, unless a sibling has work for it.
+func (s *Stage) starvedLocked(now int64) {
+	m := &s.mu
+	if m.waiters.n == 0 || m.cfg.Credit.Window != 0 || s.startableLocked() > 0 || (s.pooledLocked() && s.whole.limits.wanted()) {
+		return
+	}
+	z := s.sizerLocked()
+	z.mu.Lock()
+	z.mu.Starved(time.Duration(now))
+	z.mu.Unlock()
+	s.followSizerLocked()
+}
+
+// shrinkByLocked lets up to n places that come back pay for a window that got smaller, and
+// returns how many did. Else each would be the place above capacity again, for as long
+// as hops wait. A stage that waits for others has to let that one go: they may be a ring.
+func (s *Stage) shrinkByLocked(n int) int {
+	if s.mu.desk == nil || s.mu.parked > 0 || s.queuedLocked() == 0 {
+		return 0
+	}
+	paid := min(int64(n), max(0, s.beyond.Load()-s.free.Load()))
+	s.free.Add(paid)
+	return int(paid)
+}

@@ -1,0 +1,170 @@
+package bus_test
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+)
+
+// fleet is the handlers of a stage, or its consumers, whose number nobody tells it.
+type fleet struct {
+	t     *testing.T
+	stage *bus.Stage
+	stops []context.CancelFunc
+	dice  *rand.Rand
+
+	mu     sync.Mutex
+	done   int
+	waited time.Duration
+}
+
+const fleetService = 100 * time.Millisecond
+
+func (f *fleet) work(e *bus.Envelope) {
+	since, _ := e.Payload.(time.Time)
+	f.mu.Lock()
+	f.done++
+	f.waited += time.Since(since)
+	f.mu.Unlock()
+	time.Sleep(fleetService)
+}
+
+func (f *fleet) resize(n int) {
+	if !f.stage.Config().Pull {
+		require.NoError(f.t, f.stage.Tune(func(c *bus.StageConfig) { c.Concurrency = n }))
+		return
+	}
+	for ; len(f.stops) > n; f.stops = f.stops[1:] {
+		f.stops[0]()
+	}
+	for len(f.stops) < n {
+		ctx, stop := context.WithCancel(f.t.Context())
+		f.stops = append(f.stops, stop)
+		go func() {
+			for l, err := f.stage.Receive(ctx); err == nil; l, err = f.stage.Receive(ctx) {
+				f.work(l.Envelope())
+				_ = l.Ack()
+			}
+		}()
+	}
+}
+
+// offer brings work for so many consumers, at random, for a number of service times. It
+// returns how many were busy and the wait in service times, both on average.
+func (f *fleet) offer(consumers float64, rounds int) (busy, wait float64) {
+	f.mu.Lock()
+	f.done, f.waited = 0, 0
+	f.mu.Unlock()
+	for end := time.Now().Add(time.Duration(rounds) * fleetService); time.Now().Before(end); {
+		_ = f.stage.TryPublish(&bus.Envelope{Payload: time.Now()})
+		time.Sleep(time.Duration(f.dice.ExpFloat64() * float64(fleetService) / consumers))
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return float64(f.done) / float64(rounds), float64(f.waited) / float64(fleetService) / float64(max(1, f.done))
+}
+
+func newFleet(t *testing.T, b *bus.Bus, c bus.StageConfig) *fleet {
+	t.Helper()
+	f := &fleet{t: t, dice: rand.New(rand.NewPCG(1, 2))}
+	var h bus.Handler
+	if !c.Pull {
+		h = func(_ context.Context, e *bus.Envelope) error { f.work(e); return nil }
+	}
+	f.stage = bustest.Stage(t, b, "s", c, h)
+	bustest.Start(t, b)
+	return f
+}
+
+func TestWindowFollowsTheNumberOfWorkers(t *testing.T) {
+	for _, shards := range []int{0, 4} {
+		for _, pull := range []bool{false, true} {
+			t.Run(fmt.Sprint("shards ", shards, " pull ", pull), func(t *testing.T) {
+				bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+					f := newFleet(t, b, bus.StageConfig{Full: bus.Credit, Pull: pull, Blocking: !pull})
+					for _, n := range []int{4, 100, 8} {
+						f.resize(n)
+						f.offer(float64(2*n), 5+600/n)
+						busy, wait := f.offer(float64(2*n), 10)
+						require.InEpsilon(t, n, busy, 0.15, "busy workers")
+						require.Less(t, wait, 4.0, "wait in service times, with %d workers", n)
+					}
+				})
+			})
+		}
+	}
+}
+
+func TestShedderIsToldHowManyConsume(t *testing.T) {
+	for _, shards := range []int{0, 4} {
+		bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+			a := &asked{}
+			f := newFleet(t, b, bus.StageConfig{Pull: true, Capacity: 256, Shedder: shell(t, a)})
+			for _, n := range []int{40, 4} {
+				f.resize(n)
+				f.offer(float64(2*n), 400/n)
+				require.Equal(t, n, a.asks[len(a.asks)-1].Concurrency, "with %d shards", shards)
+			}
+		})
+	}
+}
+
+func TestWindowShrinksWhileItIsInUse(t *testing.T) {
+	for _, shards := range []int{0, 4} {
+		for _, door := range []string{"s", "before"} {
+			for _, windows := range [][2]int{{0, 0}, {200, 16}} {
+				t.Run(fmt.Sprint(shards, door, windows), func(t *testing.T) {
+					bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+						r := newRivals(t, b, bus.StageConfig{Full: bus.Credit, Credit: bus.CreditConfig{Window: windows[0]}}, 10*time.Millisecond)
+						to, e := r.stage, bus.Envelope{}
+						if door != "s" {
+							to, e.Slip = bustest.Stage(t, b, door, bus.StageConfig{Capacity: 16, HopTimeout: time.Hour}, acknowledge), bus.Via("s")
+						}
+						bustest.Start(t, b)
+						defer r.end(t, b)
+						r.start(to, e)
+						r.run(10)
+						require.NoError(t, r.stage.Tune(func(c *bus.StageConfig) { c.Credit.Window = windows[1] }))
+						require.InDelta(t, 400, r.run(400)[0], 2)
+						var st bus.StageStats
+						r.stage.ReadStats(&st)
+						require.Less(t, st.Depth, 24)
+					})
+				})
+			}
+		}
+	}
+}
+
+func TestCallsThatFailAtOnceLeaveTheWindowAsItWas(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Full: bus.Credit, Concurrency: 8}, func(_ context.Context, e *bus.Envelope) error {
+			if e.Payload == "down" {
+				time.Sleep(100 * time.Microsecond)
+				return bus.Discard("down")
+			}
+			time.Sleep(fleetService)
+			return nil
+		})
+		bustest.Start(t, b)
+		windowAfter := func(n int, state string) int {
+			for range n {
+				require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Payload: state}))
+			}
+			var c bus.CreditState
+			s.ReadCredit(&c)
+			return c.Window
+		}
+		before := windowAfter(200, "up")
+		windowAfter(5000, "down")
+		require.InEpsilon(t, before, windowAfter(1000, "up"), 0.25)
+	})
+}

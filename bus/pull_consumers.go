@@ -1,0 +1,54 @@
+package bus
+
+import (
+	"sync"
+	"sync/atomic"
+)
+
+// consumers estimates how many deliveries pull consumers can hold at once, which shedder
+// and credits have to know and nobody says. More are believed as soon as they are seen. Fewer
+// only after some rounds in which there was work for all: who polls is not seen otherwise.
+type consumers struct {
+	n  atomic.Int32
+	mu struct {
+		sync.Mutex     // a leaf
+		run        int // deliveries in a row after which more waited
+		peak       int // the most that were seen in these
+	}
+}
+
+const (
+	consumerRounds = 4
+	consumerRun    = 16 // deliveries beyond these rounds
+)
+
+// see notes that so many hold a delivery or wait for one, and whether work waits.
+func (c *consumers) see(n int, backlog bool) {
+	m := &c.mu
+	m.Lock()
+	defer m.Unlock()
+	m.run, m.peak = m.run+1, max(m.peak, n)
+	sure := m.run >= consumerRounds*m.peak+consumerRun
+	if was := int(c.n.Load()); m.peak > was || (sure && m.peak < was-was/8) {
+		c.n.Store(int32(m.peak))
+	}
+	if sure || !backlog {
+		m.run, m.peak = 0, 0
+	}
+}
+
+func (s *Stage) consumers() *consumers {
+	if s.whole != nil {
+		s = s.whole
+	}
+	return &s.mu.pull.consumers
+}
+
+// countConsumersLocked is told of each delivery.
+func (s *Stage) countConsumersLocked() {
+	m, was := &s.mu, s.workersLocked()
+	s.consumers().see(s.outstandingLocked()+m.pull.waiting.n, s.claimableLocked())
+	if m.desk != nil && s.workersLocked() != was {
+		s.followSizerLocked()
+	}
+}
