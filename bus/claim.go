@@ -541,6 +541,7 @@ func (s *Stage) putBackLocked(ex *executor, a, b int) {
 	if ex.slot != nil {
 		ex.slot.q.PushFrontRange(&m.pool, ex.c, a, b)
 		m.keyed.n += b - a
+		m.keyed.offer(ex.slot) // unless it is ex's own
 	} else {
 		s.returnLocked(ex.c, a, b)
 	}

@@ -1,6 +1,7 @@
 package bus
 
 import (
+	"math/rand/v2"
 	"sync/atomic"
 
 	"github.com/sedabus/seda/internal/queue"
@@ -196,13 +197,16 @@ func (s *Stage) tellRoomLocked() {
 	}
 }
 
-// tellUpstreamLocked notes them whatever room there is.
+// tellUpstreamLocked notes them whatever room there is. Who runs first takes all of it,
+// so the order is left to chance.
 func (s *Stage) tellUpstreamLocked() {
 	if s.upstream.wanting.Load() == 0 {
 		return
 	}
-	for _, e := range *s.upstream.list.Load() {
-		if e.want.Load() && e.want.Swap(false) {
+	all := *s.upstream.list.Load()
+	first := rand.IntN(len(all)) //nolint:gosec // no secret
+	for i := range all {
+		if e := all[(first+i)%len(all)]; e.want.Load() && e.want.Swap(false) {
 			s.countWanting(-1)
 			s.noteLocked(e.from, 0, false)
 		}

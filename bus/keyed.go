@@ -239,7 +239,8 @@ func (k *keyed) claim(s *Stage, ex *executor, force bool) bool {
 	return false
 }
 
-// claimSlot claims several envelopes and with them the slot.
+// claimSlot claims several envelopes and with them the slot, unless others may be handled
+// beside them.
 func (k *keyed) claimSlot(s *Stage, ex *executor, slot *keySlot, force bool) bool {
 	head := slot.q.Head()
 	if head == nil {
@@ -258,8 +259,23 @@ func (k *keyed) claimSlot(s *Stage, ex *executor, slot *keySlot, force bool) boo
 	}
 	s.claimHead(ex, &slot.q, n)
 	k.n -= n
+	if k.loose && !k.brief && keyless(ex.c) {
+		k.take(ex, slot, "")
+		k.offer(slot)
+		return true
+	}
 	slot.busy = true
 	ex.slot, ex.holding = slot, false
+	return true
+}
+
+// keyless says whether nothing in c has a key.
+func keyless(c *chunk) bool {
+	for i := c.Rd; i < c.N; i++ {
+		if c.Items[i].Key != "" {
+			return false
+		}
+	}
 	return true
 }
 

@@ -28,7 +28,7 @@ func (b *Bus) initShards() {
 	b.auto.Store(b.cfg.autoShards)
 	b.growLoops(b.cfg.Shards)
 	b.layout.Store(layout.NewLayout(b.cfg.Shards))
-	b.spread.pool.New = func() any { return &spreadState{to: b.spread.turn()} }
+	b.spread.pool.New = func() any { return &spreadState{to: b.spread.next.take()} }
 }
 
 // growLoops makes sure that there are loops for n shards. Those of shards that are

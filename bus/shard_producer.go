@@ -13,7 +13,7 @@ import (
 // own for each part that it publishes to. What has no key goes to one of them.
 func (s *Stage) producerOfParts() *Producer {
 	last := max(0, len(s.info.Load().Classes)-1)
-	return &Producer{stage: s, home: 1 + s.bus.spread.turn()%mostTags, class: last, parts: &siblings{}}
+	return &Producer{stage: s, home: 1 + (s.index+s.turns.producer.take()%mostTags)%mostTags, class: last, parts: &siblings{}}
 }
 
 // mostTags is how many producers can be told apart in what has no key: those with

@@ -14,7 +14,7 @@ const spreadLot = 1024
 // processor publishes a run of envelopes to the same shard, as long as the
 // collector lets it.
 type spread struct {
-	next atomic.Uint32
+	next turns
 	pool sync.Pool
 }
 
@@ -33,14 +33,15 @@ func (p *placement) spreadOut(over *spread) *Stage {
 	if p.homes == 1 {
 		return p.parts[p.first]
 	}
-	if p.parts[p.first].slow.Load() {
-		return p.at(over.turn()) // each handler is to have some
+	if first := p.parts[p.first]; first.slow.Load() {
+		return p.at(first.whole.turns.publish.take()) // each handler is to have some
 	}
 	r, _ := over.pool.Get().(*spreadState)
-	if r.left--; r.left < 0 {
-		r.moveOn(p)
-	}
 	to := p.at(r.to)
+	if r.left--; r.left < 0 || to.slow.Load() || to.hopRoom() <= 0 { // others may have nothing to do meanwhile
+		r.moveOn(p)
+		to = p.at(r.to)
+	}
 	over.pool.Put(r)
 	return to
 }
@@ -62,5 +63,9 @@ func (r *spreadState) moveOn(p *placement) {
 	r.to = (r.to + 1) % p.n
 }
 
-// turn is the shard, for placement.at, of the next one that is to have one of its own.
-func (p *spread) turn() int { return int(p.next.Add(1) & math.MaxInt32) }
+// turns hands the shards out one after the other. Each use has its own: two that alternated
+// on one would get every other shard each.
+type turns struct{ n atomic.Uint32 }
+
+// take returns the next one, for placement.at.
+func (t *turns) take() int { return int(t.n.Add(1) & math.MaxInt32) }

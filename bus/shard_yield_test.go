@@ -26,13 +26,39 @@ type rivals struct {
 func newRivals(t *testing.T, b *bus.Bus, c bus.StageConfig, service time.Duration) *rivals {
 	t.Helper()
 	r := &rivals{service: service}
-	r.stage = bustest.Stage(t, b, "s", c, func(_ context.Context, e *bus.Envelope) error {
-		i, _ := e.Payload.(int)
-		r.handled[i].Add(1)
-		time.Sleep(service)
-		return nil
-	})
+	r.stage = bustest.Stage(t, b, "s", c, nil)
+	if !c.Pull {
+		require.NoError(t, r.stage.Handle(r.handle))
+	}
 	return r
+}
+
+func (r *rivals) handle(_ context.Context, e *bus.Envelope) error {
+	i, _ := e.Payload.(int)
+	r.handled[i].Add(1)
+	time.Sleep(r.service)
+	return nil
+}
+
+// consume starts a pull consumer, which calls then after each delivery.
+func (r *rivals) consume(then func()) {
+	go func() {
+		for l, err := r.stage.Receive(context.Background()); err == nil; l, err = r.stage.Receive(context.Background()) {
+			_ = r.handle(l.Context(), l.Envelope())
+			_ = l.Ack()
+			then()
+		}
+	}()
+}
+
+// every calls f again and again, with a pause of so many service times.
+func (r *rivals) every(services float64, f func(i int)) {
+	r.wg.Go(func() {
+		for i := 0; !r.over.Load(); i++ {
+			f(i)
+			time.Sleep(time.Duration(services * float64(r.service)))
+		}
+	})
 }
 
 // start lets one more publish e to a stage; the payload says who it is.

@@ -125,9 +125,10 @@ type Stage struct {
 	// feed is until when, by the bus's clock, a processor has its run of publishes here.
 	feed atomic.Int64
 
-	sizer *sizer // of a whole: what its parts know together of their windows
+	sizer *sizer                                            // of a whole: what its parts know together of their windows
+	turns struct{ publish, producer, receive, await turns } // of a whole
 
-	_ [64]byte
+	_ [48]byte
 
 	// free is the number of free places: the capacity less what holds a token.
 	// Taken by anyone; given back with mu held, so that those who wait come

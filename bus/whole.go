@@ -128,7 +128,7 @@ func (s *StageStats) add(o *StageStats) {
 
 // awaitRoomInParts waits for room in the part that a publish from here goes to.
 func (s *Stage) awaitRoomInParts(ctx context.Context) error {
-	return s.place.Load().at(s.bus.spread.turn()).AwaitRoom(ctx)
+	return s.place.Load().at(s.turns.await.take()).AwaitRoom(ctx)
 }
 
 // receiveFromParts fills dst from the parts in turn, or waits at all of them.
@@ -152,7 +152,7 @@ func (s *Stage) receiveFromParts(ctx context.Context, dst []*Lease) (int, error)
 }
 
 func (s *Stage) tryReceiveFromParts(ctx context.Context, dst []*Lease) (n int, err error) {
-	first, all := s.bus.spread.turn(), s.parts()
+	first, all := s.turns.receive.take(), s.parts()
 	for i := range all {
 		got, failed := all[(first+i)%len(all)].tryReceive(ctx, dst[n:])
 		if n += got; failed != nil {
