@@ -269,12 +269,12 @@ func (s *Stage) pickLocked(ex *executor, force bool) bool {
 	switch {
 	case m.due.Len() > 0 && s.claimDueLocked(ex):
 		return true
-	case len(s.mu.edges) > 0 && s.claimHeldLocked(ex, force):
+	case m.classes != nil:
+		return m.classes.claim(s, ex, force)
+	case len(s.mu.edges) > 0 && s.claimHeldLocked(ex, 0, m.batch, force):
 		return true
 	case m.keyed != nil:
 		return m.keyed.claim(s, ex, force)
-	case m.classes != nil:
-		return m.classes.claim(s, ex, force)
 	default:
 		return s.claimPlain(ex, force)
 	}

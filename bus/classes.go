@@ -2,7 +2,6 @@ package bus
 
 import (
 	"github.com/sedabus/seda/internal/queue"
-	"github.com/sedabus/seda/shedder"
 )
 
 // lanes are the priority classes of a stage, highest first, guarded by
@@ -12,8 +11,9 @@ import (
 type lanes struct {
 	classes []Class
 	q       []fifo
-	owed    []int // hundredths of an envelope
-	before  []int // of these, while a claim is made
+	owed    []int  // hundredths of an envelope
+	before  []int  // of these, while a claim is made
+	held    uint32 // a bit for each class of which some are set aside, while a claim is made
 	n       int
 }
 
@@ -92,11 +92,26 @@ func (l *lanes) place(p *queue.Pool[Envelope], e *Envelope) *Envelope {
 	return slot
 }
 
+// waits says whether class i has work.
+func (l *lanes) waits(i int) bool { return l.q[i].Len() > 0 || l.held&(1<<i) != 0 }
+
+// noteHeld brings held up to date.
+func (l *lanes) noteHeld(s *Stage) {
+	l.held = 0
+	for _, e := range s.mu.edges {
+		for i := range e.held {
+			if e.held[i].Len() > 0 {
+				l.held |= 1 << i
+			}
+		}
+	}
+}
+
 // choose returns the class to serve next, or -1.
 func (l *lanes) choose(skip uint32) int {
 	best, highest := -1, -1
 	for i := range l.q {
-		if l.q[i].Len() == 0 || skip&(1<<i) != 0 {
+		if !l.waits(i) || skip&(1<<i) != 0 {
 			continue
 		}
 		if highest < 0 {
@@ -117,28 +132,35 @@ func (l *lanes) claim(s *Stage, ex *executor, force bool) bool {
 	if s.mu.ready.n > 0 {
 		s.sortLanesLocked()
 	}
-	if !force && l.claimMixed(s, ex) {
+	if l.noteHeld(s); !force && l.held == 0 && l.claimMixed(s, ex) {
 		return true
 	}
 	var skip uint32
-	for {
-		i := l.choose(skip)
-		if i < 0 {
-			return false
-		}
-		limit := s.shareLocked()
-		if l.owed[i] >= wholeOne {
-			limit = min(limit, l.owed[i]/wholeOne)
-		}
-		before := l.q[i].Len()
-		ok := s.claimFrom(ex, &l.q[i], limit, force)
-		l.n -= before - l.q[i].Len()
-		if ok {
+	for i := l.choose(skip); i >= 0; i = l.choose(skip) {
+		ok := l.claimOf(s, ex, i, force)
+		if l.noteHeld(s); ok {
 			l.served(i, ex.c.Size())
 			return true
 		}
 		skip |= 1 << i
 	}
+	return false
+}
+
+// claimOf makes ex's claim from class i, first from what was set aside of it. Its queue
+// passes what other classes have set aside by being set aside, too.
+func (l *lanes) claimOf(s *Stage, ex *executor, i int, force bool) bool {
+	most := s.mu.batch
+	if l.owed[i] >= wholeOne {
+		most = min(most, l.owed[i]/wholeOne)
+	}
+	if s.claimHeldLocked(ex, i, most, force) {
+		return true
+	}
+	before := l.q[i].Len()
+	ok := s.claimFrom(ex, &l.q[i], min(most, s.shareLocked()), force)
+	l.n -= before - l.q[i].Len()
+	return ok || (before > 0 && s.claimHeldLocked(ex, i, most, force))
 }
 
 // claimMixed makes a claim of several classes, the first to be served first, where
@@ -166,6 +188,7 @@ func (l *lanes) claimMixed(s *Stage, ex *executor) bool {
 	var mixed fifo
 	mixed.Append(p, c)
 	ok := s.claimFrom(ex, &mixed, limit, false)
+	l.noteHeld(s)
 	if ok && mixed.Len() == 0 {
 		return true
 	}
@@ -193,7 +216,7 @@ const leastMixed = 8
 // served books n envelopes of class i.
 func (l *lanes) served(i, n int) {
 	for j := range l.q {
-		if l.q[j].Len() == 0 {
+		if !l.waits(j) {
 			l.owed[j] = 0 // a share is not saved up while there is no work
 			continue
 		}
@@ -205,28 +228,23 @@ func (l *lanes) served(i, n int) {
 	}
 }
 
-// evict takes the oldest envelope of the lowest class.
-func (l *lanes) evict(p *queue.Pool[Envelope], victim *Envelope) bool {
-	for i := len(l.q) - 1; i >= 0; i-- {
-		if l.q[i].Len() > 0 {
-			l.q[i].Pop(p, victim)
-			l.n--
-			return true
-		}
-	}
-	return false
-}
-
 // removeNewest takes the newest envelope of the lowest class below class that
-// was published to the stage and never started. Classes that sh exempts stay.
-func (l *lanes) removeNewest(p *queue.Pool[Envelope], class int, sh *shedder.Shedder, victim *Envelope) bool {
+// was published to the stage and never started. Classes that its shedder exempts stay.
+func (l *lanes) removeNewest(s *Stage, class int, victim *Envelope) bool {
+	fresh := func(e *Envelope) bool { return e.flags&(flagHopped|flagRequeued|flagLetter|flagRedriven) == 0 }
 	for i := len(l.q) - 1; i > class; i-- {
-		if sh.Exempts(i) {
+		if s.shed.Exempts(i) {
 			continue
 		}
-		if l.q[i].RemoveLast(p, victim, func(e *Envelope) bool { return e.flags&(flagHopped|flagRequeued|flagLetter|flagRedriven) == 0 }) {
+		if l.q[i].RemoveLast(&s.mu.pool, victim, fresh) {
 			l.n--
 			return true
+		}
+		for _, e := range s.mu.edges {
+			if e.held[i].RemoveLast(&s.mu.pool, victim, fresh) {
+				e.feelLocked()
+				return true
+			}
 		}
 	}
 	return false

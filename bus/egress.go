@@ -3,8 +3,6 @@ package bus
 import (
 	"math/rand/v2"
 	"sync/atomic"
-
-	"github.com/sedabus/seda/internal/queue"
 )
 
 // edge is what a stage knows of one next stage. Stage.mu guards it, but for the
@@ -13,7 +11,7 @@ type edge struct {
 	from, to *Stage
 	starting int         // claims of one that may park there
 	parked   int         // own envelopes that wait for room there
-	held     fifo        // envelopes set aside until there is room
+	held     held        // envelopes set aside until there is room
 	age      int         // in sharded mode: of the placement of to's stage when the first of them was
 	want     atomic.Bool // from waits to be told of room
 	line     clog        // publishes that wait until less waits here
@@ -144,7 +142,7 @@ func (s *Stage) edgeLocked(to *Stage) *edge {
 	if e := s.findEdge(to); e != nil {
 		return e
 	}
-	e := &edge{from: s, to: to}
+	e := &edge{from: s, to: to, held: make(held, max(1, len(s.mu.cfg.Classes)))}
 	s.mu.edges = append(s.mu.edges, e)
 	to.upstream.add(e)
 	s.bus.edgesMade.Add(1)
@@ -379,86 +377,6 @@ func (ex *executor) leaveWayLocked() {
 	if k := ex.stage.mu.keyed; k != nil && k.stuck {
 		k.offerAll() // it may have been this claim that was in the way
 	}
-}
-
-// overtakes says whether a claim that is not from what was set aside for to
-// would start before that.
-func (s *Stage) overtakes(ex *executor, to *Stage) bool {
-	if ex.fromHeld {
-		return false
-	}
-	e := s.findEdge(to)
-	return (e != nil && e.held.Len() > 0) || s.olderAheadLocked(to, to.whole.ageNow())
-}
-
-// setAsideLocked moves q's first envelopes, as far as they go to the same next
-// stage, to those that wait for room there: others may pass.
-func (s *Stage) setAsideLocked(q *fifo) { s.setSomeAsideLocked(q, queue.Len) }
-
-// setSomeAsideLocked is setAsideLocked for at most that many.
-func (s *Stage) setSomeAsideLocked(q *fifo, most int) {
-	c := q.Head()
-	age := c.Items[c.Rd].Slip.resolve(s.bus).ageNow() // before the next line looks
-	to := s.nextFor(&c.Items[c.Rd])
-	e := s.edgeLocked(to)
-	held := &e.held
-	if held.Len() == 0 {
-		e.age = age
-	}
-	n := 1
-	for n < min(most, c.Size()) && c.Items[c.Rd+n].Slip.route != nil && s.nextFor(&c.Items[c.Rd+n]) == to {
-		n++
-	}
-	if n == c.Size() {
-		held.Append(&s.mu.pool, q.TakeHead())
-		s.edgeLocked(to).feelLocked()
-		return
-	}
-	held.PushRange(&s.mu.pool, c, c.Rd, c.Rd+n)
-	q.Skip(&s.mu.pool, n)
-	s.edgeLocked(to).feelLocked()
-}
-
-// readyLocked says whether something that e holds may be started.
-func (e *edge) readyLocked() bool {
-	return e.held.Len() > 0 && e.openLocked() && e.turnLocked()
-}
-
-// heldReadyLocked says whether something set aside may be started.
-func (s *Stage) heldReadyLocked() bool {
-	for _, e := range s.mu.edges {
-		if e.readyLocked() {
-			return true
-		}
-	}
-	return false
-}
-
-// claimHeldLocked makes ex's claim from what was set aside, if there is room.
-func (s *Stage) claimHeldLocked(ex *executor, force bool) bool {
-	for _, e := range s.mu.edges {
-		k := s.mu.keyed
-		if e.held.Len() == 0 || (!force && !e.readyLocked()) || !e.turnLocked() {
-			continue
-		}
-		head := e.held.Head()
-		limit := min(s.mu.batch, head.Size())
-		if k != nil {
-			limit = 1
-		}
-		ex.fromHeld = true
-		n := s.allowedLocked(ex, head, limit, force)
-		ex.fromHeld = false
-		if n > 0 {
-			s.claimHead(ex, &e.held, n)
-			if k != nil {
-				k.take(ex, k.slotOf(ex.c.Items[0].Key), ex.c.Items[0].Key)
-			}
-			e.feelLocked()
-			return true
-		}
-	}
-	return false
 }
 
 // markBlockedLocked notes, after a claim that found nothing, a next stage for

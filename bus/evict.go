@@ -11,7 +11,7 @@ import (
 // a place and calls use with the lock held, or is refused. It unlocks s.mu.
 func (s *Stage) displaceLocked(ctx context.Context, use func()) error {
 	var victim Envelope
-	from, ok := s, faults.On(faults.NoEviction) || s.evictLocked(&victim)
+	from, ok := s, faults.On(faults.NoEviction) || (s.whole == nil && s.evictLocked(&victim))
 	if !ok && s.whole != nil {
 		s.unlockAndStart()
 		from, ok = s.whole.vacate(&victim)
@@ -48,8 +48,9 @@ const vacateRounds = 16
 // meanwhile, so that there is none only if all were seen in use.
 func (s *Stage) vacate(victim *Envelope) (from *Stage, ok bool) {
 	for range vacateRounds {
-		used := 0
-		for _, p := range s.parts() {
+		used, first, all := 0, s.partToEvictFrom(), s.parts()
+		for i := range all {
+			p := all[(first+i)%len(all)]
 			p.mu.Lock()
 			p.helpLocked()
 			if ok = p.takeFreeLocked(); !ok && p.evictLocked(victim) {
@@ -70,44 +71,81 @@ func (s *Stage) vacate(victim *Envelope) (from *Stage, ok bool) {
 	return nil, false
 }
 
+// partToEvictFrom is the index of the part with the oldest envelope of the lowest class.
+func (s *Stage) partToEvictFrom() (index int) {
+	class, entered := -1, int64(0)
+	for i, p := range s.parts() {
+		p.mu.Lock()
+		if v := p.evictableLocked(); v.q != nil && (v.class > class || (v.class == class && v.q.Front().entered < entered)) {
+			index, class, entered = i, v.class, v.q.Front().entered
+		}
+		p.mu.Unlock()
+	}
+	return index
+}
+
 // evictLocked takes the oldest envelope that was never started; its token
 // stays taken for the newcomer.
 func (s *Stage) evictLocked(victim *Envelope) bool {
-	if s.mu.arrivals.Len() > 0 || s.mu.waiters.n > 0 {
-		return false // others come first
-	}
-	switch {
-	case faults.On(faults.EvictsRetries) && s.mu.due.Len() > 0:
-		s.mu.due.Pop(&s.mu.pool, victim)
-	case s.mu.keyed != nil:
-		if !s.mu.keyed.evict(&s.mu.pool, victim) {
-			return false
-		}
-	case s.mu.classes != nil && s.mu.classes.evict(&s.mu.pool, victim):
-	case s.evictHeldLocked(victim):
-	case s.mu.back.Len() > 0:
-		s.mu.back.Pop(&s.mu.pool, victim)
-	case s.mu.q.Len() > 0:
-		s.mu.q.Pop(&s.mu.pool, victim)
-	default:
+	m, v := &s.mu, s.evictableLocked()
+	if v.q == nil {
 		return false
+	}
+	v.q.Pop(&m.pool, victim)
+	if v.count != nil {
+		*v.count--
+	}
+	if v.late {
+		m.keyed.aside--
 	}
 	s.endLocked(victim, Dropped, reason.Evicted)
 	return true
 }
 
-// evictHeldLocked takes the oldest of those set aside for want of room in
-// their next stage: they were ahead of all in the queue.
-func (s *Stage) evictHeldLocked(victim *Envelope) bool {
-	var from *fifo
-	for _, e := range s.mu.edges {
-		if first := e.held.Front(); first != nil && (from == nil || first.entered < from.Front().entered) {
-			from = &e.held
+// evictable is where the envelope waits that is to be evicted next.
+type evictable struct {
+	q     *fifo // at its front; nil is none
+	class int
+	count *int // that includes it, or nil
+	late  bool // it follows a retry of its key
+}
+
+// evictableLocked finds the oldest envelope of the lowest class.
+func (s *Stage) evictableLocked() evictable {
+	m := &s.mu
+	switch {
+	case m.arrivals.Len() > 0 || m.waiters.n > 0:
+		return evictable{} // others come first
+	case faults.On(faults.EvictsRetries) && m.due.Len() > 0:
+		return evictable{q: &m.due}
+	}
+	for class := max(0, len(m.cfg.Classes)-1); class >= 0; class-- {
+		if q := s.oldestHeldLocked(class); q != nil {
+			return evictable{q: q, class: class}
+		}
+		if m.classes != nil && m.classes.q[class].Len() > 0 {
+			return evictable{q: &m.classes.q[class], class: class, count: &m.classes.n}
 		}
 	}
-	if from == nil {
-		return false
+	switch {
+	case m.keyed != nil:
+		q, late := m.keyed.oldest()
+		return evictable{q: q, count: &m.keyed.n, late: late}
+	case m.back.Len() > 0:
+		return evictable{q: &m.back}
+	case m.q.Len() > 0:
+		return evictable{q: &m.q}
 	}
-	from.Pop(&s.mu.pool, victim)
-	return true
+	return evictable{}
+}
+
+// oldestHeldLocked is the queue with the oldest of a class that were set aside for want of
+// room in their next stage, or nil: they were ahead of all in the queue.
+func (s *Stage) oldestHeldLocked(class int) (from *fifo) {
+	for _, e := range s.mu.edges {
+		if first := e.held[class].Front(); first != nil && (from == nil || first.entered < from.Front().entered) {
+			from = &e.held[class]
+		}
+	}
+	return from
 }

@@ -86,3 +86,65 @@ func TestWorkWithoutKeysKeepsAllFastHandlersBusy(t *testing.T) {
 		busy(t, r)
 	})
 }
+
+func highAndLow(share int) []bus.Class {
+	return []bus.Class{{Name: "high"}, {Name: "low", MinShare: share, Strict: share == 0}}
+}
+
+func TestDropOldestLooksAtAllShards(t *testing.T) {
+	for _, classes := range [][]bus.Class{nil, highAndLow(10)} {
+		underLoad(t, setTo(bus.StageConfig{Full: bus.DropOldest, Capacity: 64, Classes: classes}), time.Second, func(t *testing.T, _ *bus.Bus, r *rivals) {
+			for i, key := range []string{"key0", "key7"} {
+				for range 100 - 90*i {
+					require.NoError(t, r.stage.TryPublish(&bus.Envelope{Payload: i, Key: key}))
+					time.Sleep(time.Millisecond)
+				}
+			}
+			require.EqualValues(t, 10, r.run(100)[1], "the newest")
+		})
+	}
+	underLoad(t, setTo(bus.StageConfig{Full: bus.DropOldest, Capacity: 64, Classes: highAndLow(10)}), time.Second, func(t *testing.T, _ *bus.Bus, r *rivals) {
+		for range 40 {
+			require.NoError(t, r.stage.TryPublish(&bus.Envelope{Payload: 1, Key: "key7", Meta: &bus.Meta{Class: "high"}}))
+			for range 4 {
+				time.Sleep(time.Millisecond)
+				require.NoError(t, r.stage.TryPublish(&bus.Envelope{Key: "key0"}))
+			}
+		}
+		require.EqualValues(t, 40, r.run(100)[1], "of the high class")
+	})
+}
+
+func TestClassesHoldWhileTheNextStageIsFull(t *testing.T) {
+	slow := setTo(bus.StageConfig{Concurrency: 1, Capacity: 4})
+	low := bus.Envelope{Slip: bus.Via("s")}
+	high := bus.Envelope{Slip: bus.Via("s"), Payload: 1, Meta: &bus.Meta{Class: "high"}}
+	for _, full := range []bus.FullPolicy{bus.Reject, bus.DropOldest} {
+		underLoad(t, slow, time.Second, func(t *testing.T, b *bus.Bus, r *rivals) {
+			in := bustest.Stage(t, b, "in", bus.StageConfig{Concurrency: 1, Capacity: 300, Full: full, Classes: highAndLow(20), HopTimeout: time.Hour}, acknowledge)
+			offer := func(n int, e *bus.Envelope) {
+				for range n {
+					_ = in.TryPublish(e)
+					time.Sleep(time.Millisecond)
+				}
+			}
+			offer(150, &low)
+			offer(100, &high)
+			offer(300, &low)
+			first, then := r.run(20), r.run(50)
+			require.InDelta(t, 40, then[1], 4, "all but the share of the low class")
+			require.EqualValues(t, 100, first[1]+then[1]+r.run(400)[1], "none was evicted")
+		})
+	}
+}
+
+func TestConsumersGetTheHighestClassOfAllShards(t *testing.T) {
+	underLoad(t, setTo(bus.StageConfig{Pull: true, Classes: highAndLow(0)}), time.Second, func(t *testing.T, _ *bus.Bus, r *rivals) {
+		for i := range 50 {
+			require.NoError(t, r.stage.TryPublish(&bus.Envelope{Key: fmt.Sprint(i)}))
+			require.NoError(t, r.stage.TryPublish(&bus.Envelope{Key: "one", Payload: 1, Meta: &bus.Meta{Class: "high"}}))
+		}
+		r.consume(func() {})
+		require.Zero(t, r.run(49)[0])
+	})
+}

@@ -429,10 +429,9 @@ func (k *keyed) stick(side *followers) {
 	}
 }
 
-// evict takes the oldest envelope that was never started.
-func (k *keyed) evict(p *queue.Pool[Envelope], victim *Envelope) bool {
-	var from *fifo
-	var late bool // it follows a retry
+// oldest returns the queue with the oldest envelope that was never started, or nil, and
+// whether that follows a retry.
+func (k *keyed) oldest() (from *fifo, late bool) {
 	consider := func(q *fifo, delayed bool) {
 		if e := q.Front(); e != nil && e.flags&flagRequeued == 0 && (from == nil || e.before(from.Front())) {
 			from, late = q, delayed
@@ -444,15 +443,7 @@ func (k *keyed) evict(p *queue.Pool[Envelope], victim *Envelope) bool {
 			consider(&side.fifo, side.delayed)
 		}
 	}
-	if from == nil {
-		return false
-	}
-	from.Pop(p, victim)
-	k.n--
-	if late {
-		k.aside--
-	}
-	return true
+	return from, late
 }
 
 // before says whether e entered before o: the clock is coarse, so that ids

@@ -284,7 +284,7 @@ func (s *Stage) eachHeldLocked(to *Stage, take func(*Envelope)) {
 	})
 	slices.SortStableFunc(held, func(a, b *edge) int { return cmp.Compare(a.age, b.age) })
 	for _, e := range held {
-		drainFIFO(&e.held, &s.mu.pool, take)
+		e.held.drain(&s.mu.pool, take)
 		e.feelLocked()
 	}
 }
@@ -305,7 +305,8 @@ func (s *Stage) olderAheadLocked(to *Stage, age int) bool {
 // turnLocked says whether it is the turn of what is set aside for the edge: nothing
 // older may belong there, and its key may not be in a handler.
 func (e *edge) turnLocked() bool {
-	return !e.from.mu.keyed.taken(e.held.Front().Key) && !e.from.olderAheadLocked(e.to, e.age)
+	k := e.from.mu.keyed // a stage with classes has none
+	return (k == nil || !k.taken(e.held[0].Front().Key)) && !e.from.olderAheadLocked(e.to, e.age)
 }
 
 // pushFrontLocked puts c.Items[i] before everything that waits.

@@ -85,7 +85,7 @@ func placeFor(index int, c *StageConfig, l *layout.Layout) *placement {
 // homesOf is on how many of n shards a stage has its work.
 func homesOf(c *StageConfig, n int) int {
 	switch {
-	case c.Order == InOrder:
+	case c.Order == InOrder, c.Pull && len(c.Classes) > 0: // consumers get the highest class of all
 		return 1
 	case c.Pull || c.anyShard:
 		return n

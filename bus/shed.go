@@ -198,7 +198,7 @@ func (s *Stage) describeLoad(a *asking, e *Envelope, own int32, r *shedder.Reque
 	behind := s.behindStuckLocked(e.Key, int64(a.now))
 	*r = shedder.Request{Now: a.now, Transit: a.transit, Later: a.later, Key: e.Key, Load: s.loadLocked()}
 	if m.classes != nil {
-		m.classes.describe(r, e, s.shed)
+		m.classes.describe(s, r, e)
 	}
 	before := a.before + m.delayed
 	a.before += s.insideLocked(&r.Load)
@@ -280,14 +280,14 @@ func (s *Stage) startableLocked() int {
 }
 
 // describe adds what the classes know of e's place.
-func (l *lanes) describe(r *shedder.Request, e *Envelope, sh *shedder.Shedder) {
+func (l *lanes) describe(s *Stage, r *shedder.Request, e *Envelope) {
 	c := l.classOf(e)
 	r.Class, r.Classes, r.Share = c, len(l.classes), float64(l.classes[c].MinShare)/wholeOne
 	lower, exempt := 0, 0
 	for i := c + 1; i < len(l.q); i++ {
-		n := l.q[i].Len()
+		n := l.q[i].Len() + s.heldOfLocked(i)
 		lower += n
-		if n > 0 && sh.Exempts(i) {
+		if n > 0 && s.shed.Exempts(i) {
 			exempt += n
 		}
 	}
@@ -344,7 +344,7 @@ func (s *Stage) pushOut(class int) bool {
 	var victim Envelope
 	s.mu.Lock()
 	s.sortLanesLocked()
-	ok := s.mu.classes.removeNewest(&s.mu.pool, class, s.shed, &victim)
+	ok := s.mu.classes.removeNewest(s, class, &victim)
 	if ok {
 		s.endLocked(&victim, Dropped, reason.PushedOut)
 		s.releaseAsideLocked(1)

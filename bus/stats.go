@@ -356,7 +356,9 @@ func (s *Stage) oldestLocked() (first int64) {
 	look(&m.back)
 	look(&m.q)
 	for _, e := range m.edges {
-		look(&e.held)
+		for i := range e.held {
+			look(&e.held[i])
+		}
 	}
 	if m.classes != nil {
 		for i := range m.classes.q {

@@ -76,7 +76,7 @@ func (s *Stage) drainLocked(f func(*Envelope)) {
 		f(e)
 	})
 	for _, e := range m.edges {
-		drainFIFO(&e.held, &m.pool, f)
+		e.held.drain(&m.pool, f)
 	}
 	for _, l := range m.lanes {
 		l.gatherLocked()

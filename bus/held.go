@@ -1,0 +1,121 @@
+package bus
+
+import "github.com/sedabus/seda/internal/queue"
+
+// held is what a stage has set aside for want of room in one next stage, by class: behind a
+// bottleneck that is all its queue.
+type held []fifo
+
+func (h held) Len() (n int) {
+	for i := range h {
+		n += h[i].Len()
+	}
+	return n
+}
+
+func (h held) drain(p *queue.Pool[Envelope], f func(*Envelope)) {
+	for i := range h {
+		drainFIFO(&h[i], p, f)
+	}
+}
+
+// classOf is the index of e's class; 0 in a stage without.
+func (s *Stage) classOf(e *Envelope) int {
+	if s.mu.classes == nil { // immutable
+		return 0
+	}
+	return s.mu.classes.classOf(e)
+}
+
+// heldOfLocked is how many of a class are set aside.
+func (s *Stage) heldOfLocked(class int) (n int) {
+	for _, e := range s.mu.edges {
+		n += e.held[class].Len()
+	}
+	return n
+}
+
+// overtakes says whether a claim that is not from what was set aside for to
+// would start before that.
+func (s *Stage) overtakes(ex *executor, to *Stage) bool {
+	if ex.fromHeld {
+		return false
+	}
+	e := s.findEdge(to)
+	return (e != nil && e.held.Len() > 0) || s.olderAheadLocked(to, to.whole.ageNow())
+}
+
+// setAsideLocked moves q's first envelopes, as far as they go to the same next
+// stage, to those that wait for room there: others may pass.
+func (s *Stage) setAsideLocked(q *fifo) { s.setSomeAsideLocked(q, queue.Len) }
+
+// setSomeAsideLocked is setAsideLocked for at most that many.
+func (s *Stage) setSomeAsideLocked(q *fifo, most int) {
+	c := q.Head()
+	age := c.Items[c.Rd].Slip.resolve(s.bus).ageNow() // before the next line looks
+	to := s.nextFor(&c.Items[c.Rd])
+	e := s.edgeLocked(to)
+	if e.held.Len() == 0 {
+		e.age = age
+	}
+	class, end := 0, c.N
+	if s.mu.classes != nil {
+		class, end = s.mu.classes.run(c, c.Rd)
+	}
+	held := &e.held[class]
+	n := 1
+	for n < min(most, end-c.Rd) && c.Items[c.Rd+n].Slip.route != nil && s.nextFor(&c.Items[c.Rd+n]) == to {
+		n++
+	}
+	if n == c.Size() {
+		held.Append(&s.mu.pool, q.TakeHead())
+		e.feelLocked()
+		return
+	}
+	held.PushRange(&s.mu.pool, c, c.Rd, c.Rd+n)
+	q.Skip(&s.mu.pool, n)
+	e.feelLocked()
+}
+
+// readyLocked says whether something that e holds may be started.
+func (e *edge) readyLocked() bool {
+	return e.held.Len() > 0 && e.openLocked() && e.turnLocked()
+}
+
+// heldReadyLocked says whether something set aside may be started.
+func (s *Stage) heldReadyLocked() bool {
+	for _, e := range s.mu.edges {
+		if e.readyLocked() {
+			return true
+		}
+	}
+	return false
+}
+
+// claimHeldLocked makes ex's claim of at most so many of a class from what was set aside,
+// if there is room.
+func (s *Stage) claimHeldLocked(ex *executor, class, most int, force bool) bool {
+	for _, e := range s.mu.edges {
+		k, q := s.mu.keyed, &e.held[class]
+		if q.Len() == 0 || (!force && !e.readyLocked()) || !e.turnLocked() {
+			continue
+		}
+		head := q.Head()
+		limit := min(most, head.Size())
+		if k != nil {
+			limit = 1
+		}
+		ex.fromHeld = true
+		n := s.allowedLocked(ex, head, limit, force)
+		ex.fromHeld = false
+		if n > 0 {
+			s.claimHead(ex, q, n)
+			if k != nil {
+				k.take(ex, k.slotOf(ex.c.Items[0].Key), ex.c.Items[0].Key)
+			}
+			e.feelLocked()
+			return true
+		}
+	}
+	return false
+}
