@@ -10,6 +10,7 @@ import (
 
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/shedder"
 )
 
 // The load of these tests does not end before they have looked: who starves is served as
@@ -146,5 +147,22 @@ func TestConsumersGetTheHighestClassOfAllShards(t *testing.T) {
 		}
 		r.consume(func() {})
 		require.Zero(t, r.run(49)[0])
+	})
+}
+
+func TestAHotKeyGetsNoOthersShedThatCanStart(t *testing.T) {
+	c := func() bus.StageConfig {
+		return bus.StageConfig{Order: bus.ByKey, Concurrency: 8, Blocking: true, Shedder: shedder.Default("")}
+	}
+	underLoad(t, c, 10*time.Millisecond, func(t *testing.T, _ *bus.Bus, r *rivals) {
+		r.every(0.2, func(int) { _ = r.stage.TryPublish(&bus.Envelope{Key: "hot"}) })
+		r.run(200)
+		r.every(1.7001, func(i int) { _ = r.stage.TryPublish(&bus.Envelope{Payload: 1, Key: fmt.Sprint(i)}) })
+		got := r.run(340)
+		require.InDelta(t, 340, got[0], 5)
+		require.InDelta(t, 200, got[1], 10)
+		var st bus.StageStats
+		r.stage.ReadStats(&st)
+		require.Less(t, st.Depth, 200, "the hot key is shed still")
 	})
 }

@@ -340,6 +340,12 @@ func (k *keyed) taken(key string) bool {
 	return slot.busy || slot.held[key] != nil
 }
 
+// behind says whether an envelope with that key would have another before it.
+func (k *keyed) behind(key string) bool {
+	slot := k.slotOf(key)
+	return slot.busy || slot.q.Len() > 0 || slot.held[k.orderKey(key)] != nil
+}
+
 func (slot *keySlot) hold(key string) {
 	if slot.held[key] == nil {
 		slot.holdWith(key, new(followers))

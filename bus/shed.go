@@ -200,6 +200,10 @@ func (s *Stage) describeLoad(a *asking, e *Envelope, own int32, r *shedder.Reque
 	if m.classes != nil {
 		m.classes.describe(s, r, e)
 	}
+	free := 0
+	if !a.later && r.Waiting > 0 {
+		free = s.freeForLocked(e.Key, &r.Load)
+	}
 	before := a.before + m.delayed
 	a.before += s.insideLocked(&r.Load)
 	s.mu.Unlock()
@@ -210,6 +214,7 @@ func (s *Stage) describeLoad(a *asking, e *Envelope, own int32, r *shedder.Reque
 		}
 	}
 	others := int(s.door.asking.Add(1) - 1 - own) // at the door together: each counts for the next
+	r.Passes = others < free
 	r.Waiting += others + behind
 	r.Ahead += others + behind
 	if e.deadline != 0 {

@@ -161,3 +161,20 @@ func (s *Stage) behindStuckLocked(key string, now int64) int {
 	}
 	return 0
 }
+
+// freeForLocked is how many handlers could start an envelope with that key at once, although
+// others wait: these do for their own keys, or on other shards.
+func (s *Stage) freeForLocked(key string, l *shedder.Load) int {
+	m, k := &s.mu, s.mu.keyed
+	if m.pull != nil || m.lined || m.parked > 0 || l.Held || (k != nil && k.behind(key)) {
+		return 0
+	}
+	free := min(l.Concurrency-l.Busy, m.cfg.Concurrency-m.executed)
+	if s.startableLocked() == 0 && m.executed == 0 {
+		return free
+	}
+	if k == nil || k.stuck || m.due.Len()+s.heldLocked() > 0 {
+		return 0
+	}
+	return free - k.ready.n
+}

@@ -174,7 +174,7 @@ func (a *Adaptive) admit(r *Request, v *Verdict) {
 // judge decides about work of class c, which is nil without classes.
 func (a *Adaptive) judge(r *Request, l *Load, c *class, v *Verdict) {
 	queue, ahead := float64(l.Waiting), float64(l.Ahead)
-	idle := l.Waiting == 0 && l.Busy < l.Concurrency
+	idle := r.Passes || (l.Waiting == 0 && l.Busy < l.Concurrency)
 	if r.Later {
 		queue, ahead, idle = a.later(r, l)
 	}

@@ -38,7 +38,7 @@ func (a *Adaptive) plain(r *Request, v *Verdict) bool {
 
 // special says that the law has to look at more of r than the queue.
 func (r *Request) special() bool {
-	return r.Classes > 1 || r.Sender != "" || r.Deadline != 0 || r.Later || r.Evictable > 0 || r.Held
+	return r.Classes > 1 || r.Sender != "" || r.Deadline != 0 || r.Later || r.Passes || r.Evictable > 0 || r.Held
 }
 
 // take sets l to what was given, made counts. Field by field: a copy in larger

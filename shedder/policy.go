@@ -64,6 +64,9 @@ type Request struct {
 	// Later says that this is not the first stage of the itinerary: the work
 	// does not arrive now, it is asked whether it will find room.
 	Later bool
+	// Passes says that the work would start at once although other work waits: that
+	// waits for its key or its shard, while a worker is free for this.
+	Passes bool
 	// Class is the priority class, 0 the highest, of Classes.
 	Class, Classes int
 	// Share is the part of the starts, 0 to 1, that the class gets at least; 0
