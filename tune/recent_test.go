@@ -28,7 +28,7 @@ func recent(t *testing.T, a *tune.API, path string) api.Recent {
 func TestRecentShowsWhatWasBeforeAnybodyLooked(t *testing.T) {
 	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
 		s := bustest.Stage(t, b, "work", bus.StageConfig{Capacity: 10, Full: bus.Reject}, func(context.Context, *bus.Envelope) error {
-			time.Sleep(time.Second)
+			time.Sleep(time.Second - time.Microsecond) // none ends at the moment of a reading
 			return nil
 		})
 		bustest.Start(t, b)
