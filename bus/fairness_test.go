@@ -10,6 +10,7 @@ import (
 
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/retry"
 	"github.com/sedabus/seda/shedder"
 )
 
@@ -165,4 +166,31 @@ func TestAHotKeyGetsNoOthersShedThatCanStart(t *testing.T) {
 		r.stage.ReadStats(&st)
 		require.Less(t, st.Depth, 200, "the hot key is shed still")
 	})
+}
+
+// A topic waits for a subscriber of fast handlers, which has room again at once as a rule.
+func TestAFastSubscriberThatStandsStillDelaysNoOther(t *testing.T) {
+	for _, why := range []string{"suspended", "retries"} {
+		underLoad(t, setTo(bus.StageConfig{}), time.Millisecond, func(t *testing.T, b *bus.Bus, r *rivals) {
+			topic := bustest.Stage(t, b, "topic", bus.StageConfig{Delivery: bus.PubSub}, nil)
+			require.NoError(t, topic.SubscribeStage(r.stage, bus.LagWait))
+			c := bus.StageConfig{Capacity: 4, Retry: retry.Policy{MaxAttempts: 2}}
+			fast, err := topic.Subscribe("fast", c, bus.LagWait, func(_ context.Context, e *bus.Envelope) error {
+				if e.Payload == 1 && e.Attempt() == 1 && why == "retries" {
+					return bus.RetryAfter(time.Second)
+				}
+				return nil
+			})
+			require.NoError(t, err)
+			for round := range 2 {
+				for range 50 {
+					require.NoError(t, topic.TryPublish(&bus.Envelope{Payload: round}))
+				}
+				require.EqualValues(t, 50, r.run(200)[round], why)
+				if why == "suspended" {
+					fast.Suspend(bus.Hold{For: time.Second})
+				}
+			}
+		})
+	}
 }

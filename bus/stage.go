@@ -215,16 +215,17 @@ type stageMu struct {
 	holds   holds       // suspensions
 	orphans atomic.Bool // some producer was collected; set without the lock
 
-	execs   []*executor   // at work
-	heldUp  int           // of them: those that the watchdog found held up in a handler
-	idle    []*executor   // kept for the next burst
-	per     time.Duration // service time of the last claim's envelopes
-	pace    pace
-	again   float64 // retries that an overloaded stage may still make
-	sparing bool    // it was overloaded, and has not earned all of them since
-	wait    stat.Histogram
-	svc     stat.Histogram
-	total   stat.Histogram
+	execs      []*executor   // at work
+	claimsSeen uint64        // claims at the watchdog's last look, while a topic waits for room here
+	heldUp     int           // of them: those that the watchdog found held up in a handler
+	idle       []*executor   // kept for the next burst
+	per        time.Duration // service time of the last claim's envelopes
+	pace       pace
+	again      float64 // retries that an overloaded stage may still make
+	sparing    bool    // it was overloaded, and has not earned all of them since
+	wait       stat.Histogram
+	svc        stat.Histogram
+	total      stat.Histogram
 }
 
 // idBlock hands out envelope ids from blocks that the bus leases.

@@ -1,6 +1,7 @@
 package bus
 
 import (
+	"slices"
 	"sync"
 	"time"
 
@@ -163,6 +164,7 @@ func (w *watchdog) fire(int64) {
 func (s *Stage) watchClaims() (again bool) {
 	var jobs []job
 	s.mu.Lock()
+	again = s.watchSubscriberLocked()
 	for _, ex := range s.toWatchLocked() {
 		if !ex.working || s.mu.topic != nil {
 			continue
@@ -182,10 +184,7 @@ func (s *Stage) watchClaims() (again bool) {
 			ex.heldUp = true
 			s.mu.heldUp++
 		}
-		s.becomeSlowLocked()
-		if s.mu.cfg.Batch == 0 {
-			s.mu.batch = 1
-		}
+		s.standsStillLocked()
 		if j, ok := s.takeBackFrom(ex); ok {
 			jobs = append(jobs, j)
 		}
@@ -197,6 +196,30 @@ func (s *Stage) watchClaims() (again bool) {
 	s.unlockAndStart()
 	s.runJobs(jobs)
 	return again
+}
+
+// standsStillLocked takes a stage that has not got on between two looks for slow.
+func (s *Stage) standsStillLocked() {
+	s.becomeSlowLocked()
+	if s.mu.cfg.Batch == 0 {
+		s.mu.batch = 1
+	}
+}
+
+// watchSubscriberLocked lets topics go on that wait for room in s, if s starts nothing: it may
+// be suspended, or full of what waits for something else. It reports whether to look again.
+func (s *Stage) watchSubscriberLocked() (again bool) {
+	waits := func(e *edge) bool { return e.from.mu.topic != nil && e.want.Load() } // topic is immutable
+	if s.upstream.wanting.Load() == 0 || !slices.ContainsFunc(*s.upstream.list.Load(), waits) {
+		return false
+	}
+	if m := &s.mu; m.claimsSeen != m.claims {
+		m.claimsSeen = m.claims
+		return true
+	}
+	s.standsStillLocked()
+	s.tellUpstreamLocked() // also if it was slow already
+	return false
 }
 
 // toWatchLocked returns the executors to look at: none in a stage of slow handlers, where
