@@ -255,8 +255,8 @@ func (s *Stage) stretchLocked(usual int) int {
 
 // windowForLocked is the window for that many credits and what is left to hops.
 func (s *Stage) windowForLocked(most int) int {
-	window := most
-	for range 64 { // what is left to hops may grow with the window
+	window := s.mu.cfg.Capacity
+	for range 64 { // what is left to hops may fall with the window; from above each step has room
 		next := min(most+s.reserveForHopsLocked(window), s.mu.cfg.Capacity)
 		if next == window {
 			break

@@ -14,7 +14,7 @@ func (s *Stage) displaceLocked(ctx context.Context, use func()) error {
 	from, ok := s, faults.On(faults.NoEviction) || (s.whole == nil && s.evictLocked(&victim))
 	if !ok && s.whole != nil {
 		s.unlockAndStart()
-		from, ok = s.whole.vacate(&victim)
+		from, ok = s.vacate(&victim)
 		if s.mu.Lock(); ok {
 			s.lent.Add(1)
 		}
@@ -43,17 +43,17 @@ func (s *Stage) displaceLocked(ctx context.Context, use func()) error {
 // are never found.
 const vacateRounds = 16
 
-// vacate takes a place away from some part of a whole: a free one, or that of victim,
+// vacate takes a place away from some part, for the part s: a free one, or that of victim,
 // which it has evicted from that part. No lock is held. Places move between the parts
 // meanwhile, so that there is none only if all were seen in use.
 func (s *Stage) vacate(victim *Envelope) (from *Stage, ok bool) {
 	for range vacateRounds {
-		used, first, all := 0, s.partToEvictFrom(), s.parts()
+		used, first, all := 0, s.partToEvictFrom(), s.whole.parts()
 		for i := range all {
 			p := all[(first+i)%len(all)]
 			p.mu.Lock()
 			p.helpLocked()
-			if ok = p.takeFreeLocked(); !ok && p.evictLocked(victim) {
+			if ok = p.takeFreeLocked(); !ok && p.mayGiveLocked(s) && p.evictLocked(victim) {
 				from, ok = p, true
 			}
 			if ok {
@@ -64,19 +64,25 @@ func (s *Stage) vacate(victim *Envelope) (from *Stage, ok bool) {
 				return from, true
 			}
 		}
-		if used >= s.info.Load().Capacity {
+		if used >= s.whole.info.Load().Capacity {
 			break
 		}
 	}
 	return nil, false
 }
 
+// mayGiveLocked says whether the place of an envelope of s can go to that part. The one above
+// capacity cannot leave: no hop would ever get into s again.
+func (s *Stage) mayGiveLocked(to *Stage) bool {
+	return s == to || !s.mu.escape || s.capacityNow() > int(s.free.Load())
+}
+
 // partToEvictFrom is the index of the part with the oldest envelope of the lowest class.
 func (s *Stage) partToEvictFrom() (index int) {
 	class, entered := -1, int64(0)
-	for i, p := range s.parts() {
+	for i, p := range s.whole.parts() {
 		p.mu.Lock()
-		if v := p.evictableLocked(); v.q != nil && (v.class > class || (v.class == class && v.q.Front().entered < entered)) {
+		if v := p.evictableLocked(); v.q != nil && p.mayGiveLocked(s) && (v.class > class || (v.class == class && v.q.Front().entered < entered)) {
 			index, class, entered = i, v.class, v.q.Front().entered
 		}
 		p.mu.Unlock()

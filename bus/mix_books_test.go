@@ -290,6 +290,18 @@ func (p *piece) handled() bool {
 	return !slices.ContainsFunc(p.copies, func(c *piece) bool { return !c.handled() })
 }
 
+// answered says whether all publishes have returned, also those of handlers that were cut off.
+func (b *books) answered() bool {
+	b.mu.Lock()
+	items := b.items
+	b.mu.Unlock()
+	return !slices.ContainsFunc(items, func(it *item) bool {
+		it.mu.Lock()
+		defer it.mu.Unlock()
+		return !it.asked
+	})
+}
+
 // check looks for envelopes that were lost, doubled, or ended for no reason.
 func (b *books) check(m *mix) {
 	for _, it := range b.items {

@@ -396,6 +396,9 @@ func (m *mix) finish() {
 
 // told says whether all callbacks have returned. A call that is cut off may end later.
 func (m *mix) told() bool {
+	if !m.bubble && !m.books.answered() {
+		return false
+	}
 	var st bus.Stats
 	m.b.ReadStats(&st)
 	return st.CallbacksPending == 0 && st.Pending == 0
@@ -554,13 +557,14 @@ func (m *mix) run(steps int) {
 }
 
 // These runs have shown faults, each in some of its schedules: a Close that never
-// returned, copies that waited at an empty stage, an assertion that was wrong.
+// returned, copies that waited at an empty stage, an assertion that was wrong, an Acquire
+// in a ring for which the window did not grow enough.
 func TestMixAgain(t *testing.T) {
 	rounds := 6
 	if underRace {
 		rounds = 1
 	}
-	for _, seed := range slices.Repeat([]uint64{1003, 1573, 891}, rounds) {
+	for _, seed := range slices.Repeat([]uint64{1003, 1573, 891, 3703}, rounds) {
 		synctest.Test(t, func(t *testing.T) { newMix(t, seed, true, allTraits).run(250) })
 	}
 }

@@ -98,11 +98,7 @@ func (mv *move) empty(p *Stage) {
 	for _, e := range m.edges {
 		e.feelLocked()
 	}
-	if m.escape { // the one above the capacity has a place from now on, and one is owed
-		m.escape = false
-		p.lent.Add(1)
-		p.whole.owed.Add(1)
-	}
+	p.oweEscapeLocked()
 	mv.takeQueues(p)
 	m.arrivals.RemoveIf(&m.arrPool, func(a *arrival) bool {
 		to := mv.to.of(&a.env, p)

@@ -95,6 +95,16 @@ func (s *Stage) payLocked(n int) int {
 	}
 }
 
+// oweEscapeLocked gives the hop above capacity a place that can go to another part. One is
+// owed for it.
+func (s *Stage) oweEscapeLocked() {
+	if s.mu.escape {
+		s.mu.escape = false
+		s.lent.Add(1)
+		s.whole.owed.Add(1)
+	}
+}
+
 // lessOwed is what is left of n places that come back here unused, once what is owed
 // to a lower capacity is given up.
 func (s *Stage) lessOwed(n int) int {

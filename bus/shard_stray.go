@@ -43,6 +43,9 @@ func (s *Stage) anyStrayLocked(c *chunk) bool {
 func (s *Stage) passOnLocked(e *Envelope) {
 	s.mu.strays = append(s.mu.strays, *e)
 	s.mu.count.moved--
+	if !s.mayGiveLocked(nil) {
+		s.oweEscapeLocked()
+	}
 	s.lent.Add(-1)
 	if e.flags&flagRequeued != 0 {
 		s.whole.gate.Add(1) // it may have held its key: nothing starts until it is there
