@@ -301,6 +301,11 @@ func (d *desk) check() {
 	}
 	unspent := d.ledger.Unspent() + fresh
 	invariant.Check(inHand == unspent, "stage %q: %d credits in hand, but the books say %d", d.stage.name, inHand, unspent)
-	out := int64(d.stage.capacityNow()) - d.stage.free.Load()
+	s := d.stage
+	places, free := s.capacityNow(), s.free.Load()
+	out := int64(max(places, s.capacityNow())) - free // others lend and borrow meanwhile
+	if s.mu.escape {                                  // the hop may have left, and paid with its place for a lower capacity
+		out++
+	}
 	invariant.Check(int64(inHand) <= max(0, out), "stage %q: %d credits in hand, but only %d places are taken", d.stage.name, inHand, out)
 }

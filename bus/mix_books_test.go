@@ -290,7 +290,7 @@ func (p *piece) handled() bool {
 	return !slices.ContainsFunc(p.copies, func(c *piece) bool { return !c.handled() })
 }
 
-// answered says whether all publishes have returned, also those of handlers that were cut off.
+// answered says whether all publishes have returned, and all callbacks have noted their ends.
 func (b *books) answered() bool {
 	b.mu.Lock()
 	items := b.items
@@ -298,7 +298,7 @@ func (b *books) answered() bool {
 	return !slices.ContainsFunc(items, func(it *item) bool {
 		it.mu.Lock()
 		defer it.mu.Unlock()
-		return !it.asked
+		return !it.asked || (it.taken && len(it.ends) == 0)
 	})
 }
 

@@ -396,7 +396,7 @@ func (m *mix) finish() {
 
 // told says whether all callbacks have returned. A call that is cut off may end later.
 func (m *mix) told() bool {
-	if !m.bubble && !m.books.answered() {
+	if !m.bubble && m.books.cutting() && !m.books.answered() {
 		return false
 	}
 	var st bus.Stats
