@@ -400,8 +400,7 @@ func (s *Stage) unlockAndFollow(by *executor, now int64) {
 	}
 	var ex *executor
 	if s.calmLocked() {
-		ex = s.startWithClaimLocked(now)
-		s.mu.Unlock()
+		ex = s.unlockWithClaim(now)
 	} else {
 		ex = s.unlockAndStartAfter(permitSet{}, true)
 	}

@@ -194,3 +194,54 @@ func TestAFastSubscriberThatStandsStillDelaysNoOther(t *testing.T) {
 		})
 	}
 }
+
+func TestNoKeyStarvesBehindABottleneck(t *testing.T) {
+	underLoad(t, setTo(bus.StageConfig{Concurrency: 1, Blocking: true, Capacity: 8}), 10*time.Millisecond, func(t *testing.T, b *bus.Bus, r *rivals) {
+		in := bustest.Stage(t, b, "in", bus.StageConfig{Order: bus.ByKey, Concurrency: 4, Capacity: 128}, acknowledge)
+		for _, key := range []string{"key0", "key7"} {
+			r.start(in, bus.Envelope{Key: key, Slip: bus.Via("s")})
+		}
+		r.run(100)
+		for i := range 32 {
+			require.NoError(t, in.Publish(t.Context(), &bus.Envelope{Key: fmt.Sprint(i), Slip: bus.Via("s"), Payload: 1}))
+		}
+		require.EqualValues(t, 32, r.run(600)[1])
+	})
+}
+
+func TestALowerCapacityHoldsAfterAMove(t *testing.T) {
+	for _, way := range [][]string{{"s"}, {"s", "in"}} {
+		underLoad(t, setTo(bus.StageConfig{Concurrency: 1, Capacity: 4, HopTimeout: time.Hour}), 10*time.Millisecond, func(t *testing.T, b *bus.Bus, r *rivals) {
+			in := bustest.Stage(t, b, "in", bus.StageConfig{Concurrency: 16, Capacity: 128, HopTimeout: time.Hour}, r.handle)
+			for i := range 140 {
+				require.NoError(t, in.Publish(t.Context(), &bus.Envelope{Key: fmt.Sprint(i), Slip: bus.Via(way...)}))
+			}
+			require.NoError(t, in.Tune(func(c *bus.StageConfig) { c.Capacity = 8 }))
+			r.run(50)
+			require.NoError(t, in.Tune(func(c *bus.StageConfig) { c.Concurrency = 1 }))
+			r.run(6000)
+			in.Suspend(bus.Hold{For: time.Second})
+			n := 0
+			for in.TryPublish(&bus.Envelope{}) == nil {
+				n++
+			}
+			require.Equal(t, 8, n)
+		})
+	}
+}
+
+func TestReadingsOfAStageUnderLoad(t *testing.T) {
+	underLoad(t, setTo(bus.StageConfig{Pull: true, MaxOutstanding: 1}), time.Second, func(t *testing.T, _ *bus.Bus, r *rivals) {
+		p := r.stage.Producer()
+		defer p.Close()
+		for i := range 100 {
+			require.NoError(t, p.TryPublish(&bus.Envelope{Key: fmt.Sprint(i)}))
+		}
+		r.consume(func() {})
+		r.run(50)
+		var st bus.StageStats
+		r.stage.ReadStats(&st)
+		require.InDelta(t, 50, st.OldestWaiting.Seconds(), 1)
+		require.Equal(t, 1, st.MaxInFlight)
+	})
+}

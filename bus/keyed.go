@@ -1,8 +1,10 @@
 package bus
 
 import (
+	"cmp"
 	"hash/maphash"
 	"runtime"
+	"slices"
 
 	faults "github.com/sedabus/seda/internal/fault"
 	"github.com/sedabus/seda/internal/invariant"
@@ -210,11 +212,25 @@ func (k *keyed) offer(slot *keySlot) {
 	}
 }
 
-// offerAll lists every slot again: room may have come for a next stage.
+// offerAll lists every slot again: room may have come for a next stage. Where some have
+// waited for that, the oldest envelopes come first, since it may be for one only.
 func (k *keyed) offerAll() {
-	k.stuck = false
+	var room [mostSlots]*keySlot
+	slots := room[:0]
 	for i := range k.slots {
-		k.offer(&k.slots[i])
+		if slot := &k.slots[i]; !slot.busy && slot.q.Len() > 0 {
+			slots = append(slots, slot)
+		}
+	}
+	if k.stuck && len(slots) > 1 {
+		for k.ready.n > 0 {
+			k.ready.pop()
+		}
+		slices.SortFunc(slots, func(a, b *keySlot) int { return cmp.Compare(a.q.Front().entered, b.q.Front().entered) })
+	}
+	k.stuck = false
+	for _, slot := range slots {
+		k.offer(slot)
 	}
 }
 

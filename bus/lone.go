@@ -126,16 +126,14 @@ func (s *Stage) unlockAndBegin(alone bool) {
 		s.unlockAndStart()
 		return
 	}
-	ex := s.startWithClaimLocked(s.bus.clock.Coarse())
-	s.mu.Unlock()
-	if ex != nil {
+	if ex := s.unlockWithClaim(s.bus.clock.Coarse()); ex != nil {
 		ex.launch()
 	}
 }
 
-// startWithClaimLocked is wantLocked for an executor that makes its first claim at
-// once: that saves a lone envelope a turn with the lock.
-func (s *Stage) startWithClaimLocked(now int64) *executor {
+// unlockWithClaim is wantLocked for an executor that makes its first claim at
+// once: that saves a lone envelope a turn with the lock. It unlocks s.mu.
+func (s *Stage) unlockWithClaim(now int64) *executor {
 	ex := s.wantLocked()
 	switch {
 	case ex == nil:
@@ -143,6 +141,11 @@ func (s *Stage) startWithClaimLocked(now int64) *executor {
 		ex.permitRun = 1
 	default:
 		ex.resv.n = 0 // a failed claim holds no place
+	}
+	if len(s.mu.notes) > 0 { // somebody has just come to want the place that the claim gave back
+		s.unlockAndStart()
+	} else {
+		s.mu.Unlock()
 	}
 	return ex
 }

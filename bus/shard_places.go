@@ -105,6 +105,24 @@ func (s *Stage) oweEscapeLocked() {
 	}
 }
 
+// passDebtOnLocked makes it the whole's debt that an empty part has fewer places than none.
+// Its siblings have as many too many, and none comes back here any more.
+func (s *Stage) passDebtOnLocked() {
+	m := &s.mu
+	if s.capacityNow() >= 0 || m.emptied || m.arrivals.Len() > 0 || s.depthLocked() > 0 {
+		return
+	}
+	if m.escape {
+		m.escape = false
+		s.free.Add(-1)
+	}
+	debt := max(0, -s.capacityNow())
+	rest := int64(debt - s.borrow(debt))
+	s.lent.Add(rest)
+	s.free.Add(rest)
+	s.whole.owed.Add(rest)
+}
+
 // lessOwed is what is left of n places that come back here unused, once what is owed
 // to a lower capacity is given up.
 func (s *Stage) lessOwed(n int) int {
@@ -120,6 +138,7 @@ func (s *Stage) shareRoomLocked() {
 	m := &s.mu
 	told := m.told // by a sibling: it does not tell others in turn, or that would have no end
 	m.told = false
+	s.passDebtOnLocked()
 	hungry := s.wantsRoomLocked() && !s.sated()
 	if hungry != s.starves.Load() {
 		s.starves.Store(hungry)
@@ -148,7 +167,7 @@ func (s *Stage) shareRoomLocked() {
 func (s *Stage) evenLocked() bool {
 	m := &s.mu
 	return m.strays == nil && !m.told && !s.starves.Load() && s.whole.hungry.Load() == 0 && s.whole.wanting.Load() == 0 &&
-		s.upstream.wanting.Load() == 0 && m.arrivals.Len() == 0
+		s.upstream.wanting.Load() == 0 && m.arrivals.Len() == 0 && s.capacityNow() >= 0
 }
 
 // wantsRoomLocked says whether somebody waits for room here.

@@ -355,6 +355,9 @@ func (s *Stage) oldestLocked() (first int64) {
 	look(&m.due)
 	look(&m.back)
 	look(&m.q)
+	for _, l := range m.lanes {
+		look(&l.full)
+	}
 	for _, e := range m.edges {
 		for i := range e.held {
 			look(&e.held[i])

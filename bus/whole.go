@@ -55,8 +55,10 @@ func (s *Stage) applyToParts(old, next *StageConfig) {
 // readParts adds up the readings of the parts.
 func (s *Stage) readParts(dst *StageStats) {
 	var one StageStats
+	most := 0 // that can have been in flight at once
 	for i, p := range s.parts() {
 		p.ReadStats(&one)
+		most = max(most, one.MaxInFlight)
 		if i == 0 {
 			*dst = one
 			continue
@@ -68,12 +70,14 @@ func (s *Stage) readParts(dst *StageStats) {
 	}
 	s.mu.Lock()
 	dst.Capacity, dst.Concurrency = s.mu.cfg.Capacity, s.mu.cfg.Concurrency
+	most = max(most, dst.InFlight, cmp.Or(s.mu.cfg.MaxOutstanding, dst.Concurrency))
 	turn := s.mu.heat.isOver(s.bus.clock.Now(), dst.Delivered)
 	s.mu.Unlock()
 	if turn {
 		s.coolParts()
 	}
 	dst.MaxDepth = min(dst.MaxDepth, max(dst.Capacity, dst.Depth)) // the parts were not all at their highest at once
+	dst.MaxInFlight = min(dst.MaxInFlight, most)
 	dst.shareHeat()
 }
 
