@@ -32,6 +32,18 @@ func (l *turnList) remove(w *waiter) {
 	w.turn = turnLink{}
 }
 
+// unequal says whether the first few who wait differ in weight or class. Then each credit has to
+// be granted by itself: of a lot, who runs first takes all.
+func (l *waitList) unequal() bool {
+	const few = 8
+	for i, w := 0, l.head; i < few && w != nil && w.next != nil; i, w = i+1, w.next {
+		if a, b := w.acct, w.next.acct; max(1, a.weight) != max(1, b.weight) || a.class != b.class {
+			return true
+		}
+	}
+	return false
+}
+
 // lineUpLocked lets w wait for room, or for its producer's turn.
 func (s *Stage) lineUpLocked(w *waiter) {
 	s.mu.waiters.push(w)
@@ -45,6 +57,9 @@ func (s *Stage) lineUpLocked(w *waiter) {
 	w.acct.waits.begin(w.since)
 	if int(s.acquires.Load()) < w.want {
 		s.acquires.Store(int32(w.want))
+		if s.whole != nil {
+			s.whole.gathering.begin(s)
+		}
 	}
 	s.takeTurnLocked(w)
 }
@@ -88,7 +103,11 @@ func (s *Stage) leftLargestLocked() {
 		most = max(most, w.want)
 	}
 	s.acquires.Store(int32(most))
-	if most < was && s.whole != nil && s.whole.stretched.Load() {
+	if s.whole == nil {
+		return
+	}
+	s.whole.gathering.end(s)
+	if most < was && s.whole.stretched.Load() {
 		s.fitLaterLocked()
 	}
 }

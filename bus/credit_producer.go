@@ -1,6 +1,7 @@
 package bus
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"runtime"
@@ -159,7 +160,7 @@ func (s *Stage) checkAcquireLocked(a *account, n int) error {
 		return fault(s.where(), "Full", s.mu.cfg.Full, "must be credit to acquire credits")
 	case a.closed:
 		return fault(s.where(), "Producer", "closed", "must be open to acquire credits")
-	case n < 1 || n > max(1, s.mostEverLocked()) && s.mu.cfg.Credit.Window != CreditNone:
+	case n < 1 || n > max(1, s.mostEverLocked()) && cmp.Or(s.whole, s).info.Load().Credit.Window != CreditNone:
 		return fault(s.where(), "n", n, fmt.Sprintf("must be from 1 to %d, the most credits that the stage can grant, but for those left to hops", s.mostEverLocked()))
 	}
 	return nil

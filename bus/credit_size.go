@@ -64,6 +64,7 @@ func (s *Stage) shareOfLocked(n int) int {
 }
 
 // adaptiveWindowLocked is the window that keeps the workers busy and the wait at its target.
+// What was published for later has credits, and is no work for them yet.
 func (s *Stage) adaptiveWindowLocked() int {
 	z := s.sizerLocked()
 	z.mu.Lock()
@@ -75,7 +76,7 @@ func (s *Stage) adaptiveWindowLocked() int {
 	case s.whole != nil:
 		window = s.likeSiblingsLocked(window, st.Warm)
 	}
-	return min(max(window, s.claimsRoomLocked(&st)), s.mu.cfg.Capacity)
+	return min(max(window, s.claimsRoomLocked(&st))+s.mu.postponed, s.mu.cfg.Capacity)
 }
 
 // likeSiblingsLocked lets a part that has had too little work to know its window go by one
@@ -100,6 +101,20 @@ func (s *Stage) followSizerLocked() {
 	s.setWindowLocked()
 	if s.mu.desk.window != was && s.pooledLocked() {
 		s.fitLaterLocked()
+	}
+}
+
+// fitToPostponed lets an adaptive window grow for what has just been published for later.
+func (s *Stage) fitToPostponed() {
+	if c := s.info.Load(); c.Full != Credit || c.Credit.Window != 0 {
+		return
+	}
+	for _, p := range s.workers() {
+		p.mu.Lock()
+		if p.mu.desk != nil && p.mu.postponed > 0 {
+			p.setWindowLocked()
+		}
+		p.unlockAndStart()
 	}
 }
 

@@ -174,7 +174,7 @@ func (s *Stage) setWindowLocked() {
 		return
 	}
 	d.tellLocked() // what was granted from the window that there was
-	shrunk := window < d.window
+	shrunk, same := window < d.window, window == d.window
 	d.window, m.shut = window, shut
 	s.most.Store(int32(c.Capacity - int(shut)))
 	s.beyond.Store(beyond)
@@ -184,10 +184,7 @@ func (s *Stage) setWindowLocked() {
 	} else {
 		s.boundHopsLocked()
 	}
-	s.refuseTooManyLocked()
-	if s.whole != nil && c.Credit.Window == 0 && s.whole.largestAcquire() > s.whole.mostOfParts() {
-		s.fitLaterLocked()
-	}
+	s.refuseTooManyLocked(same)
 	if shrunk {
 		if faults.On(faults.CreditShrinkKeeps) {
 			s.free.Add(-1)
@@ -266,10 +263,14 @@ func (s *Stage) windowForLocked(most int) int {
 	return window
 }
 
-// refuseTooManyLocked answers those who wait for more credits than they can get.
-func (s *Stage) refuseTooManyLocked() {
+// refuseTooManyLocked answers those who wait for more credits than they can get; same says
+// that only what is left to hops has changed.
+func (s *Stage) refuseTooManyLocked(same bool) {
 	switch {
-	case s.whole != nil: // it depends on all parts: see refuseTooMany
+	case s.whole != nil: // it depends on all parts; who sets a window looks when all have it
+		if (s.mu.cfg.Credit.Window == 0 || same) && s.whole.largestAcquire() > s.whole.mostOfParts() {
+			s.fitLaterLocked()
+		}
 	case s.mu.cfg.Credit.Window == 0: // it is stretched for them, as far as it can be
 		s.refuseAboveLocked(s.mostEverLocked())
 	case s.mu.desk.window > 0: // with 0 they wait for better times
@@ -302,6 +303,9 @@ func (d *desk) check() {
 	unspent := d.ledger.Unspent() + fresh
 	invariant.Check(inHand == unspent, "stage %q: %d credits in hand, but the books say %d", d.stage.name, inHand, unspent)
 	s := d.stage
+	if s.mu.emptied {
+		return // its share is being changed
+	}
 	places, free := s.capacityNow(), s.free.Load()
 	out := int64(max(places, s.capacityNow())) - free // others lend and borrow meanwhile
 	if s.mu.escape {                                  // the hop may have left, and paid with its place for a lower capacity

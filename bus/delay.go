@@ -106,6 +106,7 @@ func (s *Stage) publishLater(ctx context.Context, when int64, e *Envelope) (id u
 	if err := s.publishSlow(ctx, e, &parent{later: later}); err != nil {
 		return 0, err
 	}
+	s.fitToPostponed()
 	return later.id, nil
 }
 

@@ -343,7 +343,7 @@ func tell(notes []note) {
 		n := notes[0]
 		notes = notes[1:]
 		if n.fit {
-			n.to.whole.fitWindows()
+			n.to.whole.refuseTooMany()
 			continue
 		}
 		notes = append(notes, n.up.unparked(n)...)

@@ -169,6 +169,7 @@ func (s *Stage) enterRedrive(e *Envelope, delay time.Duration) error {
 	}
 	s.mu.forced = 0
 	s.unlockAndStart()
+	s.fitToPostponed()
 	return nil
 }
 

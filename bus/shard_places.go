@@ -35,7 +35,7 @@ func (s *Stage) borrowUpTo(n int, above int64) (got int) {
 			at = 0
 		}
 		if o := all[at]; o != s && o.free.Load() > 0 && o.lent.Load() <= above {
-			k := o.takeLeaving(o.kept(), 1, n-got)
+			k := o.takeLeaving(o.kept(), 1, o.spare(n-got))
 			o.lent.Add(-int64(k))
 			got += k
 		}
@@ -154,6 +154,7 @@ func (s *Stage) shareRoomLocked() {
 		borrowed := s.free.Load() <= m.shut && s.borrow(1) > 0
 		s.feedArrivalsLocked() // also into the escape place, which copies do not ask for
 		s.serveWaitingLocked()
+		s.contributeLocked()
 		if borrowed { // else who wants room has been told, and may be who brings this about
 			s.tellRoomLocked()
 		}

@@ -38,7 +38,7 @@ func (s *Stage) repayLocked() {
 func (s *Stage) refuseTooMany() {
 	most := s.mostOfParts()
 	switch {
-	case s.Config().Credit.Window == 0:
+	case s.info.Load().Credit.Window == 0:
 		s.fitWindows()
 		return
 	case most <= 0:
@@ -74,7 +74,7 @@ func (s *Stage) fitWindows() {
 	}
 }
 
-// fitLaterLocked has fitWindows called when the lock of the part is released.
+// fitLaterLocked has refuseTooMany called when the lock of the part is released.
 func (s *Stage) fitLaterLocked() { s.mu.notes = append(s.mu.notes, note{to: s, fit: true}) }
 
 func (s *Stage) fitOnce() {

@@ -41,11 +41,16 @@ func (s *Stage) poorer() (to *Stage, n int) {
 // yieldLocked sends free places to such a sibling. On their way they are in use there,
 // like those that an executor has reserved: free ones would be borrowed back at once.
 func (s *Stage) yieldLocked() {
-	to, n := s.poorer()
-	if to == nil || s.mu.given {
+	if s.mu.given {
 		return
 	}
-	s.sendLocked(to, s.takeLeaving(s.mu.shut, 1, n))
+	if s.mu.desk != nil {
+		s.whole.gathering.cameBack()
+		s.contributeLocked()
+	}
+	if to, n := s.poorer(); to != nil {
+		s.sendLocked(to, s.takeLeaving(s.mu.shut, 1, s.spare(n)))
+	}
 }
 
 // sendLocked hands n places that were taken here over to a sibling.

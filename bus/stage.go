@@ -125,10 +125,11 @@ type Stage struct {
 	// feed is until when, by the bus's clock, a processor has its run of publishes here.
 	feed atomic.Int64
 
-	sizer *sizer                                            // of a whole: what its parts know together of their windows
-	turns struct{ publish, producer, receive, await turns } // of a whole
+	sizer     *sizer                                            // of a whole: what its parts know together of their windows
+	turns     struct{ publish, producer, receive, await turns } // of a whole
+	gathering gathering                                         // of a whole
 
-	_ [48]byte
+	_ [32]byte
 
 	// free is the number of free places: the capacity less what holds a token.
 	// Taken by anyone; given back with mu held, so that those who wait come

@@ -1,0 +1,64 @@
+package bus
+
+import "sync/atomic"
+
+// gathering lets an Acquire of many have its turn among the waiters of other parts, who would
+// take each credit that comes together for it. The parts at which one waits take turns: first
+// places come back for everybody as often as it wants credits, then they go to its part, and
+// stay there, until that has as many.
+type gathering struct {
+	at    atomic.Pointer[Stage] // the part whose turn it is; nil is none
+	grace atomic.Int32          // how often places still come back for everybody
+}
+
+// begin makes it p's turn, unless it is another's or no such Acquire waits there.
+func (g *gathering) begin(p *Stage) {
+	if n := p.acquires.Load(); n > 1 && g.at.CompareAndSwap(nil, p) {
+		g.grace.Store(n)
+		if p.acquires.Load() <= 1 { // it has left meanwhile
+			g.end(p)
+		}
+	}
+}
+
+// end passes the turn on if it is p's.
+func (g *gathering) end(p *Stage) {
+	if !g.at.CompareAndSwap(p, nil) {
+		return
+	}
+	all := p.whole.parts()
+	for i := range all {
+		g.begin(all[(p.home.index+1+i)%len(all)])
+	}
+}
+
+// cameBack counts that some places have.
+func (g *gathering) cameBack() {
+	if g.grace.Load() > 0 {
+		g.grace.Add(-1)
+	}
+}
+
+// due returns the part that places go to now, or nil, and how many it lacks; below zero
+// that is how many it can spare.
+func (g *gathering) due() (p *Stage, lacks int) {
+	if p = g.at.Load(); p == nil || g.grace.Load() > 0 {
+		return nil, 0
+	}
+	return p, int(p.acquires.Load()) - p.usable()
+}
+
+// contributeLocked sends free places to the sibling whose turn it is.
+func (s *Stage) contributeLocked() {
+	if to, lacks := s.whole.gathering.due(); to != s && lacks > 0 {
+		s.sendLocked(to, s.takeLeaving(s.mu.shut, 1, lacks))
+	}
+}
+
+// spare is how many of n places the part may give to others.
+func (s *Stage) spare(n int) int {
+	if at, lacks := s.whole.gathering.due(); at == s {
+		return min(n, -lacks)
+	}
+	return n
+}
