@@ -76,6 +76,15 @@ func (a *account) bookOpenLocked() {
 	}
 }
 
+// bookReadLocked books the first n of the open chunk, which the stage takes, before their
+// places can come back.
+func (l *lane) bookReadLocked(n int) {
+	if l.told && !faults.On(faults.LaneUnbooked) { // else the account's lines stay with the producer
+		l.acct.bookLocked(n)
+		l.told = l.acct.led.Unspent() > 0
+	}
+}
+
 // bookLocked tells the ledger that the lane's open chunk has n envelopes.
 func (a *account) bookLocked(n int) {
 	a.spentLocked(n - a.booked)

@@ -99,3 +99,24 @@ func TestWeightsHoldWhereProducersAreWokenInLots(t *testing.T) {
 		require.Greater(t, got[1], 2*got[0])
 	})
 }
+
+func TestCreditsSpentInAnOrderedStageAreBookedBeforeTheyComeBack(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		c := windowOf(4)()
+		c.Order = bus.ByKey
+		r := newRivals(t, b, c, time.Millisecond)
+		bustest.Start(t, b)
+		for range 2 {
+			p := r.stage.Producer()
+			t.Cleanup(p.Close)
+			require.NoError(t, p.TryAcquire(4))
+			for range 4 {
+				require.NoError(t, p.TryPublish(&bus.Envelope{}))
+			}
+			r.run(10)
+		}
+		var st bus.CreditState
+		r.stage.ReadCredit(&st)
+		require.Equal(t, []uint64{8, 8}, []uint64{st.Granted, st.Spent})
+	})
+}

@@ -202,7 +202,7 @@ func (s *Stage) tellUpstreamLocked() {
 		return
 	}
 	all := *s.upstream.list.Load()
-	first := rand.IntN(len(all)) //nolint:gosec // no secret
+	first := rand.IntN(len(all))
 	for i := range all {
 		if e := all[(first+i)%len(all)]; e.want.Load() && e.want.Swap(false) {
 			s.countWanting(-1)

@@ -6,6 +6,7 @@ import "github.com/sedabus/seda/internal/queue"
 // bottleneck that is all its queue.
 type held []fifo
 
+// Len counts those of all classes.
 func (h held) Len() (n int) {
 	for i := range h {
 		n += h[i].Len()

@@ -318,10 +318,7 @@ func (l *lane) gatherLocked() {
 	}
 	c, s := l.c, l.stage
 	n := c.Rd + unread
-	if l.told && !faults.On(faults.LaneUnbooked) { // else the account's lines stay with the producer
-		l.acct.bookLocked(n) // before their places can come back
-		l.told = l.acct.led.Unspent() > 0
-	}
+	l.bookReadLocked(n)
 	s.countLanedLocked(n - c.Rd)
 	l.full.PushRange(&s.mu.pool, c, c.Rd, n)
 	clear(c.Items[c.Rd:n])
@@ -503,6 +500,7 @@ func (l *lane) sortLocked() {
 	}
 	c, m := l.c, &l.stage.mu
 	n := c.Rd + unread
+	l.bookReadLocked(n)
 	m.count.accepted += uint64(unread)
 	m.count.entered += uint64(unread)
 	switch {

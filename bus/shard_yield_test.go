@@ -73,8 +73,8 @@ func (r *rivals) start(to *bus.Stage, e bus.Envelope) {
 }
 
 // run returns how many of each were handled in so many service times.
-func (r *rivals) run(services time.Duration) (handled [4]int64) {
-	time.Sleep(services * r.service)
+func (r *rivals) run(services int) (handled [4]int64) {
+	time.Sleep(time.Duration(services) * r.service)
 	for i := range handled {
 		handled[i] = r.handled[i].Swap(0)
 	}
