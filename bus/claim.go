@@ -364,7 +364,7 @@ func (s *Stage) claimFrom(ex *executor, q *fifo, limit int, force bool) bool {
 		head := q.Head()
 		n := s.allowedLocked(ex, head, min(limit, head.Size()), force)
 		if n == 0 {
-			if to := s.blockedOn.Load(); to != nil && s.mu.classes == nil && (to.brisk() || s.mu.topic != nil) {
+			if to := s.blockedOn.Load(); to != nil && (to.brisk() || s.mu.topic != nil) {
 				s.mu.stalled = true // for too short a time to let others pass, which a topic never does
 				return false
 			}

@@ -132,6 +132,7 @@ func (l *lanes) claim(s *Stage, ex *executor, force bool) bool {
 	if s.mu.ready.n > 0 {
 		s.sortLanesLocked()
 	}
+	s.mu.stalled = false
 	if l.noteHeld(s); !force && l.held == 0 && l.claimMixed(s, ex) {
 		return true
 	}
@@ -139,6 +140,7 @@ func (l *lanes) claim(s *Stage, ex *executor, force bool) bool {
 	for i := l.choose(skip); i >= 0; i = l.choose(skip) {
 		ok := l.claimOf(s, ex, i, force)
 		if l.noteHeld(s); ok {
+			s.mu.stalled = false // another class at most
 			l.served(i, ex.c.Size())
 			return true
 		}
