@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -239,6 +240,7 @@ func TestReadingsOfAStageUnderLoad(t *testing.T) {
 		}
 		r.consume(func() {})
 		r.run(50)
+		synctest.Wait() // the parts are read one after the other
 		var st bus.StageStats
 		r.stage.ReadStats(&st)
 		require.InDelta(t, 50, st.OldestWaiting.Seconds(), 1)
