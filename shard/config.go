@@ -38,7 +38,8 @@ type Config[T any] struct {
 	// followed, see [Runtime.Resize].
 	Shards int
 	// Handle is called for every item; it must be set. The item is valid during
-	// the call. A handler that blocks stops its shard, and nothing else.
+	// the call. A handler that blocks stops its shard; what others send there uses up
+	// Transit, and then stops all that send.
 	Handle func(s *Shard[T], item *T)
 	// Turn, if set, is called once in every turn of a shard's loop for work that
 	// comes from nowhere else. While it returns true the shard does not go idle,
@@ -52,8 +53,9 @@ type Config[T any] struct {
 	// to 65536; 0 is 256. Their memory is taken at the first push to that shard.
 	Lane int
 	// Transit bounds what handlers have sent and nobody has handled, over all
-	// shards: up to 16777216; 0 is 16384. From there on no shard takes items from
-	// outside, and from twice that on [Shard.Send] refuses.
+	// shards: up to 16777216; 0 is 16384. From there on a shard takes no more items
+	// from outside once those of a turn have sent something, and from twice that on
+	// [Shard.Send] refuses.
 	Transit int
 	// Spread is how many items without a key go to one shard before the next one
 	// has its turn: up to 1048576; 0 is 16.

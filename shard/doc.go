@@ -24,7 +24,8 @@
 //     What handlers sent is bounded by holding back what comes from outside, so two
 //     full shards that send to each other both go on.
 //   - A parked shard costs no processor time, and no wake-up is lost.
-//   - A handler that blocks stops its shard only: [Config].OnStall names it, Resize
+//   - A handler that blocks stops its shard only, until what others send there has
+//     used [Config].Transit up. [Config].OnStall names it, Resize
 //     returns an error in its time, and Close reports it.
 //
 // Items are values, copied once on their way in and once at each Send; a large one

@@ -18,8 +18,9 @@ const (
 	longRun    = 100 * time.Microsecond // a run above is cut to this
 	flushAfter = 20 * time.Microsecond  // within a turn
 
-	plainRuns  = 4 // of the mailbox in a turn
-	emptyTurns = 8 // after which a lane is dropped
+	insideRuns = 16 // of what other shards sent in a turn, and as many for each lane
+	plainRuns  = 4  // of the mailbox in a turn
+	emptyTurns = 8  // after which a lane is dropped
 )
 
 // run is what the loop has in hand. The counters move before each call, so that a
@@ -85,12 +86,16 @@ func (s *Shard[T]) turn() bool {
 	}
 	worked := s.due()
 	s.intake(false)
-	worked = s.drain(&s.transit, s.transit.Len()) || worked
+	worked = s.drain(&s.transit, min(s.transit.Len(), insideRuns*(1+len(s.active))*s.length)) || worked
 	worked = s.drain(&s.local, s.local.Len()) || worked
 	if s.brake() {
 		s.count.Brakes++
 	} else {
+		lifts, before := s.rt.lifts.Load(), s.delta+int64(s.delayed.Len())
 		worked = s.fromOutside() || worked
+		if s.delta+int64(s.delayed.Len()) > before {
+			s.spent = lifts + 1
+		}
 	}
 	if s.rt.cfg.Turn != nil && s.rt.fence.Load() == nil {
 		worked = s.callTurn() || worked
@@ -328,17 +333,21 @@ func (s *Shard[T]) intake(all bool) {
 
 // brake tells whether handlers have sent so much that nothing may come in from
 // outside. The mark stands before the second look, so that whoever takes the
-// number below the bound sees it, or this sees the number.
+// number below the bound sees it, or this sees the number. Who makes room would use it
+// up before any other sees it: so each shard has one turn that sends for every lifting.
 func (s *Shard[T]) brake() bool {
 	bound := int64(s.rt.cfg.Transit)
 	if s.rt.inside.Load()+s.delta < bound {
 		if s.braked.Load() {
 			s.braked.Store(false)
 		}
+		if s.rt.inside.Load() >= bound { // the others do not see that there is room
+			s.rt.lift(s.world)
+		}
 		return false
 	}
 	s.braked.Store(true)
-	return s.rt.inside.Load()+s.delta >= bound
+	return s.rt.inside.Load()+s.delta >= bound && s.spent > s.rt.lifts.Load()
 }
 
 // dropLanes lets go of lanes that were empty for so many turns. A producer that

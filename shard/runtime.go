@@ -39,7 +39,8 @@ type Runtime[T any] struct {
 	closed atomic.Bool           // no intake from outside
 
 	_      [cacheLine]byte
-	inside atomic.Int64 // sent by handlers and not yet handled; each loop adds its share once a turn
+	lifts  atomic.Uint64 // of the brake; each gives every shard a turn
+	inside atomic.Int64  // sent by handlers and not yet handled; each loop adds its share once a turn
 	_      [cacheLine]byte
 
 	admin   chan struct{} // holds a token while somebody changes or ends the world
@@ -255,10 +256,16 @@ func (rt *Runtime[T]) pending() int {
 func (rt *Runtime[T]) crossing(w *world[T], delta int64) {
 	now, bound := rt.inside.Add(delta), int64(rt.cfg.Transit)
 	if now < bound && now-delta >= bound {
-		for _, s := range w.shards {
-			if s.braked.Load() {
-				s.kick()
-			}
+		rt.lift(w)
+	}
+}
+
+// lift gives every shard a turn for what comes from outside.
+func (rt *Runtime[T]) lift(w *world[T]) {
+	rt.lifts.Add(1)
+	for _, s := range w.shards {
+		if s.braked.Load() {
+			s.kick()
 		}
 	}
 }

@@ -55,6 +55,7 @@ type Shard[T any] struct {
 	free      bool   // the item in hand may still pass its place on
 	key       uint64 // hash of the item in hand
 	delta     int64  // what inside does not know yet
+	spent     uint64 // 1 + lifts when items from outside last sent something
 	freed     int    // places of the mailbox that it does not know of yet
 	now       int64  // as of the end of the last run
 	flushed   int64  // when out was empty last
