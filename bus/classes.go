@@ -14,6 +14,7 @@ type lanes struct {
 	owed    []int  // hundredths of an envelope
 	before  []int  // of these, while a claim is made
 	held    uint32 // a bit for each class of which some are set aside, while a claim is made
+	serving int    // the class whose queue a claim is being made from; -1 is none, or several
 	n       int
 }
 
@@ -25,7 +26,7 @@ const (
 )
 
 func newLanes(classes []Class) *lanes {
-	return &lanes{classes: classes, q: make([]fifo, len(classes)), owed: make([]int, len(classes)), before: make([]int, len(classes))}
+	return &lanes{serving: -1, classes: classes, q: make([]fifo, len(classes)), owed: make([]int, len(classes)), before: make([]int, len(classes))}
 }
 
 // pushChunk moves all of c in and returns an empty chunk for it.
@@ -107,6 +108,20 @@ func (l *lanes) noteHeld(s *Stage) {
 	}
 }
 
+// takeBackHeld returns to the queues what was set aside for stages that have room soon now:
+// claims of several classes are made from there only.
+func (l *lanes) takeBackHeld(s *Stage) {
+	for _, e := range s.mu.edges {
+		if n := e.held.Len(); n > 0 && e.to.brisk() {
+			for i := range e.held {
+				l.q[i].Prepend(&e.held[i])
+			}
+			l.n += n
+			e.feelLocked()
+		}
+	}
+}
+
 // choose returns the class to serve next, or -1.
 func (l *lanes) choose(skip uint32) int {
 	best, highest := -1, -1
@@ -133,6 +148,7 @@ func (l *lanes) claim(s *Stage, ex *executor, force bool) bool {
 		s.sortLanesLocked()
 	}
 	s.mu.stalled = false
+	l.takeBackHeld(s)
 	if l.noteHeld(s); !force && l.held == 0 && l.claimMixed(s, ex) {
 		return true
 	}
@@ -149,8 +165,7 @@ func (l *lanes) claim(s *Stage, ex *executor, force bool) bool {
 	return false
 }
 
-// claimOf makes ex's claim from class i, first from what was set aside of it. Its queue
-// passes what other classes have set aside by being set aside, too.
+// claimOf makes ex's claim from class i, first from what was set aside of it.
 func (l *lanes) claimOf(s *Stage, ex *executor, i int, force bool) bool {
 	most := s.mu.batch
 	if l.owed[i] >= wholeOne {
@@ -160,9 +175,11 @@ func (l *lanes) claimOf(s *Stage, ex *executor, i int, force bool) bool {
 		return true
 	}
 	before := l.q[i].Len()
+	l.serving = i
 	ok := s.claimFrom(ex, &l.q[i], min(most, s.shareLocked()), force)
+	l.serving = -1
 	l.n -= before - l.q[i].Len()
-	return ok || (before > 0 && s.claimHeldLocked(ex, i, most, force))
+	return ok
 }
 
 // claimMixed makes a claim of several classes, the first to be served first, where

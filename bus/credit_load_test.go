@@ -120,3 +120,22 @@ func TestCreditsSpentInAnOrderedStageAreBookedBeforeTheyComeBack(t *testing.T) {
 		require.Equal(t, []uint64{8, 8}, []uint64{st.Granted, st.Spent})
 	})
 }
+
+func TestHopsAndCopiesComeBeforeAnAcquireOnAnotherShard(t *testing.T) {
+	c := bus.StageConfig{Full: bus.Credit, Concurrency: 32, Blocking: true, Credit: bus.CreditConfig{Window: 32}}
+	underLoad(t, setTo(c), 10*time.Millisecond, func(t *testing.T, b *bus.Bus, r *rivals) {
+		up := bustest.Stage(t, b, "up", bus.StageConfig{}, acknowledge)
+		topic := bustest.Stage(t, b, "topic", bus.StageConfig{Delivery: bus.PubSub}, nil)
+		require.NoError(t, topic.SubscribeStage(r.stage, bus.LagDrop))
+		_, err := r.stage.PublishAfter(t.Context(), time.Second, &bus.Envelope{}) // the credit that is missing
+		require.NoError(t, err)
+		r.wg.Go(func() { _ = r.stage.Producer().Acquire(t.Context(), 32) })
+		r.every(0.1003, func(i int) {
+			_ = up.TryPublish(&bus.Envelope{Key: fmt.Sprint("hop", i), Slip: bus.Via("s")})
+			_ = topic.TryPublish(&bus.Envelope{Key: fmt.Sprint("copy", i), Payload: 1})
+		})
+		r.run(10)
+		got := r.run(30)
+		require.Greater(t, min(got[0], got[1]), int64(280), "of 300 each: %v", got)
+	})
+}

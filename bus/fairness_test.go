@@ -247,3 +247,16 @@ func TestReadingsOfAStageUnderLoad(t *testing.T) {
 		require.Equal(t, 1, st.MaxInFlight)
 	})
 }
+
+func TestAHighClassPassesWhatWasSetAsideForAFastStage(t *testing.T) {
+	underLoad(t, setTo(bus.StageConfig{Concurrency: 1, Capacity: 128}), 10*time.Microsecond, func(t *testing.T, b *bus.Bus, r *rivals) {
+		in := bustest.Stage(t, b, "in", bus.StageConfig{Concurrency: 1, Capacity: 2000, Classes: highAndLow(20)}, acknowledge)
+		r.stage.Suspend(bus.Hold{For: 100 * r.service})
+		for range 2000 {
+			require.NoError(t, in.Publish(t.Context(), &bus.Envelope{Slip: bus.Via("s")}))
+		}
+		r.run(300)
+		require.NoError(t, in.Publish(t.Context(), &bus.Envelope{Slip: bus.Via("s"), Payload: 1, Meta: &bus.Meta{Class: "high"}}))
+		require.EqualValues(t, 1, r.run(600)[1])
+	})
+}

@@ -42,8 +42,14 @@ func (s *Stage) overtakes(ex *executor, to *Stage) bool {
 	if ex.fromHeld {
 		return false
 	}
-	e := s.findEdge(to)
-	return (e != nil && e.held.Len() > 0) || s.olderAheadLocked(to, to.whole.ageNow())
+	var ahead held
+	if e := s.findEdge(to); e != nil {
+		ahead = e.held
+		if l := s.mu.classes; l != nil && l.serving >= 0 {
+			ahead = ahead[l.serving : l.serving+1] // it is this class's turn
+		}
+	}
+	return ahead.Len() > 0 || s.olderAheadLocked(to, to.whole.ageNow())
 }
 
 // setAsideLocked moves q's first envelopes, as far as they go to the same next

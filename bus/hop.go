@@ -209,7 +209,7 @@ func (s *Stage) placeForHopLocked(victims *[]Envelope) bool {
 		return true
 	}
 	s.free.Add(1)
-	if !s.sated() && s.borrow(1) > 0 && s.takeForHops(1, 1) == 1 {
+	if !s.sated() && s.borrowFirst(1) > 0 && s.takeForHops(1, 1) == 1 {
 		return true
 	}
 	if len(m.lanes) > 0 {

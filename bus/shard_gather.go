@@ -62,3 +62,20 @@ func (s *Stage) spare(n int) int {
 	}
 	return n
 }
+
+// borrowFirst is borrow for hops and copies, which come before an Acquire.
+func (s *Stage) borrowFirst(n int) int {
+	got := s.borrow(n)
+	if got == n || s.whole == nil {
+		return got
+	}
+	o, _ := s.whole.gathering.due()
+	if o == nil || o == s {
+		return got
+	}
+	k := int64(o.takeLeaving(o.beyond.Load(), 1, n-got))
+	o.lent.Add(-k)
+	s.lent.Add(k)
+	s.free.Add(k)
+	return got + int(k)
+}
