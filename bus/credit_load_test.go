@@ -139,3 +139,27 @@ func TestHopsAndCopiesComeBeforeAnAcquireOnAnotherShard(t *testing.T) {
 		require.Greater(t, min(got[0], got[1]), int64(280), "of 300 each: %v", got)
 	})
 }
+
+func TestRetriesAcrossTheEndOfCreditMakeNoPlace(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Full: bus.Credit, Capacity: 4}, func(_ context.Context, e *bus.Envelope) error {
+			if time.Sleep(time.Second); e.Attempt() == 1 {
+				return bus.RetryAfter(time.Minute)
+			}
+			return nil
+		})
+		bustest.Start(t, b)
+		fill := func() (n int) {
+			for s.TryPublish(&bus.Envelope{}) == nil {
+				n++
+			}
+			return n
+		}
+		require.Equal(t, 4, fill())
+		time.Sleep(time.Second / 2)
+		require.NoError(t, s.Tune(func(c *bus.StageConfig) { c.Full = bus.Reject }))
+		time.Sleep(time.Hour)
+		s.Suspend(bus.Hold{For: time.Millisecond})
+		require.Equal(t, 4, fill())
+	})
+}

@@ -54,7 +54,7 @@ func (ex *executor) goOnLocked(now int64) (served *waiter, ok bool) {
 // plain says whether ex has handled a claim of one, and holds nothing else.
 func (ex *executor) plain() bool {
 	return ex.claim.Load() == claimOf(1, 1, 1) && ex.working && ex.c == ex.solo && ex.released == 1 && !ex.timed && !ex.watched && !ex.heldUp &&
-		!ex.chases && ex.way == nil && ex.pass == nil && ex.onward == nil && ex.tally.completed[1] == 0
+		!ex.keeps && !ex.chases && ex.way == nil && ex.pass == nil && ex.onward == nil && ex.tally.completed[1] == 0
 }
 
 // plainLocked says whether s has slow handlers, and nothing but its queue and lanes to
