@@ -156,7 +156,8 @@ func (s *Stage) subscribe(sub *subscription) error {
 
 // Unsubscribe removes the subscriber of that name: the one given to Subscribe,
 // or a stage's. Copies made from then on do not include it; what it has queued
-// it still handles. Its stage stays, so that Subscribe can take it up again. An
+// it still handles. Its stage stays, so that Subscribe can take it up again, and takes
+// about 32 KiB, and 22 more for each shard: use names again. An
 // unknown name is ErrNoStage.
 func (s *Stage) Unsubscribe(name string) error {
 	if s.mu.topic == nil {
