@@ -318,13 +318,12 @@ func (s *Stage) follows(them map[*Stage]bool) bool {
 // least, since all that was published comes by here again and again, but never
 // so much that publishes could not keep the handlers of this one at work.
 func (s *Stage) reserveForHopsLocked(window int) int {
-	c := &s.mu.cfg
-	if c.Credit.HopReserve != 0 {
-		return max(0, min(c.Credit.HopReserve, window-1))
-	}
-	d := s.mu.desk
+	c, d := &s.mu.cfg, s.mu.desk
 	if made := s.bus.edgesMade.Load(); made != d.edgesMade {
 		d.edgesMade, d.ring = made, s.ringOf()
+	}
+	if c.Credit.HopReserve != 0 {
+		return max(0, min(c.Credit.HopReserve, window-1))
 	}
 	sum := 0
 	for _, at := range d.ring {

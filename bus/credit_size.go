@@ -182,9 +182,10 @@ func (s *Stage) starvedLocked(now int64) {
 
 // shrinkByLocked lets up to n places that come back pay for a window that got smaller, and
 // returns how many did. Else each would be the place above capacity again, for as long
-// as hops wait. A stage that waits for others has to let that one go: they may be a ring.
+// as hops wait. Not in a ring, whose content does not fall by that, nor in a stage that waits
+// for others, which may be one.
 func (s *Stage) shrinkByLocked(n int) int {
-	if s.mu.desk == nil || s.mu.parked > 0 || s.queuedLocked() == 0 {
+	if s.mu.desk == nil || len(s.mu.desk.ring) > 0 || s.mu.parked > 0 || s.queuedLocked() == 0 {
 		return 0
 	}
 	paid := min(int64(n), max(0, s.beyond.Load()-s.free.Load()))

@@ -170,7 +170,7 @@ func TestCreditRing(t *testing.T) {
 				const laps, workers = 10, 4
 				n := 2000 * more
 				if underRace {
-					n /= 4
+					n /= 2 // with fewer, filling and emptying the ring take most of the 5 %
 				}
 				c := credit(0)
 				c.Concurrency = workers
