@@ -242,6 +242,7 @@ func TestShedderAndCreditsAreSeen(t *testing.T) {
 	require.NoError(t, b.Start())
 	p, err := s.NewProducer(bus.ProducerConfig{})
 	require.NoError(t, err)
+	defer p.Close() // one that is collected gives its credits back
 	require.NoError(t, p.Acquire(t.Context(), 3))
 	reg := prometheus.NewPedanticRegistry()
 	require.NoError(t, metrics.Register(reg, metrics.Options{Tuning: map[*bus.Bus]metrics.Tuning{b: counted{7, 8}}}, b))

@@ -75,6 +75,7 @@ func TestBrakeHoldsBackWhatComesFromOutside(t *testing.T) {
 		var st shard.Stats
 		for range items / 2 {
 			time.Sleep(time.Millisecond)
+			synctest.Wait() // readings are exact when nothing moves
 			rt.ReadStats(&st)
 			require.LessOrEqual(t, st.Inside, transit+16+64*4)
 			require.LessOrEqual(t, st.Pending-st.Inside, 32, "what waits outside")
