@@ -168,3 +168,17 @@ func TestCallsThatFailAtOnceLeaveTheWindowAsItWas(t *testing.T) {
 		require.InEpsilon(t, before, windowAfter(1000, "up"), 0.25)
 	})
 }
+
+func TestATunedTargetOutlastsAChangeOfConcurrency(t *testing.T) {
+	for _, handlers := range [][2]int{{2, 8}, {8, 2}} {
+		bustest.Run(t, bus.Config{Shards: 2}, func(t *testing.T, b *bus.Bus) {
+			f := newFleet(t, b, bus.StageConfig{Full: bus.Credit, Concurrency: handlers[0]})
+			require.NoError(t, f.stage.Tune(func(c *bus.StageConfig) { c.Credit.TargetFactor = 10 }))
+			f.resize(handlers[1])
+			f.offer(2, 100)
+			var c bus.CreditState
+			f.stage.ReadCredit(&c)
+			require.InEpsilon(t, 10*fleetService, c.Target, 0.1)
+		})
+	}
+}

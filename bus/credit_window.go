@@ -109,7 +109,10 @@ func (s *Stage) tuneCreditLocked() {
 			d.lapsing = s.bus.timers.push(s.bus.clock.Now(), (*lapse)(d))
 		}
 	}
-	s.sizerLocked().tune(&m.cfg.Credit)
+	m.desk.sizer.tune(&m.cfg.Credit)
+	if s.whole != nil { // which of the two is used changes with the concurrency
+		s.whole.sizer.tune(&m.cfg.Credit)
+	}
 	s.setWindowLocked()
 }
 
