@@ -2,8 +2,6 @@ package bus
 
 import (
 	"context"
-
-	"github.com/sedabus/seda/internal/queue"
 )
 
 // Begin returns the producer's batch for up to n envelopes, from 1 to 64;
@@ -14,10 +12,10 @@ func (p *Producer) Begin(n int) *Batch {
 		return p.atHome().Begin(n)
 	}
 	b := &p.batch
-	b.limit = min(max(1, n), queue.Len)
+	b.limit = min(max(1, n), mostBatch)
 	b.errs = b.errs[:0]
 	if b.c == nil {
-		b.c, _ = p.stage.bus.chunks.Get().(*chunk)
+		b.c = p.stage.bus.chunks.Get()
 	}
 	b.c.Reset()
 	return b

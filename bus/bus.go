@@ -26,8 +26,8 @@ type Bus struct {
 	epoch     int64           // Unix nanoseconds at the clock's origin
 	root      context.Context //nolint:containedctx // the root of the handlers' contexts, cancelled by Close
 	cancel    context.CancelCauseFunc
-	chunks    *sync.Pool
-	arrs      *sync.Pool
+	chunks    *queue.Shared[Envelope]
+	arrs      *queue.Shared[arrival]
 	waiters   *sync.Pool
 	askings   *sync.Pool
 	results   *sync.Pool    // chan Result
@@ -254,7 +254,8 @@ func (b *Bus) newStage(name string, c StageConfig, index int) (*Stage, error) {
 	m.cfg = c
 	m.pool = queue.NewPool[Envelope](b.chunks)
 	m.arrPool = queue.NewPool[arrival](b.arrs)
-	m.batch = max(1, c.Batch)
+	m.arrPool.Sparing = true
+	m.setBatch(max(1, c.Batch))
 	m.minFree = int64(c.Capacity)
 	s.free.Store(int64(c.Capacity))
 	s.laneless.Store(c.Full == DropOldest || (s.shed != nil && c.Full == Credit))

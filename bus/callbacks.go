@@ -17,7 +17,7 @@ import (
 // that exists while there are any.
 type callbacks struct {
 	bus    *Bus
-	chunks *sync.Pool
+	chunks *queue.Shared[callback]
 	loop   func()       // run, as a value, so that starting it does not allocate
 	left   atomic.Int64 // added and not begun
 
@@ -226,7 +226,7 @@ type gathered struct{ c *queue.Chunk[callback] }
 // add returns the place of one more, which is empty.
 func (g *gathered) add(b *Bus) *callback {
 	if g.c == nil {
-		g.c, _ = b.callbacks.chunks.Get().(*queue.Chunk[callback])
+		g.c = b.callbacks.chunks.Get()
 	}
 	if g.c.N == queue.Len {
 		g.c = b.callbacks.addAll(g.c)

@@ -189,63 +189,10 @@ func (s *Stage) finishLocked(ex *executor, now int64) {
 	s.recordLocked(ex, now)
 	left := ex.size - ex.released
 	ex.size, ex.released, ex.counted = 0, 0, 0
-	s.putChunkLocked(ex.c)
+	m.pool.Put(ex.c)
 	ex.c = nil
 	ex.claim.Store(0)
 	s.releaseLocked(left)
-}
-
-// recordLocked takes the claim's times and chooses the size of the next one.
-func (s *Stage) recordLocked(ex *executor, now int64) {
-	n := ex.size
-	if n <= 0 || ex.timed {
-		return
-	}
-	took := now - ex.start
-	s.mu.svc.Add(took/int64(n), uint64(n))
-	s.mu.total.Add(ex.waited+took, uint64(n))
-	s.mu.pace.add(time.Duration(took/int64(n)), now)
-	s.adaptLocked(time.Duration(took/int64(n)), n)
-}
-
-// adaptLocked chooses the claim size from the service time of n envelopes.
-func (s *Stage) adaptLocked(per time.Duration, n int) {
-	m := &s.mu
-	m.per = per
-	switch {
-	case m.cfg.Batch > 0:
-		m.batch = m.cfg.Batch
-		if per >= slowHandler {
-			s.becomeSlowLocked()
-		} else {
-			s.becomeFastLocked()
-		}
-	case per >= slowHandler:
-		m.batch = 1
-		s.becomeSlowLocked()
-	case n >= m.batch:
-		s.becomeFastLocked()
-		m.batch = min(queue.Len, 2*m.batch)
-	}
-}
-
-// becomeSlowLocked takes the stage's handlers for slow from now on: nobody
-// waits for a lot of places any more.
-func (s *Stage) becomeSlowLocked() {
-	if !s.slow.Load() && !s.slow.Swap(true) { // publishers read its line
-		s.tellUpstreamLocked()
-	}
-}
-
-// becomeFastLocked ends that. Claims of one were not watched until now.
-func (s *Stage) becomeFastLocked() {
-	if !s.slow.Load() {
-		return // publishers read its line
-	}
-	s.slow.Store(false)
-	if s.mu.executed > 0 {
-		s.bus.watch()
-	}
 }
 
 // claimLocked makes ex's next claim. With force it takes one envelope although
@@ -323,29 +270,6 @@ func (s *Stage) claimPlain(ex *executor, force bool) bool {
 	return !m.stalled && (s.claimFrom(ex, &m.q, limit, force) || s.claimLane(ex, limit, force))
 }
 
-// shareLocked is how many envelopes a claim may take: not more than a fair
-// share of what waits.
-func (s *Stage) shareLocked() int {
-	m := &s.mu
-	if m.batch <= 1 || m.cfg.Concurrency <= 1 || m.quick() {
-		return m.batch // sharing costs more than it brings, or cannot be
-	}
-	if m.ready.n > 1 {
-		return m.batch // each executor has a lane of its own to claim from
-	}
-	return max(1, min(m.batch, s.queuedLocked()/min(m.cfg.Concurrency, m.active+1)))
-}
-
-// putChunkLocked takes a chunk back; one for a single envelope stays with its
-// executor.
-func (s *Stage) putChunkLocked(c *chunk) {
-	if len(c.Items) == queue.Len {
-		s.mu.pool.Put(c)
-		return
-	}
-	c.Reset()
-}
-
 // soloSlot makes a claim of one envelope and returns its place, in a chunk of
 // its own, so that a stage of many slow handlers needs little memory.
 func (ex *executor) soloSlot() *Envelope {
@@ -385,7 +309,7 @@ func (s *Stage) claimHead(ex *executor, q *fifo, n int) {
 	case q.Head().Size():
 		ex.c = q.TakeHead()
 	default:
-		ex.c = s.mu.pool.Get()
+		ex.c = s.mu.pool.For(n)
 		q.PopInto(&s.mu.pool, ex.c, n)
 	}
 }

@@ -232,7 +232,7 @@ func (l *lane) leaseCreditLocked(ctx context.Context, e *Envelope, now int64) (l
 func (l *lane) wantsLocked() int {
 	n := l.stage.mu.desk.lot()
 	if l.c != nil {
-		if left := queue.Len - int(l.c.Mark.Load()&laneCountMask); left > 0 {
+		if left := len(l.c.Items) - int(l.c.Mark.Load()&laneCountMask); left > 0 {
 			n = min(n, left)
 		}
 	}

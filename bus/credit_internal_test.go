@@ -7,8 +7,6 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
-
-	"github.com/sedabus/seda/internal/queue"
 )
 
 // Who finds no credit looks for some with those producers that have been granted
@@ -63,7 +61,7 @@ func TestCreditWindowHasRoomForClaims(t *testing.T) {
 		}
 		var c CreditState
 		s.ReadCredit(&c)
-		require.Equal(t, 4*queue.Len, c.Window, "%+v", c)
+		require.Equal(t, 4*mostBatch, c.Window, "%+v", c)
 		require.NoError(t, s.Tune(func(c *StageConfig) { c.Capacity = 10 }))
 		s.ReadCredit(&c)
 		require.Equal(t, 10, c.Window)

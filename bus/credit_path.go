@@ -4,7 +4,6 @@ import (
 	"context"
 	"time"
 
-	"github.com/sedabus/seda/internal/queue"
 	"github.com/sedabus/seda/reason"
 )
 
@@ -331,7 +330,7 @@ func (s *Stage) reserveForHopsLocked(window int) int {
 		if at.slow.Load() {
 			sum++
 		} else {
-			sum += queue.Len
+			sum += mostBatch
 		}
 	}
 	if len(d.ring) > 0 {

@@ -8,7 +8,6 @@ import (
 	"github.com/sedabus/seda/credit"
 	faults "github.com/sedabus/seda/internal/fault"
 	"github.com/sedabus/seda/internal/invariant"
-	"github.com/sedabus/seda/internal/queue"
 	"github.com/sedabus/seda/reason"
 )
 
@@ -208,7 +207,7 @@ func (s *Stage) claimsRoomLocked(st *credit.SizerState) int {
 	if !st.Warm || st.Service >= slowHandler {
 		return 0
 	}
-	lot := queue.Len
+	lot := largestClaim(st.Service)
 	if c.Batch > 0 {
 		lot = min(c.Batch, lot)
 	}

@@ -18,7 +18,7 @@
 //
 // One coarse clock stamps entry, start and end, read once a chunk of
 // envelopes. A stage whose handlers take less than about 20 µs is handled in
-// chunks of up to 64 envelopes: the recorded wait is that of the chunk's first
+// chunks of up to 64 envelopes, 128 below 2 µs: the recorded wait is that of the chunk's first
 // envelope and the recorded service time the chunk's mean, so p50 and p99 are
 // those of chunks, with an error of at most the time of one chunk (below
 // 1.3 ms). Slower stages are timed envelope by envelope. Either way the

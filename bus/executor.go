@@ -319,7 +319,7 @@ func (s *Stage) oneTooManyLocked() bool {
 	if m.keyed != nil {
 		return m.keyed.swift
 	}
-	return len(m.lanes) == 0 && m.batch == queue.Len && m.per <= worthSharing && m.ready.n <= rest && s.queuedLocked() < m.batch*rest
+	return len(m.lanes) == 0 && m.batch >= mostBatch && m.per <= worthSharing && m.ready.n <= rest && s.queuedLocked() < m.batch*rest
 }
 
 // worthSharing is the service time from which the time that a backlog takes, not

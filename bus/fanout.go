@@ -1,7 +1,6 @@
 package bus
 
 import (
-	"math/bits"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -12,7 +11,7 @@ import (
 )
 
 // group follows the copies of up to one chunk of published envelopes. Each
-// subscriber has a word with a bit for each envelope whose copy has ended
+// subscriber has a bit for each envelope whose copy has ended
 // there; who sets the last bit of an envelope ends the publish.
 type group struct {
 	par       parent // what the copies point to
@@ -21,8 +20,8 @@ type group struct {
 	solo      *chunk // serves as c for a single one
 	subs      []*subscription
 	done      []doneMask
-	plain     uint64        // publishes that need no more than to be counted when they complete
-	ended     atomic.Uint64 // publishes that somebody has taken on to end
+	plain     members       // publishes that need no more than to be counted when they complete
+	ended     sharedMembers // publishes that somebody has taken on to end
 	anyFailed atomic.Bool
 	refs      atomic.Int32 // copies whose end has not been booked
 	mu        struct {
@@ -32,8 +31,8 @@ type group struct {
 }
 
 type doneMask struct {
-	bits atomic.Uint64
-	_    [56]byte // each is written by its own subscriber's executors
+	bits sharedMembers
+	_    [48]byte // each is written by its own subscriber's executors
 }
 
 var groupPool = sync.Pool{New: func() any { //nolint:gochecknoglobals // groups carry no state between uses
@@ -84,24 +83,22 @@ func (ex *executor) fanOut() {
 		g.c.Append(c, c.Rd, c.N)
 	}
 	g.plain = s.plainOnes(g.c)
-	g.ended.Store(0)
+	g.ended = sharedMembers{}
 	g.refs.Store(int32(n * len(subs)))
 	if cap(g.done) < len(subs) {
 		g.done = make([]doneMask, len(subs))
 	}
 	g.done = g.done[:len(subs)]
-	for i := range g.done {
-		g.done[i].bits.Store(0)
-	}
+	clear(g.done)
 	s.mu.Lock()
 	s.mu.topic.out += n
 	s.mu.count.delivered += uint64(n)
 	ex.detachLocked()
 	s.mu.Unlock()
-	first, _ := s.bus.chunks.Get().(*chunk)
+	first := s.bus.chunks.Get()
 	plain := g.copyAll(first)
 	for i := range len(subs) - 1 {
-		next, _ := s.bus.chunks.Get().(*chunk)
+		next := s.bus.chunks.Get()
 		if plain { // copies of copies: nothing in them is a subscriber's own yet
 			next.N = copy(next.Items, first.Items[:first.N])
 		} else {
@@ -112,25 +109,27 @@ func (ex *executor) fanOut() {
 	g.copyTo(len(subs)-1, first, &ex.ids)
 }
 
-// plainOnes returns a bit for each envelope of c that is only counted when it
-// completes. Their lines are at hand now, and elsewhere when the copies have ended.
-func (s *Stage) plainOnes(c *chunk) (mask uint64) {
+// plainOnes returns the envelopes of c that are only counted when they complete. Their
+// lines are at hand now, and elsewhere when the copies have ended.
+func (s *Stage) plainOnes(c *chunk) (plain members) {
 	if s.bus.cfg.Journal != nil {
-		return 0
+		return plain
 	}
-	for k := range c.Size() {
-		if e := &c.Items[c.Rd+k]; e.OnDone == nil && e.par == nil && e.Slip.route == nil {
-			mask |= 1 << k
+	items := c.Items[c.Rd:c.N]
+	plain = span(0, len(items))
+	for k := range items {
+		if e := &items[k]; e.OnDone != nil || e.par != nil || e.Slip.route != nil {
+			plain = plain.without(span(k, k+1))
 		}
 	}
-	return mask
+	return plain
 }
 
 // detachLocked gives the claim's chunk away to the group.
 func (ex *executor) detachLocked() {
 	ex.claim.Store(0)
 	if ex.c != ex.solo {
-		ex.c = ex.stage.mu.pool.Get() // an empty one takes its place
+		ex.c = ex.stage.mu.pool.For(0) // an empty one takes its place
 	}
 }
 
@@ -178,7 +177,6 @@ func (g *group) copyTo(i int, c *chunk, ids *idBlock) {
 	}
 	c.Alike = true
 	c = to.arriveCopies(g, i, c)
-	c.Reset()
 	b.chunks.Put(c)
 }
 
@@ -316,7 +314,7 @@ func (s *Stage) searchForCopiesLocked(lag Lag) {
 
 // arriveCopiesSlow is for a subscriber that may refuse copies.
 func (s *Stage) arriveCopiesSlow(g *group, sub int, c *chunk) *chunk {
-	one, _ := s.bus.chunks.Get().(*chunk)
+	one := s.bus.chunks.Get()
 	for i := range c.N {
 		e := &c.Items[i]
 		if why := s.refusesHop(e); why != reason.None {
@@ -381,7 +379,7 @@ func (s *Stage) detach(sub *subscription) {
 type groupRun struct {
 	g    *group
 	s    *Stage
-	bits uint64
+	bits members
 }
 
 func (r *groupRun) add(s *Stage, e *Envelope) {
@@ -389,7 +387,7 @@ func (r *groupRun) add(s *Stage, e *Envelope) {
 		r.flush()
 		r.g, r.s = e.par.group, s
 	}
-	r.bits |= 1 << e.member
+	r.bits = r.bits.with(memberOf(e))
 }
 
 func (r *groupRun) flush() {
@@ -410,72 +408,65 @@ func (g *group) failed(s *Stage, e *Envelope, r *Result) {
 		g.anyFailed.Store(true)
 		g.mu.Unlock()
 	}
-	g.end(s, 1<<e.member)
+	g.end(s, memberOf(e))
 }
 
 // end marks the copies in mask as ended at s, and ends the publishes of which
 // they were the last.
-func (g *group) end(s *Stage, mask uint64) {
+func (g *group) end(s *Stage, mask members) {
 	g.mark(s, mask)
 	// The last one to get here is the last one that knows g.
-	if g.refs.Add(-int32(bits.OnesCount64(mask))) == 0 {
+	if g.refs.Add(-int32(mask.count())) == 0 {
 		g.recycle()
 	}
 }
 
-func (g *group) mark(s *Stage, mask uint64) {
-	all := ^uint64(0)
+func (g *group) mark(s *Stage, mask members) {
 	for i := range g.done {
 		if g.subs[i].to == s || (s.whole != nil && g.subs[i].to.whole == s.whole) {
-			g.done[i].bits.Or(mask)
+			g.done[i].bits.add(mask)
 		}
 	}
 	for i := range g.done {
-		all &= g.done[i].bits.Load()
+		if mask = mask.and(g.done[i].bits.load()); mask == (members{}) {
+			return
+		}
 	}
-	for {
-		old := g.ended.Load()
-		mine := all &^ old
-		if mine == 0 {
-			return
-		}
-		if g.ended.CompareAndSwap(old, old|mine) {
-			g.finish(mine)
-			return
-		}
+	if mine := g.ended.add(mask); mine != (members{}) {
+		g.finish(mine)
 	}
 }
 
 // finish ends the publishes in mask.
-func (g *group) finish(mask uint64) {
+func (g *group) finish(mask members) {
 	s := g.stage
-	n := bits.OnesCount64(mask)
+	n := mask.count()
 	var t tally
 	var out *chunk // those that need more than to be counted
 	if !g.anyFailed.Load() {
-		t.completed[0] = uint64(bits.OnesCount64(mask & g.plain))
-		mask &^= g.plain
+		t.completed[0] = uint64(mask.and(g.plain).count())
+		mask = mask.without(g.plain)
 	}
-	for rest := mask; rest != 0; rest &= rest - 1 {
-		i := bits.TrailingZeros64(rest)
+	for mask != (members{}) {
+		var i int
+		i, mask = mask.cut()
 		e := &g.c.Items[g.c.Rd+i]
 		if failed := g.failures(i); failed != nil {
 			g.endFailed(e, failed)
 			continue
 		}
-		if g.plain&(1<<i) != 0 {
+		if g.plain.has(i) {
 			t.completed[0]++
 			continue
 		}
 		if out == nil {
-			out, _ = s.bus.chunks.Get().(*chunk)
+			out = s.bus.chunks.Get()
 		}
 		out.Items[out.N] = *e
 		out.N++
 	}
 	if out != nil {
 		s.settleChunk(nil, out, 0, out.N, &reservations{}, &t)
-		out.Reset()
 		s.bus.chunks.Put(out)
 	}
 	s.mu.Lock()
@@ -496,9 +487,7 @@ func (g *group) failures(i int) []Result {
 }
 
 func (g *group) recycle() {
-	if g.c.Reset(); g.c != g.solo {
-		g.stage.bus.chunks.Put(g.c)
-	}
+	g.stage.bus.chunks.Put(g.c)
 	g.c, g.stage, g.subs = nil, nil, nil
 	g.mu.failed = nil
 	g.anyFailed.Store(false)

@@ -301,7 +301,7 @@ func (k *keyed) claimOne(s *Stage, ex *executor, slot *keySlot, force bool) bool
 	for e := slot.q.Front(); e != nil; e = slot.q.Front() {
 		key := k.orderKey(e.Key)
 		if side, held := slot.held[key]; held {
-			side.Push(p, e)
+			side.PushSparing(p, e)
 			if side.delayed {
 				k.aside++
 			}

@@ -218,28 +218,19 @@ func (l *lane) lot() int {
 // leaseLocked adds places to the open chunk, opening a new one if it is used
 // up.
 func (l *lane) leaseLocked(n int) {
-	if l.c != nil {
-		w := l.c.Mark.Load()
-		if count := int(w & laneCountMask); count < queue.Len {
-			extra := min(n, queue.Len-int(w>>laneLimShift))
-			l.c.Mark.Store(laneMark(count, int(w>>laneLimShift)+extra))
-			l.stage.free.Add(int64(n - extra))
-			return
-		}
-		l.sealLocked()
+	l.openLocked()
+	if rest := n - l.extendLocked(n); rest > 0 {
+		l.stage.free.Add(int64(rest))
 	}
-	l.c = l.stage.mu.pool.Get()
-	l.c.Mark.Store(laneMark(0, n))
 }
 
 // openLocked makes sure that there is an open chunk with space.
 func (l *lane) openLocked() {
-	if l.c != nil && int(l.c.Mark.Load()&laneCountMask) == queue.Len {
+	if l.c != nil && int(l.c.Mark.Load()&laneCountMask) == len(l.c.Items) {
 		l.sealLocked()
 	}
 	if l.c == nil {
-		l.c = l.stage.mu.pool.Get()
-		l.c.Mark.Store(0)
+		l.c = l.stage.mu.pool.Next(l.full.Len())
 	}
 }
 
@@ -247,7 +238,7 @@ func (l *lane) openLocked() {
 // many it has space for. Only the producer calls it.
 func (l *lane) extendLocked(n int) int {
 	w := l.c.Mark.Load()
-	n = min(n, queue.Len-int(w>>laneLimShift))
+	n = min(n, len(l.c.Items)-int(w>>laneLimShift))
 	l.c.Mark.Store(laneMark(int(w&laneCountMask), int(w>>laneLimShift)+n))
 	return n
 }
@@ -361,7 +352,7 @@ func (s *Stage) claimLane(ex *executor, limit int, force bool) bool {
 		if l.full.Len() == 0 {
 			l.gatherLocked()
 		}
-		if limit == queue.Len && l.worthPoolingLocked() {
+		if limit >= mostBatch && l.worthPoolingLocked() {
 			s.poolLanesLocked(l)
 			if s.claimFrom(ex, &s.mu.back, limit, force) {
 				return true

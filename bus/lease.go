@@ -219,11 +219,10 @@ func (s *Stage) releaseKeptLocked(l *Lease) {
 // ackOne settles the acknowledged envelope of a lease. Then it gives back what that has
 // kept: its key, so that none overtakes it on the way, and its place.
 func (s *Stage) ackOne(l *Lease, e *Envelope) {
-	c, _ := s.bus.chunks.Get().(*chunk)
+	c := s.bus.chunks.Get()
 	c.Items[0], c.N = *e, 1
 	var t tally
 	s.settleChunk(nil, c, 0, 1, &reservations{}, &t)
-	c.Reset()
 	s.bus.chunks.Put(c)
 	s.mu.Lock()
 	s.mu.count.take(&t)

@@ -307,7 +307,7 @@ func (s *Stage) claimerLocked() *executor {
 	if m.pull.claimer == nil {
 		m.pull.claimer = &executor{stage: s}
 	}
-	m.batch = 1
+	m.setBatch(1)
 	return m.pull.claimer
 }
 

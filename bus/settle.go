@@ -2,7 +2,6 @@ package bus
 
 import (
 	faults "github.com/sedabus/seda/internal/fault"
-	"github.com/sedabus/seda/internal/queue"
 	"github.com/sedabus/seda/reason"
 )
 
@@ -35,21 +34,19 @@ func (ex *executor) settleWhole() bool {
 // endWhole completes the envelopes if all were acknowledged at the end of their way, and
 // nobody waits for them but the one group of which they are copies.
 func (ex *executor) endWhole(items []Envelope) bool {
-	par := items[0].par
+	par, first := items[0].par, int(items[0].member)
 	if par != nil && items[0].flags&flagCopy == 0 {
 		return false
 	}
-	var members uint64
 	for i := range items {
 		e := &items[i]
-		if e.disp != dispAck || e.Slip.route != nil || e.OnDone != nil || e.par != par {
+		if e.disp != dispAck || e.Slip.route != nil || e.OnDone != nil || e.par != par || (par != nil && int(e.member) != first+i) {
 			return false
 		}
-		members |= 1 << (e.member % queue.Len)
 	}
 	ex.tally.completed[copyIndex(&items[0])] += uint64(len(items))
 	if par != nil {
-		par.group.end(ex.stage, members)
+		par.group.end(ex.stage, span(first, first+len(items)))
 	}
 	return true
 }
@@ -193,7 +190,7 @@ func (s *Stage) hopOut(out *sorter, e *Envelope, resv *reservations, t *tally) {
 		way = out.of(to)
 	}
 	if way.c == nil {
-		way.c, _ = s.bus.chunks.Get().(*chunk)
+		way.c = s.bus.chunks.Get()
 	}
 	way.c.Items[way.c.N] = *e
 	way.c.N++
@@ -251,7 +248,6 @@ func (o *sorter) flush(s *Stage, resv *reservations, t *tally) {
 		if parked > 0 {
 			s.addParked(way.to, parked)
 		}
-		way.c.Reset()
 		s.bus.chunks.Put(way.c)
 		*way = sortWay{}
 	}

@@ -6,7 +6,6 @@ import (
 	"sync/atomic"
 
 	"github.com/sedabus/seda/internal/layout"
-	"github.com/sedabus/seda/internal/queue"
 )
 
 // producerOfParts is Stage.Producer in sharded mode: a handle that has one of its
@@ -147,21 +146,21 @@ func (b *Batch) strays() bool {
 // order is kept within a part, and so for each key.
 func (b *Batch) publishByKey(ctx context.Context) (accepted int, err error) {
 	n := b.c.N
-	var ways [queue.Len]*Producer
+	var ways [mostBatch]*Producer
 	place := b.owner.stage.place.Load() // one for all: each key goes one way
 	for i := range n {
 		ways[i] = b.owner.partIn(place, &b.c.Items[i])
 	}
 	all := b.c
 	b.c = nil // its part may be one of the ways
-	var errs [queue.Len]error
+	var errs [mostBatch]error
 	for i := range n {
 		way := ways[i]
 		if way == nil {
 			continue
 		}
-		var at [queue.Len]int
-		one := way.Begin(queue.Len)
+		var at [mostBatch]int
+		one := way.Begin(mostBatch)
 		for j := i; j < n; j++ {
 			if ways[j] == way {
 				at[one.Len()] = j
@@ -175,7 +174,6 @@ func (b *Batch) publishByKey(ctx context.Context) (accepted int, err error) {
 			errs[at[m]] = verdict
 		}
 	}
-	all.Reset()
 	b.bus().chunks.Put(all)
 	b.errs = append(b.errs[:0], errs[:n]...)
 	return accepted, b.tidyErrs()

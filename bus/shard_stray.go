@@ -159,7 +159,7 @@ func (e *Envelope) keyAhead() string {
 
 // copyApart enters copies, some of which belong to other parts, one by one.
 func (s *Stage) copyApart(g *group, sub int, c *chunk) *chunk {
-	one, _ := s.bus.chunks.Get().(*chunk)
+	one := s.bus.chunks.Get()
 	for i := range c.N {
 		s.awaitMove()
 		one.Items[0], one.N = c.Items[i], 1

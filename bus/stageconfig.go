@@ -9,7 +9,6 @@ import (
 
 	faults "github.com/sedabus/seda/internal/fault"
 	"github.com/sedabus/seda/internal/names"
-	"github.com/sedabus/seda/internal/queue"
 	"github.com/sedabus/seda/retry"
 	"github.com/sedabus/seda/shedder"
 )
@@ -30,7 +29,7 @@ type StageConfig struct {
 	// Live: raising starts waiting work at once, lowering cancels nothing.
 	Concurrency int
 	// Batch is how many envelopes an executor claims at a time. Default 0 adapts
-	// from 1 (handlers above 20 µs) to 64; else fixed, at most 64. Live.
+	// from 1 (handlers above 20 µs) to 64, or 128 below 2 µs; else fixed, at most 64. Live.
 	Batch int
 	// EgressCap is how many envelopes may wait parked for one next stage before
 	// this stage starts no more of those that go there. Default 0 is the
@@ -280,7 +279,7 @@ func (c *StageConfig) validate(stage string) error {
 	errs := []error{
 		checkInt(where, "Capacity", c.Capacity, maxCapacity),
 		checkInt(where, "Concurrency", c.Concurrency, maxConcurrency),
-		checkInt(where, "Batch", c.Batch, queue.Len),
+		checkInt(where, "Batch", c.Batch, mostBatch),
 		checkInt(where, "EgressCap", c.EgressCap, maxConcurrency),
 		checkInt(where, "DedupWindow", c.DedupWindow, maxWindow),
 		checkInt(where, "MaxWaiters", c.MaxWaiters, maxWindow),

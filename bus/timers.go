@@ -202,7 +202,7 @@ func (s *Stage) watchClaims() (again bool) {
 func (s *Stage) standsStillLocked() {
 	s.becomeSlowLocked()
 	if s.mu.cfg.Batch == 0 {
-		s.mu.batch = 1
+		s.mu.setBatch(1)
 	}
 }
 

@@ -60,9 +60,9 @@ func (s *Stage) apply(old, next *StageConfig) {
 	shown := *next
 	s.info.Store(&shown)
 	if next.Batch > 0 {
-		m.batch = next.Batch
+		m.setBatch(next.Batch)
 	} else if old.Batch > 0 {
-		m.batch = 1
+		m.setBatch(1)
 	}
 	if next.Full != old.Full {
 		s.answerPolicyLocked(next.Full)

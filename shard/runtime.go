@@ -32,7 +32,7 @@ type Runtime[T any] struct {
 	cfg    Config[T] // with defaults; immutable
 	scrub  bool      // handled slots are cleared, so that they keep nothing alive
 	clk    *clock.Clock
-	shared *sync.Pool // what the chunk pools of all shards share
+	shared *queue.Shared[entry[T]] // what the chunk pools of all shards share
 
 	cur    atomic.Pointer[world[T]]
 	fence  atomic.Pointer[fence] // not nil: loops stop at the next item

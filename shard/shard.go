@@ -132,7 +132,7 @@ func (s *Shard[T]) Note(n int64) { s.note.Store(n) }
 // place on and is never refused, so that a pipeline always ends; from twice
 // [Config.Transit] on, further ones return [ErrFull].
 //
-// hot: 0 allocs, no time; a lock for each chunk of 64 that goes to another shard.
+// hot: 0 allocs, no time; a lock for each chunk of 128 that goes to another shard.
 func (s *Shard[T]) Send(hash uint64, v T) error {
 	if !s.room() {
 		return ErrFull
@@ -165,7 +165,7 @@ func (s *Shard[T]) room() bool {
 // Forward is [Shard.Send] that is never refused: the caller keeps the number of
 // items bounded.
 //
-// hot: 0 allocs, no time; a lock for each chunk of 64 that goes to another shard.
+// hot: 0 allocs, no time; a lock for each chunk of 128 that goes to another shard.
 func (s *Shard[T]) Forward(hash uint64, v T) {
 	s.delta++
 	to := s.target(hash)

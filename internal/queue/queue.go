@@ -7,13 +7,13 @@
 // the owner's lock guards it.
 package queue
 
-import (
-	"sync"
-	"sync/atomic"
-)
+import "sync/atomic"
 
-// Len is the number of values in a chunk.
-const Len = 64
+// The numbers of values that chunks have room for.
+const (
+	Len   = 128
+	Small = 16
+)
 
 // Chunk is an array of values of which Items[Rd:N] are present. Mark is for an
 // owner that shares a chunk while it is filled.
@@ -27,9 +27,11 @@ type Chunk[T any] struct {
 	Items []T
 }
 
-// New returns an empty chunk with room for n values. One with room for fewer
-// than Len must not get into a Pool or a FIFO.
+// New returns an empty chunk with room for n values.
 func New[T any](n int) *Chunk[T] { return &Chunk[T]{Items: make([]T, n)} }
+
+// room returns how many values fit behind the last one.
+func (c *Chunk[T]) room() int { return len(c.Items) - c.N }
 
 // Size returns the number of values present.
 func (c *Chunk[T]) Size() int { return c.N - c.Rd }
@@ -46,50 +48,6 @@ func (c *Chunk[T]) Append(src *Chunk[T], a, b int) {
 	c.Alike = false
 }
 
-// Pool recycles chunks: a few at hand, the rest through a sync.Pool, from
-// which the collector takes what a burst left behind.
-type Pool[T any] struct {
-	free   *Chunk[T]
-	n      int
-	shared *sync.Pool
-}
-
-// atHand is the number of chunks that a Pool keeps for itself.
-const atHand = 4
-
-// NewShared returns the part that the Pools of one bus share.
-func NewShared[T any]() *sync.Pool {
-	return &sync.Pool{New: func() any { return New[T](Len) }}
-}
-
-// NewPool returns an empty pool over shared.
-func NewPool[T any](shared *sync.Pool) Pool[T] { return Pool[T]{shared: shared} }
-
-// Get returns an empty chunk.
-func (p *Pool[T]) Get() *Chunk[T] {
-	if c := p.free; c != nil {
-		p.free, c.next = c.next, nil
-		p.n--
-		return c
-	}
-	if c, ok := p.shared.Get().(*Chunk[T]); ok {
-		return c
-	}
-	return New[T](Len)
-}
-
-// Put takes back a chunk and forgets its values.
-func (p *Pool[T]) Put(c *Chunk[T]) {
-	c.Reset()
-	if p.n >= atHand {
-		p.shared.Put(c)
-		return
-	}
-	c.next = p.free
-	p.free = c
-	p.n++
-}
-
 // FIFO is a queue of chunks. The zero value is empty; every call that may need
 // or free a chunk takes the pool.
 type FIFO[T any] struct {
@@ -104,8 +62,8 @@ func (q *FIFO[T]) Len() int { return q.n }
 // opened says that a new chunk was begun for it.
 func (q *FIFO[T]) Slot(p *Pool[T]) (slot *T, opened bool) {
 	t := q.tail
-	if t == nil || t.N == Len {
-		t = p.Get()
+	if t == nil || t.room() == 0 {
+		t = p.Next(q.n)
 		q.link(t)
 		opened = true
 	}
@@ -118,7 +76,7 @@ func (q *FIFO[T]) Slot(p *Pool[T]) (slot *T, opened bool) {
 
 // Open returns the last chunk if it has room for a value, else nil.
 func (q *FIFO[T]) Open() *Chunk[T] {
-	if t := q.tail; t != nil && t.N < Len {
+	if t := q.tail; t != nil && t.room() > 0 {
 		return t
 	}
 	return nil
@@ -139,22 +97,42 @@ func (q *FIFO[T]) Push(p *Pool[T], v *T) {
 	*slot = *v
 }
 
-// PushChunk moves c's values in and returns an empty chunk for it.
-func (q *FIFO[T]) PushChunk(p *Pool[T], c *Chunk[T]) *Chunk[T] {
-	size := c.Size()
-	q.n += size
-	// A chunk that is nearly empty is not worth its memory, nor a claim.
-	if t := q.tail; t != nil && size <= Len/2 && Len-t.N >= size {
-		t.Append(c, c.Rd, c.N)
-		c.Reset()
-		return c
+// PushSparing is Push for one of many queues that mostly stay short, whatever p says.
+func (q *FIFO[T]) PushSparing(p *Pool[T], v *T) {
+	if q.n < Len && q.Open() == nil {
+		q.link(p.For(Small))
 	}
+	q.Push(p, v)
+}
+
+// PushChunk moves c's values in and returns an empty chunk of the same size for it.
+func (q *FIFO[T]) PushChunk(p *Pool[T], c *Chunk[T]) *Chunk[T] {
+	if q.take(p, c) {
+		return p.For(len(c.Items))
+	}
+	c.Reset()
+	return c
+}
+
+// take puts c's values behind the last one, and reports whether it keeps c for that. A
+// chunk that is nearly empty is not worth its memory, nor a claim.
+func (q *FIFO[T]) take(p *Pool[T], c *Chunk[T]) (kept bool) {
+	size := c.Size()
+	if t := q.tail; (t != nil && size <= min(Len/2, t.room())) || (p.Sparing && size <= Small && len(c.Items) > Small) {
+		q.PushRange(p, c, c.Rd, c.N)
+		return false
+	}
+	q.n += size
 	q.link(c)
-	return p.Get()
+	return true
 }
 
 // Append moves all of c to the end.
-func (q *FIFO[T]) Append(p *Pool[T], c *Chunk[T]) { p.Put(q.PushChunk(p, c)) }
+func (q *FIFO[T]) Append(p *Pool[T], c *Chunk[T]) {
+	if !q.take(p, c) {
+		p.Put(c)
+	}
+}
 
 // AppendAll moves other's values behind the last one; other is empty then.
 func (q *FIFO[T]) AppendAll(other *FIFO[T]) {
@@ -176,11 +154,11 @@ func (q *FIFO[T]) PushRange(p *Pool[T], src *Chunk[T], a, b int) {
 	q.n += b - a
 	for a < b {
 		t := q.tail
-		if t == nil || t.N == Len {
-			t = p.Get()
+		if t == nil || t.room() == 0 {
+			t = p.Next(q.n)
 			q.link(t)
 		}
-		k := min(b-a, Len-t.N)
+		k := min(b-a, t.room())
 		t.Append(src, a, a+k)
 		a += k
 	}
@@ -198,9 +176,9 @@ func (q *FIFO[T]) PushFrontRange(p *Pool[T], src *Chunk[T], a, b int) {
 		copy(h.Items[h.Rd:], src.Items[a:b])
 		return
 	}
-	c := p.Get()
+	c := p.For(b - a)
 	// At the end of the chunk, so that the next give-back finds room before it.
-	c.Rd, c.N = Len-(b-a), Len
+	c.Rd, c.N = len(c.Items)-(b-a), len(c.Items)
 	copy(c.Items[c.Rd:], src.Items[a:b])
 	c.next = q.head
 	q.head = c
@@ -256,9 +234,9 @@ func (q *FIFO[T]) TakeHead() *Chunk[T] {
 
 // PopInto moves up to max values to the end of dst, as far as it has room.
 func (q *FIFO[T]) PopInto(p *Pool[T], dst *Chunk[T], limit int) {
-	for limit > 0 && q.head != nil && dst.N < Len {
+	for limit > 0 && q.head != nil && dst.room() > 0 {
 		h := q.head
-		k := min(limit, h.Size(), Len-dst.N)
+		k := min(limit, h.Size(), dst.room())
 		dst.Append(h, h.Rd, h.Rd+k)
 		clear(h.Items[h.Rd : h.Rd+k])
 		h.Rd += k

@@ -50,6 +50,11 @@ func (m *model) size() int { return 1 + m.r.IntN(queue.Len) }
 var ops = []func(m *model, p, other *pair){
 	func(m *model, p, _ *pair) {
 		v := m.fresh(1)
+		p.q.PushSparing(&m.pool, &v[0])
+		p.want = append(p.want, v...)
+	},
+	func(m *model, p, _ *pair) {
+		v := m.fresh(1)
 		p.q.Push(&m.pool, &v[0])
 		p.want = append(p.want, v...)
 	},
@@ -161,6 +166,7 @@ func TestQueueAgainstAModel(t *testing.T) {
 		m := &model{t: t, r: rand.New(rand.NewPCG(seed, 0)), pool: queue.NewPool[int](queue.NewShared[int]())}
 		for range 1000 {
 			at := m.r.IntN(2)
+			m.pool.Sparing = m.r.IntN(10) < int(seed)
 			ops[m.r.IntN(len(ops))](m, &m.qs[at], &m.qs[1-at])
 			m.check()
 			if len(m.qs[0].want)+len(m.qs[1].want) > 5000 {

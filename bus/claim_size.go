@@ -1,0 +1,94 @@
+package bus
+
+import (
+	"time"
+
+	"github.com/sedabus/seda/internal/queue"
+)
+
+const (
+	// mostBatch is the largest Batch, of a stage or a Producer, that can be asked for.
+	mostBatch = 64
+	// briefHandler is the service time below which a claim may have twice as many: what is
+	// done once for a claim is up to half of all work there, and it is over in 256 µs.
+	briefHandler = 2 * time.Microsecond
+)
+
+// largestClaim is how far claims grow at that service time; 0 is not known.
+func largestClaim(per time.Duration) int {
+	if per > 0 && per < briefHandler {
+		return queue.Len
+	}
+	return mostBatch
+}
+
+// setBatch sets the size of claims, and with it that of the chunks which they come from.
+func (m *stageMu) setBatch(n int) { m.batch, m.pool.Sparing = n, n <= queue.Small }
+
+// recordLocked takes the claim's times and chooses the size of the next one.
+func (s *Stage) recordLocked(ex *executor, now int64) {
+	n := ex.size
+	if n <= 0 || ex.timed {
+		return
+	}
+	took := now - ex.start
+	s.mu.svc.Add(took/int64(n), uint64(n))
+	s.mu.total.Add(ex.waited+took, uint64(n))
+	s.mu.pace.add(time.Duration(took/int64(n)), now)
+	s.adaptLocked(time.Duration(took/int64(n)), n)
+}
+
+// adaptLocked chooses the claim size from the service time of n envelopes.
+func (s *Stage) adaptLocked(per time.Duration, n int) {
+	m := &s.mu
+	m.per = per
+	switch {
+	case m.cfg.Batch > 0:
+		m.setBatch(m.cfg.Batch)
+		if per >= slowHandler {
+			s.becomeSlowLocked()
+		} else {
+			s.becomeFastLocked()
+		}
+	case per >= slowHandler:
+		m.setBatch(1)
+		s.becomeSlowLocked()
+	case n >= m.batch:
+		s.becomeFastLocked()
+		m.setBatch(min(largestClaim(per), 2*m.batch))
+	case m.batch > largestClaim(per):
+		m.setBatch(mostBatch)
+	}
+}
+
+// becomeSlowLocked takes the stage's handlers for slow from now on: nobody
+// waits for a lot of places any more.
+func (s *Stage) becomeSlowLocked() {
+	if !s.slow.Load() && !s.slow.Swap(true) { // publishers read its line
+		s.tellUpstreamLocked()
+	}
+}
+
+// becomeFastLocked ends that. Claims of one were not watched until now.
+func (s *Stage) becomeFastLocked() {
+	if !s.slow.Load() {
+		return // publishers read its line
+	}
+	s.slow.Store(false)
+	if s.mu.executed > 0 {
+		s.bus.watch()
+	}
+}
+
+// shareLocked is how many envelopes a claim may take: not more than a fair
+// share of what waits.
+func (s *Stage) shareLocked() int {
+	m := &s.mu
+	if m.batch <= 1 || m.cfg.Concurrency <= 1 || m.quick() {
+		return m.batch // sharing costs more than it brings, or cannot be
+	}
+	if m.ready.n > 1 {
+		return m.batch // each executor has a lane of its own to claim from
+	}
+	return max(1, min(m.batch, s.queuedLocked()/min(m.cfg.Concurrency, m.active+1)))
+}

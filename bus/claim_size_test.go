@@ -1,0 +1,100 @@
+package bus_test
+
+import (
+	"context"
+	"strconv"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/retry"
+)
+
+func TestClaimsFollowTheServiceTime(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Concurrency: 1}, bus.Typed(func(_ context.Context, d time.Duration, _ *bus.Envelope) error {
+			time.Sleep(d)
+			return nil
+		}))
+		bustest.Start(t, b)
+		for _, phase := range []struct {
+			takes time.Duration
+			claim int
+		}{{quickCall, 128}, {5 * time.Microsecond, 64}, {time.Millisecond, 1}, {time.Microsecond, 128}} {
+			for range 1000 {
+				require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Payload: phase.takes}))
+			}
+			time.Sleep(time.Minute)
+			var st bus.StageStats
+			s.ReadStats(&st)
+			require.Equal(t, phase.claim, st.Batch, "at %v", phase.takes)
+		}
+	})
+}
+
+func TestEachPublishOfALargeClaimHasTheEndOfItsOwnCopies(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		const n = 2000
+		topic := bustest.Stage(t, b, "topic", bus.StageConfig{Delivery: bus.PubSub, Capacity: n}, nil)
+		for _, every := range []int{7, 331} {
+			_, err := topic.Subscribe(strconv.Itoa(every), bus.StageConfig{}, bus.LagWait, bus.Typed(func(_ context.Context, i slowClone, _ *bus.Envelope) error {
+				if time.Sleep(quickCall); int(i)%every == 0 {
+					return bus.DeadLetter("its turn")
+				}
+				return nil
+			}))
+			require.NoError(t, err)
+		}
+		bustest.Start(t, b)
+		var right atomic.Int64
+		for i := range n {
+			require.NoError(t, topic.Publish(t.Context(), &bus.Envelope{Payload: slowClone(i), OnDone: func(r bus.Result) {
+				if (r.End == bus.DeadLettered) == (i%7 == 0 || i%331 == 0) {
+					right.Add(1)
+				}
+			}}))
+		}
+		require.Equal(t, 128, bustest.Drain(t, b).Stats.Stages[0].Batch)
+		require.EqualValues(t, n, right.Load())
+	})
+}
+
+// slowClone lets a topic take some virtual time.
+type slowClone int
+
+func (c slowClone) ClonePayload() any {
+	time.Sleep(quickCall)
+	return c
+}
+
+func TestShortQueuesTakeLittleMemory(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		const n = 200
+		c := bus.StageConfig{Order: bus.ByKey, Retry: retry.Policy{MaxAttempts: 2}}
+		s := bustest.Stage(t, b, "s", c, func(_ context.Context, e *bus.Envelope) error {
+			if time.Sleep(time.Millisecond); e.Attempt() == 1 {
+				return bus.RetryAfter(5 * time.Second)
+			}
+			return nil
+		})
+		bustest.Start(t, b)
+		before := heapNow()
+		for i := range n {
+			p := s.Producer()
+			t.Cleanup(p.Close)
+			for range 2 {
+				require.NoError(t, p.Publish(t.Context(), &bus.Envelope{Key: strconv.Itoa(i)}))
+			}
+			time.Sleep(2 * time.Millisecond)
+		}
+		synctest.Wait()
+		each := (heapNow() - before) / n
+		t.Logf("%d bytes", each)
+		require.Less(t, each, int64(8<<10), "a producer, a retry and its follower")
+	})
+}
