@@ -101,8 +101,8 @@ func (f feature) publish(s *bus.Stage, w way, who int, end time.Time) error {
 		defer p.Close()
 		publish = p.Publish
 	}
+	var e bus.Envelope // one for all: through a function value each would be allocated
 	for i := 0; i%perLook != 0 || time.Now().Before(end); i++ {
-		var e bus.Envelope
 		if f.fill != nil {
 			f.fill(&e, i*publishers+who)
 		}
