@@ -365,7 +365,7 @@ func (s *Stage) mustYieldLocked(ex *executor) bool {
 // permit. On a shard quick handlers get several, so that what they send different ways
 // comes together in whole chunks there.
 func (ex *executor) claimsATurnLocked() int {
-	if ex.permit.bus == nil && ex.permit.whole == nil && ex.stage.mu.quick() {
+	if ex.permit.bus == nil && (ex.permit.whole == nil || !ex.permit.whole.wanted()) && ex.stage.mu.quick() {
 		return quickTurn
 	}
 	return 1

@@ -21,16 +21,29 @@ func (ex *executor) inviteLocked(s *Stage, now int64) {
 		return // its envelopes have gone several ways: more will come together here
 	}
 	if ex.along != nil || (!ex.permit.loops() && ex.guest == 0) || ex.guest >= maxAlong || s.home != ex.stage.home || s.blocking ||
-		m.active > 0 || s.whole.limits.limited.Load() || s.bus.permits.limited.Load() || !s.runnableLocked() || !s.handledLocked() {
+		m.active > 0 || s.whole.limits.beside.Load() || s.bus.permits.limited.Load() || !s.runnableLocked() || !s.handledLocked() {
 		return
 	}
-	g := s.startLocked(permitSet{})
+	ex.hostLocked(s, now)
+}
+
+// hostLocked starts an executor of s in ex's turn, if there is a claim for it.
+func (ex *executor) hostLocked(s *Stage, now int64) {
+	var set permitSet
+	if l := &s.whole.limits; l.limited.Load() {
+		if !l.try(s) {
+			return
+		}
+		set.whole = &l.permits
+	}
+	g := s.startLocked(set)
 	g.guest = ex.guest + 1
 	if s.claimLocked(g, now, false) {
 		ex.along, ex.clock = g, now
 		return
 	}
 	g.resv.n = 0 // a failed claim holds no place
+	s.mu.grants = s.releaseSet(set, s.mu.grants)
 	s.retireLocked(g)
 }
 
