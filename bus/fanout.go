@@ -16,7 +16,7 @@ import (
 type group struct {
 	par       parent // what the copies point to
 	stage     *Stage
-	c         *chunk // the published envelopes
+	c         *chunk // the published envelopes; nil if all are plain
 	solo      *chunk // serves as c for a single one
 	subs      []*subscription
 	done      []doneMask
@@ -95,18 +95,31 @@ func (ex *executor) fanOut() {
 	s.mu.count.delivered += uint64(n)
 	ex.detachLocked()
 	s.mu.Unlock()
-	first := s.bus.chunks.Get()
-	plain := g.copyAll(first)
-	for i := range len(subs) - 1 {
-		next := s.bus.chunks.Get()
-		if plain { // copies of copies: nothing in them is a subscriber's own yet
-			next.N = copy(next.Items, first.Items[:first.N])
-		} else {
-			g.copyAll(next)
-		}
-		g.copyTo(i, next, &ex.ids)
+	g.deal(&ex.ids)
+}
+
+// deal gives each subscriber its copies. The group may have ended when it returns.
+func (g *group) deal(ids *idBlock) {
+	b, last := g.stage.bus, len(g.subs)-1
+	model := g.c
+	if model.Rd == 0 && model != g.solo && g.plain.count() == model.N {
+		g.c = nil // nobody will ask for the published ones: they become copies themselves
+	} else {
+		model = b.chunks.Get()
+		model.Append(g.c, g.c.Rd, g.c.N)
 	}
-	g.copyTo(len(subs)-1, first, &ex.ids)
+	shares := g.makeCopies(model, b.clock.Touch())
+	for i := range last + 1 {
+		c := model
+		if i < last {
+			c = b.chunks.Get()
+			c.Append(model, 0, model.N)
+		}
+		if shares {
+			g.separate(c)
+		}
+		g.copyTo(i, c, ids)
+	}
 }
 
 // plainOnes returns the envelopes of c that are only counted when they complete. Their
@@ -170,39 +183,47 @@ func (ex *executor) dropExpired() {
 // copyTo enters the copies in c at subscriber i.
 func (g *group) copyTo(i int, c *chunk, ids *idBlock) {
 	b, to := g.stage.bus, g.subs[i].to
-	now, id := to.stampHere(), ids.run(b, c.N)
+	id := ids.run(b, c.N)
 	items := c.Items[:c.N]
 	for k := range items {
-		items[k].id, items[k].entered = id+uint64(k), now
+		items[k].id = id + uint64(k)
 	}
 	c.Alike = true
 	c = to.arriveCopies(g, i, c)
 	b.chunks.Put(c)
 }
 
-// copyAll fills c with copies; plain says that they hold nothing that each
-// subscriber must have of its own.
-func (g *group) copyAll(c *chunk) (plain bool) {
-	plain = true
-	cloners := false
-	c.Append(g.c, g.c.Rd, g.c.N)
+// makeCopies turns the envelopes of c into copies that enter at now. It reports whether they
+// hold something that each subscriber must have of its own.
+func (g *group) makeCopies(c *chunk, now int64) (shares bool) {
 	items := c.Items[:c.N]
 	for k := range items {
 		e := &items[k]
-		e.par, e.OnDone, e.Slip = &g.par, nil, Slip{}
+		e.par, e.OnDone, e.Slip, e.entered = &g.par, nil, Slip{}, now
 		e.attempt, e.failures, e.member, e.disp = 1, 0, uint8(k), dispAck
 		e.flags = flagCopy | e.flags&flagTimed
-		if len(e.Headers) > 0 && !faults.On(faults.HeadersShared) {
-			e.Headers, plain = slices.Clone(e.Headers), false
+		if _, own := e.Payload.(Cloner); own || len(e.Headers) > 0 {
+			shares = true
+		}
+	}
+	return shares
+}
+
+// separate gives the copies headers of their own, and payloads if they are Cloners.
+func (g *group) separate(c *chunk) {
+	cloners := false
+	for k := range c.N {
+		e := &c.Items[k]
+		if !faults.On(faults.HeadersShared) {
+			e.Headers = slices.Clone(e.Headers)
 		}
 		if _, own := e.Payload.(Cloner); own {
-			cloners, plain = true, false
+			cloners = true
 		}
 	}
 	if cloners {
 		g.clonePayloads(c)
 	}
-	return plain
 }
 
 // clonePayloads gives the copies payloads of their own. A Goexit there costs the one:
@@ -450,7 +471,10 @@ func (g *group) finish(mask members) {
 	for mask != (members{}) {
 		var i int
 		i, mask = mask.cut()
-		e := &g.c.Items[g.c.Rd+i]
+		e := &Envelope{}
+		if g.c != nil {
+			e = &g.c.Items[g.c.Rd+i]
+		}
 		if failed := g.failures(i); failed != nil {
 			g.endFailed(e, failed)
 			continue
@@ -487,7 +511,9 @@ func (g *group) failures(i int) []Result {
 }
 
 func (g *group) recycle() {
-	g.stage.bus.chunks.Put(g.c)
+	if g.c != nil {
+		g.stage.bus.chunks.Put(g.c)
+	}
 	g.c, g.stage, g.subs = nil, nil, nil
 	g.mu.failed = nil
 	g.anyFailed.Store(false)
