@@ -2,6 +2,8 @@ package bus
 
 import (
 	"context"
+
+	"github.com/sedabus/seda/internal/queue"
 )
 
 // Begin returns the producer's batch for up to n envelopes, from 1 to 64;
@@ -146,6 +148,7 @@ func (b *Batch) prepare() bool {
 	b.c.Alike = true
 	items := b.c.Items[b.c.Rd:b.c.N]
 	id := b.ids.run(s.bus, len(items))
+	tag, marks := b.acct.tag, s.marks.Load()
 	for i := range items {
 		e := &items[i]
 		if e.deadline != 0 || s.bus.cloggedFor(e) {
@@ -155,10 +158,10 @@ func (b *Batch) prepare() bool {
 			b.c.Alike = false
 		}
 		e.begin(id+uint64(i), nil, now)
-		e.member = b.acct.tag
-		if k := s.marks.Load(); k != nil {
-			e.member = k.mark(e.Key)
-		}
+		e.member = tag
+	}
+	if marks != nil {
+		marks.markAll(b.c, b.c.Rd, b.c.N)
 	}
 	b.ready = true
 	return true
@@ -252,7 +255,7 @@ func (b *Batch) moveLocked(c *chunk) *chunk {
 			l.sealLocked()
 		}
 		s.countLanedLocked(c.Size())
-		c = l.full.PushChunk(&m.pool, c)
+		c = pushAlike(&l.full, &m.pool, c)
 		l.listLocked()
 		return c
 	}
@@ -267,6 +270,16 @@ func (b *Batch) moveLocked(c *chunk) *chunk {
 		m.keyed.pushAll(&m.pool, &one)
 	} else {
 		m.classes.pushAll(&m.pool, &one)
+	}
+	return c
+}
+
+// pushAlike is q.PushChunk that leaves the last chunk alike if c joins it and is like it.
+func pushAlike(q *fifo, p *queue.Pool[Envelope], c *chunk) *chunk {
+	last := q.Open()
+	alike := last != nil && last.Alike && c.Alike && last.Items[last.N-1].Slip == c.Items[c.Rd].Slip
+	if c = q.PushChunk(p, c); alike {
+		last.Alike = true
 	}
 	return c
 }

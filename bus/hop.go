@@ -103,11 +103,34 @@ func (s *Stage) moveOn(c *chunk, a, b int) (now int64) {
 		return 0
 	}
 	now = s.stampHere()
-	moveOnAt(c.Items[a:b], now)
+	moveChunkOn(c, a, b, now)
 	if k := s.marks.Load(); k != nil {
 		k.markAll(c, a, b)
 	}
 	return now
+}
+
+// moveChunkOn is moveOnAt for c.Items[a:b]. Of those that are alike only the first is asked
+// for its way.
+func moveChunkOn(c *chunk, a, b int, now int64) {
+	items := c.Items[a:b]
+	if !c.Alike {
+		moveOnAt(items, now)
+		return
+	}
+	rest := items[0].Slip.rest()
+	for i := range items {
+		e := &items[i]
+		e.Slip = rest
+		e.enterAt(now)
+	}
+}
+
+// enterAt resets what is counted for each stage.
+func (e *Envelope) enterAt(now int64) {
+	e.entered = now
+	e.attempt, e.failures, e.member, e.disp = 1, 0, 0, dispAck
+	e.flags = e.flags&keepFlags | flagHopped | timedFlag(e)
 }
 
 // moveOnAt makes the envelopes ones that enter their next stage at now.
@@ -115,9 +138,7 @@ func moveOnAt(items []Envelope, now int64) {
 	for i := range items {
 		e := &items[i]
 		e.step()
-		e.entered = now
-		e.attempt, e.failures, e.member, e.disp = 1, 0, 0, dispAck
-		e.flags = e.flags&keepFlags | flagHopped | timedFlag(e)
+		e.enterAt(now)
 		if e.rekeyed() {
 			e.takeKey()
 		}
@@ -180,7 +201,7 @@ func (s *Stage) arriveWhole(from *Stage, by *executor, c *chunk) (empty *chunk, 
 	}
 	if now == 0 {
 		now = s.stampHere()
-		moveOnAt(c.Items[c.Rd:c.N], now)
+		moveChunkOn(c, c.Rd, c.N, now)
 	}
 	s.cameLocked(from, EdgeHop, c.Size())
 	switch {
