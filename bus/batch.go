@@ -11,7 +11,8 @@ import (
 // that was not published is discarded.
 func (p *Producer) Begin(n int) *Batch {
 	if p.parts != nil {
-		return p.atHome().Begin(n)
+		p = p.atHome()
+		p.stage.noteProduced()
 	}
 	b := &p.batch
 	b.limit = min(max(1, n), mostBatch)

@@ -50,6 +50,7 @@ type Bus struct {
 	spread        spread                        // of envelopes without a key
 	_             [64]byte                      // above read for each envelope, below written for each turn
 	tickets       atomic.Uint64                 // of parts that wait for permits
+	backlogs      backlogs
 	timers        timers
 	permits       permits
 	callbacks     callbacks

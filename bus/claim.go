@@ -214,7 +214,7 @@ func (s *Stage) claimLocked(ex *executor, now int64, force bool) bool {
 func (s *Stage) pickLocked(ex *executor, force bool) bool {
 	m := &s.mu
 	switch {
-	case m.due.Len() > 0 && s.claimDueLocked(ex):
+	case m.due.Len() > 0 && ex.mayClaimLocked(m.due.Head(), 1) > 0 && s.claimDueLocked(ex):
 		return true
 	case m.classes != nil:
 		return m.classes.claim(s, ex, force)
@@ -286,8 +286,11 @@ func (ex *executor) soloSlot() *Envelope {
 func (s *Stage) claimFrom(ex *executor, q *fifo, limit int, force bool) bool {
 	for q.Len() > 0 {
 		head := q.Head()
-		n := s.allowedLocked(ex, head, min(limit, head.Size()), force)
+		n := ex.mayClaimLocked(head, min(limit, head.Size()))
 		if n == 0 {
+			return false
+		}
+		if n = s.allowedLocked(ex, head, n, force); n == 0 {
 			if to := s.blockedOn.Load(); to != nil && (to.brisk() || s.mu.topic != nil) {
 				s.mu.stalled = true // for too short a time to let others pass, which a topic never does
 				return false
@@ -326,6 +329,7 @@ func (s *Stage) startClaimLocked(ex *executor, now int64) {
 	m.claims++
 	ex.seq = m.claims
 	s.noteHotLocked(c)
+	s.noteKeyLocked(&c.Items[c.Rd])
 	ex.size, ex.released, ex.counted = c.Size(), 0, 0
 	ex.single = ex.size == 1
 	ex.start, ex.waited = now, max(0, now-c.Items[c.Rd].entered)

@@ -84,11 +84,14 @@ func (s *Stage) becomeFastLocked() {
 // share of what waits.
 func (s *Stage) shareLocked() int {
 	m := &s.mu
-	if m.batch <= 1 || m.cfg.Concurrency <= 1 || m.quick() {
+	if m.batch <= 1 || m.quick() || (m.cfg.Concurrency <= 1 && (m.per < briefHandler || s.widthLocked() <= 1)) {
 		return m.batch // sharing costs more than it brings, or cannot be
+	}
+	if s.stealableLocked() { // other stages of the shard wait for the end of the claim
+		return min(m.batch, max(int(slowHandler/max(1, m.per)), 1+s.queuedLocked()/s.widthLocked()))
 	}
 	if m.ready.n > 1 {
 		return m.batch // each executor has a lane of its own to claim from
 	}
-	return max(1, min(m.batch, s.queuedLocked()/min(m.cfg.Concurrency, m.active+1)))
+	return max(1, min(m.batch, s.queuedLocked()/min(s.widthLocked(), m.active+1)))
 }

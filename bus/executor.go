@@ -7,7 +7,6 @@ import (
 
 	"github.com/sedabus/seda/credit"
 	faults "github.com/sedabus/seda/internal/fault"
-	"github.com/sedabus/seda/internal/invariant"
 	"github.com/sedabus/seda/internal/queue"
 	"github.com/sedabus/seda/shedder"
 )
@@ -40,6 +39,7 @@ type executor struct {
 
 	pass     *passage // its stage has moved since it began; guarded by stage.mu
 	permit   permitSet
+	away     *runLoop  // of a thief: where it runs; else nil
 	along    *executor // of a next stage, to run in this one's turn; see goAlong
 	onward   *executor // of a next stage, started and still without a goroutine; see unlockAndFollow
 	guest    int       // runs in another one's turn: the hops since that began
@@ -201,8 +201,11 @@ func (s *Stage) retireLocked(ex *executor) {
 			break
 		}
 	}
+	if ex.away != nil {
+		s.mu.thieves--
+	}
 	ex.handler, ex.guest = nil, 0
-	if len(s.mu.idle) < min(idleExecutors, s.mu.cfg.Concurrency) && ex.canceled.Load() == 0 {
+	if n := len(s.mu.idle); (n == 0 || n < min(idleExecutors, s.widthLocked())) && ex.canceled.Load() == 0 {
 		s.mu.idle = append(s.mu.idle, ex)
 	} else {
 		ex.cancel(nil)
@@ -220,23 +223,33 @@ func (s *Stage) retireLocked(ex *executor) {
 // idleExecutors is how many executors a stage keeps between bursts.
 const idleExecutors = 1024
 
-// wantLocked returns an executor to start, or nil.
+// widthLocked is how many executors the stage can have, thieves included.
+func (s *Stage) widthLocked() int {
+	if s.stealableLocked() && !s.inTurnLocked() {
+		return s.whole.place.Load().homes
+	}
+	return s.mu.cfg.Concurrency
+}
+
+// wantLocked returns an executor to start, or nil. Then it may have left grants.
 func (s *Stage) wantLocked() *executor {
-	m := &s.mu
-	if m.active >= m.cfg.Concurrency {
+	ex := s.wantOwnLocked()
+	if ex == nil && s.home != nil {
+		s.seekThiefLocked()
+	}
+	return ex
+}
+
+func (s *Stage) wantOwnLocked() *executor {
+	own := s.ownLocked()
+	if own >= s.mu.cfg.Concurrency {
 		return nil
 	}
-	if m.pull != nil {
+	if s.mu.pull != nil {
 		s.wakeReceiversLocked()
 		return nil
 	}
-	if !s.runnableLocked() {
-		return nil
-	}
-	if m.active > 0 && !s.worthAnotherLocked() {
-		return nil
-	}
-	if !s.claimableLocked() {
+	if !s.runnableLocked() || (own > 0 && !s.worthAnotherLocked()) || !s.claimableLocked() {
 		return nil
 	}
 	p, ok := s.takePermitsLocked(nil)
@@ -249,7 +262,6 @@ func (s *Stage) wantLocked() *executor {
 // startLocked returns an executor that holds a permit.
 func (s *Stage) startLocked(p permitSet) *executor {
 	m := &s.mu
-	m.looping = m.looping || p.loops()
 	if m.active++; m.active == 1 {
 		s.idle.Store(false)
 	}
@@ -261,9 +273,15 @@ func (s *Stage) startLocked(p permitSet) *executor {
 	} else {
 		ex = newExecutor(s)
 	}
-	ex.permit, ex.permitRun = p, 0
+	ex.permit, ex.permitRun, ex.away = p, 0, nil
 	if p.loops() {
-		s.home.watch.at.Store(ex)
+		if p.shard.loop == s.home {
+			m.looping = true
+		} else {
+			ex.away = p.shard.loop
+			m.thieves++
+		}
+		p.shard.loop.watch.at.Store(ex)
 		s.bus.watchLoops()
 	}
 	m.execs = append(m.execs, ex)
@@ -312,7 +330,7 @@ func (s *Stage) worthAnotherLocked() bool {
 // work for one only.
 func (s *Stage) oneTooManyLocked() bool {
 	m := &s.mu
-	rest := m.active - m.heldUp - 1
+	rest := m.active - m.thieves - m.heldUp - 1
 	if rest < 1 || s.slow.Load() || m.batch <= 1 || m.due.Len() > 0 {
 		return false // worthAnotherLocked would start it again at once
 	}
@@ -347,10 +365,10 @@ func (s *Stage) claimableLocked() bool {
 // mustYieldLocked says whether ex has to end its turn: too many run, or
 // another stage waits for its permit.
 func (s *Stage) mustYieldLocked(ex *executor) bool {
-	if s.mu.active > s.mu.cfg.Concurrency && !faults.On(faults.ResizeIgnored) {
+	if s.ownLocked() > s.mu.cfg.Concurrency && !faults.On(faults.ResizeIgnored) {
 		return true
 	}
-	if ex.guest > 0 || s.oneTooManyLocked() {
+	if ex.guest > 0 || s.oneTooManyLocked() || (ex.away != nil && s.thiefLeavesLocked(ex)) {
 		return true
 	}
 	ex.permitRun++
@@ -373,163 +391,6 @@ func (ex *executor) claimsATurnLocked() int {
 
 // quickTurn claims of quick handlers take 128 µs at most.
 const quickTurn = 4
-
-// unlockAndStart unlocks s.mu, starts an executor if one is worth it, and
-// tells upstreams that their parked envelopes entered.
-//
-// hot: 0 allocs
-func (s *Stage) unlockAndStart() {
-	if s.calmLocked() {
-		ex := s.wantLocked()
-		s.mu.Unlock()
-		if ex != nil {
-			ex.launch()
-		}
-		return
-	}
-	s.unlockAndStartAfter(permitSet{}, false)
-}
-
-// unlockAndFollow is unlockAndStart for by, which has brought work to s at now: if
-// that starts an executor, by's goroutine may go on with it, unless by seems to have
-// more to do. nil is nobody.
-func (s *Stage) unlockAndFollow(by *executor, now int64) {
-	if by == nil || by.size >= scattered {
-		s.unlockAndStart()
-		return
-	}
-	var ex *executor
-	if s.calmLocked() {
-		ex = s.unlockWithClaim(now)
-	} else {
-		ex = s.unlockAndStartAfter(permitSet{}, true)
-	}
-	by.onward = launchOne(ex, by.onward)
-}
-
-// calmLocked says whether nothing but another executor can be asked for when the
-// lock is released, which is the common case.
-func (s *Stage) calmLocked() bool {
-	m := &s.mu
-	return s.shed == nil && (s.whole == nil || s.evenLocked()) && m.waiters.n == 0 && m.room == nil && len(m.notes) == 0 && m.grants == nil &&
-		m.handler != nil && s.blockedOn.Load() == nil && (m.active > 0 || m.arrivals.Len() == 0) && !invariant.Enabled
-}
-
-// unlockAndStartAfter first gives a permit back if permit is set, so that a
-// stage that waits for it comes before this one. With inline it may return an
-// executor that the caller has to run.
-func (s *Stage) unlockAndStartAfter(permit permitSet, inline bool) (then *executor) {
-	if s.shed != nil {
-		s.boundHopsLocked()
-	}
-	var room [4]grant
-	grants := room[:0]
-	if permit != (permitSet{}) {
-		grants = s.handBackSetLocked(permit, grants)
-	}
-	s.feedIdleLocked()
-	s.serveWaitingLocked()
-	if s.whole != nil {
-		s.noteLoadLocked()
-		s.shareRoomLocked()
-	}
-	ex := s.wantLocked()
-	strays := s.mu.strays
-	s.mu.strays = nil
-	var few [4]note // the stage keeps its own list for the next ones
-	notes := append(few[:0], s.mu.notes...)
-	s.mu.notes = s.mu.notes[:0]
-	grants = append(grants, s.mu.grants...)
-	s.mu.grants = nil
-	odd := (s.mu.handler == nil || s.blockedOn.Load() != nil || (s.mu.active == 0 && s.mu.arrivals.Len() > 0)) &&
-		s.oddLocked(ex)
-	if invariant.Enabled {
-		s.checkLocked()
-	}
-	s.mu.Unlock()
-	if strays != nil {
-		s.handOver(strays)
-	}
-	if odd {
-		s.settleOdd()
-	}
-	if ex != nil && !inline {
-		ex.launch()
-		ex = nil
-	}
-	tell(notes)
-	return settleGrants(grants, ex, inline)
-}
-
-// handBackSetLocked gives the permits of an executor that ends back.
-func (s *Stage) handBackSetLocked(set permitSet, grants []grant) []grant {
-	if set.loops() {
-		s.mu.looping = false
-		s.home.watch.at.Store(nil)
-	}
-	return s.releaseSet(set, grants)
-}
-
-// serveWaitingLocked serves those who wait for room: places may come back by
-// ways that serve nobody.
-func (s *Stage) serveWaitingLocked() {
-	if s.mu.waiters.n > 0 && (s.free.Load() > s.mu.shut || (!s.sated() && s.borrow(s.mu.waiters.n) > 0)) {
-		if s.worthWakingLocked() {
-			s.feedWaitersLocked()
-		} else if s.slow.Load() {
-			s.bus.watch() // it serves them if nobody else comes by
-		}
-	}
-	if s.mu.room != nil && s.roomOrEndLocked() {
-		close(s.mu.room)
-		s.mu.room = nil
-	}
-}
-
-// oddLocked says whether something has to be done that is seldom needed: the
-// queue has nobody to hand it to, or it may be part of a ring that stands still.
-func (s *Stage) oddLocked(ex *executor) bool {
-	return (s.mu.handler == nil && s.orphanedLocked()) || (ex == nil && s.jammedLocked())
-}
-
-// settleOdd does it.
-func (s *Stage) settleOdd() {
-	s.mu.Lock()
-	orphaned, jammed := s.mu.handler == nil && s.orphanedLocked(), s.jammedLocked()
-	s.mu.Unlock()
-	if jammed {
-		s.unjam()
-	}
-	if orphaned {
-		s.letterQueued()
-	}
-}
-
-// startGranted uses a permit that was waited for, or passes it on: more are the
-// stages that get it next.
-func (s *Stage) startGranted(p *permits) (ex *executor, more []grant) {
-	s.mu.Lock()
-	m := &s.mu
-	set, ok := s.takePermitsLocked(p)
-	if ok && m.active < m.cfg.Concurrency && s.runnableLocked() && s.claimableLocked() {
-		ex = s.startLocked(set)
-		s.unlockAndStart()
-		return ex, nil
-	}
-	if ok && s.jammedLocked() {
-		s.mu.Unlock()
-		ring := s.ring()
-		s.mu.Lock()
-		if len(ring) > 0 && s.mayExceedLocked() {
-			s.bubbleLocked(set, ring) // unlocks
-			return nil, nil
-		}
-	}
-	more = s.releaseSet(set, m.grants)
-	m.grants = nil
-	s.mu.Unlock()
-	return nil, more
-}
 
 // panicked counts a handler's panic and tells the hook.
 func (s *Stage) panicked(e *Envelope, err *PanicError) {

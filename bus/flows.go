@@ -35,6 +35,9 @@ func (s *Stage) cameLocked(from *Stage, kind EdgeKind, n int) {
 	if kind == EdgeCopy {
 		s.mu.count.copies += uint64(n)
 	}
+	if s.whole != nil && from.whole.produced.Load() {
+		s.noteProduced()
+	}
 	s.sourceLocked(from, kind, n)
 }
 

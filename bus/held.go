@@ -108,7 +108,10 @@ func (s *Stage) claimHeldLocked(ex *executor, class, most int, force bool) bool 
 			continue
 		}
 		head := q.Head()
-		limit := min(most, head.Size())
+		limit := ex.mayClaimLocked(head, min(most, head.Size()))
+		if limit == 0 {
+			return false
+		}
 		if k != nil {
 			limit = 1
 		}

@@ -347,7 +347,7 @@ func (s *Stage) claimLane(ex *executor, limit int, force bool) bool {
 	if s.sortsLanes() {
 		return false // it would overtake what has gone from the lane to the queue
 	}
-	for s.mu.ready.n > 0 && !s.mu.stalled {
+	for s.mu.ready.n > 0 && !s.mu.stalled && !ex.barredLocked() {
 		l := s.mu.ready.pop()
 		if l.full.Len() == 0 {
 			l.gatherLocked()

@@ -66,7 +66,7 @@ func (l *Local[T]) Get(ctx context.Context) *T {
 	case ex.stage == l.stage:
 		return l.values[0]
 	case ex.stage.whole == l.stage:
-		return l.values[ex.stage.home.index]
+		return l.values[ex.shard().index]
 	default:
 		return nil
 	}

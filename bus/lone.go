@@ -65,7 +65,7 @@ func (s *Stage) startWithLocked(from *Stage, e *Envelope, now int64) *executor {
 // waits for anything here.
 func (s *Stage) bareLocked() bool {
 	m := &s.mu
-	return m.q.Len() == 0 && m.ready.n == 0 && m.waiters.n == 0 && !m.stalled && m.room == nil && len(m.notes) == 0 && m.grants == nil &&
+	return m.q.Len() == 0 && m.ready.n == 0 && m.waiters.n == 0 && !m.stalled && m.room == nil && len(m.notes) == 0 && len(m.grants) == 0 &&
 		m.keyed == nil && s.home == nil && s.simpleLocked() && s.nothingAsideLocked()
 }
 
@@ -145,7 +145,7 @@ func (s *Stage) unlockWithClaim(now int64) *executor {
 	if len(s.mu.notes) > 0 { // somebody has just come to want the place that the claim gave back
 		s.unlockAndStart()
 	} else {
-		s.mu.Unlock()
+		s.unlockAndGrant()
 	}
 	return ex
 }

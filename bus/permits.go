@@ -14,6 +14,7 @@ import (
 // none running finds one reserved as long as the limit allows.
 type permits struct {
 	kind    permitKind
+	loop    *runLoop     // that it stands for; nil is none
 	waits   atomic.Int32 // length of the queue, for a cheap look
 	over    atomic.Bool  // more run than a lowered limit allows
 	limited atomic.Bool  // there is a limit
@@ -23,6 +24,7 @@ type permits struct {
 		running int
 		idle    int // stages with a handler and none running
 		queue   []*Stage
+		thief   permitBook // of whichever part of another shard has it
 	}
 }
 
@@ -38,11 +40,17 @@ func (p *permits) book(s *Stage) *permitBook { return &s.permits[p.kind] }
 // share is where it is counted what s holds: with the bus's permits the parts of
 // a stage in sharded mode are one.
 func (p *permits) share(s *Stage) *permitBook {
+	if p.foreign(s) {
+		return &p.mu.thief
+	}
 	if p.kind == ofBus && s.whole != nil {
 		s = s.whole
 	}
 	return &s.permits[p.kind]
 }
+
+// foreign says whether it is the permit of another shard than that of s.
+func (p *permits) foreign(s *Stage) bool { return p.loop != nil && p.loop != s.home }
 
 // adopt counts a permit that s uses already.
 func (p *permits) adopt(s *Stage) {
@@ -75,6 +83,18 @@ func (p *permitSet) put(one *permits) {
 	default:
 		p.whole = one
 	}
+}
+
+// try adds one for s if these are limited, and reports false if none is free.
+func (p *permitSet) try(s *Stage, of *permits) bool {
+	if !of.limited.Load() {
+		return true
+	}
+	ok := of.try(s)
+	if ok {
+		p.put(of)
+	}
+	return ok
 }
 
 // loops says whether the executor runs in the shard's loop.
@@ -210,7 +230,13 @@ func (p *permits) release(s *Stage) *Stage {
 		p.mu.idle++
 	}
 	p.checkOverLocked()
-	return p.grantLocked()
+	to := p.grantLocked()
+	if to == nil && p.loop != nil {
+		if to = s.bus.backlogs.takeFor(p.loop); to != nil {
+			p.takeLocked(to)
+		}
+	}
+	return to
 }
 
 // grantLocked passes a free permit to the first in line that may have one.

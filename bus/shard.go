@@ -40,7 +40,7 @@ func (b *Bus) growLoops(n int) {
 	}
 	for i := len(loops); i < n; i++ {
 		sh := &runLoop{index: i}
-		sh.permits.mu.limit, sh.permits.kind = 1, ofShard
+		sh.permits.mu.limit, sh.permits.kind, sh.permits.loop = 1, ofShard, sh
 		loops = append(loops, sh)
 	}
 	b.loops.Store(&loops)

@@ -20,7 +20,7 @@ func (ex *executor) inviteLocked(s *Stage, now int64) {
 	if ex.size >= scattered && 2*s.queuedLocked() <= ex.size {
 		return // its envelopes have gone several ways: more will come together here
 	}
-	if ex.along != nil || (!ex.permit.loops() && ex.guest == 0) || ex.guest >= maxAlong || s.home != ex.stage.home || s.blocking ||
+	if ex.along != nil || (!ex.permit.loops() && ex.guest == 0) || ex.guest >= maxAlong || s.home != ex.shard() || s.blocking ||
 		m.active > 0 || s.whole.limits.beside.Load() || s.bus.permits.limited.Load() || !s.runnableLocked() || !s.handledLocked() {
 		return
 	}
@@ -30,11 +30,8 @@ func (ex *executor) inviteLocked(s *Stage, now int64) {
 // hostLocked starts an executor of s in ex's turn, if there is a claim for it.
 func (ex *executor) hostLocked(s *Stage, now int64) {
 	var set permitSet
-	if l := &s.whole.limits; l.limited.Load() {
-		if !l.try(s) {
-			return
-		}
-		set.whole = &l.permits
+	if !set.try(s, &s.whole.limits.permits) {
+		return
 	}
 	g := s.startLocked(set)
 	g.guest = ex.guest + 1
@@ -72,7 +69,7 @@ func (ex *executor) goAlong() {
 		ex.along = onward
 	}
 	ex.stage.label()
-	ex.stage.home.watch.at.Store(ex)
+	ex.shard().watch.at.Store(ex)
 }
 
 // handIn hands the last claim's results in without making another one.

@@ -44,41 +44,33 @@ func (s *Stage) takePermitsLocked(have *permits) (set permitSet, ok bool) {
 
 func (s *Stage) takeOfBusLocked(set *permitSet) bool {
 	b := &s.bus.permits
-	if set.bus == nil && (s.home == nil || b.limited.Load()) {
-		if !b.acquire(s) {
-			s.mu.lined = true
-			return false
-		}
-		set.bus = b
+	return set.bus != nil || (s.home != nil && !b.limited.Load()) || s.permitLocked(set, b)
+}
+
+// takeOwnLocked takes what a part needs beside the bus's permit. Who cannot do without the loop
+// asks for that first: a thief that has it must see that it is wanted.
+func (s *Stage) takeOwnLocked(set *permitSet) bool {
+	l, loop := &s.whole.limits, &s.home.permits
+	beside := s.blocking || l.beside.Load()
+	if !beside && set.shard == nil && (s.mu.looping || !s.permitLocked(set, loop)) {
+		return false
+	}
+	if set.whole == nil && l.limited.Load() && !s.permitLocked(set, &l.permits) {
+		return false
+	}
+	if set.shard == nil && !s.blocking && !s.mu.looping && loop.try(s) {
+		set.shard = loop
 	}
 	return true
 }
 
-// takeOwnLocked takes what a part needs beside the bus's permit.
-func (s *Stage) takeOwnLocked(set *permitSet) bool {
-	l, loop := &s.whole.limits, &s.home.permits
-	if set.whole == nil && l.limited.Load() {
-		if !l.acquire(s) {
-			s.mu.lined = true
-			return false
-		}
-		set.whole = &l.permits
-	}
-	switch beside := s.blocking || l.beside.Load(); {
-	case s.blocking:
-	case s.mu.looping:
-		return beside && set.shard == nil
-	case set.shard != nil:
-	case beside:
-		if loop.try(s) {
-			set.shard = loop
-		}
-	case loop.acquire(s):
-		set.shard = loop
-	default:
+// permitLocked adds a permit to the set, or lines s up for it.
+func (s *Stage) permitLocked(set *permitSet, p *permits) bool {
+	if !p.acquire(s) {
 		s.mu.lined = true
 		return false
 	}
+	set.put(p)
 	return true
 }
 

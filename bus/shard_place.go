@@ -13,6 +13,7 @@ type placement struct {
 	first  int            // the first of these
 	empty  bool           // envelopes without a key share the empty one
 	spread bool           // keys mean nothing
+	steals bool           // idle homes may work for others
 	age    int            // how often the stage had moved before
 }
 
@@ -79,7 +80,9 @@ func (p *placement) of(e *Envelope, here *Stage) *Stage {
 // placeFor is where a stage with these settings has its work.
 func placeFor(index int, c *StageConfig, l *layout.Layout) *placement {
 	n := l.Shards()
-	return &placement{layout: l, n: n, homes: homesOf(c, n), first: index % n, empty: c.Order != Unordered, spread: c.Spread}
+	p := &placement{layout: l, n: n, homes: homesOf(c, n), first: index % n, empty: c.Order != Unordered, spread: c.Spread}
+	p.steals = p.homes > 1 && c.Concurrency <= p.homes && !c.Blocking && !c.Pull
+	return p
 }
 
 // homesOf is on how many of n shards a stage has its work.

@@ -92,6 +92,7 @@ func (p *Producer) partIn(place *placement, e *Envelope) *Producer {
 	case to == nil:
 		to = p.part(place.at(p.home).home.index)
 		p.parts.near = to
+		to.stage.noteProduced()
 	}
 	if s.holdsCredit.Load() {
 		p.moveCredit(to)

@@ -40,6 +40,7 @@ func (ex *executor) goOnLocked(now int64) (served *waiter, ok bool) {
 	ex.start, ex.waited = now, max(0, now-e.entered)
 	m.wait.Add(ex.waited, 1)
 	s.noteHotLocked(ex.solo)
+	s.noteKeyLocked(e)
 	ex.claim.Store(claimOf(0, 0, 1))
 	s.free.Add(1)
 	if s.whole != nil {
@@ -54,7 +55,7 @@ func (ex *executor) goOnLocked(now int64) (served *waiter, ok bool) {
 // plain says whether ex has handled a claim of one, and holds nothing else.
 func (ex *executor) plain() bool {
 	return ex.claim.Load() == claimOf(1, 1, 1) && ex.working && ex.c == ex.solo && ex.released == 1 && !ex.timed && !ex.watched && !ex.heldUp &&
-		!ex.keeps && !ex.chases && ex.way == nil && ex.pass == nil && ex.onward == nil && ex.tally.completed[1] == 0
+		!ex.keeps && !ex.chases && ex.way == nil && ex.pass == nil && ex.away == nil && ex.onward == nil && ex.tally.completed[1] == 0
 }
 
 // plainLocked says whether s has slow handlers, and nothing but its queue and lanes to
@@ -112,7 +113,7 @@ func (l *lane) popLocked(to *Envelope) bool {
 // cases has as many executors as it can get.
 func (s *Stage) unlockBusy() {
 	m := &s.mu
-	most := m.active >= m.cfg.Concurrency || (s.home != nil && m.lined)
+	most := (m.active >= m.cfg.Concurrency || (s.home != nil && m.lined)) && (!s.stealableLocked() || s.backlogged.Load())
 	quiet := m.waiters.n == 0 && s.home == nil
 	if m.waiters.n > 0 {
 		quiet = s.mayWaitLocked()

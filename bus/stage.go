@@ -88,6 +88,8 @@ type Stage struct {
 	locals      []localState                  // guarded by Bus.tuning
 	ordered     bool                          // immutable: Order is not Unordered
 	marks       atomic.Pointer[keyed]         // marks who belongs to which slot; nil is no need
+	produced    atomic.Bool                   // of a whole: envelopes of a Producer without a key have come here
+	backlogged  atomic.Bool                   // of a part: among Bus.backlogs
 	starves     atomic.Bool                   // of a part: somebody waits for room there
 	ticket      atomic.Uint64                 // of a part: its place among those that wait for permits; 0 is none
 	hungry      atomic.Int32                  // of a whole: how many starve
@@ -152,6 +154,7 @@ type stageMu struct {
 	lined       bool  // waits for a permit for one more
 	told        bool  // of a part: a sibling has places to lend
 	given       bool  // the places that are being released come from a sibling
+	keyAhead    bool  // of a part: what is next to be started is taken to have a key
 	watched     int32 // of those at work: whose claim keeps more than the envelope in the handler
 	executed    int   // executors inside a claim
 	claimed     int   // unstarted envelopes in claims of more than one
@@ -218,6 +221,7 @@ type stageMu struct {
 
 	execs      []*executor   // at work
 	claimsSeen uint64        // claims at the watchdog's last look, while a topic waits for room here
+	thieves    int           // of them: run in the loops of other shards
 	heldUp     int           // of them: those that the watchdog found held up in a handler
 	idle       []*executor   // kept for the next burst
 	per        time.Duration // service time of the last claim's envelopes

@@ -16,7 +16,7 @@ const defaultStall = 100 * time.Millisecond
 type loopWatch struct {
 	at     atomic.Pointer[executor] // who has the loop; nil is nobody
 	stalls atomic.Uint64
-	behind atomic.Pointer[Stage] // the part whose handler holds it up; nil is none
+	behind atomic.Pointer[Stage] // the stage whose handler holds it up; nil is none
 
 	// Of the detector alone, which runs one at a time.
 	by    *executor // who had the loop at the last look
@@ -78,8 +78,9 @@ type detector Bus
 
 // spell is a time in which a stage has held up a shard, once or again and again.
 type spell struct {
-	part *Stage
-	last int64 // when it was last seen to
+	loop  *runLoop
+	stage *Stage
+	last  int64 // when it was last seen to
 }
 
 // spellOver is for how long a stage must not hold up a shard before that is told: handlers
@@ -92,7 +93,7 @@ func (d *detector) fire(now int64) {
 	var all []StateInfo
 	for _, sh := range loops {
 		if sh.watch.judge(now, int64(b.cfg.Stall)) {
-			all = b.heldUp(all, sh.watch.behind.Load(), now)
+			all = b.heldUp(all, sh, now)
 		}
 	}
 	all = b.endSpells(all, now)
@@ -110,24 +111,25 @@ func (d *detector) fire(now int64) {
 	b.followProcs()
 }
 
-// heldUp notes that part holds up its shard, and appends that to all if it is news.
-func (b *Bus) heldUp(all []StateInfo, part *Stage, now int64) []StateInfo {
-	if slices.ContainsFunc(b.spells, func(s spell) bool { return s.part == part }) {
+// heldUp notes that the loop is held up, and appends that to all if it is news.
+func (b *Bus) heldUp(all []StateInfo, loop *runLoop, now int64) []StateInfo {
+	stage := loop.watch.behind.Load()
+	if slices.ContainsFunc(b.spells, func(s spell) bool { return s.loop == loop && s.stage == stage }) {
 		return all
 	}
-	b.spells = append(b.spells, spell{part, now})
-	return append(all, StateInfo{Stage: part.name, State: "stalled", Why: fmt.Sprintf(
-		"shard %d: a handler has held it up for %v or longer; see StageConfig.Blocking", part.home.index, b.cfg.Stall)})
+	b.spells = append(b.spells, spell{loop, stage, now})
+	return append(all, StateInfo{Stage: stage.name, State: "stalled", Why: fmt.Sprintf(
+		"shard %d: a handler has held it up for %v or longer; see StageConfig.Blocking", loop.index, b.cfg.Stall)})
 }
 
 // endSpells ends those that are over, and appends that to all.
 func (b *Bus) endSpells(all []StateInfo, now int64) []StateInfo {
 	for i := range b.spells {
-		if s := &b.spells[i]; s.part.home.watch.behind.Load() == s.part {
+		if s := &b.spells[i]; s.loop.watch.behind.Load() == s.stage {
 			s.last = now
 		} else if now-s.last >= spellOver {
-			all = append(all, StateInfo{Stage: s.part.name, State: "unstalled", Why: fmt.Sprintf(
-				"shard %d: no handler of the stage has held it up for %v", s.part.home.index, time.Duration(spellOver))})
+			all = append(all, StateInfo{Stage: s.stage.name, State: "unstalled", Why: fmt.Sprintf(
+				"shard %d: no handler of the stage has held it up for %v", s.loop.index, time.Duration(spellOver))})
 		}
 	}
 	b.spells = slices.DeleteFunc(b.spells, func(s spell) bool { return now-s.last >= spellOver })
@@ -157,7 +159,7 @@ func (w *loopWatch) judge(now, limit int64) bool {
 	ex.stage.mu.Lock()
 	ex.stage.mu.stalls++
 	ex.stage.mu.Unlock()
-	w.behind.Store(ex.stage)
+	w.behind.Store(ex.stage.whole)
 	return true
 }
 

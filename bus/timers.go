@@ -182,6 +182,7 @@ func (s *Stage) watchClaims() (again bool) {
 		// One handler has taken longer than a look's distance.
 		if !ex.heldUp {
 			ex.heldUp = true
+			again = again || s.home != nil // other stages of its shard may want thieves now
 			s.mu.heldUp++
 		}
 		s.standsStillLocked()

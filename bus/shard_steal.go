@@ -1,0 +1,174 @@
+package bus
+
+import (
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/sedabus/seda/internal/spin"
+)
+
+// Work without a key need not wait for its own shard while another home of its stage is
+// idle. It is not moved for that: its part gets one more executor, a thief, which runs in
+// the idle shard's loop. So places, counts and the order of starts stay what they are. A
+// thief claims nothing that has a key, and leaves as soon as that shard has work of its own.
+
+// backlogs are the parts that have work for a thief and found no idle loop, in the order
+// of their asking. Some may have none any more.
+type backlogs struct {
+	n  atomic.Int32
+	mu struct {
+		spin.Mutex // after permits.mu
+		list       []*Stage
+	}
+}
+
+func (l *backlogs) add(s *Stage) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	s.backlogged.Store(true)
+	l.mu.list = append(l.mu.list, s)
+	l.n.Add(1)
+}
+
+// takeFor takes the first one off the list that the loop may work for; nil is none.
+func (l *backlogs) takeFor(loop *runLoop) *Stage {
+	if l.n.Load() == 0 {
+		return nil
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for i, s := range l.mu.list {
+		if s.mayUse(loop) {
+			l.mu.list = slices.Delete(l.mu.list, i, i+1)
+			l.n.Add(-1)
+			s.backlogged.Store(false)
+			return s
+		}
+	}
+	return nil
+}
+
+// mayUse says whether the loop is another home of the part's stage.
+func (s *Stage) mayUse(loop *runLoop) bool {
+	p := s.whole.place.Load()
+	return loop != s.home && p.rank(loop.index) < p.homes
+}
+
+// stealableLocked says whether the stage is of a kind that may have thieves, and no key is in
+// their way.
+func (s *Stage) stealableLocked() bool {
+	return s.home != nil && s.mu.keyed == nil && !s.mu.keyAhead && s.whole.place.Load().steals
+}
+
+// inTurnLocked says that a thief may only take the place of the part's own executor. Copies are made
+// in order; and where Concurrency is not set, what a Producer has published is handled one at a
+// time, as it is without shards.
+func (s *Stage) inTurnLocked() bool {
+	return s.mu.topic != nil || (s.mu.cfg.anyShard && !s.mu.cfg.Spread && s.whole.produced.Load())
+}
+
+// noteProduced notes that envelopes without a key come to the part's stage from a Producer.
+func (s *Stage) noteProduced() {
+	if !s.whole.produced.Load() {
+		s.whole.produced.Store(true)
+	}
+}
+
+// ownLocked is how many executors count against the Concurrency of the stage, or part.
+func (s *Stage) ownLocked() int {
+	if s.mu.thieves == 0 || s.inTurnLocked() {
+		return s.mu.active
+	}
+	return s.mu.active - s.mu.thieves
+}
+
+// behindSlow says whether a slow handler has the loop of the part's shard.
+func (s *Stage) behindSlow() bool {
+	ex := s.home.watch.at.Load()
+	return ex != nil && ex.stage.slow.Load()
+}
+
+// worthStealingLocked says whether something would wait for longer than it takes to start a thief.
+func (s *Stage) worthStealingLocked() bool {
+	m := &s.mu
+	urgent := s.slow.Load() || (m.lined && m.active == m.heldUp && s.behindSlow())
+	if (!urgent && m.per < briefHandler) || !s.stealableLocked() || (m.active > 0 && s.inTurnLocked()) {
+		return false
+	}
+	waiting := s.queuedLocked() + m.ready.n + m.due.Len() + s.heldLocked()
+	return waiting > m.active-m.executed && (urgent || time.Duration(waiting)*m.per > slowHandler || s.wantsRoomLocked()) && s.mayStartLocked()
+}
+
+// seekThiefLocked looks for an idle loop if the part has work for one. It gets it when the lock is
+// released, or else the next one that comes to rest.
+func (s *Stage) seekThiefLocked() {
+	if s.backlogged.Load() || !s.worthStealingLocked() || s.bus.permits.wanted() {
+		return
+	}
+	if !s.takeIdleLoopLocked() {
+		s.bus.backlogs.add(s)
+		s.takeIdleLoopLocked() // one may have come to rest before that
+	}
+}
+
+func (s *Stage) takeIdleLoopLocked() bool {
+	p := s.whole.place.Load()
+	own := p.rank(s.home.index)
+	for i := range p.homes {
+		home := p.parts[(p.first+(own+i)%p.homes)%p.n].home
+		if home != s.home && home.watch.at.Load() == nil && home.permits.try(s) {
+			s.mu.grants = append(s.mu.grants, grant{s, &home.permits})
+			return true
+		}
+	}
+	return false
+}
+
+// startThief is startGranted for the permit of another shard. A thief lines up for nothing.
+func (s *Stage) startThief(p *permits) (ex *executor, more []grant) {
+	s.mu.Lock()
+	set := permitSet{shard: p}
+	if s.mayUse(p.loop) && s.worthStealingLocked() && set.try(s, &s.whole.limits.permits) && set.try(s, &s.bus.permits) {
+		ex = s.startLocked(set)
+		s.unlockAndStart()
+		return ex, nil
+	}
+	more = s.releaseSet(set, nil)
+	s.mu.Unlock()
+	return nil, more
+}
+
+// thiefLeavesLocked says whether ex, a thief, has no business here any more.
+func (s *Stage) thiefLeavesLocked(ex *executor) bool {
+	m := &s.mu
+	return !s.stealableLocked() || !s.mayUse(ex.away) || (m.looping && m.heldUp == 0 && m.per < briefHandler && !s.slow.Load())
+}
+
+// mayClaimLocked returns how many of the first n of c are for ex: for a thief those before the first
+// key. It comes to none behind that, until the part's own executor finds one without again.
+func (ex *executor) mayClaimLocked(c *chunk, n int) int {
+	if ex.away == nil || ex.stage.mu.cfg.Spread {
+		return n
+	}
+	m, k := &ex.stage.mu, 0
+	for k < n && !m.keyAhead && c.Items[c.Rd+k].Key == "" {
+		k++
+	}
+	m.keyAhead = k == 0
+	return k
+}
+
+// barredLocked says that ex is a thief that has come to a key.
+func (ex *executor) barredLocked() bool { return ex.away != nil && ex.stage.mu.keyAhead }
+
+// noteKeyLocked is told of the first envelope of each claim.
+func (s *Stage) noteKeyLocked(e *Envelope) { s.mu.keyAhead = e.Key != "" && !s.mu.cfg.Spread }
+
+// shard is the loop that ex runs in, or beside.
+func (ex *executor) shard() *runLoop {
+	if ex.away != nil {
+		return ex.away
+	}
+	return ex.stage.home
+}

@@ -1,0 +1,146 @@
+package bus_test
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/retry"
+)
+
+func TestAWideStageBehindANarrowOneUsesAllItsHandlers(t *testing.T) {
+	for name, c := range map[string]bus.StageConfig{
+		"unset":   {},
+		"eight":   {Concurrency: 8},
+		"three":   {Concurrency: 3},
+		"small":   {Capacity: 16},
+		"credit":  {Full: bus.Credit},
+		"classes": {Classes: []bus.Class{{Name: "high"}, {Name: "low"}}},
+	} {
+		onShards(t, name, 8, func(t *testing.T, b *bus.Bus) {
+			narrow, wide := newSleeper(t, b, "narrow", bus.StageConfig{Concurrency: 1, Blocking: true}, time.Microsecond), newSleeper(t, b, "wide", c, time.Millisecond)
+			saturate(narrow.Publish, 0, "wide")
+			want := wide.Config().Concurrency
+			require.InEpsilon(t, want, wide.busy(time.Millisecond), .1)
+			_, most := wide.counts()
+			require.Equal(t, want, most)
+		})
+	}
+}
+
+func TestOneLongCallStopsNothingWithoutAKey(t *testing.T) {
+	for name, front := range map[string]bus.StageConfig{"stage": {}, "topic": {Delivery: bus.PubSub}} {
+		onShards(t, name, 4, func(t *testing.T, b *bus.Bus) {
+			s := newSleeper(t, b, "s", bus.StageConfig{Capacity: 64}, time.Millisecond)
+			require.NoError(t, s.Publish(t.Context(), napOf(2*time.Second)))
+			if front.Capacity = 64; front.Delivery == bus.PubSub {
+				topic := bustest.Stage(t, b, "front", front, nil)
+				require.NoError(t, topic.SubscribeStage(s.Stage, bus.LagWait))
+				saturate(topic.Publish, 0)
+			} else {
+				saturate(newSleeper(t, b, "front", front, quickCall).Publish, 0, "s")
+			}
+			require.InEpsilon(t, 3, s.busy(time.Millisecond), .1)
+		})
+	}
+}
+
+func TestNothingWaitsLongBesideIdleShards(t *testing.T) {
+	for _, service := range []time.Duration{16 * time.Microsecond, 100 * time.Microsecond} {
+		onShards(t, service.String(), 8, func(t *testing.T, b *bus.Bus) {
+			front, s := newSleeper(t, b, "front", bus.StageConfig{}, quickCall), newSleeper(t, b, "s", bus.StageConfig{}, 0)
+			for range 3000 {
+				e := napOf(service)
+				e.Slip = bus.Via("s")
+				require.NoError(t, front.Publish(t.Context(), e))
+				time.Sleep(service / 4)
+			}
+			require.Less(t, s.waited(.99), 10*service)
+		})
+	}
+}
+
+func TestAProducerHasOneHandlerUnlessConcurrencyIsSet(t *testing.T) {
+	for _, concurrency := range []int{0, 4} {
+		onShards(t, strconv.Itoa(concurrency), 4, func(t *testing.T, b *bus.Bus) {
+			c := bus.StageConfig{Concurrency: concurrency}
+			first, second := newSleeper(t, b, "first", c, 50*time.Microsecond), newSleeper(t, b, "second", c, time.Millisecond)
+			saturate(first.Producer().Publish, 0, "second")
+			time.Sleep(100 * time.Millisecond)
+			for _, s := range []*sleeper{first, second} {
+				_, most := s.counts()
+				require.Equal(t, concurrency > 0, most > 1, "%s has %d at once", s.Name(), most)
+			}
+		})
+	}
+}
+
+// One Producer brings all that has no key to one shard, so that the others steal all the time.
+func TestThievesLeaveKeysAndLocalStateAlone(t *testing.T) {
+	for _, service := range []time.Duration{3 * time.Microsecond, time.Millisecond} {
+		onShards(t, service.String(), 4, func(t *testing.T, b *bus.Bus) {
+			type state struct {
+				inside  atomic.Bool
+				keyless int
+				last    map[string]int
+			}
+			const every, keys = 23, 7
+			local := bus.Local[state]{New: func() state { return state{last: map[string]int{}} }}
+			c := bus.StageConfig{Concurrency: 4, Retry: retry.Policy{MaxAttempts: 2}}
+			s := bustest.Stage(t, b, "s", c, bus.Typed(func(ctx context.Context, i int, e *bus.Envelope) error {
+				st := local.Get(ctx)
+				assert.False(t, st.inside.Swap(true), "two handlers have one value")
+				defer st.inside.Store(false)
+				switch time.Sleep(service); {
+				case e.Key == "":
+					st.keyless++
+				case e.Attempt() > 1:
+					assert.Contains(t, st.last, e.Key)
+				default:
+					assert.Equal(t, max(0, i-every*keys), st.last[e.Key], "what came before it on this shard")
+					st.last[e.Key] = i
+					return bus.RetryAfter(5 * service)
+				}
+				return nil
+			}))
+			require.NoError(t, local.Attach(s))
+			p := s.Producer()
+			defer p.Close()
+			for i := range 4000 {
+				e := bus.Envelope{Payload: i}
+				if i%every == 0 {
+					e.Key = fmt.Sprint("key-", i%keys)
+				}
+				require.NoError(t, p.Publish(t.Context(), &e))
+			}
+			bustest.Drain(t, b)
+			for shard, st := range local.All {
+				require.Greater(t, st.keyless, 100, "shard %d", shard)
+			}
+		})
+	}
+}
+
+func TestThievesKeepTheLimitOfTheBusAndStallTheShardTheyRunOn(t *testing.T) {
+	bustest.Run(t, bus.Config{Shards: 4}, func(t *testing.T, b *bus.Bus) {
+		bustest.Start(t, b)
+		require.NoError(t, b.Tune(func(c *bus.Config) { c.MaxHandlers = 3 }))
+		s := newSleeper(t, b, "s", bus.StageConfig{Concurrency: 4}, 0)
+		p := s.Producer()
+		defer p.Close()
+		for range 6 {
+			require.NoError(t, p.Publish(t.Context(), napOf(2*time.Second)))
+		}
+		time.Sleep(time.Second)
+		require.Equal(t, 3, s.read().InFlight)
+		require.Equal(t, 3, s.read().Stalled)
+	})
+}

@@ -1,0 +1,181 @@
+package bus
+
+import "github.com/sedabus/seda/internal/invariant"
+
+// unlockAndStart unlocks s.mu, starts an executor if one is worth it, and
+// tells upstreams that their parked envelopes entered.
+//
+// hot: 0 allocs
+func (s *Stage) unlockAndStart() {
+	if s.calmLocked() {
+		ex := s.wantLocked()
+		s.unlockAndGrant()
+		if ex != nil {
+			ex.launch()
+		}
+		return
+	}
+	s.unlockAndStartAfter(permitSet{}, false)
+}
+
+// unlockAndGrant unlocks s.mu, and lets those use their permits who have got one meanwhile.
+func (s *Stage) unlockAndGrant() {
+	if len(s.mu.grants) == 0 {
+		s.mu.Unlock()
+		return
+	}
+	var room [4]grant
+	grants := s.takeGrantsLocked(room[:0])
+	s.mu.Unlock()
+	settleGrants(grants, nil, false)
+}
+
+// takeGrantsLocked appends the permits that are to be passed on.
+func (s *Stage) takeGrantsLocked(grants []grant) []grant {
+	if m := &s.mu; len(m.grants) > 0 {
+		grants, m.grants = append(grants, m.grants...), m.grants[:0]
+	}
+	return grants
+}
+
+// unlockAndFollow is unlockAndStart for by, which has brought work to s at now: if
+// that starts an executor, by's goroutine may go on with it, unless by seems to have
+// more to do. nil is nobody.
+func (s *Stage) unlockAndFollow(by *executor, now int64) {
+	if by == nil || by.size >= scattered {
+		s.unlockAndStart()
+		return
+	}
+	var ex *executor
+	if s.calmLocked() {
+		ex = s.unlockWithClaim(now)
+	} else {
+		ex = s.unlockAndStartAfter(permitSet{}, true)
+	}
+	by.onward = launchOne(ex, by.onward)
+}
+
+// calmLocked says whether nothing but another executor can be asked for when the
+// lock is released, which is the common case.
+func (s *Stage) calmLocked() bool {
+	m := &s.mu
+	return s.shed == nil && (s.whole == nil || s.evenLocked()) && m.waiters.n == 0 && m.room == nil && len(m.notes) == 0 && len(m.grants) == 0 &&
+		m.handler != nil && s.blockedOn.Load() == nil && (m.active > 0 || m.arrivals.Len() == 0) && !invariant.Enabled
+}
+
+// unlockAndStartAfter first gives a permit back if permit is set, so that a
+// stage that waits for it comes before this one. With inline it may return an
+// executor that the caller has to run.
+func (s *Stage) unlockAndStartAfter(permit permitSet, inline bool) (then *executor) {
+	if s.shed != nil {
+		s.boundHopsLocked()
+	}
+	var room [4]grant
+	grants := room[:0]
+	if permit != (permitSet{}) {
+		grants = s.handBackSetLocked(permit, grants)
+	}
+	s.feedIdleLocked()
+	s.serveWaitingLocked()
+	if s.whole != nil {
+		s.noteLoadLocked()
+		s.shareRoomLocked()
+	}
+	ex := s.wantLocked()
+	strays := s.mu.strays
+	s.mu.strays = nil
+	var few [4]note // the stage keeps its own list for the next ones
+	notes := append(few[:0], s.mu.notes...)
+	s.mu.notes = s.mu.notes[:0]
+	grants = s.takeGrantsLocked(grants)
+	odd := (s.mu.handler == nil || s.blockedOn.Load() != nil || (s.mu.active == 0 && s.mu.arrivals.Len() > 0)) &&
+		s.oddLocked(ex)
+	if invariant.Enabled {
+		s.checkLocked()
+	}
+	s.mu.Unlock()
+	if strays != nil {
+		s.handOver(strays)
+	}
+	if odd {
+		s.settleOdd()
+	}
+	if ex != nil && !inline {
+		ex.launch()
+		ex = nil
+	}
+	tell(notes)
+	return settleGrants(grants, ex, inline)
+}
+
+// handBackSetLocked gives the permits of an executor that ends back.
+func (s *Stage) handBackSetLocked(set permitSet, grants []grant) []grant {
+	if set.loops() {
+		s.mu.looping = s.mu.looping && set.shard.loop != s.home
+		set.shard.loop.watch.at.Store(nil)
+	}
+	return s.releaseSet(set, grants)
+}
+
+// serveWaitingLocked serves those who wait for room: places may come back by
+// ways that serve nobody.
+func (s *Stage) serveWaitingLocked() {
+	if s.mu.waiters.n > 0 && (s.free.Load() > s.mu.shut || (!s.sated() && s.borrow(s.mu.waiters.n) > 0)) {
+		if s.worthWakingLocked() {
+			s.feedWaitersLocked()
+		} else if s.slow.Load() {
+			s.bus.watch() // it serves them if nobody else comes by
+		}
+	}
+	if s.mu.room != nil && s.roomOrEndLocked() {
+		close(s.mu.room)
+		s.mu.room = nil
+	}
+}
+
+// oddLocked says whether something has to be done that is seldom needed: the
+// queue has nobody to hand it to, or it may be part of a ring that stands still.
+func (s *Stage) oddLocked(ex *executor) bool {
+	return (s.mu.handler == nil && s.orphanedLocked()) || (ex == nil && s.jammedLocked())
+}
+
+// settleOdd does it.
+func (s *Stage) settleOdd() {
+	s.mu.Lock()
+	orphaned, jammed := s.mu.handler == nil && s.orphanedLocked(), s.jammedLocked()
+	s.mu.Unlock()
+	if jammed {
+		s.unjam()
+	}
+	if orphaned {
+		s.letterQueued()
+	}
+}
+
+// startGranted uses a permit that was waited for, or passes it on: more are the
+// stages that get it next.
+func (s *Stage) startGranted(p *permits) (ex *executor, more []grant) {
+	if p.foreign(s) {
+		return s.startThief(p)
+	}
+	s.mu.Lock()
+	m := &s.mu
+	set, ok := s.takePermitsLocked(p)
+	if ok && s.ownLocked() < m.cfg.Concurrency && s.runnableLocked() && s.claimableLocked() {
+		ex = s.startLocked(set)
+		s.unlockAndStart()
+		return ex, nil
+	}
+	if ok && s.jammedLocked() {
+		s.mu.Unlock()
+		ring := s.ring()
+		s.mu.Lock()
+		if len(ring) > 0 && s.mayExceedLocked() {
+			s.bubbleLocked(set, ring) // unlocks
+			return nil, nil
+		}
+	}
+	more = s.releaseSet(set, s.takeGrantsLocked(nil))
+	s.mu.Unlock()
+	return nil, more
+}
