@@ -251,7 +251,7 @@ func (s *Stage) arriveCopies(g *group, sub int, c *chunk) *chunk {
 	s.mu.Lock()
 	m := &s.mu
 	n := c.N
-	if !m.closed && m.keyed == nil && m.classes == nil && m.arrivals.Len() == 0 && !s.anyStrayLocked(c) {
+	if !m.closed && m.keyed == nil && m.classes == nil && m.arrivals.Len() == 0 && !s.anyStrayLocked(g.stage, c) {
 		got := s.takeForCopies(n)
 		if got == n {
 			s.cameLocked(g.stage, EdgeCopy, n)
@@ -280,7 +280,7 @@ func (s *Stage) enterCopies(g *group, sub int, c *chunk) *chunk {
 		s.abandonCopies(from, c)
 		return c
 	}
-	if s.anyStrayLocked(c) {
+	if s.anyStrayLocked(g.stage, c) {
 		s.mu.Unlock()
 		return s.copyApart(g, sub, c)
 	}

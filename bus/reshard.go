@@ -84,7 +84,7 @@ func (b *Bus) goBackTo(was *layout.Layout) {
 func makeMoves(moves []stageMove, l *layout.Layout) {
 	for i := range moves {
 		m := &moves[i]
-		m.s.rehome(placeFor(m.s.index, &m.next, l), &m.old, &m.next)
+		m.s.rehome(m.s.placeFor(&m.next, l), &m.old, &m.next)
 	}
 }
 
@@ -211,7 +211,7 @@ func (s *Stage) retune(old, next *StageConfig) error {
 		}
 		defer s.openGate()
 	}
-	s.rehome(placeFor(s.index, next, from.layout), old, next)
+	s.rehome(s.placeFor(next, from.layout), old, next)
 	return nil
 }
 

@@ -53,7 +53,7 @@ func (b *Bus) split(s *Stage, c StageConfig) error {
 		return nil
 	}
 	s.limits.kind, s.sizer = ofWhole, newSizer(&c.Credit)
-	place := placeFor(s.index, &c, l)
+	place := s.placeFor(&c, l)
 	for i := range l.Shards() {
 		part, err := b.newPart(s, place, &c, i)
 		if err != nil {
@@ -140,7 +140,7 @@ func (s *Stage) partAhead(to *Stage, e *Envelope) *Stage {
 		if !there.keyed(e.Meta.newKey) {
 			return there.at(int(e.id / spreadRun % uint64(there.n)))
 		}
-		return there.at(there.layout.Of(e.Meta.hash))
+		return there.at(there.keys.Of(e.Meta.hash))
 	}
 	if there.spread {
 		return there.at(int(e.id)) // they may all come from the shard of a hot key

@@ -3,16 +3,18 @@ package bus
 import "github.com/sedabus/seda/internal/layout"
 
 // placement says where a stage in sharded mode has its work. It is replaced, never
-// changed. A stage with fewer homes than there are shards has them from another
-// shard on than its neighbours.
+// changed. A stage with fewer homes than there are shards has them where other stages
+// have fewest.
 type placement struct {
 	parts  []*Stage       // by shard: all that ever were; those beyond the shards have no work
-	layout *layout.Layout // of the keys
+	layout *layout.Layout // of the bus
+	keys   *layout.Layout // the same, unless its shards cannot be dealt evenly to the homes: then of these
 	n      int            // shards
 	homes  int            // how many of them have work of the stage
 	first  int            // the first of these
 	empty  bool           // envelopes without a key share the empty one
 	spread bool           // keys mean nothing
+	loops  bool           // its handlers run in the loops of its homes
 	steals bool           // idle homes may work for others
 	age    int            // how often the stage had moved before
 }
@@ -37,11 +39,11 @@ func (p *placement) at(i int) *Stage {
 }
 
 // ofKey is the part of those with that key.
-func (p *placement) ofKey(key string) *Stage { return p.at(p.layout.Of(layout.Hash(key))) }
+func (p *placement) ofKey(key string) *Stage { return p.at(p.keys.Of(layout.Hash(key))) }
 
 // alignedWith says whether every key has its work on the same shard in both.
 func (p *placement) alignedWith(o *placement) bool {
-	return p.layout == o.layout && p.homes == p.n && p.age == 0 && !p.spread && !o.spread
+	return p.keys == o.keys && p.homes == p.n && p.age == 0 && !p.spread && !o.spread
 }
 
 // gathers says whether what has no key is on one shard in p if it has to be in o.
@@ -77,12 +79,50 @@ func (p *placement) of(e *Envelope, here *Stage) *Stage {
 	}
 }
 
-// placeFor is where a stage with these settings has its work.
-func placeFor(index int, c *StageConfig, l *layout.Layout) *placement {
+// placeFor is where the stage has its work with these settings.
+func (s *Stage) placeFor(c *StageConfig, l *layout.Layout) *placement {
 	n := l.Shards()
-	p := &placement{layout: l, n: n, homes: homesOf(c, n), first: index % n, empty: c.Order != Unordered, spread: c.Spread}
-	p.steals = p.homes > 1 && c.Concurrency <= p.homes && !c.Blocking && !c.Pull
+	p := &placement{
+		layout: l, keys: l, n: n, homes: homesOf(c, n), first: s.index % n,
+		empty: c.Order != Unordered, spread: c.Spread, loops: !c.Blocking && !c.Pull,
+	}
+	p.steals = p.loops && p.homes > 1 && c.Concurrency <= p.homes
+	if n%p.homes != 0 {
+		p.keys = layout.NewLayout(p.homes)
+	}
+	if was := s.place.Load(); was != nil {
+		p.first = was.first % n
+	}
+	if p.loops && p.homes < n {
+		p.first = emptiest(s.neighbours(l), p.first, p.homes)
+	}
 	return p
+}
+
+// neighbours counts for each shard the other stages that run in its loop.
+func (s *Stage) neighbours(l *layout.Layout) []int {
+	count := make([]int, l.Shards())
+	for _, o := range s.bus.named() {
+		if p := o.place.Load(); o != s && p.layout == l && p.loops {
+			for i := range p.homes {
+				count[(p.first+i)%p.n]++
+			}
+		}
+	}
+	return count
+}
+
+// emptiest returns where the n counts in a row begin, round the end, that have the least sum; of
+// several the first from start on.
+func emptiest(count []int, start, n int) (first int) {
+	first = start
+	sum, least := 0, 0 // beyond that of the row at start
+	for i := start; i < start+len(count); i++ {
+		if sum += count[(i+n)%len(count)] - count[i%len(count)]; sum < least {
+			first, least = (i+1)%len(count), sum
+		}
+	}
+	return first
 }
 
 // homesOf is on how many of n shards a stage has its work.

@@ -123,7 +123,7 @@ func TestThievesLeaveKeysAndLocalStateAlone(t *testing.T) {
 			}
 			bustest.Drain(t, b)
 			for shard, st := range local.All {
-				require.Greater(t, st.keyless, 100, "shard %d", shard)
+				require.Less(t, st.keyless, 3600, "hardly anything was stolen from shard %d", shard)
 			}
 		})
 	}

@@ -3,6 +3,7 @@ package bus
 import (
 	"context"
 
+	"github.com/sedabus/seda/internal/queue"
 	"github.com/sedabus/seda/reason"
 )
 
@@ -15,23 +16,19 @@ func (s *Stage) strayLocked(e *Envelope) bool {
 	return s.mu.emptied || s.whole.place.Load().of(e, s) != s
 }
 
-// anyStrayLocked says whether one of the copies in c does. Those without a key come from
-// all shards, and belong to one in an ordered stage. A stage for pulling has not moved
-// with its topic, so that keys have other shards there.
-func (s *Stage) anyStrayLocked(c *chunk) bool {
-	if !s.mu.moved && (s.whole == nil || s.whole.place.Load().layout == s.bus.layout.Load()) {
-		if !s.ordered || s.whole == nil || s.whole.place.Load().ofKey("") == s {
-			return false
-		}
-		for i := c.Rd; i < c.N; i++ {
-			if c.Items[i].Key == "" {
-				return true
-			}
-		}
+// anyStrayLocked says whether one of the copies in c does, which a topic brings. Its keys may have other
+// shards; and copies without a key come from all, and belong to one in an ordered stage.
+func (s *Stage) anyStrayLocked(topic *Stage, c *chunk) bool {
+	if s.whole == nil {
+		return false
+	}
+	from, here := topic.whole.place.Load(), s.whole.place.Load()
+	aligned := !s.mu.moved && (here.homes == 1 || from.alignedWith(here))
+	if aligned && (!s.ordered || here.ofKey("") == s) {
 		return false
 	}
 	for i := c.Rd; i < c.N; i++ {
-		if s.strayLocked(&c.Items[i]) {
+		if e := &c.Items[i]; (!aligned || e.Key == "") && s.strayLocked(e) {
 			return true
 		}
 	}
@@ -157,16 +154,30 @@ func (e *Envelope) keyAhead() string {
 	return e.Key
 }
 
-// copyApart enters copies, some of which belong to other parts, one by one.
+// copyApart enters copies, some of which belong to other parts: those of one part after another.
 func (s *Stage) copyApart(g *group, sub int, c *chunk) *chunk {
-	one := s.bus.chunks.Get()
+	s.awaitMove()
+	var ways [queue.Len]*Stage
+	place := s.whole.place.Load() // one for all: each key goes one way
 	for i := range c.N {
-		s.awaitMove()
-		one.Items[0], one.N = c.Items[i], 1
-		one = s.whole.place.Load().of(&c.Items[i], s).arriveCopies(g, sub, one)
-		one.Reset()
+		ways[i] = place.of(&c.Items[i], s)
 	}
-	s.bus.chunks.Put(one)
+	some := s.bus.chunks.Get()
+	for i := range c.N {
+		to := ways[i]
+		if to == nil {
+			continue
+		}
+		for j := i; j < c.N; j++ {
+			if ways[j] == to {
+				ways[j] = nil
+				some.Append(c, j, j+1)
+			}
+		}
+		some = to.arriveCopies(g, sub, some)
+		some.Reset()
+	}
+	s.bus.chunks.Put(some)
 	return c
 }
 
