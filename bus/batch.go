@@ -209,7 +209,6 @@ func (b *Batch) feedLocked(k int) bool {
 // some as a copy.
 func (b *Batch) moveInLocked(k int) {
 	m := &b.stage.mu
-	m.minFree = min(m.minFree, b.stage.free.Load())
 	if k == b.c.Size() {
 		b.c = b.moveLocked(b.c)
 		return

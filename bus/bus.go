@@ -257,7 +257,6 @@ func (b *Bus) newStage(name string, c StageConfig, index int) (*Stage, error) {
 	m.arrPool = queue.NewPool[arrival](b.arrs)
 	m.arrPool.Sparing = true
 	m.setBatch(max(1, c.Batch))
-	m.minFree = int64(c.Capacity)
 	s.free.Store(int64(c.Capacity))
 	s.laneless.Store(c.Full == DropOldest || (s.shed != nil && c.Full == Credit))
 	s.idle.Store(true)

@@ -170,10 +170,6 @@ func (s *Stage) finishLocked(ex *executor, now int64) {
 		ex.watched = false
 		m.watched--
 	}
-	if ex.heldUp {
-		ex.heldUp = false
-		m.heldUp--
-	}
 	ex.leaveWayLocked()
 	w := ex.claim.Load()
 	if w&claimLost != 0 {
@@ -187,6 +183,10 @@ func (s *Stage) finishLocked(ex *executor, now int64) {
 		m.claimed -= ex.size - ex.counted
 	}
 	s.recordLocked(ex, now)
+	if ex.heldUp {
+		ex.heldUp = false
+		m.heldUp--
+	}
 	left := ex.size - ex.released
 	ex.size, ex.released, ex.counted = 0, 0, 0
 	m.pool.Put(ex.c)
@@ -325,6 +325,10 @@ func (s *Stage) startClaimLocked(ex *executor, now int64) {
 		s.blockedOn.Store(nil)
 	}
 	s.noteWorkLocked()
+	s.noteDepthLocked(c.Size())
+	if s.unattended.Load() && m.pull == nil {
+		s.unattended.Store(false)
+	}
 	ex.working = true
 	m.claims++
 	ex.seq = m.claims
@@ -336,8 +340,8 @@ func (s *Stage) startClaimLocked(ex *executor, now int64) {
 	if s.shed != nil {
 		ex.least = max(0, now-c.Items[c.N-1].entered)
 	}
-	if !ex.timed {
-		m.wait.Add(ex.waited, uint64(ex.size))
+	if !ex.timed && ex.single { // else at its end, since some may be taken back
+		m.wait.Add(ex.waited, 1)
 	}
 	m.executed++
 	m.maxInFlight = max(m.maxInFlight, m.executed)

@@ -32,10 +32,40 @@ func (s *Stage) recordLocked(ex *executor, now int64) {
 		return
 	}
 	took := now - ex.start
-	s.mu.svc.Add(took/int64(n), uint64(n))
-	s.mu.total.Add(ex.waited+took, uint64(n))
+	if !ex.single {
+		s.mu.wait.Add(ex.waited, uint64(n))
+	}
+	if ex.heldUp && n > 1 { // the last call has taken the time, and those before it have not waited for that
+		before := min(int64(n-1)*int64(min(s.mu.per, slowHandler)), took/2)
+		s.mu.recordCalls(n-1, before, ex.waited+before)
+		s.mu.recordCalls(1, took-before, ex.waited+took)
+	} else {
+		s.mu.recordCalls(n, took, ex.waited+took)
+	}
 	s.mu.pace.add(time.Duration(took/int64(n)), now)
 	s.adaptLocked(time.Duration(took/int64(n)), n)
+}
+
+// recordCalls records n calls that took so long together, and each so long from its entry.
+func (m *stageMu) recordCalls(n int, took, total int64) {
+	m.svc.Add(took/int64(n), uint64(n))
+	m.total.Add(total, uint64(n))
+}
+
+// contemporaries returns how many of the first n of c have waited about as long as the first: one
+// wait is recorded for all of a claim.
+func (s *Stage) contemporaries(c *chunk, n int) int {
+	items := c.Items[c.Rd : c.Rd+n]
+	first := items[0].entered
+	within := max(int64(watchAfter), (s.bus.clock.Coarse()-first)/32) // as exact as a bucket
+	near := func(i int) bool { return max(items[i].entered-first, first-items[i].entered) <= within }
+	if near(n - 1) {
+		return n
+	}
+	for n = 1; near(n); {
+		n++
+	}
+	return n
 }
 
 // adaptLocked chooses the claim size from the service time of n envelopes.

@@ -98,3 +98,30 @@ func TestShortQueuesTakeLittleMemory(t *testing.T) {
 		require.Less(t, each, int64(8<<10), "a producer, a retry and its follower")
 	})
 }
+
+func TestAClaimThatCrawlsIsSharedOut(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		bustest.Start(t, b)
+		s := newSleeper(t, b, "s", bus.StageConfig{Concurrency: 8}, quickCall)
+		s.warm()
+		batch := s.Producer().Begin(64)
+		for range 64 {
+			*batch.Next() = *napOf(900 * time.Microsecond) // one ends between any two looks of the watchdog
+		}
+		_, err := batch.Publish(t.Context())
+		require.NoError(t, err)
+		time.Sleep(time.Second)
+		require.Less(t, s.waited(1), 10*time.Millisecond)
+	})
+}
+
+func TestASmallFullStageUsesAllItsHandlers(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		bustest.Start(t, b)
+		const service = 2 * time.Microsecond
+		s := newSleeper(t, b, "s", bus.StageConfig{Concurrency: 8, Capacity: 16}, service)
+		s.warm()
+		saturate(s.Publish, 0)
+		require.InEpsilon(t, 8, s.busy(service), .1)
+	})
+}

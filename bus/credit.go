@@ -164,7 +164,7 @@ func (d *desk) aheadLocked(a *account, n int) int {
 	if got == 0 {
 		return 0
 	}
-	s.mu.minFree = min(s.mu.minFree, s.free.Load())
+	s.noteDepthLocked(0)
 	a.held += got
 	a.fresh += got
 	a.since = d.now()
@@ -310,7 +310,7 @@ func (d *desk) grantLocked(a *account, least, n int) int {
 	if got == 0 {
 		return 0
 	}
-	s.mu.minFree = min(s.mu.minFree, s.free.Load())
+	s.noteDepthLocked(0)
 	d.fitLocked(got)
 	granted := d.ledger.Grant(a.led, got, d.now())
 	invariant.Check(granted == got, "stage %q: took %d places for credits, but the ledger granted %d", s.name, got, granted)
@@ -406,7 +406,7 @@ func (s *Stage) spendNextLocked(a *account, n int) int {
 		return 0
 	}
 	if n = s.takeLeaving(s.mu.shut, 1, n); n > 0 {
-		s.mu.minFree = min(s.mu.minFree, s.free.Load())
+		s.noteDepthLocked(0)
 		s.mu.desk.ledger.Pass(a.led, n)
 	}
 	return n

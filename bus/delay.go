@@ -123,6 +123,7 @@ func (s *Stage) admitLaterLocked(e *Envelope, l *later, now int64) {
 	s.mu.count.entered++
 	s.mu.delayed++
 	s.mu.postponed++
+	s.noteDepthLocked(0) // it may be cancelled
 	d := &delayedEnvelope{stage: s, env: *e}
 	s.initLocked(&d.env, nil, now)
 	l.id = d.env.id

@@ -226,6 +226,9 @@ func (s *Stage) parkedFor(to *Stage) int {
 // One may be started as long as fewer than the egress cap are parked for its
 // next stage; several need a place there each. With force it is one.
 func (s *Stage) allowedLocked(ex *executor, c *chunk, n int, force bool) int {
+	if n > 1 {
+		n = s.contemporaries(c, n)
+	}
 	if n == 1 || force {
 		return s.allowedOne(ex, &c.Items[c.Rd], force)
 	}

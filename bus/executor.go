@@ -233,11 +233,16 @@ func (s *Stage) widthLocked() int {
 
 // wantLocked returns an executor to start, or nil. Then it may have left grants.
 func (s *Stage) wantLocked() *executor {
-	ex := s.wantOwnLocked()
-	if ex == nil && s.home != nil {
+	if ex := s.wantOwnLocked(); ex != nil {
+		return ex
+	}
+	if s.home != nil {
 		s.seekThiefLocked()
 	}
-	return ex
+	if s.lanesWaitLocked() {
+		s.bus.watch()
+	}
+	return nil
 }
 
 func (s *Stage) wantOwnLocked() *executor {
@@ -318,7 +323,7 @@ func (s *Stage) worthAnotherLocked() bool {
 		return false
 	}
 	queued := s.queuedLocked()
-	if m.per > worthSharing && time.Duration(queued)*m.per > slowHandler*time.Duration(free) {
+	if m.per > worthSharing && (s.wantsRoomLocked() || time.Duration(queued)*m.per > slowHandler*time.Duration(free)) {
 		return true
 	}
 	return m.ready.n > free || queued > 2*m.batch*free

@@ -14,12 +14,10 @@ func (s *Stage) joinLocked(e *Envelope, now int64) bool {
 	}
 	last := &c.Items[c.N-1]
 	alike := (c.Alike || (c.Size() == 1 && !last.rekeyed())) && e.Slip == last.Slip && !e.rekeyed()
-	free := s.free.Add(-1)
-	if free < m.shut {
+	if s.free.Add(-1) < m.shut {
 		s.free.Add(1)
 		return false
 	}
-	m.minFree = min(m.minFree, free)
 	m.passed++
 	m.count.accepted++
 	m.count.entered++

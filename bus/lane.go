@@ -132,7 +132,7 @@ func (l *lane) put(ctx context.Context, e *Envelope) error {
 		*slot = *e
 		slot.begin(l.ids.id(s.bus), nil, now)
 		slot.member = l.tag
-		if e.Slip != l.slip || e.rekeyed() || s.marks.Load() != nil || s.slow.Load() {
+		if e.Slip != l.slip || e.rekeyed() || s.marks.Load() != nil || s.slow.Load() || s.unattended.Load() {
 			l.complete(slot, n == 0)
 		}
 		if c.Mark.CompareAndSwap(w, w+1) {
@@ -195,7 +195,6 @@ func (l *lane) lease(ctx context.Context, e *Envelope) (leased bool, err error) 
 		got = s.takePlaces(l.lot())
 	}
 	if got == 0 {
-		m.minFree = min(m.minFree, 0)
 		l.sealLocked()
 		return false, s.enterFull(ctx, e, &l.par, now) // unlocks
 	}

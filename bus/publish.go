@@ -94,9 +94,9 @@ func (s *Stage) enter(ctx context.Context, e *Envelope, par *parent) error {
 }
 
 // stamp returns the time at which an envelope enters: the exact one for a
-// stage of slow handlers, else that of the executor's last look at the clock.
+// stage of slow handlers or without any, else that of the executor's last look at the clock.
 func (s *Stage) stamp() int64 {
-	if s.slow.Load() {
+	if s.slow.Load() || s.unattended.Load() {
 		return s.bus.clock.Tick()
 	}
 	return s.bus.clock.Coarse()
@@ -145,15 +145,12 @@ func (s *Stage) takeFreeLocked() bool {
 	if s.mu.waiters.n > 0 || s.mu.arrivals.Len() > 0 {
 		return false
 	}
-	free := s.free.Add(-1)
-	for free < s.mu.shut { // a sibling may borrow it back
+	for s.free.Add(-1) < s.mu.shut { // a sibling may borrow it back
 		s.free.Add(1)
 		if s.sated() || s.borrow(lendLot) == 0 {
 			return false
 		}
-		free = s.free.Add(-1)
 	}
-	s.mu.minFree = min(s.mu.minFree, free)
 	return true
 }
 

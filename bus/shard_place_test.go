@@ -18,7 +18,8 @@ import (
 const manyKeys = 1 << 20
 
 func TestEachHandlerMoreGetsItsShareOfTheKeys(t *testing.T) {
-	onShards(t, "", 8, func(t *testing.T, b *bus.Bus) {
+	bustest.Run(t, bus.Config{Shards: 8}, func(t *testing.T, b *bus.Bus) {
+		bustest.Start(t, b)
 		s := newSleeper(t, b, "s", bus.StageConfig{Concurrency: 3, Order: bus.ByKey, Capacity: 256}, time.Millisecond)
 		saturate(s.Publish, manyKeys)
 		for n := 3; n <= 8; n++ {
@@ -29,7 +30,8 @@ func TestEachHandlerMoreGetsItsShareOfTheKeys(t *testing.T) {
 }
 
 func TestNarrowStagesShareNoShardWhileOthersAreFree(t *testing.T) {
-	onShards(t, "", 8, func(t *testing.T, b *bus.Bus) {
+	bustest.Run(t, bus.Config{Shards: 8}, func(t *testing.T, b *bus.Bus) {
+		bustest.Start(t, b)
 		var all []*sleeper
 		for _, name := range []string{"a", "b"} {
 			all = append(all, newSleeper(t, b, name, bus.StageConfig{Concurrency: 2}, time.Millisecond))

@@ -268,7 +268,6 @@ func (s *Stage) reshare(more, add, take int) (took int) {
 	if m.desk != nil {
 		s.setWindowLocked()
 	}
-	m.minFree = s.free.Load()
 	s.unlockAndStart()
 	return took
 }

@@ -35,6 +35,7 @@ func (ex *executor) goOnLocked(now int64) (served *waiter, ok bool) {
 		return nil, false
 	}
 	m.claims++
+	s.noteDepthLocked(1)
 	ex.seq = m.claims
 	s.prepareLocked(ex)
 	ex.start, ex.waited = now, max(0, now-e.entered)

@@ -71,6 +71,8 @@ type Stage struct {
 	laneless atomic.Bool
 	// slow says that handlers take long: times are exact, claims are single.
 	slow atomic.Bool
+	// unattended says that no executor looks at the clock although lanes have something.
+	unattended atomic.Bool
 	// blockedOn is the next stage for whose room everything here waits.
 	blockedOn atomic.Pointer[Stage]
 	info      atomic.Pointer[StageConfig] // settings in force, for who has no lock; replaced when they change
@@ -161,7 +163,8 @@ type stageMu struct {
 	laned       int   // envelopes in lanes that are in the books
 	batch       int   // current claim size
 	maxInFlight int
-	minFree     int64    // low-water mark of free since the last reading
+	maxDepth    int
+	unsampled   int32    // see sampleLanesLocked
 	passed      int      // publishes without a Producer or a class that the ledger of credits has not heard of
 	shut        int64    // places that publishes must leave free: beyond the window of a stage with Credit
 	q           fifo     // plain stages
@@ -220,7 +223,7 @@ type stageMu struct {
 	orphans atomic.Bool // some producer was collected; set without the lock
 
 	execs      []*executor   // at work
-	claimsSeen uint64        // claims at the watchdog's last look, while a topic waits for room here
+	claimsSeen uint64        // claims at the watchdog's last look, see watchQueueLocked
 	thieves    int           // of them: run in the loops of other shards
 	heldUp     int           // of them: those that the watchdog found held up in a handler
 	idle       []*executor   // kept for the next burst

@@ -89,7 +89,8 @@ type StageStats struct {
 
 	// High-water marks since the last reading with ResetMarks. With Full Credit
 	// MaxDepth is what was out at most: credits in hand, what waited and what was
-	// in handlers.
+	// in handlers. Of what waits in the lanes of many Producers it may miss a part. In
+	// sharded mode both are upper bounds: the sums of the shards' own marks.
 	MaxDepth, MaxInFlight int
 
 	// In sharded mode: the shard that has delivered most of late, with its share of
@@ -105,6 +106,8 @@ type StageStats struct {
 	Stalled int
 	Stalls  uint64
 
+	// The ages of the oldest that waits for a handler, so neither delayed nor parked,
+	// and of the oldest call or delivery.
 	OldestWaiting, OldestInFlight time.Duration
 
 	Wait    Timing // from entry to start
@@ -293,7 +296,9 @@ func (s *Stage) readGaugesLocked(dst *StageStats, now int64) {
 	dst.Depth, dst.Delayed, dst.Parked = s.depthLocked(), m.delayed, m.parked
 	dst.Waiters, dst.Executors = m.waiters.n, m.active
 	dst.Capacity, dst.Concurrency, dst.Full, dst.Batch = m.cfg.Capacity, m.cfg.Concurrency, m.cfg.Full, m.batch
-	dst.MaxDepth = max(dst.Depth, m.cfg.Capacity-int(m.minFree))
+	s.noteDepthLocked(0)
+	m.maxDepth = max(m.maxDepth, dst.Depth)
+	dst.MaxDepth = m.maxDepth
 	dst.MaxInFlight = m.maxInFlight
 	s.readInFlightLocked(dst, now)
 	dst.OldestWaiting = 0
@@ -407,7 +412,7 @@ func (t *Timing) Count() uint64 { return t.h.Count() }
 // there are none. The bucket adds an error of at most 3.2 %.
 func (t *Timing) Quantile(q float64) time.Duration { return t.h.Quantile(q) }
 
-// Mean and Max are exact.
+// Mean is the mean duration. Buckets add no error to it, nor to Max.
 func (t *Timing) Mean() time.Duration { return t.h.Mean() }
 
 // Max is the longest duration.
@@ -432,18 +437,4 @@ func (s *Stage) readTimesLocked(dst *StageStats) {
 	dst.Wait.h.Set(&s.mu.wait)
 	dst.Service.h.Set(&s.mu.svc)
 	dst.Total.h.Set(&s.mu.total)
-}
-
-// ResetMarks starts the high-water marks anew at the present figures.
-func (s *Stage) ResetMarks() {
-	for _, p := range s.parts() {
-		p.ResetMarks()
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.mu.minFree = s.free.Load()
-	s.mu.maxInFlight = s.mu.executed
-	if s.mu.pull != nil {
-		s.mu.maxInFlight = len(s.mu.pull.out)
-	}
 }

@@ -7,6 +7,7 @@ import "slices"
 // then is all that still runs.
 func (s *Stage) stopLocked() (jobs []job) {
 	jobs = s.takeBackLocked()
+	s.noteDepthLocked(0) // what waits may be given up, or moved
 	for _, ex := range s.mu.execs {
 		if ex.working && ex.single && s.mu.topic == nil {
 			s.takeSingleLocked(ex)

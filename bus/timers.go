@@ -1,12 +1,10 @@
 package bus
 
 import (
-	"slices"
 	"sync"
 	"time"
 
 	"github.com/sedabus/seda/internal/clock"
-	faults "github.com/sedabus/seda/internal/fault"
 	"github.com/sedabus/seda/internal/timer"
 )
 
@@ -131,103 +129,4 @@ func (ts *timers) each(f func(when int64, t task) bool) {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
 	ts.mu.heap.All(func(it *timer.Item[task]) bool { return f(it.When, it.Value) })
-}
-
-// watch makes sure that claims are looked at soon.
-func (b *Bus) watch() {
-	if b.watching.Load() || b.watching.Swap(true) {
-		return
-	}
-	b.timers.push(b.clock.Coarse()+int64(watchAfter), (*watchdog)(b))
-}
-
-// watchdog looks for executors that are held up in a handler. It sets the rest
-// of the claim free, and calls the stage slow, so that others are started
-// beside it and publishers are woken for every place.
-type watchdog Bus
-
-func (w *watchdog) fire(int64) {
-	b := (*Bus)(w)
-	b.watching.Store(false)
-	again := false
-	for _, s := range b.stagesNow() {
-		if !faults.On(faults.WatchdogBlind) && s.watchClaims() {
-			again = true
-		}
-	}
-	if again {
-		b.watch()
-	}
-}
-
-// watchClaims reports whether there still are claims to look at.
-func (s *Stage) watchClaims() (again bool) {
-	var jobs []job
-	s.mu.Lock()
-	again = s.watchSubscriberLocked()
-	for _, ex := range s.toWatchLocked() {
-		if !ex.working || s.mu.topic != nil {
-			continue
-		}
-		w := ex.claim.Load()
-		if w != ex.seen || ex.seenAt != ex.start {
-			ex.seen, ex.seenAt = w, ex.start
-			again = true
-			continue
-		}
-		if claimSettled(w) == claimLim(w) || (ex.single && claimCur(w) < claimLim(w)) {
-			again = again || claimCur(w) < claimLim(w) // not started yet: its handler may still be held up
-			continue
-		}
-		// One handler has taken longer than a look's distance.
-		if !ex.heldUp {
-			ex.heldUp = true
-			again = again || s.home != nil // other stages of its shard may want thieves now
-			s.mu.heldUp++
-		}
-		s.standsStillLocked()
-		if j, ok := s.takeBackFrom(ex); ok {
-			jobs = append(jobs, j)
-		}
-	}
-	if jobs != nil || s.slow.Load() {
-		s.helpLocked()
-		s.feedWaitersLocked()
-	}
-	s.unlockAndStart()
-	s.runJobs(jobs)
-	return again
-}
-
-// standsStillLocked takes a stage that has not got on between two looks for slow.
-func (s *Stage) standsStillLocked() {
-	s.becomeSlowLocked()
-	if s.mu.cfg.Batch == 0 {
-		s.mu.setBatch(1)
-	}
-}
-
-// watchSubscriberLocked lets topics go on that wait for room in s, if s starts nothing: it may
-// be suspended, or full of what waits for something else. It reports whether to look again.
-func (s *Stage) watchSubscriberLocked() (again bool) {
-	waits := func(e *edge) bool { return e.from.mu.topic != nil && e.want.Load() } // topic is immutable
-	if s.upstream.wanting.Load() == 0 || !slices.ContainsFunc(*s.upstream.list.Load(), waits) {
-		return false
-	}
-	if m := &s.mu; m.claimsSeen != m.claims {
-		m.claimsSeen = m.claims
-		return true
-	}
-	s.standsStillLocked()
-	s.tellUpstreamLocked() // also if it was slow already
-	return false
-}
-
-// toWatchLocked returns the executors to look at: none in a stage of slow handlers, where
-// there may be hundreds, if all that each has is in its handler.
-func (s *Stage) toWatchLocked() []*executor {
-	if s.mu.watched == 0 && s.slow.Load() {
-		return nil
-	}
-	return s.mu.execs
 }

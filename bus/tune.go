@@ -87,7 +87,6 @@ func (s *Stage) apply(old, next *StageConfig) {
 	if m.desk != nil {
 		s.setWindowLocked() // it follows capacity and concurrency
 	}
-	m.minFree = s.free.Load()
 	if m.waiters.n > 0 {
 		s.feedWaitersLocked()
 	}

@@ -1,0 +1,49 @@
+package bus
+
+// The depth of a stage rises by many ways, some without the lock. It falls by claims, with few
+// exceptions: so its high-water mark is noted there.
+
+// noteDepthLocked raises the mark to the depth, with so many that are in no book at the moment.
+func (s *Stage) noteDepthLocked(more int) {
+	m := &s.mu
+	depth := s.capacityNow() - int(max(0, s.free.Load())) // at most: places are also leased and reserved
+	if depth > m.maxDepth && m.desk == nil {
+		depth = min(depth, s.depthLocked()+more+s.sampleLanesLocked())
+	}
+	m.maxDepth = max(m.maxDepth, depth)
+}
+
+// sampleLanesLocked counts what the stage has not seen in the lanes. A look takes a line away from
+// each producer: it returns 0 unless there have been enough claims since the last one.
+func (s *Stage) sampleLanesLocked() (unread int) {
+	m := &s.mu
+	if m.ready.n == 0 {
+		return 0
+	}
+	if m.unsampled -= lanesAClaim; m.unsampled > 0 {
+		return 0
+	}
+	m.unsampled = int32(m.ready.n * m.batch)
+	for l := m.ready.head; l != nil; l = l.next {
+		unread += l.unreadLocked()
+	}
+	return unread
+}
+
+// lanesAClaim is how many lanes are looked at for a claim of one, on average; fewer for larger ones.
+const lanesAClaim = 8
+
+// ResetMarks starts the high-water marks anew at the present figures.
+func (s *Stage) ResetMarks() {
+	for _, p := range s.parts() {
+		p.ResetMarks()
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.mu.maxDepth, s.mu.unsampled = 0, 0
+	s.noteDepthLocked(0)
+	s.mu.maxInFlight = s.mu.executed
+	if s.mu.pull != nil {
+		s.mu.maxInFlight = len(s.mu.pull.out)
+	}
+}

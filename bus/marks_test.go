@@ -1,0 +1,101 @@
+package bus_test
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+)
+
+// byEachWay runs f in both modes for each way into a serial stage that has proved fast.
+func byEachWay(t *testing.T, f func(t *testing.T, s *sleeper, publish func(*bus.Envelope))) {
+	t.Helper()
+	for _, shards := range []int{0, 2} {
+		for _, way := range []string{"plain", "producer", "producers", "batch", "hop"} {
+			onShards(t, fmt.Sprint(way, shards), shards, func(t *testing.T, b *bus.Bus) {
+				s := newSleeper(t, b, "s", bus.StageConfig{Concurrency: 1, Blocking: true}, 2*time.Microsecond)
+				front, p := newSleeper(t, b, "front", bus.StageConfig{}, 0), s.Producer()
+				s.warm()
+				s.ResetMarks()
+				publish := map[string]func(context.Context, *bus.Envelope) error{
+					"plain": s.Publish, "producer": p.Publish,
+					"producers": func(ctx context.Context, e *bus.Envelope) error { return s.Producer().Publish(ctx, e) },
+					"batch": func(ctx context.Context, e *bus.Envelope) error {
+						batch := p.Begin(1)
+						*batch.Next() = *e
+						_, err := batch.Publish(ctx)
+						return err
+					},
+					"hop": func(ctx context.Context, e *bus.Envelope) error { e.Slip = bus.Via("s"); return front.Publish(ctx, e) },
+				}[way]
+				f(t, s, func(e *bus.Envelope) { require.NoError(t, publish(t.Context(), e)) })
+			})
+		}
+	}
+}
+
+func TestMaxDepthRemembersABacklogThatNobodyHasSeen(t *testing.T) {
+	byEachWay(t, func(t *testing.T, s *sleeper, publish func(*bus.Envelope)) {
+		for range 200 {
+			publish(napOf(10 * time.Millisecond))
+		}
+		time.Sleep(time.Minute)
+		require.InEpsilon(t, 200, s.read().MaxDepth, .15)
+	})
+}
+
+func TestPlacesThatAreLentAreNoDepth(t *testing.T) {
+	bustest.Run(t, bus.Config{Shards: 4}, func(t *testing.T, b *bus.Bus) {
+		bustest.Start(t, b)
+		s := newSleeper(t, b, "s", bus.StageConfig{Concurrency: 4}, time.Millisecond)
+		for range 1000 {
+			require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Key: "hot"}))
+		}
+		time.Sleep(time.Minute)
+		s.ResetMarks()
+		require.Zero(t, s.read().MaxDepth)
+		require.NoError(t, s.Tune(func(c *bus.StageConfig) { c.Concurrency = 1 }))
+		require.Zero(t, s.read().MaxDepth)
+	})
+}
+
+func TestWaitsAcrossASuspensionAreThoseOfEachEnvelope(t *testing.T) {
+	byEachWay(t, func(t *testing.T, s *sleeper, publish func(*bus.Envelope)) {
+		before := s.read()
+		s.Suspend(bus.Hold{})
+		for range 50 {
+			publish(napOf(2 * time.Microsecond))
+			time.Sleep(200 * time.Millisecond)
+		}
+		s.Resume("")
+		time.Sleep(time.Second)
+		told := s.read().Wait.Since(&before.Wait)
+		require.InEpsilon(t, s.waited(.5), told.Quantile(.5), .07)
+	})
+}
+
+func TestOneLongCallAmongFastOnesIsRecordedAsOne(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		bustest.Start(t, b)
+		s := newSleeper(t, b, "s", bus.StageConfig{}, 2*time.Microsecond)
+		s.warm()
+		batch := s.Producer().Begin(64)
+		for i := range 64 {
+			if e := batch.Next(); i == 50 {
+				*e = *napOf(time.Second)
+			}
+		}
+		_, err := batch.Publish(t.Context())
+		require.NoError(t, err)
+		time.Sleep(time.Minute)
+		st := s.read()
+		require.Equal(t, time.Second, st.Service.Max())
+		require.InEpsilon(t, 2*time.Microsecond, st.Service.Quantile(.99), .04)
+		require.Equal(t, st.Delivered, st.Wait.Count())
+	})
+}

@@ -1,0 +1,127 @@
+package bus
+
+import (
+	"slices"
+	"time"
+
+	faults "github.com/sedabus/seda/internal/fault"
+)
+
+// watch makes sure that claims are looked at soon.
+func (b *Bus) watch() {
+	if b.watching.Load() || b.watching.Swap(true) {
+		return
+	}
+	b.timers.push(b.clock.Coarse()+int64(watchAfter), (*watchdog)(b))
+}
+
+// watchdog looks for executors that are held up in a handler. It sets the rest
+// of the claim free, and calls the stage slow, so that others are started
+// beside it and publishers are woken for every place.
+type watchdog Bus
+
+func (w *watchdog) fire(now int64) {
+	b := (*Bus)(w)
+	b.watching.Store(false)
+	again := false
+	for _, s := range b.stagesNow() {
+		if !faults.On(faults.WatchdogBlind) && s.watchClaims(now) {
+			again = true
+		}
+	}
+	if again {
+		b.watch()
+	}
+}
+
+// watchClaims reports whether there still are claims to look at.
+func (s *Stage) watchClaims(now int64) (again bool) {
+	var jobs []job
+	s.mu.Lock()
+	again = s.watchQueueLocked()
+	for _, ex := range s.toWatchLocked() {
+		if !ex.working || s.mu.topic != nil {
+			continue
+		}
+		cut, more := ex.judgeLocked(now)
+		if again = again || more; !cut {
+			continue
+		}
+		s.standsStillLocked()
+		if j, ok := s.takeBackFrom(ex); ok {
+			jobs = append(jobs, j)
+		}
+	}
+	if jobs != nil || s.slow.Load() {
+		s.helpLocked()
+		s.feedWaitersLocked()
+	}
+	s.unlockAndStart()
+	s.runJobs(jobs)
+	return again
+}
+
+// standsStillLocked takes a stage that has not got on between two looks for slow.
+func (s *Stage) standsStillLocked() {
+	s.becomeSlowLocked()
+	if s.mu.cfg.Batch == 0 {
+		s.mu.setBatch(1)
+	}
+}
+
+// judgeLocked is a look of the watchdog at ex. It says whether the claim is to be cut down to what is in
+// the handler, and whether to look again.
+func (ex *executor) judgeLocked(now int64) (cut, again bool) {
+	s, w := ex.stage, ex.claim.Load()
+	left := claimLim(w) - claimCur(w)
+	if known := ex.seenAt == ex.start; !known || w != ex.seen {
+		ex.seen, ex.seenAt = w, ex.start
+		crawls := time.Duration(now-ex.start) > 2*slowHandler*time.Duration(ex.size-left)
+		return known && crawls && left > 0 && !ex.single && s.mu.cfg.Batch == 0, true
+	}
+	if claimSettled(w) == claimLim(w) || (ex.single && left > 0) {
+		return false, left > 0 // not started yet: its handler may still be held up
+	}
+	if ex.heldUp {
+		return true, false
+	}
+	ex.heldUp = true // one handler has taken longer than a look's distance
+	s.mu.heldUp++
+	return true, s.home != nil // other stages of its shard may want thieves now
+}
+
+// watchQueueLocked looks whether s starts nothing although something waits: it may be suspended, or full of
+// what waits for something else. Then producers read the clock themselves, and topics that wait for room go
+// on. It reports whether to look again.
+func (s *Stage) watchQueueLocked() (again bool) {
+	m := &s.mu
+	waits := func(e *edge) bool { return e.from.mu.topic != nil && e.want.Load() } // topic is immutable
+	topic := s.upstream.wanting.Load() > 0 && slices.ContainsFunc(*s.upstream.list.Load(), waits)
+	if !topic && !s.lanesWaitLocked() {
+		return false
+	}
+	if m.claimsSeen != m.claims {
+		m.claimsSeen = m.claims
+		return true
+	}
+	s.unattended.Store(true)
+	if topic {
+		s.standsStillLocked()
+		s.tellUpstreamLocked() // also if it was slow already
+	}
+	return false
+}
+
+// lanesWaitLocked says that producers go by the coarse clock, and no executor of s keeps that going.
+func (s *Stage) lanesWaitLocked() bool {
+	return s.mu.active == 0 && s.mu.ready.n > 0 && !s.unattended.Load() && !s.slow.Load()
+}
+
+// toWatchLocked returns the executors to look at: none in a stage of slow handlers, where
+// there may be hundreds, if all that each has is in its handler.
+func (s *Stage) toWatchLocked() []*executor {
+	if s.mu.watched == 0 && s.slow.Load() {
+		return nil
+	}
+	return s.mu.execs
+}
