@@ -2,18 +2,22 @@ package bus
 
 import (
 	"context"
+	"sync/atomic"
 	"time"
 
 	"github.com/sedabus/seda/internal/dedup"
+	"github.com/sedabus/seda/internal/spin"
 	"github.com/sedabus/seda/reason"
 )
 
-// keyWindow is what a stage knows of idempotency keys, guarded by its lock.
+// keyWindow is what a stage knows of idempotency keys.
 //
 // A key is remembered when its envelope has been accepted, and not before: who is
 // told of a duplicate relies on the other one, which may still give up while it waits
 // for room. So a second publish of the key waits until that is known.
 type keyWindow struct {
+	mu       spin.Mutex // a leaf
+	entering atomic.Int32
 	accepted *dedup.Window
 	busy     map[string]chan struct{} // being published; closed at the end, nil while nobody waits
 }
@@ -25,27 +29,17 @@ func newKeyWindow(n int) *keyWindow {
 func nothing() {}
 
 // takeKey looks the idempotency key of e up. Without an error the publish has it to
-// itself until endKey.
+// itself until keyWindow.end.
 func (s *Stage) takeKey(ctx context.Context, e *Envelope) error {
 	for {
-		s.mu.Lock()
-		w := s.mu.keys
-		other, busy := w.busy[e.Meta.Idempotency]
-		if !busy {
-			duplicate := w.accepted.Has(e.Meta.Idempotency)
-			if !duplicate {
-				w.busy[e.Meta.Idempotency] = nil
-			}
-			s.mu.Unlock()
-			if duplicate {
-				return s.refuse(reason.Duplicate, nil)
-			}
-			return nil
+		other, duplicate := s.mu.keys.take(e.Meta.Idempotency) // keys is immutable
+		if duplicate {
+			return s.refuse(reason.Duplicate, nil)
 		}
 		if other == nil {
-			other = make(chan struct{})
-			w.busy[e.Meta.Idempotency] = other
+			return nil
 		}
+		s.mu.Lock()
 		full, limit := s.fullLocked(), s.mu.cfg.HopTimeout
 		s.mu.Unlock()
 		if ctx == nil {
@@ -77,11 +71,25 @@ func (s *Stage) awaitOther(ctx context.Context, e *Envelope, other <-chan struct
 	}
 }
 
-// endKey ends the publish that has the key.
-func (s *Stage) endKey(key string, accepted bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	w := s.mu.keys
+// take gives the key to the caller, unless it is a duplicate or another publish has it.
+func (w *keyWindow) take(key string) (other chan struct{}, duplicate bool) {
+	w.mu.LockAmong(&w.entering)
+	defer w.mu.Unlock()
+	other, busy := w.busy[key]
+	if !busy && w.accepted.Has(key) {
+		return nil, true
+	}
+	if busy && other == nil {
+		other = make(chan struct{})
+	}
+	w.busy[key] = other
+	return other, false
+}
+
+// end ends the publish that has the key.
+func (w *keyWindow) end(key string, accepted bool) {
+	w.mu.LockAmong(&w.entering)
+	defer w.mu.Unlock()
 	if accepted {
 		w.accepted.Add(key)
 	}

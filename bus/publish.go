@@ -280,7 +280,7 @@ func (s *Stage) publishOnce(ctx context.Context, v *Envelope, par *parent, g gat
 		return err
 	}
 	key, accepted := v.Meta.Idempotency, false
-	defer func() { of.endKey(key, accepted) }()              // also after a Goexit of the tracer
+	defer func() { of.mu.keys.end(key, accepted) }()         // also after a Goexit of the tracer
 	if now := gates(s.gates.Load()) & gatesOfBus; now != 0 { // it may have waited for another one
 		if why, cause := s.check(ctx, v, now, ctx != nil && s.bus.isInside(ctx)); why != reason.None {
 			return s.refuse(why, cause)
