@@ -1,5 +1,7 @@
 package bus
 
+import faults "github.com/sedabus/seda/internal/fault"
+
 // Where fast handlers are at work, most plain publishes only put their envelope behind
 // the one before, while all others wait for the lock. Whatever else a publish may bring
 // about, another executor above all, is left to the one that opens the next chunk.
@@ -8,7 +10,13 @@ package bus
 // nothing, if there is more to it than that.
 func (s *Stage) joinLocked(e *Envelope, now int64) bool {
 	m := &s.mu
-	c := m.q.Open()
+	q, count := &m.q, (*int)(nil)
+	if m.keyed != nil || m.classes != nil {
+		if q, count = m.queueOf(e); q == nil {
+			return false
+		}
+	}
+	c := q.Open()
 	if c == nil || !m.staffed() || !m.admitsAtOnce() || s.shed != nil {
 		return false
 	}
@@ -22,7 +30,10 @@ func (s *Stage) joinLocked(e *Envelope, now int64) bool {
 	m.count.accepted++
 	m.count.entered++
 	c.Alike = alike
-	slot := m.q.Extend()
+	if count != nil {
+		*count++
+	}
+	slot := q.Extend()
 	*slot = *e
 	slot.begin(m.ids.id(s.bus), nil, now)
 	return true
@@ -35,6 +46,18 @@ func (m *stageMu) staffed() bool {
 
 // admitsAtOnce says that a publish needs nothing but a place to get into the queue.
 func (m *stageMu) admitsAtOnce() bool {
-	return m.waiters.n == 0 && m.arrivals.Len() == 0 && m.keyed == nil && m.classes == nil &&
-		!m.draining && !m.closed && !m.moved && !m.holds.any()
+	return m.waiters.n == 0 && m.arrivals.Len() == 0 && !m.draining && !m.closed && !m.moved && !m.holds.any()
+}
+
+// queueOf is the queue of e's key or class, and the count of all these queues; nil if it has to be
+// offered to executors again, or a ledger told of the class.
+func (m *stageMu) queueOf(e *Envelope) (q *fifo, count *int) {
+	switch k := m.keyed; {
+	case k != nil && !k.stuck && !faults.On(faults.KeysMixed):
+		return &k.slotOf(e.Key).q, &k.n
+	case k == nil && m.desk == nil:
+		return &m.classes.q[m.classes.classOf(e)], &m.classes.n
+	default:
+		return nil, nil
+	}
 }
