@@ -363,7 +363,7 @@ func (s *Stage) startClaimLocked(ex *executor, now int64) {
 // in the handler. A single one keeps nothing else only where the stage is known to be slow
 // and no slot is claimed with it.
 func (s *Stage) watchClaimLocked(ex *executor) {
-	if s.mu.topic != nil || (ex.single && s.slow.Load() && (ex.slot == nil || ex.holding || ex.passed)) {
+	if s.mu.topic != nil || s.mu.pull != nil || (ex.single && s.slow.Load() && (ex.slot == nil || ex.holding || ex.passed)) {
 		return
 	}
 	ex.watched = true

@@ -146,7 +146,7 @@ func (s *Stage) settleLeaseLocked(l *Lease, e Envelope, err error, o outcome) bo
 		s.mu.Unlock()
 		return false
 	}
-	now := s.bus.clock.Tick()
+	now := s.bus.clock.Touch()
 	s.bus.timers.remove(l.expires)
 	delete(m.pull.out, l.given.id)
 	s.heldLessLocked()
@@ -163,8 +163,7 @@ func (s *Stage) settleLeaseLocked(l *Lease, e Envelope, err error, o outcome) bo
 		defer s.shed.Done(s.leaseDoneLocked(l, now, err)) // without the lock
 	}
 	if err == nil {
-		s.unlockAndStart()
-		s.ackOne(l, &e)
+		s.ackLocked(l, &e) // unlocks
 		return true
 	}
 	s.refuseLeaseLocked(l, &e, err, o, now) // unlocks
@@ -216,15 +215,18 @@ func (s *Stage) releaseKeptLocked(l *Lease) {
 	}
 }
 
-// ackOne settles the acknowledged envelope of a lease. Then it gives back what that has
-// kept: its key, so that none overtakes it on the way, and its place.
-func (s *Stage) ackOne(l *Lease, e *Envelope) {
-	c := s.bus.chunks.Get()
-	c.Items[0], c.N = *e, 1
+// ackLocked settles the acknowledged envelope of a lease. Then it gives back what that has
+// kept: its key, so that none overtakes it on the way, and its place. It unlocks s.mu.
+func (s *Stage) ackLocked(l *Lease, e *Envelope) {
 	var t tally
-	s.settleChunk(nil, c, 0, 1, &reservations{}, &t)
-	s.bus.chunks.Put(c)
-	s.mu.Lock()
+	if e.Slip.route != nil || !s.endOne(e, &t) {
+		s.unlockAndStart()
+		c := s.bus.chunks.Get()
+		c.Items[0], c.N = *e, 1
+		s.settleChunk(nil, c, 0, 1, &reservations{}, &t)
+		s.bus.chunks.Put(c)
+		s.mu.Lock()
+	}
 	s.mu.count.take(&t)
 	s.releaseKeyLocked(l)
 	s.releaseKeptLocked(l)

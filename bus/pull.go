@@ -14,6 +14,8 @@ type pullState struct {
 	claimer *executor // makes the claims; never runs
 	out     map[uint64]*Lease
 	waiting receiverList
+	last    int64 // when a consumer came last
+	run     int   // how many have in a row, soon after each other, since the watchdog's last look
 
 	consumers consumers // of a whole: those of all parts
 
@@ -23,6 +25,28 @@ type pullState struct {
 }
 
 func newPullState() *pullState { return &pullState{out: map[uint64]*Lease{}} }
+
+// briskRun is the run from which consumers are counted on to make more room soon, as fast handlers are.
+const briskRun = 16
+
+// cameForLocked notes that a consumer has come for work.
+func (s *Stage) cameForLocked(now int64) {
+	p := s.mu.pull
+	if gap := now - p.last; gap >= int64(slowHandler) {
+		p.run = 0
+	} else if gap > 0 {
+		p.run++
+	}
+	if p.last = now; p.run >= briskRun {
+		s.bus.watch() // it ends the run, and so serves those who wait for room if consumers stay away
+	}
+}
+
+// pulledBrisklyLocked says that more room is about to come, so that publishers need not be woken for each place.
+func (s *Stage) pulledBrisklyLocked() bool {
+	m := &s.mu
+	return m.pull != nil && m.pull.run >= briskRun && m.desk == nil && s.queuedLocked()+m.ready.n > 0
+}
 
 // receiver is a consumer that waits in Receive.
 type receiver struct {
@@ -246,10 +270,11 @@ func (s *Stage) wakeAllReceiversLocked() {
 
 // tryReceive fills dst with what is there.
 func (s *Stage) tryReceive(ctx context.Context, dst []*Lease) (n int, err error) {
-	now := s.bus.clock.Tick()
+	now := s.bus.clock.Touch()
 	var expired []Envelope
 	s.mu.Lock()
 	if err = s.pullEndedLocked(); err == nil {
+		s.cameForLocked(now)
 		for n < len(dst) && s.pullReadyLocked() && s.mayHoldLocked() {
 			l := s.leaseLocked(ctx, now, &expired)
 			if l != nil && l.stage != nil {

@@ -532,3 +532,21 @@ func TestDeadlinesAtReceive(t *testing.T) {
 		require.EqualValues(t, 1, bustest.RequireBalanced(t, b).Stages[0].Delivered)
 	})
 }
+
+func TestPublishersGetTheRoomThatQuickConsumersLeaveWhenTheyStop(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Pull: true, Capacity: 200}, nil)
+		bustest.Start(t, b)
+		saturate(s.Publish, 0)
+		for range 50 {
+			time.Sleep(time.Microsecond)
+			l, err := s.Receive(t.Context())
+			require.NoError(t, err)
+			require.NoError(t, l.Ack())
+		}
+		require.Less(t, readStage(s).Depth, 190, "they are not woken for each place")
+		time.Sleep(2 * time.Millisecond)
+		require.Equal(t, 200, readStage(s).Depth)
+		require.Error(t, b.Close())
+	})
+}

@@ -9,7 +9,7 @@ import (
 func (ex *executor) settleRange(a, b int) {
 	c := ex.c
 	if b-a == 1 && ex.single {
-		if e := &c.Items[a]; (e.Slip.route == nil && ex.endOne(e)) || (e.Slip.route != nil && ex.handOn(e)) {
+		if e := &c.Items[a]; (e.Slip.route == nil && ex.stage.endOne(e, &ex.tally)) || (e.Slip.route != nil && ex.handOn(e)) {
 			return
 		}
 	}

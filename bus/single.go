@@ -136,10 +136,10 @@ func (s *Stage) mayWaitLocked() bool {
 }
 
 // endOne ends e, whose way ends here, if nobody asked for that.
-func (ex *executor) endOne(e *Envelope) bool {
-	if e.disp == dispGone || e.OnDone != nil || e.par != nil || e.flags&flagCopy != 0 || ex.stage.bus.cfg.Journal != nil {
+func (s *Stage) endOne(e *Envelope, t *tally) bool {
+	if e.disp == dispGone || e.OnDone != nil || e.par != nil || e.flags&flagCopy != 0 || s.bus.cfg.Journal != nil {
 		return false
 	}
-	ex.tally.completed[0]++
+	t.completed[0]++
 	return true
 }

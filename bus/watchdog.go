@@ -38,6 +38,9 @@ func (w *watchdog) fire(now int64) {
 func (s *Stage) watchClaims(now int64) (again bool) {
 	var jobs []job
 	s.mu.Lock()
+	if p := s.mu.pull; p != nil {
+		p.run = 0
+	}
 	again = s.watchQueueLocked()
 	for _, ex := range s.toWatchLocked() {
 		if !ex.working || s.mu.topic != nil {
