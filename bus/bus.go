@@ -34,7 +34,6 @@ type Bus struct {
 	clogs     atomic.Int32  // edges that are clogged, see credit_path.go
 	edgesMade atomic.Uint32 // between stages, so far
 
-	ids      atomic.Uint64
 	phase    atomic.Int32
 	watching atomic.Bool
 	// In sharded mode: the stall detector is armed; the number of shards follows
@@ -48,9 +47,13 @@ type Bus struct {
 	layout        atomic.Pointer[layout.Layout] // of the shards that there are
 	moves         atomic.Uint32                 // of stages in sharded mode, counted before they show
 	spread        spread                        // of envelopes without a key
-	_             [64]byte                      // above read for each envelope, below written for each turn
-	tickets       atomic.Uint64                 // of parts that wait for permits
+	rekeyed       atomic.Pointer[rekeyed]       // nil until Rekey is used
+	wall          wall
+	crewed        atomic.Bool // some rest, and a timer looks after them
 	backlogs      backlogs
+	_             [64]byte // above read for each envelope, below written for each turn
+	ids           atomic.Uint64
+	tickets       atomic.Uint64 // of parts that wait for permits
 	timers        timers
 	permits       permits
 	callbacks     callbacks
@@ -61,10 +64,7 @@ type Bus struct {
 	untold        atomic.Int64  // ends that are counted, and that someone is still being told of
 	panicLog      logLimit      // of panics outside stages
 	changes       changeLog
-	wall          wall
-	rekeyed       atomic.Pointer[rekeyed] // nil until Rekey is used
 	crews         [crews]crew
-	crewed        atomic.Bool // some rest, and a timer looks after them
 	watchers      atomic.Pointer[[]*func(StateInfo)]
 
 	joining sync.Mutex // one Subscribe at a time, so that no ring comes about; before mu and Stage.mu

@@ -72,18 +72,13 @@ type Stage struct {
 	// slow says that handlers take long: times are exact, claims are single.
 	slow atomic.Bool
 	// unattended says that no executor looks at the clock although lanes have something.
-	unattended atomic.Bool
-	// blockedOn is the next stage for whose room everything here waits.
-	blockedOn atomic.Pointer[Stage]
-	info      atomic.Pointer[StageConfig] // settings in force, for who has no lock; replaced when they change
-	// upstream are the edges into this stage.
-	upstream    upstreams
+	unattended  atomic.Bool
+	info        atomic.Pointer[StageConfig]   // settings in force, for who has no lock; replaced when they change
 	shed        *shedder.Shedder              // immutable; nil is none
 	door        *door                         // beside it
 	home        *runLoop                      // of a part; nil is none
 	whole       *Stage                        // of a part
 	blocking    bool                          // of a part: its handlers run beside the shard's loop
-	lent        atomic.Int64                  // of a part: places that it has beyond its Capacity
 	place       atomic.Pointer[placement]     // of a whole: its parts, and who has which work
 	moving      atomic.Pointer[chan struct{}] // of a whole: closed at the end of the move under way; nil is none
 	gate        atomic.Int32                  // of a whole: reasons for which nothing of it starts
@@ -91,26 +86,38 @@ type Stage struct {
 	ordered     bool                          // immutable: Order is not Unordered
 	marks       atomic.Pointer[keyed]         // marks who belongs to which slot; nil is no need
 	produced    atomic.Bool                   // of a whole: envelopes of a Producer without a key have come here
-	backlogged  atomic.Bool                   // of a part: among Bus.backlogs
-	starves     atomic.Bool                   // of a part: somebody waits for room there
-	ticket      atomic.Uint64                 // of a part: its place among those that wait for permits; 0 is none
-	hungry      atomic.Int32                  // of a whole: how many starve
-	wanting     atomic.Int32                  // of a whole: edges whose stages wait for room in some part
 	holdsCredit atomic.Bool                   // of a whole: some producer has acquired credits
 	owed        atomic.Int64                  // of a whole: places to be given up when they come back
-	limits      limits                        // of a whole
-	load        partLoad                      // of a part of a stage with a shedder
 	most        atomic.Int32                  // with Credit: what one producer can have of the part's own places
 	mostEver    atomic.Int32                  // and in an adaptive window at its largest
 	acquires    atomic.Int32                  // the largest Acquire that waits there
 	fits        atomic.Int32                  // of a whole: how often its windows have to be fitted anew
 	stretched   atomic.Bool                   // of a whole: some window is larger than usual for an Acquire
+
+	_ [64]byte
+
+	// Written when room runs out or comes back, and read by neighbours and siblings.
+
+	// blockedOn is the next stage for whose room everything here waits.
+	blockedOn atomic.Pointer[Stage]
+	// upstream are the edges into this stage.
+	upstream   upstreams
+	lent       atomic.Int64 // of a part: places that it has beyond its Capacity
+	backlogged atomic.Bool  // of a part: among Bus.backlogs
+	starves    atomic.Bool  // of a part: somebody waits for room there
+	hungry     atomic.Int32 // of a whole: how many starve
+	wanting    atomic.Int32 // of a whole: edges whose stages wait for room in some part
 	// slack is by how many places hops stop short of the capacity, and beyond
 	// how many of them are outside the window of a stage with Credit.
 	slack  atomic.Int64
 	beyond atomic.Int64
 
-	_ [32]byte
+	_ [64]byte
+
+	// Written for each turn.
+	ticket atomic.Uint64 // of a part: its place among those that wait for permits; 0 is none
+	limits limits        // of a whole
+	load   partLoad      // of a part of a stage with a shedder
 
 	refused   [reason.Count]atomic.Uint64
 	snapshots [reason.Count]snapshot
@@ -133,7 +140,7 @@ type Stage struct {
 	turns     struct{ publish, producer, receive, await turns } // of a whole
 	gathering gathering                                         // of a whole
 
-	_ [32]byte
+	_ [64]byte
 
 	// free is the number of free places: the capacity less what holds a token.
 	// Taken by anyone; given back with mu held, so that those who wait come
