@@ -132,7 +132,7 @@ func (l *lane) put(ctx context.Context, e *Envelope) error {
 		*slot = *e
 		slot.begin(l.ids.id(s.bus), nil, now)
 		slot.member = l.tag
-		if e.Slip != l.slip || e.rekeyed() || s.marks.Load() != nil || s.slow.Load() || s.unattended.Load() {
+		if (e.Slip != l.slip && !l.mixed) || e.rekeyed() || s.marks.Load() != nil || s.slow.Load() || s.unattended.Load() {
 			l.complete(slot, n == 0)
 		}
 		if c.Mark.CompareAndSwap(w, w+1) {

@@ -149,7 +149,7 @@ func (s *Stage) settleChunk(by *executor, c *chunk, a, b int, resv *reservations
 			if (e.OnDone != nil || e.par != nil) && !faults.On(faults.AckSilent) {
 				s.completed(&done, e)
 			}
-		default:
+		case !out.follows(e):
 			s.hopOut(&out, e, resv, t)
 		}
 	}
@@ -194,6 +194,21 @@ func (s *Stage) hopOut(out *sorter, e *Envelope, resv *reservations, t *tally) {
 	}
 	way.c.Items[way.c.N] = *e
 	way.c.N++
+	if s.home == nil && !faults.On(faults.HopIsPublish) {
+		way.slip = e.Slip
+	}
+}
+
+// follows collects e behind one with the same slip, and reports whether there is one.
+func (o *sorter) follows(e *Envelope) bool {
+	for i := range o.ways {
+		if way := &o.ways[i]; way.slip == e.Slip {
+			way.c.Items[way.c.N] = *e
+			way.c.N++
+			return true
+		}
+	}
+	return false
 }
 
 // sorter collects what leaves a stage by next stage.
@@ -206,8 +221,9 @@ type sorter struct {
 }
 
 type sortWay struct {
-	to *Stage
-	c  *chunk
+	slip Slip // all with it go there; empty in sharded mode, where it does not say to which part
+	to   *Stage
+	c    *chunk
 }
 
 // sortWays is how many next stages are collected for at a time.
