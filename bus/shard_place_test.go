@@ -73,3 +73,20 @@ func TestAKeyHasOneShardWhicheverWayItComes(t *testing.T) {
 		})
 	}
 }
+
+func TestAPartWhoseFlowStopsGetsTheRoomOfTheOthers(t *testing.T) {
+	bustest.Run(t, bus.Config{Shards: 2}, func(t *testing.T, b *bus.Bus) {
+		bustest.Start(t, b)
+		s := newSleeper(t, b, "s", bus.StageConfig{Concurrency: 64, Blocking: true, Capacity: 256}, 100*time.Microsecond)
+		p, hang := s.Producer(), time.Now().Add(1500*time.Microsecond)
+		saturate(func(ctx context.Context, e *bus.Envelope) error {
+			if time.Now().After(hang) {
+				e = napOf(100 * time.Millisecond)
+			}
+			return p.Publish(ctx, e)
+		}, 0)
+		time.Sleep(10 * time.Millisecond)
+		require.NoError(t, s.Tune(func(c *bus.StageConfig) { c.Capacity = 512 }))
+		require.Equal(t, 512, s.read().Depth)
+	})
+}

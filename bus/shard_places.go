@@ -68,7 +68,7 @@ func (s *Stage) sated() bool {
 	if s.whole == nil {
 		return true
 	}
-	if s.slow.Load() || s.idle.Load() {
+	if (s.slow.Load() && !s.flowing.Load()) || s.idle.Load() {
 		return false
 	}
 	share := int64(s.info.Load().Capacity)

@@ -1,6 +1,8 @@
 package bus
 
 import (
+	"time"
+
 	"github.com/sedabus/seda/internal/invariant"
 )
 
@@ -23,6 +25,7 @@ func (ex *executor) goOnLocked(now int64) (served *waiter, ok bool) {
 	m.count.end[0].completed += ex.tally.completed[0]
 	ex.tally = tally{}
 	s.recordLocked(ex, now)
+	s.noteFlowLocked()
 	if ex.slot != nil {
 		m.keyed.finish(ex)
 	}
@@ -51,6 +54,18 @@ func (ex *executor) goOnLocked(now int64) (served *waiter, ok bool) {
 		served = s.admitWaitersLocked()
 	}
 	return served, true
+}
+
+// crowd is the least number of slow handlers that make a flow.
+const crowd = 32
+
+// noteFlowLocked notes that the places of a part come back in a flow. The watchdog ends it with each look, so that
+// nobody counts on it for longer.
+func (s *Stage) noteFlowLocked() {
+	if m := &s.mu; s.whole != nil && m.waiters.n > 0 && m.executed >= crowd && m.per < time.Duration(m.executed)*slowHandler && !s.flowing.Load() {
+		s.flowing.Store(true)
+		s.bus.watch()
+	}
 }
 
 // plain says whether ex has handled a claim of one, and holds nothing else.

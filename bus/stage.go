@@ -71,6 +71,8 @@ type Stage struct {
 	laneless atomic.Bool
 	// slow says that handlers take long: times are exact, claims are single.
 	slow atomic.Bool
+	// flowing says that they are so many that places come back as often as with fast ones.
+	flowing atomic.Bool
 	// unattended says that no executor looks at the clock although lanes have something.
 	unattended  atomic.Bool
 	info        atomic.Pointer[StageConfig]   // settings in force, for who has no lock; replaced when they change

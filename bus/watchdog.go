@@ -41,6 +41,9 @@ func (s *Stage) watchClaims(now int64) (again bool) {
 	if p := s.mu.pull; p != nil {
 		p.run = 0
 	}
+	if s.flowing.Load() { // publishers read its line
+		s.flowing.Store(false)
+	}
 	again = s.watchQueueLocked()
 	for _, ex := range s.toWatchLocked() {
 		if !ex.working || s.mu.topic != nil {
