@@ -92,6 +92,8 @@ func (p *Producer) partIn(place *placement, e *Envelope) *Producer {
 	case to == nil:
 		to = p.part(place.at(p.home).home.index)
 		p.parts.near = to
+	}
+	if e.Key == "" && !place.spread {
 		to.stage.noteProduced()
 	}
 	if s.holdsCredit.Load() {

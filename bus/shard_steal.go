@@ -83,20 +83,37 @@ func (s *Stage) ownLocked() int {
 	return s.mu.active - s.mu.thieves
 }
 
-// behindSlow says whether a slow handler has the loop of the part's shard.
-func (s *Stage) behindSlow() bool {
+// hasRoomForThiefLocked says that one would not have to leave at once. After a change a part may have
+// more executors of its own than it is to have.
+func (s *Stage) hasRoomForThiefLocked() bool {
+	return s.mu.active == 0 || (!s.inTurnLocked() && s.ownLocked() <= s.mu.cfg.Concurrency)
+}
+
+// behindSlowLocked says whether s waits for the loop of its shard, and a slow handler has that.
+func (s *Stage) behindSlowLocked() bool {
+	if s.home == nil || !s.mu.lined {
+		return false
+	}
 	ex := s.home.watch.at.Load()
 	return ex != nil && ex.stage.slow.Load()
+}
+
+// backlogLocked is about how many wait to be started: a lane counts as one more.
+func (s *Stage) backlogLocked() int {
+	return s.queuedLocked() + s.mu.ready.n + s.mu.due.Len() + s.heldLocked()
 }
 
 // worthStealingLocked says whether something would wait for longer than it takes to start a thief.
 func (s *Stage) worthStealingLocked() bool {
 	m := &s.mu
-	urgent := s.slow.Load() || (m.lined && m.active == m.heldUp && s.behindSlow())
-	if (!urgent && m.per < briefHandler) || !s.stealableLocked() || (m.active > 0 && s.inTurnLocked()) {
+	urgent := s.slow.Load() || (m.active == m.heldUp && s.behindSlowLocked())
+	if (!urgent && m.per < briefHandler) || !s.stealableLocked() || !s.hasRoomForThiefLocked() {
 		return false
 	}
-	waiting := s.queuedLocked() + m.ready.n + m.due.Len() + s.heldLocked()
+	if e := m.q.Front(); e != nil && e.Key != "" && !m.cfg.Spread {
+		return false // it would come in vain
+	}
+	waiting := s.backlogLocked()
 	return waiting > m.active-m.executed && (urgent || time.Duration(waiting)*m.per > slowHandler || s.wantsRoomLocked()) && s.mayStartLocked()
 }
 
@@ -146,7 +163,7 @@ func (s *Stage) thiefLeavesLocked(ex *executor) bool {
 }
 
 // mayClaimLocked returns how many of the first n of c are for ex: for a thief those before the first
-// key. It comes to none behind that, until the part's own executor finds one without again.
+// key. It comes to none behind that, until the part's own executor finds one without again, or no more.
 func (ex *executor) mayClaimLocked(c *chunk, n int) int {
 	if ex.away == nil || ex.stage.mu.cfg.Spread {
 		return n
@@ -162,8 +179,10 @@ func (ex *executor) mayClaimLocked(c *chunk, n int) int {
 // barredLocked says that ex is a thief that has come to a key.
 func (ex *executor) barredLocked() bool { return ex.away != nil && ex.stage.mu.keyAhead }
 
-// noteKeyLocked is told of the first envelope of each claim.
-func (s *Stage) noteKeyLocked(e *Envelope) { s.mu.keyAhead = e.Key != "" && !s.mu.cfg.Spread }
+// noteKeyLocked is told of the first envelope of each claim: those that wait are taken to be like it.
+func (s *Stage) noteKeyLocked(e *Envelope) {
+	s.mu.keyAhead = e.Key != "" && !s.mu.cfg.Spread && s.backlogLocked() > 0
+}
 
 // shard is the loop that ex runs in, or beside.
 func (ex *executor) shard() *runLoop {

@@ -3,6 +3,7 @@ package bus_test
 import (
 	"context"
 	"fmt"
+	"math/rand/v2"
 	"strconv"
 	"sync/atomic"
 	"testing"
@@ -14,6 +15,7 @@ import (
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/bustest"
 	"github.com/sedabus/seda/retry"
+	"github.com/sedabus/seda/shedder"
 )
 
 func TestAWideStageBehindANarrowOneUsesAllItsHandlers(t *testing.T) {
@@ -143,4 +145,70 @@ func TestThievesKeepTheLimitOfTheBusAndStallTheShardTheyRunOn(t *testing.T) {
 		require.Equal(t, 3, s.read().InFlight)
 		require.Equal(t, 3, s.read().Stalled)
 	})
+}
+
+func TestAProducerKeepsItsOrderBehindAnOrderedStage(t *testing.T) {
+	for _, order := range []bus.Order{bus.InOrder, bus.ByKey} {
+		onShards(t, order.String(), 4, func(t *testing.T, b *bus.Bus) {
+			first, second := newSleeper(t, b, "first", bus.StageConfig{Order: order}, quickCall), newSleeper(t, b, "second", bus.StageConfig{}, time.Millisecond)
+			saturate(first.Producer().Publish, 0, "second")
+			time.Sleep(100 * time.Millisecond)
+			_, most := second.counts()
+			require.Equal(t, 1, most)
+		})
+	}
+}
+
+// One that came and left for ever would keep virtual time from passing.
+func TestNoThiefComesToAPartThatHasTooManyHandlers(t *testing.T) {
+	bustest.Run(t, bus.Config{Shards: 4}, func(t *testing.T, b *bus.Bus) {
+		bustest.Start(t, b)
+		s := newSleeper(t, b, "s", bus.StageConfig{Concurrency: 16}, time.Second)
+		p := s.Producer()
+		defer p.Close()
+		for _, n := range []int{16, 16, 4} {
+			require.NoError(t, s.Tune(func(c *bus.StageConfig) { c.Concurrency = n }))
+			require.NoError(t, p.Publish(t.Context(), &bus.Envelope{}))
+			time.Sleep(10 * time.Millisecond)
+		}
+		require.EqualValues(t, 3, bustest.Drain(t, b).Stats.Completed)
+	})
+}
+
+func TestAKeyThatIsGoneKeepsNoThiefAway(t *testing.T) {
+	bustest.Run(t, bus.Config{Shards: 4}, func(t *testing.T, b *bus.Bus) {
+		bustest.Start(t, b)
+		s, other := newSleeper(t, b, "s", bus.StageConfig{}, time.Millisecond), newSleeper(t, b, "other", bus.StageConfig{}, time.Second)
+		s.warm()
+		require.NoError(t, other.Publish(t.Context(), &bus.Envelope{}))
+		for range 20 {
+			time.Sleep(100 * time.Millisecond)
+			require.NoError(t, s.Publish(t.Context(), napOf(time.Millisecond)))
+		}
+		require.Zero(t, s.waited(1))
+	})
+}
+
+func TestAShedderSeesWhatWaitsForTheLoopOfAStageBefore(t *testing.T) {
+	for name, c := range map[string]bus.StageConfig{"narrow": {Concurrency: 1}, "wide": {}} {
+		for _, sheds := range []bool{false, true} {
+			onShards(t, fmt.Sprint(name, sheds), 4, func(t *testing.T, b *bus.Bus) {
+				if sheds {
+					c.Shedder = shedder.Default("front")
+				}
+				front := newSleeper(t, b, "front", c, time.Microsecond)
+				s := newSleeper(t, b, "s", bus.StageConfig{Shedder: shedder.Default("s")}, 0)
+				rnd := rand.New(rand.NewPCG(1, 2))
+				for end := time.Now().Add(time.Second); time.Now().Before(end); { // twice what it can do
+					e := napOf(time.Millisecond)
+					e.Slip = bus.Via("s")
+					require.NotErrorIs(t, front.TryPublish(e), bus.ErrFull)
+					time.Sleep(time.Duration(rnd.ExpFloat64() * float64(time.Millisecond) / 8))
+				}
+				calls, _ := s.counts()
+				require.Greater(t, calls, 3600)
+				require.Less(t, s.waited(.5), 5*time.Millisecond)
+			})
+		}
+	}
 }

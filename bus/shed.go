@@ -35,6 +35,7 @@ type asking struct {
 	at      *Stage        // whose shedder is being asked: at its door, but not in asked yet
 	asked   []question
 	n       int
+	late    bool            // a stage before waits for the loop of its shard, which no forecast knows
 	pushOut int             // take the place of the newest below this class; -1 is no
 	instead shedder.Verdict // with pushOut: the refusal if that fails
 }
@@ -92,7 +93,7 @@ func (a *asking) begin(s *Stage) {
 	if s.idle.Load() {
 		a.now = time.Duration(s.bus.clock.Tick()) // no executor has looked at it of late
 	}
-	a.transit, a.before, a.later, a.n, a.pushOut = 0, 0, false, 0, -1
+	a.transit, a.before, a.later, a.late, a.n, a.pushOut = 0, 0, false, false, 0, -1
 }
 
 // visit asks st, or the subscribers that it waits for, and adds the time that
@@ -204,12 +205,12 @@ func (s *Stage) describeLoad(a *asking, e *Envelope, own int32, r *shedder.Reque
 	if !a.later && r.Waiting > 0 {
 		free = s.freeForLocked(e.Key, &r.Load)
 	}
-	before := a.before + m.delayed
-	a.before += s.insideLocked(&r.Load)
+	before, late := a.before+m.delayed, a.late
+	a.leaveLocked(s, &r.Load)
 	s.mu.Unlock()
 	if a.transit > 0 {
 		r.Inbound = before // nothing before gets on while hops find no room here
-		if s.hopRoom() > 0 {
+		if s.hopRoom() > 0 && !late {
 			r.Inbound = min(s.door.coming.count(a.now, a.transit), before)
 		}
 	}
@@ -225,9 +226,10 @@ func (s *Stage) describeLoad(a *asking, e *Envelope, own int32, r *shedder.Reque
 	}
 }
 
-// insideLocked is how much may still go on from here, with l in hand.
-func (s *Stage) insideLocked(l *shedder.Load) int {
-	return l.Waiting + l.Busy + s.mu.delayed + max(0, s.mu.parked)
+// leaveLocked notes how much may still go on from s, with l in hand.
+func (a *asking) leaveLocked(s *Stage, l *shedder.Load) {
+	a.before += l.Waiting + l.Busy + s.mu.delayed + max(0, s.mu.parked)
+	a.late = a.late || s.behindSlowLocked()
 }
 
 // loadLocked is what the stage has in hand.
@@ -306,7 +308,7 @@ func (l *lanes) describe(s *Stage, r *shedder.Request, e *Envelope) {
 func (a *asking) guess(s *Stage) {
 	s.mu.Lock()
 	l, pace := s.loadLocked(), s.mu.pace
-	a.before += s.insideLocked(&l)
+	a.leaveLocked(s, &l)
 	s.mu.Unlock()
 	if l.Waiting > 0 || l.Busy >= l.Concurrency || !pace.stale(int64(a.now)) {
 		a.pass(time.Duration(min(float64(pace.mean)*(1+float64(l.Waiting)/float64(l.Concurrency)), float64(maxDuration))))
