@@ -17,13 +17,10 @@ func (s *Stage) noteDepthLocked(more int) {
 // each producer: it returns 0 unless there have been enough claims since the last one.
 func (s *Stage) sampleLanesLocked() (unread int) {
 	m := &s.mu
-	if m.ready.n == 0 {
+	if m.unsampled++; m.ready.n == 0 || m.unsampled*lanesAClaim < int64(m.ready.n*m.batch) {
 		return 0
 	}
-	if m.unsampled -= lanesAClaim; m.unsampled > 0 {
-		return 0
-	}
-	m.unsampled = int32(m.ready.n * m.batch)
+	m.unsampled = 0
 	for l := m.ready.head; l != nil; l = l.next {
 		unread += l.unreadLocked()
 	}
@@ -40,7 +37,7 @@ func (s *Stage) ResetMarks() {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.mu.maxDepth, s.mu.unsampled = 0, 0
+	s.mu.maxDepth = 0
 	s.noteDepthLocked(0)
 	s.mu.maxInFlight = s.mu.executed
 	if s.mu.pull != nil {

@@ -173,7 +173,7 @@ type stageMu struct {
 	batch       int   // current claim size
 	maxInFlight int
 	maxDepth    int
-	unsampled   int32    // see sampleLanesLocked
+	unsampled   int64    // claims, see sampleLanesLocked
 	passed      int      // publishes without a Producer or a class that the ledger of credits has not heard of
 	shut        int64    // places that publishes must leave free: beyond the window of a stage with Credit
 	q           fifo     // plain stages
