@@ -301,12 +301,9 @@ func (k *keyed) claimOne(s *Stage, ex *executor, slot *keySlot, force bool) bool
 	for e := slot.q.Front(); e != nil; e = slot.q.Front() {
 		key := k.orderKey(e.Key)
 		if side, held := slot.held[key]; held {
-			side.PushSparing(p, e)
-			if side.delayed {
-				k.aside++
+			if n := slot.q.MoveRun(p, &side.fifo); side.delayed {
+				k.aside += n
 			}
-			var drop Envelope
-			slot.q.Pop(p, &drop)
 			continue
 		}
 		if s.allowedLocked(ex, slot.q.Head(), 1, force) == 0 {
@@ -383,7 +380,7 @@ func (k *keyed) release(slot *keySlot, key string) {
 		if side.delayed {
 			k.aside -= side.Len()
 		}
-		slot.q.Prepend(&side.fifo)
+		slot.q.PrependRun(&side.fifo) // all but the first may come back at once
 	}
 	k.offer(slot)
 }

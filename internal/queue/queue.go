@@ -19,6 +19,7 @@ const (
 // owner that shares a chunk while it is filled.
 type Chunk[T any] struct {
 	next  *Chunk[T]
+	run   *run[T] // that begins here, or nil
 	Rd, N int
 	Mark  atomic.Uint32
 	// Alike is set by the owner, and says that what it asks of each value has the
@@ -39,7 +40,7 @@ func (c *Chunk[T]) Size() int { return c.N - c.Rd }
 // Reset forgets the values, so that nothing stays reachable through c.
 func (c *Chunk[T]) Reset() {
 	clear(c.Items[:c.N])
-	c.Rd, c.N, c.Alike, c.next = 0, 0, false, nil
+	c.Rd, c.N, c.Alike, c.next, c.run = 0, 0, false, nil, nil
 }
 
 // Append copies items[a:b] of src behind c's values; there must be room.
@@ -171,6 +172,7 @@ func (q *FIFO[T]) PushFrontRange(p *Pool[T], src *Chunk[T], a, b int) {
 	}
 	q.n += b - a
 	if h := q.head; h != nil && h.Rd >= b-a {
+		h.leaveRun()
 		h.Rd -= b - a
 		h.Alike = false
 		copy(h.Items[h.Rd:], src.Items[a:b])
@@ -353,6 +355,7 @@ func (q *FIFO[T]) link(c *Chunk[T]) {
 
 func (q *FIFO[T]) unlinkHead() {
 	h := q.head
+	h.leaveRun()
 	if q.head = h.next; q.head == nil {
 		q.tail = nil
 	}
