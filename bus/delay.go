@@ -152,19 +152,11 @@ func (s *Stage) Delayed() []DelayedInfo {
 // CancelDelayed ends a delayed envelope as dropped with the reason canceled
 // and reports whether it was still waiting.
 func (s *Stage) CancelDelayed(id uint64) bool {
-	if s.parts() != nil {
-		return slices.ContainsFunc(s.parts(), func(p *Stage) bool { return p.CancelDelayed(id) })
+	d := s.bus.timers.takeDelayed(s, id)
+	if d != nil {
+		d.stage.dropDelayed(d, reason.Canceled)
 	}
-	taken := s.bus.timers.take(func(t task) bool {
-		d, ok := t.(*delayedEnvelope)
-		return ok && d.stage == s && d.env.id == id
-	})
-	for _, t := range taken {
-		if d, ok := t.(*delayedEnvelope); ok {
-			s.dropDelayed(d, reason.Canceled)
-		}
-	}
-	return len(taken) > 0
+	return d != nil
 }
 
 // dropDelayed drops an envelope that was taken out of the timers.

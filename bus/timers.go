@@ -18,6 +18,7 @@ type timers struct {
 	mu    struct {
 		sync.Mutex
 		heap    timer.Heap[task]
+		byID    delayedIndex
 		timer   *time.Timer
 		armed   int64 // when the timer fires; 0 is not
 		running bool  // somebody fires what is due, and arms the timer afterwards
@@ -31,6 +32,7 @@ func (ts *timers) push(when int64, t task) *timer.Item[task] {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
 	it := ts.mu.heap.Push(when, t)
+	ts.mu.byID.add(it)
 	ts.armLocked()
 	return it
 }
@@ -78,6 +80,7 @@ func (ts *timers) run() {
 			ts.armLocked()
 			return
 		}
+		ts.mu.byID.forget(t)
 		_, ts.mu.running = t.(*delayedEnvelope)
 		ts.armLocked()
 		ts.mu.Unlock()
@@ -118,6 +121,7 @@ func (ts *timers) take(f func(task) bool) (taken []task) {
 	for _, it := range items {
 		v := it.Value // gone once removed
 		if ts.mu.heap.Remove(it) {
+			ts.mu.byID.forget(v)
 			taken = append(taken, v)
 		}
 	}
@@ -129,4 +133,46 @@ func (ts *timers) each(f func(when int64, t task) bool) {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
 	ts.mu.heap.All(func(it *timer.Item[task]) bool { return f(it.When, it.Value) })
+}
+
+// takeDelayed removes the envelope of that id that waits for s or a part of it, and
+// returns it, or nil.
+func (ts *timers) takeDelayed(s *Stage, id uint64) *delayedEnvelope {
+	ts.mu.Lock()
+	defer ts.mu.Unlock()
+	if ts.mu.byID == nil {
+		ts.mu.byID = delayedIndex{}
+		for it := range ts.mu.heap.All {
+			ts.mu.byID.add(it)
+		}
+	}
+	it := ts.mu.byID[id]
+	if it == nil {
+		return nil
+	}
+	d, _ := it.Value.(*delayedEnvelope)
+	if d.stage != s && d.stage.whole != s {
+		return nil
+	}
+	ts.mu.heap.Remove(it)
+	ts.mu.byID.forget(d)
+	return d
+}
+
+// delayedIndex finds the delayed envelopes among the tasks by id. It is nil until
+// somebody cancels one, so that retries do not pay for it in a bus where nobody does.
+type delayedIndex map[uint64]*timer.Item[task]
+
+func (x *delayedIndex) add(it *timer.Item[task]) {
+	if d, ok := it.Value.(*delayedEnvelope); ok && *x != nil {
+		(*x)[d.env.id] = it
+	}
+}
+
+func (x *delayedIndex) forget(t task) {
+	if d, ok := t.(*delayedEnvelope); ok && *x != nil {
+		if delete(*x, d.env.id); len(*x) == 0 {
+			*x = nil // a map does not shrink
+		}
+	}
 }
