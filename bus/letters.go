@@ -295,7 +295,7 @@ func (st *storedLetter) copy() Letter {
 func (ls *Letters) selectLocked(f LetterFilter) []*storedLetter {
 	ls.trimLocked(ls.bus.clock.Now())
 	var out []*storedLetter
-	list := ls.mu.list[ls.mu.head:]
+	list := ls.candidatesLocked(f.ID)
 	first := sort.Search(len(list), func(i int) bool { return list[i].Seq > f.After })
 	for _, st := range list[first:] {
 		if st.gone || st.away {
@@ -308,6 +308,17 @@ func (ls *Letters) selectLocked(f LetterFilter) []*storedLetter {
 		}
 	}
 	return out
+}
+
+// candidatesLocked returns the letters that a filter with that id has to look at.
+func (ls *Letters) candidatesLocked(id uint64) []*storedLetter {
+	if id == 0 {
+		return ls.mu.list[ls.mu.head:]
+	}
+	if st := ls.mu.byID[id]; st != nil {
+		return []*storedLetter{st}
+	}
+	return nil
 }
 
 // Get returns the letter of that id.
