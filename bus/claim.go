@@ -368,7 +368,7 @@ func (s *Stage) watchClaimLocked(ex *executor) {
 	}
 	ex.watched = true
 	s.mu.watched++
-	s.bus.watch()
+	s.watch()
 }
 
 // helpLocked gives back the places of envelopes that were started meanwhile,

@@ -106,7 +106,7 @@ func (s *Stage) becomeFastLocked() {
 	}
 	s.slow.Store(false)
 	if s.mu.executed > 0 {
-		s.bus.watch()
+		s.watch()
 	}
 }
 

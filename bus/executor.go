@@ -240,7 +240,7 @@ func (s *Stage) wantLocked() *executor {
 		s.seekThiefLocked()
 	}
 	if s.lanesWaitLocked() {
-		s.bus.watch()
+		s.watch()
 	}
 	return nil
 }

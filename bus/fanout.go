@@ -56,7 +56,7 @@ func (s *Stage) topicRoomLocked(n int) int {
 			full := s.edgeLocked(to).wantRoom(lot)
 			if full && !s.borrowAhead(to, lot) {
 				s.mu.topic.held = true
-				s.bus.watch()
+				to.watch()
 				return 0
 			}
 			free = to.roomForCopies()

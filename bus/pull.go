@@ -38,7 +38,7 @@ func (s *Stage) cameForLocked(now int64) {
 		p.run++
 	}
 	if p.last = now; p.run >= briskRun {
-		s.bus.watch() // it ends the run, and so serves those who wait for room if consumers stay away
+		s.watch() // it ends the run, and so serves those who wait for room if consumers stay away
 	}
 }
 

@@ -212,3 +212,18 @@ func TestAShedderSeesWhatWaitsForTheLoopOfAStageBefore(t *testing.T) {
 		}
 	}
 }
+
+func TestWhatWaitsForALoopIsStolenOnceThatProvesHeldUp(t *testing.T) {
+	bustest.Run(t, bus.Config{Shards: 2}, func(t *testing.T, b *bus.Bus) {
+		bustest.Start(t, b)
+		s, other := newSleeper(t, b, "s", bus.StageConfig{Full: bus.DropOldest}, quickCall), newSleeper(t, b, "other", bus.StageConfig{}, time.Second)
+		require.NoError(t, other.Publish(t.Context(), &bus.Envelope{}))
+		for range 2 { // one to each shard, without a lane, at which the watchdog would look anyhow
+			p := s.Producer()
+			require.NoError(t, p.Publish(t.Context(), napOf(quickCall)))
+			p.Close()
+		}
+		time.Sleep(time.Minute)
+		require.Less(t, s.waited(1), 5*time.Millisecond)
+	})
+}

@@ -64,7 +64,7 @@ const crowd = 32
 func (s *Stage) noteFlowLocked() {
 	if m := &s.mu; s.whole != nil && m.waiters.n > 0 && m.executed >= crowd && m.per < time.Duration(m.executed)*slowHandler && !s.flowing.Load() {
 		s.flowing.Store(true)
-		s.bus.watch()
+		s.watch()
 	}
 }
 
@@ -147,7 +147,7 @@ func (s *Stage) mayWaitLocked() bool {
 	if s.whole != nil && (!s.starves.Load() || s.mu.told || s.mu.strays != nil || s.free.Load() <= s.mu.shut) {
 		return false // there may be places to borrow, or to offer
 	}
-	return s.free.Load() <= s.mu.shut || (s.slow.Load() && s.bus.watching.Load() && !s.worthWakingLocked())
+	return s.free.Load() <= s.mu.shut || (s.slow.Load() && s.toWatch.Load() && !s.worthWakingLocked())
 }
 
 // endOne ends e, whose way ends here, if nobody asked for that.

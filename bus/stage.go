@@ -105,6 +105,7 @@ type Stage struct {
 	// upstream are the edges into this stage.
 	upstream   upstreams
 	lent       atomic.Int64 // of a part: places that it has beyond its Capacity
+	toWatch    atomic.Bool  // the watchdog is to look here next time
 	backlogged atomic.Bool  // of a part: among Bus.backlogs
 	starves    atomic.Bool  // of a part: somebody waits for room there
 	hungry     atomic.Int32 // of a whole: how many starve

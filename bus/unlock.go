@@ -124,7 +124,7 @@ func (s *Stage) serveWaitingLocked() {
 		if s.worthWakingLocked() {
 			s.feedWaitersLocked()
 		} else if s.slow.Load() {
-			s.bus.watch() // it serves them if nobody else comes by
+			s.watch() // it serves them if nobody else comes by
 		}
 	}
 	if s.mu.room != nil && s.roomOrEndLocked() {

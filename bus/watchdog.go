@@ -7,7 +7,15 @@ import (
 	faults "github.com/sedabus/seda/internal/fault"
 )
 
-// watch makes sure that claims are looked at soon.
+// watch makes sure that the claims and the queue of s are looked at soon.
+func (s *Stage) watch() {
+	if !s.toWatch.Load() {
+		s.toWatch.Store(true) // first: a watchdog that has passed s is armed again below
+	}
+	s.bus.watch()
+}
+
+// watch arms the watchdog.
 func (b *Bus) watch() {
 	if b.watching.Load() || b.watching.Swap(true) {
 		return
@@ -25,7 +33,11 @@ func (w *watchdog) fire(now int64) {
 	b.watching.Store(false)
 	again := false
 	for _, s := range b.stagesNow() {
+		if !s.toWatch.Load() || !s.toWatch.Swap(false) {
+			continue // there may be thousands, with nothing to do
+		}
 		if !faults.On(faults.WatchdogBlind) && s.watchClaims(now) {
+			s.toWatch.Store(true)
 			again = true
 		}
 	}
@@ -93,7 +105,7 @@ func (ex *executor) judgeLocked(now int64) (cut, again bool) {
 	}
 	ex.heldUp = true // one handler has taken longer than a look's distance
 	s.mu.heldUp++
-	return true, s.home != nil // other stages of its shard may want thieves now
+	return true, s.home != nil && ex.shard().permits.watchLine()
 }
 
 // watchQueueLocked looks whether s starts nothing although something waits: it may be suspended, or full of
@@ -130,4 +142,15 @@ func (s *Stage) toWatchLocked() []*executor {
 		return nil
 	}
 	return s.mu.execs
+}
+
+// watchLine has the watchdog look at those who wait for a loop that is held up: they may want
+// thieves now. It reports whether there are any.
+func (p *permits) watchLine() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, s := range p.mu.queue {
+		s.toWatch.Store(true)
+	}
+	return len(p.mu.queue) > 0
 }
