@@ -442,13 +442,32 @@ func (g *group) end(s *Stage, mask members) {
 	}
 }
 
-func (g *group) mark(s *Stage, mask members) {
-	for i := range g.done {
-		if g.subs[i].to == s || (s.whole != nil && g.subs[i].to.whole == s.whole) {
-			g.done[i].bits.add(mask)
+// seatOf is the index of the subscription that s, or its whole, has its copies by, or -1.
+func (g *group) seatOf(s *Stage) int {
+	own := func(sub *subscription) bool { return sub.to == s || (s.whole != nil && sub.to.whole == s.whole) }
+	i := int(s.seat.Load())
+	if i >= len(g.subs) || !own(g.subs[i]) {
+		if i = slices.IndexFunc(g.subs, own); i >= nearSeats {
+			s.seat.Store(int32(i))
 		}
 	}
-	for i := range g.done {
+	return i
+}
+
+// nearSeats are found sooner than noted: a subscriber of several topics would keep
+// writing to a line that others read.
+const nearSeats = 8
+
+func (g *group) mark(s *Stage, mask members) {
+	i := g.seatOf(s)
+	if i < 0 {
+		return
+	}
+	g.done[i].bits.add(mask)
+	for range len(g.done) - 1 { // from the next on, which got its copies later and is seldom done
+		if i++; i == len(g.done) {
+			i = 0
+		}
 		if mask = mask.and(g.done[i].bits.load()); mask == (members{}) {
 			return
 		}

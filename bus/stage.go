@@ -73,6 +73,8 @@ type Stage struct {
 	slow atomic.Bool
 	// flowing says that they are so many that places come back as often as with fast ones.
 	flowing atomic.Bool
+	// seat is where it was last found among the subscribers of a topic: a hint.
+	seat atomic.Int32
 	// unattended says that no executor looks at the clock although lanes have something.
 	unattended  atomic.Bool
 	info        atomic.Pointer[StageConfig]   // settings in force, for who has no lock; replaced when they change
