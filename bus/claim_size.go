@@ -12,6 +12,8 @@ const (
 	// briefHandler is the service time below which a claim may have twice as many: what is
 	// done once for a claim is up to half of all work there, and it is over in 256 µs.
 	briefHandler = 2 * time.Microsecond
+	// copiesACall is how many copies count as one call of a handler when a topic sizes its claims.
+	copiesACall = 4
 )
 
 // largestClaim is how far claims grow at that service time; 0 is not known.
@@ -72,6 +74,9 @@ func (s *Stage) contemporaries(c *chunk, n int) int {
 func (s *Stage) adaptLocked(per time.Duration, n int) {
 	m := &s.mu
 	m.per = per
+	if m.topic != nil { // or one with many subscribers is slow for its claims of one, and stays so
+		per /= time.Duration(max(1, len(*m.topic.subs.Load())/copiesACall))
+	}
 	switch {
 	case m.cfg.Batch > 0:
 		m.setBatch(m.cfg.Batch)
