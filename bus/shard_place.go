@@ -125,12 +125,17 @@ func emptiest(count []int, start, n int) (first int) {
 	return first
 }
 
+// pullHomes bounds the homes of a stage for pulling: each consumer looks, and waits, at all of them.
+const pullHomes = 4
+
 // homesOf is on how many of n shards a stage has its work.
 func homesOf(c *StageConfig, n int) int {
 	switch {
 	case c.Order == InOrder, c.Pull && len(c.Classes) > 0: // consumers get the highest class of all
 		return 1
-	case c.Pull || c.anyShard:
+	case c.Pull:
+		return min(n, pullHomes)
+	case c.anyShard:
 		return n
 	default:
 		return min(n, c.Concurrency)

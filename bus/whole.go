@@ -156,9 +156,10 @@ func (s *Stage) receiveFromParts(ctx context.Context, dst []*Lease) (int, error)
 }
 
 func (s *Stage) tryReceiveFromParts(ctx context.Context, dst []*Lease) (n int, err error) {
-	first, all := s.turns.receive.take(), s.parts()
-	for i := range all {
-		got, failed := all[(first+i)%len(all)].tryReceive(ctx, dst[n:])
+	place := s.place.Load()
+	first := s.turns.receive.take() % place.homes
+	for i := range place.homes {
+		got, failed := place.at(first+i).tryReceive(ctx, dst[n:])
 		if n += got; failed != nil {
 			err = failed
 		}
@@ -175,11 +176,12 @@ func (s *Stage) tryReceiveFromParts(ctx context.Context, dst []*Lease) (n int, e
 // awaitPull waits until some part may have something to receive. Not if MaxOutstanding
 // has allowed more since again was read: nobody knew then that somebody waits.
 func (s *Stage) awaitPull(ctx context.Context, again uint32) error {
-	ready := make(chan struct{}, len(s.parts())+1) // nobody who wakes it waits
-	all := make([]*receiver, len(s.parts()))
-	for i, p := range s.parts() {
-		r := &receiver{ready: ready}
-		all[i] = r
+	place := s.place.Load()
+	ready := make(chan struct{}, place.homes+1) // nobody who wakes it waits
+	all := make([]receiver, place.homes)
+	for i := range all {
+		p, r := place.at(i), &all[i]
+		r.ready = ready
 		p.mu.Lock()
 		if p.pullEndedLocked() == nil && !p.pullReadyLocked() {
 			p.mu.pull.waiting.push(r)
@@ -197,8 +199,8 @@ func (s *Stage) awaitPull(ctx context.Context, again uint32) error {
 	case <-ctx.Done():
 		err = ctx.Err()
 	}
-	for i, p := range s.parts() {
-		p.leaveReceivers(all[i])
+	for i := range all {
+		place.at(i).leaveReceivers(&all[i])
 	}
 	return err
 }
