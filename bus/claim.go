@@ -349,6 +349,7 @@ func (s *Stage) startClaimLocked(ex *executor, now int64) {
 	ex.keeps = m.desk != nil && m.topic == nil // a credit is spent until its work has left
 	if !ex.single {
 		m.claimed += ex.size
+		s.loosenLocked()
 	} else if !ex.keeps {
 		ex.released = 1
 	}

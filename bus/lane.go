@@ -236,6 +236,8 @@ func (l *lane) openLocked() {
 // extendLocked leases up to n places more in the open chunk and returns how
 // many it has space for. Only the producer calls it.
 func (l *lane) extendLocked(n int) int {
+	l.stage.mu.leased = true
+	l.stage.loosenLocked()
 	w := l.c.Mark.Load()
 	n = min(n, len(l.c.Items)-int(w>>laneLimShift))
 	l.c.Mark.Store(laneMark(int(w&laneCountMask), int(w>>laneLimShift)+n))
@@ -435,7 +437,8 @@ func (s *Stage) gatherLanesLocked() {
 func (s *Stage) revokeLanesLocked() {
 	if s.mu.desk != nil {
 		s.mu.desk.recallLocked()
-	} else {
+	} else if s.mu.leased {
+		s.mu.leased = false
 		for _, l := range s.mu.lanes {
 			l.revokeLocked()
 		}

@@ -3,6 +3,7 @@ package bus
 import (
 	"context"
 	"math"
+	"slices"
 
 	"github.com/sedabus/seda/internal/queue"
 )
@@ -20,7 +21,7 @@ func (s *Stage) capacityNow() int { return s.mu.cfg.Capacity + int(s.lent.Load()
 // were. It needs no lock: whoever has a place to spare has it in its free. Those that
 // have borrowed some themselves are asked last, so that places gather where work is.
 func (s *Stage) borrow(n int) int {
-	if s.whole == nil {
+	if s.whole == nil || !slices.ContainsFunc(s.whole.parts(), func(o *Stage) bool { return o.free.Load() > 0 }) {
 		return 0
 	}
 	got := s.borrowUpTo(n, 0)
@@ -212,11 +213,19 @@ func (s *Stage) askSiblingsLocked() {
 // held.
 func (s *Stage) callBack() {
 	for _, o := range s.whole.parts() {
-		if o != s {
+		if o != s && (!o.tight.Load() || o.info.Load().Full == Credit) {
 			o.mu.Lock()
 			o.helpLocked()
+			o.tight.Store(o.mu.claimed == 0 && o.mu.desk == nil)
 			o.unlockAndStart()
 		}
+	}
+}
+
+// loosenLocked notes that callBack may find something here again.
+func (s *Stage) loosenLocked() {
+	if s.tight.Load() {
+		s.tight.Store(false)
 	}
 }
 

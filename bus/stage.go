@@ -108,6 +108,7 @@ type Stage struct {
 	upstream   upstreams
 	lent       atomic.Int64 // of a part: places that it has beyond its Capacity
 	toWatch    atomic.Bool  // the watchdog is to look here next time
+	tight      atomic.Bool  // no lease or claim has a place that it could give back
 	backlogged atomic.Bool  // of a part: among Bus.backlogs
 	starves    atomic.Bool  // of a part: somebody waits for room there
 	hungry     atomic.Int32 // of a whole: how many starve
@@ -183,6 +184,7 @@ type stageMu struct {
 	ready       laneList // lanes with something to claim
 	pool        queue.Pool[Envelope]
 	ids         idBlock
+	leased      bool   // some lane has got places since they were last called back
 	laneTurn    bool   // the next claim is from a lane
 	escape      bool   // a hop uses the place above capacity
 	stalled     bool   // nothing in the queue starts until a next stage tells of room
