@@ -216,8 +216,10 @@ func TestAShedderSeesWhatWaitsForTheLoopOfAStageBefore(t *testing.T) {
 func TestWhatWaitsForALoopIsStolenOnceThatProvesHeldUp(t *testing.T) {
 	bustest.Run(t, bus.Config{Shards: 2}, func(t *testing.T, b *bus.Bus) {
 		bustest.Start(t, b)
-		s, other := newSleeper(t, b, "s", bus.StageConfig{Full: bus.DropOldest}, quickCall), newSleeper(t, b, "other", bus.StageConfig{}, time.Second)
-		require.NoError(t, other.Publish(t.Context(), &bus.Envelope{}))
+		s, other := newSleeper(t, b, "s", bus.StageConfig{Full: bus.DropOldest}, quickCall), newSleeper(t, b, "other", bus.StageConfig{}, quickCall)
+		s.warm()
+		other.warm()
+		require.NoError(t, other.Publish(t.Context(), napOf(time.Second)))
 		for range 2 { // one to each shard, without a lane, at which the watchdog would look anyhow
 			p := s.Producer()
 			require.NoError(t, p.Publish(t.Context(), napOf(quickCall)))
