@@ -109,6 +109,25 @@ func (s *Stage) enterFull(ctx context.Context, e *Envelope, par *parent, now int
 	return s.refuse(why, nil)
 }
 
+// refusesAtOnce is the short way of enterFull: it says why a publish is refused if the stage is full, and there
+// is no place to be called back, borrowed or waited for. Else it is None.
+func (s *Stage) refusesAtOnce(ctx context.Context) (why reason.Reason) {
+	if s.whole != nil || s.free.Load() > 0 || (ctx != nil && s.info.Load().Full == Block) {
+		return reason.None
+	}
+	m := &s.mu
+	m.Lock()
+	switch {
+	case m.leased || m.claimed > 0 || m.draining || m.closed || s.free.Load() > 0:
+	case m.cfg.Full == Reject, m.cfg.Full == Block && ctx == nil:
+		why = reason.Full
+	case m.cfg.Full == DropNewest && !faults.On(faults.NewestAccepted):
+		why = reason.Newest
+	}
+	m.Unlock()
+	return why
+}
+
 // helpFullLocked is helpLocked for a publish that found no room: leases and claims may
 // hold places that nobody uses. While others wait there are no leases, since the first
 // of them has called them back.

@@ -72,6 +72,9 @@ func (s *Stage) PublishBatch(ctx context.Context, es []Envelope, verdicts []erro
 func (s *Stage) enter(ctx context.Context, e *Envelope, par *parent) error {
 	now, slow := s.bus.clock.Coarse(), s.slow.Load()
 	if slow {
+		if why := s.refusesAtOnce(ctx); why != reason.None {
+			return s.refuse(why, nil)
+		}
 		now = s.bus.clock.Tick()
 	}
 	if !s.mu.TryLock() {
