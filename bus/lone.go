@@ -15,26 +15,34 @@ import (
 // nothing, unless that stage is idle and has nothing else to ask.
 func (ex *executor) handOn(e *Envelope) bool {
 	s := ex.stage
-	if ex.onward != nil || s.home != nil || s.bus.cfg.Journal != nil || s.bus.permits.limited.Load() || faults.Enabled {
+	if ex.onward != nil || s.bus.cfg.Journal != nil || s.bus.permits.limited.Load() || faults.Enabled {
 		return false
 	}
 	if e.disp != dispAck || e.flags&flagCopy != 0 {
 		return false
 	}
-	to := e.Slip.resolve(s.bus)
-	if to == nil || !to.idle.Load() || !to.takesAll() {
+	to := s.nextFor(e)
+	if to == nil || to.home != s.home || !to.idle.Load() || !to.takesAll() {
 		return false
 	}
-	now := s.bus.clock.Tick()
-	ex.clock = now
-	to.mu.Lock()
-	defer to.mu.Unlock()
-	ex.onward = to.startWithLocked(s, e, now)
-	if ex.onward == nil {
+	ex.clock = s.bus.clock.Touch()
+	if !ex.startAt(to, e, ex.clock) {
 		return false
 	}
 	ex.tally.hopped++
 	return true
+}
+
+// startAt reports whether an executor of s has e now, with which ex's goroutine goes on.
+func (ex *executor) startAt(s *Stage, e *Envelope, now int64) bool {
+	s.mu.Lock()
+	if s.home != nil {
+		defer s.unlockAndStart() // a sibling may want the place
+		return ex.hostWithLocked(s, e, now)
+	}
+	defer s.mu.Unlock()
+	ex.onward = s.startWithLocked(ex.stage, e, now)
+	return ex.onward != nil
 }
 
 // startWithLocked returns an executor that has e, which comes from another stage, for its
@@ -49,6 +57,13 @@ func (s *Stage) startWithLocked(from *Stage, e *Envelope, now int64) *executor {
 		return nil
 	}
 	ex := s.startLocked(p)
+	ex.claimHopLocked(from, e, now)
+	return ex
+}
+
+// claimHopLocked makes e, which comes from another stage and has a place, the first claim of ex.
+func (ex *executor) claimHopLocked(from *Stage, e *Envelope, now int64) {
+	s := ex.stage
 	s.prepareLocked(ex)
 	ex.permitRun = 1
 	*ex.soloSlot() = *e
@@ -58,7 +73,6 @@ func (s *Stage) startWithLocked(from *Stage, e *Envelope, now int64) *executor {
 	if invariant.Enabled {
 		s.checkLocked()
 	}
-	return ex
 }
 
 // bareLocked says whether s has nothing in hand but what is in handlers, and nobody
@@ -66,7 +80,7 @@ func (s *Stage) startWithLocked(from *Stage, e *Envelope, now int64) *executor {
 func (s *Stage) bareLocked() bool {
 	m := &s.mu
 	return m.q.Len() == 0 && m.ready.n == 0 && m.waiters.n == 0 && !m.stalled && m.room == nil && len(m.notes) == 0 && len(m.grants) == 0 &&
-		m.keyed == nil && s.home == nil && s.simpleLocked() && s.nothingAsideLocked()
+		m.keyed == nil && s.simpleLocked() && s.nothingAsideLocked()
 }
 
 // simpleLocked says whether s has a handler, and neither classes, credits, a shedder nor
@@ -87,8 +101,14 @@ func (s *Stage) nothingAsideLocked() bool {
 // mayLeaveLocked says whether ex finds nothing more to do, in a stage that nobody wants
 // anything of.
 func (ex *executor) mayLeaveLocked() bool {
-	m := &ex.stage.mu
-	return m.q.Len() == 0 && m.ready.n == 0 && ex.stage.bareLocked() && ex.permit.bus != nil && ex.resv.n == 0 && ex.pass == nil && !invariant.Enabled
+	s, m := ex.stage, &ex.stage.mu
+	if m.q.Len() > 0 || m.ready.n > 0 || !s.bareLocked() || ex.resv.n > 0 || ex.pass != nil || invariant.Enabled {
+		return false
+	}
+	if s.home != nil {
+		return ex.permit == permitSet{} && s.evenLocked() // a guest
+	}
+	return ex.permit.bus != nil
 }
 
 // leaveLocked ends ex, for which mayLeaveLocked holds, and unlocks s.mu. It returns the
@@ -96,9 +116,17 @@ func (ex *executor) mayLeaveLocked() bool {
 // none.
 func (s *Stage) leaveLocked(ex *executor) *executor {
 	s.retireLocked(ex)
-	to, onward := ex.permit.bus.release(s), ex.onward
+	var to *Stage
+	if ex.permit.bus != nil {
+		to = ex.permit.bus.release(s)
+	}
+	onward := ex.onward
 	ex.permit, ex.onward, ex.chases = permitSet{}, nil, false // others may start it from now on
-	s.mu.Unlock()
+	if len(s.mu.notes) > 0 {                                  // somebody has just come to want room
+		s.unlockAndStart()
+	} else {
+		s.mu.Unlock()
+	}
 	if to != nil {
 		onward = launchOne(onward, settleGrants([]grant{{to, &s.bus.permits}}, nil, true))
 	}

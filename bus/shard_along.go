@@ -16,15 +16,34 @@ const scattered = 8
 // inviteLocked lets ex, which has just handed a chunk on to s, run the next claim
 // of s in its own turn. s is locked.
 func (ex *executor) inviteLocked(s *Stage, now int64) {
-	m := &s.mu
 	if ex.size >= scattered && 2*s.queuedLocked() <= ex.size {
 		return // its envelopes have gone several ways: more will come together here
 	}
-	if ex.along != nil || (!ex.permit.loops() && ex.guest == 0) || ex.guest >= maxAlong || s.home != ex.shard() || s.blocking ||
-		m.active > 0 || s.whole.limits.beside.Load() || s.bus.permits.limited.Load() || !s.runnableLocked() || !s.handledLocked() {
-		return
+	if ex.mayHostLocked(s) {
+		ex.hostLocked(s, now)
 	}
-	ex.hostLocked(s, now)
+}
+
+// mayHostLocked says whether s, which is locked, may have a claim in ex's turn.
+func (ex *executor) mayHostLocked(s *Stage) bool {
+	return ex.along == nil && (ex.permit.loops() || ex.guest > 0) && ex.guest < maxAlong && s.home == ex.shard() && !s.blocking &&
+		s.mu.active == 0 && !s.whole.limits.beside.Load() && !s.bus.permits.limited.Load() && s.runnableLocked() && s.handledLocked()
+}
+
+// hostWithLocked is startWithLocked for a part: the executor runs in ex's turn.
+func (ex *executor) hostWithLocked(s *Stage, e *Envelope, now int64) bool {
+	if s.mu.moved || !ex.mayHostLocked(s) || !s.bareLocked() || s.takeForHops(1, 1) == 0 {
+		return false
+	}
+	var set permitSet
+	if !set.try(s, &s.whole.limits.permits) {
+		s.free.Add(1)
+		return false
+	}
+	ex.along = s.startLocked(set)
+	ex.along.guest = ex.guest + 1
+	ex.along.claimHopLocked(ex.stage, e, now)
+	return true
 }
 
 // hostLocked starts an executor of s in ex's turn, if there is a claim for it.
