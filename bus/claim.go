@@ -243,6 +243,9 @@ func (s *Stage) followMovesLocked() {
 		m.moves = moves
 		s.callBackLocked(nil) // it may go another way now
 	}
+	if s.funnels.Load() && s.heldLocked() == 0 {
+		s.funnels.Store(false)
+	}
 	if m.keyed != nil && m.keyed.brief {
 		s.unkeyLocked()
 	}

@@ -59,7 +59,11 @@ func (s *Stage) setAsideLocked(q *fifo) { s.setSomeAsideLocked(q, queue.Len) }
 // setSomeAsideLocked is setAsideLocked for at most that many.
 func (s *Stage) setSomeAsideLocked(q *fifo, most int) {
 	c := q.Head()
-	age := c.Items[c.Rd].Slip.resolve(s.bus).ageNow() // before the next line looks
+	next := c.Items[c.Rd].Slip.resolve(s.bus)
+	if s.home != nil && next.place.Load().spread {
+		s.funnels.Store(true) // order is kept for each edge: so all wait for one part, from which others steal
+	}
+	age := next.ageNow() // before the next line looks
 	to := s.nextFor(&c.Items[c.Rd])
 	e := s.edgeLocked(to)
 	if e.held.Len() == 0 {

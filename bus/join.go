@@ -41,7 +41,7 @@ func (s *Stage) joinLocked(e *Envelope, now int64) bool {
 
 // staffed says that one envelope more is no reason to start an executor, or a thief.
 func (m *stageMu) staffed() bool {
-	return (m.active >= m.cfg.Concurrency && (m.per < briefHandler || !m.cfg.isPart)) || (m.active > m.heldUp && m.batch > 1 && m.per <= worthSharing)
+	return (m.active >= m.cfg.Concurrency && (m.tooBriefToSteal() || !m.cfg.isPart)) || (m.active > m.heldUp && m.batch > 1 && m.per <= worthSharing)
 }
 
 // admitsAtOnce says that a publish needs nothing but a place to get into the queue.

@@ -1,6 +1,9 @@
 package bus
 
-import "slices"
+import (
+	"math"
+	"slices"
+)
 
 // jammedLocked says whether nothing here can be started while s waits for
 // stages that do not get on either: then s may be part of a ring of stages that
@@ -169,9 +172,7 @@ func (s *Stage) letInLocked() bool {
 	}
 	m.excess = 0
 	if s.whole != nil { // what the parts have too much is in use here from now on
-		over := s.whole.owed.Swap(0)
-		s.lent.Add(-over)
-		s.free.Add(-over)
+		s.free.Add(-int64(s.payLocked(math.MaxInt)))
 	}
 	if m.escape && !s.hasQueueLocked() {
 		m.escape = false

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -13,6 +14,7 @@ import (
 
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/shard"
 )
 
 const manyKeys = 1 << 20
@@ -88,5 +90,87 @@ func TestAPartWhoseFlowStopsGetsTheRoomOfTheOthers(t *testing.T) {
 		time.Sleep(10 * time.Millisecond)
 		require.NoError(t, s.Tune(func(c *bus.StageConfig) { c.Capacity = 512 }))
 		require.Equal(t, 512, s.read().Depth)
+	})
+}
+
+func TestAKeyKeepsItsOrderBeforeAFullStageThatSpreads(t *testing.T) {
+	for name, c := range map[string]bus.StageConfig{"unset": {}, "serial": {Concurrency: 1}, "beside": {Concurrency: 8}} {
+		onShards(t, name, 4, func(t *testing.T, b *bus.Bus) {
+			s := newSleeper(t, b, "s", bus.StageConfig{Spread: true, Blocking: true, Capacity: 8}, 0)
+			var last uint64
+			front := bustest.Stage(t, b, "front", c, func(_ context.Context, e *bus.Envelope) error {
+				assert.Greater(t, e.ID(), last)
+				last, e.Payload = e.ID(), nap{d: time.Duration(1+e.ID()%7) * time.Millisecond}
+				return nil
+			})
+			saturate(front.Publish, 1, "s")
+			require.InEpsilon(t, 4, s.busy(4*time.Millisecond), .1)
+		})
+	}
+}
+
+func TestAFullStageSpreadsAHotKeyThatComesByHops(t *testing.T) {
+	for _, service := range []time.Duration{time.Microsecond, time.Millisecond} {
+		onShards(t, service.String(), 4, func(t *testing.T, b *bus.Bus) {
+			s := newSleeper(t, b, "s", bus.StageConfig{Spread: true, Capacity: 256}, service)
+			saturate(newSleeper(t, b, "front", bus.StageConfig{Blocking: true}, quickCall).Publish, 1, "s")
+			require.InEpsilon(t, 40, s.busy(10*service), .15)
+		})
+	}
+}
+
+// keysApart returns a key of each of n shards.
+func keysApart(n int) []string {
+	keys, l := make([]string, n), shard.NewLayout(n)
+	for i := range 16 * n {
+		key := strconv.Itoa(i)
+		keys[l.Of(shard.Hash(key))] = key
+	}
+	return keys
+}
+
+func TestAHopGetsThePlaceAboveALoweredCapacityWhenAnotherShardHasPaid(t *testing.T) {
+	bustest.Run(t, bus.Config{Shards: 2}, func(t *testing.T, b *bus.Bus) {
+		bustest.Start(t, b)
+		keys := keysApart(2)
+		front, s := newSleeper(t, b, "front", bus.StageConfig{}, 0), newSleeper(t, b, "s", bus.StageConfig{Capacity: 2}, time.Second)
+		for range 3 {
+			require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Key: keys[0]}))
+		}
+		require.NoError(t, s.Tune(func(c *bus.StageConfig) { c.Capacity = 1 }))
+		require.NoError(t, front.Publish(t.Context(), &bus.Envelope{Key: keys[1], Slip: bus.Via("s"), Payload: nap{at: time.Now()}}))
+		time.Sleep(time.Minute)
+		require.Equal(t, time.Second, s.waited(1))
+	})
+}
+
+func TestTwoShardsThatAreHeldUpDoNotPassAFreePlaceToAndFro(t *testing.T) {
+	bustest.Run(t, bus.Config{Shards: 4}, func(t *testing.T, b *bus.Bus) {
+		bustest.Start(t, b)
+		s := newSleeper(t, b, "s", bus.StageConfig{Capacity: 65}, 3*time.Microsecond)
+		s.warm()
+		keys := keysApart(4)
+		later, err := s.PublishAfter(t.Context(), time.Hour, &bus.Envelope{Key: keys[2]})
+		require.NoError(t, err)
+		var accepted atomic.Int32
+		publish := func(key string, payload any) {
+			if s.Publish(t.Context(), &bus.Envelope{Key: key, Payload: payload}) == nil {
+				accepted.Add(1)
+			}
+		}
+		for _, key := range keys[:2] {
+			publish(key, nap{d: time.Second})
+			time.Sleep(10 * time.Millisecond)
+			for range 32 {
+				publish(key, nil)
+			}
+		}
+		for _, key := range keys[:2] {
+			go publish(key, nil)
+		}
+		time.Sleep(10 * time.Millisecond)
+		require.True(t, s.CancelDelayed(later))
+		time.Sleep(10 * time.Millisecond)
+		require.EqualValues(t, 2+65, accepted.Load())
 	})
 }

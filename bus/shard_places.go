@@ -91,6 +91,9 @@ func (s *Stage) payLocked(n int) int {
 		k := min(int64(n), owed)
 		if s.whole.owed.CompareAndSwap(owed, owed-k) {
 			s.lent.Add(-k)
+			if k == owed {
+				s.offerLocked() // hops may have the place above capacity again
+			}
 			return int(k)
 		}
 	}

@@ -61,6 +61,11 @@ func (s *Stage) stealableLocked() bool {
 	return s.home != nil && s.mu.keyed == nil && !s.mu.keyAhead && s.whole.place.Load().steals
 }
 
+// tooBriefToSteal says that a thief would cost more than it brings. Who sets Spread has asked for them.
+func (m *stageMu) tooBriefToSteal() bool {
+	return m.per < worthSharing || (m.per < briefHandler && !m.cfg.Spread)
+}
+
 // inTurnLocked says that a thief may only take the place of the part's own executor. Copies are made
 // in order; and where Concurrency is not set, what a Producer has published is handled one at a
 // time, as it is without shards.
@@ -107,7 +112,7 @@ func (s *Stage) backlogLocked() int {
 func (s *Stage) worthStealingLocked() bool {
 	m := &s.mu
 	urgent := s.slow.Load() || (m.active == m.heldUp && s.behindSlowLocked())
-	if (!urgent && m.per < briefHandler) || !s.stealableLocked() || !s.hasRoomForThiefLocked() {
+	if (!urgent && m.tooBriefToSteal()) || !s.stealableLocked() || !s.hasRoomForThiefLocked() {
 		return false
 	}
 	if e := m.q.Front(); e != nil && e.Key != "" && !m.cfg.Spread {
@@ -159,7 +164,7 @@ func (s *Stage) startThief(p *permits) (ex *executor, more []grant) {
 // thiefLeavesLocked says whether ex, a thief, has no business here any more.
 func (s *Stage) thiefLeavesLocked(ex *executor) bool {
 	m := &s.mu
-	return !s.stealableLocked() || !s.mayUse(ex.away) || (m.looping && m.heldUp == 0 && m.per < briefHandler && !s.slow.Load())
+	return !s.stealableLocked() || !s.mayUse(ex.away) || (m.looping && m.heldUp == 0 && m.tooBriefToSteal() && !s.slow.Load())
 }
 
 // mayClaimLocked returns how many of the first n of c are for ex: for a thief those before the first

@@ -109,6 +109,7 @@ type Stage struct {
 	lent       atomic.Int64 // of a part: places that it has beyond its Capacity
 	toWatch    atomic.Bool  // the watchdog is to look here next time
 	tight      atomic.Bool  // no lease or claim has a place that it could give back
+	funnels    atomic.Bool  // of a part: its hops are not spread, see setSomeAsideLocked
 	backlogged atomic.Bool  // of a part: among Bus.backlogs
 	starves    atomic.Bool  // of a part: somebody waits for room there
 	hungry     atomic.Int32 // of a whole: how many starve

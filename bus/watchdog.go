@@ -72,6 +72,9 @@ func (s *Stage) watchClaims(now int64) (again bool) {
 	}
 	if jobs != nil || s.slow.Load() {
 		s.helpLocked()
+		if n := s.mu.waiters.n; n > 0 && s.free.Load() <= s.mu.shut {
+			s.borrow(n) // after the feeding it would be left for a sibling to borrow back
+		}
 		s.feedWaitersLocked()
 	}
 	s.unlockAndStart()
