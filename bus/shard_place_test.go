@@ -89,6 +89,7 @@ func TestAPartWhoseFlowStopsGetsTheRoomOfTheOthers(t *testing.T) {
 		}, 0)
 		time.Sleep(10 * time.Millisecond)
 		require.NoError(t, s.Tune(func(c *bus.StageConfig) { c.Capacity = 512 }))
+		time.Sleep(5 * time.Millisecond) // a publisher is not woken at once for a single place
 		require.Equal(t, 512, s.read().Depth)
 	})
 }
