@@ -11,7 +11,8 @@ import (
 // Work without a key need not wait for its own shard while another home of its stage is
 // idle. It is not moved for that: its part gets one more executor, a thief, which runs in
 // the idle shard's loop. So places, counts and the order of starts stay what they are. A
-// thief claims nothing that has a key, and leaves as soon as that shard has work of its own.
+// thief claims nothing that has a key, unless the stage has Spread, and
+// leaves as soon as that shard has work of its own.
 
 // backlogs are the parts that have work for a thief and found no idle loop, in the order
 // of their asking. Some may have none any more.
@@ -136,9 +137,8 @@ func (s *Stage) seekThiefLocked() {
 
 func (s *Stage) takeIdleLoopLocked() bool {
 	p := s.whole.place.Load()
-	own := p.rank(s.home.index)
 	for i := range p.homes {
-		home := p.parts[(p.first+(own+i)%p.homes)%p.n].home
+		home := p.at(s.home.index + i).home
 		if home != s.home && home.watch.at.Load() == nil && home.permits.try(s) {
 			s.mu.grants = append(s.mu.grants, grant{s, &home.permits})
 			return true
