@@ -176,9 +176,7 @@ func (s *Stage) finishLocked(ex *executor, now int64) {
 		m.count.late++
 	}
 	m.executed--
-	if ex.slot != nil {
-		m.keyed.finish(ex)
-	}
+	ex.releaseKeysLocked()
 	if !ex.single {
 		m.claimed -= ex.size - ex.counted
 	}
@@ -195,6 +193,17 @@ func (s *Stage) finishLocked(ex *executor, now int64) {
 	s.releaseLocked(left)
 }
 
+// releaseKeysLocked lets others have the keys of ex's claim.
+func (ex *executor) releaseKeysLocked() {
+	switch s := ex.stage; {
+	case ex.slot != nil:
+		s.mu.keyed.finish(ex)
+	case ex.locked != nil:
+		s.mu.locks.unlock(s, ex.locked)
+		ex.locked = nil
+	}
+}
+
 // claimLocked makes ex's next claim. With force it takes one envelope although
 // its next stage has no room.
 func (s *Stage) claimLocked(ex *executor, now int64, force bool) bool {
@@ -205,6 +214,9 @@ func (s *Stage) claimLocked(ex *executor, now int64, force bool) bool {
 	s.followMovesLocked()
 	if !s.pickLocked(ex, force) {
 		return false
+	}
+	if s.mu.locks != nil {
+		s.lockKeyLocked(ex)
 	}
 	s.startClaimLocked(ex, now)
 	return true
@@ -248,6 +260,9 @@ func (s *Stage) followMovesLocked() {
 	}
 	if m.keyed != nil && m.keyed.brief {
 		s.unkeyLocked()
+	}
+	if m.locks != nil && len(m.locks.byKey) == 0 && !m.cfg.sharesKeys() {
+		m.locks = nil // they were for guests
 	}
 }
 

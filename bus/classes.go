@@ -99,11 +99,9 @@ func (l *lanes) waits(i int) bool { return l.q[i].Len() > 0 || l.held&(1<<i) != 
 // noteHeld brings held up to date.
 func (l *lanes) noteHeld(s *Stage) {
 	l.held = 0
-	for _, e := range s.mu.edges {
-		for i := range e.held {
-			if e.held[i].Len() > 0 {
-				l.held |= 1 << i
-			}
+	for i := range l.q {
+		if s.heldOfLocked(i) > 0 {
+			l.held |= 1 << i
 		}
 	}
 }
@@ -149,7 +147,7 @@ func (l *lanes) claim(s *Stage, ex *executor, force bool) bool {
 	}
 	s.mu.stalled = false
 	l.takeBackHeld(s)
-	if l.noteHeld(s); !force && l.held == 0 && l.claimMixed(s, ex) {
+	if l.noteHeld(s); !force && l.held == 0 && s.mu.locks == nil && l.claimMixed(s, ex) {
 		return true
 	}
 	var skip uint32
@@ -157,7 +155,7 @@ func (l *lanes) claim(s *Stage, ex *executor, force bool) bool {
 		ok := l.claimOf(s, ex, i, force)
 		if l.noteHeld(s); ok {
 			s.mu.stalled = false // another class at most
-			l.served(i, ex.c.Size())
+			l.served(l.classOf(&ex.c.Items[ex.c.Rd]), ex.c.Size())
 			return true
 		}
 		skip |= 1 << i
@@ -174,10 +172,13 @@ func (l *lanes) claimOf(s *Stage, ex *executor, i int, force bool) bool {
 	if s.claimHeldLocked(ex, i, most, force) {
 		return true
 	}
+	defer func() { l.serving = -1 }()
+	if k := s.mu.locks; k != nil {
+		return k.claim(s, ex, i, min(most, s.shareLocked()), force)
+	}
 	before := l.q[i].Len()
 	l.serving = i
 	ok := s.claimFrom(ex, &l.q[i], min(most, s.shareLocked()), force)
-	l.serving = -1
 	l.n -= before - l.q[i].Len()
 	return ok
 }
@@ -258,6 +259,12 @@ func (l *lanes) removeNewest(s *Stage, class int, victim *Envelope) bool {
 		if l.q[i].RemoveLast(&s.mu.pool, victim, fresh) {
 			l.n--
 			return true
+		}
+		for q := range s.mu.locks.queuesOf(i) {
+			if q.RemoveLast(&s.mu.pool, victim, fresh) {
+				s.mu.locks.behind[i]--
+				return true
+			}
 		}
 		for _, e := range s.mu.edges {
 			if e.held[i].RemoveLast(&s.mu.pool, victim, fresh) {

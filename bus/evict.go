@@ -129,6 +129,9 @@ func (s *Stage) evictableLocked() evictable {
 		if q := s.oldestHeldLocked(class); q != nil {
 			return evictable{q: q, class: class}
 		}
+		if q := m.locks.oldestOf(class); q != nil {
+			return evictable{q: q, class: class, count: &m.locks.behind[class]}
+		}
 		if m.classes != nil && m.classes.q[class].Len() > 0 {
 			return evictable{q: &m.classes.q[class], class: class, count: &m.classes.n}
 		}

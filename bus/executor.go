@@ -56,6 +56,7 @@ type executor struct {
 	keeps    bool      // the places of the claim are given back when its envelopes have left
 	key      string
 	slot     *keySlot      // the key slot that the claim owns, or nil
+	locked   *keyLock      // the key that it has locked, or nil
 	holding  bool          // the claim holds key in its slot
 	passed   bool          // the hold went on to a retry
 	retries  bool          // an envelope of a claimed slot has kept its key for a retry
@@ -360,6 +361,9 @@ func (s *Stage) claimableLocked() bool {
 	}
 	if m.keyed != nil {
 		return m.keyed.ready.n > 0 || m.ready.n > 0
+	}
+	if m.locks != nil {
+		return m.classes.n > 0 || m.ready.n > 0 || m.locks.anyReady()
 	}
 	if m.topic != nil && m.topic.held {
 		return false

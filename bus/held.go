@@ -28,8 +28,9 @@ func (s *Stage) classOf(e *Envelope) int {
 	return s.mu.classes.classOf(e)
 }
 
-// heldOfLocked is how many of a class are set aside.
-func (s *Stage) heldOfLocked(class int) (n int) {
+// heldOfLocked is how many of a class are set aside, for a next stage or for their keys.
+func (s *Stage) heldOfLocked(class int) int {
+	n := s.mu.locks.lenOf(class)
 	for _, e := range s.mu.edges {
 		n += e.held[class].Len()
 	}
@@ -108,7 +109,7 @@ func (s *Stage) heldReadyLocked() bool {
 func (s *Stage) claimHeldLocked(ex *executor, class, most int, force bool) bool {
 	for _, e := range s.mu.edges {
 		k, q := s.mu.keyed, &e.held[class]
-		if q.Len() == 0 || (!force && !e.readyLocked()) || !e.turnLocked() {
+		if q.Len() == 0 || (!force && !e.readyLocked()) || !e.turnLocked() || s.mu.locks.busy(q.Front().Key) {
 			continue
 		}
 		head := q.Head()

@@ -275,7 +275,7 @@ func (k *keyed) claimSlot(s *Stage, ex *executor, slot *keySlot, force bool) boo
 	}
 	s.claimHead(ex, &slot.q, n)
 	k.n -= n
-	if k.loose && !k.brief && keyless(ex.c) {
+	if k.loose && !k.brief && keyless(ex.c, n) == n {
 		k.take(ex, slot, "")
 		k.offer(slot)
 		return true
@@ -285,14 +285,14 @@ func (k *keyed) claimSlot(s *Stage, ex *executor, slot *keySlot, force bool) boo
 	return true
 }
 
-// keyless says whether nothing in c has a key.
-func keyless(c *chunk) bool {
-	for i := c.Rd; i < c.N; i++ {
-		if c.Items[i].Key != "" {
-			return false
+// keyless returns how many of the first n of c come before any with a key.
+func keyless(c *chunk, n int) int {
+	for i := range n {
+		if c.Items[c.Rd+i].Key != "" {
+			return i
 		}
 	}
-	return true
+	return n
 }
 
 // claimOne claims the first envelope whose key is not held, and its key.

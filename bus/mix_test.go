@@ -246,7 +246,7 @@ func (m *mix) pulling(c *bus.StageConfig) {
 func (m *mix) known(s *bus.Stage, c *bus.StageConfig) *mixStage {
 	return &mixStage{
 		Stage: s, name: s.Name(), order: c.Order, sharded: m.b.Shards() > 0,
-		apart: c.Spread || c.Pull || len(c.Classes) > 0, lapses: c.Lease > 0 || (c.Pull && m.has(withCancels)),
+		apart: c.Spread || c.Pull, lapses: c.Lease > 0 || (c.Pull && m.has(withCancels)),
 	}
 }
 
@@ -349,7 +349,7 @@ func (m *mix) subscribe(topic *mixStage, name string) {
 		h = m.handler(st)
 	}
 	st.name, st.order = topic.name+"."+name, c.Order // before its first call
-	st.sharded, st.apart, st.lapses = m.b.Shards() > 0, c.Spread || c.Pull || len(c.Classes) > 0, c.Lease > 0 || (c.Pull && m.has(withCancels))
+	st.sharded, st.apart, st.lapses = m.b.Shards() > 0, c.Spread || c.Pull, c.Lease > 0 || (c.Pull && m.has(withCancels))
 	s, err := topic.Subscribe(name, c, m.lag(), h)
 	require.NoError(m.t, err)
 	st.Stage = s

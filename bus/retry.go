@@ -256,11 +256,15 @@ func (s *Stage) claimDueLocked(ex *executor) bool {
 	m := &s.mu
 	for m.due.Len() > 0 {
 		m.due.Pop(&m.pool, ex.soloSlot())
-		if k := m.keyed; k == nil || !k.loose || !k.taken(ex.c.Items[0].Key) {
+		switch e := &ex.c.Items[0]; {
+		case m.keyed.taken(e.Key):
+			s.pushFrontLocked(ex.c, 0)
+		case m.locks.busy(e.Key):
+			m.locks.deferRetry(s, e)
+		default:
 			s.rememberKey(ex)
 			return true
 		}
-		s.pushFrontLocked(ex.c, 0) // another one of its key is being handled
 		ex.c.Reset()
 	}
 	return false

@@ -76,7 +76,7 @@ func (b *Bus) newPart(s *Stage, place *placement, c *StageConfig, i int) (*Stage
 	part.home, part.whole, part.blocking = (*b.loops.Load())[i], s, c.Blocking
 	part.shareShedder(s)
 	if !part.ordered {
-		part.mu.keyed = keyedFor(&part.mu.cfg)
+		part.mu.keyed, part.mu.locks = keyedFor(&part.mu.cfg), keyLocksFor(&part.mu.cfg)
 	}
 	if c.Delivery == PubSub {
 		part.mu.topic = newTopic(part)

@@ -177,6 +177,7 @@ func (mv *move) takeQueues(p *Stage) {
 		l.gatherLocked()
 		l.spillLocked()
 	}
+	m.locks.recall(p)
 	drainFIFO(&m.due, &m.pool, func(e *Envelope) { mv.bagOf(e, p).due.Push(&mv.pool, e) })
 	p.eachHeldLocked(nil, take)
 	drainFIFO(&m.back, &m.pool, take)
@@ -193,7 +194,7 @@ func (mv *move) takeQueues(p *Stage) {
 func (mv *move) fill(p *Stage, b *bag) {
 	m := &p.mu
 	m.Lock()
-	m.keyed = keyedFor(&m.cfg)
+	m.keyed, m.locks = keyedFor(&m.cfg), keyLocksFor(&m.cfg)
 	m.count.moved += int64(b.due.Len() + b.queue.Len())
 	for _, key := range b.keys {
 		m.keyed.holdOf(key)
@@ -265,6 +266,7 @@ func (s *Stage) callHeldBack(to *Stage) {
 
 // callBackLocked is callHeldBack, or for all next stages if to is nil.
 func (s *Stage) callBackLocked(to *Stage) {
+	s.mu.locks.recall(s) // they came later
 	var all []Envelope
 	s.eachHeldLocked(to, func(v *Envelope) { all = append(all, *v) })
 	for i := range slices.Backward(all) {
@@ -301,8 +303,9 @@ func (s *Stage) olderAheadLocked(to *Stage, age int) bool {
 // turnLocked says whether it is the turn of what is set aside for the edge: nothing
 // older may belong there, and its key may not be in a handler.
 func (e *edge) turnLocked() bool {
-	k := e.from.mu.keyed // a stage with classes has none
-	return (k == nil || !k.taken(e.held[0].Front().Key)) && !e.from.olderAheadLocked(e.to, e.age)
+	m := &e.from.mu
+	free := func(q fifo) bool { return q.Len() > 0 && !m.keyed.taken(q.Front().Key) && !m.locks.busy(q.Front().Key) }
+	return slices.ContainsFunc(e.held, free) && !e.from.olderAheadLocked(e.to, e.age)
 }
 
 // pushFrontLocked puts c.Items[i] before everything that waits.

@@ -32,7 +32,7 @@ func (mv *move) noteHandlers(p *Stage) {
 		if ex.pass == nil {
 			ex.pass = &passage{whole: mv.whole, from: p}
 		}
-		ex.slot, ex.holding, ex.passed, ex.retries = nil, false, false, false
+		ex.slot, ex.locked, ex.holding, ex.passed, ex.retries = nil, nil, false, false, false
 		w, ok := ex.pinLocked()
 		var e *Envelope
 		if ok {
@@ -84,18 +84,29 @@ func (p *passage) settleIn(place *placement) {
 		to.mu.keyed.delay(p.key, true)
 		return
 	}
-	if p.mu.over || (to == p.from && to.mu.keyed == nil) { // it has one handler, and that is this one
+	if p.mu.over || (to == p.from && to.mu.keyed == nil && to.mu.locks == nil) { // it has one handler, and that is this one
 		return
 	}
-	if to.mu.keyed == nil && to.mu.classes == nil {
-		to.mu.keyed = newLoose(true)
-		to.mu.keyed.pushAll(&to.mu.pool, &to.mu.back)
-		to.mu.keyed.pushAll(&to.mu.pool, &to.mu.q)
+	to.hostKeyLocked(p)
+	p.mu.to = to
+}
+
+// hostKeyLocked holds the key of p at s.
+func (s *Stage) hostKeyLocked(p *passage) {
+	m := &s.mu
+	if m.classes != nil {
+		if m.locks == nil {
+			m.locks = newKeyLocks(len(m.cfg.Classes))
+		}
+		m.locks.lock(s, p.key).guest = p
+		return
 	}
-	if to.mu.keyed != nil { // priority classes go before keys
-		to.mu.keyed.holdFor(p)
-		p.mu.to = to
+	if m.keyed == nil {
+		m.keyed = newLoose(true)
+		m.keyed.pushAll(&m.pool, &m.back)
+		m.keyed.pushAll(&m.pool, &m.q)
 	}
+	m.keyed.holdFor(p)
 }
 
 // end is called when the executor is done. No lock is held.
@@ -108,6 +119,9 @@ func (p *passage) end() {
 		to.mu.Lock()
 		if to.mu.keyed != nil {
 			to.mu.keyed.endHold(p)
+		}
+		if k := to.mu.locks; k.busy(p.key) && k.byKey[p.key].guest == p {
+			k.unlock(to, k.byKey[p.key])
 		}
 		to.unlockAndStart()
 	}
@@ -125,12 +139,17 @@ func newLoose(brief bool) *keyed {
 	return k
 }
 
+// sharesKeys says whether a part with these settings has several handlers for its keys.
+func (c *StageConfig) sharesKeys() bool {
+	return c.Concurrency > 1 && !c.Spread && !c.Pull && c.Delivery != PubSub
+}
+
 // keyedFor returns the queue of a part with these settings, or nil for a plain one.
 func keyedFor(c *StageConfig) *keyed {
 	switch {
 	case c.Order != Unordered:
 		return newKeyed(c.Order, c.Concurrency)
-	case c.Concurrency > 1 && !c.Spread && len(c.Classes) == 0 && !c.Pull && c.Delivery != PubSub:
+	case c.sharesKeys() && len(c.Classes) == 0:
 		return newLoose(false)
 	default:
 		return nil

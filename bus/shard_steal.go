@@ -59,7 +59,7 @@ func (s *Stage) mayUse(loop *runLoop) bool {
 // stealableLocked says whether the stage is of a kind that may have thieves, and no key is in
 // their way.
 func (s *Stage) stealableLocked() bool {
-	return s.home != nil && s.mu.keyed == nil && !s.mu.keyAhead && s.whole.place.Load().steals
+	return s.home != nil && s.mu.keyed == nil && s.mu.locks == nil && !s.mu.keyAhead && s.whole.place.Load().steals
 }
 
 // tooBriefToSteal says that a thief would cost more than it brings. Who sets Spread has asked for them.
@@ -169,16 +169,20 @@ func (s *Stage) thiefLeavesLocked(ex *executor) bool {
 
 // mayClaimLocked returns how many of the first n of c are for ex: for a thief those before the first
 // key. It comes to none behind that, until the part's own executor finds one without again, or no more.
+// What has to lock its key is claimed singly.
 func (ex *executor) mayClaimLocked(c *chunk, n int) int {
-	if ex.away == nil || ex.stage.mu.cfg.Spread {
+	m := &ex.stage.mu
+	switch {
+	case m.locks != nil:
+		return max(1, keyless(c, n))
+	case ex.away == nil || m.cfg.Spread:
 		return n
+	case m.keyAhead:
+		return 0
 	}
-	m, k := &ex.stage.mu, 0
-	for k < n && !m.keyAhead && c.Items[c.Rd+k].Key == "" {
-		k++
-	}
-	m.keyAhead = k == 0
-	return k
+	n = keyless(c, n)
+	m.keyAhead = n == 0
+	return n
 }
 
 // barredLocked says that ex is a thief that has come to a key.

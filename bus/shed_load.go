@@ -166,15 +166,24 @@ func (s *Stage) behindStuckLocked(key string, now int64) int {
 // others wait: these do for their own keys, or on other shards.
 func (s *Stage) freeForLocked(key string, l *shedder.Load) int {
 	m, k := &s.mu, s.mu.keyed
-	if m.pull != nil || m.lined || m.parked > 0 || l.Held || (k != nil && k.behind(key)) {
+	if m.pull != nil || m.lined || m.parked > 0 || l.Held || (k != nil && k.behind(key)) || m.locks.busy(key) {
 		return 0
 	}
 	free := min(l.Concurrency-l.Busy, m.cfg.Concurrency-m.executed)
 	if s.startableLocked() == 0 && m.executed == 0 {
 		return free
 	}
-	if k == nil || k.stuck || m.due.Len()+s.heldLocked() > 0 {
-		return 0
+	return s.lessWantedLocked(free)
+}
+
+// lessWantedLocked is what is left of so many free handlers when those have one whose keys are free.
+func (s *Stage) lessWantedLocked(free int) int {
+	switch m := &s.mu; {
+	case m.due.Len()+s.heldLocked() > 0:
+	case m.keyed != nil && !m.keyed.stuck:
+		return free - m.keyed.ready.n
+	case m.locks != nil && !m.locks.anyReady():
+		return free - m.classes.n
 	}
-	return free - k.ready.n
+	return 0
 }

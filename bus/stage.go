@@ -195,19 +195,20 @@ type stageMu struct {
 	// Seldom written.
 	cfg      StageConfig
 	handler  Handler
-	draining bool     // no publishes from outside
-	moved    bool     // of a part: not all that comes here belongs here, see strayLocked
-	emptied  bool     // of a part: its stage is moving, and it has given up what waited
-	closed   bool     // nothing starts any more: the bus has cut its work off
-	desk     *desk    // who holds credits of a stage with Credit, or nil
-	classes  *lanes   // priority classes, or nil
-	keyed    *keyed   // ordered stages, or nil
-	hot      *hotKeys // of a part that has had keys
-	heat     heat     // of a whole and its parts
-	stalls   uint64   // of a part: how often a handler has held up its shard
-	lanes    []*lane  // of producers
-	back     fifo     // claimed, and given back: comes before q and the lanes
-	due      fifo     // retries whose time has come: started before anything else
+	draining bool      // no publishes from outside
+	moved    bool      // of a part: not all that comes here belongs here, see strayLocked
+	emptied  bool      // of a part: its stage is moving, and it has given up what waited
+	closed   bool      // nothing starts any more: the bus has cut its work off
+	desk     *desk     // who holds credits of a stage with Credit, or nil
+	classes  *lanes    // priority classes, or nil
+	locks    *keyLocks // of a part with classes, or nil
+	keyed    *keyed    // ordered stages, or nil
+	hot      *hotKeys  // of a part that has had keys
+	heat     heat      // of a whole and its parts
+	stalls   uint64    // of a part: how often a handler has held up its shard
+	lanes    []*lane   // of producers
+	back     fifo      // claimed, and given back: comes before q and the lanes
+	due      fifo      // retries whose time has come: started before anything else
 
 	arrivals  queue.FIFO[arrival] // hops that wait for room here
 	arrPool   queue.Pool[arrival]
@@ -430,7 +431,7 @@ func (s *Stage) queuedLocked() int {
 	case s.mu.keyed != nil:
 		return s.mu.keyed.n + s.mu.laned
 	case s.mu.classes != nil:
-		return s.mu.classes.n + s.mu.laned
+		return s.mu.classes.n + s.mu.locks.Len() + s.mu.laned
 	default:
 		return s.mu.back.Len() + s.mu.q.Len() + s.mu.laned
 	}

@@ -46,8 +46,8 @@ type StageConfig struct {
 	// Order is Unordered (default), ByKey or InOrder.
 	Order Order
 	// Classes are the priority classes, highest first; at most 16, not together
-	// with Order. None is one class. They go before keys: in sharded mode a stage with
-	// classes that is Blocking, or has more handlers than shards, may handle a key in several at once.
+	// with Order. None is one class. In sharded mode a key is handled one at a time,
+	// and in order within each class.
 	Classes []Class
 	// Retry says how often and when a failed envelope is handled again. Default
 	// one attempt. Live.

@@ -371,6 +371,9 @@ func (s *Stage) oldestLocked() (first int64) {
 	if m.classes != nil {
 		for i := range m.classes.q {
 			look(&m.classes.q[i])
+			for q := range m.locks.queuesOf(i) {
+				look(q)
+			}
 		}
 	}
 	if m.keyed != nil {

@@ -51,6 +51,7 @@ func (s *Stage) takeSingleLocked(ex *executor) {
 			ex.slot, ex.holding, ex.passed = nil, false, false
 		}
 	default:
+		m.locks.recall(s) // its followers must stay behind it
 		s.returnLocked(ex.c, cur, lim)
 	}
 	clear(ex.c.Items[cur:lim])

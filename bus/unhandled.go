@@ -69,6 +69,7 @@ func (s *Stage) letterQueued() {
 // what was set aside included.
 func (s *Stage) drainLocked(f func(*Envelope)) {
 	m := &s.mu
+	m.locks.recall(s)
 	drainFIFO(&m.due, &m.pool, func(e *Envelope) {
 		if m.keyed != nil && !m.keyed.loose { // the retry has held its key
 			m.keyed.release(m.keyed.slotOf(e.Key), m.keyed.orderKey(e.Key))

@@ -1,0 +1,230 @@
+package bus
+
+import (
+	"iter"
+	"slices"
+)
+
+// keyLocks let a part with classes handle each key one at a time while it has several
+// handlers, or a handler on another shard still has one of its keys. What has a key is
+// claimed singly and locks it. What comes to the front of its class meanwhile steps aside to
+// follow that lock, and comes before the rest of its class afterwards. Stage.mu guards them.
+type keyLocks struct {
+	byKey   map[string]*keyLock
+	ready   [][]*keyLock // by class: released with followers of it, which may have gone since
+	behind  []int        // followers by class
+	retries int          // that are due, and wait for their keys
+	spare   *keyLock
+}
+
+// keyLock is a key that is in a handler, or that others wait for.
+type keyLock struct {
+	key       string
+	busy      bool
+	guest     *passage // who has it on another shard, or nil
+	listed    uint32   // a bit for each list of ready ones that it is in
+	due       fifo
+	followers *lanes // the classes have their shares of each key, too
+}
+
+func newKeyLocks(classes int) *keyLocks {
+	return &keyLocks{byKey: map[string]*keyLock{}, ready: make([][]*keyLock, classes), behind: make([]int, classes)}
+}
+
+// keyLocksFor returns those of a part with these settings, or nil.
+func keyLocksFor(c *StageConfig) *keyLocks {
+	if len(c.Classes) == 0 || !c.sharesKeys() {
+		return nil
+	}
+	return newKeyLocks(len(c.Classes))
+}
+
+// Len counts the envelopes that wait for a key. k may be nil.
+func (k *keyLocks) Len() int {
+	if k == nil {
+		return 0
+	}
+	n := k.retries
+	for _, of := range k.behind {
+		n += of
+	}
+	return n
+}
+
+// lenOf counts the followers of a class. k may be nil.
+func (k *keyLocks) lenOf(class int) int {
+	if k == nil {
+		return 0
+	}
+	return k.behind[class]
+}
+
+// queuesOf yields the followers of a class, key by key. k may be nil.
+func (k *keyLocks) queuesOf(class int) iter.Seq[*fifo] {
+	return func(yield func(*fifo) bool) {
+		if k.lenOf(class) == 0 {
+			return
+		}
+		for _, l := range k.byKey {
+			if q := &l.followers.q[class]; q.Len() > 0 && !yield(q) {
+				return
+			}
+		}
+	}
+}
+
+// oldestOf returns the queue with the oldest follower of a class, or nil. k may be nil.
+func (k *keyLocks) oldestOf(class int) (from *fifo) {
+	for q := range k.queuesOf(class) {
+		if from == nil || q.Front().before(from.Front()) {
+			from = q
+		}
+	}
+	return from
+}
+
+// busy says whether a handler has the key. k may be nil.
+func (k *keyLocks) busy(key string) bool {
+	if k == nil {
+		return false
+	}
+	l := k.byKey[key]
+	return l != nil && l.busy
+}
+
+// anyReady says whether a follower may be started.
+func (k *keyLocks) anyReady() bool {
+	return slices.ContainsFunc(k.ready, func(list []*keyLock) bool { return len(list) > 0 })
+}
+
+// lock locks a key that is not busy.
+func (k *keyLocks) lock(s *Stage, key string) *keyLock {
+	l := k.byKey[key]
+	if l == nil {
+		if l, k.spare = k.spare, nil; l == nil {
+			l = &keyLock{followers: newLanes(s.mu.classes.classes)}
+		}
+		l.key, k.byKey[key] = key, l
+	}
+	l.busy = true
+	return l
+}
+
+// unlock lets those go on who wait for l.
+func (k *keyLocks) unlock(s *Stage, l *keyLock) {
+	l.busy, l.guest = false, nil
+	k.recallDue(s, l)
+	for i := range k.ready {
+		if l.followers.waits(i) && l.listed&(1<<i) == 0 {
+			l.listed |= 1 << i
+			k.ready[i] = append(k.ready[i], l)
+		}
+	}
+	k.forget(l)
+}
+
+// forget drops l unless it is in use.
+func (k *keyLocks) forget(l *keyLock) {
+	if !l.busy && l.listed == 0 {
+		delete(k.byKey, l.key)
+		clear(l.followers.owed)
+		l.key, k.spare = "", l
+	}
+}
+
+// claim makes ex's claim of up to limit from the followers of a class, else from its queue.
+func (k *keyLocks) claim(s *Stage, ex *executor, class, limit int, force bool) bool {
+	if k.claimFollower(s, ex, class, force) {
+		return true
+	}
+	all, p := s.mu.classes, &s.mu.pool
+	all.serving = class
+	for q := &all.q[class]; q.Len() > 0; all.n-- {
+		head, e := q.Head(), q.Front()
+		if k.busy(e.Key) {
+			k.byKey[e.Key].followers.q[class].PushSparing(p, e)
+			k.behind[class]++
+			q.Skip(p, 1)
+			continue
+		}
+		if n := s.allowedLocked(ex, head, ex.mayClaimLocked(head, min(limit, head.Size())), force); n > 0 {
+			s.claimHead(ex, q, n)
+			all.n -= n
+			return true
+		}
+		s.setSomeAsideLocked(q, 1) // the next one may have to follow a lock
+	}
+	return false
+}
+
+// claimFollower claims the first follower of a class whose key is free, or one of a lower
+// class that is owed its share of that key.
+func (k *keyLocks) claimFollower(s *Stage, ex *executor, class int, force bool) bool {
+	for len(k.ready[class]) > 0 {
+		l := k.ready[class][0]
+		if l.busy || !l.followers.waits(class) {
+			k.unlist(class)
+			k.forget(l)
+			continue
+		}
+		turn := max(class, l.followers.choose(0))
+		q := &l.followers.q[turn]
+		if s.mu.classes.serving = turn; s.allowedLocked(ex, q.Head(), 1, force) == 0 {
+			k.recallClass(s, l, turn) // they are set aside from there
+			continue
+		}
+		k.unlist(class)
+		s.claimHead(ex, q, 1)
+		k.behind[turn]--
+		l.followers.served(turn, 1)
+		return true
+	}
+	return false
+}
+
+// unlist takes the first off the ready ones of a class.
+func (k *keyLocks) unlist(class int) {
+	list := k.ready[class]
+	list[0].listed &^= 1 << class
+	if list[0], k.ready[class] = nil, list[1:]; len(list) == 1 {
+		k.ready[class] = list[:0] // its memory is used again
+	}
+}
+
+// deferRetry lets e, a retry that is due, wait for its key, which is busy.
+func (k *keyLocks) deferRetry(s *Stage, e *Envelope) {
+	k.byKey[e.Key].due.PushSparing(&s.mu.pool, e)
+	k.retries++
+}
+
+// recall puts all who wait for keys back to where they came from. k may be nil.
+func (k *keyLocks) recall(s *Stage) {
+	if k.Len() == 0 {
+		return
+	}
+	for _, l := range k.byKey {
+		k.recallDue(s, l)
+		for i := range k.behind {
+			k.recallClass(s, l, i)
+		}
+	}
+}
+
+func (k *keyLocks) recallDue(s *Stage, l *keyLock) {
+	k.retries -= l.due.Len()
+	s.mu.due.Prepend(&l.due)
+}
+
+func (k *keyLocks) recallClass(s *Stage, l *keyLock, class int) {
+	q := &l.followers.q[class]
+	k.behind[class] -= q.Len()
+	s.mu.classes.n += q.Len()
+	s.mu.classes.q[class].Prepend(q)
+}
+
+// lockKeyLocked locks the key of the claim that ex has just made, if it has one.
+func (s *Stage) lockKeyLocked(ex *executor) {
+	if key := ex.c.Items[ex.c.Rd].Key; key != "" {
+		ex.locked = s.mu.locks.lock(s, key)
+	}
+}

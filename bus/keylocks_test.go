@@ -1,0 +1,146 @@
+package bus_test
+
+import (
+	"context"
+	"strconv"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/reason"
+	"github.com/sedabus/seda/shedder"
+)
+
+func twoClasses(c bus.StageConfig) bus.StageConfig {
+	c.Classes = highAndLow(10)
+	return c
+}
+
+func keyIn(key, class string, payload any) *bus.Envelope {
+	return &bus.Envelope{Key: key, Meta: &bus.Meta{Class: class}, Payload: payload}
+}
+
+// inTurn returns a handler that wants each key one at a time, and its numbers rising within each class.
+func inTurn(t *testing.T) bus.Handler {
+	t.Helper()
+	var mu sync.Mutex
+	in, last := map[string]bool{}, map[string]int{}
+	return func(_ context.Context, e *bus.Envelope) error {
+		n, _ := e.Payload.(int)
+		mu.Lock()
+		assert.False(t, in[e.Key], "key %s is in two handlers", e.Key)
+		if in[e.Key] = true; e.Attempt() == 1 {
+			assert.GreaterOrEqual(t, n, last[e.Key+e.Meta.Class])
+			last[e.Key+e.Meta.Class] = n
+		}
+		mu.Unlock()
+		time.Sleep(time.Duration(1+n%3) * time.Millisecond)
+		mu.Lock()
+		defer mu.Unlock()
+		if in[e.Key] = false; n%11 == 0 && e.Attempt() == 1 {
+			return bus.RetryAfter(1500 * time.Microsecond)
+		}
+		return nil
+	}
+}
+
+func TestAShardedStageWithClassesHandlesAKeyOneAtATime(t *testing.T) {
+	for name, c := range map[string]struct {
+		stage bus.StageConfig
+		via   []string
+		moves int
+	}{
+		"blocking":                 {stage: bus.StageConfig{Blocking: true}},
+		"wider than the shards":    {stage: bus.StageConfig{Concurrency: 16}},
+		"before a bottleneck":      {stage: bus.StageConfig{Concurrency: 16, EgressCap: 2}, via: []string{"narrow"}},
+		"while shards come and go": {moves: 40},
+		"all of that":              {stage: bus.StageConfig{Concurrency: 3}, via: []string{"narrow"}, moves: 40},
+	} {
+		onShards(t, name, 4, func(t *testing.T, b *bus.Bus) {
+			newSleeper(t, b, "narrow", bus.StageConfig{Capacity: 2, Concurrency: 1}, 2*time.Millisecond)
+			s := bustest.Stage(t, b, "s", twoClasses(c.stage), inTurn(t))
+			const n = 400
+			for i := range n {
+				e := keyIn(strconv.Itoa(i/6%5), []string{"high", "low"}[i%2], i)
+				e.Slip = bus.Via(c.via...)
+				require.NoError(t, s.Publish(t.Context(), e))
+			}
+			for i := range c.moves {
+				time.Sleep(2300 * time.Microsecond)
+				require.NoError(t, b.Tune(func(c *bus.Config) { c.Shards = 1 + i%5 }))
+			}
+			time.Sleep(time.Minute)
+			require.EqualValues(t, n, bustest.RequireBalanced(t, b).Completed)
+		})
+	}
+}
+
+func TestClassesHaveTheirSharesOfAHotKey(t *testing.T) {
+	onShards(t, "while other keys take the share of the stage", 1, func(t *testing.T, b *bus.Bus) {
+		var mu sync.Mutex
+		hot := map[string]int{}
+		s := bustest.Stage(t, b, "s", twoClasses(bus.StageConfig{Concurrency: 4, Capacity: 4000}), func(_ context.Context, e *bus.Envelope) error {
+			if mu.Lock(); e.Key == "hot" {
+				hot[e.Meta.Class]++
+			}
+			mu.Unlock()
+			time.Sleep(time.Millisecond)
+			return nil
+		})
+		for i := range 1000 {
+			for _, e := range []*bus.Envelope{keyIn("hot", "low", nil), keyIn("hot", "high", nil), keyIn(strconv.Itoa(i), "low", nil)} {
+				require.NoError(t, s.Publish(t.Context(), e))
+			}
+		}
+		time.Sleep(200 * time.Millisecond)
+		mu.Lock()
+		defer mu.Unlock()
+		require.InDelta(t, 180, hot["high"], 5)
+		require.InDelta(t, 20, hot["low"], 5)
+	})
+}
+
+// stuckKey returns a stage with classes in which a handler has the key "k" for a minute, and three of low class wait for that.
+func stuckKey(t *testing.T, b *bus.Bus, c bus.StageConfig) *sleeper {
+	t.Helper()
+	c.Concurrency = 8
+	s := newSleeper(t, b, "s", twoClasses(c), time.Minute)
+	for range 4 {
+		require.NoError(t, s.Publish(t.Context(), keyIn("k", "low", nil)))
+		synctest.Wait()
+	}
+	time.Sleep(time.Second)
+	t.Cleanup(func() { time.Sleep(time.Hour) })
+	return s
+}
+
+func TestWhatWaitsForItsKeyInAStageWithClasses(t *testing.T) {
+	onShards(t, "is counted and holds up no other key", 1, func(t *testing.T, b *bus.Bus) {
+		s := stuckKey(t, b, bus.StageConfig{})
+		require.NoError(t, s.Publish(t.Context(), keyIn("other", "low", nil)))
+		st := s.read()
+		require.Equal(t, []int{3, 2}, []int{st.Depth, st.InFlight})
+		require.Equal(t, time.Second, st.OldestWaiting)
+	})
+	onShards(t, "is evicted", 1, func(t *testing.T, b *bus.Bus) {
+		s := stuckKey(t, b, bus.StageConfig{Capacity: 3, Full: bus.DropOldest})
+		require.NoError(t, s.Publish(t.Context(), keyIn("k", "high", nil)))
+		require.EqualValues(t, 1, s.read().Dropped[reason.Evicted])
+	})
+	onShards(t, "is pushed out", 1, func(t *testing.T, b *bus.Bus) {
+		s := stuckKey(t, b, bus.StageConfig{Shedder: must(shedder.New(shedder.Config{Policy: must(shedder.NewFixed(4))}))})
+		require.NoError(t, s.Publish(t.Context(), keyIn("k", "high", nil)))
+		require.EqualValues(t, 1, s.read().Dropped[reason.PushedOut])
+	})
+	onShards(t, "is a dead letter without a handler", 1, func(t *testing.T, b *bus.Bus) {
+		s := stuckKey(t, b, bus.StageConfig{})
+		require.NoError(t, s.RemoveHandler())
+		require.EqualValues(t, 3, s.read().DeadLettered)
+	})
+}
