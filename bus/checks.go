@@ -11,9 +11,9 @@ func (s *Stage) checkLocked() {
 	c := &m.count
 	depth := s.depthLocked() - m.claimed + s.unstartedLocked()
 	invariant.Check(m.active >= 0 && m.executed >= 0 && m.claimed >= 0 && m.laned >= 0 && m.delayed >= 0 &&
-		m.postponed >= 0 && m.journaled >= 0 && m.excess >= 0,
-		"stage %q: a gauge below zero: active %d, executed %d, claimed %d, laned %d, delayed %d, postponed %d, journaled %d, excess %d",
-		s.name, m.active, m.executed, m.claimed, m.laned, m.delayed, m.postponed, m.journaled, m.excess)
+		m.postponed >= 0 && m.journaled >= 0,
+		"stage %q: a gauge below zero: active %d, executed %d, claimed %d, laned %d, delayed %d, postponed %d, journaled %d",
+		s.name, m.active, m.executed, m.claimed, m.laned, m.delayed, m.postponed, m.journaled)
 	here := int64(c.entered-c.left()) + c.moved
 	invariant.Check(here >= 0 && here >= int64(depth),
 		"stage %q: entered %d, left %d, depth %d: something is counted twice", s.name, c.entered, c.left(), depth)

@@ -146,7 +146,6 @@ func (a *account) returnLocked(n int) {
 func (s *Stage) handInLocked(n int) {
 	n = s.lessOwed(n)
 	s.free.Add(int64(n))
-	s.mu.excess = max(0, s.mu.excess-n)
 }
 
 // payLocked spends one that was granted.

@@ -179,16 +179,3 @@ func (s *Stage) starvedLocked(now int64) {
 	z.mu.Unlock()
 	s.followSizerLocked()
 }
-
-// shrinkByLocked lets up to n places that come back pay for a window that got smaller, and
-// returns how many did. Else each would be the place above capacity again, for as long
-// as hops wait. Not in a ring, whose content does not fall by that, nor in a stage that waits
-// for others, which may be one.
-func (s *Stage) shrinkByLocked(n int) int {
-	if s.mu.desk == nil || len(s.mu.desk.ring) > 0 || s.mu.parked > 0 || s.queuedLocked() == 0 {
-		return 0
-	}
-	paid := min(int64(n), max(0, s.beyond.Load()-s.free.Load()))
-	s.free.Add(paid)
-	return int(paid)
-}

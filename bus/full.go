@@ -361,20 +361,9 @@ func (s *Stage) releaseLocked(n int) {
 			return
 		}
 	}
-	if s.mu.excess > 0 {
-		paid := min(n, s.mu.excess)
-		s.mu.excess -= paid
-		s.free.Add(int64(paid))
-		n -= paid
-		if s.mu.excess > 0 {
-			return // else a hop may have the place above capacity now
-		}
-	}
 	if s.mu.escape {
-		if n -= s.shrinkByLocked(n); n > 0 {
-			s.mu.escape = false
-			n--
-		}
+		s.mu.escape = false
+		n--
 	}
 	s.free.Add(int64(n))
 	s.feedArrivalsLocked()
@@ -402,7 +391,7 @@ func (s *Stage) releaseAsideLocked(n int) {
 func (s *Stage) releaseBesideLocked(n int) {
 	if s.shed != nil && n > 0 {
 		s.boundHopsLocked() // it has risen with the room
-		if s.mu.excess == 0 && s.slack.Load() > 0 {
+		if s.slack.Load() > 0 {
 			s.free.Add(int64(n))
 			n = 0
 			s.feedArrivalsLocked()

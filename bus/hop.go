@@ -170,6 +170,9 @@ func (s *Stage) arriveLocked(from *Stage, by *executor, c *chunk, a, b, reserved
 		entered++
 		s.enqueueLocked(e)
 	}
+	if parked > 0 && m.round.ring != nil {
+		s.feedArrivalsLocked()
+	}
 	if entered > 0 {
 		s.cameLocked(from, EdgeHop, entered)
 		if by != nil {
@@ -253,15 +256,32 @@ func (s *Stage) placeForHopLocked(victims *[]Envelope) bool {
 	return false
 }
 
-// mayEscapeLocked says whether a hop may take the place above capacity. Not
-// while retries that wait exceed that, because each would let one more in; time
-// moves them on. What is parked elsewhere does not count as exceeding it.
+// mayEscapeLocked says whether a hop may take the place above capacity, or above the window of
+// credits. Not while the stage has more than that already, by what is parked or requeued, or because
+// it was made smaller: each place that comes back would let one more in, and none pay for these.
 func (s *Stage) mayEscapeLocked() bool {
 	m := &s.mu
-	if m.escape || m.excess > 0 || (s.whole != nil && s.whole.owed.Load() > 0) || (m.desk != nil && faults.On(faults.CreditRingFull)) || s.windowShutLocked() {
+	if m.escape || (s.whole != nil && s.whole.owed.Load() > 0) || s.shutToHopsLocked() {
 		return false
 	}
-	return m.delayed == m.postponed || s.free.Load()+int64(m.parked) >= 0
+	return s.free.Load() >= s.beyond.Load() || s.inLineLocked()+s.sentLocked()+m.delayed-m.postponed <= 0 // else none may come back
+}
+
+// inLineLocked is how many wait here for nothing but their start.
+func (s *Stage) inLineLocked() int {
+	return s.queuedLocked() + s.heldLocked() + s.mu.due.Len() + s.mu.claimed
+}
+
+// sentLocked is how many places those hold that wait at other stages: hops and copies.
+func (s *Stage) sentLocked() int {
+	if t := s.mu.topic; t != nil {
+		return max(0, s.mu.parked) + max(0, t.lagging)
+	}
+	return max(0, s.mu.parked)
+}
+
+func (s *Stage) shutToHopsLocked() bool {
+	return (s.mu.desk != nil && faults.On(faults.CreditRingFull)) || s.windowShutLocked()
 }
 
 // windowShutLocked says whether a stage with Credit grants none. A part may have none
@@ -311,6 +331,9 @@ func (s *Stage) addParked(to *Stage, n int) {
 func (s *Stage) feedArrivalsLocked() {
 	m := &s.mu
 	for m.arrivals.Len() > 0 && !m.closed && !m.emptied {
+		if s.enterFromRingLocked() {
+			continue
+		}
 		if s.free.Add(-1) < s.slack.Load() {
 			s.free.Add(1)
 			if !s.mayEscapeLocked() {
@@ -332,9 +355,12 @@ func (s *Stage) feedIdleLocked() {
 
 // enterArrivalLocked lets the first parked hop enter; there is a place for it.
 func (s *Stage) enterArrivalLocked() {
-	m := &s.mu
 	var a arrival
-	m.arrivals.Pop(&m.arrPool, &a)
+	s.mu.arrivals.Pop(&s.mu.arrPool, &a)
+	s.admitArrivalLocked(&a)
+}
+
+func (s *Stage) admitArrivalLocked(a *arrival) {
 	kind := EdgeHop
 	if a.env.flags&flagCopy != 0 {
 		kind = EdgeCopy

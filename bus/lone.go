@@ -94,7 +94,7 @@ func (s *Stage) simpleLocked() bool {
 // no other stage waits for room here.
 func (s *Stage) nothingAsideLocked() bool {
 	m := &s.mu
-	return m.back.Len() == 0 && m.due.Len() == 0 && m.arrivals.Len() == 0 && len(m.edges) == 0 && m.excess == 0 && !m.escape &&
+	return m.back.Len() == 0 && m.due.Len() == 0 && m.arrivals.Len() == 0 && len(m.edges) == 0 && !m.escape &&
 		s.upstream.wanting.Load() == 0 && s.blockedOn.Load() == nil
 }
 

@@ -1,7 +1,6 @@
 package bus
 
 import (
-	"math"
 	"slices"
 )
 
@@ -114,6 +113,9 @@ func (s *Stage) inRingLocked(to *Stage) bool { return slices.Contains(s.mu.ring,
 // unjam moves one envelope in the ring of stages that s belongs to, if it does.
 func (s *Stage) unjam() {
 	ring := s.ring()
+	if openRoundabout(ring) {
+		return
+	}
 	for _, at := range ring {
 		if at.moveBubble(ring) {
 			return
@@ -132,9 +134,6 @@ func (s *Stage) moveBubble(ring []*Stage) bool {
 		return false
 	case s.claimableLocked(): // it waits for a permit
 		s.mu.Unlock()
-		return true
-	case s.letInLocked():
-		s.unlockAndStart()
 		return true
 	case !s.mayExceedLocked():
 		s.mu.Unlock()
@@ -157,29 +156,6 @@ func (s *Stage) moveBubble(ring []*Stage) bool {
 		return false
 	}
 	return s.bubbleLocked(p, ring)
-}
-
-// letInLocked lets a parked hop into a stage of a standing ring that would not
-// take it because its capacity was lowered. The content of the ring does not
-// fall while it stands, so s keeps what it has: from now on each place that is
-// given back is there for the next hop. If all that it has is parked, nothing
-// here could ever give one back; then one enters beyond.
-func (s *Stage) letInLocked() bool {
-	m := &s.mu
-	waiting := m.arrivals.Len()
-	if waiting == 0 {
-		return false
-	}
-	m.excess = 0
-	if s.whole != nil { // what the parts have too much is in use here from now on
-		s.free.Add(-int64(s.payLocked(math.MaxInt)))
-	}
-	if m.escape && !s.hasQueueLocked() {
-		m.escape = false
-		s.free.Add(-1)
-	}
-	s.feedArrivalsLocked()
-	return m.arrivals.Len() < waiting
 }
 
 // hasQueueLocked says whether anything waits to be started.

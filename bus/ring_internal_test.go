@@ -310,32 +310,6 @@ func TestRingAtItsBounds(t *testing.T) {
 	}
 }
 
-// TestLetInBesideTheEscapePlace: the place above capacity is taken and nothing
-// that could give it back is in the queue; one hop gets in, and only one.
-func TestLetInBesideTheEscapePlace(t *testing.T) {
-	b, err := New(Config{})
-	require.NoError(t, err)
-	up, err := b.Stage("up", StageConfig{})
-	require.NoError(t, err)
-	s, err := b.Stage("s", StageConfig{Capacity: 1})
-	require.NoError(t, err)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	m := &s.mu
-	for range 3 {
-		slot, _ := m.arrivals.Slot(&m.arrPool)
-		*slot = arrival{from: up, until: forever}
-	}
-	m.parked, m.excess, m.escape = 5, 2, true
-	s.free.Store(-3)
-	require.True(t, s.letInLocked())
-	require.Equal(t, 1, s.queuedLocked())
-	require.Zero(t, m.excess)
-	require.True(t, m.escape)
-	require.EqualValues(t, -4, s.free.Load())
-	require.False(t, s.letInLocked())
-}
-
 // TestExecutorTooManyIsNotStartedAgain: who sends one executor home would not
 // start it again at once, or both would go on for as long as the others are
 // held up.

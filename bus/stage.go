@@ -213,7 +213,7 @@ type stageMu struct {
 	arrivals  queue.FIFO[arrival] // hops that wait for room here
 	arrPool   queue.Pool[arrival]
 	parkTimer int64 // when a timer looks for arrivals that wait too long; 0 is never
-	excess    int   // envelopes above a lowered capacity; places given back go to them first
+	round     roundabout
 	waiters   waitList
 	room      chan struct{} // closed when there is room; nil while nobody waits for that
 	edges     []*edge

@@ -19,8 +19,9 @@ import (
 // marked live can be changed with Stage.Tune while the bus runs.
 type StageConfig struct {
 	// Capacity bounds the stage's depth: what waits, is delayed or parked here.
-	// Default 1024, at most 1<<30. Live. Requeues may exceed it by at most the
-	// concurrency, and arriving hops by one.
+	// Default 1024, at most 1<<30. Live. What comes out of handlers to be retried or
+	// parked may exceed it by the concurrency (by a claim where fast handlers change slips), and arriving hops by
+	// one, on each shard. In a ring that has been full they may by the concurrency, and what is parked comes on top.
 	Capacity int
 	// Concurrency is how many handlers run at once. Default 1, in sharded mode one
 	// a shard; at most 1<<20. In sharded mode one that is set gives the stage as

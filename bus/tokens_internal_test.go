@@ -73,7 +73,6 @@ func checkStageTokens(t *testing.T, s *Stage) {
 	require.EqualValues(t, want, s.upstream.wanting.Load(), "%s: edges that want room", s.name)
 	if depth == 0 {
 		require.False(t, m.escape, "%s: the place above capacity", s.name)
-		require.Zero(t, m.excess, "%s: excess", s.name)
 		require.Zero(t, m.arrivals.Len(), "%s: arrivals", s.name)
 		require.Zero(t, m.waiters.n, "%s: waiters", s.name)
 	}
@@ -298,9 +297,9 @@ func (r *tokenRun) left(st *Stats) string {
 			s := r.b.lookup(v.Name)
 			s.mu.Lock()
 			fmt.Fprintf(&out, "\n%s: in flight %d, depth %d, held %d, due %d, delayed %d, parked %d, arrivals %d, free %d, "+
-				"escape %v, excess %d, waiters %d, active %d, ready lanes %d, slow %v, capacity %d, egress %d, permit queued %v",
+				"escape %v, waiters %d, active %d, ready lanes %d, slow %v, capacity %d, egress %d, permit queued %v",
 				v.Name, v.InFlight, v.Depth, s.heldLocked(), s.mu.due.Len(), s.mu.delayed, s.mu.parked, s.mu.arrivals.Len(), s.free.Load(),
-				s.mu.escape, s.mu.excess, s.mu.waiters.n, s.mu.active, s.mu.ready.n, s.slow.Load(), s.mu.cfg.Capacity,
+				s.mu.escape, s.mu.waiters.n, s.mu.active, s.mu.ready.n, s.slow.Load(), s.mu.cfg.Capacity,
 				s.mu.cfg.egressCap(), s.permits[ofBus].queued)
 			for _, e := range s.mu.edges {
 				fmt.Fprintf(&out, "\n   -> %s: held %d, parked %d, want %v", e.to.name, e.held.Len(), e.parked, e.want.Load())

@@ -109,8 +109,7 @@ func (s *Stage) changeCapacityLocked(grow int) {
 	for _, l := range m.lanes {
 		l.revokeLocked() // what nobody uses is not above the new capacity
 	}
-	free := s.free.Add(int64(grow)) - int64(grow)
-	m.excess += max(0, -grow-max(0, int(free)))
+	s.free.Add(int64(grow))
 	for v := (Envelope{}); faults.On(faults.ShrinkDrops) && s.free.Load() < 0 && s.evictLocked(&v); {
 		s.free.Add(1)
 	}

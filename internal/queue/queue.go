@@ -318,6 +318,26 @@ func (q *FIFO[T]) RemoveLast(p *Pool[T], dst *T, f func(*T) bool) bool {
 	if at < 0 {
 		return false
 	}
+	q.removeAt(p, dst, found, before, at)
+	return true
+}
+
+// RemoveFirst is RemoveLast for the first such value.
+func (q *FIFO[T]) RemoveFirst(p *Pool[T], dst *T, f func(*T) bool) bool {
+	var prev *Chunk[T]
+	for c := q.head; c != nil; prev, c = c, c.next {
+		for i := c.Rd; i < c.N; i++ {
+			if f(&c.Items[i]) {
+				q.removeAt(p, dst, c, prev, i)
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// removeAt moves found.Items[at] to dst; found follows before, or is the first.
+func (q *FIFO[T]) removeAt(p *Pool[T], dst *T, found, before *Chunk[T], at int) {
 	*dst = found.Items[at]
 	copy(found.Items[at:], found.Items[at+1:found.N])
 	found.N--
@@ -328,7 +348,6 @@ func (q *FIFO[T]) RemoveLast(p *Pool[T], dst *T, f func(*T) bool) bool {
 		q.unlink(found, before)
 		p.Put(found)
 	}
-	return true
 }
 
 // unlink takes c, which follows prev or is the first, out of the list.

@@ -274,7 +274,7 @@ func TestEmptiedQueuesKeepNothingAlive(t *testing.T) {
 	}
 }
 
-func TestRemoveLast(t *testing.T) {
+func TestRemoveFirstAndLast(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(1, 2))
 	for range 200 {
 		p := queue.NewPool[int](queue.NewShared[int]())
@@ -294,14 +294,17 @@ func TestRemoveLast(t *testing.T) {
 		for len(want) > 0 {
 			mod := 1 + rnd.IntN(3)
 			match := func(v *int) bool { return *v%mod == 0 }
-			at := -1
+			at, last, remove := -1, rnd.IntN(2) == 0, q.RemoveFirst
+			if last {
+				remove = q.RemoveLast
+			}
 			for i := range want {
-				if match(&want[i]) {
+				if match(&want[i]) && (last || at < 0) {
 					at = i
 				}
 			}
 			var got int
-			ok := q.RemoveLast(&p, &got, match)
+			ok := remove(&p, &got, match)
 			if ok != (at >= 0) {
 				t.Fatalf("mod %d of %v: found %v", mod, want, ok)
 			}

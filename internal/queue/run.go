@@ -8,7 +8,7 @@ type run[T any] struct {
 	behind int // its values in the chunks after the first
 }
 
-// PrependRun is Prepend for values that MoveRun may take out again. RemoveLast must
+// PrependRun is Prepend for values that MoveRun may take out again. RemoveFirst and RemoveLast must
 // not be used on q while they are there.
 func (q *FIFO[T]) PrependRun(other *FIFO[T]) {
 	if h, t := other.head, other.tail; h != t {

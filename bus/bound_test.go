@@ -1,0 +1,121 @@
+package bus_test
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+)
+
+// mostHeld is the most that s has in its queue and its handlers during a second.
+func mostHeld(s *bus.Stage) (most int) {
+	var st bus.StageStats
+	for range 100 {
+		time.Sleep(10 * time.Millisecond)
+		synctest.Wait()
+		s.ReadStats(&st)
+		most = max(most, st.Depth+st.InFlight)
+	}
+	return most
+}
+
+// ackAll is a consumer of s until the bus ends.
+func ackAll(s *bus.Stage) {
+	for {
+		l, err := s.Receive(context.Background())
+		if err != nil || l.Ack() != nil {
+			return
+		}
+	}
+}
+
+func TestAStageBetweenAFloodAndABottleneckKeepsItsCapacity(t *testing.T) {
+	const capacity, handlers = 16, 4
+	for name, c := range map[string]bus.StageConfig{
+		"plain":             {},
+		"by key":            {Order: bus.ByKey},
+		"classes":           {Classes: highAndLow(5)},
+		"reject":            {Full: bus.Reject},
+		"drop oldest":       {Full: bus.DropOldest},
+		"credit":            {Full: bus.Credit},
+		"a window":          {Full: bus.Credit, Capacity: 1000, Credit: bus.CreditConfig{Window: capacity}},
+		"a high egress cap": {EgressCap: 1000},
+		"pull":              {Pull: true, MaxOutstanding: handlers},
+		"topic":             {Delivery: bus.PubSub},
+	} {
+		for _, shards := range []int{0, 4} {
+			onShards(t, fmt.Sprint(name, ", shards ", shards), shards, func(t *testing.T, b *bus.Bus) {
+				first := newSleeper(t, b, "first", bus.StageConfig{Capacity: 16, Blocking: true, Concurrency: 1}, 200*time.Microsecond)
+				last := newSleeper(t, b, "last", bus.StageConfig{Capacity: 2, Blocking: true, Concurrency: 1}, 2*time.Millisecond)
+				c.Capacity = max(c.Capacity, capacity)
+				via, most := []string{"middle", "last"}, capacity+handlers+max(1, shards)
+				var middle *bus.Stage
+				switch {
+				case c.Pull:
+					middle = bustest.Stage(t, b, "middle", c, nil)
+					go ackAll(middle)
+				case c.Delivery == bus.PubSub:
+					middle, via, most = bustest.Stage(t, b, "middle", c, nil), via[:1], most+capacity // a claim, and the subscriber's
+					require.NoError(t, middle.SubscribeStage(last.Stage, bus.LagWait))
+				default:
+					c.Concurrency = handlers
+					middle = newSleeper(t, b, "middle", c, 50*time.Microsecond).Stage
+				}
+				saturate(first.Publish, 50, via...)
+				assert.LessOrEqual(t, mostHeld(middle), most)
+				assert.InDelta(t, 1, last.busy(2*time.Millisecond), 0.02)
+			})
+		}
+	}
+}
+
+func TestAFloodedRingStaysBoundedAndBusy(t *testing.T) {
+	const capacity, handlers = 16, 8
+	for _, ring := range [][]string{{"a"}, {"a", "b"}, {"a", "b", "c"}} {
+		for _, shards := range []int{0, 4} {
+			for _, laps := range []int{2, 10} {
+				onShards(t, fmt.Sprint(ring, ", laps ", laps, ", shards ", shards), shards, func(t *testing.T, b *bus.Bus) {
+					first := newSleeper(t, b, "first", bus.StageConfig{Capacity: 16, Blocking: true, Concurrency: handlers, HopTimeout: time.Minute}, time.Millisecond)
+					var stages []*sleeper
+					for i, name := range ring {
+						c := bus.StageConfig{Capacity: capacity, Concurrency: handlers, Blocking: true, HopTimeout: time.Minute}
+						stages = append(stages, newSleeper(t, b, name, c, 10*time.Millisecond-time.Duration(i)*130*time.Microsecond))
+					}
+					saturate(first.Publish, 0, slices.Repeat(ring, laps)...)
+					assert.Greater(t, stages[0].busy(10*time.Millisecond), 0.85*handlers)
+					for _, s := range stages { // each shard parks up to its egress cap
+						assert.LessOrEqual(t, mostHeld(s.Stage), capacity+(3+max(1, shards))*handlers)
+					}
+				})
+			}
+		}
+	}
+}
+
+func TestBothWaysIntoAFloodedRingGetOn(t *testing.T) {
+	for _, shards := range []int{0, 4} {
+		for _, slowest := range []string{"a", "b", "c"} {
+			onShards(t, fmt.Sprint(slowest, " is slow, shards ", shards), shards, func(t *testing.T, b *bus.Bus) {
+				c := bus.StageConfig{Capacity: 8, Concurrency: 4, Blocking: true, HopTimeout: time.Minute}
+				for _, name := range []string{"a", "b", "c"} {
+					newSleeper(t, b, name, c, time.Millisecond+map[string]time.Duration{slowest: 9 * time.Millisecond}[name])
+				}
+				one, other := newSleeper(t, b, "one", c, time.Millisecond), newSleeper(t, b, "other", c, time.Millisecond)
+				saturate(one.Publish, 0, slices.Repeat([]string{"a", "b", "c"}, 3)...)
+				time.Sleep(time.Second)
+				saturate(other.Publish, 0, slices.Repeat([]string{"b", "c", "a"}, 3)...)
+				for _, way := range []*sleeper{one, other} {
+					assert.Greater(t, way.busy(10*time.Millisecond)*3/4, 0.1, "its share of the slowest stage")
+				}
+			})
+		}
+	}
+}

@@ -1,0 +1,81 @@
+package bus
+
+import (
+	"math"
+	"slices"
+)
+
+// roundabout is what a stage knows of a ring that has stood still with it. Hops from the stages of that
+// ring enter without a free place, one for each handler: the ring has no more for that, and all its handlers
+// get on. After a standstill they also pass the hops from outside for a while, so that the ring gets emptier.
+type roundabout struct {
+	ring []*Stage
+	left int // for how many hops more they pass
+	// level is up to which they fill a queue that was above its bound at a standstill, because the bound was
+	// lowered. What a ring has does not fall by standing. It follows the queue down.
+	level int
+}
+
+// roundaboutHops is how long that while is.
+const roundaboutHops = 32
+
+// openRoundabout does so in all stages of the ring, and reports whether a hop has got in.
+func openRoundabout(ring []*Stage) (moved bool) {
+	for _, s := range ring {
+		s.mu.Lock()
+		s.joinRoundaboutLocked(ring)
+		s.mu.Unlock()
+	}
+	for _, s := range ring {
+		s.mu.Lock()
+		waiting := s.mu.arrivals.Len()
+		if s.feedArrivalsLocked(); s.mu.arrivals.Len() == waiting {
+			s.mu.Unlock() // else it would look for the ring again
+			continue
+		}
+		moved = true
+		s.unlockAndStart()
+	}
+	return moved
+}
+
+func (s *Stage) joinRoundaboutLocked(ring []*Stage) {
+	m := &s.mu
+	if s.whole != nil && m.arrivals.Len() > 0 { // what the parts have too much is in use here from now on
+		s.free.Add(-int64(s.payLocked(math.MaxInt)))
+	}
+	m.round.ring, m.round.left = ring, roundaboutHops
+	if has := s.inLineLocked() - m.due.Len(); has > s.ringLevelLocked() {
+		m.round.level = has + s.ownWorkersLocked()
+	}
+}
+
+// brings says whether a comes from the ring. All parts of a stage count alike: a key may have
+// left one, and then another.
+func (r *roundabout) brings(a *arrival) bool {
+	return slices.ContainsFunc(r.ring, func(o *Stage) bool { return o.index == a.from.index })
+}
+
+// ringLevelLocked is up to which length hops from the ring fill the queue.
+func (s *Stage) ringLevelLocked() int {
+	return max(s.mu.round.level, max(0, s.capacityNow()-int(s.slack.Load()))+s.ownWorkersLocked())
+}
+
+// ownWorkersLocked is workersLocked, or a part's share of them.
+func (s *Stage) ownWorkersLocked() int { return s.shareOfLocked(s.workersLocked()) }
+
+// enterFromRingLocked lets the first parked hop enter that comes from the ring, if it may.
+func (s *Stage) enterFromRingLocked() (entered bool) {
+	m, r := &s.mu, &s.mu.round
+	if r.ring == nil || (r.left == 0 && !r.brings(m.arrivals.Front())) || s.shutToHopsLocked() {
+		return false
+	}
+	var first arrival
+	if s.inLineLocked()+m.delayed-m.postponed >= s.ringLevelLocked() || !m.arrivals.RemoveFirst(&m.arrPool, &first, r.brings) {
+		return false
+	}
+	r.left, r.level = max(0, r.left-1), min(r.level, s.inLineLocked()+2*s.ownWorkersLocked())
+	s.free.Add(-1)
+	s.admitArrivalLocked(&first)
+	return true
+}
