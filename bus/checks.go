@@ -48,6 +48,7 @@ func (k *keyed) check(stage string) {
 		}
 		for _, side := range k.slots[i].held {
 			n += side.Len()
+			invariant.Check((side.at > 0) == (side.Len() > 0), "stage %q: a side list of %d has place %d", stage, side.Len(), side.at)
 			if side.delayed {
 				aside += side.Len()
 			}

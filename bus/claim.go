@@ -474,6 +474,7 @@ func (s *Stage) takeBackFrom(ex *executor) (j job, ok bool) {
 	}
 	j.c = s.mu.pool.Get()
 	j.c.Append(ex.c, settled, finished)
+	clear(ex.c.Items[settled:finished]) // the handler may never return
 	j.resv, ex.resv = ex.resv, reservations{}
 	j.done = make(chan struct{})
 	if keep {

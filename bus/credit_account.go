@@ -4,6 +4,7 @@ import (
 	"context"
 	"sync/atomic"
 	"time"
+	"weak"
 
 	"github.com/sedabus/seda/credit"
 	faults "github.com/sedabus/seda/internal/fault"
@@ -191,9 +192,20 @@ func (a *account) closeLocked() {
 	}
 }
 
-// forget notes that the account's producer was collected, see lane.forget.
-func (a *account) forget() {
-	a.orphan.Store(true)
+// forgetProducer notes that the producer of an account was collected. It runs on the
+// collector's goroutine and so does no more than that: what was published is
+// listed, and the lease is called back when somebody needs it. The pointer is weak because
+// a handler may have the producer: neither it nor the bus would ever be collected.
+func forgetProducer(of weak.Pointer[account]) {
+	a := of.Value()
+	switch {
+	case a == nil:
+		return
+	case a.lane != nil:
+		a.lane.orphan.Store(true)
+	default:
+		a.orphan.Store(true)
+	}
 	a.stage.mu.orphans.Store(true)
 }
 

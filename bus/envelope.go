@@ -47,7 +47,8 @@ type Meta struct {
 type Envelope struct {
 	// Payload is the work. A pointer costs nothing; another value is boxed once.
 	Payload any
-	// Key orders envelopes in a stage with Order ByKey.
+	// Key orders envelopes in a stage with Order ByKey. In sharded mode the statistics keep up to 16 keys
+	// a stage and shard: clone one that is cut from a large string.
 	Key string
 	// Headers travel along. The bus never changes the elements.
 	Headers []Header

@@ -101,8 +101,8 @@ func (s *Stage) evictLocked(victim *Envelope) bool {
 	if v.count != nil {
 		*v.count--
 	}
-	if v.late {
-		m.keyed.aside--
+	if v.side != nil {
+		m.keyed.evicted(v.side)
 	}
 	s.endLocked(victim, Dropped, reason.Evicted)
 	return true
@@ -112,8 +112,8 @@ func (s *Stage) evictLocked(victim *Envelope) bool {
 type evictable struct {
 	q     *fifo // at its front; nil is none
 	class int
-	count *int // that includes it, or nil
-	late  bool // it follows a retry of its key
+	count *int       // that includes it, or nil
+	side  *followers // whose list q is, or nil
 }
 
 // evictableLocked finds the oldest envelope of the lowest class.
@@ -138,8 +138,7 @@ func (s *Stage) evictableLocked() evictable {
 	}
 	switch {
 	case m.keyed != nil:
-		q, late := m.keyed.oldest()
-		return evictable{q: q, count: &m.keyed.n, late: late}
+		return m.keyed.oldest()
 	case m.back.Len() > 0:
 		return evictable{q: &m.back}
 	case m.q.Len() > 0:

@@ -205,7 +205,7 @@ func (s *Stage) retireLocked(ex *executor) {
 	if ex.away != nil {
 		s.mu.thieves--
 	}
-	ex.handler, ex.guest = nil, 0
+	ex.handler, ex.guest, ex.key = nil, 0, ""
 	if n := len(s.mu.idle); (n == 0 || n < min(idleExecutors, s.widthLocked())) && ex.canceled.Load() == 0 {
 		s.mu.idle = append(s.mu.idle, ex)
 	} else {

@@ -481,6 +481,7 @@ func (g *group) mark(s *Stage, mask members) {
 func (g *group) finish(mask members) {
 	s := g.stage
 	n := mask.count()
+	defer g.forget(mask)
 	var t tally
 	var out *chunk // those that need more than to be counted
 	if !g.anyFailed.Load() {
@@ -517,6 +518,18 @@ func (g *group) finish(mask members) {
 	s.mu.count.take(&t)
 	s.unlockAndStart()
 	s.bus.settled()
+}
+
+// forget lets go of publishes that have ended: others of the group may take hours.
+func (g *group) forget(mask members) {
+	if g.c == nil || mask.count() == g.c.Size() {
+		return
+	}
+	for mask != (members{}) {
+		var i int
+		i, mask = mask.cut()
+		g.c.Items[g.c.Rd+i] = Envelope{}
+	}
 }
 
 // failures returns how the copies of envelope i ended, if any did not complete.

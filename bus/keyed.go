@@ -9,6 +9,7 @@ import (
 	faults "github.com/sedabus/seda/internal/fault"
 	"github.com/sedabus/seda/internal/invariant"
 	"github.com/sedabus/seda/internal/queue"
+	"github.com/sedabus/seda/internal/shrink"
 )
 
 // keyed is the queue of an ordered stage, guarded by Stage.mu. Keys are spread
@@ -24,6 +25,7 @@ type keyed struct {
 	seed   maphash.Seed
 	marked bool // envelopes may have marks; in sharded mode the field has another use
 	ready  slotList
+	sides  sideLists
 	n      int  // envelopes in all slots and side lists
 	aside  int  // of them: follow a retry that waits for its time, while other keys pass
 	stuck  bool // a slot that has something was not offered again: its next stage had no room
@@ -53,17 +55,10 @@ const (
 type keySlot struct {
 	q     fifo
 	held  map[string]*followers // keys that are being handled or retried
+	peak  shrink.Peak           // of held
 	busy  bool                  // owned by an executor
 	ready bool                  // in the ready list
 	next  *keySlot
-}
-
-// followers are the envelopes of a key that is held, in a side list.
-type followers struct {
-	fifo
-	delayed bool     // it is held by a retry that waits for its time
-	stuck   bool     // or, with delayed, by a handler that does not return
-	guest   *passage // or by a handler on another shard
 }
 
 // slotList is a FIFO of slots that may have something to start.
@@ -161,9 +156,7 @@ func (k *keyed) place(p *queue.Pool[Envelope], slot *keySlot) *Envelope {
 func (k *keyed) pushAll(p *queue.Pool[Envelope], q *fifo) {
 	if len(k.slots) == 1 {
 		k.n += q.Len()
-		for q.Len() > 0 {
-			k.slots[0].q.Append(p, q.TakeHead()) // small chunks become one
-		}
+		k.slots[0].q.AppendDensely(p, q)
 		k.offer(&k.slots[0])
 		return
 	}
@@ -304,6 +297,7 @@ func (k *keyed) claimOne(s *Stage, ex *executor, slot *keySlot, force bool) bool
 			if n := slot.q.MoveRun(p, &side.fifo); side.delayed {
 				k.aside += n
 			}
+			k.sides.fix(side)
 			continue
 		}
 		if s.allowedLocked(ex, slot.q.Head(), 1, force) == 0 {
@@ -375,8 +369,9 @@ func (slot *keySlot) holdWith(key string, side *followers) {
 // release lets key's followers go on, before what came later.
 func (k *keyed) release(slot *keySlot, key string) {
 	side := slot.held[key]
-	delete(slot.held, key)
+	shrink.Delete(&slot.held, key, &slot.peak)
 	if side != nil {
+		k.sides.remove(side)
 		if side.delayed {
 			k.aside -= side.Len()
 		}
@@ -448,23 +443,6 @@ func (k *keyed) stick(side *followers) {
 	}
 }
 
-// oldest returns the queue with the oldest envelope that was never started, or nil, and
-// whether that follows a retry.
-func (k *keyed) oldest() (from *fifo, late bool) {
-	consider := func(q *fifo, delayed bool) {
-		if e := q.Front(); e != nil && e.flags&flagRequeued == 0 && (from == nil || e.before(from.Front())) {
-			from, late = q, delayed
-		}
-	}
-	for i := range k.slots {
-		consider(&k.slots[i].q, false)
-		for _, side := range k.slots[i].held {
-			consider(&side.fifo, side.delayed)
-		}
-	}
-	return from, late
-}
-
 // before says whether e entered before o: the clock is coarse, so that ids
 // decide between those of one tick.
 func (e *Envelope) before(o *Envelope) bool {
@@ -476,6 +454,7 @@ func (k *keyed) drain(p *queue.Pool[Envelope], f func(*Envelope)) {
 	for i := range k.slots {
 		slot := &k.slots[i]
 		for _, side := range slot.held {
+			k.sides.remove(side)
 			drainFIFO(&side.fifo, p, f)
 		}
 		drainFIFO(&slot.q, p, f)

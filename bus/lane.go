@@ -54,46 +54,6 @@ const (
 
 func laneMark(n, lim int) uint32 { return uint32(lim)<<laneLimShift | uint32(n) }
 
-// laneList is a FIFO of lanes that have something to claim.
-type laneList struct {
-	head, tail *lane
-	n          int
-}
-
-func (l *laneList) push(x *lane) {
-	x.next, x.listed = nil, true
-	if l.tail == nil {
-		l.head = x
-	} else {
-		l.tail.next = x
-	}
-	l.tail = x
-	l.n++
-}
-
-// lead moves x, the last, to the front.
-func (l *laneList) lead(x *lane) {
-	if l.head == x {
-		return
-	}
-	last := l.head
-	for last.next != x {
-		last = last.next
-	}
-	last.next, l.tail = nil, last
-	x.next, l.head = l.head, x
-}
-
-func (l *laneList) pop() *lane {
-	x := l.head
-	if l.head = x.next; l.head == nil {
-		l.tail = nil
-	}
-	x.next, x.listed = nil, false
-	l.n--
-	return x
-}
-
 // newLane returns a lane into s, or nil where a stage has none: nothing may be
 // evicted there, nor classes wait for credits.
 func (s *Stage) newLane() *lane {
@@ -141,6 +101,7 @@ func (l *lane) put(ctx context.Context, e *Envelope) error {
 			}
 			return nil
 		}
+		*slot = Envelope{} // the place was called back, and who gets the chunk next expects it empty
 	}
 }
 
@@ -386,9 +347,7 @@ func (s *Stage) poolLanesLocked(l *lane) {
 	m := &s.mu
 	for left := m.ready.n; ; left-- {
 		m.laned -= l.full.Len()
-		for l.full.Len() > 0 {
-			m.back.Append(&m.pool, l.full.TakeHead())
-		}
+		m.back.AppendDensely(&m.pool, &l.full)
 		l.relistLocked()
 		if next := m.ready.head; left == 0 || m.back.Len() > queue.Len/2 || next.full.Len()+next.unreadLocked() >= scattered {
 			return
@@ -466,7 +425,7 @@ func (l *lane) spillLocked() {
 	case m.classes != nil:
 		m.classes.pushAll(&m.pool, &l.full)
 	default:
-		m.q.AppendAll(&l.full)
+		m.q.AppendDensely(&m.pool, &l.full)
 	}
 }
 
@@ -547,19 +506,12 @@ func (l *lane) closeLocked() {
 	s := l.stage
 	l.sealLocked()
 	l.spillLocked()
+	s.mu.ready.remove(l)
 	l.off = true
 	l.acct.closeLocked()
 	if i := slices.Index(s.mu.lanes, l); i >= 0 {
 		s.mu.lanes = slices.Delete(s.mu.lanes, i, i+1)
 	}
-}
-
-// forget notes that the lane's producer was collected. It runs on the
-// collector's goroutine and so does no more than that: what was published is
-// listed, and the lease is called back when somebody needs it.
-func (l *lane) forget() {
-	l.orphan.Store(true)
-	l.stage.mu.orphans.Store(true)
 }
 
 // reapLanesLocked closes the lanes of producers that were collected.

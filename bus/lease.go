@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/sedabus/seda/internal/shrink"
 	"github.com/sedabus/seda/internal/timer"
 	"github.com/sedabus/seda/reason"
 )
@@ -148,7 +149,7 @@ func (s *Stage) settleLeaseLocked(l *Lease, e Envelope, err error, o outcome) bo
 	}
 	now := s.bus.clock.Touch()
 	s.bus.timers.remove(l.expires)
-	delete(m.pull.out, l.given.id)
+	shrink.Delete(&m.pull.out, l.given.id, &m.pull.peak)
 	s.heldLessLocked()
 	m.svc.Add(now-l.start, 1)
 	m.pace.add(time.Duration(now-l.start), now)

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	faults "github.com/sedabus/seda/internal/fault"
+	"github.com/sedabus/seda/internal/shrink"
+	"github.com/sedabus/seda/internal/timer"
 	"github.com/sedabus/seda/reason"
 )
 
@@ -135,10 +137,11 @@ type Letters struct {
 		n       int
 		bytes   int64
 		byID    map[uint64]*storedLetter
+		peak    shrink.Peak // of byID
 		added   uint64
 		evicted uint64
 		purged  uint64
-		aging   bool
+		aging   *timer.Item[task] // that looks at the oldest; nil is none
 	}
 }
 
@@ -187,9 +190,8 @@ func (ls *Letters) trimLocked(now int64) {
 		ls.removeLocked(first)
 		ls.mu.evicted++
 	}
-	if b.MaxAge > 0 && ls.mu.n > 0 && !ls.mu.aging {
-		ls.mu.aging = true
-		ls.bus.timers.push(ls.firstLocked().at+int64(b.MaxAge), (*letterAging)(ls))
+	if b.MaxAge > 0 && ls.mu.n > 0 && ls.mu.aging == nil {
+		ls.mu.aging = ls.bus.timers.push(ls.firstLocked().at+int64(b.MaxAge), (*letterAging)(ls))
 	}
 }
 
@@ -200,7 +202,13 @@ func (a *letterAging) fire(now int64) {
 	ls := (*Letters)(a)
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
-	ls.mu.aging = false
+	ls.retrimLocked(now)
+}
+
+// retrimLocked is trimLocked that sets the timer anew.
+func (ls *Letters) retrimLocked(now int64) {
+	ls.bus.timers.remove(ls.mu.aging)
+	ls.mu.aging = nil
 	ls.trimLocked(now)
 }
 
@@ -215,7 +223,7 @@ func (ls *Letters) firstLocked() *storedLetter {
 func (ls *Letters) removeLocked(st *storedLetter) {
 	st.gone = true
 	st.Envelope = Envelope{}
-	delete(ls.mu.byID, st.ID)
+	shrink.Delete(&ls.mu.byID, st.ID, &ls.mu.peak)
 	ls.mu.n--
 	ls.mu.bytes -= st.size
 	ls.compactLocked()
@@ -372,5 +380,5 @@ func (ls *Letters) setBounds(b LetterBounds) {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
 	ls.mu.bounds = b
-	ls.trimLocked(ls.bus.clock.Now())
+	ls.retrimLocked(ls.bus.clock.Now())
 }

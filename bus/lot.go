@@ -60,8 +60,8 @@ type stop struct {
 
 // lotTally is how many envelopes of a class have come.
 type lotTally struct {
-	meta *Meta // of one of them: each stage has its own classes
-	n    int
+	class string // by name: each stage has its own classes
+	n     int
 }
 
 const (
@@ -146,12 +146,13 @@ func (a *allowance) take(e *Envelope) bool {
 	if e.Meta != nil && e.Meta.Sender != "" {
 		return false
 	}
+	class := e.Meta.class()
 	for i := range a.came {
 		t := &a.came[i]
 		if t.n == 0 {
-			t.meta = e.Meta
+			t.class = class
 		}
-		if t.meta == e.Meta || t.meta.class() == e.Meta.class() {
+		if t.class == class {
 			t.n++
 			a.left--
 			return true
@@ -164,7 +165,7 @@ func (a *allowance) take(e *Envelope) bool {
 // giveBack takes e out of it again, which was refused for another reason.
 func (a *allowance) giveBack(e *Envelope) {
 	for i := range a.came {
-		if t := &a.came[i]; t.n > 0 && t.meta.class() == e.Meta.class() {
+		if t := &a.came[i]; t.n > 0 && t.class == e.Meta.class() {
 			t.n--
 			a.left++
 			return
@@ -248,7 +249,7 @@ func (a *allowance) tellCame(now int64) {
 			st := a.stops[j].stage
 			r := shedder.Request{Now: time.Duration(now)}
 			if cl := st.mu.classes; cl != nil { // immutable, but for what it holds
-				r.Class, r.Classes = cl.indexOf(t.meta.class()), len(cl.classes)
+				r.Class, r.Classes = cl.indexOf(t.class), len(cl.classes)
 				r.Share = float64(cl.classes[r.Class].MinShare) / wholeOne
 			}
 			st.shed.Came(&r, t.n)

@@ -3,6 +3,7 @@ package bus
 import (
 	"context"
 	"runtime"
+	"weak"
 
 	"github.com/sedabus/seda/reason"
 )
@@ -37,11 +38,10 @@ func (s *Stage) Producer() *Producer {
 	p := &Producer{stage: s, lane: s.newLane()}
 	if p.lane != nil {
 		p.acct = &p.lane.acct
-		runtime.AddCleanup(p, (*lane).forget, p.lane)
 	} else {
 		p.acct = newAccount(s)
-		runtime.AddCleanup(p, (*account).forget, p.acct)
 	}
+	runtime.AddCleanup(p, forgetProducer, weak.Make(p.acct))
 	if cl := s.mu.classes; cl != nil { // immutable, but for what it holds
 		p.acct.class = len(cl.classes) - 1
 	}

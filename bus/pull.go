@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 
 	faults "github.com/sedabus/seda/internal/fault"
+	"github.com/sedabus/seda/internal/shrink"
 	"github.com/sedabus/seda/reason"
 )
 
@@ -13,6 +14,7 @@ import (
 type pullState struct {
 	claimer *executor // makes the claims; never runs
 	out     map[uint64]*Lease
+	peak    shrink.Peak // of out
 	waiting receiverList
 	last    int64 // when a consumer came last
 	run     int   // how many have in a row, soon after each other, since the watchdog's last look

@@ -318,6 +318,7 @@ func (s *Stage) pushFrontLocked(c *chunk, i int) {
 		q := &slot.q
 		if side := slot.held[m.keyed.orderKey(key)]; side != nil {
 			q = &side.fifo // it comes before those that follow the one in the handler
+			defer m.keyed.sides.fix(side)
 			if side.delayed {
 				m.keyed.aside++
 			}

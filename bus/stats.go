@@ -379,9 +379,9 @@ func (s *Stage) oldestLocked() (first int64) {
 	if m.keyed != nil {
 		for i := range m.keyed.slots {
 			look(&m.keyed.slots[i].q)
-			for _, side := range m.keyed.slots[i].held {
-				look(&side.fifo)
-			}
+		}
+		if len(m.keyed.sides) > 0 {
+			look(&m.keyed.sides[0].fifo)
 		}
 	}
 	return first

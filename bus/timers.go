@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/sedabus/seda/internal/clock"
+	"github.com/sedabus/seda/internal/shrink"
 	"github.com/sedabus/seda/internal/timer"
 )
 
@@ -140,13 +141,13 @@ func (ts *timers) each(f func(when int64, t task) bool) {
 func (ts *timers) takeDelayed(s *Stage, id uint64) *delayedEnvelope {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
-	if ts.mu.byID == nil {
-		ts.mu.byID = delayedIndex{}
+	if ts.mu.byID.items == nil {
+		ts.mu.byID.items = map[uint64]*timer.Item[task]{}
 		for it := range ts.mu.heap.All {
 			ts.mu.byID.add(it)
 		}
 	}
-	it := ts.mu.byID[id]
+	it := ts.mu.byID.items[id]
 	if it == nil {
 		return nil
 	}
@@ -159,20 +160,21 @@ func (ts *timers) takeDelayed(s *Stage, id uint64) *delayedEnvelope {
 	return d
 }
 
-// delayedIndex finds the delayed envelopes among the tasks by id. It is nil until
+// delayedIndex finds the delayed envelopes among the tasks by id. Its map is nil until
 // somebody cancels one, so that retries do not pay for it in a bus where nobody does.
-type delayedIndex map[uint64]*timer.Item[task]
+type delayedIndex struct {
+	items map[uint64]*timer.Item[task]
+	peak  shrink.Peak
+}
 
 func (x *delayedIndex) add(it *timer.Item[task]) {
-	if d, ok := it.Value.(*delayedEnvelope); ok && *x != nil {
-		(*x)[d.env.id] = it
+	if d, ok := it.Value.(*delayedEnvelope); ok && x.items != nil {
+		x.items[d.env.id] = it
 	}
 }
 
 func (x *delayedIndex) forget(t task) {
-	if d, ok := t.(*delayedEnvelope); ok && *x != nil {
-		if delete(*x, d.env.id); len(*x) == 0 {
-			*x = nil // a map does not shrink
-		}
+	if d, ok := t.(*delayedEnvelope); ok && x.items != nil {
+		shrink.Delete(&x.items, d.env.id, &x.peak)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"runtime"
+	"weak"
 
 	faults "github.com/sedabus/seda/internal/fault"
 	"github.com/sedabus/seda/reason"
@@ -34,15 +35,17 @@ func (g *Gate) Producer(c AccountConfig) (*Producer, error) {
 	g.mu.surplus = true // the exclusive ones of the others may be fewer
 	g.pumpLocked()
 	p := &Producer{m: b}
-	runtime.AddCleanup(p, (*member).forget, b)
+	runtime.AddCleanup(p, forget, weak.Make(b))
 	return p, nil
 }
 
 // forget notes that the producer was collected. It runs on the collector's
-// goroutine and so does no more than that.
-func (b *member) forget() {
-	b.orphan.Store(true)
-	b.gate.orphans.Store(true)
+// goroutine and so does no more than that. The pointer is weak because the gate's clock may lead to the producer.
+func forget(of weak.Pointer[member]) {
+	if b := of.Value(); b != nil {
+		b.orphan.Store(true)
+		b.gate.orphans.Store(true)
+	}
 }
 
 // Acquire returns nil once n more credits are in hand, all or none. It waits for

@@ -150,6 +150,13 @@ func (q *FIFO[T]) AppendAll(other *FIFO[T]) {
 	*other = FIFO[T]{}
 }
 
+// AppendDensely is AppendAll in which small chunks become one.
+func (q *FIFO[T]) AppendDensely(p *Pool[T], other *FIFO[T]) {
+	for other.n > 0 {
+		q.Append(p, other.TakeHead())
+	}
+}
+
 // PushRange copies src.Items[a:b] behind the last value.
 func (q *FIFO[T]) PushRange(p *Pool[T], src *Chunk[T], a, b int) {
 	q.n += b - a

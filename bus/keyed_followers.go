@@ -1,0 +1,90 @@
+package bus
+
+import "container/heap"
+
+// followers are the envelopes of a key that is held, in a side list.
+type followers struct {
+	fifo
+	delayed bool     // it is held by a retry that waits for its time
+	stuck   bool     // or, with delayed, by a handler that does not return
+	at      int32    // its place in the sideLists, from 1; 0 is none
+	guest   *passage // or by a handler on another shard
+}
+
+// sideLists are those that are not empty, as a heap by their first envelopes. In an outage a retry
+// may hold every key, and each publish to a stage with DropOldest asks for the oldest.
+type sideLists []*followers
+
+// fix is called when f may have another first envelope, or none.
+func (l *sideLists) fix(f *followers) {
+	switch {
+	case f.Len() == 0:
+		l.remove(f)
+	case f.at == 0:
+		heap.Push(l, f)
+	default:
+		heap.Fix(l, int(f.at-1))
+	}
+}
+
+func (l *sideLists) remove(f *followers) {
+	if f.at > 0 {
+		heap.Remove(l, int(f.at-1))
+	}
+}
+
+func (l *sideLists) Len() int           { return len(*l) }
+func (l *sideLists) Less(i, j int) bool { return (*l)[i].Front().before((*l)[j].Front()) }
+
+func (l *sideLists) Swap(i, j int) {
+	all := *l
+	all[i], all[j] = all[j], all[i]
+	all[i].at, all[j].at = all[j].at, all[i].at
+}
+
+// Push is for package heap.
+func (l *sideLists) Push(v any) {
+	f, _ := v.(*followers)
+	*l = append(*l, f)
+	f.at = int32(len(*l))
+}
+
+// Pop is for package heap.
+func (l *sideLists) Pop() any {
+	all, last := *l, len(*l)-1
+	f := all[last]
+	all[last], f.at, *l = nil, 0, all[:last]
+	if last == 0 && cap(all) > mostSlots {
+		*l = nil
+	}
+	return f
+}
+
+// oldest finds the oldest envelope that was never started.
+func (k *keyed) oldest() evictable {
+	v := evictable{count: &k.n}
+	consider := func(q *fifo, side *followers) (fresh bool) {
+		e := q.Front()
+		if fresh = e != nil && e.flags&flagRequeued == 0; fresh && (v.q == nil || e.before(v.q.Front())) {
+			v.q, v.side = q, side
+		}
+		return fresh
+	}
+	for i := range k.slots {
+		consider(&k.slots[i].q, nil)
+	}
+	for i, side := range k.sides {
+		if consider(&side.fifo, side) && i == 0 {
+			break
+		}
+	}
+	return v
+}
+
+// evicted notes that the first of side has gone.
+func (k *keyed) evicted(side *followers) {
+	if side.delayed {
+		k.aside--
+	}
+	k.sides.fix(side)
+}
