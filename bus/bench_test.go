@@ -104,3 +104,34 @@ func BenchmarkLone(b *testing.B) {
 		})
 	}
 }
+
+// BenchmarkRefuse is a publish to a stage that is full because it is suspended.
+func BenchmarkRefuse(b *testing.B) {
+	for _, shards := range []int{0, 2, 8} {
+		for _, service := range []time.Duration{0, 50 * time.Microsecond} {
+			s, end := benchStage(b, bus.Config{Shards: shards}, func(context.Context, *bus.Envelope) error {
+				for began := time.Now(); time.Since(began) < service; {
+				}
+				return nil
+			})
+			for i := range 200 {
+				must(s.Call(b.Context(), &bus.Envelope{Key: fmt.Sprint(i)}))
+			}
+			s.Suspend(bus.Hold{})
+			p, e := s.Producer(), &bus.Envelope{}
+			for i, try := range []func(*bus.Envelope) error{s.TryPublish, p.TryPublish} {
+				b.Run(fmt.Sprintf("shards=%d/service=%v/%s", shards, service, []string{"plain", "producer"}[i]), func(b *testing.B) {
+					for try(e) == nil {
+					}
+					for b.Loop() {
+						if try(e) == nil {
+							b.Fatal("it was not full")
+						}
+					}
+				})
+			}
+			s.Resume("")
+			end()
+		}
+	}
+}

@@ -109,23 +109,29 @@ func (s *Stage) enterFull(ctx context.Context, e *Envelope, par *parent, now int
 	return s.refuse(why, nil)
 }
 
-// refusesAtOnce is the short way of enterFull: it says why a publish is refused if the stage is full, and there
-// is no place to be called back, borrowed or waited for. Else it is None.
-func (s *Stage) refusesAtOnce(ctx context.Context) (why reason.Reason) {
-	if s.whole != nil || s.free.Load() > 0 || (ctx != nil && s.info.Load().Full == Block) {
+// refusesAtOnce is refusesLocked for who has no lock.
+func (s *Stage) refusesAtOnce(ctx context.Context) reason.Reason {
+	if (ctx != nil && s.info.Load().Full == Block) || s.free.Load() > 0 {
 		return reason.None
 	}
-	m := &s.mu
-	m.Lock()
-	switch {
-	case m.leased || m.claimed > 0 || m.draining || m.closed || s.free.Load() > 0:
-	case m.cfg.Full == Reject, m.cfg.Full == Block && ctx == nil:
-		why = reason.Full
-	case m.cfg.Full == DropNewest && !faults.On(faults.NewestAccepted):
-		why = reason.Newest
-	}
-	m.Unlock()
+	s.mu.Lock()
+	why := s.refusesLocked(ctx)
+	s.mu.Unlock()
 	return why
+}
+
+// refusesLocked is the short way of enterFull: it says why a publish is refused if the stage is full, and there
+// is no place to be called back, borrowed or waited for. Else it is None.
+func (s *Stage) refusesLocked(ctx context.Context) reason.Reason {
+	switch m := &s.mu; {
+	case s.free.Load() > 0 || m.leased || m.claimed > 0 || m.draining || m.closed:
+	case s.whole != nil && !s.siblingsFull():
+	case m.cfg.Full == Reject, m.cfg.Full == Block && ctx == nil:
+		return reason.Full
+	case m.cfg.Full == DropNewest && !faults.On(faults.NewestAccepted):
+		return reason.Newest
+	}
+	return reason.None
 }
 
 // helpFullLocked is helpLocked for a publish that found no room: leases and claims may
@@ -428,7 +434,6 @@ const wakeWithin = 500 * time.Microsecond
 type snapshot struct {
 	err atomic.Pointer[RejectedError]
 	at  atomic.Int64
-	n   atomic.Uint32
 }
 
 const (
@@ -440,11 +445,17 @@ const (
 // refuse counts a refusal and returns its error. Without a cause it does not
 // allocate, but for a new snapshot every 10 ms.
 func (s *Stage) refuse(why reason.Reason, cause error) error {
-	s.refused[why].Add(1)
-	if faults.Enabled && faults.On(faults.RefusalUncounted) { // Enabled keeps it within what is inlined
+	n := s.refused[why].Add(1)
+	if faults.On(faults.RefusalUncounted) {
 		s.refused[why].Store(0)
 	}
-	return s.refusal(why, cause)
+	switch {
+	case cause != nil:
+		return s.refusal(why, cause)
+	case n%snapshotCheck == 0: // nobody else may be looking at the clock
+		return s.snapshotOf(why, s.bus.clock.Tick())
+	}
+	return s.snapshotOf(why, s.bus.clock.Coarse())
 }
 
 // refusal returns the error without counting.
@@ -454,16 +465,12 @@ func (s *Stage) refusal(why reason.Reason, cause error) error {
 		e.Cause = cause
 		return e
 	}
-	return s.snapshotOf(why)
+	return s.snapshotOf(why, s.bus.clock.Tick())
 }
 
 // snapshotOf returns the shared error of a reason.
-func (s *Stage) snapshotOf(why reason.Reason) error {
+func (s *Stage) snapshotOf(why reason.Reason, now int64) error {
 	snap := &s.snapshots[why]
-	now := s.bus.clock.Coarse()
-	if snap.n.Add(1)%snapshotCheck == 0 {
-		now = s.bus.clock.Tick() // nobody else may be looking at it
-	}
 	if e := snap.err.Load(); e != nil && now-snap.at.Load() < snapshotAge {
 		return e
 	}

@@ -7,6 +7,7 @@ import (
 
 	faults "github.com/sedabus/seda/internal/fault"
 	"github.com/sedabus/seda/internal/queue"
+	"github.com/sedabus/seda/reason"
 )
 
 // lane is a Producer's own way into a stage. A publish fills the next slot of
@@ -137,6 +138,9 @@ func (l *lane) offer(c *chunk, i int) {
 // e itself, the long way, or was refused by the full policy.
 func (l *lane) lease(ctx context.Context, e *Envelope) (leased bool, err error) {
 	s := l.stage
+	if why := s.refusesAtOnce(ctx); why != reason.None {
+		return false, s.refuse(why, nil)
+	}
 	now := s.stamp()
 	s.mu.LockPatiently()
 	m := &s.mu

@@ -88,6 +88,9 @@ func (p *Producer) TryPublish(e *Envelope) error {
 		return s.TryPublish(e) // says what is wrong
 	}
 	if p.parts != nil {
+		if p.staysHome(e) {
+			return p.parts.near.TryPublish(e)
+		}
 		return p.partFor(e).TryPublish(e)
 	}
 	if l == nil {

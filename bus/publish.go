@@ -39,10 +39,11 @@ func (s *Stage) TryPublish(e *Envelope) error {
 	if e == nil {
 		return s.refuse(reason.Invalid, errNilEnvelope)
 	}
-	if s.gates.Load() != 0 || e.deadline != 0 || s.bus.cloggedFor(e) {
-		return s.publishSlow(nil, e, nil) //nolint:staticcheck // no context: never waits
+	to := s.partOf(e)
+	if to.gates.Load() != 0 || e.deadline != 0 || s.bus.cloggedFor(e) {
+		return to.publishSlow(nil, e, nil) //nolint:staticcheck // no context: never waits
 	}
-	return s.enter(nil, e, nil) //nolint:staticcheck // no context: never waits
+	return to.enter(nil, e, nil) //nolint:staticcheck // no context: never waits
 }
 
 // PublishBatch publishes es in order and returns how many were accepted. It is
@@ -83,6 +84,10 @@ func (s *Stage) enter(ctx context.Context, e *Envelope, par *parent) error {
 	if !slow && par == nil && s.joinLocked(e, now) {
 		s.mu.Unlock()
 		return nil
+	}
+	if why := s.refusesLocked(ctx); why != reason.None {
+		s.mu.Unlock()
+		return s.refuse(why, nil)
 	}
 	if !s.takePlaceLocked(e, par) {
 		return s.enterFull(ctx, e, par, now) // unlocks

@@ -218,7 +218,7 @@ func (s *Stage) partFor(e *Envelope) *Stage {
 	return p.spreadOut(&s.bus.spread)
 }
 
-// partOf is the part for what comes from nowhere: dead letters and redrives.
+// partOf is partFor for a stage that may have no parts, or be nil.
 func (s *Stage) partOf(e *Envelope) *Stage {
 	if s == nil || s.place.Load() == nil {
 		return s

@@ -225,6 +225,16 @@ func (s *Stage) callBack() {
 	}
 }
 
+// siblingsFull says that no other part has a place to lend or to call back.
+func (s *Stage) siblingsFull() bool {
+	for _, o := range s.whole.parts() {
+		if o != s && (!o.tight.Load() || o.free.Load() > 0) {
+			return false
+		}
+	}
+	return s.whole.moving.Load() == nil
+}
+
 // loosenLocked notes that callBack may find something here again.
 func (s *Stage) loosenLocked() {
 	if s.tight.Load() {

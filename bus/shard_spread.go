@@ -38,7 +38,7 @@ func (p *placement) spreadOut(over *spread) *Stage {
 	}
 	r, _ := over.pool.Get().(*spreadState)
 	to := p.at(r.to)
-	if r.left--; r.left < 0 || to.slow.Load() || to.hopRoom() <= 0 { // others may have nothing to do meanwhile
+	if r.left--; r.left < 0 || to.slow.Load() || (to.hopRoom() <= 0 && !to.siblingsFull()) { // others may have nothing to do meanwhile
 		r.moveOn(p)
 		to = p.at(r.to)
 	}
