@@ -50,7 +50,8 @@ type Envelope struct {
 	// Key orders envelopes in a stage with Order ByKey. In sharded mode the statistics keep up to 16 keys
 	// a stage and shard: clone one that is cut from a large string.
 	Key string
-	// Headers travel along. The bus never changes the elements.
+	// Headers travel along. The elements are not copied: once published nobody may write to
+	// them, neither the publisher nor a handler. SetHeader and append are safe in a handler.
 	Headers []Header
 	// Slip names the stages to visit after this one.
 	Slip Slip
@@ -196,7 +197,8 @@ func (e *Envelope) Reply(v any) {
 	}
 }
 
-// Rekey sets the key that the envelope has from the next hop on.
+// Rekey sets the key that the envelope has from the next hop on. Until then that is kept in
+// a new Meta: replace e.Meta, or give it to other envelopes, before the call and not after it.
 //
 // hot: 0 allocs for a key that others have got of late, unless the envelope has a Meta
 func (e *Envelope) Rekey(key string) {

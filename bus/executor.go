@@ -356,7 +356,7 @@ func (m *stageMu) quick() bool { return m.per > 0 && m.per < worthSharing }
 // claimableLocked says whether a claim would find something.
 func (s *Stage) claimableLocked() bool {
 	m := &s.mu
-	if m.due.Len() > 0 || s.heldReadyLocked() {
+	if s.dueLocked() || s.heldReadyLocked() {
 		return true
 	}
 	if m.keyed != nil {

@@ -22,6 +22,7 @@ type group struct {
 	done      []doneMask
 	plain     members       // publishes that need no more than to be counted when they complete
 	ended     sharedMembers // publishes that somebody has taken on to end
+	travels   bool          // some go on from the topic
 	anyFailed atomic.Bool
 	refs      atomic.Int32 // copies whose end has not been booked
 	mu        struct {
@@ -45,6 +46,10 @@ var groupPool = sync.Pool{New: func() any { //nolint:gochecknoglobals // groups 
 // at a subscriber of fast handlers. 0 says that the topic will be told when
 // there is room.
 func (s *Stage) topicRoomLocked(n int) int {
+	if t := s.mu.topic; len(t.endings) >= mostEndings {
+		t.held = true
+		return 0
+	}
 	for _, sub := range *s.mu.topic.subs.Load() {
 		to := sub.to
 		if sub.lag != LagWait || to.slow.Load() {
@@ -83,6 +88,7 @@ func (ex *executor) fanOut() {
 		g.c.Append(c, c.Rd, c.N)
 	}
 	g.plain = s.plainOnes(g.c)
+	g.travels = g.plain.count() < n && slices.ContainsFunc(c.Items[c.Rd:c.N], func(e Envelope) bool { return e.Slip.route != nil })
 	g.ended = sharedMembers{}
 	g.refs.Store(int32(n * len(subs)))
 	if cap(g.done) < len(subs) {
@@ -394,206 +400,4 @@ func (s *Stage) detach(sub *subscription) {
 	s.mu.count.detached++
 	s.mu.Unlock()
 	s.bus.fireState(StateInfo{Stage: sub.to.name, State: stateDetached, By: s.name, Why: "its queue was full"})
-}
-
-// groupRun collects consecutive completed copies of one group.
-type groupRun struct {
-	g    *group
-	s    *Stage
-	bits members
-}
-
-func (r *groupRun) add(s *Stage, e *Envelope) {
-	if r.g != e.par.group {
-		r.flush()
-		r.g, r.s = e.par.group, s
-	}
-	r.bits = r.bits.with(memberOf(e))
-}
-
-func (r *groupRun) flush() {
-	if r.g != nil {
-		r.g.end(r.s, r.bits)
-	}
-	*r = groupRun{}
-}
-
-// failed ends one copy that did not complete.
-func (g *group) failed(s *Stage, e *Envelope, r *Result) {
-	if r.End != Completed && !faults.On(faults.CopyFailureLost) {
-		g.mu.Lock()
-		if g.mu.failed == nil {
-			g.mu.failed = map[uint8][]Result{}
-		}
-		g.mu.failed[e.member] = append(g.mu.failed[e.member], *r)
-		g.anyFailed.Store(true)
-		g.mu.Unlock()
-	}
-	g.end(s, memberOf(e))
-}
-
-// end marks the copies in mask as ended at s, and ends the publishes of which
-// they were the last.
-func (g *group) end(s *Stage, mask members) {
-	g.mark(s, mask)
-	// The last one to get here is the last one that knows g.
-	if g.refs.Add(-int32(mask.count())) == 0 {
-		g.recycle()
-	}
-}
-
-// seatOf is the index of the subscription that s, or its whole, has its copies by, or -1.
-func (g *group) seatOf(s *Stage) int {
-	own := func(sub *subscription) bool { return sub.to == s || (s.whole != nil && sub.to.whole == s.whole) }
-	i := int(s.seat.Load())
-	if i >= len(g.subs) || !own(g.subs[i]) {
-		if i = slices.IndexFunc(g.subs, own); i >= nearSeats {
-			s.seat.Store(int32(i))
-		}
-	}
-	return i
-}
-
-// nearSeats are found sooner than noted: a subscriber of several topics would keep
-// writing to a line that others read.
-const nearSeats = 8
-
-func (g *group) mark(s *Stage, mask members) {
-	i := g.seatOf(s)
-	if i < 0 {
-		return
-	}
-	g.done[i].bits.add(mask)
-	for range len(g.done) - 1 { // from the next on, which got its copies later and is seldom done
-		if i++; i == len(g.done) {
-			i = 0
-		}
-		if mask = mask.and(g.done[i].bits.load()); mask == (members{}) {
-			return
-		}
-	}
-	if mine := g.ended.add(mask); mine != (members{}) {
-		g.finish(mine)
-	}
-}
-
-// finish ends the publishes in mask.
-func (g *group) finish(mask members) {
-	s := g.stage
-	n := mask.count()
-	defer g.forget(mask)
-	var t tally
-	var out *chunk // those that need more than to be counted
-	if !g.anyFailed.Load() {
-		t.completed[0] = uint64(mask.and(g.plain).count())
-		mask = mask.without(g.plain)
-	}
-	for mask != (members{}) {
-		var i int
-		i, mask = mask.cut()
-		e := &Envelope{}
-		if g.c != nil {
-			e = &g.c.Items[g.c.Rd+i]
-		}
-		if failed := g.failures(i); failed != nil {
-			g.endFailed(e, failed)
-			continue
-		}
-		if g.plain.has(i) {
-			t.completed[0]++
-			continue
-		}
-		if out == nil {
-			out = s.bus.chunks.Get()
-		}
-		out.Items[out.N] = *e
-		out.N++
-	}
-	if out != nil {
-		s.settleChunk(nil, out, 0, out.N, &reservations{}, &t)
-		s.bus.chunks.Put(out)
-	}
-	s.mu.Lock()
-	s.mu.topic.out -= n
-	s.mu.count.take(&t)
-	s.unlockAndStart()
-	s.bus.settled()
-}
-
-// forget lets go of publishes that have ended: others of the group may take hours.
-func (g *group) forget(mask members) {
-	if g.c == nil || mask.count() == g.c.Size() {
-		return
-	}
-	for mask != (members{}) {
-		var i int
-		i, mask = mask.cut()
-		g.c.Items[g.c.Rd+i] = Envelope{}
-	}
-}
-
-// failures returns how the copies of envelope i ended, if any did not complete.
-func (g *group) failures(i int) []Result {
-	if !g.anyFailed.Load() {
-		return nil
-	}
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	return g.mu.failed[uint8(i)]
-}
-
-func (g *group) recycle() {
-	if g.c != nil {
-		g.stage.bus.chunks.Put(g.c)
-	}
-	g.c, g.stage, g.subs = nil, nil, nil
-	g.mu.failed = nil
-	g.anyFailed.Store(false)
-	groupPool.Put(g)
-}
-
-// endFailed ends a publish of which copies failed: dead-lettered if one was,
-// else abandoned or dropped.
-func (g *group) endFailed(e *Envelope, failed []Result) {
-	s := g.stage
-	worst := failed[0]
-	for _, r := range failed[1:] {
-		if r.End == DeadLettered && worst.End != DeadLettered {
-			worst = r
-		}
-	}
-	s.mu.Lock()
-	s.endLocked(e, worst.End, worst.Reason)
-	s.mu.Unlock()
-	if s.bus.cfg.Journal != nil {
-		s.journalEnd(e, worst.End, worst.Reason)
-	}
-	s.bus.finish(e, Result{End: worst.End, Reason: worst.Reason, Stage: s.name, Err: worst.Err, Copies: g.copyEnds(failed)})
-	s.bus.told()
-}
-
-// copyEnds lists the ends of all copies in the order of the subscriptions; of
-// those that completed nothing but the stage is known.
-func (g *group) copyEnds(failed []Result) []Result {
-	list := make([]Result, 0, len(g.subs))
-	for _, sub := range g.subs {
-		r := Result{End: Completed, Stage: sub.to.name}
-		for i := range failed {
-			if failed[i].Stage == r.Stage {
-				r = failed[i]
-			}
-		}
-		list = append(list, r)
-	}
-	return list
-}
-
-// letterCopyHop dead-letters a copy whose handler pushed hops.
-func (s *Stage) letterCopyHop(e *Envelope) {
-	to := e.Slip.next()
-	e.Slip = Slip{}
-	s.toLetter(e, letterCause{
-		why: reason.Invalid, stage: s.name, from: s.name,
-		err: &HopError{From: s.name, To: to, Reason: reason.Invalid},
-	})
 }

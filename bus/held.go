@@ -79,6 +79,9 @@ func (s *Stage) setSomeAsideLocked(q *fifo, most int) {
 	for n < min(most, end-c.Rd) && c.Items[c.Rd+n].Slip.route != nil && s.nextFor(&c.Items[c.Rd+n]) == to {
 		n++
 	}
+	if e.staleLocked() {
+		s.mergeHeldLocked(e)
+	}
 	if n == c.Size() {
 		held.Append(&s.mu.pool, q.TakeHead())
 		e.feelLocked()
@@ -87,6 +90,21 @@ func (s *Stage) setSomeAsideLocked(q *fifo, most int) {
 	held.PushRange(&s.mu.pool, c, c.Rd, c.Rd+n)
 	q.Skip(&s.mu.pool, n)
 	e.feelLocked()
+}
+
+// mergeHeldLocked makes e the one edge with all that is set aside for its stage, which has
+// moved: what joins e now may follow something of its key at another one.
+func (s *Stage) mergeHeldLocked(e *edge) {
+	all := make(held, len(e.held))
+	for _, o := range s.heldEdgesLocked(e.to.whole) {
+		for class := range all {
+			all[class].AppendAll(&o.held[class])
+		}
+		if o != e {
+			o.feelLocked()
+		}
+	}
+	copy(e.held, all)
 }
 
 // readyLocked says whether something that e holds may be started.

@@ -2,6 +2,7 @@ package bus
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/sedabus/seda/internal/shrink"
@@ -44,6 +45,7 @@ const (
 // may still write to it when the lease has lapsed.
 func newLease(ctx context.Context, ex *executor, e *Envelope, now int64) *Lease {
 	l := &Lease{ctx: ctx, stage: ex.stage, env: *e, given: *e, start: now, slot: ex.slot, key: ex.key, keeps: ex.keeps}
+	l.env.Headers = slices.Clip(e.Headers)
 	l.given.disp, l.env.disp = dispAck, dispAck
 	if e.par != nil && e.par.call != nil {
 		own := newCall()

@@ -3,6 +3,7 @@ package bus
 import (
 	"context"
 	"reflect"
+	"slices"
 
 	"github.com/sedabus/seda/reason"
 )
@@ -248,6 +249,7 @@ func (e *Envelope) begin(id uint64, par *parent, now int64) {
 	e.par, e.id, e.entered = par, id, now
 	e.attempt, e.failures, e.member, e.disp, e.redrives = 1, 0, 0, dispAck, 0
 	e.flags = timedFlag(e)
+	e.Headers = slices.Clip(e.Headers) // an append must not write to a shared array
 }
 
 // publishSlow makes the checks that most publishes do not need.

@@ -251,6 +251,13 @@ func (s *Stage) postponeRetryLocked(ex *executor, e *Envelope, delay time.Durati
 	s.bus.timers.push(s.bus.clock.Now()+int64(delay), d)
 }
 
+// dueLocked says whether a retry may start. In an ordered stage it waits for the end of the claim
+// in which it has failed: what came before it there has to reach the next stage first.
+func (s *Stage) dueLocked() bool {
+	m := &s.mu
+	return m.due.Len() > 0 && (!s.ordered || m.keyed == nil || !m.keyed.slotOf(m.due.Front().Key).busy)
+}
+
 // claimDueLocked claims a retry whose time has come.
 func (s *Stage) claimDueLocked(ex *executor) bool {
 	m := &s.mu

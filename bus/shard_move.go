@@ -277,14 +277,19 @@ func (s *Stage) callBackLocked(to *Stage) {
 // eachHeldLocked takes out what was set aside for want of room in to, or anywhere if
 // that is nil, in the order of each key.
 func (s *Stage) eachHeldLocked(to *Stage, take func(*Envelope)) {
+	for _, e := range s.heldEdgesLocked(to) {
+		e.held.drain(&s.mu.pool, take)
+		e.feelLocked()
+	}
+}
+
+// heldEdgesLocked returns the edges that have some of that, the oldest first.
+func (s *Stage) heldEdgesLocked(to *Stage) []*edge {
 	held := slices.DeleteFunc(slices.Clone(s.mu.edges), func(e *edge) bool {
 		return e.held.Len() == 0 || (to != nil && e.to.whole != to)
 	})
 	slices.SortStableFunc(held, func(a, b *edge) int { return cmp.Compare(a.age, b.age) })
-	for _, e := range held {
-		e.held.drain(&s.mu.pool, take)
-		e.feelLocked()
-	}
+	return held
 }
 
 // staleLocked says whether what is set aside for the edge may belong to another part
