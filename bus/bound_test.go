@@ -119,3 +119,107 @@ func TestBothWaysIntoAFloodedRingGetOn(t *testing.T) {
 		}
 	}
 }
+
+// serial is a stage of one handler that may sleep.
+func serial(capacity int) bus.StageConfig {
+	return bus.StageConfig{Capacity: capacity, Concurrency: 1, Blocking: true}
+}
+
+func TestRingsThatNoEgressCapHoldsBackStayBounded(t *testing.T) {
+	const brief = 200 * time.Microsecond
+	topic := func(t *testing.T, b *bus.Bus, subscribers ...*sleeper) *bus.Stage {
+		s := bustest.Stage(t, b, "topic", bus.StageConfig{Capacity: 8, Delivery: bus.PubSub}, nil)
+		for _, sub := range subscribers {
+			require.NoError(t, s.SubscribeStage(sub.Stage, bus.LagWait))
+		}
+		return s
+	}
+	for name, flood := range map[string]func(t *testing.T, b *bus.Bus, work, slow *sleeper) *bus.Stage{
+		"a handler sends work back": func(t *testing.T, b *bus.Bus, _, _ *sleeper) *bus.Stage {
+			defer saturate(newSleeper(t, b, "first", serial(8), brief/7).Publish, 0, "work", "check")
+			return bustest.Stage(t, b, "check", serial(8), func(_ context.Context, e *bus.Envelope) error {
+				time.Sleep(brief / 3)
+				if e.Slip = bus.Via("slow"); e.Payload == nil {
+					e.Payload, e.Slip = "once more", bus.Via("work", "check")
+				}
+				return nil
+			})
+		},
+		"through a topic and back": func(t *testing.T, b *bus.Bus, work, slow *sleeper) *bus.Stage {
+			defer saturate(work.Publish, 0, "topic", "work", "topic")
+			return topic(t, b, slow)
+		},
+		"a topic feeds its upstream": func(t *testing.T, b *bus.Bus, work, slow *sleeper) *bus.Stage {
+			defer saturate(work.Publish, 0, "topic")
+			return topic(t, b, slow, work)
+		},
+		"a capacity is lowered": func(t *testing.T, _ *bus.Bus, work, slow *sleeper) *bus.Stage {
+			saturate(work.Publish, 0, "slow", "work", "slow")
+			for _, capacity := range []int{200, 8} {
+				require.NoError(t, slow.Tune(func(c *bus.StageConfig) { c.Capacity = capacity }))
+				time.Sleep(2 * time.Second)
+			}
+			return slow.Stage
+		},
+	} {
+		for _, shards := range []int{0, 2} {
+			onShards(t, fmt.Sprint(name, ", shards ", shards), shards, func(t *testing.T, b *bus.Bus) {
+				work, slow := newSleeper(t, b, "work", serial(8), brief), newSleeper(t, b, "slow", serial(8), 2*time.Millisecond)
+				assert.Less(t, mostHeld(flood(t, b, work, slow)), 50)
+				assert.Greater(t, slow.busy(2*time.Millisecond), 0.9)
+			})
+		}
+	}
+}
+
+func TestARingMovesWhoseCopiesWaitOnOtherShards(t *testing.T) {
+	for i := range 5 {
+		onShards(t, fmt.Sprint(i), 8, func(t *testing.T, b *bus.Bus) {
+			s := newSleeper(t, b, "s", bus.StageConfig{Capacity: 8, Concurrency: 4, Blocking: true, Order: bus.ByKey}, time.Millisecond)
+			topic := bustest.Stage(t, b, "topic", bus.StageConfig{Capacity: 2, Concurrency: 1, Delivery: bus.PubSub}, nil)
+			require.NoError(t, topic.SubscribeStage(s.Stage, bus.LagWait))
+			saturate(topic.Publish, 0, "s", "topic")
+			assert.Greater(t, s.busy(time.Millisecond), 0.9)
+		})
+	}
+}
+
+func TestPushedHopsDoNotKeepOthersFromAFastStage(t *testing.T) {
+	onShards(t, "unsharded", 0, func(t *testing.T, b *bus.Bus) {
+		last, other := newSleeper(t, b, "last", bus.StageConfig{Capacity: 256}, 10*time.Microsecond), newSleeper(t, b, "other", bus.StageConfig{}, 40)
+		topic := bustest.Stage(t, b, "topic", bus.StageConfig{Delivery: bus.PubSub}, nil)
+		require.NoError(t, topic.SubscribeStage(last.Stage, bus.LagWait))
+		saturate(bustest.Stage(t, b, "flood", bus.StageConfig{Capacity: 256}, func(_ context.Context, e *bus.Envelope) error {
+			e.Push("last")
+			return nil
+		}).Publish, 0)
+		const n = 10
+		for range n {
+			time.Sleep(10 * time.Millisecond)
+			require.NoError(t, other.Publish(t.Context(), &bus.Envelope{Slip: bus.Via("last")}))
+			require.NoError(t, topic.Publish(t.Context(), &bus.Envelope{}))
+		}
+		time.Sleep(20 * time.Millisecond)
+		assert.EqualValues(t, n, other.read().Hopped)
+		assert.EqualValues(t, n, (&sleeper{Stage: topic}).read().Completed)
+	})
+}
+
+func TestKeysPassEachOtherAgainAfterTheNextStageWasFull(t *testing.T) {
+	wide := bus.StageConfig{Capacity: 256, Concurrency: 8, Blocking: true}
+	for name, c := range map[string]bus.StageConfig{"plain": wide, "classes": twoClasses(wide)} {
+		onShards(t, name, 1, func(t *testing.T, b *bus.Bus) {
+			s, next := newSleeper(t, b, "s", c, time.Millisecond), newSleeper(t, b, "next", serial(64), 25*time.Microsecond)
+			next.Suspend(bus.Hold{})
+			n := 0
+			saturate(func(ctx context.Context, e *bus.Envelope) error {
+				n++
+				e.Key = fmt.Sprint(n / 2 % 50) // each second one finds its key busy
+				return s.Publish(ctx, e)
+			}, 0, "next")
+			time.Sleep(100 * time.Millisecond)
+			next.Resume("")
+			assert.InDelta(t, 8, s.busy(time.Millisecond), 0.2)
+		})
+	}
+}

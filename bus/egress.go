@@ -12,6 +12,7 @@ type edge struct {
 	starting int         // claims of one that may park there
 	parked   int         // own envelopes that wait for room there
 	held     held        // envelopes set aside until there is room
+	again    int64       // bus clock before which they are not sorted anew, see watchHeldLocked
 	age      int         // in sharded mode: of the placement of to's stage when the first of them was
 	want     atomic.Bool // from waits to be told of room
 	line     clog        // publishes that wait until less waits here
@@ -361,7 +362,11 @@ func (e *edge) openLocked() bool {
 // brisk says whether handlers that have proved fast are at work in s: it has room
 // soon. When that ends it tells those who want some. An executor that has not made
 // its first claim does not count, or stages in a ring could wait for each other's.
-func (s *Stage) brisk() bool { return s.atWork.Load() && !s.slow.Load() }
+func (s *Stage) brisk() bool { return s.atWork.Load() && !s.slow.Load() && !s.crowded() }
+
+// crowded says that hops are parked at s. They get all room that comes, so that who only waits for
+// some would wait for ever beside a stage whose handlers push their hops.
+func (s *Stage) crowded() bool { return s.lastHop.Load() > 0 }
 
 // noteWorkLocked notes that a claim was made here, if handlers have proved fast.
 func (s *Stage) noteWorkLocked() {

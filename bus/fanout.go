@@ -52,14 +52,14 @@ func (s *Stage) topicRoomLocked(n int) int {
 	}
 	for _, sub := range *s.mu.topic.subs.Load() {
 		to := sub.to
-		if sub.lag != LagWait || to.slow.Load() {
+		if sub.lag != LagWait || to.slow.Load() || to.crowded() {
 			continue
 		}
 		lot := to.lotFor(n)
 		free := to.roomForCopies()
 		if free < lot {
 			full := s.edgeLocked(to).wantRoom(lot)
-			if full && !s.borrowAhead(to, lot) {
+			if full && !to.crowded() && !s.borrowAhead(to, lot) {
 				s.mu.topic.held = true
 				to.watch()
 				return 0

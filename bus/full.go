@@ -364,6 +364,11 @@ func (s *Stage) releaseLocked(n int) {
 	}
 	if s.whole != nil && s.whole.owed.Load() > 0 {
 		if n -= s.payLocked(n); n == 0 {
+			if s.mu.escape { // it becomes a debt like any other: no further place may come back here
+				s.mu.escape = false
+				s.free.Add(-1)
+			}
+			s.feedArrivalsLocked()
 			return
 		}
 	}

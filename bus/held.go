@@ -1,6 +1,11 @@
 package bus
 
-import "github.com/sedabus/seda/internal/queue"
+import (
+	"slices"
+	"time"
+
+	"github.com/sedabus/seda/internal/queue"
+)
 
 // held is what a stage has set aside for want of room in one next stage, by class: behind a
 // bottleneck that is all its queue.
@@ -109,7 +114,40 @@ func (s *Stage) mergeHeldLocked(e *edge) {
 
 // readyLocked says whether something that e holds may be started.
 func (e *edge) readyLocked() bool {
-	return e.held.Len() > 0 && e.openLocked() && e.turnLocked()
+	if e.held.Len() == 0 || !e.openLocked() {
+		return false
+	}
+	if e.behindKeyLocked() {
+		e.from.watch()
+	}
+	return e.turnLocked()
+}
+
+// keyBusy says whether a handler of an unordered part has the key of q's first envelope.
+func (m *stageMu) keyBusy(q fifo) bool {
+	return q.Len() > 0 && (m.keyed.taken(q.Front().Key) || m.locks.busy(q.Front().Key))
+}
+
+// behindKeyLocked says whether some of what e holds waits behind such a one.
+func (e *edge) behindKeyLocked() bool { return slices.ContainsFunc(e.held, e.from.mu.keyBusy) }
+
+// sortEvery is for how long, for each envelope, they stay as they are after they were sorted anew.
+const sortEvery = 20 * time.Microsecond
+
+// watchHeldLocked puts back to the queue what waits behind a busy key although its next stage has room: other
+// keys pass there. Under a flood that one line would never get empty. It reports whether to look again.
+func (s *Stage) watchHeldLocked(now int64) (again bool) {
+	for _, e := range s.mu.edges {
+		switch {
+		case !e.behindKeyLocked() || !e.openLocked():
+		case now < e.again:
+			again = true
+		default:
+			e.again = now + int64(s.queuedLocked()+s.heldLocked())*int64(sortEvery)
+			s.callBackLocked(e.to.whole)
+		}
+	}
+	return again
 }
 
 // heldReadyLocked says whether something set aside may be started.

@@ -304,6 +304,9 @@ func (s *Stage) parkLocked(from *Stage, e *Envelope, now int64) {
 	slot, _ := m.arrivals.Slot(&m.arrPool)
 	*slot = arrival{env: *e, from: from, until: until}
 	s.armParkedLocked(until)
+	if s.lastHop.Swap(int32(m.arrivals.Len())) == 0 {
+		s.tellUpstreamLocked() // they may park, too
+	}
 }
 
 // armParkedLocked looks at what is parked at until, if nobody does by then.
@@ -361,6 +364,9 @@ func (s *Stage) enterArrivalLocked() {
 }
 
 func (s *Stage) admitArrivalLocked(a *arrival) {
+	if last := s.lastHop.Load(); last > 0 {
+		s.lastHop.Store(min(last-1, int32(s.mu.arrivals.Len()))) // some may have left otherwise
+	}
 	kind := EdgeHop
 	if a.env.flags&flagCopy != 0 {
 		kind = EdgeCopy

@@ -35,9 +35,22 @@ func (s *Stage) aheadLocked(list []*Stage) []*Stage {
 	}
 	if t := s.mu.topic; t != nil && (t.held || t.lagging > 0) {
 		for _, sub := range *t.subs.Load() {
-			if sub.lag == LagWait && sub.to.hopRoom() <= 0 && sub.to.halted() {
-				list = append(list, sub.to)
-			}
+			list = sub.appendHalted(list, t.lagging > 0)
+		}
+	}
+	return list
+}
+
+// appendHalted appends the subscriber if its topic waits for it, and it is full and does not get on. Copies
+// that are parked have followed their keys, to any of its parts.
+func (sub *subscription) appendHalted(list []*Stage, parked bool) []*Stage {
+	parts := []*Stage{sub.to}
+	if w := sub.to.whole; w != nil && parked {
+		parts = w.parts()
+	}
+	for _, to := range parts {
+		if sub.lag == LagWait && to.hopRoom() <= 0 && to.halted() {
+			list = append(list, to)
 		}
 	}
 	return list
@@ -46,13 +59,47 @@ func (s *Stage) aheadLocked(list []*Stage) []*Stage {
 // ring returns the stages that wait for s and that s waits for, over others,
 // itself included: none if it is part of no ring. It holds one lock at a time.
 func (s *Stage) ring() []*Stage {
+	ring := s.ringWithout(nil)
+	var full []*Stage
+	for _, at := range ring {
+		if at.lagsBeside(ring) {
+			full = append(full, at)
+		}
+	}
+	if full != nil {
+		return s.ringWithout(full)
+	}
+	return ring
+}
+
+// lagsBeside says whether s is a full topic whose copies wait at a subscriber outside the ring. To move the
+// ring would make ever more of them. They give places back when they enter, and s looks again then.
+func (s *Stage) lagsBeside(ring []*Stage) (lags bool) {
+	if s.mu.topic == nil || s.hopRoom() > 0 { // the first is immutable
+		return false
+	}
+	for _, sub := range *s.mu.topic.subs.Load() {
+		if to := sub.to; !lags && !slices.Contains(ring, to) {
+			to.mu.Lock()
+			to.mu.arrivals.All(func(a *arrival) bool {
+				lags = a.from == s
+				return !lags
+			})
+			to.mu.Unlock()
+		}
+	}
+	return lags
+}
+
+// ringWithout is ring by ways that lead through none of these stages.
+func (s *Stage) ringWithout(these []*Stage) []*Stage {
 	if !s.waitsOverOthers() {
 		return nil
 	}
 	seen, index := []*Stage{s}, map[*Stage]int{s: 0}
 	var ahead [][]*Stage
 	for i := 0; i < len(seen); i++ {
-		next := seen[i].waitsFor(nil)
+		next := slices.DeleteFunc(seen[i].waitsFor(nil), func(to *Stage) bool { return slices.Contains(these, to) })
 		ahead = append(ahead, next)
 		for _, to := range next {
 			if _, known := index[to]; !known {

@@ -12,7 +12,7 @@ type roundabout struct {
 	ring []*Stage
 	left int // for how many hops more they pass
 	// level is up to which they fill a queue that was above its bound at a standstill, because the bound was
-	// lowered. What a ring has does not fall by standing. It follows the queue down.
+	// lowered. What a ring has does not fall by standing. It follows the queue down, and sinks to the capacity.
 	level int
 }
 
@@ -70,11 +70,18 @@ func (s *Stage) enterFromRingLocked() (entered bool) {
 	if r.ring == nil || (r.left == 0 && !r.brings(m.arrivals.Front())) || s.shutToHopsLocked() {
 		return false
 	}
+	has := s.inLineLocked() + m.delayed - m.postponed
+	if r.left < roundaboutHops { // but for the first after a standstill: no egress cap holds back pushed hops, copies or retries
+		has += max(0, s.sentLocked()-s.workersLocked()*max(1, len(m.edges)))
+	}
 	var first arrival
-	if s.inLineLocked()+m.delayed-m.postponed >= s.ringLevelLocked() || !m.arrivals.RemoveFirst(&m.arrPool, &first, r.brings) {
+	if has >= s.ringLevelLocked() || !m.arrivals.RemoveFirst(&m.arrPool, &first, r.brings) {
 		return false
 	}
 	r.left, r.level = max(0, r.left-1), min(r.level, s.inLineLocked()+2*s.ownWorkersLocked())
+	if r.level > max(0, s.capacityNow()) {
+		r.level-- // else a flood keeps the queue at it
+	}
 	s.free.Add(-1)
 	s.admitArrivalLocked(&first)
 	return true

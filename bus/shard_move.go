@@ -309,7 +309,7 @@ func (s *Stage) olderAheadLocked(to *Stage, age int) bool {
 // older may belong there, and its key may not be in a handler.
 func (e *edge) turnLocked() bool {
 	m := &e.from.mu
-	free := func(q fifo) bool { return q.Len() > 0 && !m.keyed.taken(q.Front().Key) && !m.locks.busy(q.Front().Key) }
+	free := func(q fifo) bool { return q.Len() > 0 && !m.keyBusy(q) }
 	return slices.ContainsFunc(e.held, free) && !e.from.olderAheadLocked(e.to, e.age)
 }
 

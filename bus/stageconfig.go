@@ -21,7 +21,7 @@ type StageConfig struct {
 	// Capacity bounds the stage's depth: what waits, is delayed or parked here.
 	// Default 1024, at most 1<<30. Live. What comes out of handlers to be retried or
 	// parked may exceed it by the concurrency (by a claim where fast handlers change slips), and arriving hops by
-	// one, on each shard. In a ring that has been full they may by the concurrency, and what is parked comes on top.
+	// one, both on each shard; a topic by what travels on from its subscribers. In a ring that has been full they may by the concurrency, and what is parked comes on top.
 	Capacity int
 	// Concurrency is how many handlers run at once. Default 1, in sharded mode one
 	// a shard; at most 1<<20. In sharded mode one that is set gives the stage as
@@ -34,7 +34,8 @@ type StageConfig struct {
 	Batch int
 	// EgressCap is how many envelopes may wait parked for one next stage before
 	// this stage starts no more of those that go there. Default 0 is the
-	// concurrency. Live.
+	// concurrency. Live. It cannot hold back hops that handlers push, nor what subscribers of a
+	// topic have yet to handle: all that these stages hold may be parked, so let the next one's HopTimeout cover that.
 	EgressCap int
 	// Delivery is PointToPoint (default) or PubSub, which excludes Pull, ByKey,
 	// Classes and a Concurrency above 1: set them on the subscribers.

@@ -57,6 +57,7 @@ func (s *Stage) watchClaims(now int64) (again bool) {
 		s.flowing.Store(false)
 	}
 	again = s.watchQueueLocked()
+	again = s.watchHeldLocked(now) || again
 	for _, ex := range s.toWatchLocked() {
 		if !ex.working || s.mu.topic != nil {
 			continue
