@@ -28,12 +28,14 @@ func mostHeld(s *bus.Stage) (most int) {
 }
 
 // ackAll is a consumer of s until the bus ends.
-func ackAll(s *bus.Stage) {
+func ackAll(s *bus.Stage, service time.Duration) {
 	for {
 		l, err := s.Receive(context.Background())
-		if err != nil || l.Ack() != nil {
+		if err != nil {
 			return
 		}
+		time.Sleep(service)
+		_ = l.Ack() // it fails if the bus has ended, as does the next Receive
 	}
 }
 
@@ -61,7 +63,7 @@ func TestAStageBetweenAFloodAndABottleneckKeepsItsCapacity(t *testing.T) {
 				switch {
 				case c.Pull:
 					middle = bustest.Stage(t, b, "middle", c, nil)
-					go ackAll(middle)
+					go ackAll(middle, 0)
 				case c.Delivery == bus.PubSub:
 					middle, via, most = bustest.Stage(t, b, "middle", c, nil), via[:1], most+capacity // a claim, and the subscriber's
 					require.NoError(t, middle.SubscribeStage(last.Stage, bus.LagWait))
@@ -175,11 +177,21 @@ func TestRingsThatNoEgressCapHoldsBackStayBounded(t *testing.T) {
 func TestARingMovesWhoseCopiesWaitOnOtherShards(t *testing.T) {
 	for i := range 5 {
 		onShards(t, fmt.Sprint(i), 8, func(t *testing.T, b *bus.Bus) {
+			for j := range i { // its homes are others then
+				newSleeper(t, b, fmt.Sprint("idle", j), serial(1), 0)
+			}
 			s := newSleeper(t, b, "s", bus.StageConfig{Capacity: 8, Concurrency: 4, Blocking: true, Order: bus.ByKey}, time.Millisecond)
-			topic := bustest.Stage(t, b, "topic", bus.StageConfig{Capacity: 2, Concurrency: 1, Delivery: bus.PubSub}, nil)
+			topic := bustest.Stage(t, b, "topic", bus.StageConfig{Capacity: 2, Delivery: bus.PubSub}, nil)
 			require.NoError(t, topic.SubscribeStage(s.Stage, bus.LagWait))
-			saturate(topic.Publish, 0, "s", "topic")
-			assert.Greater(t, s.busy(time.Millisecond), 0.9)
+			const n = 150
+			for i := range n {
+				require.NoError(t, topic.Publish(t.Context(), &bus.Envelope{Slip: bus.Via("s", "topic")}))
+				if i%8 == 0 {
+					time.Sleep(time.Millisecond)
+				}
+			}
+			time.Sleep(time.Minute)
+			assert.EqualValues(t, n, bustest.RequireBalanced(t, b).Completed)
 		})
 	}
 }
@@ -222,4 +234,16 @@ func TestKeysPassEachOtherAgainAfterTheNextStageWasFull(t *testing.T) {
 			assert.InDelta(t, 8, s.busy(time.Millisecond), 0.2)
 		})
 	}
+}
+
+// Nobody sees from outside whether consumers are at work, so that this ring often seems to stand.
+func TestARingWithSlowConsumersLetsNoMoreInThanItEnds(t *testing.T) {
+	onShards(t, "unsharded", 0, func(t *testing.T, b *bus.Bus) {
+		topic := bustest.Stage(t, b, "topic", bus.StageConfig{Capacity: 2, Delivery: bus.PubSub}, nil)
+		require.NoError(t, topic.SubscribeStage(newSleeper(t, b, "subscriber", serial(16), 40).Stage, bus.LagWait))
+		work := newSleeper(t, b, "work", serial(2), 30*time.Microsecond)
+		go ackAll(bustest.Stage(t, b, "pull", bus.StageConfig{Capacity: 64, Pull: true, MaxOutstanding: 1}, nil), time.Millisecond)
+		saturate(topic.Publish, 0, slices.Repeat([]string{"work", "pull", "topic"}, 2)...)
+		assert.Less(t, mostHeld(work.Stage), 30)
+	})
 }

@@ -1,6 +1,7 @@
 package bus
 
 import (
+	"cmp"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -46,8 +47,8 @@ var groupPool = sync.Pool{New: func() any { //nolint:gochecknoglobals // groups 
 // at a subscriber of fast handlers. 0 says that the topic will be told when
 // there is room.
 func (s *Stage) topicRoomLocked(n int) int {
-	if t := s.mu.topic; len(t.endings) >= mostEndings {
-		t.held = true
+	if cmp.Or(s.whole, s).mu.topic.waiting.Load() >= mostEndings {
+		s.mu.topic.held = true
 		return 0
 	}
 	for _, sub := range *s.mu.topic.subs.Load() {

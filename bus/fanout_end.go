@@ -1,6 +1,7 @@
 package bus
 
 import (
+	"cmp"
 	"slices"
 
 	faults "github.com/sedabus/seda/internal/fault"
@@ -73,11 +74,13 @@ const mostEndings = 64
 // endInTurn is end for publishes that travel on. One subscriber may be the last for one of them, and
 // another for the next, which must not overtake it: who finds somebody at work leaves its own to that one.
 func (g *group) endInTurn(at *Stage, mask members) {
-	s, t := g.stage, g.stage.mu.topic
+	s := cmp.Or(g.stage.whole, g.stage) // after a move two parts have publishes of one key
+	t := s.mu.topic
 	s.mu.Lock()
 	first := len(t.endings) == 0
 	if mine := g.mark(at, mask); mine != (members{}) {
 		g.refs.Add(1)
+		t.waiting.Add(1)
 		t.endings = append(t.endings, ending{g, mine})
 	}
 	for first && len(t.endings) > 0 {
@@ -85,10 +88,13 @@ func (g *group) endInTurn(at *Stage, mask members) {
 		s.mu.Unlock()
 		next.g.finish(next.mask)
 		next.g.release(1)
-		s.mu.Lock()
-		if t.endings = slices.Delete(t.endings, 0, 1); len(t.endings) == mostEndings-1 {
-			t.held = false // the next one starts it
+		if t.waiting.Add(-1) == mostEndings-1 {
+			for _, p := range s.workers() {
+				tell([]note{{up: p}})
+			}
 		}
+		s.mu.Lock()
+		t.endings = slices.Delete(t.endings, 0, 1)
 	}
 	s.mu.Unlock()
 }

@@ -334,7 +334,7 @@ func (s *Stage) addParked(to *Stage, n int) {
 func (s *Stage) feedArrivalsLocked() {
 	m := &s.mu
 	for m.arrivals.Len() > 0 && !m.closed && !m.emptied {
-		if s.enterFromRingLocked() {
+		if m.round.ring != nil && s.enterFromRingLocked(s.sentBeyondLocked()) {
 			continue
 		}
 		if s.free.Add(-1) < s.slack.Load() {

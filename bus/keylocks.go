@@ -2,7 +2,6 @@ package bus
 
 import (
 	"iter"
-	"slices"
 )
 
 // keyLocks let a part with classes handle each key one at a time while it has several
@@ -94,7 +93,12 @@ func (k *keyLocks) busy(key string) bool {
 
 // anyReady says whether a follower may be started.
 func (k *keyLocks) anyReady() bool {
-	return slices.ContainsFunc(k.ready, func(list []*keyLock) bool { return len(list) > 0 })
+	for class, list := range k.ready {
+		if len(list) > 0 && k.behind[class] > 0 { // else no claim would look at the list
+			return true
+		}
+	}
+	return false
 }
 
 // lock locks a key that is not busy.

@@ -133,6 +133,16 @@ func TestWhatWaitsForItsKeyInAStageWithClasses(t *testing.T) {
 		require.NoError(t, s.Publish(t.Context(), keyIn("k", "high", nil)))
 		require.EqualValues(t, 1, s.read().Dropped[reason.Evicted])
 	})
+	onShards(t, "is evicted when its key is free", 1, func(t *testing.T, b *bus.Bus) {
+		s := stuckKey(t, b, bus.StageConfig{Capacity: 3, Full: bus.DropOldest})
+		s.Suspend(bus.Hold{})
+		time.Sleep(time.Minute)
+		for range 3 {
+			require.NoError(t, s.Publish(t.Context(), keyIn("", "high", nil)))
+		}
+		s.Resume("")
+		require.Equal(t, 3, s.read().Executors, "and none keeps looking for it")
+	})
 	onShards(t, "is pushed out", 1, func(t *testing.T, b *bus.Bus) {
 		s := stuckKey(t, b, bus.StageConfig{Shedder: must(shedder.New(shedder.Config{Policy: must(shedder.NewFixed(4))}))})
 		require.NoError(t, s.Publish(t.Context(), keyIn("k", "high", nil)))

@@ -19,7 +19,8 @@ import (
 // which a subscriber with LagWait has no room wait parked at it and hold places
 // of the topic, so that its publishers are held back in the end.
 type topic struct {
-	endings []ending                        // the first is being ended, see endInTurn
+	endings []ending                        // the first is being ended, see endInTurn; guarded by Stage.mu
+	waiting atomic.Int32                    // their number
 	made    map[*Stage]bool                 // stages made by Subscribe; guarded by Bus.joining
 	subs    atomic.Pointer[[]*subscription] // replaced, never changed
 	held    bool                            // waits for a subscriber to make room; guarded by Stage.mu

@@ -1,6 +1,7 @@
 package bus
 
 import (
+	"cmp"
 	"slices"
 )
 
@@ -157,17 +158,41 @@ func (s *Stage) waitsFor(list []*Stage) []*Stage {
 // inRingLocked says whether to is a stage of the ring that is to be moved.
 func (s *Stage) inRingLocked(to *Stage) bool { return slices.Contains(s.mu.ring, to) }
 
-// unjam moves one envelope in the ring of stages that s belongs to, if it does.
+// unjam moves one envelope in the ring of stages that s belongs to, if it does: where fewest are
+// parked. Always at the same stage they would pile up there, while others let more in from outside.
 func (s *Stage) unjam() {
 	ring := s.ring()
 	if openRoundabout(ring) {
 		return
 	}
-	for _, at := range ring {
-		if at.moveBubble(ring) {
-			return
-		}
+	type member struct {
+		*Stage
+		beyond int
+		busy   bool
 	}
+	all := make([]member, len(ring))
+	for i, at := range ring {
+		at.mu.Lock()
+		all[i] = member{at, at.sentBeyondLocked(), at.mu.active > 0 || at.outLocked() > 0}
+		at.mu.Unlock()
+	}
+	slices.SortStableFunc(all, func(a, b member) int { return cmp.Compare(a.beyond, b.beyond) })
+	busy := false
+	for _, at := range all {
+		if (busy && at.beyond > mostBubbles) || at.moveBubble(ring) {
+			return // who is at work looks again when it stands
+		}
+		busy = busy || at.busy
+	}
+}
+
+// mostBubbles is how many a stage parks beyond its handlers for a ring in which another is still at work.
+const mostBubbles = 8
+
+// sentBeyondLocked is how many hops and copies wait at other stages beyond one for each handler and edge. No
+// egress cap holds back pushed hops, copies, retries and bubbles.
+func (s *Stage) sentBeyondLocked() int {
+	return max(0, s.sentLocked()-s.workersLocked()*max(1, len(s.mu.edges)))
 }
 
 // moveBubble lets one parked hop in, or starts one envelope although its next
@@ -181,6 +206,9 @@ func (s *Stage) moveBubble(ring []*Stage) bool {
 		return false
 	case s.claimableLocked(): // it waits for a permit
 		s.mu.Unlock()
+		return true
+	case s.enterFromRingLocked(0):
+		s.unlockAndStart()
 		return true
 	case !s.mayExceedLocked():
 		s.mu.Unlock()

@@ -1,6 +1,7 @@
 package bus
 
 import (
+	"cmp"
 	"math"
 	"slices"
 )
@@ -46,7 +47,9 @@ func (s *Stage) joinRoundaboutLocked(ring []*Stage) {
 	}
 	m.round.ring, m.round.left = ring, roundaboutHops
 	if has := s.inLineLocked() - m.due.Len(); has > s.ringLevelLocked() {
-		m.round.level = has + s.ownWorkersLocked()
+		w := cmp.Or(s.whole, s)
+		ever := max(w.info.Load().Capacity, int(w.lowered.Load())) // else each standstill could raise it
+		m.round.level = min(has, ever) + s.ownWorkersLocked()
 	}
 }
 
@@ -64,16 +67,14 @@ func (s *Stage) ringLevelLocked() int {
 // ownWorkersLocked is workersLocked, or a part's share of them.
 func (s *Stage) ownWorkersLocked() int { return s.shareOfLocked(s.workersLocked()) }
 
-// enterFromRingLocked lets the first parked hop enter that comes from the ring, if it may.
-func (s *Stage) enterFromRingLocked() (entered bool) {
+// enterFromRingLocked lets the first parked hop enter that comes from the ring, if the queue and so many
+// besides are below the level.
+func (s *Stage) enterFromRingLocked(besides int) (entered bool) {
 	m, r := &s.mu, &s.mu.round
-	if r.ring == nil || (r.left == 0 && !r.brings(m.arrivals.Front())) || s.shutToHopsLocked() {
+	if m.arrivals.Len() == 0 || m.emptied || (r.left == 0 && !r.brings(m.arrivals.Front())) || s.shutToHopsLocked() {
 		return false
 	}
-	has := s.inLineLocked() + m.delayed - m.postponed
-	if r.left < roundaboutHops { // but for the first after a standstill: no egress cap holds back pushed hops, copies or retries
-		has += max(0, s.sentLocked()-s.workersLocked()*max(1, len(m.edges)))
-	}
+	has := s.inLineLocked() + m.delayed - m.postponed + besides
 	var first arrival
 	if has >= s.ringLevelLocked() || !m.arrivals.RemoveFirst(&m.arrPool, &first, r.brings) {
 		return false

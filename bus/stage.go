@@ -91,6 +91,7 @@ type Stage struct {
 	marks       atomic.Pointer[keyed]         // marks who belongs to which slot; nil is no need
 	produced    atomic.Bool                   // of a whole: envelopes of a Producer without a key have come here
 	holdsCredit atomic.Bool                   // of a whole: some producer has acquired credits
+	lowered     atomic.Int64                  // of any but a part: the highest Capacity that it has had before
 	owed        atomic.Int64                  // of a whole: places to be given up when they come back
 	most        atomic.Int32                  // with Credit: what one producer can have of the part's own places
 	mostEver    atomic.Int32                  // and in an adaptive window at its largest

@@ -37,6 +37,7 @@ func (s *Stage) tune(change func(*StageConfig)) (diff []string, err error) {
 		return nil, err
 	}
 	diff = liveDiff(&old, &next)
+	s.lowered.Store(max(s.lowered.Load(), int64(old.Capacity)))
 	switch {
 	case len(diff) == 0:
 	case s.parts() != nil:
