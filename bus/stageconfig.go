@@ -19,9 +19,12 @@ import (
 // marked live can be changed with Stage.Tune while the bus runs.
 type StageConfig struct {
 	// Capacity bounds the stage's depth: what waits, is delayed or parked here.
-	// Default 1024, at most 1<<30. Live. What comes out of handlers to be retried or
-	// parked may exceed it by the concurrency (by a claim where fast handlers change slips), and arriving hops by
-	// one, both on each shard; a topic by what travels on from its subscribers. In a ring that has been full they may by the concurrency, and what is parked comes on top.
+	// Default 1024, at most 1<<30. Live.
+	//
+	// Work under way is never refused, and may exceed it on each shard: arriving hops by one, and
+	// what comes out of handlers to be retried or parked by the concurrency, or by their claims
+	// where fast handlers change slips. A topic parks whatever travels on from its subscribers. The
+	// stages of a ring that has been full take a few more for each handler, so that it moves.
 	Capacity int
 	// Concurrency is how many handlers run at once. Default 1, in sharded mode one
 	// a shard; at most 1<<20. In sharded mode one that is set gives the stage as
