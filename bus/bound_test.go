@@ -27,6 +27,14 @@ func mostHeld(s *bus.Stage) (most int) {
 	return most
 }
 
+// firstUnderRace leaves one of cases that take seconds each with the race detector.
+func firstUnderRace[T any](cases []T) []T {
+	if underRace {
+		return cases[:1]
+	}
+	return cases
+}
+
 // ackAll is a consumer of s until the bus ends.
 func ackAll(s *bus.Stage, service time.Duration) {
 	for {
@@ -81,9 +89,9 @@ func TestAStageBetweenAFloodAndABottleneckKeepsItsCapacity(t *testing.T) {
 
 func TestAFloodedRingStaysBoundedAndBusy(t *testing.T) {
 	const capacity, handlers = 16, 8
-	for _, ring := range [][]string{{"a"}, {"a", "b"}, {"a", "b", "c"}} {
+	for _, ring := range firstUnderRace([][]string{{"a", "b"}, {"a"}, {"a", "b", "c"}}) {
 		for _, shards := range []int{0, 4} {
-			for _, laps := range []int{2, 10} {
+			for _, laps := range firstUnderRace([]int{10, 2}) {
 				onShards(t, fmt.Sprint(ring, ", laps ", laps, ", shards ", shards), shards, func(t *testing.T, b *bus.Bus) {
 					first := newSleeper(t, b, "first", bus.StageConfig{Capacity: 16, Blocking: true, Concurrency: handlers, HopTimeout: time.Minute}, time.Millisecond)
 					var stages []*sleeper
@@ -104,7 +112,7 @@ func TestAFloodedRingStaysBoundedAndBusy(t *testing.T) {
 
 func TestBothWaysIntoAFloodedRingGetOn(t *testing.T) {
 	for _, shards := range []int{0, 4} {
-		for _, slowest := range []string{"a", "b", "c"} {
+		for _, slowest := range firstUnderRace([]string{"a", "b", "c"}) {
 			onShards(t, fmt.Sprint(slowest, " is slow, shards ", shards), shards, func(t *testing.T, b *bus.Bus) {
 				c := bus.StageConfig{Capacity: 8, Concurrency: 4, Blocking: true, HopTimeout: time.Minute}
 				for _, name := range []string{"a", "b", "c"} {
