@@ -255,3 +255,62 @@ func TestARingWithSlowConsumersLetsNoMoreInThanItEnds(t *testing.T) {
 		assert.Less(t, mostHeld(work.Stage), 30)
 	})
 }
+
+func TestARingMovesBesideWorkThatTakesLong(t *testing.T) {
+	for name, c := range map[string]bus.StageConfig{
+		"block":  {Capacity: 16, Concurrency: 4},
+		"credit": {Capacity: 16, Concurrency: 4, Full: bus.Credit},
+		"pull":   {Capacity: 16, Pull: true, MaxOutstanding: 4},
+	} {
+		for shards := range 2 {
+			onShards(t, fmt.Sprint(name, ", shards ", shards), shards, func(t *testing.T, b *bus.Bus) {
+				const n = 200
+				for name, other := range map[string]string{"a": "b", "b": "a"} {
+					s := busyForAMinute(t, b, name, c)
+					time.AfterFunc(time.Second, func() {
+						for range n {
+							assert.NoError(t, s.Publish(t.Context(), &bus.Envelope{Slip: bus.Via(other, name, other, name)}))
+						}
+					})
+				}
+				time.Sleep(4 * time.Second)
+				assert.EqualValues(t, 2*n, bustest.RequireBalanced(t, b).Completed)
+				time.Sleep(time.Hour)
+			})
+		}
+	}
+}
+
+// busyForAMinute returns a stage of which one handler, or consumer, is; the others take a millisecond.
+func busyForAMinute(t *testing.T, b *bus.Bus, name string, c bus.StageConfig) *bus.Stage {
+	t.Helper()
+	if !c.Pull {
+		s := newSleeper(t, b, name, c, time.Millisecond)
+		require.NoError(t, s.Publish(t.Context(), napOf(time.Minute)))
+		return s.Stage
+	}
+	s := bustest.Stage(t, b, name, c, nil)
+	require.NoError(t, s.Publish(t.Context(), &bus.Envelope{}))
+	l := must(s.Receive(t.Context()))
+	time.AfterFunc(time.Minute, func() { assert.NoError(t, l.Ack()) })
+	for range c.MaxOutstanding - 1 {
+		go ackAll(s, time.Millisecond)
+	}
+	return s
+}
+
+func TestAWindowBoundsTheHandlersThatHopsGet(t *testing.T) {
+	for _, ring := range []bool{false, true} {
+		onShards(t, fmt.Sprint("after a ring: ", ring), 0, func(t *testing.T, b *bus.Bus) {
+			first := newSleeper(t, b, "first", bus.StageConfig{Capacity: 8, Concurrency: 4}, time.Millisecond)
+			s := newSleeper(t, b, "s", bus.StageConfig{Full: bus.Credit, Concurrency: 32, Credit: bus.CreditConfig{Window: 16}}, 10*time.Millisecond)
+			for i := 0; ring && i < 200; i++ {
+				require.NoError(t, first.Publish(t.Context(), &bus.Envelope{Slip: bus.Via("s", "first", "s", "first")}))
+			}
+			saturate(first.Publish, 0, "s")
+			time.Sleep(time.Second)
+			require.NoError(t, s.Tune(func(c *bus.StageConfig) { c.Credit.Window = 4 }))
+			assert.InDelta(t, 5, s.busy(10*time.Millisecond), 1.1)
+		})
+	}
+}

@@ -23,7 +23,7 @@ type group struct {
 	done      []doneMask
 	plain     members       // publishes that need no more than to be counted when they complete
 	ended     sharedMembers // publishes that somebody has taken on to end
-	travels   bool          // some go on from the topic
+	travels   bool          // some go on from the topic, and any of several subscribers may be the last
 	anyFailed atomic.Bool
 	refs      atomic.Int32 // copies whose end has not been booked
 	mu        struct {
@@ -89,7 +89,7 @@ func (ex *executor) fanOut() {
 		g.c.Append(c, c.Rd, c.N)
 	}
 	g.plain = s.plainOnes(g.c)
-	g.travels = g.plain.count() < n && slices.ContainsFunc(c.Items[c.Rd:c.N], func(e Envelope) bool { return e.Slip.route != nil })
+	g.travels = len(subs) > 1 && g.plain.count() < n && slices.ContainsFunc(c.Items[c.Rd:c.N], func(e Envelope) bool { return e.Slip.route != nil })
 	g.ended = sharedMembers{}
 	g.refs.Store(int32(n * len(subs)))
 	if cap(g.done) < len(subs) {

@@ -83,20 +83,39 @@ func (g *group) endInTurn(at *Stage, mask members) {
 		t.waiting.Add(1)
 		t.endings = append(t.endings, ending{g, mine})
 	}
-	for first && len(t.endings) > 0 {
-		next := t.endings[0]
+	if !first || len(t.endings) == 0 {
 		s.mu.Unlock()
-		next.g.finish(next.mask)
-		next.g.release(1)
-		if t.waiting.Add(-1) == mostEndings-1 {
-			for _, p := range s.workers() {
-				tell([]note{{up: p}})
-			}
-		}
-		s.mu.Lock()
-		t.endings = slices.Delete(t.endings, 0, 1)
+		return
+	}
+	s.endFirstLocked()
+	if len(t.endings) > 0 {
+		go s.endRest() // ends when none is left, which may be never: the caller has a key or a shard
 	}
 	s.mu.Unlock()
+}
+
+func (s *Stage) endRest() {
+	s.mu.Lock()
+	for len(s.mu.topic.endings) > 0 {
+		s.endFirstLocked()
+	}
+	s.mu.Unlock()
+}
+
+// endFirstLocked ends the first that waits for its turn. It releases s.mu meanwhile.
+func (s *Stage) endFirstLocked() {
+	t := s.mu.topic
+	next := t.endings[0]
+	s.mu.Unlock()
+	next.g.finish(next.mask)
+	next.g.release(1)
+	if t.waiting.Add(-1) == mostEndings-1 {
+		for _, p := range s.workers() {
+			tell([]note{{up: p}})
+		}
+	}
+	s.mu.Lock()
+	t.endings = slices.Delete(t.endings, 0, 1)
 }
 
 // seatOf is the index of the subscription that s, or its whole, has its copies by, or -1.

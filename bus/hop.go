@@ -264,7 +264,14 @@ func (s *Stage) mayEscapeLocked() bool {
 	if m.escape || (s.whole != nil && s.whole.owed.Load() > 0) || s.shutToHopsLocked() {
 		return false
 	}
-	return s.free.Load() >= s.beyond.Load() || s.inLineLocked()+s.sentLocked()+m.delayed-m.postponed <= 0 // else none may come back
+	if s.free.Load() >= s.beyond.Load() {
+		return true
+	}
+	coming := s.inLineLocked() + s.sentLocked() + m.delayed - m.postponed
+	if m.desk != nil {
+		coming += m.executed + s.outLocked()
+	}
+	return coming <= 0 // no place would come back to pay with
 }
 
 // inLineLocked is how many wait here for nothing but their start.

@@ -48,7 +48,8 @@ func newTopic(*Stage) *topic {
 // from then on: its own headers, and the payload shared unless that is a
 // Cloner. lag says what happens when the subscriber's queue is full. A
 // subscriber's envelopes end there: one that pushes hops is dead-lettered. The
-// published envelope travels on when every copy has ended well.
+// published envelope travels on when every copy has ended well: with several subscribers one
+// after the other, so that a slow journal, or hook for one of them, holds up the rest.
 //
 // h is the subscriber's handler, wrapped in mw as by Handle; it must be nil if
 // c has Pull, and then the subscriber's own Receive hands the copies out, or if

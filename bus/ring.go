@@ -10,7 +10,7 @@ import (
 // only wait for each other.
 func (s *Stage) jammedLocked() bool {
 	m := &s.mu
-	if m.active > 0 || s.outLocked() > 0 || (m.arrivals.Len() == 0 && s.blockedOn.Load() == nil) || s.mayStartLocked() {
+	if s.occupiedLocked() || (m.arrivals.Len() == 0 && s.blockedOn.Load() == nil) || s.mayStartLocked() {
 		return false
 	}
 	var ahead [8]*Stage
@@ -23,7 +23,37 @@ func (s *Stage) mayStartLocked() bool { return s.runnableLocked() && s.claimable
 
 // halted says, without the lock, whether s does not get on by itself, as far as
 // it can be told from outside.
-func (s *Stage) halted() bool { return s.idle.Load() || s.blockedOn.Load() != nil }
+func (s *Stage) halted() bool {
+	return s.idle.Load() || s.blockedOn.Load() != nil || (s.wedged.Load() && s.crowded())
+}
+
+// occupiedLocked says whether s is at work, and looks for a ring itself when that ends.
+func (s *Stage) occupiedLocked() bool {
+	return (s.mu.active > 0 || s.outLocked() > 0) && !s.wedgedLocked()
+}
+
+// wedgedLocked says that s has a handler to spare and nothing for it, between hops that wait here and
+// its own that wait elsewhere. Those that are at work may be for hours.
+func (s *Stage) wedgedLocked() bool {
+	m := &s.mu
+	if m.arrivals.Len() == 0 || m.parked <= 0 {
+		return false
+	}
+	spare := m.active == m.executed && m.active < m.cfg.Concurrency
+	if m.pull != nil {
+		spare = s.outstandingLocked() < m.cfg.MaxOutstanding
+	}
+	return spare && !s.claimableLocked()
+}
+
+// mayStandLocked is a first look whether s may be jammed. It tells others whether s is wedged.
+func (s *Stage) mayStandLocked() bool {
+	wedged := s.wedgedLocked()
+	if wedged != s.wedged.Load() {
+		s.wedged.Store(wedged)
+	}
+	return wedged || s.blockedOn.Load() != nil || (s.mu.active == 0 && s.mu.arrivals.Len() > 0)
+}
 
 // aheadLocked appends to list the stages whose room s waits for and that do not
 // get on: envelopes of its own are parked there, or copies, or it holds its
@@ -173,7 +203,7 @@ func (s *Stage) unjam() {
 	all := make([]member, len(ring))
 	for i, at := range ring {
 		at.mu.Lock()
-		all[i] = member{at, at.sentBeyondLocked(), at.mu.active > 0 || at.outLocked() > 0}
+		all[i] = member{at, at.sentBeyondLocked(), at.occupiedLocked()}
 		at.mu.Unlock()
 	}
 	slices.SortStableFunc(all, func(a, b member) int { return cmp.Compare(a.beyond, b.beyond) })
@@ -201,7 +231,7 @@ func (s *Stage) sentBeyondLocked() int {
 func (s *Stage) moveBubble(ring []*Stage) bool {
 	s.mu.Lock()
 	switch {
-	case s.mu.active > 0 || s.outLocked() > 0 || !s.runnableLocked():
+	case s.occupiedLocked() || !s.runnableLocked():
 		s.mu.Unlock()
 		return false
 	case s.claimableLocked(): // it waits for a permit
@@ -242,7 +272,7 @@ func (s *Stage) hasQueueLocked() bool {
 // stage has no room: its place goes to a hop that waits for it, or it is the
 // first one beyond.
 func (s *Stage) mayExceedLocked() bool {
-	if s.mu.active > 0 || s.outLocked() > 0 || !s.runnableLocked() || !s.hasQueueLocked() {
+	if s.occupiedLocked() || !s.runnableLocked() || !s.hasQueueLocked() {
 		return false
 	}
 	if s.mu.arrivals.Len() > 0 {

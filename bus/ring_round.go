@@ -64,8 +64,18 @@ func (s *Stage) ringLevelLocked() int {
 	return max(s.mu.round.level, max(0, s.capacityNow()-int(s.slack.Load()))+s.ownWorkersLocked())
 }
 
-// ownWorkersLocked is workersLocked, or a part's share of them.
-func (s *Stage) ownWorkersLocked() int { return s.shareOfLocked(s.workersLocked()) }
+// ownWorkersLocked is workersLocked, or a part's share of them; 1 where credits are the limit.
+func (s *Stage) ownWorkersLocked() int {
+	if s.windowBindsLocked() {
+		return 1
+	}
+	return s.shareOfLocked(s.workersLocked())
+}
+
+// windowBindsLocked says that credits limit how many handlers run.
+func (s *Stage) windowBindsLocked() bool {
+	return s.mu.desk != nil && s.mu.desk.windowNow() < s.shareOfLocked(s.workersLocked())
+}
 
 // enterFromRingLocked lets the first parked hop enter that comes from the ring, if the queue and so many
 // besides are below the level.
@@ -75,6 +85,9 @@ func (s *Stage) enterFromRingLocked(besides int) (entered bool) {
 		return false
 	}
 	has := s.inLineLocked() + m.delayed - m.postponed + besides
+	if s.windowBindsLocked() {
+		has += m.executed + s.outLocked()
+	}
 	var first arrival
 	if has >= s.ringLevelLocked() || !m.arrivals.RemoveFirst(&m.arrPool, &first, r.brings) {
 		return false

@@ -109,6 +109,7 @@ type Stage struct {
 	upstream   upstreams
 	lent       atomic.Int64 // of a part: places that it has beyond its Capacity
 	lastHop    atomic.Int32 // the place of the last hop among the arrivals, from 1; 0 is none
+	wedged     atomic.Bool  // see wedgedLocked
 	toWatch    atomic.Bool  // the watchdog is to look here next time
 	tight      atomic.Bool  // no lease or claim has a place that it could give back
 	funnels    atomic.Bool  // of a part: its hops are not spread, see setSomeAsideLocked

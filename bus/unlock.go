@@ -60,7 +60,7 @@ func (s *Stage) unlockAndFollow(by *executor, now int64) {
 func (s *Stage) calmLocked() bool {
 	m := &s.mu
 	return s.shed == nil && (s.whole == nil || s.evenLocked()) && m.waiters.n == 0 && m.room == nil && len(m.notes) == 0 && len(m.grants) == 0 &&
-		m.handler != nil && s.blockedOn.Load() == nil && (m.active > 0 || m.arrivals.Len() == 0) && !invariant.Enabled
+		m.handler != nil && s.blockedOn.Load() == nil && (m.arrivals.Len() == 0 || (m.active > 0 && m.parked <= 0)) && !invariant.Enabled
 }
 
 // unlockAndStartAfter first gives a permit back if permit is set, so that a
@@ -88,8 +88,7 @@ func (s *Stage) unlockAndStartAfter(permit permitSet, inline bool) (then *execut
 	notes := append(few[:0], s.mu.notes...)
 	s.mu.notes = s.mu.notes[:0]
 	grants = s.takeGrantsLocked(grants)
-	odd := (s.mu.handler == nil || s.blockedOn.Load() != nil || (s.mu.active == 0 && s.mu.arrivals.Len() > 0)) &&
-		s.oddLocked(ex)
+	odd := (s.mayStandLocked() || s.mu.handler == nil) && s.oddLocked(ex)
 	if invariant.Enabled {
 		s.checkLocked()
 	}
