@@ -226,7 +226,7 @@ func (s *Stage) claimLocked(ex *executor, now int64, force bool) bool {
 func (s *Stage) pickLocked(ex *executor, force bool) bool {
 	m := &s.mu
 	switch {
-	case s.dueLocked() && ex.mayClaimLocked(m.due.Head(), 1) > 0 && s.claimDueLocked(ex):
+	case m.due.Len() > 0 && s.claimDueLocked(ex):
 		return true
 	case m.classes != nil:
 		return m.classes.claim(s, ex, force)

@@ -12,6 +12,7 @@ type edge struct {
 	starting int         // claims of one that may park there
 	parked   int         // own envelopes that wait for room there
 	held     held        // envelopes set aside until there is room
+	due      fifo        // retries likewise: they are not evicted, and come first
 	again    int64       // bus clock before which they are not sorted anew, see watchHeldLocked
 	age      int         // in sharded mode: of the placement of to's stage when the first of them was
 	want     atomic.Bool // from waits to be told of room
@@ -356,7 +357,7 @@ func (e *edge) openLocked() bool {
 			return false
 		}
 	}
-	return (e.parked <= 0 && e.to.hopRoom() > 0) || e.parked+e.starting < e.from.mu.cfg.egressCap()
+	return (e.parked <= 0 && e.to.hopRoom() > 0) || e.parked+e.starting < e.from.capForLocked(e.to)
 }
 
 // brisk says whether handlers that have proved fast are at work in s: it has room
@@ -393,9 +394,8 @@ func (s *Stage) markBlockedLocked() {
 	if len(s.mu.edges) == 0 || s.queuedLocked()+s.heldLocked() == 0 {
 		return
 	}
-	limit := s.mu.cfg.egressCap()
 	for _, e := range s.mu.edges {
-		if e.parked >= limit { // nothing starts, while others may only want room
+		if e.parked >= s.capForLocked(e.to) { // nothing starts, while others may only want room
 			s.blockedOn.Store(e.to)
 			return
 		}
@@ -406,4 +406,13 @@ func (s *Stage) markBlockedLocked() {
 			return
 		}
 	}
+}
+
+// capForLocked is the egress cap towards to. Parts share it, but not towards a
+// ring, where a way in would get too little.
+func (s *Stage) capForLocked(to *Stage) int {
+	if n := s.mu.cfg.egressShare; n > 0 && !to.circles.Load() {
+		return n
+	}
+	return s.mu.cfg.egressCap()
 }

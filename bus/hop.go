@@ -453,6 +453,7 @@ func (s *Stage) leaveParkedLocked(to *Stage, n int) {
 // roomAheadLocked lets what waited for room in a next stage be looked at again.
 func (s *Stage) roomAheadLocked() {
 	s.mu.stalled = false
+	s.recallRetriesLocked()
 	if s.mu.topic != nil {
 		s.mu.topic.held = false
 	}
@@ -477,6 +478,7 @@ func (t *parkTimeout) fire(now int64) {
 		late = append(late, *a)
 		return true
 	})
+	s.lastHop.Store(min(s.lastHop.Load(), int32(s.mu.arrivals.Len())))
 	if s.mu.parkTimer <= now { // else another one looks later
 		s.mu.parkTimer = 0
 		if next != forever {
@@ -493,10 +495,16 @@ func (t *parkTimeout) fire(now int64) {
 	}
 }
 
-// letterParked dead-letters e, which was parked at s for room in to.
+// letterParked dead-letters e, which was parked at s for room in to, or drops it if it has expired.
 func (s *Stage) letterParked(e *Envelope, to *Stage) {
 	s.mu.Lock()
 	s.leaveParkedLocked(to, 1)
+	if e.deadline != 0 && s.bus.expired(e.deadline, s.bus.clock.Now()) { // a redrive would handle it
+		s.endLocked(e, Dropped, reason.Expired)
+		s.unlockAndStart()
+		s.dropped(e, reason.Expired)
+		return
+	}
 	s.unlockAndStart()
 	s.toLetter(e, letterCause{
 		why: reason.HopTimeout, stage: to.name, from: s.name,

@@ -32,7 +32,8 @@ type RedriveOptions struct {
 	Identity RedriveIdentity
 	// Delay is how long each waits at its stage before it is started.
 	Delay time.Duration
-	// Rate bounds the redrives a second by spreading their delays; 0 is none.
+	// Rate bounds the redrives a second by spreading their delays; 0 is none. They take
+	// places of their stages meanwhile.
 	Rate float64
 	// MaxRedrives leaves letters alone that were redriven so often; 0 is none.
 	MaxRedrives int

@@ -258,10 +258,33 @@ func (s *Stage) dueLocked() bool {
 	return m.due.Len() > 0 && (!s.ordered || m.keyed == nil || !m.keyed.slotOf(m.due.Front().Key).busy)
 }
 
+// cappedLocked returns the edge whose egress cap holds the retry e back, or nil: after an outage a
+// whole queue of them succeeds at once. In a ring none does.
+func (s *Stage) cappedLocked(e *Envelope) *edge {
+	if s.mu.parked <= 0 || s.mu.round.ring != nil || e.Slip.route == nil {
+		return nil
+	}
+	if way := s.findEdge(s.nextFor(e)); way != nil && way.parked >= s.capForLocked(way.to) {
+		return way
+	}
+	return nil
+}
+
+// recallRetriesLocked makes those due again.
+func (s *Stage) recallRetriesLocked() {
+	for _, e := range s.mu.edges {
+		s.mu.due.PrependRun(&e.due)
+	}
+}
+
 // claimDueLocked claims a retry whose time has come.
 func (s *Stage) claimDueLocked(ex *executor) bool {
 	m := &s.mu
-	for m.due.Len() > 0 {
+	for s.dueLocked() && ex.mayClaimLocked(m.due.Head(), 1) > 0 {
+		if way := s.cappedLocked(m.due.Front()); way != nil {
+			m.due.MoveRun(&m.pool, &way.due)
+			continue
+		}
 		m.due.Pop(&m.pool, ex.soloSlot())
 		switch e := &ex.c.Items[0]; {
 		case m.keyed.taken(e.Key):

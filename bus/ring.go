@@ -279,7 +279,7 @@ func (s *Stage) mayExceedLocked() bool {
 		return true
 	}
 	to := s.blockedOn.Load()
-	return to != nil && s.hopRoom() <= 0 && s.parkedFor(to) < s.mu.cfg.egressCap()
+	return to != nil && s.hopRoom() <= 0 && s.parkedFor(to) < s.capForLocked(to)
 }
 
 // bubbleLocked starts that envelope, with a permit that is held. It unlocks

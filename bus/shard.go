@@ -98,6 +98,9 @@ func (p *placement) config(c *StageConfig, i int) StageConfig {
 	if c.Delivery != PubSub && !c.Pull && !c.Blocking && c.Concurrency <= p.homes {
 		own.Concurrency = 1
 	}
+	if c.Delivery != PubSub {
+		own.egressShare = shareOf(c.egressCap(), 0, p.homes)
+	}
 	return own
 }
 

@@ -178,6 +178,7 @@ func (mv *move) takeQueues(p *Stage) {
 		l.spillLocked()
 	}
 	m.locks.recall(p)
+	p.recallRetriesLocked()
 	drainFIFO(&m.due, &m.pool, func(e *Envelope) { mv.bagOf(e, p).due.Push(&mv.pool, e) })
 	p.eachHeldLocked(nil, take)
 	drainFIFO(&m.back, &m.pool, take)

@@ -11,7 +11,7 @@ import (
 // it without its lock.
 
 // partLoad is what a part has in hand, as of the last time its lock was released.
-type partLoad struct{ waiting, busy atomic.Int32 }
+type partLoad struct{ waiting, busy, aside atomic.Int32 }
 
 // shareShedder lets a part use the shedder of its whole.
 func (s *Stage) shareShedder(whole *Stage) {
@@ -29,6 +29,7 @@ func (s *Stage) noteLoadLocked() {
 		return
 	}
 	s.load.waiting.Store(int32(s.startableLocked()))
+	s.load.aside.Store(int32(s.asideLocked()))
 	s.load.busy.Store(int32(s.mu.executed))
 }
 

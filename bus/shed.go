@@ -17,6 +17,7 @@ const askedStages = 16
 type door struct {
 	asking atomic.Int32 // publishes at the door
 	coming forecast
+	forks  atomic.Bool // work has come that passes what is set aside
 
 	_ [64]byte // publishers of lots read this one only
 
@@ -36,6 +37,7 @@ type asking struct {
 	asked   []question
 	n       int
 	late    bool            // a stage before waits for the loop of its shard, which no forecast knows
+	clear   bool            // no hops are parked where it goes after the stage that is asked
 	pushOut int             // take the place of the newest below this class; -1 is no
 	instead shedder.Verdict // with pushOut: the refusal if that fails
 }
@@ -73,6 +75,7 @@ func (s *Stage) ask(e *Envelope, par *parent) (*asking, error) {
 	}()
 	slip := e.Slip
 	for st := s; st != nil; a.later = true {
+		a.clear = slip.Len() == 0 || !slip.resolve(s.bus).crowdedAnywhere()
 		if v, at := a.visit(st, e, slip.Len() > 0); at != nil {
 			answered = true
 			err := s.refuseShed(&v, at)
@@ -94,6 +97,7 @@ func (a *asking) begin(s *Stage) {
 		a.now = time.Duration(s.bus.clock.Tick()) // no executor has looked at it of late
 	}
 	a.transit, a.before, a.later, a.late, a.n, a.pushOut = 0, 0, false, false, 0, -1
+	a.clear = false
 }
 
 // visit asks st, or the subscribers that it waits for, and adds the time that
@@ -200,6 +204,9 @@ func (s *Stage) describeLoad(a *asking, e *Envelope, own int32, r *shedder.Reque
 	*r = shedder.Request{Now: a.now, Transit: a.transit, Later: a.later, Key: e.Key, Load: s.loadLocked()}
 	if m.classes != nil {
 		m.classes.describe(s, r, e)
+	}
+	if r.Waiting > 0 {
+		s.weighBranchesLocked(&r.Load, a.clear)
 	}
 	free := 0
 	if !a.later && r.Waiting > 0 {

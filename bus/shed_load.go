@@ -89,6 +89,9 @@ func (s *Stage) boundHopsLocked() {
 	m := &s.mu
 	var slack int64
 	if bound := s.shed.Bound(); bound > 0 && s.runnableLocked() {
+		if s.door.forks.Load() {
+			bound += min(bound, s.asideOfAllLocked()) // room for those that go to other branches
+		}
 		capacity := m.cfg.Capacity
 		if s.whole != nil { // the siblings' work is within the bound, too
 			capacity = s.capacityNow()

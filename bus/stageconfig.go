@@ -37,7 +37,8 @@ type StageConfig struct {
 	Batch int
 	// EgressCap is how many envelopes may wait parked for one next stage before
 	// this stage starts no more of those that go there. Default 0 is the
-	// concurrency. Live. It cannot hold back hops that handlers push, nor what subscribers of a
+	// concurrency. Live. In sharded mode each shard has a share of it, one at least, towards each other.
+	// It cannot hold back hops that handlers push, nor what subscribers of a
 	// topic have yet to handle: all that these stages hold may be parked, so let the next one's HopTimeout cover that.
 	EgressCap int
 	// Delivery is PointToPoint (default) or PubSub, which excludes Pull, ByKey,
@@ -91,8 +92,9 @@ type StageConfig struct {
 	// Envelope.Rekey changes it for good.
 	Spread bool
 
-	anyShard bool // Concurrency is not set: one a shard
-	isPart   bool // of a stage in sharded mode, whose shedder it shares
+	anyShard    bool // Concurrency is not set: one a shard
+	isPart      bool // of a stage in sharded mode, whose shedder it shares
+	egressShare int  // of a part: its share of the egress cap
 	// Pull hands envelopes out through Receive instead of to handlers.
 	Pull bool
 	// MaxOutstanding bounds the deliveries that pull consumers hold unsettled.

@@ -364,6 +364,7 @@ func (s *Stage) oldestLocked() (first int64) {
 		look(&l.full)
 	}
 	for _, e := range m.edges {
+		look(&e.due)
 		for i := range e.held {
 			look(&e.held[i])
 		}

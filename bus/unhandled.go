@@ -70,6 +70,7 @@ func (s *Stage) letterQueued() {
 func (s *Stage) drainLocked(f func(*Envelope)) {
 	m := &s.mu
 	m.locks.recall(s)
+	s.recallRetriesLocked()
 	drainFIFO(&m.due, &m.pool, func(e *Envelope) {
 		if m.keyed != nil && !m.keyed.loose { // the retry has held its key
 			m.keyed.release(m.keyed.slotOf(e.Key), m.keyed.orderKey(e.Key))

@@ -57,7 +57,8 @@ type Policy struct {
 	// Jitter spreads the waits. The default, NoJitter, makes them exact.
 	Jitter Jitter
 	// MaxElapsed bounds the total time for retries, counted from when the work
-	// entered the stage: no attempt starts later. 0 means no bound.
+	// entered the stage: no retry falls due later, though one may then wait for a
+	// handler; a deadline bounds that, too. 0 means no bound.
 	MaxElapsed time.Duration
 	// Budget is how many retries a stage with a shedder that sheds may make, while
 	// it is overloaded, for each delivery: 0.1 is ten per cent of extra load. A failed

@@ -1,0 +1,84 @@
+package bus_test
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/reason"
+	"github.com/sedabus/seda/shedder"
+)
+
+func TestASuspendedBranchGetsNoOtherShed(t *testing.T) {
+	for _, c := range []struct {
+		shards, capacity int
+		gap              time.Duration
+	}{{0, 64, 5 * time.Millisecond}, {0, 256, time.Millisecond}, {4, 64, 5 * time.Millisecond}, {4, 256, time.Millisecond}} {
+		bustest.Run(t, bus.Config{Shards: c.shards, NewShedder: shedder.Default}, func(t *testing.T, b *bus.Bus) {
+			stages := map[string]*sleeper{}
+			for _, name := range []string{"first", "router", "good", "bad"} {
+				stages[name] = newSleeper(t, b, name, bus.StageConfig{Concurrency: 4, Blocking: true, Capacity: c.capacity}, 3*time.Millisecond)
+			}
+			bustest.Start(t, b)
+			time.AfterFunc(time.Second, func() { stages["bad"].Suspend(bus.Hold{}) })
+			const n = 2000
+			for range n {
+				for _, branch := range []string{"good", "bad"} {
+					_ = stages["first"].TryPublish(&bus.Envelope{Slip: bus.Via("router", branch)}) // or it is shed
+					time.Sleep(c.gap)
+				}
+			}
+			assert.InDelta(t, n, stages["good"].read().Completed, n/50, "%+v", c)
+			stages["bad"].Resume("")
+		})
+	}
+}
+
+func TestTheEgressCapHolds(t *testing.T) {
+	// steady wants all of 500 envelopes through s, and a next stage that takes ten seconds for them.
+	steady := func(t *testing.T, b *bus.Bus, s *bus.Stage) {
+		const n = 500
+		newSleeper(t, b, "next", serial(4), 20*time.Millisecond)
+		for i := range n {
+			require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Key: fmt.Sprint(i), Slip: bus.Via("next")}))
+		}
+		time.Sleep(time.Minute)
+		require.EqualValues(t, n, bustest.RequireBalanced(t, b).Completed)
+	}
+	onShards(t, "for all shards together", 16, func(t *testing.T, b *bus.Bus) {
+		steady(t, b, newSleeper(t, b, "s", bus.StageConfig{Concurrency: 32, Blocking: true}, time.Millisecond).Stage)
+	})
+	for _, shards := range []int{0, 4} {
+		for _, order := range []bus.Order{bus.Unordered, bus.ByKey} {
+			onShards(t, fmt.Sprint("for retries, ", order, ", shards ", shards), shards, func(t *testing.T, b *bus.Bus) {
+				steady(t, b, bustest.Stage(t, b, "s", bus.StageConfig{Concurrency: 4, Order: order}, func(_ context.Context, e *bus.Envelope) error {
+					if e.Attempt() == 1 {
+						return bus.RetryAfter(time.Second)
+					}
+					return nil
+				}))
+			})
+		}
+	}
+}
+
+func TestWhatExpiresWhileParkedIsNoLetter(t *testing.T) {
+	onShards(t, "unsharded", 0, func(t *testing.T, b *bus.Bus) {
+		s, next := newSleeper(t, b, "s", serial(8), 0), newSleeper(t, b, "next", serial(1), 0)
+		next.Suspend(bus.Hold{})
+		e := bus.Envelope{Slip: bus.Via("next")}
+		e.SetDeadline(time.Now().Add(time.Second))
+		for range 5 {
+			require.NoError(t, s.Publish(t.Context(), &e))
+		}
+		time.Sleep(time.Minute)
+		next.Resume("")
+		require.EqualValues(t, 5, bustest.Drain(t, b).Stats.Dropped[reason.Expired])
+	})
+}

@@ -1,0 +1,51 @@
+package bus
+
+import (
+	"slices"
+
+	"github.com/sedabus/seda/shedder"
+)
+
+// What a stage has set aside for a branch that is stuck is in the way of nothing that goes
+// elsewhere. Taken for its queue, it would get the work of all branches shed.
+
+// weighBranchesLocked takes that out of the load for an envelope whose way on is clear. Once such a
+// one has come it counts twice for the others, so that these leave half of the stage.
+func (s *Stage) weighBranchesLocked(l *shedder.Load, isClear bool) {
+	switch n := s.asideOfAllLocked(); {
+	case n > 0 && isClear:
+		s.door.forks.Store(true)
+		l.Waiting, l.Ahead = max(0, l.Waiting-n), max(0, l.Ahead-n)
+	case n > 0 && s.door.forks.Load():
+		l.Waiting, l.Ahead = l.Waiting+n, l.Ahead+n
+	}
+}
+
+// asideLocked is how many are set aside behind parked hops.
+func (s *Stage) asideLocked() (n int) {
+	for _, e := range s.mu.edges {
+		if e.parked > 0 {
+			n += e.held.Len() + e.due.Len()
+		}
+	}
+	return n
+}
+
+// asideOfAllLocked is asideLocked with those of the siblings.
+func (s *Stage) asideOfAllLocked() int {
+	n := s.asideLocked()
+	if s.whole == nil {
+		return n
+	}
+	for _, p := range s.whole.parts() {
+		if p != s {
+			n += int(p.load.aside.Load())
+		}
+	}
+	return n
+}
+
+// crowdedAnywhere says that hops are parked at s, which may be nil, or at a part of it.
+func (s *Stage) crowdedAnywhere() bool {
+	return s != nil && (s.crowded() || slices.ContainsFunc(s.parts(), (*Stage).crowded))
+}
