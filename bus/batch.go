@@ -63,20 +63,16 @@ func (b *Batch) Publish(ctx context.Context) (accepted int, err error) {
 	if b.c == nil || b.c.N == 0 {
 		return 0, nil
 	}
-	if b.strays() {
-		return b.publishByKey(ctx)
-	}
-	return b.publish(ctx)
-}
-
-func (b *Batch) publish(ctx context.Context) (accepted int, err error) {
-	n := b.c.N
+	n, together := b.c.N, !b.strays() // else the lanes of the shards gather larger chunks than these few make
 	b.errs = b.errs[:0]
 	b.ready = false
 	refused := 0
 	for b.c.Size() > 0 {
 		left := b.c.Size()
-		verdict := b.enterMany(ctx)
+		var verdict error
+		if together {
+			verdict = b.enterMany(ctx)
+		}
 		if verdict == nil {
 			if b.c.Size() < left {
 				continue

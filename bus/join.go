@@ -34,8 +34,10 @@ func (s *Stage) joinLocked(e *Envelope, now int64) bool {
 		*count++
 	}
 	slot := q.Extend()
-	*slot = *e
-	slot.begin(m.ids.id(s.bus), nil, now)
+	slot.fill(e, m.ids.id(s.bus), now)
+	if e.hasExtras() {
+		slot.fillExtras(e)
+	}
 	return true
 }
 

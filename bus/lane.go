@@ -5,6 +5,7 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"github.com/sedabus/seda/internal/clock"
 	faults "github.com/sedabus/seda/internal/fault"
 	"github.com/sedabus/seda/internal/queue"
 	"github.com/sedabus/seda/reason"
@@ -19,12 +20,14 @@ import (
 // so that a place that nobody uses keeps nobody out.
 type lane struct {
 	stage *Stage
-	par   parent  // leads a publish that takes the long way back to the lane
-	c     *chunk  // the open chunk: replaced by the producer, with stage.mu held
-	ids   idBlock // the producer's
-	slip  Slip    // of the last envelope in the open chunk
-	mixed bool    // not all in it have the same
-	tag   uint8   // acct.tag
+	bus   *Bus         // the stage's, one pointer nearer
+	clock *clock.Clock // likewise
+	par   parent       // leads a publish that takes the long way back to the lane
+	c     *chunk       // the open chunk: replaced by the producer, with stage.mu held
+	ids   idBlock      // the producer's
+	slip  Slip         // of the last envelope in the open chunk
+	mixed bool         // not all in it have the same
+	tag   uint8        // acct.tag
 	lots  lots
 	taken *allowance // the lot of the latest envelope, or nil
 
@@ -65,7 +68,7 @@ func (s *Stage) newLane() *lane {
 	if (m.classes != nil && m.desk != nil) || s.laneless.Load() || len(m.lanes) >= maxLanes || m.closed {
 		return nil
 	}
-	l := &lane{stage: s}
+	l := &lane{stage: s, bus: s.bus, clock: s.bus.clock}
 	l.acct.stage, l.acct.lane = s, l
 	l.par.lane, l.par.acct = l, &l.acct
 	m.lanes = append(m.lanes, l)
@@ -76,40 +79,54 @@ func (s *Stage) newLane() *lane {
 //
 // hot: 0 allocs, no locks, no time unless the stage is slow
 func (l *lane) put(ctx context.Context, e *Envelope) error {
-	for {
-		s, c := l.stage, l.c
-		var w uint32
-		if c != nil {
-			w = c.Mark.Load()
+	for !l.putLeased(e) {
+		if leased, err := l.lease(ctx, e); !leased {
+			return err
 		}
-		n := w & laneCountMask
-		if n >= w>>laneLimShift {
-			if leased, err := l.lease(ctx, e); !leased {
-				return err
-			}
-			continue
-		}
-		slot, now := &c.Items[n], s.bus.clock.Coarse()
-		*slot = *e
-		slot.begin(l.ids.id(s.bus), nil, now)
-		slot.member = l.tag
-		if (e.Slip != l.slip && !l.mixed) || e.rekeyed() || s.marks.Load() != nil || s.slow.Load() || s.unattended.Load() {
-			l.complete(slot, n == 0)
-		}
-		if c.Mark.CompareAndSwap(w, w+1) {
-			if !l.ready.Load() && !l.ready.Swap(true) {
-				l.offer(c, int(n))
-			}
-			return nil
-		}
-		*slot = Envelope{} // the place was called back, and who gets the chunk next expects it empty
 	}
+	return nil
+}
+
+// takesAtOnce says that e needs nothing but a place.
+func (l *lane) takesAtOnce(e *Envelope) bool {
+	return l.stage.gates.Load() == 0 && e.deadline == 0 && !l.bus.cloggedFor(e)
+}
+
+// putLeased puts e into a place that the lane has leased, and reports whether it has one.
+func (l *lane) putLeased(e *Envelope) bool {
+	s, c := l.stage, l.c
+	if c == nil {
+		return false
+	}
+	w := c.Mark.Load()
+	n := w & laneCountMask
+	if n >= w>>laneLimShift {
+		return false
+	}
+	slot := &c.Items[n]
+	slot.fill(e, l.ids.id(l.bus), l.clock.Coarse())
+	slot.member = l.tag
+	if e.hasExtras() {
+		slot.fillExtras(e)
+		l.mixed = l.mixed || e.rekeyed()
+	}
+	if (e.Slip != l.slip && !l.mixed) || s.marks.Load() != nil || s.slow.Load() || s.unattended.Load() {
+		l.complete(slot, n == 0)
+	}
+	if !c.Mark.CompareAndSwap(w, w+1) {
+		*slot = Envelope{} // the place was called back, and who gets the chunk next expects it empty
+		return false
+	}
+	if !l.ready.Load() && !l.ready.Swap(true) {
+		l.offer(c, int(n))
+	}
+	return true
 }
 
 // complete does for e, the next in the open chunk, what few envelopes need.
 func (l *lane) complete(e *Envelope, first bool) {
 	s := l.stage
-	if (!first && e.Slip != l.slip) || e.rekeyed() {
+	if !first && e.Slip != l.slip {
 		l.mixed = true
 	}
 	l.slip, e.entered = e.Slip, s.stamp()

@@ -4,8 +4,6 @@ import (
 	"context"
 	"runtime"
 	"weak"
-
-	"github.com/sedabus/seda/reason"
 )
 
 // Producer publishes to one stage and keeps the order of its envelopes, also
@@ -18,9 +16,13 @@ import (
 //
 // It belongs to one goroutine at a time.
 type Producer struct {
-	stage         *Stage
-	lane          *lane
-	acct          *account // the lane's, or one of its own
+	stage *Stage
+	lane  *lane
+	// usual is lane, or in sharded mode that of parts.near; nil is none. A publish waits for each
+	// pointer that it follows, since the one before has ended with a fence.
+	usual         *lane
+	place         *placement // in sharded mode, as of the last publish
+	acct          *account   // the lane's, or one of its own
 	batch         Batch
 	home          int       // in sharded mode: where what has no key belongs, see placement.of
 	weight, class int       // in sharded mode, for its parts
@@ -37,7 +39,7 @@ func (s *Stage) Producer() *Producer {
 	}
 	p := &Producer{stage: s, lane: s.newLane()}
 	if p.lane != nil {
-		p.acct = &p.lane.acct
+		p.usual, p.acct = p.lane, &p.lane.acct
 	} else {
 		p.acct = newAccount(s)
 	}
@@ -51,66 +53,50 @@ func (s *Stage) Producer() *Producer {
 
 // Publish is Stage.Publish.
 func (p *Producer) Publish(ctx context.Context, e *Envelope) error {
-	s, l := p.stage, p.lane
 	if ctx == nil || e == nil {
-		return s.Publish(ctx, e) // says what is wrong
+		return p.stage.Publish(ctx, e) // says what is wrong
 	}
-	if p.parts != nil {
-		if p.staysHome(e) {
-			p = p.parts.near
-		} else {
-			p = p.partFor(e)
-		}
-		s, l = p.stage, p.lane
+	over := ctx.Err() != nil
+	if l := p.usual; l != nil && !over && p.goesAsUsual(e) && l.takesAtOnce(e) && l.putLeased(e) {
+		runtime.KeepAlive(p) // or the lane could be closed under way
+		return nil
 	}
-	if l == nil {
-		err := s.publishSlow(ctx, e, &p.acct.par)
-		runtime.KeepAlive(p)
-		return err
-	}
-	if s.gates.Load() != 0 || e.deadline != 0 || s.bus.cloggedFor(e) {
-		err := l.publish(ctx, e)
-		runtime.KeepAlive(p)
-		return err
-	}
-	if ctx.Err() != nil {
-		return s.refuse(reason.Canceled, overBecause(ctx))
-	}
-	err := l.put(ctx, e)
-	runtime.KeepAlive(p) // or the lane could be closed under way
-	return err
+	return p.publish(ctx, e, over)
 }
 
 // TryPublish is Stage.TryPublish.
 func (p *Producer) TryPublish(e *Envelope) error {
-	s, l := p.stage, p.lane
 	if e == nil {
-		return s.TryPublish(e) // says what is wrong
+		return p.stage.TryPublish(e) // says what is wrong
 	}
-	if p.parts != nil {
-		if p.staysHome(e) {
-			return p.parts.near.TryPublish(e)
-		}
-		return p.partFor(e).TryPublish(e)
+	return p.publish(nil, e, false) //nolint:staticcheck // no context: never waits
+}
+
+// publish never waits with a nil ctx; over says that ctx has ended.
+func (p *Producer) publish(ctx context.Context, e *Envelope, over bool) (err error) {
+	switch {
+	case p.parts == nil:
+	case p.parts.near != nil && p.goesAsUsual(e):
+		p = p.parts.near
+	default:
+		p = p.partFor(e)
 	}
-	if l == nil {
-		err := s.publishSlow(nil, e, &p.acct.par) //nolint:staticcheck // no context: never waits
-		runtime.KeepAlive(p)
-		return err
+	switch l := p.lane; {
+	case l == nil:
+		err = p.stage.publishSlow(ctx, e, &p.acct.par)
+	case over || !l.takesAtOnce(e):
+		err = l.publish(ctx, e)
+	case !l.putLeased(e):
+		err = l.put(ctx, e)
 	}
-	if s.gates.Load() != 0 || e.deadline != 0 || s.bus.cloggedFor(e) {
-		err := l.publish(nil, e) //nolint:staticcheck // no context: never waits
-		runtime.KeepAlive(p)
-		return err
-	}
-	err := l.put(nil, e) //nolint:staticcheck // no context: never waits
-	runtime.KeepAlive(p)
+	runtime.KeepAlive(p) // or the lane could be closed under way
 	return err
 }
 
 // Close gives back what the handle holds; what it has published is safe. A
 // publish after Close works like Stage.Publish.
 func (p *Producer) Close() {
+	p.usual = nil
 	if p.parts != nil {
 		p.closeParts()
 		return

@@ -3,7 +3,6 @@ package bus
 import (
 	"context"
 	"reflect"
-	"slices"
 
 	"github.com/sedabus/seda/reason"
 )
@@ -242,14 +241,6 @@ func (s *Stage) initLocked(e *Envelope, par *parent, now int64) {
 		id = s.mu.ids.id(s.bus)
 	}
 	e.begin(id, par, now)
-}
-
-// begin sets the fields that the bus owns in an envelope that enters it.
-func (e *Envelope) begin(id uint64, par *parent, now int64) {
-	e.par, e.id, e.entered = par, id, now
-	e.attempt, e.failures, e.member, e.disp, e.redrives = 1, 0, 0, dispAck, 0
-	e.flags = timedFlag(e)
-	e.Headers = slices.Clip(e.Headers) // an append must not write to a shared array
 }
 
 // publishSlow makes the checks that most publishes do not need.

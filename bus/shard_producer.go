@@ -1,7 +1,6 @@
 package bus
 
 import (
-	"context"
 	"math"
 	"sync/atomic"
 
@@ -23,9 +22,8 @@ const mostTags = math.MaxUint8
 type siblings struct {
 	list atomic.Pointer[[]*Producer]
 	// The producer's goroutine alone uses these.
-	near  *Producer  // the one for what has no key; nil until there is some
-	place *placement // as long as the stage has its work there
-	away  bool       // credits may have stayed where that was before
+	near *Producer // the one for what has no key, as long as the stage has not moved; nil until there is some
+	away bool      // credits may have stayed where that was before
 }
 
 // of returns the handle of the i-th shard, or nil.
@@ -62,15 +60,15 @@ func (l *siblings) add(i int, p *Producer) bool {
 	}
 }
 
-// staysHome says that e goes where the last one without a key went, with nothing else to
+// goesAsUsual says that e goes where the last one without a key went, with nothing else to
 // be done for that.
-func (p *Producer) staysHome(e *Envelope) bool {
-	return e.Key == "" && p.parts.near != nil && p.parts.place == p.stage.place.Load() && !p.stage.holdsCredit.Load()
+func (p *Producer) goesAsUsual(e *Envelope) bool {
+	return p.parts == nil || (e.Key == "" && p.place == p.stage.place.Load() && !p.stage.holdsCredit.Load())
 }
 
 func (p *Producer) partFor(e *Envelope) *Producer {
 	place := p.stage.place.Load()
-	if e.Key != "" && place == p.parts.place && place.homes == place.n && !place.spread && !p.stage.holdsCredit.Load() {
+	if e.Key != "" && place == p.place && place.homes == place.n && !place.spread && !p.stage.holdsCredit.Load() {
 		if to := p.parts.of(place.layout.Of(layout.Hash(e.Key))); to != nil {
 			return to // as partIn would say, but quicker
 		}
@@ -81,8 +79,8 @@ func (p *Producer) partFor(e *Envelope) *Producer {
 // partIn is partFor by that placement.
 func (p *Producer) partIn(place *placement, e *Envelope) *Producer {
 	s, to := p.stage, p.parts.near
-	if place != p.parts.place { // the first time, and after a change
-		to, p.parts.near, p.parts.place, p.parts.away = nil, nil, place, true
+	if place != p.place { // the first time, and after a change
+		to, p.parts.near, p.usual, p.place, p.parts.away = nil, nil, nil, place, true
 	}
 	switch {
 	case place.spread:
@@ -91,7 +89,7 @@ func (p *Producer) partIn(place *placement, e *Envelope) *Producer {
 		to = p.part(place.ofKey(e.Key).home.index)
 	case to == nil:
 		to = p.part(place.at(p.home).home.index)
-		p.parts.near = to
+		p.parts.near, p.usual = to, to.lane
 	}
 	if e.Key == "" && !place.spread {
 		to.stage.noteProduced()
@@ -144,56 +142,6 @@ func (b *Batch) strays() bool {
 	}
 	return false
 }
-
-// publishByKey publishes each envelope of the batch to the part of its key. The
-// order is kept within a part, and so for each key.
-func (b *Batch) publishByKey(ctx context.Context) (accepted int, err error) {
-	n := b.c.N
-	var ways [mostBatch]*Producer
-	place := b.owner.stage.place.Load() // one for all: each key goes one way
-	for i := range n {
-		ways[i] = b.owner.partIn(place, &b.c.Items[i])
-	}
-	all := b.c
-	b.c = nil // its part may be one of the ways
-	var errs [mostBatch]error
-	for i := range n {
-		way := ways[i]
-		if way == nil {
-			continue
-		}
-		var at [mostBatch]int
-		one := way.Begin(mostBatch)
-		for j := i; j < n; j++ {
-			if ways[j] == way {
-				at[one.Len()] = j
-				*one.Next() = all.Items[j]
-				ways[j] = nil
-			}
-		}
-		k, _ := one.publish(ctx)
-		accepted += k
-		for m, verdict := range one.Errs() {
-			errs[at[m]] = verdict
-		}
-	}
-	b.bus().chunks.Put(all)
-	b.errs = append(b.errs[:0], errs[:n]...)
-	return accepted, b.tidyErrs()
-}
-
-// tidyErrs returns the first refusal, and forgets the verdicts if there is none.
-func (b *Batch) tidyErrs() error {
-	for _, verdict := range b.errs {
-		if verdict != nil {
-			return verdict
-		}
-	}
-	b.errs = b.errs[:0]
-	return nil
-}
-
-func (b *Batch) bus() *Bus { return b.stage.bus }
 
 // route is the producer that publishes a single envelope of the batch: the one that
 // looks where it belongs, if there are several.
