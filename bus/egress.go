@@ -257,7 +257,7 @@ func (s *Stage) allowedMixed(ex *executor, c *chunk, n int) int {
 		if e.Slip.route == nil {
 			continue
 		}
-		to := aheads.of(s, e)
+		to := aheads.of(s, e).of(s, e)
 		if r := ex.resv.find(to); r != nil && r.spare > 0 {
 			r.spare--
 			continue

@@ -149,7 +149,7 @@ func (s *Stage) settleChunk(by *executor, c *chunk, a, b int, resv *reservations
 			if (e.OnDone != nil || e.par != nil) && !faults.On(faults.AckSilent) {
 				s.completed(&done, e)
 			}
-		case !out.follows(e):
+		case (s.home != nil && e.rekeyed()) || !out.follows(e):
 			s.hopOut(&out, e, resv, t)
 		}
 	}
@@ -172,7 +172,8 @@ func (s *Stage) completed(done *gathered, e *Envelope) {
 
 // hopOut collects e for its next stage.
 func (s *Stage) hopOut(out *sorter, e *Envelope, resv *reservations, t *tally) {
-	to := out.aheads.of(s, e)
+	a := out.aheads.of(s, e)
+	to := a.of(s, e)
 	if to == nil {
 		s.letterHop(e, e.Slip.next(), reason.NoStage)
 		return
@@ -194,7 +195,7 @@ func (s *Stage) hopOut(out *sorter, e *Envelope, resv *reservations, t *tally) {
 	}
 	way.c.Items[way.c.N] = *e
 	way.c.N++
-	if s.home == nil && !faults.On(faults.HopIsPublish) {
+	if to == a.to && !faults.On(faults.HopIsPublish) {
 		way.slip = e.Slip
 	}
 }
@@ -221,7 +222,7 @@ type sorter struct {
 }
 
 type sortWay struct {
-	slip Slip // all with it go there; empty in sharded mode, where it does not say to which part
+	slip Slip // all with it go there, in sharded mode unless they get a new key; empty if there is none such
 	to   *Stage
 	c    *chunk
 }

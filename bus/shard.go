@@ -190,22 +190,17 @@ type aheads struct {
 	n     int // looked up so far
 }
 
-// of is Stage.nextFor, for an envelope whose slip is not empty.
-func (w *aheads) of(s *Stage, e *Envelope) *Stage {
+// of is where envelopes go that have the slip of e, which is not empty.
+func (w *aheads) of(s *Stage, e *Envelope) *ahead {
 	for i := range w.known {
-		a := &w.known[i]
-		switch {
-		case a.slip != e.Slip || (a.there != nil && a.there != a.next.place.Load()):
-		case a.to != nil && (s.home == nil || !e.rekeyed()):
-			return a.to
-		default:
-			return s.partAhead(a.next, e)
+		if a := &w.known[i]; a.slip == e.Slip && (a.there == nil || a.there == a.next.place.Load()) {
+			return a
 		}
 	}
 	a := &w.known[w.n%sortWays]
 	w.n++
 	a.follow(s, e)
-	return a.of(s, e)
+	return a
 }
 
 // spreadRun is how many envelopes that have lost their key go to the same shard in
