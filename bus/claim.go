@@ -27,6 +27,7 @@ import (
 // cannot start or settle anything.
 const (
 	claimCurShift     = 8
+	claimStep         = 1 << claimCurShift
 	claimSettledShift = 16
 	claimMask         = 0xff
 	claimLost         = 1 << 24
@@ -56,7 +57,7 @@ const (
 func (ex *executor) begin() *Envelope {
 	w := ex.claim.Load()
 	cur := claimCur(w)
-	if w >= claimLost || cur >= claimLim(w) || ex.redo || !ex.claim.CompareAndSwap(w, w+1<<claimCurShift) {
+	if w >= claimLost || cur >= claimLim(w) || ex.redo || !ex.claim.CompareAndSwap(w, w+claimStep) {
 		return ex.beginSlow()
 	}
 	if ex.fetches && cur+1 < claimLim(w) {
@@ -65,12 +66,11 @@ func (ex *executor) begin() *Envelope {
 	return &ex.c.Items[cur]
 }
 
-// advance starts the next envelope and returns its index, unless the claim is at its
-// end or somebody else is at it. It is small enough to be inlined.
-func (ex *executor) advance() (cur uint8, ok bool) {
-	w := ex.claim.Load()
-	cur = uint8(w >> claimCurShift)
-	return cur, w < claimLost && cur < uint8(w) && ex.claim.CompareAndSwap(w, w+1<<claimCurShift)
+// advance starts the next envelope if the claim word still is w: not at the end of the claim,
+// nor when somebody else has been at it. The caller knows which one that is without a load, which
+// would have to wait for the exchange. It is small enough to be inlined.
+func (ex *executor) advance(w uint32) bool {
+	return w < claimLost && claimCur(w) < claimLim(w) && ex.claim.CompareAndSwap(w, w+claimStep)
 }
 
 // beginSlow is begin at the end of the claim, or when somebody else is at it.
@@ -87,7 +87,7 @@ func (ex *executor) beginSlow() *Envelope {
 			runtime.Gosched()
 		case w&claimLost != 0 || cur >= claimLim(w):
 			return nil
-		case ex.claim.CompareAndSwap(w, w+1<<claimCurShift):
+		case ex.claim.CompareAndSwap(w, w+claimStep):
 			return &ex.c.Items[cur]
 		}
 	}

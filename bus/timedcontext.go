@@ -50,6 +50,18 @@ func (ex *executor) timedContextFor(until int64) *timedContext {
 	return c
 }
 
+// asked says that c, whose call is under way, serves no further one.
+func (c *timedContext) asked() bool { return c.state.Load() != timedCall }
+
+// serve lets c go on from one call to the next, which is to end at until, and reports whether it
+// can. Who asks it for the first time reads the limit after it has said so: it gets this one, or is seen here.
+func (c *timedContext) serve(until int64) bool {
+	if c.until.Load() != until {
+		c.until.Store(until)
+	}
+	return !c.asked()
+}
+
 // Deadline returns the time limit: it is never later than that of the parent, which
 // has none.
 func (c *timedContext) Deadline() (time.Time, bool) { return c.clock.Wall(c.until.Load()), true }
@@ -83,9 +95,9 @@ func (c *timedContext) make() context.Context {
 	return c.mu.real
 }
 
-// end is called when the handler has returned.
+// end is called when the handler has returned, once or more.
 func (c *timedContext) end() {
-	if c.state.CompareAndSwap(timedCall, timedIdle) {
+	if c.state.CompareAndSwap(timedCall, timedIdle) || c.state.Load() == timedIdle {
 		return
 	}
 	c.mu.Lock()

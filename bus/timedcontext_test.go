@@ -2,10 +2,13 @@ package bus_test
 
 import (
 	"context"
+	"errors"
+	"runtime"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/sedabus/seda/bus"
@@ -131,4 +134,47 @@ func TestNoneStartsAfterItsDeadlineInTheMidstOfAClaim(t *testing.T) {
 		s.ReadStats(&st)
 		require.Positive(t, st.Dropped[reason.Expired])
 	})
+}
+
+// Calls of one claim share a context while nobody asks it. However a call ends, that of one who has
+// asked ends with it, and the next call has a living one with its own limit.
+func TestTheContextEndsWithItsCallInTheMidstOfAClaim(t *testing.T) {
+	for name, end := range map[string]func() error{
+		"ack":    func() error { return nil },
+		"nack":   func() error { return errors.New("no") },
+		"panic":  func() error { panic("no") },
+		"goexit": func() error { runtime.Goexit(); return nil },
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				b := newBus(t, bus.Config{})
+				begun, calls := time.Now(), 0
+				var kept []context.Context
+				s := addStage(t, b, "s", bus.StageConfig{Batch: 64}, func(ctx context.Context, e *bus.Envelope) error {
+					for _, old := range kept {
+						assert.ErrorIs(t, old.Err(), context.Canceled)
+					}
+					until, _ := ctx.Deadline()
+					assert.Equal(t, e.Payload, until.Sub(begun))
+					if calls++; calls%5 != 0 {
+						return nil
+					}
+					assert.NoError(t, ctx.Err())
+					kept = append(kept, ctx)
+					return end()
+				})
+				require.NoError(t, b.Start())
+				s.Suspend(bus.Hold{})
+				for i := range 200 {
+					limit := time.Duration(1+i/3) * time.Second
+					e := bus.Envelope{Payload: limit}
+					e.SetDeadline(begun.Add(limit))
+					require.NoError(t, s.Publish(t.Context(), &e))
+				}
+				s.Resume("")
+				finish(t, b)
+				require.Equal(t, 200, calls)
+			})
+		})
+	}
 }

@@ -32,7 +32,11 @@ func (ex *executor) lock() {
 func (ex *executor) work() {
 	defer ex.recoverCall()
 	for e := ex.begin(); e != nil; e = ex.begin() {
-		if !ex.minds && !ex.fetches && !faults.On(faults.DeliverTwice) {
+		switch {
+		case faults.On(faults.DeliverTwice):
+		case ex.minds || e.flags&flagTimed != 0:
+			e = ex.callLimited(e)
+		case !ex.fetches:
 			e = ex.callPlain(e)
 		}
 		if e != nil {
@@ -46,18 +50,54 @@ func (ex *executor) work() {
 // long as a call is all that there is to do. It returns the started envelope that needs
 // more, or nil.
 func (ex *executor) callPlain(e *Envelope) *Envelope {
-	for e.flags&flagTimed == 0 && ex.canceled.Load() == 0 {
+	handler, ctx, items := ex.handler, ex.ctx, ex.c.Items
+	for w := ex.claim.Load(); e.flags&flagTimed == 0 && ex.canceled.Load() == 0; w += claimStep {
 		ex.tally.delivered++
-		if err := ex.handler(ex.ctx, e); (err != nil || ex.canceled.Load() != 0) && ex.refused(e, err) {
-			break
+		if err := handler(ctx, e); err != nil || ex.canceled.Load() != 0 {
+			return ex.again(e, err)
 		}
-		cur, ok := ex.advance()
-		if !ok {
+		if !ex.advance(w) {
 			return nil
 		}
-		e = &ex.c.Items[cur]
+		e = &items[claimCur(w)]
 	}
 	return e
+}
+
+// callLimited is callPlain for calls whose time limits are far away. They share one context
+// until somebody asks it, and nothing is written to it while their limit is the same.
+func (ex *executor) callLimited(e *Envelope) *Envelope {
+	if ex.single || ex.timed || ex.fetches {
+		return e
+	}
+	until := ex.farLimit(e)
+	if until == 0 || ex.canceled.Load() != 0 {
+		return e
+	}
+	ctx, items := ex.timedContextFor(until), ex.c.Items
+	defer ctx.end()
+	for w := ex.claim.Load(); ; w += claimStep {
+		ex.tally.delivered++
+		if err := ex.handler(ctx, e); err != nil || ex.canceled.Load() != 0 {
+			ctx.end()
+			return ex.again(e, err)
+		}
+		if ctx.asked() || !ex.advance(w) {
+			return nil
+		}
+		e = &items[claimCur(w)]
+		if until = ex.farLimit(e); until == 0 || ex.canceled.Load() != 0 || !ctx.serve(until) {
+			return e
+		}
+	}
+}
+
+// again is refused that returns e if it is to be handled once more, else nil.
+func (ex *executor) again(e *Envelope, err error) *Envelope {
+	if ex.refused(e, err) {
+		return e
+	}
+	return nil
 }
 
 // deliver calls the handler for e, which is started, until it is not to be tried again
