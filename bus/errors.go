@@ -258,7 +258,7 @@ func (s *Stage) outcomeOf(e *Envelope, err error) (o outcome) {
 		})
 	}
 	if gates(s.gates.Load())&gateShedInside != 0 && s.wouldRetry(e, o.kind) {
-		o.shed = s.shedInside(e) != reason.None
+		o.shed = s.shedInside(e, e.Slip) != reason.None
 	}
 	return o
 }

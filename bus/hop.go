@@ -89,7 +89,11 @@ func (s *Stage) refusesHop(e *Envelope) reason.Reason {
 		return reason.NoHandler
 	}
 	if g&gateShedInside != 0 || faults.On(faults.ShedsHops) {
-		return s.shedInside(e)
+		onward := e.Slip // that of a copy is empty
+		if onward.Len() > 0 {
+			onward = onward.rest()
+		}
+		return s.shedInside(e, onward)
 	}
 	return reason.None
 }

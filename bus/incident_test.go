@@ -82,3 +82,29 @@ func TestWhatExpiresWhileParkedIsNoLetter(t *testing.T) {
 		require.EqualValues(t, 5, bustest.Drain(t, b).Stats.Dropped[reason.Expired])
 	})
 }
+
+func TestShedInsideSparesAHealthyBranch(t *testing.T) {
+	for _, shards := range []int{0, 4} {
+		bustest.Run(t, bus.Config{Shards: shards, NewShedder: shedder.Default}, func(t *testing.T, b *bus.Bus) {
+			stages := map[string]*sleeper{}
+			for _, name := range []string{"first", "router", "good", "bad"} {
+				c := bus.StageConfig{Concurrency: 4, Blocking: true, Capacity: 64, ShedInside: name == "router"}
+				stages[name] = newSleeper(t, b, name, c, 3*time.Millisecond)
+			}
+			bustest.Start(t, b)
+			time.AfterFunc(time.Second, func() { stages["bad"].Suspend(bus.Hold{}) })
+			const n = 1000
+			accepted := 0
+			for range n {
+				for _, branch := range []string{"good", "bad"} {
+					if stages["first"].TryPublish(&bus.Envelope{Slip: bus.Via("router", branch)}) == nil && branch == "good" {
+						accepted++
+					}
+					time.Sleep(5 * time.Millisecond)
+				}
+			}
+			assert.InDelta(t, n, stages["good"].read().Completed, n/50, "shards %d, accepted %d", shards, accepted)
+			stages["bad"].Resume("")
+		})
+	}
+}

@@ -75,7 +75,7 @@ func (s *Stage) ask(e *Envelope, par *parent) (*asking, error) {
 	}()
 	slip := e.Slip
 	for st := s; st != nil; a.later = true {
-		a.clear = slip.Len() == 0 || !slip.resolve(s.bus).crowdedAnywhere()
+		a.clear = slip.clear(s.bus)
 		if v, at := a.visit(st, e, slip.Len() > 0); at != nil {
 			answered = true
 			err := s.refuseShed(&v, at)
@@ -323,13 +323,14 @@ func (a *asking) guess(s *Stage) {
 }
 
 // shedInside asks the stage's own shedder about work under way and returns why
-// it refuses, or None.
-func (s *Stage) shedInside(e *Envelope) reason.Reason {
+// it refuses, or None. onward is e's way after s.
+func (s *Stage) shedInside(e *Envelope, onward Slip) reason.Reason {
 	if s.shed == nil {
 		return reason.None
 	}
 	a, _ := s.bus.askings.Get().(*asking)
 	a.begin(s)
+	a.clear = onward.clear(s.bus)
 	v, at := a.visit(s, e, false)
 	admitted := at == nil && (a.pushOut < 0 || s.pushOut(a.pushOut))
 	a.settle(s.bus, admitted)

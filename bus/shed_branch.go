@@ -45,6 +45,9 @@ func (s *Stage) asideOfAllLocked() int {
 	return n
 }
 
+// clear says that no hops are parked at the slip's next stage, if it has one.
+func (s Slip) clear(b *Bus) bool { return s.Len() == 0 || !s.resolve(b).crowdedAnywhere() }
+
 // crowdedAnywhere says that hops are parked at s, which may be nil, or at a part of it.
 func (s *Stage) crowdedAnywhere() bool {
 	return s != nil && (s.crowded() || slices.ContainsFunc(s.parts(), (*Stage).crowded))
