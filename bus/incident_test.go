@@ -108,3 +108,28 @@ func TestShedInsideSparesAHealthyBranch(t *testing.T) {
 		})
 	}
 }
+
+func TestLowWorkThatIsSetAsideIsNotAheadOfHigh(t *testing.T) {
+	for _, forks := range []bool{false, true} {
+		bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+			s := newSleeper(t, b, "s", twoClasses(bus.StageConfig{Concurrency: 4, Capacity: 256, Shedder: shedder.Default("s")}), 3*time.Millisecond)
+			newSleeper(t, b, "next", serial(2), 5*time.Millisecond)
+			bustest.Start(t, b)
+			shed := 0
+			for i := range 5000 {
+				time.Sleep(time.Millisecond)
+				e := bus.Envelope{Slip: bus.Via("next"), Meta: &bus.Meta{Class: "low"}}
+				switch {
+				case i == 1001 && forks:
+					e.Slip = bus.Slip{} // a single one that ends here
+				case i%20 == 0:
+					e.Meta.Class = "high"
+				}
+				if s.TryPublish(&e) != nil && i%20 == 0 {
+					shed++
+				}
+			}
+			assert.Zero(t, shed, "of 250 of the high class; one went another way: %v", forks)
+		})
+	}
+}

@@ -206,7 +206,7 @@ func (s *Stage) describeLoad(a *asking, e *Envelope, own int32, r *shedder.Reque
 		m.classes.describe(s, r, e)
 	}
 	if r.Waiting > 0 {
-		s.weighBranchesLocked(&r.Load, a.clear)
+		s.weighBranchesLocked(&r.Load, r.Class, a.clear)
 	}
 	free := 0
 	if !a.later && r.Waiting > 0 {

@@ -11,13 +11,15 @@ import (
 
 // weighBranchesLocked takes that out of the load for an envelope whose way on is clear. Once such a
 // one has come it counts twice for the others, so that these leave half of the stage.
-func (s *Stage) weighBranchesLocked(l *shedder.Load, isClear bool) {
-	switch n := s.asideOfAllLocked(); {
+func (s *Stage) weighBranchesLocked(l *shedder.Load, class int, isClear bool) {
+	n := s.asideOfAllLocked()
+	ahead := n - s.asideBelowLocked(class)
+	switch {
 	case n > 0 && isClear:
 		s.door.forks.Store(true)
-		l.Waiting, l.Ahead = max(0, l.Waiting-n), max(0, l.Ahead-n)
+		l.Waiting, l.Ahead = max(0, l.Waiting-n), max(0, l.Ahead-ahead)
 	case n > 0 && s.door.forks.Load():
-		l.Waiting, l.Ahead = l.Waiting+n, l.Ahead+n
+		l.Waiting, l.Ahead = l.Waiting+n, l.Ahead+ahead
 	}
 }
 
@@ -26,6 +28,16 @@ func (s *Stage) asideLocked() (n int) {
 	for _, e := range s.mu.edges {
 		if e.parked > 0 {
 			n += e.held.Len() + e.due.Len()
+		}
+	}
+	return n
+}
+
+// asideBelowLocked is how many of these are of lower classes, and so not ahead of that one.
+func (s *Stage) asideBelowLocked(class int) (n int) {
+	for _, e := range s.mu.edges {
+		if e.parked > 0 {
+			n += e.held[class+1:].Len()
 		}
 	}
 	return n
