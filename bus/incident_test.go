@@ -133,3 +133,28 @@ func TestLowWorkThatIsSetAsideIsNotAheadOfHigh(t *testing.T) {
 		})
 	}
 }
+
+func TestTheEgressCapHoldsForRetriesBesideARing(t *testing.T) {
+	for _, ring := range []bool{false, true} {
+		onShards(t, fmt.Sprint("after a ring: ", ring), 0, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "s", bus.StageConfig{Concurrency: 4, Capacity: 500}, func(_ context.Context, e *bus.Envelope) error {
+				time.Sleep(time.Millisecond)
+				if e.Payload != nil && e.Attempt() == 1 {
+					return bus.RetryAfter(time.Second)
+				}
+				return nil
+			})
+			newSleeper(t, b, "other", serial(4), time.Millisecond)
+			newSleeper(t, b, "next", serial(4), 20*time.Millisecond)
+			for i := 0; ring && i < 600; i++ {
+				require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Slip: bus.Via("other", "s")}))
+			}
+			time.Sleep(time.Hour)
+			for range 500 {
+				require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Payload: 1, Slip: bus.Via("next")}))
+			}
+			time.Sleep(time.Minute)
+			assert.Zero(t, bustest.RequireBalanced(t, b).DeadLettered)
+		})
+	}
+}

@@ -259,12 +259,12 @@ func (s *Stage) dueLocked() bool {
 }
 
 // cappedLocked returns the edge whose egress cap holds the retry e back, or nil: after an outage a
-// whole queue of them succeeds at once. In a ring none does.
+// whole queue of them succeeds at once. No edge of a ring does.
 func (s *Stage) cappedLocked(e *Envelope) *edge {
-	if s.mu.parked <= 0 || s.mu.round.ring != nil || e.Slip.route == nil {
+	if s.mu.parked <= 0 || e.Slip.route == nil {
 		return nil
 	}
-	if way := s.findEdge(s.nextFor(e)); way != nil && way.parked >= s.capForLocked(way.to) {
+	if way := s.findEdge(s.nextFor(e)); way != nil && way.parked >= s.capForLocked(way.to) && !s.mu.round.has(way.to) {
 		return way
 	}
 	return nil

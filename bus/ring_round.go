@@ -54,10 +54,13 @@ func (s *Stage) joinRoundaboutLocked(ring []*Stage) {
 	}
 }
 
-// brings says whether a comes from the ring. All parts of a stage count alike: a key may have
+// brings says whether a comes from the ring.
+func (r *roundabout) brings(a *arrival) bool { return r.has(a.from) }
+
+// has says whether s is of the ring. All parts of a stage count alike: a key may have
 // left one, and then another.
-func (r *roundabout) brings(a *arrival) bool {
-	return slices.ContainsFunc(r.ring, func(o *Stage) bool { return o.index == a.from.index })
+func (r *roundabout) has(s *Stage) bool {
+	return slices.ContainsFunc(r.ring, func(o *Stage) bool { return o.index == s.index })
 }
 
 // ringLevelLocked is up to which length hops from the ring fill the queue.
