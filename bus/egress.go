@@ -13,6 +13,7 @@ type edge struct {
 	parked   int         // own envelopes that wait for room there
 	held     held        // envelopes set aside until there is room
 	due      fifo        // retries likewise: they are not evicted, and come first
+	gone     int         // parked ones that have left while these waited, since one was started
 	again    int64       // bus clock before which they are not sorted anew, see watchHeldLocked
 	age      int         // in sharded mode: of the placement of to's stage when the first of them was
 	want     atomic.Bool // from waits to be told of room
@@ -341,6 +342,7 @@ func (s *Stage) allowedOne(ex *executor, e *Envelope, force bool) int {
 		return 0
 	}
 	way.starting++
+	way.gone = 0
 	ex.way = way
 	return 1
 }
@@ -357,8 +359,12 @@ func (e *edge) openLocked() bool {
 			return false
 		}
 	}
-	return (e.parked <= 0 && e.to.hopRoom() > 0) || e.parked+e.starting < e.from.capForLocked(e.to)
+	return (e.parked <= 0 && e.to.hopRoom() > 0) || e.parked+e.starting < e.from.capForLocked(e.to) || e.overtakenLocked()
 }
+
+// overtakenLocked says that one of those set aside may start beyond the egress cap: hops that
+// handlers push can keep the edge at that for good.
+func (e *edge) overtakenLocked() bool { return e.parked > 0 && e.gone > e.parked }
 
 // brisk says whether handlers that have proved fast are at work in s: it has room
 // soon. When that ends it tells those who want some. An executor that has not made

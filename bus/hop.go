@@ -449,6 +449,9 @@ func (s *Stage) leaveParkedLocked(to *Stage, n int) {
 	before := max(0, e.parked)
 	e.parked -= n // below zero if they were quicker than their own booking
 	s.mu.parked -= n
+	if e.held.Len()+e.due.Len() > 0 {
+		e.gone += n
+	}
 	e.feelLocked()
 	s.roomAheadLocked()
 	s.releaseBesideLocked(before - max(0, e.parked))

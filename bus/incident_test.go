@@ -158,3 +158,29 @@ func TestTheEgressCapHoldsForRetriesBesideARing(t *testing.T) {
 		})
 	}
 }
+
+func TestPushedHopsDoNotStarveASlipOfTheSameStage(t *testing.T) {
+	for _, retry := range []bool{false, true} {
+		onShards(t, fmt.Sprint("a retry: ", retry), 0, func(t *testing.T, b *bus.Bus) {
+			newSleeper(t, b, "next", serial(4), 2*time.Millisecond)
+			s := bustest.Stage(t, b, "s", serial(16), func(_ context.Context, e *bus.Envelope) error {
+				if e.Payload == nil {
+					e.Push("next")
+				} else if retry && e.Attempt() == 1 {
+					return bus.RetryAfter(time.Second)
+				}
+				return nil
+			})
+			if !retry {
+				saturate(s.Publish, 0)
+				time.Sleep(time.Second)
+			} else {
+				time.AfterFunc(time.Millisecond, func() { saturate(s.Publish, 0) })
+			}
+			ctx, cancel := context.WithCancel(t.Context())
+			time.AfterFunc(10*time.Second, cancel)
+			_, err := s.Call(ctx, &bus.Envelope{Payload: 1, Slip: bus.Via("next")})
+			assert.NoError(t, err)
+		})
+	}
+}

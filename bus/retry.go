@@ -264,7 +264,11 @@ func (s *Stage) cappedLocked(e *Envelope) *edge {
 	if s.mu.parked <= 0 || e.Slip.route == nil {
 		return nil
 	}
-	if way := s.findEdge(s.nextFor(e)); way != nil && way.parked >= s.capForLocked(way.to) && !s.mu.round.has(way.to) {
+	switch way := s.findEdge(s.nextFor(e)); {
+	case way == nil || s.mu.round.has(way.to):
+	case way.parked < s.capForLocked(way.to) || way.overtakenLocked():
+		way.gone = 0 // it starts
+	default:
 		return way
 	}
 	return nil
