@@ -13,7 +13,7 @@ type edge struct {
 	parked   int         // own envelopes that wait for room there
 	held     held        // envelopes set aside until there is room
 	due      fifo        // retries likewise: they are not evicted, and come first
-	gone     int         // parked ones that have left while these waited, since one was started
+	gone     int         // parked ones that have left while some waited for their start, since the last of these
 	again    int64       // bus clock before which they are not sorted anew, see watchHeldLocked
 	age      int         // in sharded mode: of the placement of to's stage when the first of them was
 	want     atomic.Bool // from waits to be told of room
@@ -362,8 +362,8 @@ func (e *edge) openLocked() bool {
 	return (e.parked <= 0 && e.to.hopRoom() > 0) || e.parked+e.starting < e.from.capForLocked(e.to) || e.overtakenLocked()
 }
 
-// overtakenLocked says that one of those set aside may start beyond the egress cap: hops that
-// handlers push can keep the edge at that for good.
+// overtakenLocked says that one may start beyond the egress cap, because it has waited for more
+// parked hops than there are: those that handlers push can keep the edge at the cap for good.
 func (e *edge) overtakenLocked() bool { return e.parked > 0 && e.gone > e.parked }
 
 // brisk says whether handlers that have proved fast are at work in s: it has room

@@ -13,7 +13,7 @@ import (
 type arrival struct {
 	env   Envelope
 	from  *Stage
-	until int64 // bus clock at which it is dead-lettered
+	until int64 // bus clock at which it is given up
 }
 
 // forever is no limit.
@@ -449,7 +449,7 @@ func (s *Stage) leaveParkedLocked(to *Stage, n int) {
 	before := max(0, e.parked)
 	e.parked -= n // below zero if they were quicker than their own booking
 	s.mu.parked -= n
-	if e.held.Len()+e.due.Len() > 0 {
+	if e.held.Len()+e.due.Len() > 0 || (s.mu.keyed != nil && s.mu.keyed.stuck) {
 		e.gone += n
 	}
 	e.feelLocked()
@@ -469,7 +469,7 @@ func (s *Stage) roomAheadLocked() {
 	}
 }
 
-// parkTimeout dead-letters the hops that have waited for room too long.
+// parkTimeout gives up the hops that have waited for room too long.
 type parkTimeout struct{ s *Stage }
 
 func (t *parkTimeout) fire(now int64) {

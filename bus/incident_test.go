@@ -159,28 +159,40 @@ func TestTheEgressCapHoldsForRetriesBesideARing(t *testing.T) {
 	}
 }
 
+// Hops that handlers push are not held back by the egress cap, and can keep an edge at it for good.
 func TestPushedHopsDoNotStarveASlipOfTheSameStage(t *testing.T) {
-	for _, retry := range []bool{false, true} {
-		onShards(t, fmt.Sprint("a retry: ", retry), 0, func(t *testing.T, b *bus.Bus) {
+	for _, tc := range []struct {
+		order   bus.Order
+		retry   bool
+		shards  int
+		workers int
+	}{{workers: 1}, {workers: 1, retry: true}, {workers: 4, shards: 2}, {workers: 4, order: bus.ByKey}, {workers: 4, order: bus.ByKey, shards: 2}} {
+		onShards(t, fmt.Sprintf("%+v", tc), tc.shards, func(t *testing.T, b *bus.Bus) {
 			newSleeper(t, b, "next", serial(4), 2*time.Millisecond)
-			s := bustest.Stage(t, b, "s", serial(16), func(_ context.Context, e *bus.Envelope) error {
+			c := bus.StageConfig{Concurrency: tc.workers, Capacity: 64, Order: tc.order, Blocking: true}
+			s := bustest.Stage(t, b, "s", c, func(_ context.Context, e *bus.Envelope) error {
 				if e.Payload == nil {
 					e.Push("next")
-				} else if retry && e.Attempt() == 1 {
+				} else if tc.retry && e.Attempt() == 1 {
 					return bus.RetryAfter(time.Second)
 				}
 				return nil
 			})
-			if !retry {
-				saturate(s.Publish, 0)
-				time.Sleep(time.Second)
+			flood := func() {
+				saturate(func(ctx context.Context, e *bus.Envelope) error { e.Key = "flood"; return s.Publish(ctx, e) }, 0)
+			}
+			if tc.retry {
+				time.AfterFunc(time.Millisecond, flood)
 			} else {
-				time.AfterFunc(time.Millisecond, func() { saturate(s.Publish, 0) })
+				flood()
+				time.Sleep(time.Second)
 			}
 			ctx, cancel := context.WithCancel(t.Context())
-			time.AfterFunc(10*time.Second, cancel)
-			_, err := s.Call(ctx, &bus.Envelope{Payload: 1, Slip: bus.Via("next")})
-			assert.NoError(t, err)
+			time.AfterFunc(30*time.Second, cancel)
+			for key := range 8 {
+				_, err := s.Call(ctx, &bus.Envelope{Key: fmt.Sprint(key), Payload: 1, Slip: bus.Via("next")})
+				assert.NoError(t, err)
+			}
 		})
 	}
 }

@@ -212,7 +212,7 @@ type stageMu struct {
 	stalls   uint64    // of a part: how often a handler has held up its shard
 	lanes    []*lane   // of producers
 	back     fifo      // claimed, and given back: comes before q and the lanes
-	due      fifo      // retries whose time has come: started before anything else
+	due      fifo      // retries whose time has come: started first, unless an egress cap holds them back
 
 	arrivals  queue.FIFO[arrival] // hops that wait for room here
 	arrPool   queue.Pool[arrival]

@@ -37,9 +37,11 @@ type StageConfig struct {
 	Batch int
 	// EgressCap is how many envelopes may wait parked for one next stage before
 	// this stage starts no more of those that go there. Default 0 is the
-	// concurrency. Live. In sharded mode each shard has a share of it, one at least, towards each other.
+	// concurrency. Live. In sharded mode each shard has a share of it, one at least, towards each other;
+	// all of it in a topic, and towards a stage of a ring that has been full.
 	// It cannot hold back hops that handlers push, nor what subscribers of a
 	// topic have yet to handle: all that these stages hold may be parked, so let the next one's HopTimeout cover that.
+	// What it does hold back takes turns with those. A topic keeps its order, and so waits as a whole.
 	EgressCap int
 	// Delivery is PointToPoint (default) or PubSub, which excludes Pull, ByKey,
 	// Classes and a Concurrency above 1: set them on the subscribers.
