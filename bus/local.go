@@ -173,56 +173,69 @@ const (
 
 // standStill stops all handlers of stages with state, which their gates keep stopped
 // until the caller opens them. On an error none is stopped.
-func standStill(stages []*Stage) error {
-	for i, s := range stages {
-		if err := s.stand(); err != nil {
-			for _, o := range stages[:i] {
-				o.openGate()
-			}
-			return err
-		}
+func standStill(stages ...*Stage) error {
+	if len(stages) == 0 {
+		return nil
 	}
-	return nil
-}
-
-func (s *Stage) stand() error {
-	limit := s.hopTimeout()
-	began := s.bus.clock.Now()
+	b := stages[0].bus
+	began := b.clock.Now()
 	for patience := firstStand; ; patience = min(2*patience, longStand) {
-		s.gate.Add(1)
-		for _, p := range s.parts() {
-			p.mu.Lock()
-			jobs := p.stopLocked()
-			p.unlockAndStart()
-			p.runJobs(jobs)
+		busy := standAll(stages, patience)
+		if busy == nil {
+			return nil
 		}
-		var busy *Stage
-		for since := s.bus.clock.Now(); ; <-clock.NewTimer(standLook).C {
-			if busy = s.busyPart(); busy == nil {
-				return nil
-			}
-			if time.Duration(s.bus.clock.Now()-since) >= patience {
-				break
-			}
-		}
-		s.openGate()
-		if d := time.Duration(s.bus.clock.Now() - began); d >= limit || s.bus.state() >= stateClosed {
+		s := busy.stage.whole
+		if d := time.Duration(b.clock.Now() - began); d >= s.hopTimeout() || b.state() >= stateClosed {
 			return fmt.Errorf("%w: %s: a handler on shard %d has not returned for %v, and its state cannot move before",
-				ErrConflict, s.where(), busy.home.index, d.Round(time.Millisecond))
+				ErrConflict, s.where(), busy.stage.home.index, d.Round(time.Millisecond))
 		}
 		<-clock.NewTimer(patience).C
 	}
 }
 
-// busyPart returns a part with somebody at work, or nil.
-func (s *Stage) busyPart() *Stage {
-	for _, p := range s.parts() {
-		p.mu.Lock()
-		busy := slices.ContainsFunc(p.mu.execs, func(ex *executor) bool { return ex.working })
-		p.mu.Unlock()
-		if busy {
-			return p
+// standAll stops one stage after the other, or none: then it returns who was still at work, and
+// puts that one's stage first, since its handlers may wait for those of the others.
+func standAll(stages []*Stage, patience time.Duration) *executor {
+	for i, s := range stages {
+		if busy := s.stand(patience); busy != nil {
+			for _, o := range stages[:i+1] {
+				o.openGate()
+			}
+			copy(stages[1:], stages[:i])
+			stages[0] = s
+			return busy
 		}
 	}
 	return nil
+}
+
+// stand closes the gate, and returns who is still at work when the patience is over, or nil.
+func (s *Stage) stand(patience time.Duration) *executor {
+	s.gate.Add(1)
+	for _, p := range s.parts() {
+		p.mu.Lock()
+		jobs := p.stopLocked()
+		p.unlockAndStart()
+		p.runJobs(jobs)
+	}
+	for since := s.bus.clock.Now(); ; <-clock.NewTimer(standLook).C {
+		if busy := s.anyAtWork(); busy == nil || time.Duration(s.bus.clock.Now()-since) >= patience {
+			return busy
+		}
+	}
+}
+
+// anyAtWork returns somebody who is at work in a part, or nil.
+func (s *Stage) anyAtWork() (busy *executor) {
+	for _, p := range s.parts() {
+		p.mu.Lock()
+		if i := slices.IndexFunc(p.mu.execs, func(ex *executor) bool { return ex.working }); i >= 0 {
+			busy = p.mu.execs[i]
+		}
+		p.mu.Unlock()
+		if busy != nil {
+			break
+		}
+	}
+	return busy
 }

@@ -153,3 +153,28 @@ func TestLocalThatCallsGoexit(t *testing.T) {
 		finish(t, b)
 	})
 }
+
+// A stage with state does not stand for all the time that a change waits for a handler of another
+// one, which may be waiting for it.
+func TestLocalRunsWhileAnotherStageIsWaitedFor(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBus(t, bus.Config{Shards: 4})
+		first := addStage(t, b, "first", bus.StageConfig{Concurrency: 1}, ack)
+		second := addStage(t, b, "second", bus.StageConfig{Concurrency: 1}, func(ctx context.Context, _ *bus.Envelope) error {
+			time.Sleep(10 * time.Millisecond)
+			_, err := first.Call(ctx, &bus.Envelope{})
+			return err
+		})
+		require.NoError(t, keyCounts().Attach(first))
+		require.NoError(t, keyCounts().Attach(second))
+		require.NoError(t, b.Start())
+		require.NoError(t, second.Publish(t.Context(), &bus.Envelope{}))
+		synctest.Wait()
+		began := time.Now()
+		err := b.Tune(func(c *bus.Config) { c.Shards = 2 })
+		took := time.Since(began)
+		finish(t, b)
+		require.NoError(t, err)
+		require.Less(t, took, 100*time.Millisecond)
+	})
+}

@@ -23,7 +23,7 @@ func (b *Bus) reshard(n int) error {
 	}
 	moves, still, err := planMoves(stages, l)
 	if err == nil {
-		err = standStill(still)
+		err = standStill(still...)
 	}
 	if err != nil {
 		b.goBackTo(was)
@@ -206,7 +206,7 @@ func (s *Stage) retune(old, next *StageConfig) error {
 	}
 	from := s.place.Load()
 	if len(s.locals) > 0 {
-		if err := s.stand(); err != nil {
+		if err := standStill(s); err != nil {
 			return err
 		}
 		defer s.openGate()
