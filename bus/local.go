@@ -164,7 +164,8 @@ func (s *Stage) mayMove(c *StageConfig, l *layout.Layout) error {
 }
 
 // How long a stage with state stands for a handler that does not return: at first,
-// and at most. In between it runs for as long.
+// and at most. In between it runs for as long. For those that do return it stands
+// as long as they take.
 const (
 	firstStand = time.Millisecond
 	longStand  = 100 * time.Millisecond
@@ -179,18 +180,33 @@ func standStill(stages ...*Stage) error {
 	}
 	b := stages[0].bus
 	began := b.clock.Now()
-	for patience := firstStand; ; patience = min(2*patience, longStand) {
+	var last *executor // who was waited for before, in a call that began at since
+	var since int64
+	for patience := firstStand; ; {
 		busy := standAll(stages, patience)
 		if busy == nil {
 			return nil
 		}
-		s := busy.stage.whole
-		if d := time.Duration(b.clock.Now() - began); d >= s.hopTimeout() || b.state() >= stateClosed {
+		s, now := busy.stage.whole, b.clock.Now()
+		d, limit := time.Duration(now-began), s.hopTimeout()
+		if d >= limit || b.state() >= stateClosed {
 			return fmt.Errorf("%w: %s: a handler on shard %d has not returned for %v, and its state cannot move before",
 				ErrConflict, s.where(), busy.stage.home.index, d.Round(time.Millisecond))
 		}
-		<-clock.NewTimer(patience).C
+		pause := min(patience, longStand)
+		patience = min(2*patience, longStand)
+		if since != 0 && last.busySince() != since { // it has returned: others may take as long
+			patience = max(patience, min(time.Duration(now-since), limit-d))
+		}
+		last, since = busy, busy.busySince()
+		<-clock.NewTimer(pause).C
 	}
+}
+
+// busySince is when ex began what it is at; 0 is nothing.
+func (ex *executor) busySince() int64 {
+	_, _, start := ex.look()
+	return start
 }
 
 // standAll stops one stage after the other, or none: then it returns who was still at work, and

@@ -4,6 +4,7 @@ import (
 	"context"
 	"os"
 	"runtime"
+	"strconv"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/shard"
 )
 
 // keyCounts is the state of the tests: how often each key was handled.
@@ -152,6 +154,38 @@ func TestLocalThatCallsGoexit(t *testing.T) {
 		require.NoError(t, err)
 		finish(t, b)
 	})
+}
+
+// Handlers that are slow but return, under lasting load and never all at the same moment, do
+// not keep the state from moving.
+func TestLocalMovesBetweenSlowHandlers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const shards, each = 4, 400 * time.Millisecond
+		b := newBus(t, bus.Config{Shards: shards})
+		s := addStage(t, b, "s", bus.StageConfig{}, func(context.Context, *bus.Envelope) error {
+			time.Sleep(each)
+			return nil
+		})
+		require.NoError(t, keyCounts().Attach(s))
+		require.NoError(t, b.Start())
+		for i := range shards {
+			for range 200 {
+				require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Key: keyOnShard(i, shards)}))
+			}
+			time.Sleep(each / shards)
+		}
+		err := b.Tune(func(c *bus.Config) { c.Shards = 2 })
+		finish(t, b)
+		require.NoError(t, err)
+	})
+}
+
+func keyOnShard(i, shards int) string {
+	for l, n := shard.NewLayout(shards), 0; ; n++ {
+		if key := strconv.Itoa(n); l.Of(shard.Hash(key)) == i {
+			return key
+		}
+	}
 }
 
 // A stage with state does not stand for all the time that a change waits for a handler of another
