@@ -170,7 +170,11 @@ func (b *Bus) followProcs() {
 	}
 	go func() { // ends with the change
 		defer b.following.Store(false)
-		err := b.Tune(func(c *Config) { c.Shards = AutoShards })
+		err := b.Tune(func(c *Config) {
+			if c.autoShards { // else a number was set meanwhile
+				c.Shards = AutoShards
+			}
+		})
 		if err != nil && b.state() == stateRunning {
 			b.auto.Store(false) // until somebody sets it again
 			b.fireState(StateInfo{State: "shards fixed", Why: err.Error()})

@@ -160,3 +160,26 @@ func TestB092_ShardsFollowProcs(t *testing.T) {
 		finish(t, b)
 	})
 }
+
+// A number that is set stays, although the detector looks while the change is going on. Who waits
+// for a change does so at a mutex, so the time is real.
+func TestANumberOfShardsIsNotUndoneByFollowing(t *testing.T) {
+	b := newBus(t, bus.Config{Shards: bus.AutoShards, Stall: time.Millisecond})
+	n := b.Shards() + 1
+	in := make(chan struct{})
+	s := addStage(t, b, "s", bus.StageConfig{}, func(context.Context, *bus.Envelope) error {
+		close(in)
+		for b.Shards() != n {
+			time.Sleep(time.Millisecond)
+		}
+		time.Sleep(50 * time.Millisecond)
+		return nil
+	})
+	require.NoError(t, keyCounts().Attach(s))
+	require.NoError(t, b.Start())
+	require.NoError(t, s.Publish(t.Context(), &bus.Envelope{}))
+	<-in
+	require.NoError(t, b.Tune(func(c *bus.Config) { c.Shards = n }))
+	require.Never(t, func() bool { return b.Shards() != n }, 50*time.Millisecond, time.Millisecond)
+	finish(t, b)
+}
