@@ -39,12 +39,8 @@ func (s *Stage) noteHotLocked(c *chunk) {
 }
 
 func (h *hotKeys) note(key string, n uint64) {
-	if h.total += n; h.total >= hotFades {
-		h.total /= 2
-		for i := range h.top {
-			h.top[i].count /= 2
-		}
-	}
+	h.total += n
+	h.fade(hotFades)
 	if key == "" {
 		return
 	}
@@ -60,6 +56,16 @@ func (h *hotKeys) note(key string, n uint64) {
 	}
 	h.top[least].key = key
 	h.top[least].count += n // it may have had as many before
+}
+
+// fade lets the samples count half until they are no more than most. h may be nil.
+func (h *hotKeys) fade(most uint64) {
+	for h != nil && h.total > most {
+		h.total /= 2
+		for i := range h.top {
+			h.top[i].count /= 2
+		}
+	}
 }
 
 // first returns the key with most samples, how many it has, and how many there are.
@@ -102,6 +108,7 @@ func (s *Stage) coolParts() {
 	for _, p := range s.parts() {
 		p.mu.Lock()
 		p.mu.heat.old, p.mu.heat.young = p.mu.heat.young, p.mu.count.delivered
+		p.mu.hot.fade((p.mu.heat.young - p.mu.heat.old) / hotEvery)
 		p.mu.Unlock()
 	}
 }
@@ -109,14 +116,18 @@ func (s *Stage) coolParts() {
 // readHotLocked fills in what is known of a part's shard.
 func (s *Stage) readHotLocked(dst *StageStats) {
 	if s.home == nil {
-		dst.HotKey, dst.HotKeyShare, dst.hot, dst.samples = "", 0, 0, 0
+		dst.HotKey, dst.HotKeyShare, dst.hot = "", 0, 0
 		dst.HotShard, dst.HotShardShare, dst.hottest, dst.lately = 0, 0, 0, 0
 		dst.Stalled, dst.Stalls = 0, 0
 		return
 	}
-	dst.HotKey, dst.hot, dst.samples = s.mu.hot.first()
 	dst.HotShard, dst.hottest = s.home.index, dst.Delivered-s.mu.heat.old
 	dst.lately = dst.hottest
+	key, count, total := s.mu.hot.first()
+	dst.HotKey, dst.hot = key, uint64(share(count, total)*float64(dst.lately)) // each sketch fades by itself
+	if dst.hot == 0 {
+		dst.HotKey = ""
+	}
 	dst.shareHeat()
 	dst.Stalled, dst.Stalls = 0, s.mu.stalls
 	if s.home.watch.behind.Load() == s.whole && s.home.index < s.bus.Shards() { // else it is given up, and nobody waits for it
@@ -126,7 +137,6 @@ func (s *Stage) readHotLocked(dst *StageStats) {
 
 // addHeat adds what another part says.
 func (s *StageStats) addHeat(o *StageStats) {
-	s.samples += o.samples
 	s.lately += o.lately
 	if o.hot > s.hot {
 		s.HotKey, s.hot = o.HotKey, o.hot
@@ -138,7 +148,7 @@ func (s *StageStats) addHeat(o *StageStats) {
 
 // shareHeat turns counts into shares.
 func (s *StageStats) shareHeat() {
-	s.HotKeyShare, s.HotShardShare = share(s.hot, s.samples), share(s.hottest, s.lately)
+	s.HotKeyShare, s.HotShardShare = share(s.hot, s.lately), share(s.hottest, s.lately)
 }
 
 func share(part, whole uint64) float64 {

@@ -163,3 +163,40 @@ func TestHotKeyStarvesNobody(t *testing.T) {
 		finish(t, b)
 	})
 }
+
+// The share of a key is one of all work, however long the shards have been at it, and of late:
+// neither old samples nor a shard that is given up have a say for ever.
+func TestHotKeyIsWeighedByTheWorkOfItsShard(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const shards = 4
+		b := newBus(t, bus.Config{Shards: shards})
+		s := addStage(t, b, "s", bus.StageConfig{}, ack)
+		require.NoError(t, b.Start())
+		var keys [shards]string
+		for i := range keys {
+			keys[i] = keyOnShard(i, shards)
+		}
+		var st bus.StageStats
+		publish := func(n int, key func(int) string) {
+			for i := range n {
+				require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Key: key(i)}))
+			}
+			time.Sleep(15 * time.Second)
+			s.ReadStats(&st)
+		}
+		many := 600_000 // the sketch of the hot shard fades several times
+		if underRace {
+			many /= 20
+		}
+		publish(many, func(i int) string { return keys[min(i%10, shards-1)] })
+		require.Equal(t, keys[shards-1], st.HotKey)
+		require.InDelta(t, 0.7, st.HotKeyShare, 0.1)
+		setShards(t, b, 1)
+		for range 3 {
+			publish(2000, func(int) string { return "new" })
+		}
+		require.Equal(t, "new", st.HotKey)
+		require.Greater(t, st.HotKeyShare, 0.7)
+		finish(t, b)
+	})
+}

@@ -97,10 +97,10 @@ type StageStats struct {
 	// that, and the key that makes most of the work of late, with its share. Of late is
 	// ten seconds and a thousand deliveries at least, where there are as many. Keys are
 	// estimated from samples; one below a tenth may be missed. "" is none.
-	HotShard                      int
-	HotShardShare, HotKeyShare    float64
-	HotKey                        string
-	hot, samples, hottest, lately uint64
+	HotShard                   int
+	HotShardShare, HotKeyShare float64
+	HotKey                     string
+	hot, hottest, lately       uint64
 	// In sharded mode: how many shards a handler of the stage holds up now, and how
 	// often one has; see Config.Stall.
 	Stalled int
