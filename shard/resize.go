@@ -261,9 +261,9 @@ func (s *Shard[T]) moveTo(next *world[T]) {
 	}
 	s.plain.All(move)
 	s.in.mu.plain.All(move)
-	for it := range s.delayed.All {
-		to := next.shards[s.index%len(next.shards)]
-		to.delayed.Push(it.When, it.Value)
+	for when, ok := s.delayed.Peek(); ok; when, ok = s.delayed.Peek() { // in order: several may have one time
+		e, _ := s.delayed.PopDue(when)
+		next.shards[s.index%len(next.shards)].delayed.Push(when, e)
 	}
 	if s.alarm != nil {
 		s.alarm.Stop()

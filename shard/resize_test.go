@@ -151,3 +151,29 @@ func TestResizesDoNotLiftTheBound(t *testing.T) {
 		closeAll(t, rt)
 	})
 }
+
+// What a handler has delayed to the same moment keeps its order over a change.
+func TestResizeKeepsTheOrderOfDelayedItems(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var got, want []int
+		rt := start(t, shard.Config[int]{Shards: 4, Handle: func(s *shard.Shard[int], v *int) {
+			if *v > 0 {
+				got = append(got, *v)
+				return
+			}
+			for i := 1; i <= 20; i++ {
+				s.After(time.Second, hashOf(1), i)
+				s.After(time.Millisecond, hashOf(1), 100+i)
+			}
+		}})
+		require.NoError(t, rt.Push(t.Context(), hashOf(1), 0))
+		time.Sleep(500 * time.Millisecond)
+		require.NoError(t, rt.Resize(t.Context(), 2))
+		time.Sleep(time.Second)
+		closeAll(t, rt)
+		for i := 1; i <= 20; i++ {
+			want = append(want, i)
+		}
+		require.Equal(t, want, got[20:])
+	})
+}
