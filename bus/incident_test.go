@@ -40,6 +40,37 @@ func TestASuspendedBranchGetsNoOtherShed(t *testing.T) {
 	}
 }
 
+// Hops that were parked at a stage when it moved do not make it a stuck branch afterwards.
+func TestABranchThatMovedWithParkedHopsIsNotShed(t *testing.T) {
+	bustest.Run(t, bus.Config{Shards: 4, NewShedder: shedder.Default}, func(t *testing.T, b *bus.Bus) {
+		stages := map[string]*sleeper{}
+		for _, name := range []string{"first", "router", "good", "bad"} {
+			c := bus.StageConfig{Concurrency: 4, Blocking: true, Capacity: 64, HopTimeout: time.Minute}
+			stages[name] = newSleeper(t, b, name, c, 3*time.Millisecond)
+		}
+		bustest.Start(t, b)
+		publish := func(n int, branches ...string) {
+			for i := range n * len(branches) {
+				_ = stages["first"].TryPublish(&bus.Envelope{Slip: bus.Via("router", branches[i%len(branches)])}) // or it is shed
+				time.Sleep(5 * time.Millisecond)
+			}
+		}
+		publish(200, "good", "bad")
+		stages["good"].Suspend(bus.Hold{})
+		publish(200, "good")
+		require.Positive(t, stages["router"].read().Parked)
+		setShards(t, b, 2)
+		stages["good"].Resume("")
+		publish(500, "good", "bad")
+		before := stages["good"].read().Completed
+		stages["bad"].Suspend(bus.Hold{})
+		const n = 1000
+		publish(n, "good", "bad")
+		assert.InDelta(t, n, stages["good"].read().Completed-before, n/50)
+		stages["bad"].Resume("")
+	})
+}
+
 func TestTheEgressCapHolds(t *testing.T) {
 	// steady wants all of 500 envelopes through s, and a next stage that takes ten seconds for them.
 	steady := func(t *testing.T, b *bus.Bus, s *bus.Stage) {

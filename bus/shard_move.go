@@ -220,7 +220,19 @@ func (mv *move) fill(p *Stage, b *bag) {
 		*slot = *a
 		p.armParkedLocked(a.until)
 	})
+	p.findLastHopLocked()
 	m.Unlock()
+}
+
+// findLastHopLocked looks where the last hop is among the arrivals, after some have come or gone.
+func (s *Stage) findLastHopLocked() {
+	var n, last int32
+	for a := range s.mu.arrivals.All {
+		if n++; a.env.flags&flagCopy == 0 {
+			last = n
+		}
+	}
+	s.lastHop.Store(last)
 }
 
 func drainArrivals(q *queue.FIFO[arrival], pool *queue.Pool[arrival], f func(*arrival)) {
