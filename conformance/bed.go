@@ -26,6 +26,8 @@ type bed struct {
 	bus *bus.Bus
 	ctx context.Context //nolint:containedctx // ends with the case, so that nobody stays blocked
 
+	keys keyBook
+
 	mu       sync.Mutex
 	cleanups []func()
 	accepted []int
@@ -61,8 +63,8 @@ func pass(d time.Duration) { time.Sleep(d) }
 // bound of its own is near it.
 const patience = 24 * time.Hour
 
-// drain shuts the bus down, unless that was done, and checks the account and
-// the Results.
+// drain shuts the bus down, unless that was done, and checks the account, the
+// Results, and on which shards the work was done.
 func (d *bed) drain() {
 	d.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
@@ -73,6 +75,11 @@ func (d *bed) drain() {
 		d.Fatalf("pending after the shutdown: %s", r.Stats.Account())
 	}
 	d.oneResultEach()
+	if d.kit.Shards > 0 {
+		if err := d.keys.checkShards(d.bus, d.kit.Shards); err != nil {
+			d.Errorf("work was done outside its shard: %v", err)
+		}
+	}
 }
 
 // mustDrain is for cases in which nothing may be left.
@@ -124,7 +131,7 @@ func (d *bed) stageStats(s *bus.Stage) *bus.StageStats {
 // h, if there is one. A nil handler is none.
 func (d *bed) stage(name string, c bus.StageConfig, h bus.Handler) *bus.Stage {
 	d.Helper()
-	return bustest.Stage(d.T, d.bus, name, d.serial(c), h)
+	return bustest.Stage(d.T, d.bus, name, d.serial(c), d.keys.counting(name, h))
 }
 
 // serial sets the concurrency that the cases mean where they set none: one. With

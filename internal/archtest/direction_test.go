@@ -35,7 +35,7 @@ var directions = []row{
 	{dir: "tune", may: []string{"tune", "bus", "reason", "retry", "shedder", "internal"}},
 	{dir: "metrics", may: []string{"bus", "reason", "shedder", "internal"}},
 	{dir: "bustest", may: []string{"bustest", "bus", "reason", "retry", "shedder", "internal"}},
-	{dir: "conformance", may: []string{"conformance", "bustest", "bus", "reason", "retry", "shedder", "internal"}},
+	{dir: "conformance", may: []string{"conformance", "bustest", "bus", "reason", "retry", "shard", "shedder", "internal"}},
 	{dir: "calibrate", may: []string{"bus", "reason", "retry", "internal"}},
 	{dir: "cmd", may: []string{"cmd", "bus", "reason", "retry", "tune", "metrics", "calibrate", "shedder", "credit", "store", "shard", "internal"}},
 	{dir: "examples", may: []string{"examples", "bus", "bustest", "reason", "retry", "tune", "metrics", "shedder", "credit", "store", "shard"}},
