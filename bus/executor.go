@@ -288,6 +288,8 @@ func (s *Stage) startLocked(p permitSet) *executor {
 			m.thieves++
 		}
 		p.shard.loop.watch.at.Store(ex)
+	}
+	if p.loops() || (s.blocking && s.bus.auto.Load()) {
 		s.bus.watchLoops()
 	}
 	m.execs = append(m.execs, ex)

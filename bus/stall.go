@@ -73,7 +73,7 @@ func (b *Bus) watchLoops() {
 }
 
 // detector looks for shards whose loop is held up in one handler. It is a timer that
-// is armed only while loops run, or a spell lasts.
+// is armed only while loops run, a spell lasts, or it has to follow GOMAXPROCS for other work.
 type detector Bus
 
 // spell is a time in which a stage has held up a shard, once or again and again.
@@ -101,7 +101,7 @@ func (d *detector) fire(now int64) {
 	// Only now may the next one be armed: two would write the same notes. Who took a
 	// loop meanwhile did not arm it.
 	b.detecting.Store(false)
-	if again {
+	if again || b.followsBeside() {
 		b.watchLoops()
 	}
 	for _, told := range all {
@@ -161,6 +161,11 @@ func (w *loopWatch) judge(now, limit int64) bool {
 	ex.stage.mu.Unlock()
 	w.behind.Store(ex.stage.whole)
 	return true
+}
+
+// followsBeside says that the shards follow GOMAXPROCS, and handlers are at work beside their loops.
+func (b *Bus) followsBeside() bool {
+	return b.auto.Load() && slices.ContainsFunc(b.stagesNow(), func(s *Stage) bool { return s.blocking && !s.idle.Load() })
 }
 
 // followProcs gives a bus with AutoShards as many shards as GOMAXPROCS says now.

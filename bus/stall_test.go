@@ -135,30 +135,33 @@ func TestAHeldUpShardIsGivenUp(t *testing.T) {
 // work, until somebody sets a number.
 func TestB092_ShardsFollowProcs(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(2))
-	synctest.Test(t, func(t *testing.T) {
-		b := newBus(t, bus.Config{Shards: bus.AutoShards})
-		s := addStage(t, b, "s", bus.StageConfig{}, func(context.Context, *bus.Envelope) error {
-			time.Sleep(10 * time.Millisecond)
-			return nil
-		})
-		require.NoError(t, b.Start())
-		require.Equal(t, 2, b.Shards())
-		work := func() {
-			for range 50 {
-				require.NoError(t, s.Publish(t.Context(), &bus.Envelope{}))
+	for _, blocking := range []bool{false, true} {
+		runtime.GOMAXPROCS(2)
+		synctest.Test(t, func(t *testing.T) {
+			b := newBus(t, bus.Config{Shards: bus.AutoShards})
+			s := addStage(t, b, "s", bus.StageConfig{Blocking: blocking}, func(context.Context, *bus.Envelope) error {
+				time.Sleep(10 * time.Millisecond)
+				return nil
+			})
+			require.NoError(t, b.Start())
+			require.Equal(t, 2, b.Shards())
+			follow := func(procs int) {
+				for range 200 {
+					require.NoError(t, s.Publish(t.Context(), &bus.Envelope{}))
+				}
+				time.Sleep(200 * time.Millisecond) // no executor is started from here on
+				runtime.GOMAXPROCS(procs)
+				time.Sleep(time.Second)
 			}
-			time.Sleep(time.Second)
-		}
-		runtime.GOMAXPROCS(5)
-		work()
-		require.Equal(t, 5, b.Shards())
-		require.Equal(t, 5, s.Config().Concurrency)
-		setShards(t, b, 3)
-		runtime.GOMAXPROCS(4)
-		work()
-		require.Equal(t, 3, b.Shards())
-		finish(t, b)
-	})
+			follow(5)
+			require.Equal(t, 5, b.Shards())
+			require.Equal(t, 5, s.Config().Concurrency)
+			setShards(t, b, 3)
+			follow(4)
+			require.Equal(t, 3, b.Shards())
+			finish(t, b)
+		})
+	}
 }
 
 // A number that is set stays, although the detector looks while the change is going on. Who waits

@@ -96,7 +96,8 @@ type StageStats struct {
 	// In sharded mode: the shard that has delivered most of late, with its share of
 	// that, and the key that makes most of the work of late, with its share. Of late is
 	// ten seconds and a thousand deliveries at least, where there are as many. Keys are
-	// estimated from samples; one below a tenth may be missed. "" is none.
+	// estimated from samples; one below a tenth may be missed. "" is none. With Spread a key
+	// counts with what one shard has of it.
 	HotShard                   int
 	HotShardShare, HotKeyShare float64
 	HotKey                     string

@@ -145,7 +145,8 @@ func (rt *Runtime[T]) TryPush(hash uint64, v T) error {
 // Push is [Runtime.TryPush] that waits for room until ctx ends, behind those that
 // wait already. It then returns an error that matches [ErrFull] and the cause; if
 // ctx was over at once, the cause alone. In a handler it waits a millisecond at
-// most, then returns [ErrInside]. It allocates where it waits.
+// most, then returns [ErrInside]. An item without a key waits for the shard that it
+// was spread to, also while others have room. It allocates where it waits.
 func (rt *Runtime[T]) Push(ctx context.Context, hash uint64, v T) error {
 	if ctx == nil || ctx.Err() != nil {
 		return refusedBy(ctx)
