@@ -276,3 +276,45 @@ func TestAbandonedWhileItsHandlerWrites(t *testing.T) {
 		<-returned
 	}
 }
+
+// slowToSettle is a journal that takes its time over each end.
+type slowToSettle struct{}
+
+func (slowToSettle) Append(entries []bus.Entry) error {
+	if entries[0].Op == bus.OpSettle {
+		time.Sleep(time.Millisecond)
+	}
+	return nil
+}
+
+// The end of the bus refuses a publish from inside before it has given up who makes it.
+func TestB013_RefusedByTheEndIsNoFailure(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		bustest.Run(t, bus.Config{Shards: shards, Journal: slowToSettle{}}, func(t *testing.T, b *bus.Bus) {
+			full := bustest.Stage(t, b, "full", bus.StageConfig{Capacity: 1, NoHandler: bus.NoHandlerHold}, nil)
+			forward := func(ctx context.Context, _ *bus.Envelope) error { return full.Publish(ctx, &bus.Envelope{}) }
+			s := bustest.Stage(t, b, "s", bus.StageConfig{}, forward)
+			bustest.Stage(t, b, "between", bus.StageConfig{NoHandler: bus.NoHandlerHold}, nil)
+			pulled := bustest.Stage(t, b, "pulled", bus.StageConfig{Pull: true}, nil)
+			bustest.Start(t, b)
+			require.NoError(t, b.Publish(t.Context(), "between", &bus.Envelope{}))
+			require.NoError(t, pulled.TryPublish(&bus.Envelope{}))
+			l, err := pulled.TryReceive()
+			require.NoError(t, err)
+			nacked := make(chan error, 1)
+			go func() {
+				r, _ := full.Call(t.Context(), &bus.Envelope{})
+				nacked <- l.Nack(r.Error())
+			}()
+			synctest.Wait()
+			require.NoError(t, s.TryPublish(&bus.Envelope{}))
+			synctest.Wait()
+			require.ErrorIs(t, b.Close(), bus.ErrNotDrained)
+			synctest.Wait()
+			st := bustest.RequireBalanced(t, b)
+			require.Zero(t, st.DeadLettered)
+			require.EqualValues(t, 4, st.Abandoned)
+			require.ErrorIs(t, <-nacked, bus.ErrClosed)
+		})
+	}
+}

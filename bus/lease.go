@@ -109,7 +109,7 @@ func (l *Lease) settle(err error) error {
 	s := l.stage
 	o := s.outcomeOf(&l.env, err)
 	s.mu.Lock()
-	if l.state != leaseHeld {
+	if l.state != leaseHeld || (err != nil && s.bus.state() >= stateClosed) { // it is about to be abandoned
 		return l.lateLocked() // unlocks
 	}
 	l.state = leaseSettled
@@ -131,7 +131,7 @@ func (l *Lease) lateLocked() error {
 	case l.state == leaseLapsed:
 		s.mu.count.late++
 		return ErrLeaseExpired
-	case s.mu.closed:
+	case s.bus.state() >= stateClosed:
 		s.mu.count.late++
 		return s.refusal(reason.Closed, nil)
 	default:

@@ -22,6 +22,9 @@ func (ex *executor) refused(e *Envelope, err error) (again bool) {
 		}
 	}
 	o := s.outcomeOf(e, err)
+	if s.bus.state() >= stateClosed {
+		<-s.bus.root.Done() // the end of the bus may be why it has failed: it is about to be abandoned
+	}
 	s.mu.Lock()
 	if ex.claim.Load()&claimLost != 0 {
 		s.mu.Unlock()
