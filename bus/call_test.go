@@ -223,3 +223,25 @@ func TestCallFromInside(t *testing.T) {
 		}
 	})
 }
+
+// What the handler of the called stage has asked for was meant for its own envelope.
+func TestTheEndOfACallIsAPlainFailure(t *testing.T) {
+	for _, asked := range []error{bus.Discard("inner"), bus.RetryAfter(time.Minute), bus.DeadLetter("inner")} {
+		bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+			inner := bustest.Stage(t, b, "inner", bus.StageConfig{Retry: retry.Policy{MaxElapsed: time.Second}},
+				func(context.Context, *bus.Envelope) error { return asked })
+			outer := bustest.Stage(t, b, "outer", bus.StageConfig{Retry: retry.Policy{MaxAttempts: 2}}, func(ctx context.Context, _ *bus.Envelope) error {
+				_, err := bus.CallAs[int](ctx, inner, &bus.Envelope{})
+				return err
+			})
+			bustest.Start(t, b)
+			var got ended
+			require.NoError(t, outer.TryPublish(&bus.Envelope{OnDone: got.add}))
+			time.Sleep(time.Hour)
+			synctest.Wait()
+			require.Len(t, got.results, 1, asked)
+			require.Equal(t, reason.Attempts, got.results[0].Reason, asked)
+			require.Equal(t, 2, got.results[0].Attempts, asked)
+		})
+	}
+}

@@ -252,7 +252,7 @@ func (s *Stage) outcomeOf(e *Envelope, err error) (o outcome) {
 		o = *known
 	default:
 		s.bus.contain("error", s.name, 0, func() {
-			if found, ok := errors.AsType[*outcome](err); ok {
+			if found, ok := errors.AsType[*outcome](err); ok && !found.endedAnother(err) {
 				o = *found
 			}
 		})
@@ -261,6 +261,12 @@ func (s *Stage) outcomeOf(e *Envelope, err error) (o outcome) {
 		o.shed = s.shedInside(e, e.Slip) != reason.None
 	}
 	return o
+}
+
+// endedAnother says whether err has o from the end of another envelope, for which it was meant.
+func (o *outcome) endedAnother(err error) bool {
+	end, ok := errors.AsType[*EndError](err)
+	return ok && errors.Is(end, o)
 }
 
 // textOf is err.Error(), whatever that does.

@@ -47,7 +47,8 @@ func (r *Result) Error() error {
 	return &EndError{Result: *r}
 }
 
-// EndError is the error form of a Result that is not Completed.
+// EndError is the error form of a Result that is not Completed. From a handler it is a
+// plain nack, whatever the handler of that other envelope has asked for.
 type EndError struct{ Result Result }
 
 // Error says how, where and why the envelope ended.
