@@ -197,6 +197,7 @@ func (s *Stage) refuseLeaseLocked(l *Lease, e *Envelope, err error, o outcome, n
 		s.bus.timers.push(now+int64(v.delay), &delayedEnvelope{stage: s, env: *e, retry: true})
 		s.unlockAndStart()
 		s.journalDelay(e, v.delay)
+		s.bus.settled() // a shutdown may not wait for it
 	case judgeDrop:
 		s.endLocked(e, Dropped, v.why)
 		s.releaseKeyLocked(l)

@@ -105,3 +105,16 @@ func TestPullUnderLoad(t *testing.T) {
 		require.Equal(t, -1, <-got)
 	}
 }
+
+func TestShutdownDoesNotWaitForALateRetryOfAConsumer(t *testing.T) {
+	pullBus(t, bus.StageConfig{}, func(t *testing.T, b *bus.Bus, s *bus.Stage) {
+		put(t, s, 1)
+		l := take(t, s)
+		time.AfterFunc(time.Second, func() { _ = l.RetryAfter(time.Hour) })
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		r, err := b.Shutdown(ctx)
+		require.ErrorIs(t, err, bus.ErrNotDrained)
+		require.Equal(t, time.Second, r.Took)
+	})
+}
