@@ -389,3 +389,21 @@ func TestWhatWasDroppedCanBePublishedAgain(t *testing.T) {
 		require.Equal(t, 1, ends)
 	})
 }
+
+func TestShutdownWaitsForTheDropHookBesideWhatIsLate(t *testing.T) {
+	hook := func([]bus.DropInfo) { time.Sleep(time.Second) }
+	bustest.Run(t, bus.Config{Hooks: bus.Hooks{Drop: hook}}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{}, func(context.Context, *bus.Envelope) error { return bus.Discard("") })
+		bustest.Start(t, b)
+		_, err := s.PublishAfter(t.Context(), time.Hour, &bus.Envelope{})
+		require.NoError(t, err)
+		require.NoError(t, s.TryPublish(&bus.Envelope{}))
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		r, err := b.Shutdown(ctx)
+		time.Sleep(time.Minute)
+		require.ErrorIs(t, err, bus.ErrNotDrained)
+		require.Zero(t, r.Untold)
+		require.Equal(t, time.Second, r.Took)
+	})
+}

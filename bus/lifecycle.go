@@ -247,7 +247,7 @@ func (b *Bus) cut() {
 func (b *Bus) drain(ctx context.Context) {
 	for !faults.On(faults.DrainGivesUp) {
 		pending, hopeless := b.pendingNow(ctx)
-		if hopeless || (pending == 0 && b.toldAll()) {
+		if (hopeless || pending == 0) && b.toldAll() {
 			return
 		}
 		select {
