@@ -413,3 +413,31 @@ func TestErrorOfAShutdownSaysWhatHeldItUp(t *testing.T) {
 		})
 	}
 }
+
+// secondToClone is a payload that takes a second to copy.
+type secondToClone struct{}
+
+func (p secondToClone) ClonePayload() any {
+	time.Sleep(time.Second)
+	return p
+}
+
+func TestShutdownWaitsForCopiesBesideWhatIsLate(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+			topic := topicOf(t, b, bus.StageConfig{})
+			subscribe(t, topic, "s", bus.StageConfig{}, bus.LagWait, acknowledge)
+			bustest.Start(t, b)
+			_, err := topic.PublishAfter(t.Context(), time.Hour, &bus.Envelope{})
+			require.NoError(t, err)
+			require.NoError(t, topic.TryPublish(&bus.Envelope{Payload: secondToClone{}}))
+			synctest.Wait()
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			r, err := b.Shutdown(ctx)
+			require.ErrorIs(t, err, bus.ErrNotDrained)
+			require.EqualValues(t, 1, r.Stats.Completed)
+			require.Equal(t, time.Second, r.Took)
+		})
+	}
+}

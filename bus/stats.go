@@ -398,7 +398,7 @@ func (s *Stage) pending() (n, copied int, entered uint64) {
 	defer s.mu.Unlock()
 	s.gatherLanesLocked()
 	c := &s.mu.count
-	if s.mu.topic != nil {
+	if s.mu.topic != nil && s.mu.active == 0 { // else some copies may not have been made yet
 		copied = s.mu.topic.out
 	}
 	return int(c.entered-c.left()) + s.mu.journaled, copied, c.entered
