@@ -270,10 +270,9 @@ func (b *Bus) toldAll() bool {
 // before it was may be missed, so that nothing is believed only if no envelope
 // has entered a stage meanwhile. copied is how many are publishes that only
 // wait for their copies.
-func (b *Bus) pendingEverywhere() (pending, copied int) {
+func (b *Bus) pendingEverywhere() (pending, copied int, entered uint64) {
 	for before, again := uint64(0), false; ; again = true {
-		entered := uint64(0)
-		pending, copied = 0, 0
+		pending, copied, entered = 0, 0, 0
 		for _, s := range b.stagesNow() {
 			n, out, in := s.pending()
 			pending += n
@@ -281,7 +280,7 @@ func (b *Bus) pendingEverywhere() (pending, copied int) {
 			entered += in
 		}
 		if pending > 0 || (again && entered == before) {
-			return pending, copied
+			return pending, copied, entered
 		}
 		before = entered
 	}
@@ -290,7 +289,7 @@ func (b *Bus) pendingEverywhere() (pending, copied int) {
 // pendingNow counts what is not finished; hopeless says that all of it is due
 // after the deadline.
 func (b *Bus) pendingNow(ctx context.Context) (pending int, hopeless bool) {
-	pending, copied := b.pendingEverywhere()
+	pending, copied, entered := b.pendingEverywhere()
 	deadline, ok := ctx.Deadline()
 	if pending == 0 || !ok {
 		return pending, false
@@ -303,7 +302,11 @@ func (b *Bus) pendingNow(ctx context.Context) (pending int, hopeless bool) {
 		}
 		return true
 	})
-	return pending, late > 0 && late == pending-copied && !faults.On(faults.WaitsForLate)
+	if late == 0 || late != pending-copied || faults.On(faults.WaitsForLate) {
+		return pending, false
+	}
+	_, _, since := b.pendingEverywhere()
+	return pending, since == entered // else something was missed, whose end is told
 }
 
 // conclude abandons what is left and writes the report.

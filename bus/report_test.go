@@ -441,3 +441,35 @@ func TestShutdownWaitsForCopiesBesideWhatIsLate(t *testing.T) {
 		})
 	}
 }
+
+// What hops to a stage that a shutdown has just looked at is work under way all the same.
+func TestShutdownWaitsForHopsBesideWhatIsLate(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+			hops := 0
+			to := func(next string) bus.Handler {
+				return func(_ context.Context, e *bus.Envelope) error {
+					if hops++; hops < 50_000 {
+						e.Push(next)
+					}
+					return nil
+				}
+			}
+			first := bustest.Stage(t, b, "first", bus.StageConfig{}, to("last"))
+			for i := range 100 {
+				bustest.Stage(t, b, fmt.Sprint("idle", i), bus.StageConfig{}, acknowledge)
+			}
+			bustest.Stage(t, b, "last", bus.StageConfig{}, to("first"))
+			bustest.Start(t, b)
+			_, err := first.PublishAfter(t.Context(), time.Hour, &bus.Envelope{})
+			require.NoError(t, err)
+			require.NoError(t, first.TryPublish(&bus.Envelope{}))
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			r, err := b.Shutdown(ctx)
+			require.ErrorIs(t, err, bus.ErrNotDrained)
+			require.EqualValues(t, 1, r.Stats.Completed)
+			require.Less(t, r.Took, time.Second)
+		})
+	}
+}
