@@ -184,10 +184,28 @@ func (b *Bus) Shutdown(ctx context.Context) (Report, error) {
 	}
 	began := b.clock.Now()
 	b.refuseWaiters()
-	b.fireState(StateInfo{State: "draining"})
+	told := b.tellDraining()
 	b.drain(ctx)
-	b.conclude(ctx, began)
+	r := b.conclude(ctx, began)
+	<-told
+	b.changes.flush()
+	b.fireState(StateInfo{State: "closed", Why: r.left()})
 	return b.lastReport()
+}
+
+// tellDraining tells the hooks, and waits for them unless the bus is cut: one of them may
+// have done that, and waits for the report. told is closed when they have returned.
+func (b *Bus) tellDraining() (told chan struct{}) {
+	told = make(chan struct{})
+	go func() { // ends with the hooks
+		defer close(told)
+		b.fireState(StateInfo{State: "draining"})
+	}()
+	select {
+	case <-told:
+	case <-b.cutNow:
+	}
+	return told
 }
 
 // Close cuts: what was accepted and is not finished is abandoned at once, and
@@ -310,7 +328,7 @@ func (b *Bus) pendingNow(ctx context.Context) (pending int, hopeless bool) {
 }
 
 // conclude abandons what is left and writes the report.
-func (b *Bus) conclude(ctx context.Context, began int64) {
+func (b *Bus) conclude(ctx context.Context, began int64) *Report {
 	r := &Report{}
 	b.phase.Store(stateClosed)
 	for _, s := range b.stagesNow() {
@@ -333,8 +351,7 @@ func (b *Bus) conclude(ctx context.Context, began int64) {
 	b.mu.report = r
 	close(b.mu.ending)
 	b.mu.Unlock()
-	b.changes.flush()
-	b.fireState(StateInfo{State: "closed", Why: r.left()})
+	return r
 }
 
 // inJournal counts the publishes that wait for the journal.

@@ -473,3 +473,16 @@ func TestShutdownWaitsForHopsBesideWhatIsLate(t *testing.T) {
 		})
 	}
 }
+
+func TestCloseFromTheStateHook(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		bustest.Start(t, b)
+		var states []string
+		b.WatchStates(func(i bus.StateInfo) {
+			_ = b.Close()
+			states = append(states, i.State)
+		})
+		finish(t, b)
+		require.Equal(t, []string{"draining", "closed"}, states)
+	})
+}
