@@ -64,8 +64,8 @@ func (s *Stage) Subscribe(name string, c StageConfig, lag Lag, h Handler, mw ...
 	if err := s.checkSubscribe(lag); err != nil {
 		return nil, err
 	}
-	if h == nil && !c.Pull {
-		return nil, fault(s.where(), "handler", "nil", "must not be nil, unless the subscriber has Pull")
+	if h == nil && !c.Pull && c.Delivery != PubSub {
+		return nil, fault(s.where(), "handler", "nil", "must not be nil, unless the subscriber has Pull or PubSub")
 	}
 	if h != nil { // all that could fail later, so that nothing is half done
 		if c.Pull || c.Delivery == PubSub {
@@ -80,7 +80,7 @@ func (s *Stage) Subscribe(name string, c StageConfig, lag Lag, h Handler, mw ...
 	s.bus.joining.Lock()
 	defer s.bus.joining.Unlock()
 	full := s.name + "." + name
-	if old := s.bus.lookup(full); old != nil && (!t.made[old] || s.feeds(old)) {
+	if old := s.bus.lookup(full); old != nil && (!t.made[old] || s.feeds(old) || old.leadsTo(s)) {
 		return nil, fmt.Errorf("%w: there is a %s already", ErrConflict, old.where())
 	}
 	to, err := s.bus.Stage(full, c) // the old one if the settings are the same

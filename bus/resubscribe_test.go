@@ -198,3 +198,25 @@ func TestSubscribeAgainWhileBusy(t *testing.T) {
 		require.Equal(t, st.Copies.Made, st.Copies.Completed)
 	})
 }
+
+// A subscriber may be pub/sub itself; taken up again it must not close a ring.
+func TestSubscriberThatIsATopic(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+			var v visits
+			config := bus.StageConfig{Delivery: bus.PubSub}
+			topic := topicOf(t, b, bus.StageConfig{})
+			inner, err := topic.Subscribe("inner", config, bus.LagWait, nil)
+			require.NoError(t, err)
+			subscribe(t, inner, "s", bus.StageConfig{}, bus.LagWait, v.noting("s"))
+			bustest.Start(t, b)
+			publish(t, topic, bus.Slip{}, nil, 1)
+			require.Equal(t, []string{"s1"}, v.all())
+
+			require.NoError(t, topic.Unsubscribe("inner"))
+			require.NoError(t, inner.SubscribeStage(topic, bus.LagWait))
+			_, err = topic.Subscribe("inner", config, bus.LagWait, nil)
+			require.ErrorIs(t, err, bus.ErrConflict)
+		})
+	}
+}
