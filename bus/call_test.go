@@ -102,6 +102,7 @@ func TestCallWhoseContextEnds(t *testing.T) {
 		time.AfterFunc(time.Second, func() { cancel(cause) })
 		r, err := s.Call(ctx, &bus.Envelope{OnDone: got.add})
 		require.ErrorIs(t, err, cause)
+		require.ErrorIs(t, err, context.Canceled)
 		require.NotErrorIs(t, err, bus.ErrRejected, "it was accepted")
 		require.Zero(t, r)
 		require.Len(t, s.InFlight(), 1, "the envelope lives on")

@@ -161,7 +161,7 @@ func (s *Stage) Call(ctx context.Context, e *Envelope) (Result, error) {
 		}
 		return r, nil
 	case <-ctx.Done():
-		return Result{}, fmt.Errorf("bus: stage %q: waiting for the result: %w", s.name, context.Cause(ctx))
+		return Result{}, fmt.Errorf("bus: stage %q: waiting for the result: %w", s.name, overBecause(ctx))
 	}
 }
 
