@@ -146,3 +146,14 @@ func TestContextOfALease(t *testing.T) {
 		})
 	}
 }
+
+func TestContextOfALeaseThatWasTakenAway(t *testing.T) {
+	pullBus(t, bus.StageConfig{}, func(t *testing.T, b *bus.Bus, s *bus.Stage) {
+		put(t, s, 1, 2)
+		canceled, abandoned := take(t, s), take(t, s)
+		require.True(t, s.Cancel(canceled.Envelope().ID()))
+		require.ErrorIs(t, context.Cause(canceled.Context()), context.Canceled)
+		require.ErrorIs(t, b.Close(), bus.ErrNotDrained)
+		require.ErrorIs(t, context.Cause(abandoned.Context()), bus.ErrClosed)
+	})
+}

@@ -27,9 +27,21 @@ func (l *Lease) Context() context.Context {
 		l.ctx, l.cancel = timed, func(err error) { cancel(err); stop() }
 	}
 	if l.stage.mu.pull.out[l.given.id] != l {
-		l.cancel(l.overBecause(errLeaseLapsed))
+		l.cancel(l.overBecause(l.takenBecauseLocked()))
 	}
 	return l.ctx
+}
+
+// takenBecauseLocked is why the consumer has lost a delivery that it has not settled.
+func (l *Lease) takenBecauseLocked() error {
+	switch {
+	case l.state != leaseLost:
+		return errLeaseLapsed
+	case l.stage.mu.closed:
+		return errBusClosed
+	default:
+		return errCanceledByID
+	}
 }
 
 // overBecause is the cause with which the context of a lease ends that err has ended.
