@@ -193,3 +193,35 @@ func TestCancelHitsItsOwnCallOnly(t *testing.T) {
 	require.Zero(t, wrong.Load())
 	require.EqualValues(t, n, r.Stats.Completed+r.Stats.Dropped[reason.Canceled])
 }
+
+// slowError takes a second to say what it wraps.
+type slowError struct{}
+
+func (slowError) Error() string { return "slow" }
+
+func (slowError) Unwrap() error {
+	time.Sleep(time.Second)
+	return nil
+}
+
+func TestCancelRightAfterTheHandlerHasFailed(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		c := bus.StageConfig{Retry: retry.Policy{MaxAttempts: 2, Kind: retry.Constant, Base: time.Minute}}
+		s := bustest.Stage(t, b, "s", c, func(ctx context.Context, e *bus.Envelope) error {
+			if e.Payload == "fails" && e.Attempt() == 1 {
+				return slowError{}
+			}
+			return ctx.Err()
+		})
+		bustest.Start(t, b)
+		var got ended
+		require.NoError(t, s.TryPublish(&bus.Envelope{Payload: "fails", OnDone: got.add}))
+		require.NoError(t, s.TryPublish(&bus.Envelope{OnDone: got.add}))
+		synctest.Wait()
+		require.True(t, s.Cancel(s.InFlight()[0].ID))
+		bustest.Drain(t, b)
+		require.Equal(t, reason.Canceled, got.results[0].Reason)
+		require.Equal(t, bus.Completed, got.results[1].End)
+		require.Equal(t, 1, got.results[1].Attempts)
+	})
+}

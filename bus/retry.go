@@ -31,7 +31,8 @@ func (ex *executor) refused(e *Envelope, err error) (again bool) {
 		return false // abandoned meanwhile
 	}
 	ex.tally.failed++
-	again = s.refuseLocked(ex, e, err, o, canceled) // unlocks
+	canceled = canceled || ex.canceled.Load() == e.id // it may have been meanwhile
+	again = s.refuseLocked(ex, e, err, o, canceled)   // unlocks
 	if again && e.attempt%againYield == 0 {
 		runtime.Gosched()
 	}
