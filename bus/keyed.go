@@ -435,6 +435,14 @@ func (k *keyed) delay(key string, on bool) {
 	}
 }
 
+// followers is how many wait behind the retries that wait for their time; there is one.
+func (k *keyed) followers() int {
+	if k.serial {
+		return k.n
+	}
+	return k.aside
+}
+
 // stick counts the followers of a handler that is stuck like those of a delayed retry.
 func (k *keyed) stick(side *followers) {
 	if side != nil && !side.delayed {

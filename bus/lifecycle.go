@@ -286,19 +286,19 @@ func (b *Bus) toldAll() bool {
 
 // pendingEverywhere adds up the stages. What hops to a stage that was looked at
 // before it was may be missed, so that nothing is believed only if no envelope
-// has entered a stage meanwhile. copied is how many are publishes that only
-// wait for their copies.
-func (b *Bus) pendingEverywhere() (pending, copied int, entered uint64) {
+// has entered a stage meanwhile. behind is how many only wait for others: publishes
+// for their copies, followers for a retry.
+func (b *Bus) pendingEverywhere() (pending, behind int, entered uint64) {
 	for before, again := uint64(0), false; ; again = true {
-		pending, copied, entered = 0, 0, 0
+		pending, behind, entered = 0, 0, 0
 		for _, s := range b.stagesNow() {
 			n, out, in := s.pending()
 			pending += n
-			copied += out
+			behind += out
 			entered += in
 		}
 		if pending > 0 || (again && entered == before) {
-			return pending, copied, entered
+			return pending, behind, entered
 		}
 		before = entered
 	}
@@ -307,7 +307,7 @@ func (b *Bus) pendingEverywhere() (pending, copied int, entered uint64) {
 // pendingNow counts what is not finished; hopeless says that all of it is due
 // after the deadline.
 func (b *Bus) pendingNow(ctx context.Context) (pending int, hopeless bool) {
-	pending, copied, entered := b.pendingEverywhere()
+	pending, behind, entered := b.pendingEverywhere()
 	deadline, ok := ctx.Deadline()
 	if pending == 0 || !ok {
 		return pending, false
@@ -320,7 +320,7 @@ func (b *Bus) pendingNow(ctx context.Context) (pending int, hopeless bool) {
 		}
 		return true
 	})
-	if late == 0 || late != pending-copied || faults.On(faults.WaitsForLate) {
+	if late == 0 || late != pending-behind || faults.On(faults.WaitsForLate) {
 		return pending, false
 	}
 	_, _, since := b.pendingEverywhere()

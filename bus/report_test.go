@@ -486,3 +486,28 @@ func TestCloseFromTheStateHook(t *testing.T) {
 		require.Equal(t, []string{"draining", "closed"}, states)
 	})
 }
+
+func TestShutdownDoesNotWaitForTheFollowersOfALateRetry(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		for _, order := range []bus.Order{bus.InOrder, bus.ByKey} {
+			bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+				s := bustest.Stage(t, b, "s", bus.StageConfig{Order: order}, func(_ context.Context, e *bus.Envelope) error {
+					if wait, ok := e.Payload.(time.Duration); ok && e.Attempt() == 1 {
+						return bus.RetryAfter(wait)
+					}
+					return nil
+				})
+				bustest.Start(t, b)
+				for _, payload := range []any{time.Second, nil, time.Hour, nil} {
+					require.NoError(t, s.TryPublish(&bus.Envelope{Key: "k", Payload: payload}))
+				}
+				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+				defer cancel()
+				r, err := b.Shutdown(ctx)
+				require.ErrorIs(t, err, bus.ErrNotDrained)
+				require.EqualValues(t, 2, r.Stats.Completed)
+				require.Equal(t, time.Second, r.Took)
+			})
+		}
+	}
+}

@@ -390,18 +390,21 @@ func (s *Stage) oldestLocked() (first int64) {
 }
 
 // pending is the number of envelopes that the stage has not finished, as far
-// as its executors have handed their results in; copied is how many of them
-// only wait for the ends of their copies, and entered how many have ever
+// as its executors have handed their results in; behind is how many of them
+// only wait for the ends of their copies or for a retry, and entered how many have ever
 // entered.
-func (s *Stage) pending() (n, copied int, entered uint64) {
+func (s *Stage) pending() (n, behind int, entered uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.gatherLanesLocked()
 	c := &s.mu.count
 	if s.mu.topic != nil && s.mu.active == 0 { // else some copies may not have been made yet
-		copied = s.mu.topic.out
+		behind = s.mu.topic.out
 	}
-	return int(c.entered-c.left()) + s.mu.journaled, copied, c.entered
+	if k := s.mu.keyed; k != nil && s.ordered && s.mu.delayed > s.mu.postponed {
+		behind += k.followers()
+	}
+	return int(c.entered-c.left()) + s.mu.journaled, behind, c.entered
 }
 
 // Timing is a histogram of durations; see the package documentation for its
