@@ -63,6 +63,7 @@ const soon = 100 * time.Millisecond
 // hot: 0 allocs unless the handler asks its context, no time unless the deadline is near
 func (ex *executor) callTimed(e *Envelope) error {
 	s := ex.stage
+	ex.deadline = e.deadline
 	now := s.bus.clock.Coarse()
 	if ex.timed || s.slow.Load() || (ex.timeout > 0 && ex.timeout < soon) || (e.deadline != 0 && e.deadline-s.bus.epoch-now < int64(soon)) {
 		now = s.bus.clock.Tick()

@@ -171,3 +171,33 @@ func TestDeadlineTravelsAlong(t *testing.T) {
 		require.Zero(t, readStage(last).Delivered)
 	})
 }
+
+func TestDeadlineOfTheNextHopIsNotThatOfARetry(t *testing.T) {
+	for _, pull := range []bool{false, true} {
+		for _, own := range []time.Duration{0, time.Hour} {
+			bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+				h := func(_ context.Context, e *bus.Envelope) error {
+					e.SetDeadline(time.Now().Add(time.Second))
+					if e.Attempt() == 1 {
+						return bus.RetryAfter(time.Minute)
+					}
+					return nil
+				}
+				s := bustest.Stage(t, b, "s", bus.StageConfig{Pull: pull}, nil)
+				bustest.Start(t, b)
+				if pull {
+					go consumeLikeHandler(s, h)
+				} else {
+					require.NoError(t, s.Handle(h))
+				}
+				e := &bus.Envelope{}
+				if own > 0 {
+					e.SetDeadline(time.Now().Add(own))
+				}
+				r, err := s.Call(t.Context(), e)
+				require.NoError(t, err)
+				require.NoError(t, r.Error())
+			})
+		}
+	}
+}

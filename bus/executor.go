@@ -36,6 +36,7 @@ type executor struct {
 	canceled atomic.Uint64                // the envelope whose call was cancelled by id; 0 is none
 	begun    atomic.Int64                 // bus clock at which the running call was started, if it is timed
 	timeout  time.Duration
+	deadline int64 // of the envelope before its call, if that is timed
 
 	pass     *passage // its stage has moved since it began; guarded by stage.mu
 	permit   permitSet

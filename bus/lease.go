@@ -177,6 +177,7 @@ func (s *Stage) settleLeaseLocked(l *Lease, e Envelope, err error, o outcome) bo
 // asks for. It unlocks s.mu.
 func (s *Stage) refuseLeaseLocked(l *Lease, e *Envelope, err error, o outcome, now int64) {
 	m := &s.mu
+	e.deadline = l.given.deadline // what the consumer has set was for the next hop
 	v := s.judgeLocked(e, err, o, false)
 	switch v.do {
 	case judgeAgain, judgeLater:
