@@ -263,6 +263,7 @@ func TestAbandonedWhileItsHandlerWrites(t *testing.T) {
 				e.SetHeader("written", "too")
 				e.Push("next")
 				e.Rekey("other")
+				e.SetDeadline(time.Time{})
 			}
 			return nil
 		})

@@ -218,11 +218,11 @@ func (e *Envelope) Rekey(key string) {
 }
 
 // outline returns a copy with what may be read while a handler has e and may be
-// writing to it: no payload, headers or slip.
+// writing to it: no payload, headers, slip or deadline.
 func (e *Envelope) outline() Envelope {
 	return Envelope{
 		Key: e.Key, Meta: (*Meta)(atomic.LoadPointer(e.meta())), //nolint:forbidigo // Rekey writes it
-		OnDone: e.OnDone, par: e.par, id: e.id, deadline: e.deadline, attempt: e.attempt, flags: e.flags, member: e.member,
+		OnDone: e.OnDone, par: e.par, id: e.id, attempt: e.attempt, flags: e.flags, member: e.member,
 	}
 }
 
