@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/sedabus/seda/bus"
@@ -200,4 +201,28 @@ func TestDeadlineOfTheNextHopIsNotThatOfARetry(t *testing.T) {
 			})
 		}
 	}
+}
+
+func TestARetryFromTheMidstOfAClaimKeepsItsOwnDeadline(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Batch: 64}, func(_ context.Context, e *bus.Envelope) error {
+			at, _ := e.Deadline()
+			assert.Equal(t, e.Payload, at.UnixNano())
+			e.SetDeadline(time.Now().Add(time.Second))
+			if e.Attempt() == 1 && e.ID()%3 == 0 {
+				return bus.RetryAfter(time.Minute)
+			}
+			return nil
+		})
+		bustest.Start(t, b)
+		s.Suspend(bus.Hold{})
+		for i := range 200 {
+			at := time.Now().Add(time.Duration(1+i) * time.Hour)
+			e := bus.Envelope{Payload: at.UnixNano()}
+			e.SetDeadline(at)
+			require.NoError(t, s.Publish(t.Context(), &e))
+		}
+		s.Resume("")
+		require.EqualValues(t, 200, finish(t, b).Stats.Completed)
+	})
 }

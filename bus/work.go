@@ -78,6 +78,7 @@ func (ex *executor) callLimited(e *Envelope) *Envelope {
 	defer ctx.end()
 	for w := ex.claim.Load(); ; w += claimStep {
 		ex.tally.delivered++
+		ex.deadline = e.deadline
 		if err := ex.handler(ctx, e); err != nil || ex.canceled.Load() != 0 {
 			ctx.end()
 			return ex.again(e, err)
