@@ -35,7 +35,8 @@ type RedriveOptions struct {
 	// Rate bounds the redrives a second by spreading their delays; 0 is none. They take
 	// places of their stages meanwhile.
 	Rate float64
-	// MaxRedrives leaves letters alone that were redriven so often; 0 is none.
+	// MaxRedrives leaves letters alone that were redriven so often, or 255 times; 0 is none.
+	// They do not count against the Limit.
 	MaxRedrives int
 }
 
@@ -60,23 +61,13 @@ func (ls *Letters) Redrive(ctx context.Context, o RedriveOptions) (RedriveReport
 	if ctx == nil {
 		return RedriveReport{}, fault("redrive", "ctx", "nil", "must not be nil")
 	}
-	ls.mu.Lock()
-	var letters []Letter
-	for _, st := range ls.selectLocked(o.Filter) {
-		letters = append(letters, st.copy())
-	}
-	ls.mu.Unlock()
-	var rep RedriveReport
+	letters, skipped := ls.toRedrive(&o)
+	rep := RedriveReport{Skipped: skipped}
 	for i := range letters {
 		if err := ctx.Err(); err != nil {
 			return rep, err
 		}
-		l := &letters[i]
-		if o.MaxRedrives > 0 && l.Redrives >= o.MaxRedrives {
-			rep.Skipped++
-			continue
-		}
-		if err := ls.redriveOne(l, &o, o.delayOf(rep.Redriven)); err != nil {
+		if err := ls.redriveOne(&letters[i], &o, o.delayOf(rep.Redriven)); err != nil {
 			rep.Refused++
 			if rep.Err == nil {
 				rep.Err = err
@@ -86,6 +77,26 @@ func (ls *Letters) Redrive(ctx context.Context, o RedriveOptions) (RedriveReport
 		rep.Redriven++
 	}
 	return rep, nil
+}
+
+// toRedrive returns copies of the letters that o selects, and how many it has passed over for them.
+func (ls *Letters) toRedrive(o *RedriveOptions) (letters []Letter, skipped int) {
+	f := o.Filter
+	if o.MaxRedrives > 0 {
+		f.Limit = 0
+	}
+	ls.mu.Lock()
+	defer ls.mu.Unlock()
+	for _, st := range ls.selectLocked(f) {
+		if o.MaxRedrives > 0 && st.Redrives >= min(o.MaxRedrives, math.MaxUint8) {
+			skipped++
+			continue
+		}
+		if letters = append(letters, st.copy()); len(letters) == o.Filter.Limit {
+			break
+		}
+	}
+	return letters, skipped
 }
 
 func (o *RedriveOptions) validate() error {

@@ -304,3 +304,25 @@ func TestRedriveOfACopy(t *testing.T) {
 		require.EqualValues(t, 2, st.Copies.Made)
 	})
 }
+
+// Else redrives with a limit would find the same hopeless letters for ever.
+func TestLettersThatAreSkippedDoNotUseTheLimitUp(t *testing.T) {
+	for _, most := range []int{1, 1000} { // the count stops at 255
+		bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "s", bus.StageConfig{}, func(context.Context, *bus.Envelope) error { return bus.DeadLetter("no") })
+			bustest.Start(t, b)
+			o := bus.RedriveOptions{Filter: bus.LetterFilter{Limit: 1}, MaxRedrives: most}
+			require.NoError(t, s.Publish(t.Context(), &bus.Envelope{}))
+			for range min(most, 255) {
+				synctest.Wait()
+				require.Equal(t, bus.RedriveReport{Redriven: 1}, redrive(t, b, o))
+			}
+			synctest.Wait()
+			for range 2 {
+				require.NoError(t, s.Publish(t.Context(), &bus.Envelope{}))
+			}
+			synctest.Wait()
+			require.Equal(t, bus.RedriveReport{Redriven: 1, Skipped: 1}, redrive(t, b, o))
+		})
+	}
+}
