@@ -20,8 +20,7 @@ func (s *Stage) joinLocked(e *Envelope, now int64) bool {
 	if c == nil || !m.staffed() || !m.admitsAtOnce() || s.shed != nil || s.free.Load() <= m.shut {
 		return false
 	}
-	last := &c.Items[c.N-1]
-	alike := (c.Alike || (c.Size() == 1 && !last.rekeyed())) && e.Slip == last.Slip && !e.rekeyed()
+	alike := staysAlike(c, e)
 	if s.free.Add(-1) < m.shut {
 		s.free.Add(1)
 		return false
@@ -39,6 +38,12 @@ func (s *Stage) joinLocked(e *Envelope, now int64) bool {
 		slot.fillExtras(e)
 	}
 	return true
+}
+
+// staysAlike says that all of c go the same way, also with e behind them.
+func staysAlike(c *chunk, e *Envelope) bool {
+	last := &c.Items[c.N-1]
+	return (c.Alike || (c.N-c.Rd == 1 && !last.rekeyed())) && e.Slip == last.Slip && !e.rekeyed()
 }
 
 // staffed says that one envelope more is no reason to start an executor, or a thief.

@@ -64,17 +64,9 @@ func (s *Stage) Subscribe(name string, c StageConfig, lag Lag, h Handler, mw ...
 	if err := s.checkSubscribe(lag); err != nil {
 		return nil, err
 	}
-	if h == nil && !c.Pull && c.Delivery != PubSub {
-		return nil, fault(s.where(), "handler", "nil", "must not be nil, unless the subscriber has Pull or PubSub")
-	}
-	if h != nil { // all that could fail later, so that nothing is half done
-		if c.Pull || c.Delivery == PubSub {
-			return nil, fault(s.where(), "handler", "given", "must be nil for a subscriber with Pull or PubSub")
-		}
-		var err error
-		if h, err = s.compose(h, mw); err != nil {
-			return nil, err
-		}
+	h, err := s.subscriberHandler(&c, h, mw) // all that could fail later, so that nothing is half done
+	if err != nil {
+		return nil, err
 	}
 	t := s.mu.topic
 	s.bus.joining.Lock()
@@ -94,6 +86,20 @@ func (s *Stage) Subscribe(name string, c StageConfig, lag Lag, h Handler, mw ...
 	}
 	t.made[to] = true
 	return to, s.subscribe(&subscription{from: s, to: to, lag: lag, own: true})
+}
+
+// subscriberHandler is compose for a subscriber with these settings, which may have to be without.
+func (s *Stage) subscriberHandler(c *StageConfig, h Handler, mw []Middleware) (Handler, error) {
+	switch without := c.Pull || c.Delivery == PubSub; {
+	case h == nil && without:
+		return h, nil
+	case h == nil:
+		return nil, fault(s.where(), "handler", "nil", "must not be nil, unless the subscriber has Pull or PubSub")
+	case without:
+		return nil, fault(s.where(), "handler", "given", "must be nil for a subscriber with Pull or PubSub")
+	default:
+		return s.compose(h, mw)
+	}
 }
 
 // SubscribeStage makes an existing stage of the bus a subscriber.
