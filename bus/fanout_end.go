@@ -109,7 +109,10 @@ func (s *Stage) endFirstLocked() {
 	s.mu.Unlock()
 	next.g.finish(next.mask)
 	next.g.release(1)
-	if t.waiting.Add(-1) == mostEndings-1 {
+	switch t.waiting.Add(-1) {
+	case 0:
+		s.bus.settled() // what is left may be too late for a shutdown
+	case mostEndings - 1:
 		for _, p := range s.workers() {
 			tell([]note{{up: p}})
 		}

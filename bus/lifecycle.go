@@ -323,8 +323,8 @@ func (b *Bus) pendingNow(ctx context.Context) (pending int, hopeless bool) {
 	if late == 0 || late != pending-behind || faults.On(faults.WaitsForLate) {
 		return pending, false
 	}
-	_, _, since := b.pendingEverywhere()
-	return pending, since == entered // else something was missed, whose end is told
+	still, stillBehind, since := b.pendingEverywhere()
+	return pending, still-stillBehind == late && since == entered // else something was missed, whose end is told
 }
 
 // conclude abandons what is left and writes the report.

@@ -14,6 +14,7 @@ import (
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/bustest"
 	"github.com/sedabus/seda/retry"
+	"github.com/sedabus/seda/shedder"
 )
 
 func TestReportOfADrainedBus(t *testing.T) {
@@ -509,5 +510,39 @@ func TestShutdownDoesNotWaitForTheFollowersOfALateRetry(t *testing.T) {
 				require.Equal(t, time.Second, r.Took)
 			})
 		}
+	}
+}
+
+// The second publish waits for its turn to travel on, and then is in no subscriber's hands.
+func TestShutdownWaitsForWhatLeavesATopicBesideWhatIsLate(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+			slowly := &judge{admit: func(*shedder.Request) shedder.Verdict {
+				if b.Phase() != "running" {
+					time.Sleep(time.Second) // stands for a goroutine that loses its processor
+				}
+				return shedder.Verdict{}
+			}}
+			topic := topicOf(t, b, bus.StageConfig{})
+			subscribe(t, topic, "fast", bus.StageConfig{}, bus.LagWait, acknowledge)
+			subscribe(t, topic, "slow", bus.StageConfig{Concurrency: 8}, bus.LagWait, func(context.Context, *bus.Envelope) error {
+				time.Sleep(time.Second)
+				return nil
+			})
+			bustest.Start(t, b)
+			_, err := topic.PublishAfter(t.Context(), time.Hour, &bus.Envelope{})
+			require.NoError(t, err)
+			for _, next := range []string{"one", "two"} {
+				bustest.Stage(t, b, next, bus.StageConfig{Shedder: shell(t, slowly), ShedInside: true}, acknowledge)
+				require.NoError(t, topic.TryPublish(&bus.Envelope{Slip: bus.Via(next)}))
+				time.Sleep(100 * time.Millisecond)
+			}
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			r, err := b.Shutdown(ctx)
+			require.ErrorIs(t, err, bus.ErrNotDrained)
+			require.EqualValues(t, 2, r.Stats.Completed)
+			require.Less(t, r.Took, 3*time.Second)
+		})
 	}
 }

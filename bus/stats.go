@@ -1,6 +1,7 @@
 package bus
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"time"
@@ -398,7 +399,8 @@ func (s *Stage) pending() (n, behind int, entered uint64) {
 	defer s.mu.Unlock()
 	s.gatherLanesLocked()
 	c := &s.mu.count
-	if s.mu.topic != nil && s.mu.active == 0 { // else some copies may not have been made yet
+	// Else some copies may not have been made yet, or all have ended and the publish travels on.
+	if s.mu.topic != nil && s.mu.active == 0 && cmp.Or(s.whole, s).mu.topic.waiting.Load() == 0 {
 		behind = s.mu.topic.out
 	}
 	if k := s.mu.keyed; k != nil && s.ordered && s.mu.delayed > s.mu.postponed {
