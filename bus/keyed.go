@@ -292,12 +292,8 @@ func keyless(c *chunk, n int) int {
 func (k *keyed) claimOne(s *Stage, ex *executor, slot *keySlot, force bool) bool {
 	p := &s.mu.pool
 	for e := slot.q.Front(); e != nil; e = slot.q.Front() {
-		key := k.orderKey(e.Key)
-		if side, held := slot.held[key]; held {
-			if n := slot.q.MoveRun(p, &side.fifo); side.delayed {
-				k.aside += n
-			}
-			k.sides.fix(side)
+		if side, held := slot.held[k.orderKey(e.Key)]; held {
+			k.follow(p, slot, side)
 			continue
 		}
 		if s.allowedLocked(ex, slot.q.Head(), 1, force) == 0 {
@@ -315,6 +311,27 @@ func (k *keyed) claimOne(s *Stage, ex *executor, slot *keySlot, force bool) bool
 		return true
 	}
 	return false
+}
+
+// follow moves the first of slot, whose key is held, to the followers of that key.
+func (k *keyed) follow(p *queue.Pool[Envelope], slot *keySlot, side *followers) {
+	if n := slot.q.MoveRun(p, &side.fifo); side.delayed {
+		k.aside += n
+	}
+	k.sides.fix(side)
+}
+
+// followAll does so in each slot until the first could start, as the next claims would.
+func (k *keyed) followAll(p *queue.Pool[Envelope]) {
+	for i := range k.slots {
+		for slot := &k.slots[i]; slot.q.Len() > 0; {
+			side, held := slot.held[k.orderKey(slot.q.Front().Key)]
+			if !held {
+				break
+			}
+			k.follow(p, slot, side)
+		}
+	}
 }
 
 // setAside lets others pass the first of slot, whose next stage has no room. Those

@@ -118,3 +118,29 @@ func TestShutdownDoesNotWaitForALateRetryOfAConsumer(t *testing.T) {
 		require.Equal(t, time.Second, r.Took)
 	})
 }
+
+func TestShutdownDoesNotWaitForTheFollowersOfAConsumersLateRetry(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		for _, order := range []bus.Order{bus.InOrder, bus.ByKey} {
+			t.Run(fmt.Sprint(shards, order), func(t *testing.T) {
+				bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+					s := bustest.Stage(t, b, "s", bus.StageConfig{Pull: true, Order: order}, nil)
+					bustest.Start(t, b)
+					p := s.Producer()
+					defer p.Close()
+					require.NoError(t, s.TryPublish(&bus.Envelope{Key: "k"}))
+					l := take(t, s)
+					require.NoError(t, s.TryPublish(&bus.Envelope{Key: "k"}))
+					require.NoError(t, p.TryPublish(&bus.Envelope{Key: "k"}))
+					time.AfterFunc(time.Second, func() { _ = l.RetryAfter(time.Hour) })
+					ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+					defer cancel()
+					r, err := b.Shutdown(ctx)
+					require.ErrorIs(t, err, bus.ErrNotDrained)
+					require.EqualValues(t, 3, r.Stats.Abandoned)
+					require.Equal(t, time.Second, r.Took)
+				})
+			})
+		}
+	}
+}

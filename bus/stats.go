@@ -404,6 +404,10 @@ func (s *Stage) pending() (n, behind int, entered uint64) {
 		behind = s.mu.topic.out
 	}
 	if k := s.mu.keyed; k != nil && s.ordered && s.mu.delayed > s.mu.postponed {
+		if s.mu.pull != nil { // no consumer may come to do it
+			s.sortLanesLocked()
+			k.followAll(&s.mu.pool)
+		}
 		behind += k.followers()
 	}
 	return int(c.entered-c.left()) + s.mu.journaled, behind, c.entered
