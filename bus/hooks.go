@@ -26,7 +26,8 @@ type Hooks struct {
 	// Panic is called after a handler, callback or hook panicked.
 	Panic func(PanicInfo)
 	// State is called after the bus or a stage changed its state, before the
-	// call that changed it returns.
+	// call that changed it returns. Shutdown waits for it until a second after its
+	// context has ended, and Close for a second.
 	State func(StateInfo)
 }
 

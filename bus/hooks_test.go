@@ -407,3 +407,27 @@ func TestShutdownWaitsForTheDropHookBesideWhatIsLate(t *testing.T) {
 		require.Equal(t, time.Second, r.Took)
 	})
 }
+
+func TestShutdownEndsThoughTheStateHookDoesNot(t *testing.T) {
+	for _, state := range []string{"draining", "closed"} {
+		bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "s", bus.StageConfig{Pull: true}, nil)
+			bustest.Start(t, b)
+			b.WatchStates(func(i bus.StateInfo) {
+				if i.State == state {
+					time.Sleep(time.Hour)
+				}
+			})
+			require.NoError(t, s.TryPublish(&bus.Envelope{}))
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			began := time.Now()
+			r, err := b.Shutdown(ctx)
+			took := time.Since(began)
+			time.Sleep(time.Hour)
+			require.ErrorIs(t, err, bus.ErrNotDrained)
+			require.Equal(t, time.Minute, r.Took)
+			require.Equal(t, time.Minute+time.Second, took)
+		})
+	}
+}

@@ -184,18 +184,16 @@ func (b *Bus) Shutdown(ctx context.Context) (Report, error) {
 	}
 	began := b.clock.Now()
 	b.refuseWaiters()
-	told := b.tellDraining()
+	told := b.tellDraining(ctx)
 	b.drain(ctx)
 	r := b.conclude(ctx, began)
-	<-told
-	b.changes.flush()
-	b.fireState(StateInfo{State: "closed", Why: r.left()})
+	b.tellClosed(ctx, told, r.left())
 	return b.lastReport()
 }
 
-// tellDraining tells the hooks, and waits for them unless the bus is cut: one of them may
-// have done that, and waits for the report. told is closed when they have returned.
-func (b *Bus) tellDraining() (told chan struct{}) {
+// tellDraining tells the hooks, and waits for them until ctx ends or the bus is cut: one of
+// them may have done that, and waits for the report. told is closed when they have returned.
+func (b *Bus) tellDraining(ctx context.Context) (told chan struct{}) {
 	told = make(chan struct{})
 	go func() { // ends with the hooks
 		defer close(told)
@@ -203,9 +201,33 @@ func (b *Bus) tellDraining() (told chan struct{}) {
 	}()
 	select {
 	case <-told:
+	case <-ctx.Done():
 	case <-b.cutNow:
 	}
 	return told
+}
+
+// tellClosed tells the hooks once they are told of the draining, and waits for them until
+// settleTime after ctx has ended.
+func (b *Bus) tellClosed(ctx context.Context, draining <-chan struct{}, left string) {
+	told := make(chan struct{})
+	go func() { // ends with the hooks
+		defer close(told)
+		<-draining
+		b.changes.flush()
+		b.fireState(StateInfo{State: "closed", Why: left})
+	}()
+	select {
+	case <-told:
+		return
+	case <-ctx.Done():
+	}
+	limit := clock.NewTimer(settleTime)
+	defer limit.Stop()
+	select {
+	case <-told:
+	case <-limit.C:
+	}
 }
 
 // Close cuts: what was accepted and is not finished is abandoned at once, and
