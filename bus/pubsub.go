@@ -68,6 +68,15 @@ func (s *Stage) Subscribe(name string, c StageConfig, lag Lag, h Handler, mw ...
 	if err != nil {
 		return nil, err
 	}
+	to, err := s.subscribeOwn(name, &c, lag, h)
+	if err == nil {
+		to.tellClamped() // without the lock: the hook may subscribe
+	}
+	return to, err
+}
+
+// subscribeOwn makes the stage of a subscriber, or takes it up again, and subscribes it.
+func (s *Stage) subscribeOwn(name string, c *StageConfig, lag Lag, h Handler) (*Stage, error) {
 	t := s.mu.topic
 	s.bus.joining.Lock()
 	defer s.bus.joining.Unlock()
@@ -75,7 +84,7 @@ func (s *Stage) Subscribe(name string, c StageConfig, lag Lag, h Handler, mw ...
 	if old := s.bus.lookup(full); old != nil && (!t.made[old] || s.feeds(old) || old.leadsTo(s)) {
 		return nil, fmt.Errorf("%w: there is a %s already", ErrConflict, old.where())
 	}
-	to, err := s.bus.Stage(full, c) // the old one if the settings are the same
+	to, err := s.bus.register(full, *c) // the old one if the settings are the same
 	if err != nil {
 		return nil, err
 	}

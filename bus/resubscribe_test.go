@@ -220,3 +220,19 @@ func TestSubscriberThatIsATopic(t *testing.T) {
 		})
 	}
 }
+
+func TestSubscribeFromTheHookThatASubscribeCalls(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		topic := topicOf(t, b, bus.StageConfig{})
+		b.WatchStates(func(i bus.StateInfo) {
+			if i.State == "window clamped" {
+				_, err := topic.Subscribe("second", bus.StageConfig{}, bus.LagWait, acknowledge)
+				assert.NoError(t, err)
+			}
+		})
+		c := bus.StageConfig{Full: bus.Credit, Capacity: 4}
+		c.Credit.Window = 8
+		subscribe(t, topic, "first", c, bus.LagWait, acknowledge)
+		require.Len(t, topic.Subscribers(), 2)
+	})
+}
