@@ -44,7 +44,8 @@ type Bus struct {
 	refused                    [reason.Count]atomic.Uint64 // publishes to stages that do not exist
 
 	loops         atomic.Pointer[[]*runLoop]    // of a bus in sharded mode, else nil: of all shards that ever were
-	layout        atomic.Pointer[layout.Layout] // of the shards that there are
+	layout        atomic.Pointer[layout.Layout] // of the shards that there are, or that a change is about to bring
+	shards        atomic.Int32                  // their number; that of a change once it cannot be refused any more
 	moves         atomic.Uint32                 // of stages in sharded mode, counted before they show
 	spread        spread                        // of envelopes without a key
 	rekeyed       atomic.Pointer[rekeyed]       // nil until Rekey is used
@@ -160,7 +161,9 @@ func (b *Bus) register(name string, c StageConfig) (*Stage, error) {
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	shardDefaults(&c, b.Shards())
+	if l := b.layout.Load(); l != nil {
+		shardDefaults(&c, l.Shards())
+	}
 	c = c.withDefaults()
 	if b.state() >= stateDraining {
 		return nil, &RejectedError{Stage: name, Reason: reason.Closed}

@@ -212,3 +212,28 @@ func TestLocalRunsWhileAnotherStageIsWaitedFor(t *testing.T) {
 		require.Less(t, took, 100*time.Millisecond)
 	})
 }
+
+func TestShardsStayWhileAChangeWaitsForState(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBus(t, bus.Config{Shards: 4})
+		s := addStage(t, b, "s", bus.StageConfig{}, func(context.Context, *bus.Envelope) error {
+			time.Sleep(time.Minute)
+			return nil
+		})
+		require.NoError(t, keyCounts().Attach(s))
+		require.NoError(t, b.Start())
+		require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Key: keyOnShard(3, 4)}))
+		synctest.Wait()
+		refused := make(chan error)
+		go func() { refused <- b.Tune(func(c *bus.Config) { c.Shards = 2 }) }()
+		time.Sleep(4 * time.Second)
+		var st bus.StageStats
+		s.ReadStats(&st)
+		shards, err := b.Shards(), <-refused
+		time.Sleep(time.Minute)
+		finish(t, b)
+		require.ErrorIs(t, err, bus.ErrConflict)
+		require.Equal(t, 4, shards)
+		require.Equal(t, 1, st.Stalled)
+	})
+}

@@ -29,6 +29,7 @@ func (b *Bus) reshard(n int) error {
 		b.goBackTo(was)
 		return err
 	}
+	b.shards.Store(int32(n))
 	makeMoves(moves, l)
 	for _, s := range still {
 		s.openGate()

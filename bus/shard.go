@@ -28,6 +28,7 @@ func (b *Bus) initShards() {
 	b.auto.Store(b.cfg.autoShards)
 	b.growLoops(b.cfg.Shards)
 	b.layout.Store(layout.NewLayout(b.cfg.Shards))
+	b.shards.Store(int32(b.cfg.Shards))
 	b.spread.pool.New = func() any { return &spreadState{to: b.spread.next.take()} }
 }
 

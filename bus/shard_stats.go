@@ -1,12 +1,7 @@
 package bus
 
 // Shards returns the number of shards; 0 is a bus that is not in sharded mode.
-func (b *Bus) Shards() int {
-	if l := b.layout.Load(); l != nil {
-		return l.Shards()
-	}
-	return 0
-}
+func (b *Bus) Shards() int { return int(b.shards.Load()) }
 
 // ReadShard writes a reading of the stage's part on shard i to dst, without
 // allocating, and reports whether there is one. Capacity is how many places the

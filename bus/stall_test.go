@@ -178,7 +178,8 @@ func TestANumberOfShardsIsNotUndoneByFollowing(t *testing.T) {
 		time.Sleep(50 * time.Millisecond)
 		return nil
 	})
-	require.NoError(t, keyCounts().Attach(s))
+	slow := bus.Local[int]{Move: func(*int, func(string) *int) { time.Sleep(50 * time.Millisecond) }}
+	require.NoError(t, slow.Attach(addStage(t, b, "state", bus.StageConfig{Concurrency: 1}, ack)))
 	require.NoError(t, b.Start())
 	require.NoError(t, s.Publish(t.Context(), &bus.Envelope{}))
 	<-in
