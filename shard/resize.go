@@ -115,7 +115,6 @@ func (rt *Runtime[T]) Resize(ctx context.Context, n int) error {
 		return nil
 	}
 	to := NewLayout(n)
-	began := rt.clk.Now()
 	for patience := firstPatience; ; patience = min(2*patience, maxPatience) {
 		if rt.closed.Load() {
 			return ErrClosed
@@ -125,7 +124,7 @@ func (rt *Runtime[T]) Resize(ctx context.Context, n int) error {
 				return rt.change(from, to, f)
 			}
 		}
-		if err := rt.straggler(ctx, from, began); err != nil {
+		if err := rt.straggler(ctx, from); err != nil {
 			return err
 		}
 	}
@@ -134,23 +133,14 @@ func (rt *Runtime[T]) Resize(ctx context.Context, n int) error {
 // straggler waits until the shard that has been in its handler longest has come
 // to the end of it, and what the previous change moved is handled: else one change
 // after the other could let in more and more.
-func (rt *Runtime[T]) straggler(ctx context.Context, w *world[T], began int64) error {
-	var last *Shard[T]
-	since := rt.clk.Now()
-	for _, s := range w.shards {
-		if b := s.busy.Load(); b != 0 && b <= since {
-			last, since = s, b
-		}
-	}
+func (rt *Runtime[T]) straggler(ctx context.Context, w *world[T]) error {
+	last, since := rt.longestBusy(w)
 	for pause := lookAgain; ; pause = min(2*pause, lookRarely) {
 		if ctx.Err() != nil {
-			e := &StalledError{Cause: context.Cause(ctx)}
-			if last != nil {
-				e.Shard, e.For = last.index, time.Duration(rt.clk.Now()-since)
-			} else {
-				e.For = time.Duration(rt.clk.Now() - began)
+			if last, since = rt.longestBusy(w); last == nil { // it may be another one by now
+				return fmt.Errorf("shard: the number of shards stays: %w", context.Cause(ctx))
 			}
-			return e
+			return &StalledError{Shard: last.index, For: time.Duration(rt.clk.Now() - since), Cause: context.Cause(ctx)}
 		}
 		t := clock.NewTimer(pause)
 		select {
@@ -165,6 +155,17 @@ func (rt *Runtime[T]) straggler(ctx context.Context, w *world[T], began int64) e
 			return nil
 		}
 	}
+}
+
+// longestBusy returns the shard that has been in its handler longest, or nil, and since when.
+func (rt *Runtime[T]) longestBusy(w *world[T]) (last *Shard[T], since int64) {
+	since = rt.clk.Now()
+	for _, s := range w.shards {
+		if b := s.busy.Load(); b != 0 && b <= since {
+			last, since = s, b
+		}
+	}
+	return last, since
 }
 
 // change replaces the world, which stands at f.

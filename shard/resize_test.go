@@ -177,3 +177,34 @@ func TestResizeKeepsTheOrderOfDelayedItems(t *testing.T) {
 		require.Equal(t, want, got[20:])
 	})
 }
+
+// While a change waits for what the one before has moved, handlers come and go.
+func TestResizeNamesTheShardThatStallsAtItsEnd(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		rt := start(t, shard.Config[time.Duration]{Shards: 1, Handle: func(_ *shard.Shard[time.Duration], d *time.Duration) { time.Sleep(*d) }})
+		push := func(to int, d time.Duration) {
+			k := 0
+			for shard.NewLayout(4).Of(hashOf(k)) != to {
+				k++
+			}
+			require.NoError(t, rt.Push(t.Context(), hashOf(k), d))
+		}
+		push(0, time.Second)
+		synctest.Wait()
+		for range 20 {
+			push(3, time.Second)
+		}
+		push(1, time.Hour)
+		require.NoError(t, rt.Resize(t.Context(), 4))
+		synctest.Wait()
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		err := rt.Resize(ctx, 2)
+		time.Sleep(time.Hour)
+		closeAll(t, rt)
+		st, ok := errors.AsType[*shard.StalledError](err)
+		require.True(t, ok, "%v", err)
+		require.Equal(t, 1, st.Shard)
+		require.Equal(t, time.Minute, st.For)
+	})
+}
