@@ -315,7 +315,7 @@ func (s *Stage) enterCopies(g *group, sub int, c *chunk) *chunk {
 	}
 	s.unlockAndStart()
 	if parked > 0 {
-		from.addLagging(parked)
+		from.addLagging(s, parked)
 	}
 	if len(lost) > 0 && lag == LagDetach {
 		from.detach(subscription)
@@ -376,14 +376,58 @@ func (s *Stage) abandonCopies(topic *Stage, c *chunk) {
 	}
 }
 
-// addLagging lets parked copies hold places of the topic.
-func (s *Stage) addLagging(n int) {
+// addLagging books n copies as parked at to, or as gone from there below 0.
+func (s *Stage) addLagging(to *Stage, n int) {
 	s.mu.Lock()
-	t := s.mu.topic
-	before := max(0, t.lagging)
-	t.lagging += n
-	s.free.Add(-int64(max(0, t.lagging) - before))
+	s.addLaggingLocked(to, n)
 	s.unlockAndStart()
+}
+
+func (s *Stage) addLaggingLocked(to *Stage, n int) {
+	t := s.mu.topic
+	to = cmp.Or(to.whole, to)
+	a, known := t.behind[to]
+	if !known {
+		a.holds = t.waitsFor(to)
+	}
+	a.n += n
+	if t.behind[to] = a; a.holds {
+		s.setLaggingLocked(t.lagging + n)
+	}
+}
+
+// waitsFor says whether to, which is no part, is subscribed with LagWait.
+func (t *topic) waitsFor(to *Stage) bool {
+	return slices.ContainsFunc(*t.subs.Load(), func(sub *subscription) bool {
+		return sub.lag == LagWait && cmp.Or(sub.to.whole, sub.to) == to
+	})
+}
+
+// recountLaggingLocked follows a change of the subscribers: one that has left may never make room.
+func (s *Stage) recountLaggingLocked() {
+	t, lagging := s.mu.topic, 0
+	for to, a := range t.behind {
+		if a.n == 0 {
+			delete(t.behind, to)
+			continue
+		}
+		if a.holds = t.waitsFor(to); a.holds {
+			lagging += a.n
+		}
+		t.behind[to] = a
+	}
+	s.setLaggingLocked(lagging)
+}
+
+// setLaggingLocked lets that many parked copies hold places of the topic.
+func (s *Stage) setLaggingLocked(n int) {
+	more := max(0, n) - max(0, s.mu.topic.lagging)
+	s.mu.topic.lagging = n
+	if more > 0 {
+		s.free.Add(-int64(more))
+	} else {
+		s.releaseAsideLocked(-more)
+	}
 }
 
 // detach ends the subscription of a subscriber that lagged behind.

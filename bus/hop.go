@@ -425,10 +425,7 @@ func (s *Stage) unparked(n note) (more []note) {
 	case n.n == 0:
 		s.roomAheadLocked()
 	case n.copies:
-		t := s.mu.topic
-		before := max(0, t.lagging)
-		t.lagging -= n.n // below zero if they were quicker than their own booking
-		s.releaseAsideLocked(before - max(0, t.lagging))
+		s.addLaggingLocked(n.to, -n.n)
 	default:
 		s.leaveParkedLocked(n.to, n.n)
 		s.mu.count.hopped += uint64(n.n)

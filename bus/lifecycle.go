@@ -578,9 +578,7 @@ func (a *arrival) abandon(s *Stage, r *Report) {
 	at.unlockAndStart()
 	at.abandoned(&a.env, false, r)
 	if copied {
-		a.from.mu.Lock()
-		a.from.mu.topic.lagging--
-		a.from.unlockAndStart()
+		a.from.addLagging(s, -1)
 	}
 }
 

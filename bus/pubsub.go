@@ -24,8 +24,15 @@ type topic struct {
 	made    map[*Stage]bool                 // stages made by Subscribe; guarded by Bus.joining
 	subs    atomic.Pointer[[]*subscription] // replaced, never changed
 	held    bool                            // waits for a subscriber to make room; guarded by Stage.mu
-	lagging int                             // parked copies; guarded by Stage.mu
+	lagging int                             // parked copies that hold places; guarded by Stage.mu
+	behind  map[*Stage]arrears              // all parked copies, by subscriber (no part); guarded by Stage.mu
 	out     int                             // publishes whose copies have not all ended; guarded by Stage.mu
+}
+
+// arrears are the copies that are parked at one subscriber.
+type arrears struct {
+	n     int  // below zero if they were quicker than their own booking
+	holds bool // they hold places of the topic: it is subscribed with LagWait
 }
 
 // subscription binds a subscriber to a pub/sub stage.
@@ -38,7 +45,7 @@ type subscription struct {
 }
 
 func newTopic(*Stage) *topic {
-	t := &topic{made: map[*Stage]bool{}}
+	t := &topic{made: map[*Stage]bool{}, behind: map[*Stage]arrears{}}
 	t.subs.Store(&[]*subscription{})
 	return t
 }
@@ -167,6 +174,7 @@ func (s *Stage) subscribe(sub *subscription) error {
 	next := append(slices.Clone(*s.mu.topic.subs.Load()), sub)
 	s.mu.topic.subs.Store(&next)
 	s.setGateLocked(gateNoHandler, false)
+	s.recountLaggingLocked()
 	s.unlockAndStart() // it may have held what was published
 	s.aimParts()
 	return nil
@@ -174,7 +182,8 @@ func (s *Stage) subscribe(sub *subscription) error {
 
 // Unsubscribe removes the subscriber of that name: the one given to Subscribe,
 // or a stage's. Copies made from then on do not include it; what it has queued
-// it still handles. Its stage stays, so that Subscribe can take it up again, and takes
+// it still handles, and what is parked for it, which holds the publishers back no more.
+// Its stage stays, so that Subscribe can take it up again, and takes
 // about 32 KiB, and 22 more for each shard: use names again. An
 // unknown name is ErrNoStage.
 func (s *Stage) Unsubscribe(name string) error {
@@ -205,6 +214,7 @@ func (s *Stage) removeSubscription(f func(*subscription) bool) bool {
 	if len(next) == 0 {
 		s.setGateLocked(gateNoHandler, s.mu.cfg.NoHandler != NoHandlerHold)
 	}
+	s.recountLaggingLocked()
 	s.unlockAndStart()
 	s.aimParts()
 	return true

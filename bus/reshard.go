@@ -194,7 +194,11 @@ func (s *Stage) aimParts() {
 	}
 	_ = s.together(func(p *Stage) (func(), error) {
 		s.aim(p)
-		return func() { p.goOn(nil) }, nil
+		return func() {
+			p.mu.Lock()
+			p.recountLaggingLocked()
+			p.unlockAndStart()
+		}, nil
 	})
 }
 

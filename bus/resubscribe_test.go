@@ -236,3 +236,50 @@ func TestSubscribeFromTheHookThatASubscribeCalls(t *testing.T) {
 		require.Len(t, topic.Subscribers(), 2)
 	})
 }
+
+// What is parked for a subscriber that was unsubscribed holds the topic back no more. It is
+// still handled, and takes places again if the name is subscribed again.
+func TestUnsubscribeFreesTheTopic(t *testing.T) {
+	for _, shards := range []int{0, 4} {
+		bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+			var ends endLog
+			config := bus.StageConfig{Capacity: 2}
+			topic := topicOf(t, b, bus.StageConfig{Capacity: 8})
+			subscribe(t, topic, "stays", bus.StageConfig{}, bus.LagWait, ack)
+			stuck := subscribe(t, topic, "stuck", config, bus.LagWait, ack)
+			stuck.Suspend(bus.Hold{})
+			bustest.Start(t, b)
+			offer := func() (taken int) {
+				for range 30 {
+					if topic.TryPublish(&bus.Envelope{Key: "k", OnDone: ends.done}) == nil {
+						taken++
+					}
+					settle()
+				}
+				return taken
+			}
+			first := offer()
+			require.Less(t, first, 30)
+			var waited error
+			go func() { waited = topic.Publish(t.Context(), &bus.Envelope{Key: "k", OnDone: ends.done}) }()
+			settle()
+
+			require.NoError(t, topic.Unsubscribe("stuck"))
+			settle()
+			require.Equal(t, 1, ends.count(bus.Completed), "who has waited gets in")
+			require.NoError(t, waited)
+			require.Equal(t, 30, offer())
+
+			subscribe(t, topic, "stuck", config, bus.LagWait, ack)
+			require.Zero(t, offer(), "or ever more could be parked there")
+			require.NoError(t, topic.Unsubscribe("stuck"))
+			stuck.Resume("")
+			settle()
+			require.Equal(t, first+31, ends.count(bus.Completed))
+
+			topic.Suspend(bus.Hold{})
+			require.Equal(t, 8, offer(), "each place has come back once")
+			topic.Resume("")
+		})
+	}
+}

@@ -83,7 +83,7 @@ type StageStats struct {
 	InFlight  int // in handlers, with pull consumers, or copied to subscribers and not ended
 	Delayed   int // of Depth: retries and later publishes that wait for their time
 	Parked    int // of Depth: acknowledged, without room at the next stage
-	Lagging   int // copies parked for slow subscribers; they hold places here
+	Lagging   int // copies parked for slow subscribers; they hold places here while those are subscribed
 	Waiters   int // publishers that wait for room
 	Stuck     int // of InFlight: over their limit and not returned
 	Executors int
@@ -313,7 +313,10 @@ func (s *Stage) readInFlightLocked(dst *StageStats, now int64) {
 	m := &s.mu
 	dst.InFlight, dst.Lagging, dst.Stuck, dst.OldestInFlight = 0, 0, 0, 0
 	if m.topic != nil {
-		dst.InFlight, dst.Lagging = m.topic.out, m.topic.lagging
+		dst.InFlight = m.topic.out
+		for _, a := range m.topic.behind {
+			dst.Lagging += max(0, a.n)
+		}
 		for _, ex := range m.execs {
 			if w := ex.claim.Load(); ex.working && claimLim(w) > 0 {
 				dst.InFlight += ex.size // being copied
