@@ -65,8 +65,8 @@ func newTopic(*Stage) *topic {
 // A name whose subscriber was unsubscribed or detached can be subscribed again:
 // its stage is taken up with what it has still queued, its account goes on, and
 // h and lag replace the earlier ones. c must equal the settings in force there.
-// A name that is subscribed, a stage of that name from elsewhere, and other
-// settings are ErrConflict, and change nothing.
+// A name that is subscribed, a stage of that name from elsewhere, other settings,
+// and a DeadLetterTo that leads back to s are ErrConflict, and change nothing.
 func (s *Stage) Subscribe(name string, c StageConfig, lag Lag, h Handler, mw ...Middleware) (*Stage, error) {
 	if err := s.checkSubscribe(lag); err != nil {
 		return nil, err
@@ -90,6 +90,9 @@ func (s *Stage) subscribeOwn(name string, c *StageConfig, lag Lag, h Handler) (*
 	full := s.name + "." + name
 	if old := s.bus.lookup(full); old != nil && (!t.made[old] || s.feeds(old) || old.leadsTo(s)) {
 		return nil, fmt.Errorf("%w: there is a %s already", ErrConflict, old.where())
+	}
+	if box := s.bus.lookup(c.DeadLetterTo); box != nil && box.leadsTo(s) {
+		return nil, fmt.Errorf("%w: the dead letters of %q would come back to %s", ErrConflict, full, s.where())
 	}
 	to, err := s.bus.register(full, *c) // the old one if the settings are the same
 	if err != nil {
@@ -118,7 +121,8 @@ func (s *Stage) subscriberHandler(c *StageConfig, h Handler, mw []Middleware) (H
 	}
 }
 
-// SubscribeStage makes an existing stage of the bus a subscriber.
+// SubscribeStage makes an existing stage of the bus a subscriber. One whose copies or
+// dead letters lead back to s is ErrConflict.
 func (s *Stage) SubscribeStage(to *Stage, lag Lag) error {
 	if err := s.checkSubscribe(lag); err != nil {
 		return err
@@ -129,7 +133,7 @@ func (s *Stage) SubscribeStage(to *Stage, lag Lag) error {
 	s.bus.joining.Lock()
 	defer s.bus.joining.Unlock()
 	if to.leadsTo(s) {
-		return fmt.Errorf("%w: %s already gets what %q is given", ErrConflict, s.where(), to.name)
+		return fmt.Errorf("%w: %s already gets what %q is given, or its dead letters", ErrConflict, s.where(), to.name)
 	}
 	return s.subscribe(&subscription{from: s, to: to, lag: lag})
 }
@@ -147,17 +151,23 @@ func (s *Stage) checkSubscribe(lag Lag) error {
 	return nil
 }
 
-// leadsTo says whether what s gets is fanned out to to.
+// leadsTo says whether what s gets may come to to, as it is, as a copy or as a dead letter.
 func (s *Stage) leadsTo(to *Stage) bool {
-	if s.mu.topic == nil {
-		return false
-	}
-	for _, sub := range *s.mu.topic.subs.Load() {
-		if sub.to == to || sub.to.leadsTo(to) {
-			return true
+	seen := map[*Stage]bool{}
+	for todo := []*Stage{s}; len(todo) > 0 && !seen[to]; todo = todo[1:] {
+		at := todo[0]
+		if at == nil || seen[at] {
+			continue
+		}
+		seen[at] = true
+		todo = append(todo, s.bus.lookup(at.info.Load().DeadLetterTo))
+		if at.mu.topic != nil {
+			for _, sub := range *at.mu.topic.subs.Load() {
+				todo = append(todo, sub.to)
+			}
 		}
 	}
-	return false
+	return seen[to]
 }
 
 // feeds says whether to is a subscriber of s itself.

@@ -283,3 +283,25 @@ func TestUnsubscribeFreesTheTopic(t *testing.T) {
 		})
 	}
 }
+
+// A letter that is copied to the stage that has made it would go round for ever.
+func TestSubscribeClosesNoRingOfLetters(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		topic := topicOf(t, b, bus.StageConfig{})
+		_, err := topic.Subscribe("s", bus.StageConfig{DeadLetterTo: "topic"}, bus.LagWait, fails)
+		require.ErrorIs(t, err, bus.ErrConflict)
+		require.Len(t, b.Stages(), 1, "nothing is half done")
+
+		bustest.Stage(t, b, "box", bus.StageConfig{DeadLetterTo: "topic"}, fails)
+		work := bustest.Stage(t, b, "work", bus.StageConfig{DeadLetterTo: "box"}, fails)
+		require.ErrorIs(t, topic.SubscribeStage(work, bus.LagWait), bus.ErrConflict)
+
+		inner, err := topic.Subscribe("inner", bus.StageConfig{Delivery: bus.PubSub}, bus.LagWait, nil)
+		require.NoError(t, err)
+		_, err = inner.Subscribe("s", bus.StageConfig{DeadLetterTo: "box"}, bus.LagWait, fails)
+		require.ErrorIs(t, err, bus.ErrConflict)
+
+		other := bustest.Stage(t, b, "other", bus.StageConfig{Delivery: bus.PubSub}, nil)
+		require.NoError(t, other.SubscribeStage(work, bus.LagWait), "that is no ring")
+	})
+}
