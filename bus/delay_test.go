@@ -340,3 +340,15 @@ func TestABlockedHookHoldsUpNoTimer(t *testing.T) {
 		finish(t, b)
 	})
 }
+
+// NoHandlerReject refuses a publish for later like any other.
+func TestPublishForLaterWithoutHandler(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "s", bus.StageConfig{NoHandler: bus.NoHandlerReject}, nil)
+			bustest.Start(t, b)
+			_, err := s.PublishAfter(t.Context(), time.Second, &bus.Envelope{})
+			require.ErrorIs(t, err, bus.ErrNoHandler)
+		})
+	}
+}

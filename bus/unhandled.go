@@ -9,7 +9,8 @@ import (
 // stage without handler; done is false when it can be entered like any other.
 func (s *Stage) publishUnhandled(e *Envelope, par *parent) (done bool, err error) {
 	s.mu.Lock()
-	if faults.On(faults.UnhandledWaits) || s.handledLocked() || s.mu.cfg.NoHandler == NoHandlerHold || (par != nil && par.later != nil) {
+	later := par != nil && par.later != nil && s.mu.cfg.NoHandler == NoHandlerDeadLetter // there may be a handler by then
+	if faults.On(faults.UnhandledWaits) || s.handledLocked() || s.mu.cfg.NoHandler == NoHandlerHold || later {
 		s.mu.Unlock()
 		return false, nil
 	}
