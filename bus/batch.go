@@ -35,6 +35,7 @@ type Batch struct {
 	errs  []error
 	ids   idBlock
 	ready bool      // the envelopes are prepared
+	stale bool      // it may have waited since: their times are old
 	owner *Producer // in sharded mode, of which its producer is one part
 }
 
@@ -65,7 +66,7 @@ func (b *Batch) Publish(ctx context.Context) (accepted int, err error) {
 	}
 	n, together := b.c.N, !b.strays() // else the lanes of the shards gather larger chunks than these few make
 	b.errs = b.errs[:0]
-	b.ready = false
+	b.ready, b.stale = false, false
 	refused := 0
 	for b.c.Size() > 0 {
 		left := b.c.Size()
@@ -78,6 +79,7 @@ func (b *Batch) Publish(ctx context.Context) (accepted int, err error) {
 				continue
 			}
 			verdict = b.route().Publish(ctx, &b.c.Items[b.c.Rd])
+			b.stale = true
 		}
 		if verdict != nil {
 			if err == nil {
@@ -121,10 +123,12 @@ func (b *Batch) enterMany(ctx context.Context) error {
 	}
 	k := b.takePlacesLocked(b.c.Size())
 	if k == 0 && b.mayWaitLocked() {
-		return b.waitLocked(ctx) // unlocks
+		err := b.waitLocked(ctx) // unlocks
+		b.stale = true
+		return err
 	}
 	if k > 0 {
-		b.moveInLocked(k)
+		b.enterLocked(k)
 	}
 	s.unlockAndStart()
 	return nil
@@ -178,7 +182,7 @@ func (b *Batch) waitLocked(ctx context.Context) error {
 	s.helpLocked() // leases and claims may hold places that nobody uses
 	if s.mu.waiters.n == 0 && s.mu.arrivals.Len() == 0 {
 		if k := b.takeAtLeastLocked(1, b.c.Size()); k > 0 {
-			b.moveInLocked(k)
+			b.enterLocked(k)
 			s.unlockAndStart()
 			return nil
 		}
@@ -188,6 +192,15 @@ func (b *Batch) waitLocked(ctx context.Context) error {
 		par = &b.lane.par
 	}
 	return s.wait(ctx, &b.c.Items[b.c.Rd], par, false, b)
+}
+
+// enterLocked enters the first k envelopes, which have places.
+func (b *Batch) enterLocked(k int) {
+	if b.stale {
+		b.feedLocked(k)
+		return
+	}
+	b.moveInLocked(k)
 }
 
 // feedLocked lets the first k envelopes of the batch in, which waits for room and has

@@ -13,6 +13,7 @@ import (
 
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/retry"
 )
 
 // waitingBatch is a batch of 20 envelopes, numbered, whose publish has filled a
@@ -201,4 +202,36 @@ func TestBatchesShareCredits(t *testing.T) {
 		require.InDelta(t, by[0], by[1], 100)
 		require.InDelta(t, by[1], by[2], 100)
 	})
+}
+
+// The time for which a batch has waited for room is none that its envelopes have spent in the stage.
+func TestBatchEntersWhenItGetsRoom(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+			var ends endLog
+			c := bus.StageConfig{Capacity: 1, Retry: retry.Policy{MaxAttempts: 2, MaxElapsed: time.Second}}
+			s := bustest.Stage(t, b, "s", c, func(_ context.Context, e *bus.Envelope) error {
+				if e.OnDone != nil && e.Attempt() == 1 {
+					return errors.New("once")
+				}
+				return nil
+			})
+			s.Suspend(bus.Hold{})
+			bustest.Start(t, b)
+			require.NoError(t, s.TryPublish(&bus.Envelope{}))
+			p := s.Producer()
+			defer p.Close()
+			batch := p.Begin(20)
+			for e := batch.Next(); e != nil; e = batch.Next() {
+				e.OnDone = ends.done
+			}
+			go func() { _, _ = batch.Publish(t.Context()) }()
+			time.Sleep(time.Minute)
+			require.NoError(t, s.Tune(func(c *bus.StageConfig) { c.Capacity = 1000 }))
+			synctest.Wait()
+			s.Resume("")
+			time.Sleep(time.Minute)
+			require.Equal(t, 20, ends.count(bus.Completed))
+		})
+	}
 }
