@@ -209,7 +209,7 @@ func (g *group) makeCopies(c *chunk, now int64) (shares bool) {
 		e.par, e.OnDone, e.Slip, e.entered = &g.par, nil, Slip{}, now
 		e.attempt, e.failures, e.member, e.disp = 1, 0, uint8(k), dispAck
 		e.flags = flagCopy | e.flags&flagTimed
-		if _, own := e.Payload.(Cloner); own || len(e.Headers) > 0 {
+		if _, own := e.Payload.(Cloner); own || cap(e.Headers) > 0 {
 			shares = true
 		}
 	}

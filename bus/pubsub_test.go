@@ -500,3 +500,28 @@ func TestTopicKeepsItsOrderBeforeAFullStage(t *testing.T) {
 		require.Equal(t, want, got)
 	})
 }
+
+// Headers that a handler has emptied may still have room, which subscribers must not share.
+func TestCopiesShareNoRoomForHeaders(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		first := bustest.Stage(t, b, "first", bus.StageConfig{}, func(_ context.Context, e *bus.Envelope) error {
+			e.Headers = e.Headers[:0]
+			return nil
+		})
+		topic := topicOf(t, b, bus.StageConfig{})
+		var ends endLog
+		for _, name := range []string{"a", "b"} {
+			subscribe(t, topic, name, bus.StageConfig{}, bus.LagWait, func(_ context.Context, e *bus.Envelope) error {
+				e.Headers = append(e.Headers, bus.Header{Name: name})
+				if time.Sleep(time.Second); e.Headers[0].Name != name {
+					return errors.New("written by the other")
+				}
+				return nil
+			})
+		}
+		bustest.Start(t, b)
+		require.NoError(t, first.TryPublish(&bus.Envelope{Headers: []bus.Header{{Name: "h"}}, Slip: bus.Via("topic"), OnDone: ends.done}))
+		time.Sleep(time.Minute)
+		require.Equal(t, 1, ends.count(bus.Completed))
+	})
+}
