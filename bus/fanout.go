@@ -76,10 +76,13 @@ func (s *Stage) topicRoomLocked(n int) int {
 func (ex *executor) fanOut() {
 	s := ex.stage
 	subs := *s.mu.topic.subs.Load()
+	if len(subs) == 0 { // the last ones have left since the claim was made for them
+		subs = *s.mu.topic.last.Load()
+	}
 	ex.dropExpired()
 	c, n := ex.c, ex.c.Size()
-	if len(subs) == 0 || n == 0 {
-		ex.noSubscribers(n)
+	if n == 0 {
+		ex.claim.Store(0)
 		return
 	}
 	g, _ := groupPool.Get().(*group)
@@ -151,17 +154,6 @@ func (ex *executor) detachLocked() {
 	if ex.c != ex.solo {
 		ex.c = ex.stage.mu.pool.For(0) // an empty one takes its place
 	}
-}
-
-// noSubscribers ends a claim of a topic that has lost its last subscriber.
-func (ex *executor) noSubscribers(n int) {
-	s := ex.stage
-	for i := range n {
-		e := &ex.c.Items[ex.c.Rd+i]
-		e.notDelivered()
-		s.toLetter(e, letterCause{why: reason.NoHandler, stage: s.name, err: ErrNoHandler})
-	}
-	ex.claim.Store(0)
 }
 
 // dropExpired takes envelopes whose deadline has passed out of the claim.

@@ -23,6 +23,7 @@ type topic struct {
 	waiting atomic.Int32                    // their number
 	made    map[*Stage]bool                 // stages made by Subscribe; guarded by Bus.joining
 	subs    atomic.Pointer[[]*subscription] // replaced, never changed
+	last    atomic.Pointer[[]*subscription] // the latest subs that were not empty
 	held    bool                            // waits for a subscriber to make room; guarded by Stage.mu
 	lagging int                             // parked copies that hold places; guarded by Stage.mu
 	behind  map[*Stage]arrears              // all parked copies, by subscriber (no part); guarded by Stage.mu
@@ -48,6 +49,14 @@ func newTopic(*Stage) *topic {
 	t := &topic{made: map[*Stage]bool{}, behind: map[*Stage]arrears{}}
 	t.subs.Store(&[]*subscription{})
 	return t
+}
+
+// setSubs replaces the subscriptions. Stage.mu is held.
+func (t *topic) setSubs(subs []*subscription) {
+	if len(subs) > 0 {
+		t.last.Store(&subs)
+	}
+	t.subs.Store(&subs)
 }
 
 // Subscribe adds a subscriber with settings of its own to a pub/sub stage, as
@@ -182,7 +191,7 @@ func (s *Stage) subscribe(sub *subscription) error {
 		return fmt.Errorf("%w: %q is a subscriber of %s already", ErrConflict, sub.to.name, s.where())
 	}
 	next := append(slices.Clone(*s.mu.topic.subs.Load()), sub)
-	s.mu.topic.subs.Store(&next)
+	s.mu.topic.setSubs(next)
 	s.setGateLocked(gateNoHandler, false)
 	s.recountLaggingLocked()
 	s.unlockAndStart() // it may have held what was published
@@ -219,7 +228,7 @@ func (s *Stage) removeSubscription(f func(*subscription) bool) bool {
 		return false
 	}
 	next := slices.Delete(slices.Clone(old), i, i+1)
-	s.mu.topic.subs.Store(&next)
+	s.mu.topic.setSubs(next)
 	s.mu.topic.held = false // it may have waited for that one
 	if len(next) == 0 {
 		s.setGateLocked(gateNoHandler, s.mu.cfg.NoHandler != NoHandlerHold)

@@ -181,7 +181,7 @@ func (s *Stage) aim(p *Stage) {
 	for _, sub := range subs {
 		own = append(own, &subscription{from: p, to: p.sibling(sub.to), lag: sub.lag, own: sub.own, of: sub})
 	}
-	p.mu.topic.subs.Store(&own)
+	p.mu.topic.setSubs(own)
 	p.setGateLocked(gateNoHandler, len(own) == 0 && p.mu.cfg.NoHandler != NoHandlerHold)
 	p.roomAheadLocked()
 }

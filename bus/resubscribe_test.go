@@ -305,3 +305,28 @@ func TestSubscribeClosesNoRingOfLetters(t *testing.T) {
 		require.NoError(t, other.SubscribeStage(work, bus.LagWait), "that is no ring")
 	})
 }
+
+// A topic that holds makes no dead letter of what it was about to copy when its last subscriber
+// left. The hook gets into that moment: the topic's claim lets a hop in, and that a publisher.
+func TestLastSubscriberLeavesATopicThatHolds(t *testing.T) {
+	var topic *bus.Stage
+	hooks := bus.Hooks{DeadLetter: func(bus.LetterInfo) { _ = topic.Unsubscribe("s") }}
+	bustest.Run(t, bus.Config{Hooks: hooks}, func(t *testing.T, b *bus.Bus) {
+		var ends endLog
+		topic = topicOf(t, b, bus.StageConfig{NoHandler: bus.NoHandlerHold, Capacity: 1})
+		subscribe(t, topic, "s", bus.StageConfig{}, bus.LagWait, ack)
+		topic.Suspend(bus.Hold{})
+		before := bustest.Stage(t, b, "before", bus.StageConfig{Capacity: 1}, ack)
+		bustest.Start(t, b)
+		publish(t, before, bus.Via("topic"), ends.done, 1, 2, 3) // queued, above capacity, parked
+		go func() { _ = before.Publish(t.Context(), &bus.Envelope{}) }()
+		synctest.Wait()
+		require.NoError(t, before.RemoveHandler())
+		topic.Resume("")
+		synctest.Wait()
+		require.Empty(t, topic.Subscribers())
+		subscribe(t, topic, "s", bus.StageConfig{}, bus.LagWait, ack)
+		synctest.Wait()
+		require.Equal(t, 3, ends.count(bus.Completed))
+	})
+}
