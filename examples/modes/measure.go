@@ -57,6 +57,9 @@ func measure(ctx context.Context, o *options, shards int) (f figures, err error)
 	if err != nil {
 		return f, err
 	}
+	// An interrupt does not wait for what is queued: with slow handlers that is minutes.
+	defer context.AfterFunc(ctx, func() { _ = b.Close() })() //nolint:contextcheck // closing waits for nothing that a context could end
+
 	runtime.GC() // what the run before has left is not this one's
 	limited, cancel := context.WithTimeout(ctx, o.length)
 	defer cancel()
@@ -65,7 +68,10 @@ func measure(ctx context.Context, o *options, shards int) (f figures, err error)
 	report, downErr := b.Shutdown(context.WithoutCancel(ctx))
 	took := time.Since(began)
 	cpu = cpuTime() - cpu
-	if err = errors.Join(err, downErr, balanced(&report, sent), ctx.Err()); err != nil || sent == 0 {
+	if ctx.Err() != nil {
+		return f, ctx.Err()
+	}
+	if err = errors.Join(err, downErr, balanced(&report, sent)); err != nil || sent == 0 {
 		return f, err
 	}
 	slices.Sort(late.all)

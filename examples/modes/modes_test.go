@@ -2,8 +2,10 @@ package main
 
 import (
 	"bytes"
+	"context"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -24,6 +26,24 @@ func TestCompares(t *testing.T) {
 			require.Contains(t, out.String(), want, "%v", load)
 		}
 		require.Equal(t, load[0] == "--rate", strings.Contains(out.String(), "median delay"), "%s", &out)
+	}
+}
+
+// With slow handlers, what is queued when a run is over lasts for minutes.
+func TestAnInterruptDoesNotWaitForTheQueues(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		for _, after := range []time.Duration{100 * time.Millisecond, 5500 * time.Millisecond} { // in the run, in its drain
+			synctest.Test(t, func(t *testing.T) {
+				ctx, interrupt := context.WithCancel(t.Context())
+				time.AfterFunc(after, interrupt)
+				o := &options{stages: 3, concurrency: 2, producers: 2, sleep: time.Second, length: 300 * time.Millisecond}
+				began := time.Now()
+				_, err := measure(ctx, o, shards)
+				require.EqualError(t, err, context.Canceled.Error())
+				require.Equal(t, after, time.Since(began))
+				time.Sleep(o.sleep) // the handlers that were left
+			})
+		}
 	}
 }
 
