@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -56,7 +57,24 @@ func newService(o options, out io.Writer) (*service, error) {
 		IdleTimeout:       time.Minute,
 		MaxHeaderBytes:    64 << 10,
 	}
+	closeUnused(s.server)
 	return s, nil
+}
+
+// closeUnused makes Shutdown close the connections that have brought no request
+// yet. It would wait five seconds for them, and then serve none.
+func closeUnused(server *http.Server) {
+	down, begin := context.WithCancel(context.Background())
+	server.RegisterOnShutdown(begin)
+	var unused sync.Map // for each, what keeps it from being closed
+	server.ConnState = func(c net.Conn, state http.ConnState) {
+		if state == http.StateNew {
+			unused.Store(c, context.AfterFunc(down, func() { _ = c.Close() }))
+		} else if v, ok := unused.LoadAndDelete(c); ok {
+			keep, _ := v.(func() bool)
+			keep()
+		}
+	}
 }
 
 // start opens the listener and turns ready last: whoever sees a ready service

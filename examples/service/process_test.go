@@ -180,6 +180,18 @@ func TestDrainIdle(t *testing.T) {
 	assert.Equal(t, exitDrained, p.exit(), "%s", &p.stderr)
 }
 
+// Clients and load balancers open connections ahead of their need.
+func TestDrainDoesNotWaitForUnusedConnections(t *testing.T) {
+	p := launch(t, "--endpoints-wait", "0s", "--grace", "3s")
+	conn, err := new(net.Dialer).DialContext(t.Context(), "tcp", strings.TrimPrefix(p.url, "http://"))
+	require.NoError(t, err)
+	defer func() { _ = conn.Close() }()
+	p.until(func(a account) bool { return a.Ready }) // on a later one: the first has been accepted
+	p.signal(syscall.SIGTERM)
+	assert.Contains(t, p.expect("accepted=0"), "drained: ")
+	assert.Equal(t, exitDrained, p.exit(), "%s", &p.stderr)
+}
+
 // TestEndpointsWait: after the first signal the service is not ready but goes
 // on serving, and a second one ends that.
 func TestEndpointsWait(t *testing.T) {
