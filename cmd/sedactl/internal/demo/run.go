@@ -38,6 +38,7 @@ type run struct {
 		sync.Mutex
 		measured float64
 		note     string
+		stopped  time.Time // when the load ended; zero until then
 	}
 }
 
@@ -84,6 +85,9 @@ func Run(ctx context.Context, cfg Config, stop <-chan struct{}, view View) (*Sum
 			stopLoad()
 		case <-load.Done():
 		}
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.mu.stopped = time.Now()
 	})
 	watched := make(chan struct{})
 	go func() { // ends with stopWatching

@@ -287,6 +287,21 @@ func TestRunDrainsWhenStopped(t *testing.T) {
 	}
 }
 
+func TestProgressStaysWhereTheRunWasStopped(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := config(bus.Reject)
+		c.Trace, c.Load = recorded(101, 10*time.Millisecond), 4 // a second, and a long drain
+		stop := make(chan struct{})
+		time.AfterFunc(500*time.Millisecond, func() { close(stop) })
+		var last Progress
+		_, err := Run(t.Context(), c, stop, View{Every: time.Second, Show: func(f *Frame) { last = f.Phases[0] }})
+		require.NoError(t, err)
+		assert.Equal(t, stateStop, last.State)
+		assert.InDelta(t, 0.5, last.Part, 0.01)
+	})
+}
+
 func TestRunIsCutWithItsContext(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

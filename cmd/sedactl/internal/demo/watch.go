@@ -128,6 +128,9 @@ func (r *run) progress(f *Frame, now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	f.Measured, f.Note = r.mu.measured, r.mu.note
+	if !r.mu.stopped.IsZero() { // a drain is no progress
+		now = r.mu.stopped
+	}
 	for _, p := range r.phases {
 		g := Progress{Name: p.name, Rate: p.rate, State: p.state}
 		switch {
@@ -135,7 +138,7 @@ func (r *run) progress(f *Frame, now time.Time) {
 		case p.state == stateDone || p.length <= 0:
 			g.Part = 1
 		default:
-			g.Part = min(1, float64(now.Sub(p.begun))/float64(p.length))
+			g.Part = min(1, float64(max(0, now.Sub(p.begun)))/float64(p.length))
 		}
 		if p.name == calibration {
 			g.Rate = r.mu.measured
