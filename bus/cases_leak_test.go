@@ -23,7 +23,7 @@ import (
 func TestB009_BusesLeaveNothingBehind(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for i := range caseCount(40, 200) {
-			b := busyBus(t)
+			b := busyBus(t, i/2%2*4) // both ends in both modes
 			synctest.Wait()
 			if i%2 == 0 {
 				require.Error(t, b.Close())
@@ -44,10 +44,10 @@ func TestB009_BusesLeaveNothingBehind(t *testing.T) {
 }
 
 // busyBus returns a bus with something of everything under way.
-func busyBus(t *testing.T) *bus.Bus {
+func busyBus(t *testing.T, shards int) *bus.Bus {
 	t.Helper()
 	b := bustest.New(t, bus.Config{
-		MaxHandlers: 8, DeadLetters: bus.LetterBounds{MaxAge: time.Hour},
+		Shards: shards, MaxHandlers: 8, DeadLetters: bus.LetterBounds{MaxAge: time.Hour},
 		Hooks: bus.Hooks{
 			Drop: func([]bus.DropInfo) {}, DeadLetter: func(bus.LetterInfo) {},
 			Panic: func(bus.PanicInfo) {}, State: func(bus.StateInfo) {},

@@ -6,6 +6,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -113,4 +114,21 @@ func TestDocumentedCodeCompiles(t *testing.T) {
 func TestDocumentedCodeFindsPlantedFaults(t *testing.T) {
 	const text = "# Page\n\n```go\nb, err := bus.New(bus.Config{Title: \"x\"})\n```\n\n```go\npackage main\n\nfunc main() { run() }\n```\n"
 	expect(t, checkSnippets(t, "page.md", text), "page.md:4", "page.md:10")
+}
+
+var testName = regexp.MustCompile(`\b(?:Test|Fuzz|Benchmark)[A-Z]\w+`)
+
+// TestDocumentedTestsExist: a name in a page stands for the tests that begin with it.
+func TestDocumentedTestsExist(t *testing.T) {
+	tr := repository(t)
+	for _, page := range tr.files {
+		if !under(page.path, "docs") || !strings.HasSuffix(page.path, ".md") {
+			continue
+		}
+		for _, name := range testName.FindAllString(page.text, -1) {
+			if !slices.ContainsFunc(tr.files, func(f file) bool { return f.test() && strings.Contains(f.text, "\nfunc "+name) }) {
+				t.Errorf("%s names %s, and there is no such test", page.path, name)
+			}
+		}
+	}
 }
