@@ -83,6 +83,9 @@ func (o *options) verdict(runs, first []figures, base string) string {
 	}
 	ratios := make([]float64, len(runs))
 	for i := range runs {
+		if runs[i].perSecond == 0 || first[i].perSecond == 0 {
+			return "no " + what + " to compare: a run ended before its first message; give it a longer --for"
+		}
 		ratios[i] = of(runs[i]) / of(first[i])
 	}
 	slices.Sort(ratios)
