@@ -2,8 +2,26 @@
 // virtual time, gates for handlers, refusals on demand, and the check that
 // nothing was lost.
 //
-// Most tests need no more than [Run] and a [Gate]. It imports testing and is
-// for tests only.
+// Most tests need no more than [Run] and a [Gate]. This one fills a stage and looks at the refusal:
+//
+//	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+//		gate := bustest.NewGate()
+//		defer gate.Open()
+//		s := bustest.Stage(t, b, "work", bus.StageConfig{Capacity: 1, Full: bus.Reject}, gate.Handler(nil))
+//		bustest.Start(t, b)
+//		for range 2 { // one in the handler, one queued
+//			if err := s.TryPublish(&bus.Envelope{}); err != nil {
+//				t.Fatal(err)
+//			}
+//			synctest.Wait()
+//		}
+//		if err := s.TryPublish(&bus.Envelope{}); !errors.Is(err, bus.ErrFull) {
+//			t.Errorf("got %v", err)
+//		}
+//	})
+//
+// [Run] needs a *testing.T, which an example has not; those of [Gate] and [Refuse] show these without it.
+// The package imports testing and is for tests only.
 package bustest
 
 import (

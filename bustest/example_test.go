@@ -1,0 +1,56 @@
+package bustest_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+)
+
+// started returns a running bus with one stage. In a test, Run, Stage and Start do that.
+func started(c bus.StageConfig, h bus.Handler) (*bus.Bus, *bus.Stage) {
+	b, err := bus.New(bus.Config{})
+	if err != nil {
+		log.Fatal(err)
+	}
+	s, err := b.Stage("work", c)
+	if err != nil {
+		log.Fatal(err)
+	}
+	if err := errors.Join(s.Handle(h), b.Start()); err != nil {
+		log.Fatal(err)
+	}
+	return b, s
+}
+
+func ExampleGate() {
+	gate, ends := bustest.NewGate(), make(chan bus.Result, 2)
+	b, s := started(bus.StageConfig{}, gate.Handler(nil))
+	for range 2 {
+		if err := s.TryPublish(&bus.Envelope{OnDone: func(r bus.Result) { ends <- r }}); err != nil {
+			log.Fatal(err)
+		}
+	}
+	gate.Pass(1)
+	fmt.Println("first:", (<-ends).End)
+	_ = b.Close() // the second is still at the gate
+	fmt.Println("second:", (<-ends).End)
+	// Output:
+	// first: completed
+	// second: abandoned
+}
+
+func ExampleRefuse() {
+	var refuse bustest.Refuse
+	b, s := started(bus.StageConfig{Shedder: refuse.Shedder()}, func(context.Context, *bus.Envelope) error { return nil })
+	fmt.Println("shed:", errors.Is(s.TryPublish(&bus.Envelope{}), bus.ErrShed))
+	refuse.Shed()
+	fmt.Println("shed:", errors.Is(s.TryPublish(&bus.Envelope{}), bus.ErrShed))
+	_ = b.Close()
+	// Output:
+	// shed: false
+	// shed: true
+}
