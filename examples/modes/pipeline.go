@@ -61,7 +61,7 @@ func (o *options) key(producer, i int) string {
 	case (i*37+producer)%100 < o.hot:
 		return o.names[0]
 	default:
-		return o.names[(i*7+producer*11)%o.keys]
+		return o.names[(i+producer*11)%o.keys]
 	}
 }
 
