@@ -277,3 +277,26 @@ func TestB058_DelayedWorkCountsInTheCapacity(t *testing.T) {
 		require.NoError(t, s.TryPublish(&bus.Envelope{}), "there is room again")
 	})
 }
+
+// Each callback is a closure of its own. Had the bus kept two bytes for each, it would show.
+func TestB011_AMillionCallbacksLeaveNothingBehind(t *testing.T) {
+	const n, allowed = 1_000_000, 1 << 20
+	for _, shards := range []int{0, 4} {
+		b := newBus(t, bus.Config{Shards: shards})
+		s := addStage(t, b, "s", bus.StageConfig{}, ack)
+		require.NoError(t, b.Start())
+		before := heapNow()
+		var called sync.WaitGroup
+		var sum atomic.Int64
+		called.Add(n)
+		for i := range n {
+			if err := s.Publish(t.Context(), &bus.Envelope{OnDone: func(bus.Result) { sum.Add(int64(i)); called.Done() }}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		called.Wait()
+		require.Less(t, heapNow()-before, int64(allowed), "%d shards", shards)
+		require.EqualValues(t, int64(n)*(n-1)/2, sum.Load())
+		require.Zero(t, finish(t, b).Stats.CallbacksPending)
+	}
+}
