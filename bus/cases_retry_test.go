@@ -248,11 +248,17 @@ func TestB079_OutageLongerThanTheRetryTime(t *testing.T) {
 			return nil
 		})
 		bustest.Start(t, b)
-		for range n {
+		var during bus.StageStats
+		for i := range n {
 			require.NoError(t, s.Publish(t.Context(), &bus.Envelope{}))
 			time.Sleep(6 * time.Minute / time.Duration(n)) // over six minutes
+			if i == n/20 {
+				s.ReadStats(&during)
+				require.Zero(t, during.DeadLettered)
+				require.Positive(t, during.Retried, "a warning before anything is given up")
+				require.Positive(t, during.Delayed)
+			}
 		}
-		var during bus.StageStats
 		s.ReadStats(&during)
 		require.Positive(t, during.DeadLettered)
 		time.Sleep(10 * time.Minute)

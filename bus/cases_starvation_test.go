@@ -275,3 +275,28 @@ func TestB036_HungSubscriberHoldsNobodyUp(t *testing.T) {
 		})
 	}
 }
+
+func TestB033_EachClassSaysHowLongItHasWaited(t *testing.T) {
+	for _, shards := range []int{0, 4} {
+		bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+			classes := []bus.Class{{Name: "high"}, {Name: "middle"}, {Name: "low"}}
+			s := bustest.Stage(t, b, "s", bus.StageConfig{Classes: classes}, caseAck)
+			bustest.Start(t, b)
+			s.Suspend(bus.Hold{})
+			p := s.Producer()
+			defer p.Close()
+			for i := range 10 {
+				require.NoError(t, p.Publish(t.Context(), &bus.Envelope{Key: fmt.Sprint(i)}))
+				time.Sleep(time.Second)
+			}
+			require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Meta: &bus.Meta{Class: "high"}}))
+			time.Sleep(time.Second)
+			read := func(class string) string { return fmt.Sprint(s.ReadClass(class)) }
+			require.Equal(t, []string{"1 1s true", "0 0s true", "10 11s true"}, []string{read("high"), read("middle"), read("low")})
+			s.Resume("")
+			synctest.Wait()
+			require.Equal(t, "0 0s true", read("low"))
+			require.Equal(t, "0 0s false", read("unknown"))
+		})
+	}
+}

@@ -168,3 +168,23 @@ func TestB094_WaitingWorkIsLoad(t *testing.T) {
 		require.Zero(t, scraped(t, reg)[load], "all is done")
 	})
 }
+
+func TestB033_TheWaitOfEachClassIsExported(t *testing.T) {
+	bustest.Run(t, bus.Config{Name: "b"}, func(t *testing.T, b *bus.Bus) {
+		c := bus.StageConfig{Classes: []bus.Class{{Name: "high"}, {Name: "low"}}, NoHandler: bus.NoHandlerHold}
+		s := bustest.Stage(t, b, "s", c, nil)
+		bustest.Start(t, b)
+		require.NoError(t, s.TryPublish(&bus.Envelope{}))
+		time.Sleep(3 * time.Second)
+		collector, err := metrics.New(b, metrics.Options{})
+		require.NoError(t, err)
+		reg := prometheus.NewPedanticRegistry()
+		require.NoError(t, reg.Register(collector))
+		require.Subset(t, scraped(t, reg), map[string]float64{
+			"seda_stage_class_queued bus=b class=high stage=s":                0,
+			"seda_stage_class_queued bus=b class=low stage=s":                 1,
+			"seda_stage_class_oldest_waiting_seconds bus=b class=low stage=s": 3,
+		})
+		require.Error(t, b.Close())
+	})
+}

@@ -56,6 +56,7 @@ type Collector struct {
 	ofBus, ofStage, ofShard, ofShedder, ofCredit []*prometheus.Desc
 
 	busRefused, busDropped, stageRefused, stageDropped, wait, service, total *prometheus.Desc
+	classQueued, classOldest                                                 *prometheus.Desc
 
 	mu struct {
 		sync.Mutex
@@ -111,6 +112,8 @@ func (c *Collector) describe() {
 	c.busDropped = desc("bus_dropped_total", "Accepted envelopes dropped; copies are not counted.", "reason")
 	c.stageRefused = desc("stage_refused_total", "Publishes not accepted.", "stage", "reason")
 	c.stageDropped = desc("stage_dropped_total", "Envelopes dropped after they had entered.", "stage", "reason")
+	c.classQueued = desc("stage_class_queued", "Envelopes of a priority class that wait for their first start.", "class", "stage")
+	c.classOldest = desc("stage_class_oldest_waiting_seconds", "Age of the oldest of a priority class that waits for its first start; 0 is none.", "class", "stage")
 	c.wait = desc("stage_wait_seconds", "Time from entry to the start of the handler call.", "stage")
 	c.service = desc("stage_service_seconds", "Time of handler calls.", "stage")
 	c.total = desc("stage_total_seconds", "Time from entry to the end of the handler call.", "stage")
@@ -121,7 +124,7 @@ func (c *Collector) describe() {
 func (c *Collector) Describe(ch chan<- *prometheus.Desc) {
 	for _, list := range [][]*prometheus.Desc{
 		c.ofBus, c.ofStage, c.ofShard, c.ofShedder, c.ofCredit,
-		{c.busRefused, c.busDropped, c.stageRefused, c.stageDropped, c.wait, c.service, c.total},
+		{c.busRefused, c.busDropped, c.stageRefused, c.stageDropped, c.wait, c.service, c.total, c.classQueued, c.classOldest},
 	} {
 		for _, d := range list {
 			ch <- d
@@ -223,6 +226,11 @@ func (c *Collector) stage(out *scrape, st *stageReading, from *bus.Stage, labels
 	figures(out, c.ofStage, stageFigures, st, labels)
 	reasons(out, c.stageRefused, &st.Refused, alwaysRefused, labels)
 	reasons(out, c.stageDropped, &st.Dropped, alwaysDropped, labels)
+	for i, class := range from.Config().Classes {
+		of := labels.class(i, class.Name)
+		queued, oldest, _ := from.ReadClass(class.Name)
+		out.samples = append(out.samples, sample{c.classQueued, of, number(queued), false}, sample{c.classOldest, of, seconds(oldest), false})
+	}
 	if st.shed = from.ShedderState(); st.shed.Policy != "" {
 		figures(out, c.ofShedder, shedFigures, st, labels)
 	}

@@ -19,7 +19,7 @@ import (
 func TestDocumentationListsEveryMetric(t *testing.T) {
 	b, err := bus.New(bus.Config{Name: "a", Shards: 2, NewShedder: shedder.Default})
 	require.NoError(t, err)
-	_, err = b.Stage("s", bus.StageConfig{Full: bus.Credit})
+	_, err = b.Stage("s", bus.StageConfig{Full: bus.Credit, Classes: []bus.Class{{Name: "high"}, {Name: "low"}}})
 	require.NoError(t, err)
 	reg := prometheus.NewPedanticRegistry()
 	require.NoError(t, metrics.Register(reg, metrics.Options{}, b))

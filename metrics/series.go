@@ -33,11 +33,20 @@ func (s *sample) Write(out *dto.Metric) error {
 }
 
 // series are the labels of one stage, or of the bus, alone and with each reason.
-// They are in the order of their names: bus, reason, stage; and the slices are
+// They are in the order of their names: bus, class or reason, stage; and the slices are
 // full, because a registerer that adds labels appends.
 type series struct {
 	plain   []*dto.LabelPair
 	reasons [reason.Count][]*dto.LabelPair
+	classes [][]*dto.LabelPair
+}
+
+// class returns the labels of the i-th priority class, which is asked for after those before it.
+func (s *series) class(i int, name string) []*dto.LabelPair {
+	if i == len(s.classes) {
+		s.classes = append(s.classes, []*dto.LabelPair{s.plain[0], pair("class", name), s.plain[1]})
+	}
+	return s.classes[i]
 }
 
 func pair(name, value string) *dto.LabelPair { return &dto.LabelPair{Name: &name, Value: &value} }
