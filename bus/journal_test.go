@@ -418,3 +418,45 @@ func TestJournalHasWhatADeadLetterStageAndARedriveTakeIn(t *testing.T) {
 		l.failWith(nil)
 	})
 }
+
+// tardyJournal takes a second over the records of one op, before it keeps or refuses them.
+type tardyJournal struct {
+	logbook
+
+	op bus.Op
+}
+
+func (l *tardyJournal) Append(entries []bus.Entry) error {
+	if entries[0].Op == l.op {
+		time.Sleep(time.Second)
+	}
+	return l.logbook.Append(entries)
+}
+
+func TestShutdownGoesOnWhenTheJournalHasAnsweredAPublish(t *testing.T) {
+	for _, way := range []string{"publish", "unhandled", "redrive", "later", "later redrive"} {
+		t.Run(way, func(t *testing.T) {
+			l := &tardyJournal{op: bus.OpAccept}
+			bustest.Run(t, bus.Config{Journal: l}, func(t *testing.T, b *bus.Bus) {
+				s, none := bustest.Stage(t, b, "s", bus.StageConfig{}, fails), bustest.Stage(t, b, "none", bus.StageConfig{}, nil)
+				bustest.Start(t, b)
+				letter(t, s, bus.Envelope{})
+				if !strings.HasPrefix(way, "later") {
+					l.failWith(func(bus.Op) error { return errFails })
+				}
+				go map[string]func(){
+					"publish":       func() { _ = s.TryPublish(&bus.Envelope{}) },
+					"unhandled":     func() { _ = none.TryPublish(&bus.Envelope{}) },
+					"redrive":       func() { _, _ = b.Letters().Redrive(t.Context(), bus.RedriveOptions{}) },
+					"later":         func() { _, _ = s.PublishAfter(t.Context(), time.Hour, &bus.Envelope{}) },
+					"later redrive": func() { _, _ = b.Letters().Redrive(t.Context(), bus.RedriveOptions{Delay: time.Hour}) },
+				}[way]()
+				synctest.Wait()
+				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+				defer cancel()
+				r, _ := b.Shutdown(ctx)
+				require.Equal(t, time.Second, r.Took)
+			})
+		})
+	}
+}

@@ -72,6 +72,7 @@ func (s *Stage) enterJournaled(ctx context.Context, v Envelope, par *parent, ask
 	if err := s.reserve(ctx, e, par, asked); err != nil {
 		return err
 	}
+	defer s.bus.settled() // a shutdown waits for it, and perhaps for nothing else
 	s.mu.Lock()
 	e.id = s.mu.ids.id(s.bus)
 	s.mu.Unlock()

@@ -23,6 +23,7 @@ func (s *Stage) publishUnhandled(e *Envelope, par *parent) (done bool, err error
 	if err := s.askJournalLocked(&v); err != nil {
 		closed := s.mu.closed
 		s.mu.Unlock()
+		s.bus.settled() // a shutdown has waited for the journal's answer
 		if closed {
 			return true, s.refuse(reason.Closed, nil)
 		}
