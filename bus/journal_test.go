@@ -460,3 +460,53 @@ func TestShutdownGoesOnWhenTheJournalHasAnsweredAPublish(t *testing.T) {
 		})
 	}
 }
+
+func TestJournalHasADelayBeforeWhatComesAfterIt(t *testing.T) {
+	for _, pull := range []bool{false, true} {
+		l := &tardyJournal{op: bus.OpDelay}
+		bustest.Run(t, bus.Config{Journal: l}, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "s", bus.StageConfig{Concurrency: 2, Pull: pull}, nil)
+			h := func(_ context.Context, e *bus.Envelope) error {
+				if e.Attempt() == 1 {
+					return bus.RetryAfter(time.Millisecond)
+				}
+				return nil
+			}
+			if pull {
+				go consumeLikeHandler(s, h)
+				go consumeLikeHandler(s, h)
+			} else {
+				require.NoError(t, s.Handle(h))
+			}
+			bustest.Start(t, b)
+			require.NoError(t, s.TryPublish(&bus.Envelope{Payload: 1}))
+			require.Equal(t, time.Second, bustest.Drain(t, b).Took, "the delay runs meanwhile")
+			require.Equal(t, []string{"accept s 1", "delay s 1 1ms", "settle s 1 completed"}, l.said())
+		})
+	}
+}
+
+func TestWhatIsEndedWhileItsDelayIsRecorded(t *testing.T) {
+	for _, why := range []reason.Reason{reason.Canceled, reason.Shutdown} {
+		bustest.Run(t, bus.Config{Journal: &tardyJournal{op: bus.OpDelay}}, func(t *testing.T, b *bus.Bus) {
+			var id uint64
+			s := bustest.Stage(t, b, "s", bus.StageConfig{}, func(_ context.Context, e *bus.Envelope) error {
+				id = e.ID()
+				return bus.RetryAfter(time.Hour)
+			})
+			bustest.Start(t, b)
+			var got ended
+			require.NoError(t, s.TryPublish(&bus.Envelope{OnDone: got.add}))
+			synctest.Wait()
+			if why == reason.Canceled {
+				require.True(t, s.Cancel(id) || s.CancelDelayed(id))
+			} else {
+				require.ErrorIs(t, b.Close(), bus.ErrNotDrained)
+			}
+			time.Sleep(time.Minute)
+			synctest.Wait()
+			require.Len(t, got.results, 1)
+			require.Equal(t, why, got.results[0].Reason)
+		})
+	}
+}

@@ -179,6 +179,9 @@ func (s *Stage) refuseLeaseLocked(l *Lease, e *Envelope, err error, o outcome, n
 	m := &s.mu
 	e.deadline = l.given.deadline // what the consumer has set was for the next hop
 	v := s.judgeLocked(e, err, o, false)
+	if v.do == judgeLater && s.bus.cfg.Journal != nil {
+		s.journalDelayLocked(e, v.delay) // it counts from now
+	}
 	switch v.do {
 	case judgeAgain, judgeLater:
 		e.attempt = saturate(e.attempt)
@@ -197,7 +200,6 @@ func (s *Stage) refuseLeaseLocked(l *Lease, e *Envelope, err error, o outcome, n
 		m.delayed++
 		s.bus.timers.push(now+int64(v.delay), &delayedEnvelope{stage: s, env: *e, retry: true})
 		s.unlockAndStart()
-		s.journalDelay(e, v.delay)
 		s.bus.settled() // a shutdown may not wait for it
 	case judgeDrop:
 		s.endLocked(e, Dropped, v.why)

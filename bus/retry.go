@@ -50,6 +50,16 @@ const againYield = 16
 // counted up, is to be handled once more at once.
 func (s *Stage) refuseLocked(ex *executor, e *Envelope, err error, o outcome, canceled bool) (again bool) {
 	v := s.judgeLocked(e, err, o, canceled)
+	if v.do == judgeLater && s.bus.cfg.Journal != nil {
+		v.delay = s.journalDelayLocked(e, v.delay)
+		if ex.claim.Load()&claimLost != 0 {
+			s.mu.Unlock()
+			return false // abandoned meanwhile
+		}
+		if ex.canceled.Load() == e.id {
+			v = judgement{do: judgeDrop, why: reason.Canceled}
+		}
+	}
 	switch v.do {
 	case judgeAgain:
 		if faults.On(faults.RetryToTail) {
@@ -71,7 +81,6 @@ func (s *Stage) refuseLocked(ex *executor, e *Envelope, err error, o outcome, ca
 		s.postponeRetryLocked(ex, e, v.delay)
 		e.disp = dispGone
 		s.unlockAndStart()
-		s.journalDelay(e, v.delay)
 	case judgeDrop:
 		s.endLocked(e, Dropped, v.why)
 		end := *e

@@ -198,11 +198,19 @@ func (s *Stage) journalEnd(e *Envelope, end End, why reason.Reason) {
 	}
 }
 
-// journalDelay records that e waits for a retry.
-func (s *Stage) journalDelay(e *Envelope, d time.Duration) {
-	if s.bus.cfg.Journal != nil && e.flags&flagCopy == 0 {
-		s.record([]Entry{{Op: OpDelay, Stage: s.name, Envelope: e, Delay: d}})
+// journalDelayLocked records that e is to wait d for a retry, and returns what is left of that. It
+// comes before e is in the timers, or later records could overtake it. s.mu is released meanwhile.
+func (s *Stage) journalDelayLocked(e *Envelope, d time.Duration) (left time.Duration) {
+	if e.flags&flagCopy != 0 {
+		return d
 	}
+	began := s.bus.clock.Now()
+	s.mu.telling++
+	s.unlockAndStart()
+	s.record([]Entry{{Op: OpDelay, Stage: s.name, Envelope: e, Delay: d}})
+	s.mu.Lock()
+	s.mu.telling--
+	return d - time.Duration(s.bus.clock.Now()-began)
 }
 
 // Tracer sees publishes and deliveries.
