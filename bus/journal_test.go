@@ -510,3 +510,21 @@ func TestWhatIsEndedWhileItsDelayIsRecorded(t *testing.T) {
 		})
 	}
 }
+
+// Else the last word on an envelope that is under way again would be that it is dead.
+func TestJournalHasADeadLetterBeforeItsRedrive(t *testing.T) {
+	l := &tardyJournal{op: bus.OpDeadLetter}
+	bustest.Run(t, bus.Config{Journal: l}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{}, fails)
+		bustest.Start(t, b)
+		require.NoError(t, s.TryPublish(&bus.Envelope{Payload: 1}))
+		synctest.Wait()
+		s.Suspend(bus.Hold{})
+		for range 3 {
+			_, err := b.Letters().Redrive(t.Context(), bus.RedriveOptions{})
+			require.NoError(t, err)
+			time.Sleep(time.Second)
+		}
+		require.Equal(t, []string{"accept s 1", "dead-letter s 1 attempts", "accept s 1"}, l.said())
+	})
+}

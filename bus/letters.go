@@ -50,16 +50,17 @@ func (s *Stage) toLetter(e *Envelope, c letterCause) {
 	sent := ""
 	if to != "" && s.sendLetter(to, &l) {
 		sent = to
-	} else if !faults.On(faults.LetterLost) {
+	}
+	if b.cfg.Journal != nil && e.flags&flagCopy == 0 { // before it can be redriven
+		s.record([]Entry{{Op: OpDeadLetter, Stage: c.stage, Envelope: e, Reason: c.why}})
+	}
+	if sent == "" && !faults.On(faults.LetterLost) {
 		b.letters.add(l)
 	}
 	s.mu.Lock()
 	s.mu.telling--
 	s.endLocked(e, DeadLettered, c.why)
 	s.unlockAndStart()
-	if b.cfg.Journal != nil && e.flags&flagCopy == 0 {
-		s.record([]Entry{{Op: OpDeadLetter, Stage: c.stage, Envelope: e, Reason: c.why}})
-	}
 	b.fireLetter(LetterInfo{Stage: c.stage, Reason: c.why, ID: e.id, TextID: e.TextID(), Err: c.err, To: sent})
 	b.finish(e, Result{End: DeadLettered, Reason: c.why, Stage: s.name, Err: c.err})
 	if faults.On(faults.ResultTwice) {
