@@ -124,7 +124,7 @@ func TestJournalRecordsWhatHappens(t *testing.T) {
 		require.Empty(t, l.said(), "what is refused is not recorded")
 		_, err := hold.PublishAfter(t.Context(), time.Hour, &bus.Envelope{Payload: "later"})
 		require.NoError(t, err)
-		require.Equal(t, []string{"settle hold second dropped evicted", "accept hold later"}, l.said())
+		require.Equal(t, []string{"settle hold second dropped evicted", "accept hold later", "delay hold later 1h0m0s"}, l.said())
 		require.ErrorIs(t, b.Close(), bus.ErrNotDrained)
 		said := l.said()
 		require.Len(t, said, 5)
@@ -407,7 +407,7 @@ func TestJournalHasWhatADeadLetterStageAndARedriveTakeIn(t *testing.T) {
 		redrive(t, b, bus.RedriveOptions{Delay: time.Second})
 		time.Sleep(time.Second)
 		synctest.Wait()
-		require.Equal(t, []string{"accept other 3", "settle other 3 completed"}, l.said())
+		require.Equal(t, []string{"accept other 3", "delay other 3 1s", "settle other 3 completed"}, l.said())
 		mended = letterAgain
 		letter(t, other, bus.Envelope{Payload: 4})
 		l.failWith(func(bus.Op) error { return errFails })

@@ -113,7 +113,7 @@ func (s *Stage) sendLetter(name string, l *Letter) bool {
 		return false
 	}
 	e.id = 0
-	if to.recordAcceptLocked(&e) != nil {
+	if to.recordAcceptLocked(&e, 0) != nil {
 		to.unlockAndStart()
 		return false
 	}

@@ -169,7 +169,7 @@ func (s *Stage) enterRedrive(e *Envelope, delay time.Duration) error {
 		return s.refusal(reason.Full, nil)
 	}
 	defer s.bus.settled() // a shutdown waits for the journal's answer
-	if err := s.recordAcceptLocked(e); err != nil {
+	if err := s.recordAcceptLocked(e, delay); err != nil {
 		s.unlockAndStart()
 		return s.refusal(reason.Store, err)
 	}

@@ -26,7 +26,7 @@ const (
 	OpRefuse               // an accept that was recorded came to nothing
 	OpAdvance              // Stage has acknowledged it; Next is where it goes
 	OpSettle               // it ended with End
-	OpDelay                // it waits for Delay at Stage
+	OpDelay                // it waits for Delay at Stage: for a retry, or, told with its accept, for its start
 	OpDeadLetter           // it became a dead letter of Stage
 )
 
@@ -65,6 +65,15 @@ func (s *Stage) record(entries []Entry) {
 	}
 }
 
+// journalAccept asks the journal for e, which is to wait for delay first if that is above 0.
+func (s *Stage) journalAccept(e *Envelope, delay time.Duration) error {
+	entries := []Entry{{Op: OpAccept, Stage: s.name, Envelope: e}}
+	if delay > 0 {
+		entries = append(entries, Entry{Op: OpDelay, Stage: s.name, Envelope: e, Delay: delay})
+	}
+	return s.bus.appendJournal(s.name, entries)
+}
+
 // enterJournaled records e before it is accepted: it takes a place, asks the
 // journal, and enters.
 func (s *Stage) enterJournaled(ctx context.Context, v Envelope, par *parent, asked *asking) error {
@@ -76,7 +85,11 @@ func (s *Stage) enterJournaled(ctx context.Context, v Envelope, par *parent, ask
 	s.mu.Lock()
 	e.id = s.mu.ids.id(s.bus)
 	s.mu.Unlock()
-	err := s.bus.appendJournal(s.name, []Entry{{Op: OpAccept, Stage: s.name, Envelope: e}})
+	var delay time.Duration
+	if par != nil && par.later != nil {
+		delay = time.Duration(max(0, par.later.when) - s.bus.clock.Now())
+	}
+	err := s.journalAccept(e, delay)
 	id := e.id
 	s.mu.Lock()
 	s.mu.journaled--
@@ -100,8 +113,8 @@ func (s *Stage) enterJournaled(ctx context.Context, v Envelope, par *parent, ask
 // recordAcceptLocked records an envelope of the bus itself, which holds a
 // place, before it is entered with the id that it gets here. s.mu is released
 // meanwhile; an error gives the place back.
-func (s *Stage) recordAcceptLocked(e *Envelope) error {
-	err := s.askJournalLocked(e)
+func (s *Stage) recordAcceptLocked(e *Envelope, delay time.Duration) error {
+	err := s.askJournalLocked(e, delay)
 	if err != nil {
 		s.releaseLocked(1)
 	}
@@ -109,7 +122,7 @@ func (s *Stage) recordAcceptLocked(e *Envelope) error {
 }
 
 // askJournalLocked is recordAcceptLocked for an envelope without a place.
-func (s *Stage) askJournalLocked(e *Envelope) error {
+func (s *Stage) askJournalLocked(e *Envelope, delay time.Duration) error {
 	if s.bus.cfg.Journal == nil {
 		return nil
 	}
@@ -118,7 +131,7 @@ func (s *Stage) askJournalLocked(e *Envelope) error {
 	}
 	s.mu.journaled++
 	s.mu.Unlock()
-	err := s.bus.appendJournal(s.name, []Entry{{Op: OpAccept, Stage: s.name, Envelope: e}})
+	err := s.journalAccept(e, delay)
 	s.mu.Lock()
 	if err == nil && s.mu.closed {
 		s.mu.Unlock()

@@ -20,7 +20,7 @@ func (s *Stage) publishUnhandled(e *Envelope, par *parent) (done bool, err error
 	}
 	v := *e // escapes
 	v.id = 0
-	if err := s.askJournalLocked(&v); err != nil {
+	if err := s.askJournalLocked(&v, 0); err != nil {
 		closed := s.mu.closed
 		s.mu.Unlock()
 		s.bus.settled() // a shutdown has waited for the journal's answer
