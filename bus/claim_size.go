@@ -29,8 +29,8 @@ func (m *stageMu) setBatch(n int) { m.batch, m.pool.Sparing = n, n <= queue.Smal
 
 // recordLocked takes the claim's times and chooses the size of the next one.
 func (s *Stage) recordLocked(ex *executor, now int64) {
-	n := ex.size
-	if n <= 0 || ex.timed {
+	n, repeats := ex.size, ex.repeats
+	if ex.repeats = 0; n <= 0 || ex.timed {
 		return
 	}
 	took := now - ex.start
@@ -39,18 +39,23 @@ func (s *Stage) recordLocked(ex *executor, now int64) {
 	}
 	if ex.heldUp && n > 1 { // the last call has taken the time, and those before it have not waited for that
 		before := min(int64(n-1)*int64(min(s.mu.per, slowHandler)), took/2)
-		s.mu.recordCalls(n-1, before, ex.waited+before)
-		s.mu.recordCalls(1, took-before, ex.waited+took)
+		last := 0
+		if ex.begun.Load() > ex.start+int64(watchAfter) { // it was called again after it had been held up
+			last = repeats
+		}
+		s.mu.recordCalls(n-1, repeats-last, before, ex.waited+before)
+		s.mu.recordCalls(1, last, took-before, ex.waited+took)
 	} else {
-		s.mu.recordCalls(n, took, ex.waited+took)
+		s.mu.recordCalls(n, repeats, took, ex.waited+took)
 	}
 	s.mu.pace.add(time.Duration(took/int64(n)), now)
 	s.adaptLocked(time.Duration(took/int64(n)), n)
 }
 
-// recordCalls records n calls that took so long together, and each so long from its entry.
-func (m *stageMu) recordCalls(n int, took, total int64) {
-	m.svc.Add(took/int64(n), uint64(n))
+// recordCalls records the calls for n envelopes, and so many more, that took so long together, and
+// each envelope so long from its entry.
+func (m *stageMu) recordCalls(n, more int, took, total int64) {
+	m.svc.Add(took/int64(n+more), uint64(n+more))
 	m.total.Add(total, uint64(n))
 }
 

@@ -34,7 +34,7 @@ type executor struct {
 	cancel   context.CancelCauseFunc
 	limited  atomic.Pointer[timedContext] // of the calls that have a time limit; nil is none yet
 	canceled atomic.Uint64                // the envelope whose call was cancelled by id; 0 is none
-	begun    atomic.Int64                 // bus clock at which the running call was started, if it is timed
+	begun    atomic.Int64                 // bus clock at which the running call was started, if it is timed or a retry at once
 	timeout  time.Duration
 	deadline int64 // of the envelope before its call, if that is timed
 
@@ -70,6 +70,7 @@ type executor struct {
 	waited    int64  // how long its first envelope had waited
 	seq       uint64 // number of the claim
 	size      int    // envelopes in the claim when it was made
+	repeats   int    // calls of the claim that were retries at once
 	released  int    // places given back so far
 	counted   int    // envelopes no longer in stage.mu.claimed
 	resv      reservations

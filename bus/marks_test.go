@@ -10,6 +10,7 @@ import (
 
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/retry"
 )
 
 // byEachWay runs f in both modes for each way into a serial stage that has proved fast.
@@ -98,4 +99,26 @@ func TestOneLongCallAmongFastOnesIsRecordedAsOne(t *testing.T) {
 		require.InEpsilon(t, 2*time.Microsecond, st.Service.Quantile(.99), .04)
 		require.Equal(t, st.Delivered, st.Wait.Count())
 	})
+}
+
+func TestRetriesAtOnceAreTimedAsCallsOfTheirOwn(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		onShards(t, fmt.Sprint(shards), shards, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "s", bus.StageConfig{Retry: retry.Policy{MaxAttempts: 5}}, func(context.Context, *bus.Envelope) error {
+				time.Sleep(time.Second)
+				return errFails
+			})
+			for range 3 {
+				require.NoError(t, s.TryPublish(&bus.Envelope{Key: "k"}))
+			}
+			time.Sleep(7500 * time.Millisecond)
+			age, oldest := s.InFlight()[0].Age, readStage(s).OldestInFlight
+			time.Sleep(time.Minute)
+			st := readStage(s)
+			require.Equal(t, time.Second, st.Service.Mean())
+			require.Equal(t, st.Arrivals(), st.Service.Count())
+			require.Equal(t, 500*time.Millisecond, age)
+			require.Equal(t, age, oldest)
+		})
+	}
 }

@@ -71,6 +71,8 @@ func (s *Stage) refuseLocked(ex *executor, e *Envelope, err error, o outcome, ca
 		}
 		if s.runnableLocked() {
 			e.attempt = saturate(e.attempt)
+			ex.repeats++
+			ex.begun.Store(s.bus.clock.Now())
 			s.mu.Unlock()
 			return true
 		}

@@ -338,7 +338,7 @@ func (s *Stage) readInFlightLocked(dst *StageStats, now int64) {
 			continue
 		}
 		dst.InFlight++
-		dst.OldestInFlight = max(dst.OldestInFlight, time.Duration(now-ex.start))
+		dst.OldestInFlight = max(dst.OldestInFlight, time.Duration(now-max(ex.start, ex.begun.Load())))
 		if ex.overdue(now) {
 			dst.Stuck++
 		}
