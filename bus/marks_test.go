@@ -122,3 +122,21 @@ func TestRetriesAtOnceAreTimedAsCallsOfTheirOwn(t *testing.T) {
 		})
 	}
 }
+
+func TestMarksOutlastLoweredSettings(t *testing.T) {
+	for _, shards := range []int{0, 4} {
+		onShards(t, fmt.Sprint(shards), shards, func(t *testing.T, b *bus.Bus) {
+			s := newSleeper(t, b, "s", bus.StageConfig{Concurrency: 8}, time.Second)
+			for i := range 500 {
+				require.NoError(t, s.TryPublish(&bus.Envelope{Key: fmt.Sprint(i)}))
+			}
+			time.Sleep(time.Hour)
+			before := s.read()
+			require.NoError(t, s.Tune(func(c *bus.StageConfig) { c.Capacity, c.Concurrency = 10, 1 }))
+			require.GreaterOrEqual(t, s.read().MaxDepth, before.MaxDepth)
+			require.Equal(t, 8, s.read().MaxInFlight)
+			s.ResetMarks()
+			require.Zero(t, s.read().MaxDepth+s.read().MaxInFlight)
+		})
+	}
+}

@@ -32,6 +32,8 @@ func (s *Stage) delayedOfParts() []DelayedInfo {
 func (s *Stage) applyToParts(old, next *StageConfig) {
 	s.mu.Lock()
 	s.mu.cfg = *next
+	s.mu.maxDepth = max(s.mu.maxDepth, old.Capacity) // the marks of a whole are the highest bounds that it has had
+	s.mu.maxInFlight = max(s.mu.maxInFlight, cmp.Or(old.MaxOutstanding, old.Concurrency))
 	s.mu.Unlock()
 	shown := *next
 	s.info.Store(&shown)
@@ -70,13 +72,14 @@ func (s *Stage) readParts(dst *StageStats) {
 	}
 	s.mu.Lock()
 	dst.Capacity, dst.Concurrency = s.mu.cfg.Capacity, s.mu.cfg.Concurrency
-	most = max(most, dst.InFlight, cmp.Or(s.mu.cfg.MaxOutstanding, dst.Concurrency))
+	most = max(most, dst.InFlight, s.mu.maxInFlight, cmp.Or(s.mu.cfg.MaxOutstanding, dst.Concurrency))
+	deepest := max(dst.Capacity, dst.Depth, s.mu.maxDepth)
 	turn := s.mu.heat.isOver(s.bus.clock.Now(), dst.Delivered)
 	s.mu.Unlock()
 	if turn {
 		s.coolParts()
 	}
-	dst.MaxDepth = min(dst.MaxDepth, max(dst.Capacity, dst.Depth)) // the parts were not all at their highest at once
+	dst.MaxDepth = min(dst.MaxDepth, deepest) // the parts were not all at their highest at once
 	dst.MaxInFlight = min(dst.MaxInFlight, most)
 	dst.shareHeat()
 }
