@@ -102,6 +102,7 @@ func (ex *executor) fanOut() {
 	clear(g.done)
 	s.mu.Lock()
 	s.mu.topic.out += n
+	s.mu.maxInFlight = max(s.mu.maxInFlight, s.mu.topic.out)
 	s.mu.count.delivered += uint64(n)
 	ex.detachLocked()
 	s.mu.Unlock()

@@ -43,4 +43,7 @@ func (s *Stage) ResetMarks() {
 	if s.mu.pull != nil {
 		s.mu.maxInFlight = len(s.mu.pull.out)
 	}
+	if s.mu.topic != nil {
+		s.mu.maxInFlight = s.mu.topic.out
+	}
 }

@@ -140,3 +140,24 @@ func TestMarksOutlastLoweredSettings(t *testing.T) {
 		})
 	}
 }
+
+func TestMaxInFlightOfATopic(t *testing.T) {
+	for _, shards := range []int{0, 4} {
+		onShards(t, fmt.Sprint(shards), shards, func(t *testing.T, b *bus.Bus) {
+			topic, gate := bustest.Stage(t, b, "topic", bus.StageConfig{Delivery: bus.PubSub}, nil), bustest.NewGate()
+			_, err := topic.Subscribe("sub", bus.StageConfig{Blocking: true}, bus.LagWait, gate.Handler(nil))
+			require.NoError(t, err)
+			for i := range 100 {
+				require.NoError(t, topic.TryPublish(&bus.Envelope{Key: fmt.Sprint(i)}))
+			}
+			time.Sleep(time.Second)
+			st := readStage(topic)
+			require.Equal(t, 100, st.InFlight)
+			require.Equal(t, 100, st.MaxInFlight)
+			topic.ResetMarks()
+			gate.Open()
+			time.Sleep(time.Second)
+			require.Equal(t, 100, readStage(topic).MaxInFlight)
+		})
+	}
+}

@@ -80,7 +80,9 @@ func (s *Stage) readParts(dst *StageStats) {
 		s.coolParts()
 	}
 	dst.MaxDepth = min(dst.MaxDepth, deepest) // the parts were not all at their highest at once
-	dst.MaxInFlight = min(dst.MaxInFlight, most)
+	if s.mu.topic == nil {                    // no setting bounds what a topic has out
+		dst.MaxInFlight = min(dst.MaxInFlight, most)
+	}
 	dst.shareHeat()
 }
 
