@@ -75,8 +75,13 @@ func (ex *executor) overdue(now int64) bool {
 func (l *Lease) describe(now int64) InFlight {
 	return InFlight{
 		ID: l.given.id, Key: l.given.Key, Attempt: int(l.given.attempt),
-		Age: time.Duration(now - l.start), Overdue: l.until != 0 && now >= l.until,
+		Age: time.Duration(now - l.start), Overdue: l.overdue(now),
 	}
+}
+
+// overdue says whether the delivery should have been settled by now.
+func (l *Lease) overdue(now int64) bool {
+	return (l.until != 0 && now >= l.until) || (l.given.deadline != 0 && l.stage.bus.expired(l.given.deadline, now))
 }
 
 // Cancel cancels the context of the handler call that has the envelope of that

@@ -225,3 +225,20 @@ func TestCancelRightAfterTheHandlerHasFailed(t *testing.T) {
 		require.Equal(t, 1, got.results[1].Attempts)
 	})
 }
+
+func TestADeliveryPastItsDeadlineIsStuck(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Pull: true}, nil)
+		bustest.Start(t, b)
+		e := &bus.Envelope{}
+		e.SetDeadline(time.Now().Add(time.Minute))
+		require.NoError(t, s.TryPublish(e))
+		l, err := s.TryReceive()
+		require.NoError(t, err)
+		require.False(t, s.InFlight()[0].Overdue)
+		<-l.Context().Done()
+		require.True(t, s.InFlight()[0].Overdue)
+		require.Equal(t, 1, readStage(s).Stuck)
+		require.NoError(t, l.Ack())
+	})
+}

@@ -347,6 +347,9 @@ func (s *Stage) readInFlightLocked(dst *StageStats, now int64) {
 		for _, l := range m.pull.out {
 			dst.InFlight++
 			dst.OldestInFlight = max(dst.OldestInFlight, time.Duration(now-l.start))
+			if l.overdue(now) {
+				dst.Stuck++
+			}
 		}
 	}
 	if m.telling > 0 { // what has left its handler and has not ended is neither here nor there
