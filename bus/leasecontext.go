@@ -2,6 +2,7 @@ package bus
 
 import (
 	"context"
+	"slices"
 	"time"
 )
 
@@ -78,7 +79,7 @@ func (l *Lease) beginSpan() {
 	sp := &leaseSpan{env: l.given, done: func(error) {}}
 	aside(func() { ctx, sp.done = s.beginSpan(ctx, &sp.env, time.Duration(max(0, l.start-l.given.entered))) }) //nolint:fatcontext // once
 	s.mu.Lock()
-	l.ctx, l.env.Headers, l.given.Headers = ctx, sp.env.Headers, sp.env.Headers
+	l.ctx, l.env.Headers, l.given.Headers = ctx, slices.Clip(sp.env.Headers), sp.env.Headers
 	held := s.mu.pull.out[l.given.id] == l
 	if held {
 		l.span = sp

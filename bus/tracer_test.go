@@ -265,3 +265,24 @@ func TestTracerMayReturnNothing(t *testing.T) {
 		require.Equal(t, bus.Completed, r.End)
 	})
 }
+
+func TestALapsedLeaseThatIsTracedSharesNoRoomForHeaders(t *testing.T) {
+	bustest.Run(t, bus.Config{Tracer: &quiet{}}, func(t *testing.T, b *bus.Bus) {
+		first := bustest.Stage(t, b, "first", bus.StageConfig{}, func(_ context.Context, e *bus.Envelope) error {
+			e.Headers = make([]bus.Header, 0, 4)
+			return nil
+		})
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Pull: true, Lease: time.Minute, Retry: retry.Policy{MaxAttempts: 2}}, nil)
+		bustest.Start(t, b)
+		require.NoError(t, first.TryPublish(&bus.Envelope{Slip: bus.Via("s")}))
+		lapsed, err := s.Receive(t.Context())
+		require.NoError(t, err)
+		held, err := s.Receive(t.Context())
+		require.NoError(t, err)
+		held.Envelope().Headers = append(held.Envelope().Headers, bus.Header{Name: "by", Value: "holder"})
+		lapsed.Envelope().Headers = append(lapsed.Envelope().Headers, bus.Header{Name: "by", Value: "latecomer"})
+		by, _ := held.Envelope().Header("by")
+		require.Equal(t, "holder", by)
+		require.NoError(t, held.Ack())
+	})
+}
