@@ -3,6 +3,8 @@ package bus_test
 import (
 	"context"
 	"fmt"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -159,5 +161,34 @@ func TestMaxInFlightOfATopic(t *testing.T) {
 			time.Sleep(time.Second)
 			require.Equal(t, 100, readStage(topic).MaxInFlight)
 		})
+	}
+}
+
+// A reading sees the books between two entries, such as a copy that has ended and is not counted yet.
+func TestGaugesStayAboveZeroWhileWorkMoves(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		b := newBus(t, bus.Config{Shards: shards})
+		topic := addStage(t, b, "topic", bus.StageConfig{Delivery: bus.PubSub}, nil)
+		_, err := topic.Subscribe("sub", bus.StageConfig{}, bus.LagWait, acknowledge)
+		require.NoError(t, err)
+		bustest.Start(t, b)
+		var done atomic.Bool
+		var wg sync.WaitGroup
+		wg.Go(func() {
+			for !done.Load() {
+				_, _ = topic.Call(t.Context(), &bus.Envelope{})
+				_, _ = topic.Publish(t.Context(), &bus.Envelope{}), topic.Publish(t.Context(), &bus.Envelope{})
+			}
+		})
+		var st bus.Stats
+		most, least := uint64(0), 0
+		for range 10_000 {
+			b.ReadStats(&st)
+			most, least = max(most, st.Pending), min(least, st.Stages[0].Depth, st.Stages[0].Lagging)
+		}
+		done.Store(true)
+		wg.Wait()
+		require.LessOrEqual(t, most, finish(t, b).Stats.Accepted)
+		require.Zero(t, least)
 	}
 }

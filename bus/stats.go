@@ -216,7 +216,7 @@ func (s *Stats) add(st *StageStats) {
 		s.Refused[i] += st.Refused[i]
 		s.Copies.Dropped[i] += c.Dropped[i]
 	}
-	s.Pending += uint64(st.Depth+st.InFlight) - c.Pending
+	s.Pending += uint64(max(0, st.Depth+st.InFlight-int(c.Pending))) // a copy is counted some time after its end
 	s.Handlers += st.Executors
 	s.Copies.Made += c.Made
 	s.Copies.Completed += c.Completed
@@ -295,7 +295,7 @@ func (s *Stage) readCountsLocked(dst *StageStats) {
 
 func (s *Stage) readGaugesLocked(dst *StageStats, now int64) {
 	m := &s.mu
-	dst.Depth, dst.Delayed, dst.Parked = s.depthLocked(), m.delayed, m.parked
+	dst.Depth, dst.Delayed, dst.Parked = max(0, s.depthLocked()), m.delayed, max(0, m.parked) // a hop may be quicker than its booking
 	dst.Waiters, dst.Executors = m.waiters.n, m.active
 	dst.Capacity, dst.Concurrency, dst.Full, dst.Batch = m.cfg.Capacity, m.cfg.Concurrency, m.cfg.Full, m.batch
 	s.noteDepthLocked(0)
