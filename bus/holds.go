@@ -27,6 +27,7 @@ const defaultHolder = "operator"
 
 type holds struct {
 	list []hold
+	told chan struct{} // closed when the hooks know of the latest beginning; nil is none
 }
 
 type hold struct {
@@ -36,8 +37,12 @@ type hold struct {
 
 func (h *holds) any() bool { return len(h.list) > 0 }
 
-// set adds or replaces a hold.
-func (h *holds) set(b *Bus, v Hold, lift func(*holdEnd)) {
+// set adds or replaces a hold. If it is the first, told is not nil: the caller tells the hooks and closes it.
+func (h *holds) set(b *Bus, v Hold, lift func(*holdEnd)) (told chan struct{}) {
+	if !h.any() {
+		told = make(chan struct{})
+		h.told = told
+	}
 	if v.By == "" {
 		v.By = defaultHolder
 	}
@@ -51,6 +56,7 @@ func (h *holds) set(b *Bus, v Hold, lift func(*holdEnd)) {
 		entry.end = b.timers.push(until, &holdEnd{by: v.By, lift: lift, until: entry.Until})
 	}
 	h.list = append(h.list, entry)
+	return told
 }
 
 // lift removes by's hold and reports whether there was one.
@@ -77,7 +83,7 @@ func (h *holds) all() []Hold {
 func (h *holds) ends(t *holdEnd) bool {
 	for i := range h.list {
 		if h.list[i].By == t.by && h.list[i].Until.Equal(t.until) {
-			h.list = slices.Delete(h.list, i, i+1)
+			h.list, t.after = slices.Delete(h.list, i, i+1), h.told
 			return true
 		}
 	}
@@ -89,6 +95,18 @@ type holdEnd struct {
 	by    string
 	until time.Time
 	lift  func(*holdEnd)
+	after chan struct{} // holds.told when it was lifted
+}
+
+// inTurn waits until the hooks know of the beginning, which a short hold is quicker than. It
+// reports whether the end is still to be told then. Resume, for which t is nil, does not wait:
+// such a hook may be who calls it.
+func (t *holdEnd) inTurn(holds func() []Hold) bool {
+	if t == nil || t.after == nil {
+		return true
+	}
+	<-t.after
+	return len(holds()) == 0
 }
 
 func (t *holdEnd) fire(int64) { t.lift(t) }
@@ -104,8 +122,7 @@ func holderOf(by string) string {
 // and those that wait for room as well; what was accepted goes on.
 func (b *Bus) Pause(h Hold) {
 	b.mu.Lock()
-	was := b.mu.holds.any()
-	b.mu.holds.set(b, h, b.endHold)
+	told := b.mu.holds.set(b, h, b.endHold)
 	b.setGates(gatePaused, true)
 	b.mu.Unlock()
 	for _, s := range b.stagesNow() {
@@ -115,7 +132,8 @@ func (b *Bus) Pause(h Hold) {
 		s.handBackLocked()
 		s.unlockAndStart()
 	}
-	if !was {
+	if told != nil {
+		defer close(told)
 		b.fireState(StateInfo{State: "paused", By: holderOf(h.By), Why: h.Why})
 	}
 }
@@ -123,14 +141,14 @@ func (b *Bus) Pause(h Hold) {
 // Resume lifts the hold of that holder ("" is "operator") and reports whether
 // there was one. Admission goes on when no holder is left.
 func (b *Bus) Resume(by string) bool {
-	return b.liftPause(holderOf(by), func(h *holds) bool { return h.lift(b, holderOf(by)) })
+	return b.liftPause(holderOf(by), nil, func(h *holds) bool { return h.lift(b, holderOf(by)) })
 }
 
 func (b *Bus) endHold(t *holdEnd) {
-	b.liftPause(t.by, func(h *holds) bool { return h.ends(t) })
+	b.liftPause(t.by, t, func(h *holds) bool { return h.ends(t) })
 }
 
-func (b *Bus) liftPause(by string, lift func(*holds) bool) bool {
+func (b *Bus) liftPause(by string, t *holdEnd, lift func(*holds) bool) bool {
 	b.mu.Lock()
 	ok := lift(&b.mu.holds)
 	open := ok && !b.mu.holds.any()
@@ -138,7 +156,7 @@ func (b *Bus) liftPause(by string, lift func(*holds) bool) bool {
 		b.setGates(gatePaused, false)
 	}
 	b.mu.Unlock()
-	if open {
+	if open && t.inTurn(b.Holds) {
 		b.fireState(StateInfo{State: "resumed", By: by})
 	}
 	return ok
@@ -162,13 +180,13 @@ func (s *Stage) Suspend(h Hold) {
 func (s *Stage) suspend(h Hold) (then func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	was := s.mu.holds.any()
-	s.mu.holds.set(s.bus, h, s.endHold)
+	told := s.mu.holds.set(s.bus, h, s.endHold)
 	jobs := s.stopLocked()
 	s.handBackLocked()
 	return func() {
 		s.goOn(jobs)
-		if !was && s.leads() {
+		if told != nil && s.leads() {
+			defer close(told)
 			s.bus.fireState(StateInfo{Stage: s.name, State: "suspended", By: holderOf(h.By), Why: h.Why})
 		}
 	}
@@ -179,7 +197,7 @@ func (s *Stage) suspend(h Hold) (then func()) {
 func (s *Stage) Resume(by string) (lifted bool) {
 	by = holderOf(by)
 	_ = s.together(func(p *Stage) (func(), error) {
-		ok, then := p.liftHold(by, func(h *holds) bool { return h.lift(s.bus, by) })
+		ok, then := p.liftHold(by, nil, func(h *holds) bool { return h.lift(s.bus, by) })
 		lifted = ok || lifted
 		return then, nil
 	})
@@ -187,18 +205,18 @@ func (s *Stage) Resume(by string) (lifted bool) {
 }
 
 func (s *Stage) endHold(t *holdEnd) {
-	_, then := s.liftHold(t.by, func(h *holds) bool { return h.ends(t) })
+	_, then := s.liftHold(t.by, t, func(h *holds) bool { return h.ends(t) })
 	then()
 }
 
-func (s *Stage) liftHold(by string, lift func(*holds) bool) (ok bool, then func()) {
+func (s *Stage) liftHold(by string, t *holdEnd, lift func(*holds) bool) (ok bool, then func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	ok = lift(&s.mu.holds)
 	open := ok && !s.mu.holds.any()
 	return ok, func() {
 		s.goOn(nil)
-		if open && s.leads() {
+		if open && s.leads() && t.inTurn(s.Holds) {
 			s.bus.fireState(StateInfo{Stage: s.name, State: "resumed", By: by})
 		}
 	}

@@ -217,3 +217,24 @@ func TestShutdownOfASuspendedStage(t *testing.T) {
 		require.True(t, r.Stats.Stages[0].Suspended)
 	})
 }
+
+func TestTheEndOfAShortHoldIsToldAfterItsBeginning(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		slow := bus.Hooks{State: func(i bus.StateInfo) {
+			if i.State == "paused" || i.State == "suspended" {
+				time.Sleep(time.Second)
+			}
+		}}
+		bustest.Run(t, bus.Config{Shards: shards, Hooks: slow}, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "s", bus.StageConfig{}, acknowledge)
+			bustest.Start(t, b)
+			told := make(chan string, 4)
+			defer b.WatchStates(func(i bus.StateInfo) { told <- i.State })()
+			b.Pause(bus.Hold{For: time.Millisecond})
+			require.Empty(t, b.Holds(), "it does not last longer for that")
+			require.Equal(t, []string{"paused", "resumed"}, []string{<-told, <-told})
+			s.Suspend(bus.Hold{For: -1})
+			require.Equal(t, []string{"suspended", "resumed"}, []string{<-told, <-told})
+		})
+	}
+}
