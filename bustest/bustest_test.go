@@ -29,6 +29,7 @@ func TestGateHoldsHandlers(t *testing.T) {
 		require.Equal(t, 1, gate.Passed())
 		require.Equal(t, 2, gate.Waiting())
 		gate.Open()
+		gate.Pass(3)
 		r := bustest.Drain(t, b)
 		require.EqualValues(t, 3, r.Stats.Completed)
 	})

@@ -77,10 +77,15 @@ func (g *Gate) Passed() int {
 	return g.passed
 }
 
-// Pass lets n handlers through, one after the other, waiting for each to come.
+// Pass lets n handlers through, one after the other, waiting for each to come. At an open
+// gate it does nothing.
 func (g *Gate) Pass(n int) {
 	for range n {
-		g.pass <- struct{}{}
+		select {
+		case g.pass <- struct{}{}:
+		case <-g.open:
+			return
+		}
 	}
 }
 
