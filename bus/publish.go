@@ -301,7 +301,7 @@ func (s *Stage) publishChecked(ctx context.Context, v *Envelope, par *parent, g 
 		}
 	}
 	if g&gateTracer != 0 {
-		*v = s.tracePublish(ctx, *v)
+		*v = s.tracePublish(ctx, *v, asked)
 	}
 	err = s.enterSlow(ctx, v, par, g, asked)
 	asked.settle(s.bus, err == nil)

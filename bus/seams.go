@@ -242,11 +242,18 @@ type Tracer interface {
 	Handle(ctx context.Context, stage string, e *Envelope, waited time.Duration) (_ context.Context, done func(error))
 }
 
-func (s *Stage) tracePublish(ctx context.Context, e Envelope) Envelope {
+func (s *Stage) tracePublish(ctx context.Context, e Envelope, asked *asking) Envelope {
 	if ctx == nil {
 		ctx = s.bus.root //nolint:contextcheck // TryPublish has none
 	}
+	returned := false
+	defer func() {
+		if !returned { // the tracer has called runtime.Goexit
+			asked.settle(s.bus, false)
+		}
+	}()
 	s.bus.contain("tracer", s.name, 0, func() { s.bus.cfg.Tracer.Publish(ctx, s.name, &e) })
+	returned = true
 	return e
 }
 

@@ -286,3 +286,21 @@ func TestALapsedLeaseThatIsTracedSharesNoRoomForHeaders(t *testing.T) {
 		require.NoError(t, held.Ack())
 	})
 }
+
+func TestGoexitInTheTracerOfAPublishLeavesNothingAtTheDoor(t *testing.T) {
+	tracer := &spans{}
+	bustest.Run(t, bus.Config{Tracer: tracer}, func(t *testing.T, b *bus.Bus) {
+		policy := &asked{}
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Shedder: shell(t, policy)}, acknowledge)
+		bustest.Start(t, b)
+		tracer.misdeed = func(string) { runtime.Goexit() }
+		for range 5 {
+			go func() { _ = s.TryPublish(&bus.Envelope{}) }()
+			synctest.Wait()
+		}
+		tracer.misdeed = nil
+		require.NoError(t, s.TryPublish(&bus.Envelope{}))
+		require.Zero(t, policy.asks[5].Waiting)
+		require.Equal(t, 5, policy.undone)
+	})
+}
