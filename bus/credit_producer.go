@@ -252,7 +252,7 @@ func (p *Producer) Blocked() Blocked {
 		b.Since = s.bus.clock.Wall(a.waits.since)
 	}
 	switch {
-	case g&gateClosed != 0 || s.mu.closed:
+	case g&gateClosed != 0 || s.mu.draining || s.mu.closed:
 		b.Reason = reason.Closed
 	case g&gatePaused != 0:
 		b.Reason = reason.Paused

@@ -274,6 +274,7 @@ func (b *Bus) refuseWaiters() {
 		s.handBackLocked()
 		s.answerOutsideLocked(reason.Closed)
 		s.answerPathsLocked(reason.Closed, true)
+		s.wakeForRoomLocked()
 		s.unlockAndStart()
 	}
 }

@@ -11,7 +11,8 @@ import (
 // Credit, Producer.Acquire says more: what it has got stays. It takes
 // no place: others may be quicker, and in a stage of fast handlers it may return
 // up to two milliseconds late. It returns ctx's error if that ends first,
-// and ErrClosed once the bus takes nothing in any more.
+// and ErrClosed once the bus takes nothing in any more: with a handler's context
+// that is at the end of a shutdown.
 func (s *Stage) AwaitRoom(ctx context.Context) error {
 	if ctx == nil {
 		return fault(s.where(), "ctx", "nil", "must not be nil")
@@ -25,8 +26,7 @@ func (s *Stage) AwaitRoom(ctx context.Context) error {
 		}
 		s.mu.Lock()
 		s.reclaimLocked()
-		if s.roomOrEndLocked() {
-			closed := s.shutToLocked(ctx)
+		if closed := s.shutToLocked(ctx); closed || s.roomOrEndLocked() {
 			s.unlockAndStart()
 			if closed {
 				return s.refusal(reason.Closed, nil)
@@ -48,5 +48,13 @@ func (s *Stage) AwaitRoom(ctx context.Context) error {
 // roomOrEndLocked says whether who waits for room has to look again.
 func (s *Stage) roomOrEndLocked() bool {
 	m := &s.mu
-	return m.closed || m.draining || (s.free.Load() > m.shut && m.waiters.n == 0 && m.arrivals.Len() == 0 && s.grantsLocked())
+	return m.closed || (s.free.Load() > m.shut && m.waiters.n == 0 && m.arrivals.Len() == 0 && s.grantsLocked())
+}
+
+// wakeForRoomLocked lets those who wait for room look again.
+func (s *Stage) wakeForRoomLocked() {
+	if s.mu.room != nil {
+		close(s.mu.room)
+		s.mu.room = nil
+	}
 }

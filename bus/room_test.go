@@ -66,3 +66,33 @@ func TestAwaitRoomEnds(t *testing.T) {
 		require.ErrorIs(t, s.AwaitRoom(nil), bus.ErrInvalid) //nolint:staticcheck // what a nil context gets
 	})
 }
+
+func TestAwaitRoomFromInsideWaitsDuringADrain(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		for _, begins := range []time.Duration{0, 2 * time.Second} { // before the drain, and in it
+			bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+				full := bustest.Stage(t, b, "full", bus.StageConfig{Capacity: 1, Full: bus.Reject}, acknowledge)
+				s := bustest.Stage(t, b, "s", bus.StageConfig{}, func(ctx context.Context, _ *bus.Envelope) error {
+					time.Sleep(begins)
+					return errors.Join(full.AwaitRoom(ctx), full.Publish(ctx, &bus.Envelope{}))
+				})
+				full.Suspend(bus.Hold{For: time.Minute})
+				bustest.Start(t, b)
+				require.NoError(t, full.TryPublish(&bus.Envelope{}))
+				require.NoError(t, s.TryPublish(&bus.Envelope{}))
+				outside := make(chan error, 1)
+				go func() { outside <- full.AwaitRoom(t.Context()) }()
+				time.Sleep(time.Second)
+				drained := make(chan bus.Report)
+				go func() {
+					r, _ := b.Shutdown(t.Context())
+					drained <- r
+				}()
+				synctest.Wait()
+				require.Len(t, outside, 1)
+				require.ErrorIs(t, <-outside, bus.ErrClosed)
+				require.EqualValues(t, 3, (<-drained).Stats.Completed)
+			})
+		}
+	}
+}

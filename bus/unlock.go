@@ -127,8 +127,7 @@ func (s *Stage) serveWaitingLocked() {
 		}
 	}
 	if s.mu.room != nil && s.roomOrEndLocked() {
-		close(s.mu.room)
-		s.mu.room = nil
+		s.wakeForRoomLocked()
 	}
 }
 
