@@ -59,7 +59,8 @@ func (b *Batch) Len() int {
 
 // Publish publishes the envelopes in order and returns how many were accepted.
 // It is not atomic: each has its own verdict in Errs, and err is the first
-// refusal. The batch is empty afterwards; call Begin for the next one.
+// refusal. From inside a handler none waits any more once one was refused for want of
+// room. The batch is empty afterwards; call Begin for the next one.
 func (b *Batch) Publish(ctx context.Context) (accepted int, err error) {
 	if b.c == nil || b.c.N == 0 {
 		return 0, nil
@@ -88,6 +89,7 @@ func (b *Batch) Publish(ctx context.Context) (accepted int, err error) {
 			b.errs = append(b.errs, make([]error, n-b.c.Size()-len(b.errs))...)
 			b.errs = append(b.errs, verdict)
 			refused++
+			ctx = b.stage.bus.afterRefusal(ctx, verdict) //nolint:fatcontext // once
 		}
 		b.c.Rd++
 	}

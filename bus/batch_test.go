@@ -235,3 +235,40 @@ func TestBatchEntersWhenItGetsRoom(t *testing.T) {
 		})
 	}
 }
+
+func TestBatchFromInsideWaitsOneHopTimeout(t *testing.T) {
+	ways := map[string]func(context.Context, *bus.Stage) (int, error){
+		"slice": func(ctx context.Context, s *bus.Stage) (int, error) {
+			return s.PublishBatch(ctx, make([]bus.Envelope, 20), nil)
+		},
+		"in place": func(ctx context.Context, s *bus.Stage) (int, error) {
+			p := s.Producer()
+			defer p.Close()
+			batch := p.Begin(20)
+			for range 20 {
+				batch.Next()
+			}
+			return batch.Publish(ctx)
+		},
+	}
+	for name, publish := range ways {
+		for _, shards := range []int{0, 2} {
+			for _, policy := range []bus.FullPolicy{bus.Block, bus.Credit} {
+				bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+					c := bus.StageConfig{Capacity: 4, Full: policy, HopTimeout: time.Second}
+					full := bustest.Stage(t, b, "full", c, acknowledge)
+					s := bustest.Stage(t, b, "s", bus.StageConfig{}, func(ctx context.Context, _ *bus.Envelope) error {
+						_, err := publish(ctx, full)
+						return err
+					})
+					full.Suspend(bus.Hold{For: time.Minute})
+					bustest.Start(t, b)
+					began := time.Now()
+					r, _ := s.Call(t.Context(), &bus.Envelope{})
+					require.ErrorIs(t, r.Err, bus.ErrRejected)
+					require.Equal(t, time.Second, time.Since(began).Round(time.Millisecond), name)
+				})
+			}
+		}
+	}
+}

@@ -52,6 +52,27 @@ func (b *Bus) isInside(ctx context.Context) bool {
 	return ctx.Value(insideKey{}) == b
 }
 
+// waitedKey marks a handler's context with which a batch has waited for room in vain.
+type waitedKey struct{}
+
+// afterRefusal returns the context for the rest of a batch, of which one got that verdict.
+func (b *Bus) afterRefusal(ctx context.Context, verdict error) context.Context {
+	e, ok := verdict.(*RejectedError) //nolint:errorlint // the bus's own, never wrapped
+	full := ok && (e.Reason == reason.NoCredit || (e.Reason == reason.Full && e.Policy == Block))
+	if !full || !b.isInside(ctx) || ctx.Value(waitedKey{}) != nil {
+		return ctx
+	}
+	return context.WithValue(ctx, waitedKey{}, true)
+}
+
+// insideLimit is how long a publish from inside may wait with ctx.
+func insideLimit(ctx context.Context, hopTimeout time.Duration) time.Duration {
+	if ctx.Value(waitedKey{}) != nil {
+		return 1 // 0 is for ever
+	}
+	return hopTimeout
+}
+
 // soon is how near a deadline has to be for the exact time to matter. While handlers
 // are fast, the clock's coarse reading is as old as the claim, or as the watchdog's
 // last look: a hundredth of it.

@@ -197,9 +197,9 @@ func (s *Stage) awaitPath(ctx context.Context, e *Envelope, asked *asking) (*edg
 	from.unlockAndStart()
 	asked.stepAside()
 	if !w.inside {
-		timeout = 0
+		return s.waitForPath(ctx, e, way, w, 0)
 	}
-	return s.waitForPath(ctx, e, way, w, timeout)
+	return s.waitForPath(ctx, e, way, w, insideLimit(ctx, timeout))
 }
 
 func (s *Stage) waitForPath(ctx context.Context, e *Envelope, way *edge, w *pathWaiter, d time.Duration) (*edge, error) {

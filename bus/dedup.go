@@ -45,7 +45,7 @@ func (s *Stage) takeKey(ctx context.Context, e *Envelope) error {
 		if ctx == nil {
 			return s.refuse(full, nil)
 		}
-		if !s.bus.isInside(ctx) {
+		if limit = insideLimit(ctx, limit); !s.bus.isInside(ctx) {
 			limit = 0
 		}
 		if why, cause := s.awaitOther(ctx, e, other, limit, full); why != reason.None {

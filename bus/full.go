@@ -181,6 +181,8 @@ func (s *Stage) waitInLine(ctx context.Context, w *waiter) error {
 
 	if !w.inside || faults.On(faults.InsideWaits) {
 		limit = 0
+	} else {
+		limit = insideLimit(ctx, limit)
 	}
 	timeout := w.after(s.waitAtMost(&w.env, limit))
 	why, cause := s.await(ctx, w, timeout)

@@ -48,7 +48,8 @@ func (s *Stage) TryPublish(e *Envelope) error {
 
 // PublishBatch publishes es in order and returns how many were accepted. It is
 // not atomic: each envelope has its own verdict in verdicts, which may be nil
-// or must be as long as es. err is the first refusal.
+// or must be as long as es. err is the first refusal. From inside a handler none waits
+// any more once one was refused for want of room.
 func (s *Stage) PublishBatch(ctx context.Context, es []Envelope, verdicts []error) (accepted int, err error) {
 	if verdicts != nil && len(verdicts) != len(es) {
 		return 0, fault(s.where(), "len(verdicts)", len(verdicts), "must be 0 or the number of envelopes")
@@ -60,9 +61,12 @@ func (s *Stage) PublishBatch(ctx context.Context, es []Envelope, verdicts []erro
 		}
 		if verdict == nil {
 			accepted++
-		} else if err == nil {
+			continue
+		}
+		if err == nil {
 			err = verdict
 		}
+		ctx = s.bus.afterRefusal(ctx, verdict) //nolint:fatcontext // once
 	}
 	return accepted, err
 }
