@@ -68,8 +68,8 @@ type Bus struct {
 	crews         [crews]crew
 	watchers      atomic.Pointer[[]*func(StateInfo)]
 
-	joining sync.Mutex // one Subscribe at a time, so that no ring comes about; before mu and Stage.mu
-	tuning  sync.Mutex // serialises Tune; held around the user's func
+	joining changeLock // one Subscribe at a time, so that no ring comes about; before mu and Stage.mu
+	tuning  changeLock // serialises Tune; held around the user's func
 	shape   sync.Mutex // in sharded mode: of what the parts of a stage have in common, see together; before mu
 	live    atomic.Pointer[liveConfig]
 

@@ -3,6 +3,7 @@ package bus_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -429,5 +430,50 @@ func TestShutdownEndsThoughTheStateHookDoesNot(t *testing.T) {
 			require.Equal(t, time.Minute, r.Took)
 			require.Equal(t, time.Minute+time.Second, took)
 		})
+	}
+}
+
+// A change may come upon work that becomes a dead letter; the hook may make a change in turn.
+func TestADeadLetterHookMayChangeWhatIsBeingChanged(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		for _, way := range []string{"room", "concurrency", "subscriber"} {
+			t.Run(fmt.Sprint(way, shards), func(t *testing.T) {
+				var change func() error
+				told := make(chan error, 2)
+				hooks := bus.Hooks{DeadLetter: func(bus.LetterInfo) { told <- change() }}
+				bustest.Run(t, bus.Config{Shards: shards, Hooks: hooks}, func(t *testing.T, b *bus.Bus) {
+					gate := bustest.NewGate()
+					defer gate.Open()
+					topic, c := topicOf(t, b, bus.StageConfig{}), bus.StageConfig{Batch: 2, Capacity: 2, Concurrency: 1}
+					s := subscribe(t, topic, "s", c, bus.LagWait, gate.Handler(nil))
+					bustest.Start(t, b)
+					change = func() error { return s.Tune(func(c *bus.StageConfig) { c.Capacity, c.EgressCap = 3, 7 }) }
+					if way == "room" { // a publisher waits at a stage that has lost its handler since
+						for range 2 {
+							_, err := s.PublishAfter(t.Context(), time.Hour, &bus.Envelope{})
+							require.NoError(t, err)
+						}
+						go func() { _ = s.Publish(t.Context(), &bus.Envelope{}) }()
+						synctest.Wait()
+						require.NoError(t, s.RemoveHandler())
+					} else { // the first of a claim is handled, and not settled yet
+						s.Suspend(bus.Hold{})
+						require.NoError(t, s.TryPublish(&bus.Envelope{Slip: bus.Via("nowhere")}))
+						require.NoError(t, s.TryPublish(&bus.Envelope{}))
+						s.Resume("")
+						gate.Pass(1)
+						synctest.Wait()
+					}
+					if way == "subscriber" {
+						require.NoError(t, topic.Unsubscribe("s"))
+						change = func() error { return topic.SubscribeStage(bustest.Stage(t, b, "other", c, acknowledge), bus.LagWait) }
+						subscribe(t, topic, "s", c, bus.LagWait, acknowledge)
+					} else {
+						require.NoError(t, change())
+					}
+					require.NoError(t, <-told)
+				})
+			})
+		}
 	}
 }

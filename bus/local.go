@@ -232,7 +232,7 @@ func (s *Stage) stand(patience time.Duration) *executor {
 		p.mu.Lock()
 		jobs := p.stopLocked()
 		p.unlockAndStart()
-		p.runJobs(jobs)
+		p.runJobsApart(jobs)
 	}
 	for since := s.bus.clock.Now(); ; <-clock.NewTimer(standLook).C {
 		if busy := s.anyAtWork(); busy == nil || time.Duration(s.bus.clock.Now()-since) >= patience {

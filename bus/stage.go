@@ -328,7 +328,10 @@ func (s *Stage) setHandler(h Handler, replace bool) (then func(), err error) {
 	if old != nil {
 		jobs = s.stopLocked() // claims were made for the old one
 	}
-	return func() { s.goOn(jobs) }, nil
+	return func() {
+		s.goOn(nil)
+		s.runJobsApart(jobs)
+	}, nil
 }
 
 // goOn lets the stage look for work after a change of what it may start, and settles

@@ -3,10 +3,40 @@ package bus
 import (
 	"reflect"
 	"strings"
+	"sync"
+	"sync/atomic"
 
 	faults "github.com/sedabus/seda/internal/fault"
 	"github.com/sedabus/seda/reason"
 )
+
+// changeLock serialises changes, which a hook may make as well: so its holder must not wait for one.
+type changeLock struct {
+	mu   sync.Mutex
+	held atomic.Bool
+}
+
+// Lock begins a change.
+func (l *changeLock) Lock() {
+	l.mu.Lock()
+	l.held.Store(true)
+}
+
+// Unlock ends it.
+func (l *changeLock) Unlock() {
+	l.held.Store(false)
+	l.mu.Unlock()
+}
+
+// changing says whether somebody, perhaps the caller, holds one of them.
+func (b *Bus) changing() bool { return b.tuning.held.Load() || b.joining.held.Load() }
+
+// runJobsApart is runJobs for who holds one.
+func (s *Stage) runJobsApart(jobs []job) {
+	if len(jobs) > 0 {
+		go s.runJobs(jobs) // ends when they are settled
+	}
+}
 
 // Tune changes live settings: change gets a copy of those in force and writes
 // to it. All of it takes effect before Tune returns, or nothing does: values
@@ -93,7 +123,7 @@ func (s *Stage) apply(old, next *StageConfig) {
 		s.feedWaitersLocked()
 	}
 	s.startManyLocked()
-	s.runJobs(jobs)
+	s.runJobsApart(jobs)
 }
 
 // changeCapacityLocked adds grow places, or takes some away below 0.

@@ -145,7 +145,10 @@ func (s *Stage) settleOdd() {
 	if jammed {
 		s.unjam()
 	}
-	if orphaned {
+	switch {
+	case orphaned && s.bus.changing():
+		go s.letterQueued() // ends when the hooks know of them
+	case orphaned:
 		s.letterQueued()
 	}
 }
