@@ -525,3 +525,20 @@ func TestCopiesShareNoRoomForHeaders(t *testing.T) {
 		require.Equal(t, 1, ends.count(bus.Completed))
 	})
 }
+
+func TestDropOldestEvictsNothingThatWasCopied(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+			topic := topicOf(t, b, bus.StageConfig{Capacity: 4, Full: bus.DropOldest})
+			subscribe(t, topic, "slow", bus.StageConfig{Capacity: 2}, bus.LagWait, acknowledge).Suspend(bus.Hold{For: time.Hour})
+			bustest.Start(t, b)
+			var err error
+			for range 10 {
+				err = topic.TryPublish(&bus.Envelope{})
+				time.Sleep(time.Second)
+			}
+			require.ErrorIs(t, err, bus.ErrFull)
+			require.Zero(t, caseStats(topic).Dropped[reason.Evicted])
+		})
+	}
+}

@@ -203,7 +203,7 @@ type Lag uint8
 
 // Lag policies.
 const (
-	LagWait   Lag = iota // the pub/sub stage holds its publishers back
+	LagWait   Lag = iota // the pub/sub stage holds its publishers back; with DropOldest it refuses them
 	LagDrop              // copies that do not fit are dropped and counted
 	LagDetach            // as LagDrop, and the subscriber is unsubscribed and counted
 )
