@@ -260,7 +260,9 @@ func (e *Envelope) Clone() Envelope {
 
 // Cloner is implemented by payloads that must not be shared between the
 // subscribers of a pub/sub stage: each gets what ClonePayload returns. It is
-// called once a subscriber, and may run concurrently with handlers.
+// called once a subscriber, and may run concurrently with handlers. A panic or a
+// runtime.Goexit in it is contained and told to Hooks.Panic; that subscriber then gets the
+// payload itself, shared.
 type Cloner interface {
 	ClonePayload() any
 }
