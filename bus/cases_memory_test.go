@@ -15,6 +15,7 @@ import (
 
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/internal/invariant"
 	"github.com/sedabus/seda/reason"
 	"github.com/sedabus/seda/retry"
 )
@@ -280,7 +281,11 @@ func TestB058_DelayedWorkCountsInTheCapacity(t *testing.T) {
 
 // Each callback is a closure of its own. Had the bus kept two bytes for each, it would show.
 func TestB011_AMillionCallbacksLeaveNothingBehind(t *testing.T) {
-	const n, allowed = 1_000_000, 1 << 20
+	const allowed = 1 << 20
+	n := 1_000_000
+	if invariant.Enabled {
+		n /= 50 // with the race detector all would take half a minute
+	}
 	for _, shards := range []int{0, 4} {
 		b := newBus(t, bus.Config{Shards: shards})
 		s := addStage(t, b, "s", bus.StageConfig{}, ack)
@@ -296,7 +301,7 @@ func TestB011_AMillionCallbacksLeaveNothingBehind(t *testing.T) {
 		}
 		called.Wait()
 		require.Less(t, heapNow()-before, int64(allowed), "%d shards", shards)
-		require.EqualValues(t, int64(n)*(n-1)/2, sum.Load())
+		require.EqualValues(t, int64(n)*int64(n-1)/2, sum.Load())
 		require.Zero(t, finish(t, b).Stats.CallbacksPending)
 	}
 }
