@@ -17,8 +17,11 @@ import (
 func BenchmarkPublish(b *testing.B) {
 	b.Run("plain", func(b *testing.B) { benchPublish(b, bus.Config{}) })
 	b.Run("shedder", func(b *testing.B) { benchPublish(b, bus.Config{NewShedder: shedder.Default}) })
-	b.Run("full", func(b *testing.B) { benchRefused(b, bus.Config{}) })
-	b.Run("shed", func(b *testing.B) { benchRefused(b, bus.Config{NewShedder: shedder.Default}) })
+	b.Run("full", func(b *testing.B) { benchRefused(b, bus.Config{}, false) })
+	b.Run("full-handle", func(b *testing.B) { benchRefused(b, bus.Config{}, true) })
+	b.Run("full-sharded", func(b *testing.B) { benchRefused(b, bus.Config{Shards: bus.AutoShards}, false) })
+	b.Run("full-sharded-handle", func(b *testing.B) { benchRefused(b, bus.Config{Shards: bus.AutoShards}, true) })
+	b.Run("shed", func(b *testing.B) { benchRefused(b, bus.Config{NewShedder: shedder.Default}, false) })
 }
 
 func benchPublish(b *testing.B, c bus.Config) {
@@ -36,7 +39,7 @@ func benchPublish(b *testing.B, c bus.Config) {
 	end()
 }
 
-func benchRefused(b *testing.B, c bus.Config) {
+func benchRefused(b *testing.B, c bus.Config, handle bool) {
 	b.Helper()
 	open := make(chan struct{})
 	var held atomic.Bool
@@ -55,12 +58,18 @@ func benchRefused(b *testing.B, c bus.Config) {
 		}
 	}
 	held.Store(true)
-	for s.TryPublish(e) == nil {
+	try := s.TryPublish
+	if handle {
+		p := s.Producer()
+		defer p.Close()
+		try = p.TryPublish
+	}
+	for try(e) == nil {
 	}
 	b.ReportAllocs()
 	accepted := 0
 	for b.Loop() {
-		if s.TryPublish(e) == nil {
+		if try(e) == nil {
 			accepted++
 		}
 	}
