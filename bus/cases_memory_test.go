@@ -15,7 +15,6 @@ import (
 
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/bustest"
-	"github.com/sedabus/seda/internal/invariant"
 	"github.com/sedabus/seda/reason"
 	"github.com/sedabus/seda/retry"
 )
@@ -283,7 +282,7 @@ func TestB058_DelayedWorkCountsInTheCapacity(t *testing.T) {
 func TestB011_AMillionCallbacksLeaveNothingBehind(t *testing.T) {
 	const allowed = 1 << 20
 	n := 1_000_000
-	if invariant.Enabled {
+	if underRace {
 		n /= 50 // with the race detector all would take half a minute
 	}
 	for _, shards := range []int{0, 4} {
