@@ -423,6 +423,16 @@ func (p secondToClone) ClonePayload() any {
 	return p
 }
 
+// shutdownWithLeftovers gives b a minute to drain, and expects that something is left.
+func shutdownWithLeftovers(t *testing.T, b *bus.Bus) bus.Report {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	r, err := b.Shutdown(ctx)
+	require.ErrorIs(t, err, bus.ErrNotDrained)
+	return r
+}
+
 func TestShutdownWaitsForCopiesBesideWhatIsLate(t *testing.T) {
 	for _, shards := range []int{0, 2} {
 		bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
@@ -433,10 +443,7 @@ func TestShutdownWaitsForCopiesBesideWhatIsLate(t *testing.T) {
 			require.NoError(t, err)
 			require.NoError(t, topic.TryPublish(&bus.Envelope{Payload: secondToClone{}}))
 			synctest.Wait()
-			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-			defer cancel()
-			r, err := b.Shutdown(ctx)
-			require.ErrorIs(t, err, bus.ErrNotDrained)
+			r := shutdownWithLeftovers(t, b)
 			require.EqualValues(t, 1, r.Stats.Completed)
 			require.Equal(t, time.Second, r.Took)
 		})
@@ -465,10 +472,7 @@ func TestShutdownWaitsForHopsBesideWhatIsLate(t *testing.T) {
 			_, err := first.PublishAfter(t.Context(), time.Hour, &bus.Envelope{})
 			require.NoError(t, err)
 			require.NoError(t, first.TryPublish(&bus.Envelope{}))
-			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-			defer cancel()
-			r, err := b.Shutdown(ctx)
-			require.ErrorIs(t, err, bus.ErrNotDrained)
+			r := shutdownWithLeftovers(t, b)
 			require.EqualValues(t, 1, r.Stats.Completed)
 			require.Less(t, r.Took, time.Second)
 		})
@@ -502,10 +506,7 @@ func TestShutdownDoesNotWaitForTheFollowersOfALateRetry(t *testing.T) {
 				for _, payload := range []any{time.Second, nil, time.Hour, nil} {
 					require.NoError(t, s.TryPublish(&bus.Envelope{Key: "k", Payload: payload}))
 				}
-				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-				defer cancel()
-				r, err := b.Shutdown(ctx)
-				require.ErrorIs(t, err, bus.ErrNotDrained)
+				r := shutdownWithLeftovers(t, b)
 				require.EqualValues(t, 2, r.Stats.Completed)
 				require.Equal(t, time.Second, r.Took)
 			})
@@ -537,10 +538,7 @@ func TestShutdownWaitsForWhatLeavesATopicBesideWhatIsLate(t *testing.T) {
 				require.NoError(t, topic.TryPublish(&bus.Envelope{Slip: bus.Via(next)}))
 				time.Sleep(100 * time.Millisecond)
 			}
-			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-			defer cancel()
-			r, err := b.Shutdown(ctx)
-			require.ErrorIs(t, err, bus.ErrNotDrained)
+			r := shutdownWithLeftovers(t, b)
 			require.EqualValues(t, 2, r.Stats.Completed)
 			require.Less(t, r.Took, 3*time.Second)
 		})
