@@ -190,7 +190,7 @@ func standStill(stages ...*Stage) error {
 		s, now := busy.stage.whole, b.clock.Now()
 		d, limit := time.Duration(now-began), s.hopTimeout()
 		if d >= limit || b.state() >= stateClosed {
-			return fmt.Errorf("%w: %s: a handler on shard %d has not returned for %v, and its state cannot move before",
+			return fmt.Errorf("%w: %s: a handler on shard %d has not returned, and its state cannot move before; the change has waited %v",
 				ErrConflict, s.where(), busy.stage.home.index, d.Round(time.Millisecond))
 		}
 		pause := min(patience, longStand)
