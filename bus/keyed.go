@@ -452,7 +452,7 @@ func (k *keyed) delay(key string, on bool) {
 	}
 }
 
-// followers is how many wait behind the retries that wait for their time; there is one.
+// followers is how many wait behind the retries that wait for their time. At least one retry must wait.
 func (k *keyed) followers() int {
 	if k.serial {
 		return k.n

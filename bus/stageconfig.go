@@ -176,7 +176,7 @@ type NoHandler uint8
 // No-handler policies.
 const (
 	NoHandlerDeadLetter NoHandler = iota // accepted, then dead-lettered at once
-	NoHandlerReject                      // refused; what is queued waits
+	NoHandlerReject                      // refused, also if published for later; what is queued waits
 	NoHandlerHold                        // accepted and kept until there is one
 )
 

@@ -89,6 +89,7 @@ func (rt *Runtime[T]) stop(w *world[T], patience time.Duration, done, closing <-
 //
 // If a handler does not return until ctx ends, the answer is a [StalledError] with
 // the shard, and everything stays as it was; the other shards hardly stand for it.
+// If ctx ends while no handler runs, the error wraps only the context's cause.
 // An error of OnResize is returned as it is. Called by a handler, Resize returns
 // [ErrInside]; while or after the runtime is closed, [ErrClosed].
 func (rt *Runtime[T]) Resize(ctx context.Context, n int) error {

@@ -150,7 +150,7 @@ type LettersRequest struct {
 	Limit  int    `json:"limit,omitempty"` // 0 is all
 	// For redrive alone: Delay is how long each waits before it is started, Rate
 	// spreads them over time (0 is no bound), and letters that were redriven
-	// MaxRedrives times stay (0 is no bound).
+	// MaxRedrives times stay (0 is no bound; more than 255 counts as 255).
 	Delay       string  `json:"delay,omitempty"`
 	Rate        float64 `json:"per_second,omitempty"`
 	MaxRedrives int     `json:"max_redrives,omitempty"`
