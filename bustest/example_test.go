@@ -26,6 +26,13 @@ func started(c bus.StageConfig, h bus.Handler) (*bus.Bus, *bus.Stage) {
 	return b, s
 }
 
+// imbalance says what is wrong with the account. In a test, Run and RequireBalanced look at that.
+func imbalance(b *bus.Bus) error {
+	var st bus.Stats
+	b.ReadStats(&st)
+	return st.Check()
+}
+
 func ExampleGate() {
 	gate, ends := bustest.NewGate(), make(chan bus.Result, 2)
 	b, s := started(bus.StageConfig{}, gate.Handler(nil))
@@ -38,9 +45,11 @@ func ExampleGate() {
 	fmt.Println("first:", (<-ends).End)
 	_ = b.Close() // the second is still at the gate
 	fmt.Println("second:", (<-ends).End)
+	fmt.Println("imbalance:", imbalance(b))
 	// Output:
 	// first: completed
 	// second: abandoned
+	// imbalance: <nil>
 }
 
 func ExampleRefuse() {
@@ -50,7 +59,9 @@ func ExampleRefuse() {
 	refuse.Shed()
 	fmt.Println("shed:", errors.Is(s.TryPublish(&bus.Envelope{}), bus.ErrShed))
 	_ = b.Close()
+	fmt.Println("imbalance:", imbalance(b))
 	// Output:
 	// shed: false
 	// shed: true
+	// imbalance: <nil>
 }
