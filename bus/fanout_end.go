@@ -231,15 +231,10 @@ func (g *group) recycle() {
 }
 
 // endFailed ends a publish of which copies failed: dead-lettered if one was,
-// else abandoned or dropped.
+// else abandoned if one was, else dropped.
 func (g *group) endFailed(e *Envelope, failed []Result) {
 	s := g.stage
-	worst := failed[0]
-	for _, r := range failed[1:] {
-		if r.End == DeadLettered && worst.End != DeadLettered {
-			worst = r
-		}
-	}
+	worst := slices.MaxFunc(failed, func(a, b Result) int { return cmp.Compare(a.End.weight(), b.End.weight()) })
 	s.mu.Lock()
 	s.endLocked(e, worst.End, worst.Reason)
 	s.mu.Unlock()
@@ -249,6 +244,9 @@ func (g *group) endFailed(e *Envelope, failed []Result) {
 	s.bus.finish(e, Result{End: worst.End, Reason: worst.Reason, Stage: s.name, Err: worst.Err, Copies: g.copyEnds(failed)})
 	s.bus.told()
 }
+
+// weight says which of the ends of its copies becomes that of a publish.
+func (e End) weight() int { return slices.Index([]End{Completed, Dropped, Abandoned, DeadLettered}, e) }
 
 // copyEnds lists the ends of all copies in the order of the subscriptions; of
 // those that completed nothing but the stage is known.

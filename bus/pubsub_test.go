@@ -542,3 +542,25 @@ func TestDropOldestEvictsNothingThatWasCopied(t *testing.T) {
 		})
 	}
 }
+
+// Who publishes again what was abandoned, as after a restart, must not take it for dropped on purpose.
+func TestAPublishEndsAsItsWorstCopyWhicheverEndsFirst(t *testing.T) {
+	for _, c := range []struct {
+		first error
+		want  bus.End
+	}{{bus.Discard(""), bus.Abandoned}, {errFails, bus.DeadLettered}} {
+		bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+			topic := bustest.Stage(t, b, "topic", bus.StageConfig{Delivery: bus.PubSub}, nil)
+			_, err := topic.Subscribe("first", bus.StageConfig{}, bus.LagWait, func(context.Context, *bus.Envelope) error { return c.first })
+			require.NoError(t, err)
+			_, err = topic.Subscribe("stuck", bus.StageConfig{}, bus.LagWait, bustest.NewGate().Handler(nil))
+			require.NoError(t, err)
+			bustest.Start(t, b)
+			ends := make(chan bus.End, 1)
+			require.NoError(t, topic.TryPublish(&bus.Envelope{OnDone: func(r bus.Result) { ends <- r.End }}))
+			synctest.Wait()
+			require.ErrorIs(t, b.Close(), bus.ErrNotDrained)
+			require.Equal(t, c.want, <-ends)
+		})
+	}
+}

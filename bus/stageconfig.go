@@ -198,7 +198,7 @@ type Class struct {
 
 // Lag is what a subscriber's fullness does. A publish of which a copy was
 // dropped ends Dropped with the reason lag when its other copies have ended, or
-// DeadLettered if one of those was, and does not travel on.
+// DeadLettered or Abandoned if one of those was, and does not travel on.
 type Lag uint8
 
 // Lag policies.
