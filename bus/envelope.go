@@ -239,6 +239,14 @@ func (e *Envelope) takeKey() {
 	}
 }
 
+// nextKey is the key that e has from the next hop on.
+func (e *Envelope) nextKey() string {
+	if e.rekeyed() {
+		return e.Meta.newKey
+	}
+	return e.Key
+}
+
 // rekeyed says whether e gets another key at the next hop.
 func (e *Envelope) rekeyed() bool { return e.Meta != nil && e.Meta.hash != 0 }
 

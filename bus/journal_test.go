@@ -40,7 +40,9 @@ func (l *logbook) Append(entries []bus.Entry) error {
 		text := fmt.Sprint(e.Op, " ", e.Stage, " ", e.Envelope.Payload)
 		switch e.Op {
 		case bus.OpAdvance:
-			text += " to " + e.Next
+			if text += " to " + e.Next; e.NextKey != "" {
+				text += " as " + e.NextKey
+			}
 		case bus.OpSettle:
 			text += " " + e.End.String()
 		case bus.OpDelay:
@@ -527,4 +529,45 @@ func TestJournalHasADeadLetterBeforeItsRedrive(t *testing.T) {
 		}
 		require.Equal(t, []string{"accept s 1", "dead-letter s 1 attempts", "accept s 1"}, l.said())
 	})
+}
+
+func TestJournalIsToldTheKeyAtTheNextStage(t *testing.T) {
+	for _, shards := range []int{0, 4} {
+		l := &logbook{}
+		bustest.Run(t, bus.Config{Journal: l, Shards: shards}, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "s", bus.StageConfig{}, func(_ context.Context, e *bus.Envelope) error {
+				if key, ok := e.Payload.(string); ok {
+					e.Rekey(key)
+				}
+				return nil
+			})
+			bustest.Stage(t, b, "next", bus.StageConfig{}, acknowledge)
+			bustest.Start(t, b)
+			for payload, want := range map[any]string{"new": "advance s new to next as new", "": "advance s  to next", 1: "advance s 1 to next as old"} {
+				_, err := s.Call(t.Context(), &bus.Envelope{Payload: payload, Key: "old", Slip: bus.Via("next")})
+				require.NoError(t, err)
+				require.Contains(t, l.said(), want)
+			}
+		})
+	}
+}
+
+func TestJournalIsToldOfTheDeadLetterOfACopy(t *testing.T) {
+	for _, shards := range []int{0, 4} {
+		l := &logbook{}
+		bustest.Run(t, bus.Config{Journal: l, Shards: shards}, func(t *testing.T, b *bus.Bus) {
+			topic := bustest.Stage(t, b, "topic", bus.StageConfig{Delivery: bus.PubSub}, nil)
+			for name, h := range map[string]bus.Handler{"well": acknowledge, "ill": func(context.Context, *bus.Envelope) error { return errFails }} {
+				_, err := topic.Subscribe(name, bus.StageConfig{}, bus.LagWait, h)
+				require.NoError(t, err)
+			}
+			bustest.Start(t, b)
+			_, err := topic.Call(t.Context(), &bus.Envelope{Payload: "x"})
+			require.NoError(t, err)
+			require.Equal(t, []string{
+				"accept topic x", "accept topic.ill x", "dead-letter topic.ill x attempts", "settle topic x dead-lettered attempts",
+			}, l.said())
+			require.Equal(t, []int{1, 2, 1}, l.batches, "after a crash between the two the copy would come again")
+		})
+	}
 }

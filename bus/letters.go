@@ -51,8 +51,8 @@ func (s *Stage) toLetter(e *Envelope, c letterCause) {
 	if to != "" && s.sendLetter(to, &l) {
 		sent = to
 	}
-	if b.cfg.Journal != nil && e.flags&flagCopy == 0 { // before it can be redriven
-		s.record([]Entry{{Op: OpDeadLetter, Stage: c.stage, Envelope: e, Reason: c.why}})
+	if b.cfg.Journal != nil { // before it can be redriven
+		s.journalLetter(e, c)
 	}
 	if sent == "" && !faults.On(faults.LetterLost) {
 		b.letters.add(l)

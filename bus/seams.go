@@ -10,10 +10,14 @@ import (
 
 // Journal records accepted work and its ends, for delivery after a crash. It
 // is called in batches at the boundaries of chunks, without a lock, and
-// concurrently.
+// concurrently. The calls for one envelope come one after the other, but for its end as
+// Abandoned, which waits for no call that is under way.
+//
+// A publish to a pub/sub stage is recorded as one envelope. Of its copies only those that
+// become dead letters are: OpAccept and OpDeadLetter in one call, before the end of the publish.
 type Journal interface {
 	// Append records entries in order. An error refuses the publish that asked
-	// for it (OpAccept), and is counted and logged for the other ops.
+	// for it (OpAccept), and is counted and logged for everything else.
 	Append(entries []Entry) error
 }
 
@@ -41,6 +45,7 @@ type Entry struct {
 	Op       Op
 	Stage    string
 	Next     string
+	NextKey  string // of OpAdvance: the key that it has at Next, see [Envelope.Rekey]
 	Envelope *Envelope
 	End      End
 	Reason   reason.Reason
@@ -190,7 +195,7 @@ func (s *Stage) journalAcks(c *chunk, a, b int) {
 		case e.Slip.route == nil:
 			entries = append(entries, Entry{Op: OpSettle, Stage: s.name, Envelope: e, End: Completed})
 		default:
-			entries = append(entries, Entry{Op: OpAdvance, Stage: s.name, Next: e.Slip.next(), Envelope: e})
+			entries = append(entries, Entry{Op: OpAdvance, Stage: s.name, Next: e.Slip.next(), NextKey: e.nextKey(), Envelope: e})
 		}
 	}
 	s.record(entries)
@@ -209,6 +214,15 @@ func (s *Stage) journalEnd(e *Envelope, end End, why reason.Reason) {
 	if e.flags&flagCopy == 0 {
 		s.record([]Entry{{Op: OpSettle, Stage: s.name, Envelope: e, End: end, Reason: why}})
 	}
+}
+
+// journalLetter records that e has become a dead letter. The journal has not heard of a copy before.
+func (s *Stage) journalLetter(e *Envelope, c letterCause) {
+	entries := []Entry{{Op: OpAccept, Stage: c.stage, Envelope: e}, {Op: OpDeadLetter, Stage: c.stage, Envelope: e, Reason: c.why}}
+	if e.flags&flagCopy == 0 {
+		entries = entries[1:]
+	}
+	s.record(entries)
 }
 
 // journalDelayLocked records that e is to wait d for a retry, and returns what is left of that. It
