@@ -47,7 +47,7 @@ var groupPool = sync.Pool{New: func() any { //nolint:gochecknoglobals // groups 
 // at a subscriber of fast handlers. 0 says that the topic will be told when
 // there is room.
 func (s *Stage) topicRoomLocked(n int) int {
-	if cmp.Or(s.whole, s).mu.topic.waiting.Load() >= mostEndings {
+	if s.mu.topic.overdrawn || cmp.Or(s.whole, s).mu.topic.waiting.Load() >= mostEndings {
 		s.mu.topic.held = true
 		return 0
 	}
@@ -409,17 +409,23 @@ func (s *Stage) recountLaggingLocked() {
 		}
 		t.behind[to] = a
 	}
+	back := lagging > max(0, t.lagging)
 	s.setLaggingLocked(lagging)
+	t.overdrawn = t.overdrawn || (back && s.free.Load() < 0) // or each return would park a queue more
 }
 
 // setLaggingLocked lets that many parked copies hold places of the topic.
 func (s *Stage) setLaggingLocked(n int) {
-	more := max(0, n) - max(0, s.mu.topic.lagging)
-	s.mu.topic.lagging = n
+	t := s.mu.topic
+	more := max(0, n) - max(0, t.lagging)
+	t.lagging = n
 	if more > 0 {
 		s.free.Add(-int64(more))
-	} else {
-		s.releaseAsideLocked(-more)
+		return
+	}
+	s.releaseAsideLocked(-more)
+	if t.overdrawn && (n <= 0 || s.free.Load() >= 0) {
+		t.overdrawn, t.held = false, false
 	}
 }
 

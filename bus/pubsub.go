@@ -19,15 +19,16 @@ import (
 // which a subscriber with LagWait has no room wait parked at it and hold places
 // of the topic, so that its publishers are held back in the end.
 type topic struct {
-	endings []ending                        // the first is being ended, see endInTurn; guarded by Stage.mu
-	waiting atomic.Int32                    // their number
-	made    map[*Stage]bool                 // stages made by Subscribe; guarded by Bus.joining
-	subs    atomic.Pointer[[]*subscription] // replaced, never changed
-	last    atomic.Pointer[[]*subscription] // the latest subs that were not empty
-	held    bool                            // waits for a subscriber to make room; guarded by Stage.mu
-	lagging int                             // parked copies that hold places; guarded by Stage.mu
-	behind  map[*Stage]arrears              // all parked copies, by subscriber (no part); guarded by Stage.mu
-	out     int                             // publishes whose copies have not all ended; guarded by Stage.mu
+	endings   []ending                        // the first is being ended, see endInTurn; guarded by Stage.mu
+	waiting   atomic.Int32                    // their number
+	made      map[*Stage]bool                 // stages made by Subscribe; guarded by Bus.joining
+	subs      atomic.Pointer[[]*subscription] // replaced, never changed
+	last      atomic.Pointer[[]*subscription] // the latest subs that were not empty
+	held      bool                            // waits for a subscriber to make room; guarded by Stage.mu
+	overdrawn bool                            // a subscriber has come back with more parked copies than there was room for; guarded by Stage.mu
+	lagging   int                             // parked copies that hold places; guarded by Stage.mu
+	behind    map[*Stage]arrears              // all parked copies, by subscriber (no part); guarded by Stage.mu
+	out       int                             // publishes whose copies have not all ended; guarded by Stage.mu
 }
 
 // arrears are the copies that are parked at one subscriber.
@@ -73,7 +74,9 @@ func (t *topic) setSubs(subs []*subscription) {
 //
 // A name whose subscriber was unsubscribed or detached can be subscribed again:
 // its stage is taken up with what it has still queued, its account goes on, and
-// h and lag replace the earlier ones. c must equal the settings in force there.
+// h and lag replace the earlier ones. c must equal the settings in force there. With
+// LagWait the copies that are still parked for it hold places of s again: if there are
+// too few, s copies nothing until it is within its capacity.
 // A name that is subscribed, a stage of that name from elsewhere, other settings,
 // and a DeadLetterTo that leads back to s are ErrConflict, and change nothing.
 func (s *Stage) Subscribe(name string, c StageConfig, lag Lag, h Handler, mw ...Middleware) (*Stage, error) {
