@@ -136,8 +136,8 @@ func (b *Batch) enterMany(ctx context.Context) error {
 	return nil
 }
 
-// ended says whether ctx is over.
-func ended(ctx context.Context) bool { return ctx.Err() != nil }
+// ended says whether ctx is over; nil never is.
+func ended(ctx context.Context) bool { return ctx != nil && ctx.Err() != nil }
 
 // prepare sets what the bus owns in the envelopes, before the stage's lock is
 // taken. It is false if one of them needs a look of its own.

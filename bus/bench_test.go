@@ -17,11 +17,15 @@ import (
 func BenchmarkPublish(b *testing.B) {
 	b.Run("plain", func(b *testing.B) { benchPublish(b, bus.Config{}) })
 	b.Run("shedder", func(b *testing.B) { benchPublish(b, bus.Config{NewShedder: shedder.Default}) })
-	b.Run("full", func(b *testing.B) { benchRefused(b, bus.Config{}, false) })
-	b.Run("full-handle", func(b *testing.B) { benchRefused(b, bus.Config{}, true) })
-	b.Run("full-sharded", func(b *testing.B) { benchRefused(b, bus.Config{Shards: bus.AutoShards}, false) })
-	b.Run("full-sharded-handle", func(b *testing.B) { benchRefused(b, bus.Config{Shards: bus.AutoShards}, true) })
-	b.Run("shed", func(b *testing.B) { benchRefused(b, bus.Config{NewShedder: shedder.Default}, false) })
+	for name, newShedder := range map[string]func(string) *shedder.Shedder{"full": nil, "shed": shedder.Default} {
+		plain, sharded := bus.Config{NewShedder: newShedder}, bus.Config{NewShedder: newShedder, Shards: bus.AutoShards}
+		b.Run(name, func(b *testing.B) { benchRefused(b, plain, false) })
+		b.Run(name+"-handle", func(b *testing.B) { benchRefused(b, plain, true) })
+		b.Run(name+"-sharded", func(b *testing.B) { benchRefused(b, sharded, false) })
+		b.Run(name+"-sharded-handle", func(b *testing.B) { benchRefused(b, sharded, true) })
+	}
+	b.Run("shed-moving", func(b *testing.B) { benchShedMoving(b, time.Time{}) })
+	b.Run("shed-moving-deadline", func(b *testing.B) { benchShedMoving(b, time.Now().Add(time.Hour)) })
 }
 
 func benchPublish(b *testing.B, c bus.Config) {
@@ -75,6 +79,23 @@ func benchRefused(b *testing.B, c bus.Config, handle bool) {
 	}
 	b.ReportMetric(float64(accepted)/float64(b.N), "accepted/op")
 	close(open)
+	end()
+}
+
+// benchShedMoving floods a stage whose handler ends a call each 200 µs.
+func benchShedMoving(b *testing.B, deadline time.Time) {
+	b.Helper()
+	s, end := benchStage(b, bus.Config{NewShedder: shedder.Default}, func(context.Context, *bus.Envelope) error {
+		for began := time.Now(); time.Since(began) < 200*time.Microsecond; {
+		}
+		return nil
+	})
+	e := &bus.Envelope{}
+	e.SetDeadline(deadline)
+	b.ReportAllocs()
+	for b.Loop() {
+		_ = s.TryPublish(e)
+	}
 	end()
 }
 

@@ -76,6 +76,9 @@ const (
 // publish publishes what may need more than a place. A nil ctx never waits.
 func (l *lane) publish(ctx context.Context, e *Envelope) error {
 	s := l.stage
+	if err := s.shedAgain(ctx, e, nil); err != nil {
+		return err
+	}
 	if (ctx != nil && ctx.Err() != nil) || !l.cleared(e) {
 		return s.publishSlow(ctx, e, &l.par)
 	}

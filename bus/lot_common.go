@@ -11,7 +11,8 @@ import (
 //
 // hot: 0 allocs, no time while a lot lasts and handlers are fast
 func (s *Stage) publishCleared(ctx context.Context, e *Envelope, g gates) (done bool, err error) {
-	if s.bus.cloggedFor(e) {
+	asks := g&gateShed != 0 && (s.shed != nil || e.Slip.route != nil || s.mu.topic != nil)
+	if s.bus.cloggedFor(e) || (asks && !s.usesLots()) {
 		return false, nil
 	}
 	now := s.stampHere()
@@ -24,21 +25,19 @@ func (s *Stage) publishCleared(ctx context.Context, e *Envelope, g gates) (done 
 		v.deadline -= moved
 		e = &v
 	}
-	if g&gateShed == 0 || (s.shed == nil && e.Slip.route == nil && s.mu.topic == nil) {
+	if !asks {
 		return true, s.enter(ctx, e, nil)
 	}
 	return s.enterByLot(e, left, now), nil
 }
 
+// usesLots says whether s has common lots. Slow and idle stages use none: publishes come too
+// seldom to use a lot up.
+func (s *Stage) usesLots() bool { return s.shed != nil && !s.slow.Load() && !s.idle.Load() }
+
 // enterByLot enters e as one of a lot. All who publish without a Producer share those of
 // the stage, since they take its lock anyhow.
-//
-// Slow and idle stages use none: publishes come too seldom to use a lot up, and what a
-// question takes is not noticed there.
 func (s *Stage) enterByLot(e *Envelope, left time.Duration, now int64) bool {
-	if s.shed == nil || s.slow.Load() || s.idle.Load() {
-		return false
-	}
 	s.mu.LockAmong(&s.entering)
 	a := s.lotLocked(e, now)
 	entered := a != nil && left >= soon+a.way && a.take(e)

@@ -253,7 +253,10 @@ func (s *Stage) publishSlow(ctx context.Context, e *Envelope, par *parent) error
 	if g&gateSharded != 0 {
 		return s.publishPart(ctx, e, par)
 	}
-	if g&^gateShed == 0 && par == nil && (ctx == nil || ctx.Err() == nil) {
+	if err := s.shedAgain(ctx, e, par); err != nil {
+		return err
+	}
+	if g&^gateShed == 0 && par == nil && !ended(ctx) {
 		if done, err := s.publishCleared(ctx, e, g); done {
 			return err
 		}

@@ -21,7 +21,8 @@ type door struct {
 
 	_ [64]byte // publishers of lots read this one only
 
-	strict atomic.Bool // each is asked about: no lots
+	strict   atomic.Bool // each is asked about: no lots
+	standing standing
 
 	_ [64]byte
 }
@@ -39,6 +40,8 @@ type asking struct {
 	late    bool            // a stage before waits for the loop of its shard, which no forecast knows
 	clear   bool            // no hops are parked where it goes after the stage that is asked
 	pushOut int             // take the place of the newest below this class; -1 is no
+	noted   bool            // changes of the first stage's load are, since before it was asked; see standing
+	waiting int             // at the stage that was asked last, or notAlike
 	instead shedder.Verdict // with pushOut: the refusal if that fails
 }
 
@@ -64,6 +67,7 @@ func (s *Stage) ask(e *Envelope, par *parent) (*asking, error) {
 	}
 	a, _ := s.bus.askings.Get().(*asking)
 	a.begin(s)
+	a.noted = s.shed != nil && s.door.standing.state.Load() != standsNot
 	if par != nil && par.later != nil {
 		a.transit, a.later = max(0, time.Duration(par.later.when)-a.now), true
 	}
@@ -79,6 +83,9 @@ func (s *Stage) ask(e *Envelope, par *parent) (*asking, error) {
 		if v, at := a.visit(st, e, slip.Len() > 0); at != nil {
 			answered = true
 			err := s.refuseShed(&v, at)
+			if at == s && !a.later {
+				s.letStand(a, e, err)
+			}
 			a.settle(s.bus, false)
 			return nil, err
 		}
@@ -202,6 +209,9 @@ func (s *Stage) describeLoad(a *asking, e *Envelope, own int32, r *shedder.Reque
 	s.mu.Lock()
 	behind := s.behindStuckLocked(e.Key, int64(a.now))
 	*r = shedder.Request{Now: a.now, Transit: a.transit, Later: a.later, Key: e.Key, Load: s.loadLocked()}
+	if a.waiting = notAlike; a.noted && !a.later {
+		a.waiting = s.waitingForAnyLocked(&r.Load)
+	}
 	if m.classes != nil {
 		m.classes.describe(s, r, e)
 	}
@@ -211,6 +221,9 @@ func (s *Stage) describeLoad(a *asking, e *Envelope, own int32, r *shedder.Reque
 	free := 0
 	if !a.later && r.Waiting > 0 {
 		free = s.freeForLocked(e.Key, &r.Load)
+	}
+	if free > 0 {
+		a.waiting = notAlike // it is refused for those at the door with it
 	}
 	before, late := a.before+m.delayed, a.late
 	a.leaveLocked(s, &r.Load)
@@ -379,7 +392,7 @@ func (s *Stage) doomed(e *Envelope, now int64) bool {
 
 // refuseShed counts and returns a refusal of the shedder of at, a stage on the
 // itinerary.
-func (s *Stage) refuseShed(v *shedder.Verdict, at *Stage) error {
+func (s *Stage) refuseShed(v *shedder.Verdict, at *Stage) *RejectedError {
 	why := shedReason(v)
 	s.refused[why].Add(1)
 	// One shared error for each stage that refuses: those of two stages that

@@ -68,6 +68,7 @@ func (s *Stage) calmLocked() bool {
 // executor that the caller has to run.
 func (s *Stage) unlockAndStartAfter(permit permitSet, inline bool) (then *executor) {
 	if s.shed != nil {
+		s.door.standing.end()
 		s.boundHopsLocked()
 	}
 	var room [4]grant

@@ -57,6 +57,25 @@ func (f *flood) refuses(r *Request, v *Verdict) bool {
 	return true
 }
 
+// Floods says whether refusals come so often at now that the latest speaks for those that follow:
+// four or more in 0.1 ms, of the default policy without guard rails.
+//
+// hot: 0 allocs, no locks, no clock
+func (s *Shedder) Floods(now time.Duration) bool { return s.flood.on(now) && s.Sheds() }
+
+// RefuseAgain is [Shedder.Decide] for a caller who has been refused in a flood, and knows without
+// looking that so many still wait. It is for a request without class, sender and deadline that has
+// to wait behind these. If it is false, nothing was counted and Decide has to be asked.
+//
+// hot: 0 allocs, no locks, no clock
+func (s *Shedder) RefuseAgain(now time.Duration, waiting int) bool {
+	if !s.Floods(now) || float64(waiting) < math.Float64frombits(s.flood.limit.Load()) {
+		return false
+	}
+	s.flood.refused.Add(1)
+	return true
+}
+
 // floodLocked makes v speak for what comes next, if refusals come that often.
 func (s *Shedder) floodLocked(r *Request, v *Verdict) {
 	m := &s.mu

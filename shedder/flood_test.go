@@ -150,3 +150,22 @@ func TestFloodFromManySides(t *testing.T) {
 	require.Equal(t, uint64(4*each), st.Shed)
 	requireAccount(t, st)
 }
+
+func TestRefuseAgainIsDecideInAFloodAndNothingElse(t *testing.T) {
+	s, r := flooded(t)
+	require.True(t, s.Floods(r.Now+micro))
+	require.True(t, s.RefuseAgain(r.Now+micro, r.Waiting))
+	require.False(t, s.RefuseAgain(r.Now+micro, 1), "a shorter queue")
+	require.False(t, s.RefuseAgain(r.Now+ms, r.Waiting), "later")
+	s.Kill(true)
+	require.False(t, s.RefuseAgain(r.Now+micro, r.Waiting), "killed")
+	st := s.State(r.Now)
+	require.Equal(t, uint64(1001), st.Shed)
+	requireAccount(t, st)
+	require.False(t, newShedder(t, shedder.Config{}).RefuseAgain(0, 1<<30), "nothing was refused before")
+}
+
+func TestAllocs_FloodsAndRefuseAgain(t *testing.T) {
+	s, r := flooded(t)
+	require.Zero(t, testing.AllocsPerRun(100, func() { s.RefuseAgain(r.Now, r.Waiting) }))
+}
