@@ -314,3 +314,21 @@ func TestRemoveHandlerLettersWhatComesFromParking(t *testing.T) {
 		gate.Open()
 	})
 }
+
+func TestATopicUsesARaisedEgressCapAtOnce(t *testing.T) {
+	for _, shards := range []int{0, 1} {
+		bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+			gate := bustest.NewGate()
+			topic := topicOf(t, b, bus.StageConfig{EgressCap: 1})
+			subscribe(t, topic, "a", bus.StageConfig{}, bus.LagWait, ack)
+			bustest.Stage(t, b, "next", bus.StageConfig{Capacity: 1, Concurrency: 1, Blocking: true}, gate.Handler(nil))
+			bustest.Start(t, b)
+			publish(t, topic, bus.Via("next"), nil, 1, 2, 3, 4, 5, 6)
+			require.Equal(t, 1, readStage(topic).Parked)
+			require.NoError(t, topic.Tune(func(c *bus.StageConfig) { c.EgressCap = 10 }))
+			synctest.Wait()
+			require.Equal(t, 3, readStage(topic).Parked)
+			gate.Open()
+		})
+	}
+}

@@ -109,11 +109,8 @@ func (s *Stage) apply(old, next *StageConfig) {
 	jobs := []job(nil)
 	if next.Concurrency != old.Concurrency || next.EgressCap != old.EgressCap {
 		jobs = s.takeBackLocked() // shared anew
-		s.recallRetriesLocked()
-		m.per = 0 // and fairly, until it is measured again
-		if m.keyed != nil {
-			m.keyed.offerAll()
-		}
+		m.per = 0                 // and fairly, until it is measured again
+		s.roomAheadLocked()
 	}
 	s.changeCapacityLocked(grow)
 	if m.desk != nil {
