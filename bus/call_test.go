@@ -246,3 +246,24 @@ func TestTheEndOfACallIsAPlainFailure(t *testing.T) {
 		})
 	}
 }
+
+// Else calls for a stuck next stage would use up the credits of all others.
+func TestACallWaitsAtTheDoorForASlowBranch(t *testing.T) {
+	for _, shards := range []int{0, 1} {
+		bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+			gate := bustest.NewGate()
+			s := bustest.Stage(t, b, "s", credit(8), ack)
+			bustest.Stage(t, b, "stuck", bus.StageConfig{Capacity: 1, Concurrency: 1, Blocking: true}, gate.Handler(nil))
+			bustest.Start(t, b)
+			publish(t, s, bus.Slip{}, nil, 0)
+			for range 20 {
+				go func() { _, _ = s.Call(t.Context(), &bus.Envelope{Slip: bus.Via("stuck")}) }()
+				synctest.Wait()
+			}
+			require.NoError(t, s.TryPublish(&bus.Envelope{}))
+			gate.Open()
+			time.Sleep(time.Second)
+			require.EqualValues(t, 22, finish(t, b).Stats.Completed)
+		})
+	}
+}
