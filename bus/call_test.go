@@ -267,3 +267,41 @@ func TestACallWaitsAtTheDoorForASlowBranch(t *testing.T) {
 		})
 	}
 }
+
+func TestAnOutcomeCountsBesideTheEndOfACall(t *testing.T) {
+	for name, join := range map[string]func(end, own error) error{
+		"before":       func(end, own error) error { return errors.Join(own, end) },
+		"behind":       func(end, own error) error { return fmt.Errorf("%w: %w", end, own) },
+		"behind twice": func(end, own error) error { return fmt.Errorf("both: %w", errors.Join(end, end, own)) },
+	} {
+		bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+			inner := bustest.Stage(t, b, "inner", bus.StageConfig{}, bus.Bool(func(context.Context, *bus.Envelope) bool { return false }))
+			outer := bustest.Stage(t, b, "outer", bus.StageConfig{}, func(ctx context.Context, _ *bus.Envelope) error {
+				_, err := bus.CallAs[int](ctx, inner, &bus.Envelope{})
+				return join(err, bus.Discard("outer"))
+			})
+			bustest.Start(t, b)
+			r, err := outer.Call(t.Context(), &bus.Envelope{})
+			require.NoError(t, err)
+			require.Equal(t, reason.Discarded, r.Reason, name)
+		})
+	}
+}
+
+func TestTheEndsOfTwoCallsAreAPlainFailure(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		inner := bustest.Stage(t, b, "inner", bus.StageConfig{}, func(_ context.Context, e *bus.Envelope) error {
+			err, _ := e.Payload.(error)
+			return err
+		})
+		outer := bustest.Stage(t, b, "outer", bus.StageConfig{}, func(ctx context.Context, _ *bus.Envelope) error {
+			_, first := bus.CallAs[int](ctx, inner, &bus.Envelope{Payload: errFails})
+			_, second := bus.CallAs[int](ctx, inner, &bus.Envelope{Payload: bus.Discard("inner")})
+			return errors.Join(first, second)
+		})
+		bustest.Start(t, b)
+		r, err := outer.Call(t.Context(), &bus.Envelope{})
+		require.NoError(t, err)
+		require.Equal(t, reason.Attempts, r.Reason)
+	})
+}

@@ -252,7 +252,7 @@ func (s *Stage) outcomeOf(e *Envelope, err error) (o outcome) {
 		o = *known
 	default:
 		s.bus.contain("error", s.name, 0, func() {
-			if found, ok := errors.AsType[*outcome](err); ok && !found.endedAnother(err) {
+			if found := outcomeIn(err); found != nil {
 				o = *found
 			}
 		})
@@ -263,10 +263,31 @@ func (s *Stage) outcomeOf(e *Envelope, err error) (o outcome) {
 	return o
 }
 
-// endedAnother says whether err has o from the end of another envelope, for which it was meant.
-func (o *outcome) endedAnother(err error) bool {
-	end, ok := errors.AsType[*EndError](err)
-	return ok && errors.Is(end, o)
+// outcomeIn is errors.AsType that does not look into the end of another envelope: what is
+// asked for there was meant for that one. nil is none.
+//
+//nolint:errorlint // it does the unwrapping
+func outcomeIn(err error) *outcome {
+	for ; err != nil; err = errors.Unwrap(err) {
+		switch e := err.(type) {
+		case *outcome:
+			return e
+		case *EndError:
+			return nil
+		case interface{ As(target any) bool }:
+			if o := (*outcome)(nil); e.As(&o) && !e.As(new(*EndError)) {
+				return o
+			}
+		}
+		if several, ok := err.(interface{ Unwrap() []error }); ok {
+			for _, one := range several.Unwrap() {
+				if o := outcomeIn(one); o != nil {
+					return o
+				}
+			}
+		}
+	}
+	return nil
 }
 
 // textOf is err.Error(), whatever that does.
