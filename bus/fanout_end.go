@@ -175,6 +175,7 @@ func (g *group) finish(mask members) {
 		}
 		if failed := g.failures(i); failed != nil {
 			g.endFailed(e, failed)
+			n--
 			continue
 		}
 		if g.plain.has(i) {
@@ -237,6 +238,7 @@ func (g *group) endFailed(e *Envelope, failed []Result) {
 	worst := slices.MaxFunc(failed, func(a, b Result) int { return cmp.Compare(a.End.weight(), b.End.weight()) })
 	s.mu.Lock()
 	s.endLocked(e, worst.End, worst.Reason)
+	s.mu.topic.out--
 	s.mu.Unlock()
 	if s.bus.cfg.Journal != nil {
 		s.journalEnd(e, worst.End, worst.Reason)

@@ -571,3 +571,15 @@ func TestJournalIsToldOfTheDeadLetterOfACopy(t *testing.T) {
 		})
 	}
 }
+
+func TestAPublishWhoseCopyHasFailedCountsOnceWhileThatIsRecorded(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		bustest.Run(t, bus.Config{Shards: shards, Journal: &slowJournal{}}, func(t *testing.T, b *bus.Bus) {
+			topic := topicOf(t, b, bus.StageConfig{})
+			subscribe(t, topic, "s", bus.StageConfig{}, bus.LagWait, func(context.Context, *bus.Envelope) error { return bus.Discard("") })
+			bustest.Start(t, b)
+			publish(t, topic, bus.Slip{}, nil, 1)
+			require.Zero(t, bustest.RequireBalanced(t, b).Pending)
+		})
+	}
+}
