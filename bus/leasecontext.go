@@ -107,15 +107,20 @@ func (l *Lease) endSpanLocked(e *Envelope, err error) bool {
 	return l.stage.mu.pull.out[l.given.id] == l
 }
 
-// lost is told, without the lock, that the bus has given the delivery up.
-func (l *Lease) lost() {
-	s := l.stage
-	s.mu.Lock()
-	e := l.given
-	l.endSpanLocked(&e, errBusClosed)
+// cutOff ends the context of a delivery that the bus has given up. No lock is held.
+func (l *Lease) cutOff() {
+	l.stage.mu.Lock()
 	cancel := l.cancel
-	s.mu.Unlock()
+	l.stage.mu.Unlock()
 	if cancel != nil {
 		cancel(errBusClosed)
 	}
+}
+
+// lost tells the tracer of that.
+func (l *Lease) lost() {
+	l.stage.mu.Lock()
+	defer l.stage.mu.Unlock()
+	e := l.given
+	l.endSpanLocked(&e, errBusClosed)
 }

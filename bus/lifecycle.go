@@ -66,8 +66,8 @@ type Report struct {
 	Stuck []StuckInfo
 	// Callbacks is the number of completion callbacks that had not begun.
 	Callbacks int
-	// Untold is the number of ends that the journal or a hook was still being told
-	// of. Such a record may be missing after a crash, so that the envelope comes
+	// Untold is the number of ends that the journal, the tracer or a hook was still being
+	// told of. Such a record may be missing after a crash, so that the envelope comes
 	// again.
 	Untold int
 	// Took is how long the shutdown waited.
@@ -446,19 +446,20 @@ func (s *Stage) close() {
 	s.wakeAllReceiversLocked()
 	jobs := s.stopLocked()
 	s.unlockAndStart()
-	s.runJobs(jobs)
+	s.runJobsApart(jobs)
 }
 
 // abandon gives up everything that the stage still has.
 func (s *Stage) abandon(r *Report) {
-	var gone []Envelope
-	var inside []bool
+	var gone []leftover
 	take := func(e *Envelope, in bool) {
 		if !faults.On(faults.AbandonUncounted) {
 			s.endLocked(e, Abandoned, reason.Shutdown)
 		}
-		gone = append(gone, *e)
-		inside = append(inside, in)
+		gone = append(gone, leftover{at: s, env: *e, inside: in})
+		if !in {
+			gone[len(gone)-1].env.notDelivered()
+		}
 	}
 	now := s.bus.clock.Now()
 	s.mu.Lock()
@@ -478,18 +479,21 @@ func (s *Stage) abandon(r *Report) {
 	for _, ex := range idle {
 		ex.cancel(nil)
 	}
-	for _, l := range leases {
-		l.lost()
-	}
-	for i := range gone {
-		if !inside[i] {
-			gone[i].notDelivered()
-		}
-		s.abandoned(&gone[i], inside[i], r)
-	}
 	for i := range parked {
-		parked[i].abandon(s, r)
+		gone = append(gone, parked[i].abandon(s))
 	}
+	for i := range min(len(gone), maxListed-len(r.Abandoned)) {
+		g := &gone[i]
+		r.Abandoned = append(r.Abandoned, AbandonedInfo{Stage: g.at.name, ID: g.env.id, TextID: g.env.TextID(), InFlight: g.inside})
+	}
+	for _, l := range leases {
+		l.cutOff()
+	}
+	if c := &s.bus.cfg; (c.Journal != nil && len(gone) > 0) || (c.Tracer != nil && len(leases) > 0) {
+		go s.tellAbandoned(gone, leases) // ends when these have returned, which abandonAll awaits for a while
+		return
+	}
+	s.tellAbandoned(gone, nil)
 }
 
 // takeDelayedLocked takes what waits for its time. What has just fallen due is
@@ -550,20 +554,8 @@ func (s *Stage) abandonInFlightLocked(r *Report, now int64, take func(*Envelope,
 	return leases
 }
 
-// abandoned tells those who wait for e.
-func (s *Stage) abandoned(e *Envelope, inside bool, r *Report) {
-	if len(r.Abandoned) < maxListed {
-		r.Abandoned = append(r.Abandoned, AbandonedInfo{Stage: s.name, ID: e.id, TextID: e.TextID(), InFlight: inside})
-	}
-	if s.bus.cfg.Journal != nil {
-		s.journalEnd(e, Abandoned, reason.Shutdown)
-	}
-	s.bus.finish(e, Result{End: Abandoned, Reason: reason.Shutdown, Stage: s.name})
-	s.bus.told()
-}
-
 // abandon gives up a hop, or a copy, that waited for room at s.
-func (a *arrival) abandon(s *Stage, r *Report) {
+func (a *arrival) abandon(s *Stage) leftover {
 	at, copied := a.from, a.env.flags&flagCopy != 0
 	if copied {
 		at = s
@@ -577,10 +569,10 @@ func (a *arrival) abandon(s *Stage, r *Report) {
 	}
 	at.endLocked(&a.env, Abandoned, reason.Shutdown)
 	at.unlockAndStart()
-	at.abandoned(&a.env, false, r)
 	if copied {
 		a.from.addLagging(s, -1)
 	}
+	return leftover{at: at, env: a.env}
 }
 
 // ErrNotDrained is matched by the error of a Shutdown, Close or Run that had

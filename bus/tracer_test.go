@@ -304,3 +304,30 @@ func TestGoexitInTheTracerOfAPublishLeavesNothingAtTheDoor(t *testing.T) {
 		require.Equal(t, 5, policy.undone)
 	})
 }
+
+// tardyTracer takes a minute for the end of a delivery.
+type tardyTracer struct{}
+
+func (tardyTracer) Publish(context.Context, string, *bus.Envelope) {}
+
+func (tardyTracer) Handle(ctx context.Context, _ string, _ *bus.Envelope, _ time.Duration) (context.Context, func(error)) {
+	return ctx, func(error) { time.Sleep(time.Minute) }
+}
+
+func TestShutdownKeepsItsDeadlineBesideATracerThatHangs(t *testing.T) {
+	bustest.Run(t, bus.Config{Tracer: tardyTracer{}}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Pull: true}, nil)
+		bustest.Start(t, b)
+		var got ended
+		require.NoError(t, s.TryPublish(&bus.Envelope{OnDone: got.add}))
+		l, err := s.TryReceive()
+		require.NoError(t, err)
+		r := shutdownWithLeftovers(t, b)
+		require.Equal(t, time.Minute+time.Second, r.Took)
+		require.Equal(t, 1, r.Untold)
+		require.ErrorIs(t, context.Cause(l.Context()), bus.ErrClosed)
+		time.Sleep(time.Hour)
+		synctest.Wait()
+		require.Len(t, got.results, 1)
+	})
+}

@@ -31,7 +31,7 @@ func (l *changeLock) Unlock() {
 // changing says whether somebody, perhaps the caller, holds one of them.
 func (b *Bus) changing() bool { return b.tuning.held.Load() || b.joining.held.Load() }
 
-// runJobsApart is runJobs for who holds one.
+// runJobsApart is runJobs for who holds one, or else must not wait for a hook or the journal.
 func (s *Stage) runJobsApart(jobs []job) {
 	if len(jobs) > 0 {
 		go s.runJobs(jobs) // ends when they are settled
