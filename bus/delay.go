@@ -39,6 +39,9 @@ func (d *delayedEnvelope) fire(now int64) {
 	} else {
 		e.entered = now
 		s.enqueueLocked(e)
+		if s.mu.pull != nil {
+			defer s.bus.settled() // it may follow a retry that is too late for a shutdown, and no executor tells
+		}
 	}
 	s.letNextEnterLocked()
 }
@@ -66,6 +69,7 @@ func (s *Stage) endRetryLocked(d *delayedEnvelope) {
 		free := d.env
 		free.disp = dispGone
 		s.mu.strays = append(s.mu.strays, free)
+		s.whole.gate.Add(1) // until its key is free, see awaitsRetryLocked
 	default:
 		k.release(k.slotOf(d.env.Key), k.orderKey(d.env.Key))
 	}

@@ -544,3 +544,38 @@ func TestShutdownWaitsForWhatLeavesATopicBesideWhatIsLate(t *testing.T) {
 		})
 	}
 }
+
+func TestShutdownDoesNotWaitForFollowersThatHaveMoved(t *testing.T) {
+	for _, order := range []bus.Order{bus.InOrder, bus.ByKey} {
+		bustest.Run(t, bus.Config{Shards: 4}, func(t *testing.T, b *bus.Bus) {
+			bustest.Start(t, b)
+			for i := range 4 {
+				s := bustest.Stage(t, b, fmt.Sprint(i), bus.StageConfig{Order: order}, func(context.Context, *bus.Envelope) error {
+					return bus.RetryAfter(time.Hour)
+				})
+				for k := range 16 {
+					require.NoError(t, s.TryPublish(&bus.Envelope{Key: fmt.Sprint(k / 2)}))
+				}
+			}
+			synctest.Wait()
+			require.NoError(t, b.Tune(func(c *bus.Config) { c.Shards = 1 }))
+			require.Zero(t, shutdownWithLeftovers(t, b).Took, order)
+		})
+	}
+}
+
+func TestShutdownDoesNotWaitForAFollowerThatFallsDue(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "s", bus.StageConfig{Order: bus.ByKey, Pull: true}, nil)
+			bustest.Start(t, b)
+			require.NoError(t, s.TryPublish(&bus.Envelope{Key: "k"}))
+			l, err := s.TryReceive()
+			require.NoError(t, err)
+			require.NoError(t, l.RetryAfter(time.Hour))
+			_, err = s.PublishAfter(t.Context(), time.Second, &bus.Envelope{Key: "k"})
+			require.NoError(t, err)
+			require.Equal(t, time.Second, shutdownWithLeftovers(t, b).Took)
+		})
+	}
+}

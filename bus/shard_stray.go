@@ -210,6 +210,7 @@ func (s *Stage) handOver(strays []Envelope) {
 			if e.disp == dispGone { // a retry that will not come: its key is free
 				to.mu.keyed.release(to.mu.keyed.slotOf(e.Key), to.mu.keyed.orderKey(e.Key))
 				to.unlockAndStart()
+				s.whole.openGate()
 				break
 			}
 			to.lent.Add(1)

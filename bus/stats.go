@@ -409,7 +409,7 @@ func (s *Stage) pending() (n, behind int, entered uint64) {
 	if s.mu.topic != nil && s.mu.active == 0 && cmp.Or(s.whole, s).mu.topic.waiting.Load() == 0 {
 		behind = s.mu.topic.out
 	}
-	if k := s.mu.keyed; k != nil && s.ordered && s.mu.delayed > s.mu.postponed {
+	if k := s.mu.keyed; k != nil && s.ordered && s.awaitsRetryLocked() {
 		if s.mu.pull != nil { // no consumer may come to do it
 			s.sortLanesLocked()
 			k.followAll(&s.mu.pool)
@@ -417,6 +417,16 @@ func (s *Stage) pending() (n, behind int, entered uint64) {
 		behind += k.followers()
 	}
 	return int(c.entered-c.left()) + s.mu.journaled, behind, c.entered
+}
+
+// awaitsRetryLocked says whether the followers in an ordered stage are those of retries. After a move
+// these wait at other parts, and nobody must be on the way to let a key go.
+func (s *Stage) awaitsRetryLocked() bool {
+	m, k := &s.mu, s.mu.keyed
+	if !m.moved {
+		return m.delayed > m.postponed
+	}
+	return m.active == 0 && k.guests == 0 && s.whole.gate.Load() == 0 && (!k.serial || len(k.slots[0].held) > 0)
 }
 
 // Timing is a histogram of durations; see the package documentation for its
