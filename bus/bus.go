@@ -122,6 +122,7 @@ func New(c Config) (*Bus, error) {
 	}
 	b.epoch = b.clock.Wall(1).UnixNano() - 1
 	b.root, b.cancel = context.WithCancelCause(context.Background())
+	b.tuning.token, b.joining.token = make(chan struct{}, 1), make(chan struct{}, 1)
 	b.timers.clock = b.clock
 	b.callbacks.init(b)
 	b.permits.setLimit(c.MaxHandlers)

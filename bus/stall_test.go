@@ -164,26 +164,23 @@ func TestB092_ShardsFollowProcs(t *testing.T) {
 	}
 }
 
-// A number that is set stays, although the detector looks while the change is going on. Who waits
-// for a change does so at a mutex, so the time is real.
+// A number that is set stays, although the detector looks while the change is going on.
 func TestANumberOfShardsIsNotUndoneByFollowing(t *testing.T) {
-	b := newBus(t, bus.Config{Shards: bus.AutoShards, Stall: time.Millisecond})
-	n := b.Shards() + 1
-	in := make(chan struct{})
-	s := addStage(t, b, "s", bus.StageConfig{}, func(context.Context, *bus.Envelope) error {
-		close(in)
-		for b.Shards() != n {
-			time.Sleep(time.Millisecond)
-		}
-		time.Sleep(50 * time.Millisecond)
-		return nil
+	synctest.Test(t, func(t *testing.T) {
+		b := newBus(t, bus.Config{Shards: bus.AutoShards, Stall: time.Millisecond})
+		n := b.Shards() + 1
+		s := addStage(t, b, "s", bus.StageConfig{}, func(context.Context, *bus.Envelope) error {
+			time.Sleep(time.Second) // for so long the detector looks
+			return nil
+		})
+		slow := bus.Local[int]{Move: func(*int, func(string) *int) { time.Sleep(50 * time.Millisecond) }}
+		require.NoError(t, slow.Attach(addStage(t, b, "state", bus.StageConfig{Concurrency: 1}, ack)))
+		require.NoError(t, b.Start())
+		require.NoError(t, s.Publish(t.Context(), &bus.Envelope{}))
+		synctest.Wait()
+		require.NoError(t, b.Tune(func(c *bus.Config) { c.Shards = n }))
+		time.Sleep(time.Minute)
+		require.Equal(t, n, b.Shards())
+		finish(t, b)
 	})
-	slow := bus.Local[int]{Move: func(*int, func(string) *int) { time.Sleep(50 * time.Millisecond) }}
-	require.NoError(t, slow.Attach(addStage(t, b, "state", bus.StageConfig{Concurrency: 1}, ack)))
-	require.NoError(t, b.Start())
-	require.NoError(t, s.Publish(t.Context(), &bus.Envelope{}))
-	<-in
-	require.NoError(t, b.Tune(func(c *bus.Config) { c.Shards = n }))
-	require.Never(t, func() bool { return b.Shards() != n }, 50*time.Millisecond, time.Millisecond)
-	finish(t, b)
 }

@@ -3,7 +3,6 @@ package bus
 import (
 	"reflect"
 	"strings"
-	"sync"
 	"sync/atomic"
 
 	faults "github.com/sedabus/seda/internal/fault"
@@ -11,21 +10,22 @@ import (
 )
 
 // changeLock serialises changes, which a hook may make as well: so its holder must not wait for one.
+// It is no mutex: a change may take time, which stands in a testing/synctest bubble while somebody waits at one.
 type changeLock struct {
-	mu   sync.Mutex
-	held atomic.Bool
+	token chan struct{} // has one during a change
+	held  atomic.Bool
 }
 
 // Lock begins a change.
 func (l *changeLock) Lock() {
-	l.mu.Lock()
+	l.token <- struct{}{}
 	l.held.Store(true)
 }
 
 // Unlock ends it.
 func (l *changeLock) Unlock() {
 	l.held.Store(false)
-	l.mu.Unlock()
+	<-l.token
 }
 
 // changing says whether somebody, perhaps the caller, holds one of them.
