@@ -208,3 +208,23 @@ func TestResizeNamesTheShardThatStallsAtItsEnd(t *testing.T) {
 		require.Equal(t, time.Minute, st.For)
 	})
 }
+
+// The handler that the change has stood for is over, and so is the context, before the next attempt.
+func TestResizeWhoseContextEndsWhileNoHandlerRuns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		rt := start(t, shard.Config[time.Duration]{Shards: 2, Handle: func(_ *shard.Shard[time.Duration], d *time.Duration) { time.Sleep(*d) }})
+		require.NoError(t, rt.Push(t.Context(), hashOf(1), 1200*time.Microsecond))
+		synctest.Wait()
+		late := errors.New("no more time")
+		ctx, cancel := context.WithTimeoutCause(t.Context(), 1600*time.Microsecond, late)
+		defer cancel()
+		err := rt.Resize(ctx, 3)
+		stayed := rt.Layout().Shards()
+		require.NoError(t, rt.Push(t.Context(), hashOf(1), 0))
+		require.NoError(t, rt.Resize(t.Context(), 3))
+		closeAll(t, rt)
+		require.ErrorIs(t, err, late)
+		require.NotErrorIs(t, err, shard.ErrStalled)
+		require.Equal(t, 2, stayed)
+	})
+}
