@@ -42,12 +42,16 @@ func (s *Shard[T]) loop() {
 		if over {
 			s.rt.loops.Done()
 		} else {
+			s.exited = true
 			go s.loop()
 		}
 	}()
 	s.pin()
 	s.goid.Store(goroutine())
 	s.now = s.rt.clk.Now()
+	if s.exited {
+		s.endCutTurn()
+	}
 	for {
 		if f := s.rt.fence.Load(); f != nil {
 			if s.arrive(f) {
@@ -59,6 +63,18 @@ func (s *Shard[T]) loop() {
 		if !s.turn() {
 			s.rest()
 		}
+	}
+}
+
+// endCutTurn does what was left to do of a turn that a Goexit has cut short.
+func (s *Shard[T]) endCutTurn() {
+	r := &s.run
+	if r.lane != nil || r.plain {
+		s.spent = s.rt.lifts.Load() + 1 // they may have sent something
+	}
+	s.end(true)
+	if r.lane == nil && r.fifo == nil { // Turn, which has not asked for more
+		s.rest()
 	}
 }
 

@@ -53,6 +53,7 @@ type Shard[T any] struct {
 	run       run[T]
 	length    int    // of the next run
 	free      bool   // the item in hand may still pass its place on
+	exited    bool   // a call has ended the goroutine of the loop before
 	key       uint64 // hash of the item in hand
 	delta     int64  // what inside does not know yet
 	spent     uint64 // 1 + lifts when items from outside last sent something
