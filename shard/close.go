@@ -15,7 +15,8 @@ const lastPatience = 100 * time.Millisecond
 // Report is what [Runtime.Close] left.
 type Report struct {
 	// Left is how many accepted items were not handled. If shards were stuck, what
-	// they handled since their last turn, at most, counts too.
+	// they handled since their last turn, at most, counts too, and what the
+	// run of calls in which they are stuck has sent may be missing.
 	Left int
 	// Delayed is how many items of [Shard.After] were not due; of stuck shards
 	// none are counted.
@@ -57,7 +58,7 @@ func (rt *Runtime[T]) Close(ctx context.Context) (Report, error) {
 	case <-rt.done:
 		return rt.closedReport()
 	case <-t.C: // OnResize does not return
-		return Report{Left: rt.pending()}, fmt.Errorf("%w: %w", ErrCut, context.Cause(ctx))
+		return Report{Left: rt.pending(0)}, fmt.Errorf("%w: %w", ErrCut, context.Cause(ctx))
 	}
 }
 
@@ -92,7 +93,7 @@ func (rt *Runtime[T]) drain() {
 		if f == nil {
 			continue
 		}
-		if rt.pending() == 0 {
+		if rt.pending(0) == 0 {
 			rt.finish(w, f)
 			return
 		}
@@ -128,9 +129,11 @@ func (rt *Runtime[T]) cutOff(w *world[T]) *fence {
 // finish writes the report and ends the loops, those that are still to arrive
 // included.
 func (rt *Runtime[T]) finish(w *world[T], f *fence) {
+	var added int64
 	for _, s := range w.shards {
 		if s.here.Load() != f {
 			rt.report.Stuck = append(rt.report.Stuck, s.index)
+			added += s.added.Load()
 			continue
 		}
 		rt.report.Delayed += s.delayed.Len()
@@ -138,7 +141,7 @@ func (rt *Runtime[T]) finish(w *world[T], f *fence) {
 			s.alarm.Stop()
 		}
 	}
-	rt.report.Left = rt.pending()
+	rt.report.Left = rt.pending(added)
 	rt.watch.stop()
 	rt.lower(f, true)
 	if len(rt.report.Stuck) == 0 {

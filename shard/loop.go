@@ -152,6 +152,14 @@ func (s *Shard[T]) end(worked bool) {
 	}
 }
 
+// showDelta leaves what the turn has added to the number inside where Close finds it, should the
+// next call not return.
+func (s *Shard[T]) showDelta() {
+	if n := max(s.delta, 0); n != s.added.Load() {
+		s.added.Store(n)
+	}
+}
+
 func (s *Shard[T]) publish() {
 	s.published.Lock()
 	s.published.Counters = s.count
@@ -204,6 +212,7 @@ func (s *Shard[T]) runLane(l *lane[T]) bool {
 
 // handle calls the handler for items until the world shall stand.
 func (s *Shard[T]) handle(items []entry[T]) {
+	s.showDelta()
 	defer s.settle()
 	call, fence := s.rt.cfg.Handle, &s.rt.fence
 	for i := range items {
@@ -222,6 +231,7 @@ func (s *Shard[T]) handle(items []entry[T]) {
 func (s *Shard[T]) callTurn() (more bool) {
 	s.run = run[T]{}
 	s.busy.Store(s.now)
+	s.showDelta()
 	defer s.settle()
 	s.free, s.key = false, 0
 	more = s.rt.cfg.Turn(s)

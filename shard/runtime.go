@@ -243,9 +243,9 @@ func goroutine() uint64 {
 }
 
 // pending is what was accepted and not yet handled: exact while nothing moves,
-// else as of the last turn of each shard.
-func (rt *Runtime[T]) pending() int {
-	n := rt.inside.Load()
+// else as of the last turn of each shard, with what they have added since.
+func (rt *Runtime[T]) pending(added int64) int {
+	n := rt.inside.Load() + added
 	for _, s := range rt.cur.Load().shards {
 		n += int64(s.outside())
 	}

@@ -72,6 +72,7 @@ type Shard[T any] struct {
 
 	braked atomic.Bool           // takes nothing from outside
 	busy   atomic.Int64          // since when the loop is in a run, or 0
+	added  atomic.Int64          // see showDelta
 	note   atomic.Int64          // see Note
 	goid   atomic.Uint64         // the loop's goroutine
 	here   atomic.Pointer[fence] // where the loop arrived last
@@ -224,6 +225,7 @@ func (s *Shard[T]) hand(to int) {
 	if c == nil || c.N == 0 {
 		return
 	}
+	s.showDelta() // who handles them takes them off the number inside
 	in.mu.Lock()
 	empty := in.mu.transit.PushChunk(&in.mu.pool, c)
 	first := in.raise()

@@ -1,0 +1,47 @@
+package shard_test
+
+import (
+	"context"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/shard"
+)
+
+// What a stuck shard has sent earlier in its turn stands in the report.
+func TestCloseReportsWhatAStuckShardHasSent(t *testing.T) {
+	const wait, send, hang, sent = 0, 1, 2, 3
+	synctest.Test(t, func(t *testing.T) {
+		hold := make(chan struct{})
+		var handled atomic.Int64
+		rt := start(t, shard.Config[int]{Shards: 1, Handle: func(s *shard.Shard[int], v *int) {
+			switch *v {
+			case wait: // until both others are there
+				time.Sleep(time.Millisecond)
+			case send:
+				for range 100 {
+					s.Forward(1, sent)
+				}
+			case hang:
+				<-hold
+			case sent:
+				handled.Add(1)
+			}
+		}})
+		require.NoError(t, rt.Producer().TryPush(1, wait))
+		synctest.Wait()
+		require.NoError(t, rt.Producer().TryPush(1, send))
+		require.NoError(t, rt.Producer().TryPush(1, hang))
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		r, err := rt.Close(ctx)
+		close(hold)
+		synctest.Wait()
+		require.ErrorIs(t, err, shard.ErrCut)
+		require.EqualValues(t, 100+1, int64(r.Left)+handled.Load())
+	})
+}
