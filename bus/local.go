@@ -20,8 +20,9 @@ type Local[T any] struct {
 	// Move is called when keys change shards, once for each shard that may lose
 	// some, before anything of these keys is handled: it moves what it finds in from
 	// to where it belongs. to returns the value of a key's shard, which may be from
-	// itself; to("") is where everything goes that belongs to no key. No handler of
-	// the stage runs meanwhile. It must not call the bus.
+	// itself; to("") is where everything goes that belongs to no key: with an Order,
+	// to the shard that handles envelopes without one. No handler of the stage runs
+	// meanwhile. It must not call the bus.
 	// Without it such changes are refused as ErrConflict.
 	Move func(from *T, to func(key string) *T)
 
@@ -112,7 +113,7 @@ func (l *Local[T]) move(from, to *placement) {
 		}
 		l.call(func() {
 			l.Move(v, func(key string) *T {
-				if key == "" {
+				if key == "" && !to.empty {
 					return l.values[rest.home.index]
 				}
 				return l.values[to.ofKey(key).home.index]

@@ -237,3 +237,26 @@ func TestShardsStayWhileAChangeWaitsForState(t *testing.T) {
 		require.Equal(t, 1, st.Stalled)
 	})
 }
+
+// In a stage with an Order envelopes without a key share the empty one: its state moves with it.
+func TestLocalOfTheEmptyKeyMovesWithIt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBus(t, bus.Config{Shards: 1})
+		state := keyCounts()
+		s := addStage(t, b, "s", bus.StageConfig{Order: bus.ByKey}, func(ctx context.Context, e *bus.Envelope) error {
+			counts := *state.Get(ctx)
+			counts[e.Key]++
+			e.Reply(counts[e.Key])
+			return nil
+		})
+		require.NoError(t, state.Attach(s))
+		require.NoError(t, b.Start())
+		for n := 1; n <= 16; n++ {
+			setShards(t, b, n)
+			count, err := bus.CallAs[int](t.Context(), s, &bus.Envelope{})
+			require.NoError(t, err)
+			require.Equal(t, n, count)
+		}
+		finish(t, b)
+	})
+}
