@@ -9,9 +9,11 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
 	"github.com/sedabus/seda/shard"
 )
 
@@ -258,5 +260,34 @@ func TestLocalOfTheEmptyKeyMovesWithIt(t *testing.T) {
 			require.Equal(t, n, count)
 		}
 		finish(t, b)
+	})
+}
+
+// A Move that takes its time keeps no publisher waiting, and hides nothing from the end of the bus.
+func TestLocalWithASlowMove(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBus(t, bus.Config{Shards: 1})
+		s := addStage(t, b, "s", bus.StageConfig{}, ack)
+		state := &bus.Local[int]{Move: func(*int, func(string) *int) { time.Sleep(time.Minute) }}
+		require.NoError(t, state.Attach(s))
+		require.NoError(t, b.Start())
+		s.Suspend(bus.Hold{})
+		require.NoError(t, s.TryPublish(&bus.Envelope{Key: "a"}))
+		changed, published := make(chan error), make(chan error, 1)
+		go func() { changed <- b.Tune(func(c *bus.Config) { c.Shards = 2 }) }()
+		synctest.Wait()
+		go func() { published <- s.TryPublish(&bus.Envelope{Key: "b"}) }()
+		synctest.Wait()
+		answered := len(published) == 1
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		r, err := b.Shutdown(ctx)
+		require.NoError(t, <-changed)
+		require.NoError(t, <-published)
+		assert.True(t, answered, "TryPublish has waited")
+		assert.ErrorIs(t, err, bus.ErrNotDrained)
+		assert.EqualValues(t, 2, r.Stats.Abandoned)
+		require.NoError(t, r.Stats.Check())
+		bustest.RequireBalanced(t, b)
 	})
 }

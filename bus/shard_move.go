@@ -41,6 +41,9 @@ type detour struct{ from, was, now *Stage }
 func (s *Stage) rehome(to *placement, old, next *StageConfig) {
 	from := s.place.Load()
 	to.parts, to.age = from.parts, from.age+1
+	for _, l := range s.locals { // the stage stands; before its parts are emptied, so that nobody waits for the user's function
+		l.move(from, to)
+	}
 	mv := &move{
 		whole: s, to: to, wider: to.homes > from.homes, bags: make([]bag, len(to.parts)),
 		pool: queue.NewPool[Envelope](s.bus.chunks), apool: queue.NewPool[arrival](s.bus.arrs),
@@ -53,9 +56,6 @@ func (s *Stage) rehome(to *placement, old, next *StageConfig) {
 	}
 	s.bus.moves.Add(1)
 	s.place.Store(to)
-	for _, l := range s.locals {
-		l.move(from, to)
-	}
 	s.applyToParts(old, next)
 	s.sharePlaces()
 	for i := range mv.bags {
