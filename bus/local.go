@@ -3,6 +3,7 @@ package bus
 import (
 	"context"
 	"fmt"
+	"runtime/debug"
 	"slices"
 	"strconv"
 	"time"
@@ -94,9 +95,21 @@ func (l *Local[T]) grow(n int) {
 }
 
 // call calls what the user has made. A Goexit there must not end who holds the bus's
-// locks or has stopped the stage.
+// locks or has stopped the stage. The caller holds bus.tuning, so that the hook is told afterwards.
 func (l *Local[T]) call(f func()) {
-	aside(func() { l.stage.bus.contain("local", l.stage.name, 0, f) })
+	aside(func() {
+		ended := false
+		defer func() {
+			if ended {
+				return
+			}
+			b, err := l.stage.bus, &PanicError{Value: recover(), Stack: debug.Stack()}
+			b.panics.Add(1)
+			b.tuning.afterwards(func() { b.reportPanic(PanicInfo{Stage: l.stage.name, Where: "local", Err: err}) })
+		}()
+		f()
+		ended = true
+	})
 }
 
 func (l *Local[T]) movable() bool { return l.Move != nil }

@@ -291,3 +291,21 @@ func TestLocalWithASlowMove(t *testing.T) {
 		bustest.RequireBalanced(t, b)
 	})
 }
+
+// The hook that is told of a panic in New or Move may change settings, like any other.
+func TestPanicHookOfALocalMayTune(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var s *bus.Stage
+		b := newBus(t, bus.Config{Shards: 1, Hooks: bus.Hooks{Panic: func(p bus.PanicInfo) {
+			assert.Equal(t, "local", p.Where)
+			assert.NoError(t, s.Tune(func(c *bus.StageConfig) { c.Capacity++ }))
+		}}})
+		s = addStage(t, b, "s", bus.StageConfig{Capacity: 10}, ack)
+		state := &bus.Local[int]{New: func() int { panic("new") }, Move: func(*int, func(string) *int) { panic("move") }}
+		require.NoError(t, state.Attach(s))
+		require.NoError(t, b.Start())
+		setShards(t, b, 2)
+		require.Equal(t, 13, s.Config().Capacity, "two values were made, one was moved")
+		finish(t, b)
+	})
+}

@@ -14,6 +14,7 @@ import (
 type changeLock struct {
 	token chan struct{} // has one during a change
 	held  atomic.Bool
+	then  []func() // the holder's
 }
 
 // Lock begins a change.
@@ -24,9 +25,17 @@ func (l *changeLock) Lock() {
 
 // Unlock ends it.
 func (l *changeLock) Unlock() {
+	then := l.then
+	l.then = nil
 	l.held.Store(false)
 	<-l.token
+	for _, f := range then {
+		f()
+	}
 }
+
+// afterwards has the holder call f when its change has ended.
+func (l *changeLock) afterwards(f func()) { l.then = append(l.then, f) }
 
 // changing says whether somebody, perhaps the caller, holds one of them.
 func (b *Bus) changing() bool { return b.tuning.held.Load() || b.joining.held.Load() }
