@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -115,6 +116,7 @@ func New(c Config) (*Bus, error) {
 	if err := c.validate(); err != nil {
 		return nil, err
 	}
+	c.autoShards = c.autoShards && c.Shards == runtime.GOMAXPROCS(0) // in a copy of another's a number may have been set
 	c.setDefaults()
 	b := &Bus{
 		cfg: c, clock: clock.New(), wake: make(chan struct{}, 1), cutNow: make(chan struct{}),
@@ -163,6 +165,7 @@ func (b *Bus) register(name string, c StageConfig) (*Stage, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if l := b.layout.Load(); l != nil {
+		c.anyShard = c.anyShard && c.Concurrency == c.unsetConcurrency(l.Shards()) // in a copy of another's it may have been set
 		shardDefaults(&c, l.Shards())
 	}
 	c = c.withDefaults()

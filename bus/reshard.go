@@ -103,9 +103,7 @@ func planMoves(stages []*Stage, l *layout.Layout) (moves []stageMove, still []*S
 			continue // who pulls does not belong to a shard
 		}
 		if m.next = m.old; m.next.anyShard {
-			m.next.Concurrency = 0
-			shardDefaults(&m.next, l.Shards())
-			setDefault(&m.next.Concurrency, defaultConcurrency)
+			m.next.Concurrency = m.next.unsetConcurrency(l.Shards())
 		}
 		if err := s.mayMove(&m.next, l); err != nil {
 			return nil, nil, err

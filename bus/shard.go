@@ -111,10 +111,15 @@ func shardDefaults(c *StageConfig, n int) {
 	if n == 0 || c.Concurrency != 0 {
 		return
 	}
-	c.anyShard = true
-	if c.Delivery != PubSub && c.Order != InOrder {
-		c.Concurrency = n
+	c.anyShard, c.Concurrency = true, c.unsetConcurrency(n)
+}
+
+// unsetConcurrency is what a Concurrency that is not set comes to with n shards.
+func (c *StageConfig) unsetConcurrency(n int) int {
+	if c.Delivery == PubSub || c.Order == InOrder {
+		return defaultConcurrency
 	}
+	return n
 }
 
 // workers are the stages that do s's work: its parts, or itself.
