@@ -143,7 +143,8 @@ func (c *Config) validate() error {
 }
 
 // AutoShards lets a bus have as many shards as GOMAXPROCS says, and follow when that
-// changes: within Config.Stall while the bus is at work. Setting a number ends that.
+// changes: within Config.Stall while the bus is at work. Setting another
+// number than the present one ends that.
 // More shards than processors only make the parts of each stage smaller.
 const AutoShards = -1
 

@@ -203,11 +203,11 @@ func (s *Stage) aimParts() {
 // retune puts new settings of a stage in sharded mode into force. A Concurrency
 // that was changed gives it other homes.
 func (s *Stage) retune(old, next *StageConfig) error {
-	if old.Concurrency == next.Concurrency || next.Pull {
+	from := s.place.Load()
+	if next.Pull || (old.Concurrency == next.Concurrency && homesOf(next, from.n) == from.homes) {
 		s.applyToParts(old, next)
 		return nil
 	}
-	from := s.place.Load()
 	if len(s.locals) > 0 {
 		if err := standStill(s); err != nil {
 			return err

@@ -54,3 +54,28 @@ func TestShardsSetInCopiedSettings(t *testing.T) {
 		require.Equal(t, c.Shards, b.Shards())
 	})
 }
+
+// A Concurrency that is taken back follows the shards again, also if it has the same value for now.
+func TestConcurrencyThatIsUnsetFollowsTheShards(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBus(t, bus.Config{Shards: 4})
+		s := addStage(t, b, "s", bus.StageConfig{Concurrency: 4}, ack)
+		topic := addStage(t, b, "t", bus.StageConfig{Concurrency: 1, Delivery: bus.PubSub}, nil)
+		require.NoError(t, topic.SubscribeStage(s, bus.LagWait))
+		require.NoError(t, b.Start())
+		for _, st := range []*bus.Stage{s, topic} {
+			require.NoError(t, st.Tune(func(c *bus.StageConfig) { c.Concurrency = 0 }))
+		}
+		for i := range 4 {
+			_, err := topic.Call(t.Context(), &bus.Envelope{Key: keyOnShard(i, 4)})
+			require.NoError(t, err)
+		}
+		parts := readShards(t, topic)
+		setShards(t, b, 8)
+		finish(t, b)
+		require.Equal(t, 8, s.Config().Concurrency)
+		for i := range parts {
+			require.EqualValues(t, 1, parts[i].Accepted, "the topic on shard %d", i)
+		}
+	})
+}

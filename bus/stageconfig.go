@@ -30,7 +30,8 @@ type StageConfig struct {
 	// a shard; at most 1<<20. In sharded mode one that is set gives the stage as
 	// many homes: 1 is truly serial, and what is above the number of shards runs
 	// beside their loops, one at a time for each key.
-	// Live: raising starts waiting work at once, lowering cancels nothing.
+	// Live: raising starts waiting work at once, lowering cancels nothing. Writing
+	// the number that is shown while it is not set changes nothing: it stays unset.
 	Concurrency int
 	// Batch is how many envelopes an executor claims at a time. Default 0 adapts
 	// from 1 (handlers above 20 µs) to 64, or 128 below 2 µs; else fixed, at most 64. Live.

@@ -76,6 +76,9 @@ func (s *Stage) tune(change func(*StageConfig)) (diff []string, err error) {
 		return nil, err
 	}
 	diff = liveDiff(&old, &next)
+	if old.anyShard != next.anyShard && old.Concurrency == next.Concurrency {
+		diff = append(diff, "Concurrency") // the same for now, but not with another number of shards
+	}
 	s.lowered.Store(max(s.lowered.Load(), int64(old.Capacity)))
 	switch {
 	case len(diff) == 0:
