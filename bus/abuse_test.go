@@ -77,6 +77,32 @@ func TestAbuse_PublishToOwnFullQueue(t *testing.T) {
 	})
 }
 
+// A handler that calls a stage whose answer needs its own shard waits no longer than the hop
+// timeout, and the shard goes on. While nothing waits for the shard, the answer may take longer.
+func TestAbuse_CallToOwnShard(t *testing.T) {
+	for to, want := range []error{context.DeadlineExceeded, nil} {
+		synctest.Test(t, func(t *testing.T) {
+			b := newBus(t, bus.Config{Shards: 2})
+			called := addStage(t, b, "called", bus.StageConfig{HopTimeout: time.Second}, func(context.Context, *bus.Envelope) error {
+				time.Sleep(time.Minute)
+				return nil
+			})
+			got := make(chan error, 1)
+			s := addStage(t, b, "s", bus.StageConfig{}, func(ctx context.Context, _ *bus.Envelope) error {
+				_, err := called.Call(ctx, &bus.Envelope{Key: keyOnShard(to, 2)})
+				got <- err
+				return nil
+			})
+			require.NoError(t, b.Start())
+			require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Key: keyOnShard(0, 2)}))
+			time.Sleep(time.Hour)
+			require.Len(t, got, 1, "the call has not returned")
+			require.ErrorIs(t, <-got, want)
+			require.EqualValues(t, 2, finish(t, b).Stats.Completed)
+		})
+	}
+}
+
 // A handler that shuts the bus down gets the report; with a deadline it does not wait
 // for itself for ever, and what is left is accounted for.
 func TestAbuse_Shutdown(t *testing.T) {

@@ -169,6 +169,7 @@ var (
 	errExpiredAtStart = &causeError{"bus: deadline passed before the start", ErrExpired}
 	errDoomed         = &causeError{"bus: the deadline cannot be met any more", ErrExpired}
 	errCanceledByID   = &causeError{"bus: delivery cancelled by id", context.Canceled}
+	errHoldsShard     = &causeError{"the handler that calls holds up its shard; see StageConfig.Blocking", context.DeadlineExceeded}
 	errBusClosed      = &causeError{"bus: closed", ErrClosed}
 	errNilContext     = &causeError{"the context must not be nil", ErrInvalid}
 	errNilEnvelope    = &causeError{"the envelope must not be nil", ErrInvalid}

@@ -5,7 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"time"
 
+	"github.com/sedabus/seda/internal/clock"
 	"github.com/sedabus/seda/reason"
 )
 
@@ -132,6 +134,10 @@ func (c *call) finish(r Result) {
 // for every Result, also one that is not Completed; see Result.Error. ctx's
 // deadline becomes the envelope's, if that has none. If ctx ends first, its
 // error is returned and the envelope lives on.
+//
+// In sharded mode a handler that calls holds up its shard, which the envelope may need:
+// mark its stage Blocking. Else, if the shard is stalled and work waits for it, the wait
+// ends after the HopTimeout of s, with an error that matches context.DeadlineExceeded.
 func (s *Stage) Call(ctx context.Context, e *Envelope) (Result, error) {
 	if ctx == nil || e == nil {
 		return Result{}, s.refuse(reason.Invalid, nilArgument(ctx, e))
@@ -154,14 +160,30 @@ func (s *Stage) Call(ctx context.Context, e *Envelope) (Result, error) {
 		s.bus.results.Put(c.done)
 		return Result{}, err
 	}
-	select {
-	case r := <-c.done:
-		if r.End != Abandoned {
-			s.bus.results.Put(c.done)
+	return s.awaitResult(ctx, c.done)
+}
+
+// awaitResult is the wait of a Call.
+func (s *Stage) awaitResult(ctx context.Context, done chan Result) (Result, error) {
+	caller := s.bus.inLoop(ctx)
+	for {
+		var look <-chan time.Time
+		if caller != nil {
+			look = clock.NewTimer(s.hopTimeout()).C
 		}
-		return r, nil
-	case <-ctx.Done():
-		return Result{}, fmt.Errorf("bus: stage %q: waiting for the result: %w", s.name, overBecause(ctx))
+		select {
+		case r := <-done:
+			if r.End != Abandoned {
+				s.bus.results.Put(done)
+			}
+			return r, nil
+		case <-ctx.Done():
+			return Result{}, fmt.Errorf("bus: stage %q: waiting for the result: %w", s.name, overBecause(ctx))
+		case <-look:
+			if caller.holdsOthersUp() {
+				return Result{}, fmt.Errorf("bus: stage %q: waiting for the result: %w", s.name, errHoldsShard)
+			}
+		}
 	}
 }
 
