@@ -116,11 +116,12 @@ func (d *detector) fire(now int64) {
 		}
 	}
 	all = b.endSpells(all, now)
-	again := len(b.spells) > 0 || slices.ContainsFunc(loops, func(sh *runLoop) bool { return sh.watch.at.Load() != nil })
+	lasts := len(b.spells) > 0
 	// Only now may the next one be armed: two would write the same notes. Who took a
-	// loop meanwhile did not arm it.
+	// loop meanwhile did not arm it, so the loops are looked at afterwards.
 	b.detecting.Store(false)
-	if again || b.followsBeside() {
+	running := slices.ContainsFunc(*b.loops.Load(), func(sh *runLoop) bool { return sh.watch.at.Load() != nil })
+	if lasts || running || b.followsBeside() {
 		b.watchLoops()
 	}
 	for _, told := range all {
