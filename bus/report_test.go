@@ -579,3 +579,21 @@ func TestShutdownDoesNotWaitForAFollowerThatFallsDue(t *testing.T) {
 		})
 	}
 }
+
+func TestShutdownDoesNotWaitForFollowersOfARetryThatBeganAfterAMove(t *testing.T) {
+	bustest.Run(t, bus.Config{Shards: 4}, func(t *testing.T, b *bus.Bus) {
+		gate := bustest.NewGate()
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Order: bus.ByKey, Blocking: true, Concurrency: 8}, gate.Handler(func(context.Context, *bus.Envelope) error {
+			return bus.RetryAfter(time.Hour)
+		}))
+		bustest.Start(t, b)
+		for k := range 16 {
+			require.NoError(t, s.TryPublish(&bus.Envelope{Key: fmt.Sprint(k / 2)}))
+		}
+		time.Sleep(time.Second)
+		require.NoError(t, b.Tune(func(c *bus.Config) { c.Shards = 1 }))
+		gate.Open()
+		synctest.Wait()
+		require.Zero(t, shutdownWithLeftovers(t, b).Took)
+	})
+}

@@ -186,9 +186,11 @@ func (k *keyed) endHold(p *passage) {
 	}
 	side.guest = nil
 	k.guests--
-	if !p.kept {
-		k.release(slot, key)
+	if p.kept {
+		k.delay(p.key, true)
+		return
 	}
+	k.release(slot, key)
 }
 
 // unkeyLocked makes the part plain again once no other shard has a key of its own.
