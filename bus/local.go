@@ -75,9 +75,16 @@ func (l *Local[T]) Get(ctx context.Context) *T {
 }
 
 // All calls yield with the value of each shard until it returns false. It may be
-// used only while no handler of the stage can run, such as after a shutdown.
+// used only while no handler of the stage can run, such as after a shutdown. It waits for a
+// change that is under way, so New and Move must not call it.
 func (l *Local[T]) All(yield func(shard int, v *T) bool) {
-	for i, v := range l.values {
+	if l.stage == nil {
+		return
+	}
+	l.stage.bus.tuning.Lock()
+	values := l.values
+	l.stage.bus.tuning.Unlock()
+	for i, v := range values {
 		if !yield(i, v) {
 			return
 		}

@@ -309,3 +309,23 @@ func TestPanicHookOfALocalMayTune(t *testing.T) {
 		finish(t, b)
 	})
 }
+
+func TestAllAfterAShutdownWaitsForAMoveUnderWay(t *testing.T) {
+	bustest.Run(t, bus.Config{Shards: 1}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{}, ack)
+		l := &bus.Local[int]{New: func() int { return 1 }, Move: func(from *int, _ func(string) *int) {
+			*from--
+			time.Sleep(time.Minute)
+			*from++
+		}}
+		require.NoError(t, l.Attach(s))
+		bustest.Start(t, b)
+		go func() { _ = b.Tune(func(c *bus.Config) { c.Shards = 2 }) }()
+		time.Sleep(time.Second)
+		finish(t, b)
+		for _, n := range l.All {
+			assert.Equal(t, 1, *n)
+		}
+		time.Sleep(time.Hour)
+	})
+}
