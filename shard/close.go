@@ -27,9 +27,9 @@ type Report struct {
 
 // Close refuses what comes from outside, waits until all is handled, what
 // handlers send included, and ends the loops. What is delayed and not due is
-// dropped. If ctx ends first, each loop ends after the item in hand, and the error
-// matches [ErrCut] and the cause; with a handler that does not return that takes
-// up to 0.2 s more. Close may be called often and from many goroutines; all get
+// dropped. If ctx ends first, each loop ends after the item in hand; if anything is
+// left or stuck then, the error matches [ErrCut] and the cause. With a handler that does not
+// return that takes up to 0.2 s more. Close may be called often and from many goroutines; all get
 // the same report. Called by a handler it begins to close and returns [ErrInside].
 func (rt *Runtime[T]) Close(ctx context.Context) (Report, error) {
 	if ctx == nil {
