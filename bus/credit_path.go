@@ -140,17 +140,17 @@ func (s *Stage) answerPathsLocked(why reason.Reason, outside bool) {
 
 // cloggedAhead returns the first clogged edge on the way of an envelope that is
 // published to s, or nil.
-func (s *Stage) cloggedAhead(slip Slip) *edge {
-	from := s
+func (s *Stage) cloggedAhead(e *Envelope) *edge {
+	from, slip := s, e.Slip
 	for slip.Len() > 0 {
-		to := from.sibling(slip.resolve(s.bus))
+		to := from.partAhead(slip.resolve(s.bus), e)
 		if to == nil {
 			return nil
 		}
 		if list := to.upstream.list.Load(); list != nil {
-			for _, e := range *list {
-				if e.from == from && e.clogged.Load() {
-					return e
+			for _, way := range *list {
+				if way.from == from && way.clogged.Load() {
+					return way
 				}
 			}
 		}
@@ -177,7 +177,7 @@ func (s *Stage) awaitPath(ctx context.Context, e *Envelope, asked *asking) (*edg
 	if closed {
 		return nil, s.refuse(reason.Closed, nil)
 	}
-	way := s.cloggedAhead(e.Slip)
+	way := s.cloggedAhead(e)
 	if way == nil {
 		return nil, nil //nolint:nilnil // not its way
 	}

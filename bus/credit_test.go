@@ -14,6 +14,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
 	"github.com/sedabus/seda/reason"
 )
 
@@ -287,4 +288,23 @@ func growForAcquire(t *testing.T, shards int) {
 		require.Less(t, checkCredit(t, s).Window, 100)
 		finish(t, b)
 	})
+}
+
+// The key's part of the next stage is on another shard where that has fewer homes.
+func TestKeyedWorkWaitsAtTheDoorForASlowBranchOnAnotherShard(t *testing.T) {
+	for k := range 16 {
+		bustest.Run(t, bus.Config{Shards: 4}, func(t *testing.T, b *bus.Bus) {
+			gate, key := bustest.NewGate(), strconv.Itoa(k)
+			s := bustest.Stage(t, b, "s", credit(32), ack)
+			bustest.Stage(t, b, "stuck", bus.StageConfig{Capacity: 3, Concurrency: 3, Blocking: true}, gate.Handler(nil))
+			bustest.Start(t, b)
+			require.NoError(t, s.TryPublish(&bus.Envelope{Key: key}))
+			for range 100 {
+				synctest.Wait()
+				_ = s.TryPublish(&bus.Envelope{Key: key, Slip: bus.Via("stuck")})
+			}
+			require.NoError(t, s.TryPublish(&bus.Envelope{Key: key}), "key %s", key)
+			gate.Open()
+		})
+	}
 }
