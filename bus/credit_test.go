@@ -308,3 +308,19 @@ func TestKeyedWorkWaitsAtTheDoorForASlowBranchOnAnotherShard(t *testing.T) {
 		})
 	}
 }
+
+func TestARefusalNamesTheWindowOfAllShards(t *testing.T) {
+	for _, shards := range []int{0, 4} {
+		bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+			gate := bustest.NewGate()
+			s := bustest.Stage(t, b, "s", credit(32), gate.Handler(nil))
+			bustest.Start(t, b)
+			var err error
+			for err == nil {
+				err = s.TryPublish(&bus.Envelope{Key: "k"})
+			}
+			require.ErrorContains(t, err, "32 of the window of 32 credits")
+			gate.Open()
+		})
+	}
+}

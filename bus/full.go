@@ -490,18 +490,19 @@ func (s *Stage) snapshotOf(why reason.Reason, now int64) error {
 // describe builds a refusal without taking the stage's lock, which the caller
 // may hold.
 func (s *Stage) describe(why reason.Reason) *RejectedError {
-	info, free := s.info.Load(), s.free.Load()
+	info, free, beyond := s.info.Load(), s.free.Load(), s.beyond.Load()
 	if s.whole != nil {
-		info, free = s.whole.info.Load(), 0
+		info, free, beyond = s.whole.info.Load(), 0, 0
 		for _, p := range s.whole.parts() {
 			free += max(0, p.free.Load())
+			beyond += p.beyond.Load()
 		}
 	}
 	e := &RejectedError{Stage: s.name, Reason: why, Policy: info.Full, Capacity: info.Capacity}
 	e.Depth = max(0, info.Capacity-int(free))
 	if why == reason.NoCredit {
 		e.At, e.Value = s.name, float64(e.Depth)
-		e.Limit = float64(int64(info.Capacity) - s.beyond.Load())
+		e.Limit = float64(int64(info.Capacity) - beyond)
 	}
 	return e
 }
