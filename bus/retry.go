@@ -69,14 +69,15 @@ func (s *Stage) refuseLocked(ex *executor, e *Envelope, err error, o outcome, ca
 			s.unlockAndStart()
 			return false
 		}
-		if s.runnableLocked() {
+		if ex.mayRepeatLocked() {
+			s.prepareLocked(ex) // handler and timeout may be others by now
 			e.attempt = saturate(e.attempt)
 			ex.repeats++
 			ex.begun.Store(s.bus.clock.Now())
 			s.mu.Unlock()
 			return true
 		}
-		s.requeueLocked(ex, e) // suspended meanwhile: it comes first afterwards
+		s.requeueLocked(ex, e) // it comes first afterwards
 		e.disp = dispGone
 		s.unlockAndStart()
 	case judgeLater:
@@ -96,6 +97,13 @@ func (s *Stage) refuseLocked(ex *executor, e *Envelope, err error, o outcome, ca
 		s.toLetter(&end, letterCause{why: v.why, stage: s.name, err: err})
 	}
 	return false
+}
+
+// mayRepeatLocked says whether a retry at once starts in ex's claim. At the end of that it is like
+// a next claim: there may be no end of such retries, and limits and other stages cannot wait for one.
+func (ex *executor) mayRepeatLocked() bool {
+	s, w := ex.stage, ex.claim.Load()
+	return s.runnableLocked() && (claimCur(w) < claimLim(w) || !s.mustYieldLocked(ex))
 }
 
 type judgement struct {

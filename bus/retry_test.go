@@ -1,0 +1,90 @@
+package bus_test
+
+import (
+	"context"
+	"fmt"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/retry"
+)
+
+func TestRetryAtOnceHasHandlerAndTimeoutInForce(t *testing.T) {
+	for _, shards := range []int{0, 4} {
+		onShards(t, fmt.Sprint(shards, " shards"), shards, func(t *testing.T, b *bus.Bus) {
+			gate := bustest.NewGate()
+			s := bustest.Stage(t, b, "s", bus.StageConfig{NoHandler: bus.NoHandlerHold, Retry: retry.Policy{MaxAttempts: 5}}, gate.Handler(fails))
+			var r bus.Result
+			publish(t, s, bus.Slip{}, func(end bus.Result) { r = end }, 1)
+			require.NoError(t, s.RemoveHandler())
+			limited := false
+			require.NoError(t, s.Handle(func(ctx context.Context, _ *bus.Envelope) error {
+				_, limited = ctx.Deadline()
+				return nil
+			}))
+			require.NoError(t, s.Tune(func(c *bus.StageConfig) { c.HandlerTimeout = time.Second }))
+			gate.Open()
+			synctest.Wait()
+			require.Equal(t, 1, gate.Passed(), "calls of the handler that was removed")
+			require.Equal(t, bus.Completed, r.End)
+			require.Equal(t, 2, r.Attempts)
+			require.True(t, limited)
+		})
+	}
+}
+
+func TestRetryAtOnceLetsOtherStagesHaveTheirTurn(t *testing.T) {
+	for name, c := range map[string]bus.Config{"one handler": {MaxHandlers: 1}, "one shard": {Shards: 1}} {
+		t.Run(name, func(t *testing.T) {
+			bustest.Run(t, c, func(t *testing.T, b *bus.Bus) {
+				var ready atomic.Bool
+				polls := bustest.Stage(t, b, "polls", bus.StageConfig{}, func(_ context.Context, e *bus.Envelope) error {
+					if time.Sleep(time.Millisecond); ready.Load() || e.Attempt() == 1000 {
+						return nil
+					}
+					return bus.RetryNow()
+				})
+				other := bustest.Stage(t, b, "other", bus.StageConfig{}, func(context.Context, *bus.Envelope) error {
+					ready.Store(true)
+					return nil
+				})
+				bustest.Start(t, b)
+				publish(t, polls, bus.Slip{}, nil, 1)
+				publish(t, other, bus.Slip{}, nil, 1)
+				require.EqualValues(t, 2, bustest.Drain(t, b).Stats.Completed)
+				require.Less(t, readStage(polls).Delivered, uint64(10))
+			})
+		})
+	}
+}
+
+func TestRetryAtOnceKeepsToALoweredLimit(t *testing.T) {
+	for name, lower := range map[string]func(*bus.Bus, *bus.Stage) error{
+		"Concurrency": func(_ *bus.Bus, s *bus.Stage) error { return s.Tune(func(c *bus.StageConfig) { c.Concurrency = 1 }) },
+		"MaxHandlers": func(b *bus.Bus, _ *bus.Stage) error { return b.Tune(func(c *bus.Config) { c.MaxHandlers = 1 }) },
+	} {
+		for _, shards := range []int{0, 4} {
+			onShards(t, fmt.Sprint(name, ", ", shards, " shards"), shards, func(t *testing.T, b *bus.Bus) {
+				c := bus.StageConfig{Concurrency: 4, Blocking: true, Retry: retry.Policy{MaxAttempts: 10}}
+				s := bustest.Stage(t, b, "s", c, func(context.Context, *bus.Envelope) error {
+					time.Sleep(time.Second)
+					return errFails
+				})
+				publish(t, s, bus.Slip{}, nil, 1, 2, 3, 4)
+				require.Greater(t, readStage(s).InFlight, 1)
+				require.NoError(t, lower(b, s))
+				time.Sleep(1500 * time.Millisecond)
+				inFlight := readStage(s).InFlight
+				require.EqualValues(t, 4, bustest.Drain(t, b).Stats.DeadLettered)
+				require.Equal(t, 1, inFlight)
+				require.EqualValues(t, 40, readStage(s).Delivered)
+			})
+		}
+	}
+}
