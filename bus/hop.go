@@ -13,7 +13,8 @@ import (
 type arrival struct {
 	env   Envelope
 	from  *Stage
-	until int64 // bus clock at which it is given up
+	since int64 // bus clock at which it was parked
+	until int64 // and at which it is given up, unless the hop timeout has been raised
 }
 
 // forever is no limit.
@@ -313,7 +314,7 @@ func (s *Stage) parkLocked(from *Stage, e *Envelope, now int64) {
 	m := &s.mu
 	until := now + int64(m.cfg.HopTimeout)
 	slot, _ := m.arrivals.Slot(&m.arrPool)
-	*slot = arrival{env: *e, from: from, until: until}
+	*slot = arrival{env: *e, from: from, since: now, until: until}
 	s.armParkedLocked(until)
 	if s.lastHop.Swap(int32(m.arrivals.Len())) == 0 {
 		s.tellUpstreamLocked() // they may park, too
@@ -475,8 +476,8 @@ func (t *parkTimeout) fire(now int64) {
 	next := int64(forever)
 	s.mu.Lock()
 	s.mu.arrivals.RemoveIf(&s.mu.arrPool, func(a *arrival) bool {
-		if a.until > now {
-			next = min(next, a.until)
+		if until := max(a.until, a.since+int64(s.mu.cfg.HopTimeout)); until > now {
+			next = min(next, until)
 			return false
 		}
 		late = append(late, *a)

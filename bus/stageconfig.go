@@ -63,7 +63,8 @@ type StageConfig struct {
 	Retry retry.Policy
 	// HopTimeout bounds how long an envelope that comes to this stage may wait
 	// parked for room, and how long a publish from inside a handler waits.
-	// Default 5 s. Live.
+	// Default 5 s. Live: what is parked gets the time of a higher one and loses none
+	// by a lower one; a publish that waits keeps its limit.
 	HopTimeout time.Duration
 	// HandlerTimeout cancels a handler's context after that time, or up to a
 	// hundredth earlier; the delivery settles when the handler returns. Default

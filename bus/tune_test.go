@@ -311,3 +311,22 @@ func TestBusTune(t *testing.T) {
 		require.Equal(t, 5, b.Config().MaxHandlers)
 	})
 }
+
+func TestRaisedHopTimeoutCountsForWhatIsParked(t *testing.T) {
+	for _, shards := range []int{0, 4} {
+		onShards(t, fmt.Sprint(shards, " shards"), shards, func(t *testing.T, b *bus.Bus) {
+			from := bustest.Stage(t, b, "from", bus.StageConfig{Concurrency: 1}, ack)
+			to := bustest.Stage(t, b, "to", bus.StageConfig{Concurrency: 1, Capacity: 1}, ack)
+			to.Suspend(bus.Hold{})
+			publish(t, from, bus.Via("to"), nil, 1, 2, 3)
+			time.Sleep(time.Second)
+			require.Equal(t, 1, readStage(from).Parked)
+			require.NoError(t, to.Tune(func(c *bus.StageConfig) { c.HopTimeout = time.Hour }))
+			time.Sleep(time.Hour - 2*time.Second)
+			require.Zero(t, readStage(from).DeadLettered)
+			time.Sleep(2 * time.Second)
+			require.EqualValues(t, 1, readStage(from).DeadLettered)
+			to.Resume("")
+		})
+	}
+}
