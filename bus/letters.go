@@ -1,6 +1,7 @@
 package bus
 
 import (
+	"math"
 	"slices"
 	"sort"
 	"strconv"
@@ -170,8 +171,12 @@ func (ls *Letters) add(l Letter) {
 	if old := ls.mu.byID[l.ID]; old != nil {
 		ls.removeLocked(old) // it was redriven with its id and failed again
 	}
-	ls.mu.n++
 	ls.mu.added++
+	if st.size > ls.mu.bounds.MaxBytes { // it would evict all others, and then itself
+		ls.mu.evicted++
+		return
+	}
+	ls.mu.n++
 	st.Seq = ls.mu.added
 	ls.mu.list = append(ls.mu.list, st)
 	ls.mu.byID[l.ID] = st
@@ -263,7 +268,7 @@ func (ls *Letters) sizeOf(l *Letter) int64 {
 		n += len(p)
 	case interface{ Size() int }:
 		// Aside, since a letter must come to its end even if Size does not return.
-		aside(func() { ls.bus.contain("size", l.Stage, l.ID, func() { n += max(0, p.Size()) }) })
+		aside(func() { ls.bus.contain("size", l.Stage, l.ID, func() { n += min(max(0, p.Size()), math.MaxInt-n) }) })
 	}
 	return int64(n)
 }

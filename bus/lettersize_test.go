@@ -1,6 +1,7 @@
 package bus_test
 
 import (
+	"math"
 	"runtime"
 	"testing"
 
@@ -35,6 +36,20 @@ func TestLettersOfUnsizedPayloads(t *testing.T) {
 				require.Less(t, b.Letters().Stats().Bytes, int64(10_000))
 				require.Equal(t, []string{"size", "size", "size"}, where)
 				require.EqualValues(t, 3, bustest.RequireBalanced(t, b).Panics)
+			})
+		})
+	}
+}
+
+func TestALetterThatIsTooLargeEvictsNoOther(t *testing.T) {
+	for name, size := range map[string]sized{"large": 60_000, "huge": math.MaxInt} {
+		t.Run(name, func(t *testing.T) {
+			letterBus(t, bus.Config{DeadLetters: bus.LetterBounds{MaxBytes: 50_000}}, func(t *testing.T, b *bus.Bus, s *bus.Stage) {
+				ids := []uint64{letter(t, s, bus.Envelope{}), letter(t, s, bus.Envelope{})}
+				before := b.Letters().Stats()
+				letter(t, s, bus.Envelope{Payload: size})
+				require.Equal(t, ids, idsOf(b.Letters().List(bus.LetterFilter{})))
+				require.Equal(t, bus.LetterStats{Count: 2, Bytes: before.Bytes, Added: 3, Evicted: 1}, b.Letters().Stats())
 			})
 		})
 	}
