@@ -133,7 +133,7 @@ func (ls *Letters) redriveOne(l *Letter, o *RedriveOptions, delay time.Duration)
 	if why := s.refusesHop(&l.Envelope); why != reason.None {
 		return s.refusal(why, nil)
 	}
-	st := ls.begin(l.ID)
+	st := ls.begin(l)
 	if st == nil {
 		return fmt.Errorf("bus: letter %d is no longer in the store", l.ID)
 	}
@@ -200,13 +200,13 @@ func (s *Stage) admitRedriveLocked(e *Envelope, delay time.Duration) {
 	s.bus.timers.push(now+int64(delay), d)
 }
 
-// begin marks the letter of that id as being redriven, so that nobody else
-// does; nil says that it is gone.
-func (ls *Letters) begin(id uint64) *storedLetter {
+// begin marks l as being redriven, so that nobody else does; nil says that it is gone.
+// A later letter of its id is another one, which may have come further.
+func (ls *Letters) begin(l *Letter) *storedLetter {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
-	st := ls.mu.byID[id]
-	if st == nil || st.away {
+	st := ls.mu.byID[l.ID]
+	if st == nil || st.Seq != l.Seq || st.away {
 		return nil
 	}
 	st.away = true

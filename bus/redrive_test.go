@@ -326,3 +326,31 @@ func TestLettersThatAreSkippedDoNotUseTheLimitUp(t *testing.T) {
 		})
 	}
 }
+
+// interrupted is a context with which something happens when it is asked.
+type interrupted struct {
+	context.Context
+	by func()
+}
+
+func (c interrupted) Err() error {
+	c.by()
+	return nil
+}
+
+func TestTwoRedrivesRepeatNoStage(t *testing.T) {
+	broken(t, bus.StageConfig{}, func(t *testing.T, b *bus.Bus, m *brokenStage) {
+		bustest.Stage(t, b, "last", bus.StageConfig{}, fails)
+		letter(t, m.s, bus.Envelope{Slip: bus.Via("last")})
+		m.mended.Store(true)
+		quicker := func() { require.Equal(t, 1, redrive(t, b, bus.RedriveOptions{}).Redriven) }
+		rep, err := b.Letters().Redrive(interrupted{t.Context(), quicker}, bus.RedriveOptions{})
+		require.NoError(t, err)
+		synctest.Wait()
+		require.Len(t, m.seen, 1, "calls of the stage that it has passed")
+		require.Zero(t, rep.Redriven)
+		letters := b.Letters().List(bus.LetterFilter{})
+		require.Len(t, letters, 1)
+		require.Equal(t, "last", letters[0].Stage)
+	})
+}
