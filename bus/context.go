@@ -219,7 +219,7 @@ func typeFits(payload any, want reflect.Type) bool {
 }
 
 // Typed adapts a handler of payloads of type T, or of an interface T. Another
-// payload is dead-lettered with ErrType.
+// payload is dead-lettered with ErrType, also if middleware wraps that error.
 func Typed[T any](h func(ctx context.Context, payload T, e *Envelope) error) Handler {
 	if h == nil {
 		return nil
@@ -234,7 +234,8 @@ func Typed[T any](h func(ctx context.Context, payload T, e *Envelope) error) Han
 }
 
 func wrongType[T any](e *Envelope) error {
-	return &typeError{have: reflect.TypeOf(e.Payload), want: reflect.TypeFor[T]()}
+	err := typeError{have: reflect.TypeOf(e.Payload), want: reflect.TypeFor[T]()}
+	return &outcome{kind: outWrongType, why: err.Error()}
 }
 
 type typeError struct{ have, want reflect.Type }
@@ -269,18 +270,13 @@ var errNack = &outcome{}
 
 // judgeKnown handles the errors that the bus itself returns for a delivery.
 func judgeKnown(err error) (judgement, bool) {
-	switch e := err.(type) { //nolint:errorlint // the bus's own, never wrapped
-	case *causeError:
-		switch e {
-		case errExpiredAtStart:
-			return judgement{do: judgeDrop, why: reason.Expired}, true
-		case errDoomed:
-			return judgement{do: judgeDrop, why: reason.Doomed}, true
-		case errCanceledByID:
-			return judgement{do: judgeDrop, why: reason.Canceled}, true
-		}
-	case *typeError:
-		return judgement{do: judgeLetter, why: reason.Type}, true
+	switch err {
+	case errExpiredAtStart: //nolint:errorlint // the bus's own, never wrapped
+		return judgement{do: judgeDrop, why: reason.Expired}, true
+	case errDoomed:
+		return judgement{do: judgeDrop, why: reason.Doomed}, true
+	case errCanceledByID:
+		return judgement{do: judgeDrop, why: reason.Canceled}, true
 	}
 	return judgement{}, false
 }

@@ -210,6 +210,7 @@ const (
 	outRetry
 	outLetter
 	outDiscard
+	outWrongType
 )
 
 func (o *outcome) Error() string {
@@ -220,10 +221,15 @@ func (o *outcome) Error() string {
 		return "bus: dead letter: " + o.why
 	case outDiscard:
 		return "bus: discarded: " + o.why
+	case outWrongType:
+		return o.why
 	default:
 		return "bus: nack"
 	}
 }
+
+// Is matches ErrType for a payload that a typed handler does not take.
+func (o *outcome) Is(target error) bool { return o.kind == outWrongType && target == ErrType }
 
 // RetryAfter returns the error by which a handler asks to get the envelope
 // again after d, without calling it a failure: it does not count against

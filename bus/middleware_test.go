@@ -2,6 +2,7 @@ package bus_test
 
 import (
 	"context"
+	"fmt"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -119,5 +120,28 @@ func TestBoolHandlers(t *testing.T) {
 		r, err := never.Call(t.Context(), &bus.Envelope{})
 		require.NoError(t, err)
 		require.Equal(t, reason.Attempts, r.Reason)
+	})
+}
+
+func TestWrongTypeThroughMiddlewareThatWraps(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		c := bus.StageConfig{Retry: retry.Policy{MaxAttempts: 5}}
+		s := bustest.Stage(t, b, "s", c, nil)
+		require.NoError(t, s.Handle(bus.Typed(func(context.Context, int, *bus.Envelope) error { return nil }), func(next bus.Handler) bus.Handler {
+			return func(ctx context.Context, e *bus.Envelope) error { return fmt.Errorf("wrapped: %w", next(ctx, e)) }
+		}))
+		caller := bustest.Stage(t, b, "caller", c, func(ctx context.Context, _ *bus.Envelope) error {
+			_, err := bus.CallAs[int](ctx, s, &bus.Envelope{Payload: "text"})
+			return err
+		})
+		bustest.Start(t, b)
+		r, err := s.Call(t.Context(), &bus.Envelope{Payload: "text"})
+		require.NoError(t, err)
+		require.Equal(t, reason.Type, r.Reason)
+		require.Equal(t, 1, r.Attempts)
+		require.ErrorIs(t, r.Err, bus.ErrType)
+		r, err = caller.Call(t.Context(), &bus.Envelope{})
+		require.NoError(t, err)
+		require.Equal(t, reason.Attempts, r.Reason, "its own payload is not the wrong one")
 	})
 }

@@ -129,9 +129,6 @@ func (s *Stage) judgeLocked(e *Envelope, err error, o outcome, canceled bool) ju
 		return judgement{do: judgeDrop, why: reason.Canceled}
 	}
 	if j, ok := judgeKnown(err); ok {
-		if j.do == judgeLetter {
-			m.count.nacked++
-		}
 		return j
 	}
 	switch o.kind {
@@ -140,6 +137,9 @@ func (s *Stage) judgeLocked(e *Envelope, err error, o outcome, canceled bool) ju
 	case outLetter:
 		m.count.nacked++
 		return judgement{do: judgeLetter, why: reason.Handler}
+	case outWrongType:
+		m.count.nacked++
+		return judgement{do: judgeLetter, why: reason.Type}
 	case outRetry:
 		if o.shed {
 			return judgement{do: judgeLetter, why: reason.Shed}
