@@ -275,8 +275,6 @@ func judgeKnown(err error) (judgement, bool) {
 		return judgement{do: judgeDrop, why: reason.Expired}, true
 	case errDoomed:
 		return judgement{do: judgeDrop, why: reason.Doomed}, true
-	case errCanceledByID:
-		return judgement{do: judgeDrop, why: reason.Canceled}, true
 	}
 	return judgement{}, false
 }

@@ -242,3 +242,17 @@ func TestADeliveryPastItsDeadlineIsStuck(t *testing.T) {
 		require.NoError(t, l.Ack())
 	})
 }
+
+func TestCancelDropsNoOtherEnvelope(t *testing.T) {
+	pullBus(t, bus.StageConfig{}, func(t *testing.T, b *bus.Bus, pull *bus.Stage) {
+		put(t, pull, 1)
+		l := take(t, pull)
+		s := bustest.Stage(t, b, "s", bus.StageConfig{}, func(context.Context, *bus.Envelope) error { return l.Ack() })
+		require.True(t, pull.Cancel(l.Envelope().ID()))
+		r, err := s.Call(t.Context(), &bus.Envelope{})
+		require.NoError(t, err)
+		require.ErrorIs(t, r.Err, context.Canceled)
+		require.Equal(t, bus.DeadLettered, r.End, "it has failed, and nobody has cancelled it")
+		require.EqualValues(t, 1, bustest.Drain(t, b).Stats.Dropped[reason.Canceled])
+	})
+}

@@ -178,7 +178,7 @@ func (s *Stage) settleLeaseLocked(l *Lease, e Envelope, err error, o outcome) bo
 func (s *Stage) refuseLeaseLocked(l *Lease, e *Envelope, err error, o outcome, now int64) {
 	m := &s.mu
 	e.deadline = l.given.deadline // what the consumer has set was for the next hop
-	v := s.judgeLocked(e, err, o, false)
+	v := s.judgeLocked(e, err, o, l.state == leaseLost)
 	if v.do == judgeLater && s.bus.cfg.Journal != nil {
 		s.journalDelayLocked(e, v.delay) // it counts from now
 	}
