@@ -52,7 +52,7 @@ func (b *Bus) isInside(ctx context.Context) bool {
 	return ctx.Value(insideKey{}) == b
 }
 
-// waitedKey marks a handler's context with which a batch has waited for room in vain.
+// waitedKey is the key of how long a publish, or a batch, has waited with a handler's context already.
 type waitedKey struct{}
 
 // afterRefusal returns the context for the rest of a batch, of which one got that verdict.
@@ -62,15 +62,17 @@ func (b *Bus) afterRefusal(ctx context.Context, verdict error) context.Context {
 	if !full || !b.isInside(ctx) || ctx.Value(waitedKey{}) != nil {
 		return ctx
 	}
-	return context.WithValue(ctx, waitedKey{}, true)
+	return context.WithValue(ctx, waitedKey{}, maxDuration)
 }
 
 // insideLimit is how long a publish from inside may wait with ctx.
 func insideLimit(ctx context.Context, hopTimeout time.Duration) time.Duration {
-	if ctx.Value(waitedKey{}) != nil {
-		return 1 // 0 is for ever
-	}
-	return hopTimeout
+	return max(1, hopTimeout-waitedWith(ctx)) // 0 is for ever
+}
+
+func waitedWith(ctx context.Context) time.Duration {
+	d, _ := ctx.Value(waitedKey{}).(time.Duration)
+	return d
 }
 
 // soon is how near a deadline has to be for the exact time to matter. While handlers

@@ -29,28 +29,30 @@ func newKeyWindow(n int) *keyWindow {
 func nothing() {}
 
 // takeKey looks the idempotency key of e up. Without an error the publish has it to
-// itself until keyWindow.end.
-func (s *Stage) takeKey(ctx context.Context, e *Envelope) error {
-	for {
+// itself until keyWindow.end, and goes on with rest, which knows how long it has waited.
+func (s *Stage) takeKey(ctx context.Context, e *Envelope) (rest context.Context, err error) {
+	for rest = ctx; ; {
 		other, duplicate := s.mu.keys.take(e.Meta.Idempotency) // keys is immutable
 		if duplicate {
-			return s.refuse(reason.Duplicate, nil)
+			return nil, s.refuse(reason.Duplicate, nil)
 		}
 		if other == nil {
-			return nil
+			return rest, nil
 		}
 		s.mu.Lock()
 		full, limit := s.fullLocked(), s.mu.cfg.HopTimeout
 		s.mu.Unlock()
 		if ctx == nil {
-			return s.refuse(full, nil)
+			return nil, s.refuse(full, nil)
 		}
-		if limit = insideLimit(ctx, limit); !s.bus.isInside(ctx) {
+		if limit = insideLimit(rest, limit); !s.bus.isInside(ctx) {
 			limit = 0
 		}
+		began := s.bus.clock.Now()
 		if why, cause := s.awaitOther(ctx, e, other, limit, full); why != reason.None {
-			return s.refuse(why, cause)
+			return nil, s.refuse(why, cause)
 		}
+		rest = context.WithValue(ctx, waitedKey{}, waitedWith(rest)+time.Duration(s.bus.clock.Now()-began)) //nolint:fatcontext // each is made from ctx
 	}
 }
 

@@ -259,3 +259,29 @@ func TestAKeyThatWaitsWhileTheBusIsPaused(t *testing.T) {
 		require.EqualValues(t, 1, bustest.RequireBalanced(t, b).Completed)
 	})
 }
+
+func TestHandlersWithOneKeyWaitForOneHopTimeout(t *testing.T) {
+	for _, shards := range []int{0, 4} {
+		onShards(t, fmt.Sprint(shards, " shards"), shards, func(t *testing.T, b *bus.Bus) {
+			const limit = 5 * time.Second
+			to := bustest.Stage(t, b, "to", bus.StageConfig{DedupWindow: 10, Capacity: 1, HopTimeout: limit}, ack)
+			to.Suspend(bus.Hold{})
+			put(t, to, 0)
+			waited := make(chan time.Duration, 4)
+			from := bustest.Stage(t, b, "from", bus.StageConfig{Concurrency: 16, Blocking: true}, func(ctx context.Context, _ *bus.Envelope) error {
+				began := time.Now()
+				defer func() { waited <- time.Since(began) }()
+				return to.Publish(ctx, keyed("a"))
+			})
+			for range cap(waited) {
+				put(t, from, 0)
+				time.Sleep(time.Second)
+			}
+			for range cap(waited) {
+				require.Equal(t, limit, <-waited)
+			}
+			to.Resume("")
+			require.EqualValues(t, cap(waited), bustest.Drain(t, b).Stats.Refused[reason.Full])
+		})
+	}
+}

@@ -284,7 +284,8 @@ func (s *Stage) publishOnce(ctx context.Context, v *Envelope, par *parent, g gat
 	if s.whole != nil {
 		of = s.whole // one window for all parts; the refusal is the whole's
 	}
-	if err := of.takeKey(ctx, v); err != nil {
+	ctx, err := of.takeKey(ctx, v)
+	if err != nil {
 		return err
 	}
 	key, accepted := v.Meta.Idempotency, false
@@ -294,7 +295,7 @@ func (s *Stage) publishOnce(ctx context.Context, v *Envelope, par *parent, g gat
 			return s.refuse(why, cause)
 		}
 	}
-	err := s.publishChecked(ctx, v, par, g)
+	err = s.publishChecked(ctx, v, par, g)
 	accepted = err == nil
 	return err
 }
