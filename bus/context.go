@@ -104,18 +104,22 @@ func (ex *executor) callTimed(e *Envelope) error {
 	if e.Meta != nil && e.Meta.Values != nil {
 		ctx = &valuesContext{ctx, e.Meta.Values}
 	}
-	err := ex.handler(ctx, e)
 	if ex.timed {
-		end := s.bus.clock.Tick()
-		s.mu.Lock()
-		s.mu.wait.Add(now-e.entered, 1)
-		s.mu.svc.Add(end-now, 1)
-		s.mu.total.Add(end-e.entered, 1)
-		s.mu.pace.add(time.Duration(end-now), end)
-		s.adaptLocked(time.Duration(end-now), s.mu.batch)
-		s.mu.Unlock()
+		defer s.recordCall(e.entered, now) // also one that panics
 	}
-	return err
+	return ex.handler(ctx, e)
+}
+
+// recordCall takes the exact times of a call that ends now.
+func (s *Stage) recordCall(entered, start int64) {
+	end := s.bus.clock.Tick()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.mu.wait.Add(start-entered, 1)
+	s.mu.svc.Add(end-start, 1)
+	s.mu.total.Add(end-entered, 1)
+	s.mu.pace.add(time.Duration(end-start), end)
+	s.adaptLocked(time.Duration(end-start), s.mu.batch)
 }
 
 // farLimit is the time by which the call for e has to end, if the coarse clock is good enough for that

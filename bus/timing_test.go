@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/sedabus/seda/bus"
@@ -326,4 +327,34 @@ func TestCancelHitsOneEnvelopeOnly(t *testing.T) {
 		synctest.Wait()
 		require.Equal(t, 2*n, ends.count(bus.Completed))
 	})
+}
+
+func TestExactTimingMissesNothing(t *testing.T) {
+	for _, shards := range []int{0, 4} {
+		onShards(t, fmt.Sprint(shards, " shards"), shards, func(t *testing.T, b *bus.Bus) {
+			pull := bustest.Stage(t, b, "pull", bus.StageConfig{ExactTiming: true, Pull: true}, nil)
+			topic := bustest.Stage(t, b, "topic", bus.StageConfig{ExactTiming: true, Delivery: bus.PubSub}, nil)
+			subscribe(t, topic, "sub", bus.StageConfig{}, bus.LagWait, ack)
+			panics := bustest.Stage(t, b, "panics", bus.StageConfig{ExactTiming: true}, func(context.Context, *bus.Envelope) error {
+				time.Sleep(time.Second)
+				panic("late")
+			})
+			all := []*bus.Stage{pull, topic, panics}
+			for _, s := range all {
+				s.Suspend(bus.Hold{For: time.Minute})
+				put(t, s, 1)
+			}
+			l, err := pull.Receive(t.Context())
+			require.NoError(t, err)
+			require.NoError(t, l.Ack())
+			bustest.Drain(t, b)
+			for _, s := range all {
+				st := readStage(s)
+				assert.Equal(t, []uint64{1, 1, 1}, []uint64{st.Wait.Count(), st.Service.Count(), st.Total.Count()}, s.Name())
+				assert.Equal(t, time.Minute, st.Wait.Max(), s.Name())
+			}
+			st := readStage(panics)
+			require.Equal(t, time.Second, st.Service.Max())
+		})
+	}
 }
