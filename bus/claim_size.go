@@ -29,8 +29,8 @@ func (m *stageMu) setBatch(n int) { m.batch, m.pool.Sparing = n, n <= queue.Smal
 
 // recordLocked takes the claim's times and chooses the size of the next one.
 func (s *Stage) recordLocked(ex *executor, now int64) {
-	n, repeats := ex.size, ex.repeats
-	if ex.repeats = 0; n <= 0 || ex.timed {
+	n, repeats, unstarted := ex.size, ex.repeats, ex.unstarted
+	if ex.repeats, ex.unstarted = 0, 0; n <= 0 || ex.timed {
 		return
 	}
 	took := now - ex.start
@@ -43,19 +43,21 @@ func (s *Stage) recordLocked(ex *executor, now int64) {
 		if ex.begun.Load() > ex.start+int64(watchAfter) { // it was called again after it had been held up
 			last = repeats
 		}
-		s.mu.recordCalls(n-1, repeats-last, before, ex.waited+before)
+		s.mu.recordCalls(n-1, repeats-last-unstarted, before, ex.waited+before)
 		s.mu.recordCalls(1, last, took-before, ex.waited+took)
 	} else {
-		s.mu.recordCalls(n, repeats, took, ex.waited+took)
+		s.mu.recordCalls(n, repeats-unstarted, took, ex.waited+took)
 	}
 	s.mu.pace.add(time.Duration(took/int64(n)), now)
 	s.adaptLocked(time.Duration(took/int64(n)), n)
 }
 
-// recordCalls records the calls for n envelopes, and so many more, that took so long together, and
+// recordCalls records the calls for n envelopes, and so many more or fewer, that took so long together, and
 // each envelope so long from its entry.
 func (m *stageMu) recordCalls(n, more int, took, total int64) {
-	m.svc.Add(took/int64(n+more), uint64(n+more))
+	if calls := n + more; calls > 0 {
+		m.svc.Add(took/int64(calls), uint64(calls))
+	}
 	m.total.Add(total, uint64(n))
 }
 

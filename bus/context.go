@@ -155,6 +155,7 @@ func (ex *executor) tooLate(e *Envelope, now int64) error {
 func (ex *executor) notStarted() {
 	ex.tally.delivered--
 	ex.tally.failed--
+	ex.unstarted++
 }
 
 // timeLimit is the shorter of the handler timeout and what is left of the

@@ -358,3 +358,20 @@ func TestExactTimingMissesNothing(t *testing.T) {
 		})
 	}
 }
+
+// Else a stage looks the faster, and its offered load the lower, the more it is overloaded.
+func TestWhatHasExpiredHasNoServiceTime(t *testing.T) {
+	for _, batch := range []int{0, 16} {
+		onShards(t, fmt.Sprint("batch ", batch), 0, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "s", bus.StageConfig{Batch: batch}, pause(10*time.Millisecond))
+			for range 100 {
+				require.NoError(t, s.TryPublish(due(45*time.Millisecond, nil, nil)))
+			}
+			bustest.Drain(t, b)
+			st := readStage(s)
+			require.EqualValues(t, 5, st.Delivered)
+			require.EqualValues(t, 5, st.Service.Count())
+			require.Equal(t, 10*time.Millisecond, st.Service.Mean())
+		})
+	}
+}
