@@ -36,13 +36,13 @@ import (
 // Run runs f in a synctest bubble, where time is virtual, with a new bus that
 // is not started. When f has returned, the bus is drained unless f has shut it
 // down, and its account must balance. When f
-// fails the test, the bus is closed, so that gated handlers end.
+// fails or skips the test, the bus is closed, so that gated handlers end.
 func Run(t *testing.T, c bus.Config, f func(t *testing.T, b *bus.Bus)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		b := New(t, c)
 		defer func() {
-			if t.Failed() { // also when f was left by FailNow
+			if t.Failed() || t.Skipped() { // also when f was left by FailNow or SkipNow
 				_ = b.Close() // lets gated handlers go
 			}
 			synctest.Wait()

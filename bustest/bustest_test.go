@@ -52,3 +52,14 @@ func TestRefuseSheds(t *testing.T) {
 		require.Error(t, b.Close())
 	})
 }
+
+func TestRunEndsTheBusOfASkippedTest(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "work", bus.StageConfig{}, bustest.NewGate().Handler(nil))
+		bustest.Start(t, b)
+		require.NoError(t, s.TryPublish(&bus.Envelope{}))
+		synctest.Wait()
+		bustest.RequireBalanced(t, b)
+		t.Skip("a handler that is left at its gate would be a deadlock of the bubble")
+	})
+}
