@@ -59,7 +59,8 @@ type StageConfig struct {
 	// and in order within each class.
 	Classes []Class
 	// Retry says how often and when a failed envelope is handled again. Default
-	// one attempt. Live.
+	// one attempt. Live. For Decorrelated jitter the previous wait is not kept: the one
+	// without jitter stands for it, so that Factor says how fast these waits grow.
 	Retry retry.Policy
 	// HopTimeout bounds how long an envelope that comes to this stage may wait
 	// parked for room, and how long a publish from inside a handler waits.
@@ -68,7 +69,7 @@ type StageConfig struct {
 	HopTimeout time.Duration
 	// HandlerTimeout cancels a handler's context after that time, or up to a
 	// hundredth earlier; the delivery settles when the handler returns. Default
-	// none. Live.
+	// none. Live, for calls that are claimed afterwards.
 	HandlerTimeout time.Duration
 	// NoHandler is what happens to envelopes while the stage has no handler.
 	// Default NoHandlerDeadLetter; a Pull stage holds.
@@ -102,10 +103,11 @@ type StageConfig struct {
 	// Pull hands envelopes out through Receive instead of to handlers.
 	Pull bool
 	// MaxOutstanding bounds the deliveries that pull consumers hold unsettled.
-	// Default the capacity, at most 1<<30; only with Pull. Live.
+	// Default the capacity at registration, at most 1<<30; only with Pull. Live.
 	MaxOutstanding int
 	// Lease is how long a pull consumer may hold a delivery before it goes back
-	// to the stage, which costs an attempt. Default none; only with Pull. Live.
+	// to the stage, which costs an attempt. Default none; only with Pull. Live, for
+	// deliveries that are made afterwards.
 	Lease time.Duration
 	// ExactTiming reads the clock for every envelope instead of every chunk.
 	ExactTiming bool

@@ -41,7 +41,8 @@ const (
 // means one attempt. A Policy is a plain value: copy it, compare it, share it.
 type Policy struct {
 	// MaxAttempts is the number of attempts including the first: 4 means one
-	// call and at most 3 retries. 0 means 1; there is no upper bound.
+	// call and at most 3 retries. 0 means 1. There is no upper bound, but a
+	// bus counts to 65,535 only: to it more is without end.
 	MaxAttempts int
 	// Kind is how waits develop. The default, Immediate, does not wait.
 	Kind Kind
