@@ -63,11 +63,14 @@ const maxHold = time.Hour
 //	wait=drain   wait for the service to go down before that, as a long poll does
 //	stuck=true   never return, as a defect would
 //	fail=true    fail
-func parseJob(q url.Values) (*job, error) {
+func parseJob(query string) (*job, error) {
+	q, err := url.ParseQuery(query) // URL.Query would leave out what it cannot read
+	if err != nil {
+		return nil, fmt.Errorf("query: %w", err)
+	}
 	j := &job{}
 	for name, values := range q {
 		v := values[len(values)-1]
-		var err error
 		switch name {
 		case "hold":
 			j.hold, err = time.ParseDuration(v)
@@ -135,7 +138,7 @@ func given(ctx context.Context) error {
 func (s *service) serveWork(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeout(r.Context(), s.o.requestTimeout)
 	defer cancel()
-	j, err := parseJob(r.URL.Query())
+	j, err := parseJob(r.URL.RawQuery)
 	if err != nil {
 		problem{Status: http.StatusBadRequest, Reason: reason.Invalid.String(), Detail: err.Error()}.write(w)
 		return

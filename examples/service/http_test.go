@@ -99,6 +99,8 @@ func TestCallerErrors(t *testing.T) {
 		{"stuck", http.MethodGet, "/work?stuck=maybe", "", 400},
 		{"fail", http.MethodGet, "/work?fail=", "", 400},
 		{"unknown", http.MethodGet, "/work?sleep=1s", "", 400},
+		{"bad escape", http.MethodGet, "/work?hold=%zz", "", 400},
+		{"semicolon", http.MethodGet, "/work?hold=1s;fail=true", "", 400},
 		{"large", http.MethodPost, "/work", "12345678901", 413},
 	}
 	for _, tt := range tests {
