@@ -280,7 +280,7 @@ type LetterFilter struct {
 	Reason reason.Reason
 	Text   string // is contained in the error text
 	After  uint64 // letters behind the one with this Seq, whether it is still there or not: for paging
-	Limit  int    // at most so many; 0 is all
+	Limit  int    // at most so many; 0 is all, and less than that none
 }
 
 func (f *LetterFilter) matches(l *Letter) bool {
@@ -307,6 +307,9 @@ func (st *storedLetter) copy() Letter {
 }
 
 func (ls *Letters) selectLocked(f LetterFilter) []*storedLetter {
+	if f.Limit < 0 {
+		return nil
+	}
 	ls.trimLocked(ls.bus.clock.Now())
 	var out []*storedLetter
 	list := ls.candidatesLocked(f.ID)

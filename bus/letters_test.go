@@ -429,3 +429,15 @@ func TestChainOfDeadLetterStagesNamesTheLastStage(t *testing.T) {
 		require.Equal(t, []string{"first", "second"}, from)
 	})
 }
+
+// A limit that is counted down must not turn into one for all.
+func TestANegativeLimitSelectsNoLetter(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "none", bus.StageConfig{}, nil)
+		bustest.Start(t, b)
+		require.NoError(t, s.TryPublish(&bus.Envelope{}))
+		require.Empty(t, b.Letters().List(bus.LetterFilter{Limit: -1}))
+		require.Zero(t, b.Letters().Purge(bus.LetterFilter{Limit: -1}))
+		require.Equal(t, 1, b.Letters().Stats().Count)
+	})
+}
