@@ -70,6 +70,11 @@ func insideLimit(ctx context.Context, hopTimeout time.Duration) time.Duration {
 	return max(1, hopTimeout-waitedWith(ctx)) // 0 is for ever
 }
 
+// waitedSince returns the context for the rest of a publish that has waited since then with ctx.
+func (b *Bus) waitedSince(ctx context.Context, began int64) context.Context {
+	return context.WithValue(ctx, waitedKey{}, waitedWith(ctx)+time.Duration(b.clock.Now()-began))
+}
+
 func waitedWith(ctx context.Context) time.Duration {
 	d, _ := ctx.Value(waitedKey{}).(time.Duration)
 	return d

@@ -163,23 +163,23 @@ func (s *Stage) cloggedAhead(e *Envelope) *edge {
 func (b *Bus) cloggedFor(e *Envelope) bool { return e.Slip.route != nil && b.clogs.Load() != 0 }
 
 // awaitPath waits until e may go where its slip leads. The caller ends the
-// passage with passed; a nil ctx never waits.
-func (s *Stage) awaitPath(ctx context.Context, e *Envelope, asked *asking) (*edge, error) {
+// passage with passed, and goes on with rest, which knows how long it has waited. A nil ctx never waits.
+func (s *Stage) awaitPath(ctx context.Context, e *Envelope, asked *asking) (rest context.Context, _ *edge, _ error) {
 	if e.Slip.route == nil || s.bus.clogs.Load() == 0 {
-		return nil, nil //nolint:nilnil // nothing is in the way, which is the common case
+		return ctx, nil, nil // nothing is in the way, which is the common case
 	}
 	s.mu.Lock()
 	credits, timeout, closed := s.mu.desk != nil, s.mu.cfg.HopTimeout, s.shutToLocked(ctx)
 	s.mu.Unlock()
 	if !credits {
-		return nil, nil //nolint:nilnil // it has another policy
+		return ctx, nil, nil // it has another policy
 	}
 	if closed {
-		return nil, s.refuse(reason.Closed, nil)
+		return ctx, nil, s.refuse(reason.Closed, nil)
 	}
 	way := s.cloggedAhead(e)
 	if way == nil {
-		return nil, nil //nolint:nilnil // not its way
+		return ctx, nil, nil // not its way
 	}
 	from := way.from
 	w := &pathWaiter{ready: make(chan reason.Reason, 1), inside: ctx != nil && s.bus.isInside(ctx)}
@@ -187,19 +187,23 @@ func (s *Stage) awaitPath(ctx context.Context, e *Envelope, asked *asking) (*edg
 	if way.line.head == nil && (!way.clogged.Load() || way.backlogLocked()+way.line.coming < way.shareLocked()) {
 		way.line.coming++
 		from.unlockAndStart()
-		return way, nil
+		return ctx, way, nil
 	}
 	if ctx == nil || from.mu.closed {
 		from.unlockAndStart()
-		return nil, s.refuseAt(way, nil)
+		return ctx, nil, s.refuseAt(way, nil)
 	}
 	way.line.push(w)
 	from.unlockAndStart()
 	asked.stepAside()
 	if !w.inside {
-		return s.waitForPath(ctx, e, way, w, 0)
+		timeout = 0
+	} else {
+		timeout = insideLimit(ctx, timeout)
 	}
-	return s.waitForPath(ctx, e, way, w, insideLimit(ctx, timeout))
+	began := s.bus.clock.Now()
+	way, err := s.waitForPath(ctx, e, way, w, timeout)
+	return s.bus.waitedSince(ctx, began), way, err
 }
 
 func (s *Stage) waitForPath(ctx context.Context, e *Envelope, way *edge, w *pathWaiter, d time.Duration) (*edge, error) {

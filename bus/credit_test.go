@@ -324,3 +324,38 @@ func TestARefusalNamesTheWindowOfAllShards(t *testing.T) {
 		})
 	}
 }
+
+func TestAHandlerWaitsForOneHopTimeoutForASlowBranchAndACreditTogether(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		branch, others := bustest.NewGate(), bustest.NewGate()
+		c := credit(8)
+		c.Concurrency, c.HopTimeout = 8, 5*time.Second
+		s := bustest.Stage(t, b, "s", c, func(ctx context.Context, e *bus.Envelope) error {
+			if e.Payload == "other" {
+				return others.Wait(ctx)
+			}
+			return nil
+		})
+		bustest.Stage(t, b, "slow", bus.StageConfig{Capacity: 1}, branch.Handler(nil))
+		waited := make(chan time.Duration, 1)
+		from := bustest.Stage(t, b, "from", bus.StageConfig{}, func(ctx context.Context, _ *bus.Envelope) error {
+			began := time.Now()
+			defer func() { waited <- time.Since(began) }()
+			return s.Publish(ctx, &bus.Envelope{Slip: bus.Via("slow")})
+		})
+		bustest.Start(t, b)
+		require.NoError(t, s.TryPublish(&bus.Envelope{}))
+		for synctest.Wait(); s.TryPublish(&bus.Envelope{Slip: bus.Via("slow")}) == nil; {
+			synctest.Wait()
+		}
+		for range 20 {
+			go func() { _ = s.Publish(t.Context(), &bus.Envelope{Payload: "other"}) }()
+		}
+		require.NoError(t, from.TryPublish(&bus.Envelope{}))
+		time.Sleep(3 * time.Second)
+		branch.Open()
+		require.Equal(t, c.HopTimeout, <-waited)
+		others.Open()
+		synctest.Wait()
+	})
+}

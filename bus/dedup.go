@@ -52,7 +52,7 @@ func (s *Stage) takeKey(ctx context.Context, e *Envelope) (rest context.Context,
 		if why, cause := s.awaitOther(ctx, e, other, limit, full); why != reason.None {
 			return nil, s.refuse(why, cause)
 		}
-		rest = context.WithValue(ctx, waitedKey{}, waitedWith(rest)+time.Duration(s.bus.clock.Now()-began)) //nolint:fatcontext // each is made from ctx
+		rest = s.bus.waitedSince(rest, began) //nolint:fatcontext // once for each publish that was before it
 	}
 }
 

@@ -323,7 +323,7 @@ func (s *Stage) enterSlow(ctx context.Context, v *Envelope, par *parent, g gates
 			return err
 		}
 	}
-	way, err := s.awaitPath(ctx, v, asked)
+	ctx, way, err := s.awaitPath(ctx, v, asked)
 	if err != nil {
 		return err
 	}
