@@ -138,8 +138,9 @@ func (ex *executor) next() (then *executor, ok bool) {
 	if ex.fed.N > 0 {
 		ex.tellShedderLocked()
 	}
+	since := time.Duration(now - ex.start)
 	ok = !s.mustYieldLocked(ex) && s.claimLocked(ex, now, false)
-	ex.chases = ok && s.chasesLocked(ex)
+	ex.chases = ok && s.chasesLocked(ex, since)
 	if !ok {
 		s.retireLocked(ex)
 		s.markBlockedLocked()
@@ -170,8 +171,8 @@ func (ex *executor) next() (then *executor, ok bool) {
 // chasesLocked says whether ex has caught up with what is published here by one or
 // few: it takes small claims one after another, and each takes the lock and what it
 // guards away from who publishes, and the processor from the next stage. A pause before
-// the next claim makes that larger.
-func (s *Stage) chasesLocked(ex *executor) bool {
+// the next claim makes that larger. since is how long ago the claim before was made.
+func (s *Stage) chasesLocked(ex *executor, since time.Duration) bool {
 	m := &s.mu
 	if ex.size >= queue.Len/2 || ex.permitRun <= 2 || len(m.lanes) > 1 || s.upstream.list.Load() != nil || ex.timed || s.slow.Load() {
 		return false
@@ -180,8 +181,15 @@ func (s *Stage) chasesLocked(ex *executor) bool {
 	if m.due.Len()+m.waiters.n > 0 || s.queuedLocked() >= s.enoughForClaimsLocked() || first.par != nil {
 		return false // there is more already, or a caller waits instead of publishing
 	}
-	return m.per < worthSharing || (first.Slip.route != nil && s.home == nil)
+	if s.home == nil {
+		return m.per < worthSharing || first.Slip.route != nil
+	}
+	return m.per < worthSharing && since < time.Duration(ex.size)*hurried
 }
+
+// hurried is the time between two publishes from which a shard makes no pause: the publisher is not
+// held back by it, and all stages of the shard would wait.
+const hurried = 500 * time.Nanosecond
 
 // enoughForClaimsLocked is how many have to wait for claims of half the size.
 func (s *Stage) enoughForClaimsLocked() int {
