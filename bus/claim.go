@@ -226,6 +226,8 @@ func (s *Stage) claimLocked(ex *executor, now int64, force bool) bool {
 func (s *Stage) pickLocked(ex *executor, force bool) bool {
 	m := &s.mu
 	switch {
+	case m.topic != nil && !force && s.topicStopsLocked():
+		return false
 	case m.due.Len() > 0 && s.claimDueLocked(ex):
 		return true
 	case m.classes != nil:

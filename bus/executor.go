@@ -372,14 +372,14 @@ func (s *Stage) claimableLocked() bool {
 	if s.dueLocked() || s.heldReadyLocked() {
 		return true
 	}
+	if m.topic != nil && m.topic.held {
+		return false
+	}
 	if m.keyed != nil {
 		return m.keyed.ready.n > 0 || m.ready.n > 0
 	}
 	if m.locks != nil {
 		return m.classes.n > 0 || m.ready.n > 0 || m.locks.anyReady()
-	}
-	if m.topic != nil && m.topic.held {
-		return false
 	}
 	return !m.stalled && (m.ready.n > 0 || s.queuedLocked() > 0)
 }

@@ -43,14 +43,19 @@ var groupPool = sync.Pool{New: func() any { //nolint:gochecknoglobals // groups 
 	return g
 }}
 
+// topicStopsLocked says whether s has to make no more copies, however much room its subscribers have.
+// Then it will be told when it may.
+func (s *Stage) topicStopsLocked() bool {
+	t := s.mu.topic
+	stops := t.overdrawn || cmp.Or(s.whole, s).mu.topic.waiting.Load() >= mostEndings
+	t.held = t.held || stops
+	return stops
+}
+
 // topicRoomLocked is how many of n envelopes can be copied without parking one
 // at a subscriber of fast handlers. 0 says that the topic will be told when
 // there is room.
 func (s *Stage) topicRoomLocked(n int) int {
-	if s.mu.topic.overdrawn || cmp.Or(s.whole, s).mu.topic.waiting.Load() >= mostEndings {
-		s.mu.topic.held = true
-		return 0
-	}
 	for _, sub := range *s.mu.topic.subs.Load() {
 		to := sub.to
 		if sub.lag != LagWait || to.slow.Load() || to.crowded() {

@@ -73,18 +73,20 @@ func TestWhatTravelsOnFromATopicKeepsItsOrder(t *testing.T) {
 }
 
 func TestATopicWaitsWhileWhatTravelsOnIsHeldUp(t *testing.T) {
-	bustest.Run(t, bus.Config{Journal: &advanceJournal{func() { time.Sleep(5 * time.Millisecond) }}}, func(t *testing.T, b *bus.Bus) {
-		topic := bustest.Stage(t, b, "topic", bus.StageConfig{Delivery: bus.PubSub, Capacity: 8}, nil)
-		for _, name := range []string{"one", "other"} {
-			s := newSleeper(t, b, name, bus.StageConfig{Concurrency: 4, Capacity: 8}, time.Millisecond)
-			require.NoError(t, topic.SubscribeStage(s.Stage, bus.LagWait))
-		}
-		next := newSleeper(t, b, "next", bus.StageConfig{}, 0)
-		bustest.Start(t, b)
-		saturate(topic.Publish, 0, "next")
-		assert.Less(t, mostHeld(topic), 120)
-		assert.Greater(t, next.busy(5*time.Millisecond), 0.95)
-	})
+	for _, order := range []bus.Order{bus.Unordered, bus.InOrder} {
+		bustest.Run(t, bus.Config{Journal: &advanceJournal{func() { time.Sleep(5 * time.Millisecond) }}}, func(t *testing.T, b *bus.Bus) {
+			topic := bustest.Stage(t, b, "topic", bus.StageConfig{Delivery: bus.PubSub, Capacity: 8, Order: order}, nil)
+			for _, name := range []string{"one", "other"} {
+				s := newSleeper(t, b, name, bus.StageConfig{Concurrency: 4, Capacity: 8}, time.Millisecond)
+				require.NoError(t, topic.SubscribeStage(s.Stage, bus.LagWait))
+			}
+			next := newSleeper(t, b, "next", bus.StageConfig{}, 0)
+			bustest.Start(t, b)
+			saturate(topic.Publish, 0, "next")
+			assert.Less(t, mostHeld(topic), 120)
+			assert.Greater(t, next.busy(5*time.Millisecond), 0.95)
+		})
+	}
 }
 
 // The move has to fall into a claim, so this takes real time and many.

@@ -334,26 +334,28 @@ func TestLastSubscriberLeavesATopicThatHolds(t *testing.T) {
 // What a topic holds while nobody is subscribed would else be parked on top of the rest each time.
 func TestAStuckSubscriberThatKeepsComingBackTakesBoundedMemory(t *testing.T) {
 	const capacity = 8
-	for _, shards := range []int{0, 4} {
-		bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
-			gate := bustest.NewGate()
-			topic := topicOf(t, b, bus.StageConfig{Capacity: capacity, NoHandler: bus.NoHandlerHold})
-			config := bus.StageConfig{Capacity: capacity, Concurrency: 1}
-			bustest.Start(t, b)
-			var accepted int
-			for range 50 {
-				for topic.TryPublish(&bus.Envelope{Key: fmt.Sprint(accepted)}) == nil {
-					accepted++
+	for _, order := range []bus.Order{bus.Unordered, bus.InOrder} {
+		for _, shards := range []int{0, 4} {
+			bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+				gate := bustest.NewGate()
+				topic := topicOf(t, b, bus.StageConfig{Capacity: capacity, NoHandler: bus.NoHandlerHold, Order: order})
+				config := bus.StageConfig{Capacity: capacity, Concurrency: 1}
+				bustest.Start(t, b)
+				var accepted int
+				for range 50 {
+					for topic.TryPublish(&bus.Envelope{Key: fmt.Sprint(accepted)}) == nil {
+						accepted++
+					}
+					subscribe(t, topic, "s", config, bus.LagWait, gate.Handler(nil))
+					synctest.Wait()
+					require.NoError(t, topic.Unsubscribe("s"))
 				}
-				subscribe(t, topic, "s", config, bus.LagWait, gate.Handler(nil))
+				require.LessOrEqual(t, accepted, 5*capacity)
+				s := subscribe(t, topic, "s", config, bus.LagWait, gate.Handler(nil))
+				gate.Open()
 				synctest.Wait()
-				require.NoError(t, topic.Unsubscribe("s"))
-			}
-			require.LessOrEqual(t, accepted, 5*capacity)
-			s := subscribe(t, topic, "s", config, bus.LagWait, gate.Handler(nil))
-			gate.Open()
-			synctest.Wait()
-			require.EqualValues(t, accepted, readStage(s).Completed)
-		})
+				require.EqualValues(t, accepted, readStage(s).Completed)
+			})
+		}
 	}
 }
