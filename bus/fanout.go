@@ -429,7 +429,14 @@ func (s *Stage) setLaggingLocked(n int) {
 		return
 	}
 	s.releaseAsideLocked(-more)
-	if t.overdrawn && (n <= 0 || s.free.Load() >= 0) {
+}
+
+func (s *Stage) overdrawnLocked() bool { return s.mu.topic != nil && s.mu.topic.overdrawn }
+
+// coverLocked lets an overdrawn topic go on once it is within its capacity, by whatever way places have come.
+func (s *Stage) coverLocked() {
+	t, short := s.mu.topic, -int(s.free.Load())
+	if t.lagging <= 0 || short <= 0 || s.borrow(short) == short {
 		t.overdrawn, t.held = false, false
 	}
 }

@@ -359,3 +359,79 @@ func TestAStuckSubscriberThatKeepsComingBackTakesBoundedMemory(t *testing.T) {
 		}
 	}
 }
+
+// It is not the subscriber that came back, and is still stuck, who makes room here.
+func TestATopicCopiesAgainOnceItIsWithinItsCapacity(t *testing.T) {
+	for name, room := range map[string]func(*testing.T, *bus.Stage){
+		"raised": func(t *testing.T, topic *bus.Stage) {
+			require.NoError(t, topic.Tune(func(c *bus.StageConfig) { c.Capacity = 16 }))
+		},
+		"cancelled": func(t *testing.T, topic *bus.Stage) {
+			for _, d := range topic.Delayed() {
+				require.True(t, topic.CancelDelayed(d.ID))
+			}
+		},
+	} {
+		for _, shards := range []int{0, 4} {
+			onShards(t, fmt.Sprint(name, shards), shards, func(t *testing.T, b *bus.Bus) {
+				topic := topicOf(t, b, bus.StageConfig{Capacity: 8})
+				config := bus.StageConfig{Capacity: 1}
+				well := subscribe(t, topic, "well", bus.StageConfig{}, bus.LagWait, ack)
+				stuck := subscribe(t, topic, "stuck", config, bus.LagWait, ack)
+				stuck.Suspend(bus.Hold{})
+				offer := func() {
+					require.NoError(t, topic.TryPublish(&bus.Envelope{Key: "k"}))
+					settle()
+				}
+				for range 6 {
+					offer()
+				}
+				require.NoError(t, topic.Unsubscribe("stuck"))
+				topic.Suspend(bus.Hold{})
+				offer()
+				for i := range 7 {
+					must(topic.PublishAfter(t.Context(), time.Minute, &bus.Envelope{Key: fmt.Sprint(i)}))
+				}
+				subscribe(t, topic, "stuck", config, bus.LagWait, ack)
+				topic.Resume("")
+				settle()
+				require.EqualValues(t, 6, readStage(well).Completed)
+
+				room(t, topic)
+				settle()
+				require.EqualValues(t, 7, readStage(well).Completed)
+				offer()
+				require.EqualValues(t, 8, readStage(well).Completed)
+				stuck.Resume("")
+				bustest.Drain(t, b)
+			})
+		}
+	}
+}
+
+func TestASubscriberThatComesBackMayUseThePlacesOfAllShards(t *testing.T) {
+	bustest.Run(t, bus.Config{Shards: 4}, func(t *testing.T, b *bus.Bus) {
+		topic := topicOf(t, b, bus.StageConfig{Capacity: 64})
+		config := bus.StageConfig{Capacity: 1}
+		well := subscribe(t, topic, "well", bus.StageConfig{}, bus.LagWait, ack)
+		stuck := subscribe(t, topic, "stuck", config, bus.LagWait, ack)
+		stuck.Suspend(bus.Hold{})
+		bustest.Start(t, b)
+		offer := func(key string) {
+			require.NoError(t, topic.TryPublish(&bus.Envelope{Key: key}))
+			settle()
+		}
+		for range 30 {
+			offer("k")
+		}
+		require.NoError(t, topic.Unsubscribe("stuck"))
+		require.NoError(t, b.Tune(func(c *bus.Config) { c.Shards = 8 })) // the places are dealt out anew
+		subscribe(t, topic, "stuck", config, bus.LagWait, ack)
+		for i := range 20 {
+			offer(fmt.Sprint(i))
+		}
+		offer("k")
+		require.EqualValues(t, 51, readStage(well).Completed)
+		stuck.Resume("")
+	})
+}

@@ -178,7 +178,7 @@ func (s *Stage) evenLocked() bool {
 // wantsRoomLocked says whether somebody waits for room here.
 func (s *Stage) wantsRoomLocked() bool {
 	m := &s.mu
-	return m.waiters.n > 0 || m.room != nil || m.arrivals.Len() > 0 || s.upstream.wanting.Load() > 0
+	return m.waiters.n > 0 || m.room != nil || m.arrivals.Len() > 0 || s.upstream.wanting.Load() > 0 || s.overdrawnLocked()
 }
 
 // offerLocked tells the siblings for which somebody waits of what is free here.

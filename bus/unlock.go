@@ -76,6 +76,9 @@ func (s *Stage) unlockAndStartAfter(permit permitSet, inline bool) (then *execut
 	if permit != (permitSet{}) {
 		grants = s.handBackSetLocked(permit, grants)
 	}
+	if s.overdrawnLocked() {
+		s.coverLocked()
+	}
 	s.feedIdleLocked()
 	s.serveWaitingLocked()
 	if s.whole != nil {
