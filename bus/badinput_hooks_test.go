@@ -201,6 +201,42 @@ func TestLoggersThatMisbehave(t *testing.T) {
 	})
 }
 
+// deserter ends the goroutine that calls it as a log handler or as an error, as a failed assertion in a test does.
+type deserter struct{ slog.Handler }
+
+func (deserter) Handle(context.Context, slog.Record) error { runtime.Goexit(); return nil }
+func (deserter) Error() string                             { runtime.Goexit(); return "" }
+func (deserter) Unwrap() error                             { runtime.Goexit(); return nil }
+
+func TestLoggersAndErrorsThatCallGoexit(t *testing.T) {
+	log := slog.New(deserter{slog.NewTextHandler(&logBuffer{}, nil)})
+	failsOnce := func(t *testing.T, b *bus.Bus, s *bus.Stage) {
+		t.Helper()
+		var got ended
+		require.NoError(t, s.TryPublish(&bus.Envelope{OnDone: got.add}))
+		time.Sleep(time.Minute)
+		require.EqualValues(t, 1, bustest.RequireBalanced(t, b).Stages[0].Nacked)
+		require.EqualValues(t, 1, bustest.Drain(t, b).Stats.DeadLettered)
+		require.Len(t, got.results, 1)
+	}
+	for name, h := range map[string]bus.Handler{
+		"an error":        func(context.Context, *bus.Envelope) error { return struct{ error }{deserter{}} },
+		"a panic's value": func(context.Context, *bus.Envelope) error { panic(deserter{}) },
+	} {
+		onShards(t, name, 0, func(t *testing.T, b *bus.Bus) { failsOnce(t, b, bustest.Stage(t, b, "s", bus.StageConfig{}, h)) })
+	}
+	t.Run("the log", func(t *testing.T) {
+		bustest.Run(t, bus.Config{Logger: log}, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "s", bus.StageConfig{}, func(context.Context, *bus.Envelope) error { panic("handler") })
+			go func() { _ = b.Start() }()
+			synctest.Wait()
+			go s.Suspend(bus.Hold{For: time.Second})
+			synctest.Wait()
+			failsOnce(t, b, s)
+		})
+	})
+}
+
 func TestHoldsOfAnyLength(t *testing.T) {
 	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
 		s := bustest.Stage(t, b, "s", bus.StageConfig{}, acknowledge)

@@ -116,7 +116,7 @@ func (r *loggedChange) tell() {
 	}
 	r.late = false
 	r.leftOut-- // itself
-	aside(func() { r.bus.survive(func() { r.writeLocked(r.newest) }) })
+	r.bus.survive(func() { r.writeLocked(r.newest) })
 }
 
 // flush tells what is late when the bus, and with it its timers, has ended.

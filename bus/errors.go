@@ -256,16 +256,30 @@ func (s *Stage) outcomeOf(e *Envelope, err error) (o outcome) {
 		return o
 	case *outcome:
 		o = *known
+	case *PanicError:
+		o = s.outcomeAside(err)
 	default:
-		s.bus.contain("error", s.name, 0, func() {
-			if found := outcomeIn(err); found != nil {
-				o = *found
-			}
-		})
+		o = s.outcomeWithin(err)
 	}
 	if gates(s.gates.Load())&gateShedInside != 0 && s.wouldRetry(e, o.kind) {
 		o.shed = s.shedInside(e, e.Slip) != reason.None
 	}
+	return o
+}
+
+// outcomeWithin looks for an outcome that err wraps.
+func (s *Stage) outcomeWithin(err error) (o outcome) {
+	s.bus.contain("error", s.name, 0, func() {
+		if found := outcomeIn(err); found != nil {
+			o = *found
+		}
+	})
+	return o
+}
+
+// outcomeAside is outcomeWithin for who is recovering already: nobody would make a nack of a Goexit.
+func (s *Stage) outcomeAside(err error) (o outcome) {
+	aside(func() { o = s.outcomeWithin(err) })
 	return o
 }
 
@@ -297,9 +311,12 @@ func outcomeIn(err error) *outcome {
 }
 
 // textOf is err.Error(), whatever that does.
-func (s *Stage) textOf(err error) (text string) {
-	text = "bus: an error without text: its Error method panicked"
-	s.bus.contain("error", s.name, 0, func() { text = err.Error() })
+func (s *Stage) textOf(err error) string {
+	if own, ok := err.(*outcome); ok { //nolint:errorlint // a shortcut for those of the bus
+		return own.Error()
+	}
+	text := "bus: an error without text: its Error method panicked"
+	aside(func() { s.bus.contain("error", s.name, 0, func() { text = err.Error() }) })
 	return text
 }
 

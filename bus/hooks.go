@@ -101,22 +101,24 @@ func aside(f func()) {
 	<-done
 }
 
-// survive calls f and counts a panic without telling anybody: it is for what
+// survive calls f aside and counts a panic without telling anybody: it is for what
 // tells of panics.
 func (b *Bus) survive(f func()) {
-	defer func() {
-		if v := recover(); v != nil {
-			b.panics.Add(1)
-		}
-	}()
-	f()
+	aside(func() {
+		defer func() {
+			if v := recover(); v != nil {
+				b.panics.Add(1)
+			}
+		}()
+		f()
+	})
 }
 
 // reportPanic tells the logger and the panic hook, and survives their panics.
 func (b *Bus) reportPanic(info PanicInfo) {
 	b.survive(func() { b.logPanic(info) })
 	if f := b.cfg.Hooks.Panic; f != nil {
-		aside(func() { b.survive(func() { f(info) }) })
+		b.survive(func() { f(info) })
 	}
 }
 
