@@ -212,9 +212,7 @@ func (b *Bus) changeWatchers(change func([]*func(StateInfo)) []*func(StateInfo))
 }
 
 func (b *Bus) fireLetter(info LetterInfo) {
-	if f := b.cfg.Hooks.DeadLetter; f != nil {
-		aside(func() { b.contain("hook", info.Stage, info.ID, func() { f(info) }) })
-	}
+	aside(func() { b.contain("hook", info.Stage, info.ID, func() { b.cfg.Hooks.DeadLetter(info) }) })
 }
 
 // Keys of log attributes.

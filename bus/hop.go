@@ -33,15 +33,17 @@ type note struct {
 
 // arrive moves c.Items[a:b], which from has acknowledged, into s; up to
 // reserved of them have a place. It returns how many were parked, and counts
-// those that it dead-lettered in lettered. The executor that brings them may go on
+// those that entered in t. The executor that brings them may go on
 // with them here; nil is none.
-func (s *Stage) arrive(from *Stage, by *executor, c *chunk, a, b, reserved int, lettered *int) (parked int) {
+func (s *Stage) arrive(from *Stage, by *executor, c *chunk, a, b, reserved int, t *tally) (parked int) {
 	all := s.takesAll()
 	if all {
 		now := s.moveOn(c, a, b)
 		s.mu.Lock()
 		if !s.turnsAwayLocked(c, a, b) {
-			return s.arriveLocked(from, by, c, a, b, reserved, now)
+			parked = s.arriveLocked(from, by, c, a, b, reserved, now)
+			t.hopped += uint64(b - a - parked)
+			return parked
 		}
 		s.mu.Unlock()
 	}
@@ -50,8 +52,7 @@ func (s *Stage) arrive(from *Stage, by *executor, c *chunk, a, b, reserved int, 
 		e := &c.Items[i]
 		if !all {
 			if why := s.refusesHop(e); why != reason.None {
-				from.letterHop(e, s.name, why)
-				*lettered++
+				from.letterHop(e, s.name, why, by, t)
 				continue
 			}
 		}
@@ -61,10 +62,16 @@ func (s *Stage) arrive(from *Stage, by *executor, c *chunk, a, b, reserved int, 
 			if n > 0 {
 				from.addParked(to, n)
 			}
-			*lettered += n // it counts as hopped when it gets in
+			t.hopped += uint64(1 - n)
 			continue
 		}
-		parked += s.arriveLocked(from, by, c, i, i+1, min(reserved, 1), 0)
+		follows := by
+		if i < b-1 {
+			follows = nil // a letter may still keep it
+		}
+		n := s.arriveLocked(from, follows, c, i, i+1, min(reserved, 1), 0)
+		parked += n
+		t.hopped += uint64(1 - n)
 		reserved = max(0, reserved-1)
 	}
 	if reserved > 0 { // for those that were lettered
@@ -524,8 +531,15 @@ func (s *Stage) hopTimeout() time.Duration {
 }
 
 // letterHop dead-letters e, which s has acknowledged but the next stage cannot
-// take.
-func (s *Stage) letterHop(e *Envelope, to string, why reason.Reason) {
+// take. That may take a while, so first the hops in t are booked, and what they have started goes on without by, which may be nil.
+func (s *Stage) letterHop(e *Envelope, to string, why reason.Reason, by *executor, t *tally) {
+	if by != nil {
+		by.letGo()
+	}
+	s.mu.Lock()
+	s.mu.count.hopped += t.hopped
+	t.hopped = 0
+	s.mu.Unlock()
 	e.hop()
 	s.toLetter(e, letterCause{
 		why: why, stage: to, from: s.name,

@@ -59,10 +59,16 @@ func (s *Stage) toLetter(e *Envelope, c letterCause) {
 		b.letters.add(l)
 	}
 	s.mu.Lock()
-	s.mu.telling--
+	hooked := b.cfg.Hooks.DeadLetter != nil // the caller may have more in hand, which waits for that, too
+	if !hooked {
+		s.mu.telling--
+	}
 	s.endLocked(e, DeadLettered, c.why)
 	s.unlockAndStart()
-	b.fireLetter(LetterInfo{Stage: c.stage, Reason: c.why, ID: e.id, TextID: e.TextID(), Err: c.err, To: sent})
+	if hooked {
+		b.fireLetter(LetterInfo{Stage: c.stage, Reason: c.why, ID: e.id, TextID: e.TextID(), Err: c.err, To: sent})
+		s.telling(-1)
+	}
 	b.finish(e, Result{End: DeadLettered, Reason: c.why, Stage: s.name, Err: c.err})
 	if faults.On(faults.ResultTwice) {
 		b.finish(e, Result{End: DeadLettered, Reason: c.why, Stage: s.name, Err: c.err})

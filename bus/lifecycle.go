@@ -55,7 +55,7 @@ type Report struct {
 	// Drained says that nothing had to be abandoned and everybody was told.
 	Drained bool
 	// Stats is the account at the end. Pending is zero, but for what was held by a
-	// journal or a ClonePayload that did not return within a second more.
+	// journal, a hook, or a method of a payload or an error that did not return within a second more.
 	Stats Stats
 	// Abandoned names the envelopes that were given up, at most 1000 of them.
 	Abandoned []AbandonedInfo
@@ -140,7 +140,7 @@ func (r Report) sum() string {
 // untold says who had not been told, or had not returned.
 func (r Report) untold() (parts []string) {
 	if n := r.Stats.Pending; n > 0 {
-		parts = append(parts, fmt.Sprintf("%d still held by a journal or a ClonePayload that has not returned", n))
+		parts = append(parts, fmt.Sprintf("%d still held by a journal, a hook or a method such as ClonePayload that has not returned", n))
 	}
 	if r.writing > 0 {
 		parts = append(parts, fmt.Sprintf("%d publishes in a journal that has not returned", r.writing))

@@ -175,7 +175,7 @@ func (s *Stage) hopOut(out *sorter, e *Envelope, resv *reservations, t *tally) {
 	a := out.aheads.of(s, e)
 	to := a.of(s, e)
 	if to == nil {
-		s.letterHop(e, e.Slip.next(), reason.NoStage)
+		s.letterHop(e, e.Slip.next(), reason.NoStage, out.by, t)
 		return
 	}
 	if faults.On(faults.HopIsPublish) && gates(to.gates.Load())&gatesOfBus != 0 {
@@ -254,14 +254,15 @@ func (o *sorter) flush(s *Stage, resv *reservations, t *tally) {
 			held += way.to.takeForHops(n-held, n-held)
 		}
 		whole := held == n && way.to.takesAll()
-		parked, lettered := 0, 0
+		parked := 0
 		if whole {
 			way.c, parked, whole = way.to.arriveWhole(s, o.by, way.c)
 		}
-		if !whole {
-			parked = way.to.arrive(s, o.by, way.c, 0, n, held, &lettered)
+		if whole {
+			t.hopped += uint64(n - parked)
+		} else {
+			parked = way.to.arrive(s, o.by, way.c, 0, n, held, t)
 		}
-		t.hopped += uint64(n - parked - lettered)
 		if parked > 0 {
 			s.addParked(way.to, parked)
 		}

@@ -173,3 +173,61 @@ func TestCloseIsNoErrorIfAllHasEndedMeanwhile(t *testing.T) {
 		require.EqualValues(t, 1, finish(t, b).Stats.DeadLettered)
 	})
 }
+
+// Dead letters are told one after the other: those that wait for their turn are in the account.
+func TestTheAccountBalancesWhileOneOfManyLettersIsTold(t *testing.T) {
+	for _, next := range []string{"", "nowhere", "numbers"} {
+		for _, shards := range []int{0, 2} {
+			t.Run(fmt.Sprint(next, shards), func(t *testing.T) {
+				hooks := bus.Hooks{DeadLetter: func(bus.LetterInfo) { time.Sleep(time.Minute) }}
+				bustest.Run(t, bus.Config{Shards: shards, Hooks: hooks}, func(t *testing.T, b *bus.Bus) {
+					s := bustest.Stage(t, b, "s", bus.StageConfig{Batch: 32}, acknowledge)
+					bustest.Stage(t, b, "numbers", bus.StageConfig{Accepts: bus.TypeOf[int]()}, acknowledge)
+					bustest.Start(t, b)
+					s.Suspend(bus.Hold{For: time.Second})
+					for i := range 100 {
+						e := &bus.Envelope{Payload: i, Slip: bus.Via("numbers")}
+						if i%7 == 5 && next != "" {
+							e.Payload, e.Slip = "a text", bus.Via(next)
+						}
+						require.NoError(t, s.TryPublish(e))
+					}
+					if next == "" {
+						go func() { _ = s.RemoveHandler() }()
+					}
+					for range 3 {
+						time.Sleep(50 * time.Second)
+						bustest.RequireBalanced(t, b)
+					}
+					ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+					defer cancel()
+					r, err := b.Shutdown(ctx)
+					require.ErrorContains(t, err, "still held by")
+					require.NoError(t, r.Stats.Check())
+					time.Sleep(2 * time.Hour)
+					require.Zero(t, bustest.RequireBalanced(t, b).Pending)
+				})
+			})
+		}
+	}
+}
+
+// A stage that is started by a hop does not wait for the hook that is told of the next one.
+func TestASlowLetterHookHoldsUpNoOtherStage(t *testing.T) {
+	hooks := bus.Hooks{DeadLetter: func(bus.LetterInfo) { time.Sleep(time.Hour) }}
+	bustest.Run(t, bus.Config{Hooks: hooks}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Batch: 2}, acknowledge)
+		next := bustest.Stage(t, b, "next", bus.StageConfig{}, acknowledge)
+		bustest.Stage(t, b, "unhandled", bus.StageConfig{}, nil)
+		bustest.Start(t, b)
+		s.Suspend(bus.Hold{})
+		require.NoError(t, s.TryPublish(&bus.Envelope{Slip: bus.Via("next")}))
+		require.NoError(t, s.TryPublish(&bus.Envelope{Slip: bus.Via("unhandled")}))
+		s.Resume("")
+		synctest.Wait()
+		began := time.Now()
+		must(next.Call(t.Context(), &bus.Envelope{}))
+		require.Zero(t, time.Since(began))
+		bustest.Drain(t, b)
+	})
+}
