@@ -2,6 +2,7 @@ package bus_test
 
 import (
 	"context"
+	"fmt"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -156,4 +157,50 @@ func TestContextOfALeaseThatWasTakenAway(t *testing.T) {
 		require.ErrorIs(t, b.Close(), bus.ErrNotDrained)
 		require.ErrorIs(t, context.Cause(abandoned.Context()), bus.ErrClosed)
 	})
+}
+
+// consumes hands the deliveries of s to h, one after the other.
+func consumes(t *testing.T, b *bus.Bus, c bus.StageConfig, h func(context.Context, *bus.Stage) error) *bus.Stage {
+	t.Helper()
+	c.Pull = true
+	s := bustest.Stage(t, b, "s", c, nil)
+	go consumeLikeHandler(s, func(ctx context.Context, _ *bus.Envelope) error { return h(ctx, s) })
+	return s
+}
+
+func TestB001_ConsumerPublishesToItsOwnFullStage(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		onShards(t, fmt.Sprint(shards), shards, func(t *testing.T, b *bus.Bus) {
+			refused := make(chan error, 1)
+			s := consumes(t, b, bus.StageConfig{Capacity: 4, HopTimeout: time.Second}, func(ctx context.Context, s *bus.Stage) error {
+				for len(refused) == 0 {
+					if err := s.Publish(ctx, &bus.Envelope{}); err != nil {
+						refused <- err
+					}
+				}
+				return nil
+			})
+			put(t, s, 1)
+			time.Sleep(time.Minute)
+			require.Len(t, refused, 1)
+			require.EqualValues(t, 5, bustest.Drain(t, b).Stats.Completed)
+			require.ErrorIs(t, <-refused, bus.ErrFull)
+		})
+	}
+}
+
+func TestB013_ConsumerPublishesDuringAShutdown(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		onShards(t, fmt.Sprint(shards), shards, func(t *testing.T, b *bus.Bus) {
+			results := bustest.Stage(t, b, "results", bus.StageConfig{}, acknowledge)
+			s := consumes(t, b, bus.StageConfig{}, func(ctx context.Context, _ *bus.Stage) error {
+				time.Sleep(time.Second)
+				return results.Publish(ctx, &bus.Envelope{})
+			})
+			put(t, s, 1, 2, 3)
+			st := bustest.Drain(t, b).Stats
+			require.Zero(t, st.DeadLettered)
+			require.EqualValues(t, 6, st.Completed)
+		})
+	}
 }

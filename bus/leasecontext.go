@@ -10,14 +10,14 @@ import (
 // the envelope's, and what [Config.Tracer] has added. It does not end with Receive's
 // context but with the lease: when the delivery is settled, when its time or the
 // envelope's deadline has passed, and when it is cancelled or the bus is closed;
-// [context.Cause] tells which.
+// [context.Cause] tells which. A publish with it is one from inside the bus, as with that of a [Handler].
 func (l *Lease) Context() context.Context {
 	l.stage.mu.Lock()
 	defer l.stage.mu.Unlock()
 	if l.cancel != nil {
 		return l.ctx
 	}
-	ctx := context.WithoutCancel(l.ctx)
+	ctx := context.WithValue(context.WithoutCancel(l.ctx), insideKey{}, l.stage.bus)
 	if m := l.given.Meta; m != nil && m.Values != nil {
 		ctx = &valuesContext{ctx, m.Values}
 	}
