@@ -1,6 +1,7 @@
 package bus_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -298,6 +299,27 @@ func TestJournalsThatMisbehave(t *testing.T) {
 				require.Len(t, got.results, 15)
 				require.Positive(t, r.Stats.JournalErrors)
 			})
+		})
+	}
+}
+
+// namesOnly is a context that takes all keys for strings.
+type namesOnly struct{ context.Context }
+
+func (namesOnly) Value(key any) any { return key.(string) }
+
+func TestValuesThatKnowNoKeysOfTheBus(t *testing.T) {
+	for name, ctx := range map[string]context.Context{"of the envelope": nil, "of a context": namesOnly{context.Background()}} {
+		onShards(t, name, 0, func(t *testing.T, b *bus.Bus) {
+			full := bustest.Stage(t, b, "full", bus.StageConfig{Capacity: 1}, acknowledge)
+			full.Suspend(bus.Hold{For: time.Second})
+			put(t, full, 1)
+			s := bustest.Stage(t, b, "s", bus.StageConfig{}, func(own context.Context, _ *bus.Envelope) error {
+				return full.Publish(cmp.Or(ctx, own), &bus.Envelope{})
+			})
+			r := must(s.Call(t.Context(), &bus.Envelope{Meta: &bus.Meta{Values: namesOnly{}.Value}}))
+			require.NoError(t, r.Error())
+			require.EqualValues(t, 3, bustest.Drain(t, b).Stats.Completed)
 		})
 	}
 }

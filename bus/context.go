@@ -39,17 +39,29 @@ type valuesContext struct {
 	values          func(any) any
 }
 
-// Value asks the bus first.
+// Value asks the bus first, and about its own keys nobody else.
 func (c *valuesContext) Value(key any) any {
-	if v := c.Context.Value(key); v != nil {
+	v := c.Context.Value(key)
+	switch key.(type) {
+	case insideKey, executorKey, waitedKey:
+		return v
+	}
+	if v != nil {
 		return v
 	}
 	return c.values(key)
 }
 
+// ownValue is ctx.Value for a key of the bus, which may be asked for with a lock or a place
+// in a line held. A context that panics at it has no such value.
+func ownValue(ctx context.Context, key any) any {
+	defer func() { _ = recover() }()
+	return ctx.Value(key)
+}
+
 // isInside says whether ctx is a handler's context of this bus.
 func (b *Bus) isInside(ctx context.Context) bool {
-	return ctx.Value(insideKey{}) == b
+	return ownValue(ctx, insideKey{}) == b
 }
 
 // waitedKey is the key of how long a publish, or a batch, has waited with a handler's context already.
@@ -59,7 +71,7 @@ type waitedKey struct{}
 func (b *Bus) afterRefusal(ctx context.Context, verdict error) context.Context {
 	e, ok := verdict.(*RejectedError) //nolint:errorlint // the bus's own, never wrapped
 	full := ok && (e.Reason == reason.NoCredit || (e.Reason == reason.Full && e.Policy == Block))
-	if !full || !b.isInside(ctx) || ctx.Value(waitedKey{}) != nil {
+	if !full || !b.isInside(ctx) || ownValue(ctx, waitedKey{}) != nil {
 		return ctx
 	}
 	return context.WithValue(ctx, waitedKey{}, maxDuration)
@@ -76,7 +88,7 @@ func (b *Bus) waitedSince(ctx context.Context, began int64) context.Context {
 }
 
 func waitedWith(ctx context.Context) time.Duration {
-	d, _ := ctx.Value(waitedKey{}).(time.Duration)
+	d, _ := ownValue(ctx, waitedKey{}).(time.Duration)
 	return d
 }
 

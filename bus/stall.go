@@ -71,7 +71,7 @@ func (b *Bus) inLoop(ctx context.Context) *executor {
 	if b.cfg.Shards == 0 {
 		return nil
 	}
-	if ex, ok := ctx.Value(executorKey{}).(*executor); ok && ex.stage.bus == b && !ex.stage.blocking {
+	if ex, ok := ownValue(ctx, executorKey{}).(*executor); ok && ex.stage.bus == b && !ex.stage.blocking {
 		return ex
 	}
 	return nil
