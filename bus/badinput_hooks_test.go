@@ -6,6 +6,7 @@ import (
 	"errors"
 	"log/slog"
 	"runtime"
+	"strconv"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -322,4 +323,21 @@ func TestValuesThatKnowNoKeysOfTheBus(t *testing.T) {
 			require.EqualValues(t, 3, bustest.Drain(t, b).Stats.Completed)
 		})
 	}
+}
+
+func TestPanicHookOfNewShedderMayCallTheBus(t *testing.T) {
+	var topic *bus.Stage
+	var told []string
+	c := bus.Config{NewShedder: func(string) *shedder.Shedder { panic("bad settings") }}
+	c.Hooks.Panic = func(info bus.PanicInfo) {
+		told = append(told, info.Stage)
+		must(topic.Subscribe(strconv.Itoa(len(told)), bus.StageConfig{Delivery: bus.PubSub}, bus.LagWait, nil))
+	}
+	bustest.Run(t, c, func(t *testing.T, b *bus.Bus) {
+		topic = bustest.Stage(t, b, "topic", bus.StageConfig{Delivery: bus.PubSub}, nil)
+		must(topic.Subscribe("s", bus.StageConfig{}, bus.LagWait, acknowledge))
+		bustest.Stage(t, b, "s", bus.StageConfig{}, acknowledge)
+		require.Equal(t, []string{"topic.s", "s"}, told)
+		require.EqualValues(t, 2, bustest.RequireBalanced(t, b).Panics)
+	})
 }

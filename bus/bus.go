@@ -87,6 +87,7 @@ type Bus struct {
 		ending  chan struct{} // closed when the shutdown's report is there
 		sheds   bool          // some stage has a shedder
 		shedOff bool          // the kill switch
+		kept    []PanicInfo   // see containLocked
 	}
 }
 
@@ -151,6 +152,7 @@ func (b *Bus) Name() string { return b.cfg.Name }
 // kind of work, not after a customer or a request. A bus has at most 10,000, with
 // those of subscribers; one more is ErrInvalid.
 func (b *Bus) Stage(name string, c StageConfig) (*Stage, error) {
+	defer b.reportKept()
 	s, err := b.register(name, c)
 	if err == nil {
 		s.tellClamped()
@@ -296,7 +298,7 @@ func (b *Bus) shedderFor(name string, c *StageConfig) (*shedder.Shedder, error) 
 		return nil, nil //nolint:nilnil // it uses that of the whole
 	}
 	if sh == nil && b.cfg.NewShedder != nil && c.Delivery != PubSub {
-		b.contain("shedder", name, 0, func() { sh = b.cfg.NewShedder(name) })
+		b.containLocked("shedder", name, func() { sh = b.cfg.NewShedder(name) })
 	}
 	switch {
 	case sh != nil:

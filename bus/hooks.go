@@ -86,6 +86,29 @@ func (b *Bus) contained(where, stage string, id uint64, value any) {
 	b.reportPanic(PanicInfo{Stage: stage, Where: where, ID: id, Err: err})
 }
 
+// containLocked is contain for who holds b.mu, and calls reportKept when it has no lock any more.
+func (b *Bus) containLocked(where, stage string, f func()) {
+	ended := false
+	defer func() {
+		if !ended {
+			b.panics.Add(1)
+			b.mu.kept = append(b.mu.kept, PanicInfo{Stage: stage, Where: where, Err: &PanicError{Value: recover(), Stack: debug.Stack()}})
+		}
+	}()
+	f()
+	ended = true
+}
+
+func (b *Bus) reportKept() {
+	b.mu.Lock()
+	kept := b.mu.kept
+	b.mu.kept = nil
+	b.mu.Unlock()
+	for _, info := range kept {
+		b.reportPanic(info)
+	}
+}
+
 // aside calls f on a goroutine of its own and waits for it, so that a Goexit
 // in f ends nothing of the bus.
 func aside(f func()) {

@@ -87,6 +87,7 @@ func (s *Stage) Subscribe(name string, c StageConfig, lag Lag, h Handler, mw ...
 	if err != nil {
 		return nil, err
 	}
+	defer s.bus.reportKept()
 	to, err := s.subscribeOwn(name, &c, lag, h)
 	if err == nil {
 		to.tellClamped() // without the lock: the hook may subscribe
