@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/sedabus/seda/internal/clock"
 	"github.com/sedabus/seda/internal/stat"
 	"github.com/sedabus/seda/reason"
 )
@@ -242,7 +243,7 @@ func (s *Stage) ReadStats(dst *StageStats) {
 		// exact although a handler is held up.
 		jobs := s.takeBackLocked()
 		s.unlockAndStart()
-		s.runJobs(jobs)
+		s.runJobsForReader(jobs)
 		s.mu.Lock()
 	}
 	s.helpLocked()
@@ -255,6 +256,27 @@ func (s *Stage) ReadStats(dst *StageStats) {
 	s.unlockAndStart()
 	for i := range dst.Refused {
 		dst.Refused[i] = s.refused[i].Load()
+	}
+}
+
+// readerPatience is how long a reading waits for a journal or a hook.
+const readerPatience = 100 * time.Millisecond
+
+// runJobsForReader is runJobs that does not wait long for a user's code: that may hang, or wait for the reader.
+func (s *Stage) runJobsForReader(jobs []job) {
+	if c := &s.bus.cfg; c.Journal == nil && c.Hooks.DeadLetter == nil {
+		s.runJobs(jobs)
+		return
+	}
+	done, limit := make(chan struct{}), clock.NewTimer(readerPatience)
+	defer limit.Stop()
+	go func() { // ends when they are settled
+		defer close(done)
+		s.runJobs(jobs)
+	}()
+	select {
+	case <-done:
+	case <-limit.C:
 	}
 }
 

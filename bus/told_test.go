@@ -231,3 +231,34 @@ func TestASlowLetterHookHoldsUpNoOtherStage(t *testing.T) {
 		bustest.Drain(t, b)
 	})
 }
+
+// A reading settles what a handler that is held up has finished before. Who is told of that may
+// hang, or be the one who reads.
+func TestAReadingWaitsForNoJournalOrHook(t *testing.T) {
+	for _, where := range []string{"journal advance", "letter hook"} {
+		t.Run(where, func(t *testing.T) {
+			slow := &tardy{where: where}
+			c := bus.Config{Journal: slow}
+			if where == "letter hook" {
+				c = bus.Config{Hooks: bus.Hooks{DeadLetter: func(bus.LetterInfo) { slow.at(where) }}}
+			}
+			bustest.Run(t, c, func(t *testing.T, b *bus.Bus) {
+				s := bustest.Stage(t, b, "s", bus.StageConfig{Batch: 8}, func(_ context.Context, e *bus.Envelope) error {
+					time.Sleep(e.Payload.(time.Duration))
+					return nil
+				})
+				bustest.Start(t, b)
+				s.Suspend(bus.Hold{})
+				for _, takes := range []time.Duration{0, 0, time.Hour} {
+					require.NoError(t, s.TryPublish(&bus.Envelope{Payload: takes, Slip: bus.Via("nowhere")}))
+				}
+				s.Resume("")
+				synctest.Wait()
+				began := time.Now()
+				bustest.RequireBalanced(t, b)
+				require.Less(t, time.Since(began), time.Second)
+				bustest.Drain(t, b)
+			})
+		})
+	}
+}
