@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/sedabus/seda/bus"
@@ -261,4 +262,28 @@ func TestAReadingWaitsForNoJournalOrHook(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestTheWatchdogWaitsForNoHook(t *testing.T) {
+	hooks := bus.Hooks{DeadLetter: func(bus.LetterInfo) { time.Sleep(time.Minute) }}
+	bustest.Run(t, bus.Config{Hooks: hooks}, func(t *testing.T, b *bus.Bus) {
+		bustest.Start(t, b)
+		var done atomic.Int32
+		claim := func(name string, slip bus.Slip, takes ...time.Duration) {
+			s := bustest.Stage(t, b, name, bus.StageConfig{Batch: 8}, func(_ context.Context, e *bus.Envelope) error {
+				time.Sleep(e.Payload.(time.Duration))
+				return nil
+			})
+			s.Suspend(bus.Hold{})
+			for _, d := range takes {
+				require.NoError(t, s.TryPublish(&bus.Envelope{Payload: d, Slip: slip, OnDone: func(bus.Result) { done.Add(1) }}))
+			}
+			s.Resume("")
+		}
+		claim("lettering", bus.Via("nowhere"), 0, time.Hour)
+		claim("other", bus.Slip{}, 0, 0, time.Hour)
+		time.Sleep(time.Second)
+		assert.EqualValues(t, 2, done.Load())
+		bustest.Drain(t, b)
+	})
 }

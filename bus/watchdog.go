@@ -79,7 +79,7 @@ func (s *Stage) watchClaims(now int64) (again bool) {
 		s.feedWaitersLocked()
 	}
 	s.unlockAndStart()
-	s.runJobs(jobs)
+	s.runJobsApart(jobs) // other stages wait for this look
 	return again
 }
 
