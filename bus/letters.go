@@ -234,7 +234,7 @@ func (ls *Letters) firstLocked() *storedLetter {
 
 func (ls *Letters) removeLocked(st *storedLetter) {
 	st.gone = true
-	st.Envelope = Envelope{}
+	st.Letter = Letter{ID: st.ID, Seq: st.Seq} // its place in the list stays for a while
 	shrink.Delete(&ls.mu.byID, st.ID, &ls.mu.peak)
 	ls.mu.n--
 	ls.mu.bytes -= st.size

@@ -187,6 +187,15 @@ func TestWhatHasEndedIsNotKept(t *testing.T) {
 		time.Sleep(time.Minute)
 		require.Less(t, heapNow()-before, int64(1<<20))
 	})
+	onShards(t, "as the text of a purged letter", 0, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{}, func(context.Context, *bus.Envelope) error { return fmt.Errorf("%s", make([]byte, 256<<10)) })
+		before := heapNow()
+		for range 50 {
+			must(s.Call(t.Context(), &bus.Envelope{}))
+		}
+		require.Equal(t, 50, b.Letters().Purge(bus.LetterFilter{}))
+		require.Less(t, heapNow()-before, int64(1<<20))
+	})
 	onShards(t, "as a letter beyond an age that was lowered", 0, func(t *testing.T, b *bus.Bus) {
 		require.NoError(t, b.Tune(func(c *bus.Config) { c.DeadLetters.MaxAge = time.Hour }))
 		time.AfterFunc(time.Second, func() { assert.NoError(t, b.Tune(func(c *bus.Config) { c.DeadLetters.MaxAge = 5 * time.Second })) })
