@@ -86,7 +86,8 @@ type StageConfig struct {
 	// TryPublish is refused as full. Default 0 is off; at most 1<<24.
 	DedupWindow int
 	// MaxWaiters bounds the publishers that wait in a full stage with Block; the
-	// next one is refused as full. Default 10,000, at most 1<<24. Live.
+	// next one is refused as full. In sharded mode it bounds those of each shard.
+	// Default 10,000, at most 1<<24. Live.
 	MaxWaiters int
 	// Blocking says that handlers wait for something: in sharded mode they run
 	// beside the loop of their shard, which else would stand still meanwhile.
