@@ -197,3 +197,42 @@ func TestStrictClassesGoFirstUnderBackPressure(t *testing.T) {
 		})
 	}
 }
+
+// shareOfLow returns the percentage of the first starts that the lower of two classes gets, while both have work
+// and each call takes d.
+func shareOfLow(t *testing.T, b *bus.Bus, batch, share int, d time.Duration) float64 {
+	t.Helper()
+	const each = 3000
+	var v visits
+	c := bus.StageConfig{Capacity: 2 * each, Concurrency: 1, Batch: batch, Classes: []bus.Class{{Name: "high"}, {Name: "low", MinShare: share}}}
+	s := bustest.Stage(t, b, "s", c, func(_ context.Context, e *bus.Envelope) error {
+		v.add(e.Meta.Class)
+		time.Sleep(d)
+		return nil
+	})
+	s.Suspend(bus.Hold{})
+	for range each {
+		for _, class := range c.Classes {
+			require.NoError(t, s.TryPublish(&bus.Envelope{Meta: &bus.Meta{Class: class.Name}}))
+		}
+	}
+	s.Resume("")
+	bustest.Drain(t, b)
+	low := 0
+	for _, class := range v.all()[:each] {
+		if class == "low" {
+			low++
+		}
+	}
+	return 100 * float64(low) / each
+}
+
+func TestLargeSharesHoldForFastHandlers(t *testing.T) {
+	for _, shards := range []int{0, 4} {
+		for _, share := range []int{30, 50, 80} {
+			onShards(t, fmt.Sprint(shards, " shards, ", share), shards, func(t *testing.T, b *bus.Bus) {
+				require.InDelta(t, share, shareOfLow(t, b, 0, share, 40*time.Nanosecond), 3)
+			})
+		}
+	}
+}

@@ -14,19 +14,20 @@ type lanes struct {
 	owed    []int  // hundredths of an envelope
 	before  []int  // of these, while a claim is made
 	held    uint32 // a bit for each class of which some are set aside, while a claim is made
+	most    int    // that a class can be owed
 	serving int    // the class whose queue a claim is being made from; -1 is none, or several
 	n       int
 }
 
 // wholeOne is what a class has to be owed to come first; owedAtMost bounds the
-// burst that a class may catch up with.
+// burst that a class may catch up with, beside what it earns by one claim of another.
 const (
 	wholeOne   = 100
 	owedAtMost = 16 * wholeOne
 )
 
 func newLanes(classes []Class) *lanes {
-	return &lanes{serving: -1, classes: classes, q: make([]fifo, len(classes)), owed: make([]int, len(classes)), before: make([]int, len(classes))}
+	return &lanes{serving: -1, most: owedAtMost, classes: classes, q: make([]fifo, len(classes)), owed: make([]int, len(classes)), before: make([]int, len(classes))}
 }
 
 // pushChunk moves all of c in and returns an empty chunk for it.
@@ -146,6 +147,7 @@ func (l *lanes) claim(s *Stage, ex *executor, force bool) bool {
 		s.sortLanesLocked()
 	}
 	s.mu.stalled = false
+	l.most = owedAtMost + (s.mu.batch-1)*wholeOne
 	l.takeBackHeld(s)
 	if l.noteHeld(s); !force && l.held == 0 && s.mu.locks == nil && l.claimMixed(s, ex) {
 		return true
@@ -244,7 +246,7 @@ func (l *lanes) served(i, n int) {
 		if j == i {
 			owed -= n * wholeOne
 		}
-		l.owed[j] = min(max(0, owed), owedAtMost)
+		l.owed[j] = min(max(0, owed), l.most)
 	}
 }
 
