@@ -1,6 +1,7 @@
 package bus
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/sedabus/seda/internal/queue"
@@ -84,8 +85,9 @@ func (s *Stage) adaptLocked(per time.Duration, n int) {
 	if m.topic != nil { // or one with many subscribers is slow for its claims of one, and stays so
 		per /= time.Duration(max(1, len(*m.topic.subs.Load())/copiesACall))
 	}
+	most := cmp.Or(m.cfg.Batch, largestClaim(per))
 	switch {
-	case m.cfg.Batch > 0:
+	case m.cfg.Batch > 0 && m.classes == nil: // classes are booked by claims, of which slow handlers start one envelope only
 		m.setBatch(m.cfg.Batch)
 		if per >= slowHandler {
 			s.becomeSlowLocked()
@@ -97,8 +99,8 @@ func (s *Stage) adaptLocked(per time.Duration, n int) {
 		s.becomeSlowLocked()
 	case n >= m.batch:
 		s.becomeFastLocked()
-		m.setBatch(min(largestClaim(per), 2*m.batch))
-	case m.batch > largestClaim(per):
+		m.setBatch(min(most, 2*m.batch))
+	case m.batch > most:
 		m.setBatch(mostBatch)
 	}
 }

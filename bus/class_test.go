@@ -236,3 +236,14 @@ func TestLargeSharesHoldForFastHandlers(t *testing.T) {
 		}
 	}
 }
+
+// What the watchdog takes back of a claim was not served.
+func TestSharesHoldForSlowHandlersWithAFixedBatch(t *testing.T) {
+	for _, shards := range []int{0, 4} {
+		for _, share := range []int{5, 80} {
+			onShards(t, fmt.Sprint(shards, " shards, ", share), shards, func(t *testing.T, b *bus.Bus) {
+				require.InDelta(t, share, shareOfLow(t, b, 64, share, 10*time.Millisecond), 3)
+			})
+		}
+	}
+}
