@@ -11,13 +11,9 @@ import (
 // a place and calls use with the lock held, or is refused. It unlocks s.mu.
 func (s *Stage) displaceLocked(ctx context.Context, use func()) error {
 	var victim Envelope
-	from, ok := s, faults.On(faults.NoEviction) || (s.whole == nil && s.evictLocked(&victim))
-	if !ok && s.whole != nil {
-		s.unlockAndStart()
-		from, ok = s.vacate(&victim)
-		if s.mu.Lock(); ok {
-			s.lent.Add(1)
-		}
+	from, ok := s, faults.On(faults.NoEviction)
+	if !ok {
+		from, ok = s.takeByForceLocked(&victim)
 	}
 	why := reason.None
 	switch {
@@ -37,6 +33,53 @@ func (s *Stage) displaceLocked(ctx context.Context, use func()) error {
 		return s.refuse(why, nil)
 	}
 	return nil
+}
+
+// displaceForParked lets the hops that are parked at a full stage with DropOldest evict, as long as there
+// is something to evict: they came under another policy, or that is on another shard. No lock is held.
+func (s *Stage) displaceForParked() {
+	for ok := true; ok; {
+		var victim Envelope
+		s.mu.Lock()
+		if !s.hopDisplacesLocked() {
+			s.mu.Unlock()
+			return
+		}
+		var from *Stage
+		if from, ok = s.takeByForceLocked(&victim); ok && s.hopFirstLocked() {
+			s.enterArrivalLocked()
+		} else if ok { // it has left meanwhile
+			s.releaseAsideLocked(1)
+		}
+		s.unlockAndStart()
+		if ok && from != nil {
+			from.dropped(&victim, reason.Evicted)
+		}
+	}
+}
+
+func (s *Stage) hopDisplacesLocked() bool {
+	return s.mu.cfg.Full == DropOldest && s.free.Load() <= 0 && s.hopFirstLocked()
+}
+
+// hopFirstLocked says whether the next place goes to a parked hop.
+func (s *Stage) hopFirstLocked() bool {
+	first := s.mu.arrivals.Front()
+	return first != nil && first.env.flags&flagCopy == 0 && !s.mu.closed && !s.mu.emptied
+}
+
+// takeByForceLocked gets a place: that of victim, which it has evicted from that stage, or with
+// nil a free one of another part. It may release s.mu meanwhile.
+func (s *Stage) takeByForceLocked(victim *Envelope) (from *Stage, ok bool) {
+	if s.whole == nil {
+		return s, s.evictLocked(victim)
+	}
+	s.unlockAndStart()
+	from, ok = s.vacate(victim)
+	if s.mu.Lock(); ok {
+		s.lent.Add(1)
+	}
+	return from, ok
 }
 
 // vacateRounds bounds how often all parts are looked at: places that hops have reserved
@@ -120,7 +163,7 @@ type evictable struct {
 func (s *Stage) evictableLocked() evictable {
 	m := &s.mu
 	switch {
-	case m.arrivals.Len() > 0 || m.waiters.n > 0:
+	case (m.arrivals.Len() > 0 && !s.hopFirstLocked()) || m.waiters.n > 0:
 		return evictable{} // others come first
 	case faults.On(faults.EvictsRetries) && m.due.Len() > 0:
 		return evictable{q: &m.due}

@@ -491,3 +491,43 @@ func TestStartsBesideWhatIsHeldUp(t *testing.T) {
 		synctest.Wait()
 	})
 }
+
+func TestHopsThatAreParkedEvictOnceThePolicyIsDropOldest(t *testing.T) {
+	for _, shards := range []int{0, 4} {
+		onShards(t, fmt.Sprint(shards), shards, func(t *testing.T, b *bus.Bus) {
+			var v visits
+			from := bustest.Stage(t, b, "from", bus.StageConfig{}, v.noting(""))
+			s := bustest.Stage(t, b, "s", bus.StageConfig{Capacity: 8}, v.noting(""))
+			s.Suspend(bus.Hold{})
+			for range 50 {
+				publish(t, from, bus.Via("s"), nil, 0)
+			}
+			require.Positive(t, readStage(from).Parked)
+			require.NoError(t, s.Tune(func(c *bus.StageConfig) { c.Full = bus.DropOldest }))
+			require.NoError(t, s.TryPublish(&bus.Envelope{}))
+			settle()
+			require.EqualValues(t, 50, readStage(from).Hopped)
+			s.Resume("")
+			require.Zero(t, bustest.Drain(t, b).Stats.DeadLettered)
+		})
+	}
+}
+
+func TestAHopEvictsOnAnotherShardIfItsOwnHasNothing(t *testing.T) {
+	const capacity, shards = 2, 4
+	onShards(t, "", shards, func(t *testing.T, b *bus.Bus) {
+		var v visits
+		from := bustest.Stage(t, b, "from", bus.StageConfig{}, v.noting(""))
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Capacity: capacity, Full: bus.DropOldest}, v.noting(""))
+		s.Suspend(bus.Hold{})
+		for i := range 100 {
+			require.NoError(t, from.TryPublish(&bus.Envelope{Key: fmt.Sprint(i), Slip: bus.Via("s")}))
+			settle()
+			require.EqualValues(t, i+1, readStage(from).Hopped)
+			require.NoError(t, s.TryPublish(&bus.Envelope{Key: fmt.Sprint(i / 7)}))
+			require.LessOrEqual(t, readStage(s).Depth, capacity+shards)
+		}
+		s.Resume("")
+		require.Zero(t, bustest.Drain(t, b).Stats.DeadLettered)
+	})
+}

@@ -191,9 +191,13 @@ func (s *Stage) arriveLocked(from *Stage, by *executor, c *chunk, a, b, reserved
 			by.inviteLocked(s, now)
 		}
 	}
+	displaces := s.hopDisplacesLocked()
 	s.unlockAndFollow(by, now)
 	for i := range victims {
 		s.dropped(&victims[i], reason.Evicted)
+	}
+	if displaces {
+		s.displaceForParked()
 	}
 	return parked
 }

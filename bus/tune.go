@@ -60,6 +60,9 @@ func (s *Stage) Tune(change func(*StageConfig)) error {
 	}
 	diff, err := s.tune(change)
 	if len(diff) > 0 {
+		for _, p := range s.workers() {
+			p.displaceForParked()
+		}
 		s.bus.fireState(StateInfo{Stage: s.name, State: stateTuned, Why: strings.Join(diff, ", ")})
 		s.tellClamped()
 	}
