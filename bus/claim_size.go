@@ -118,6 +118,9 @@ func (s *Stage) becomeFastLocked() {
 	if !s.slow.Load() {
 		return // publishers read its line
 	}
+	if s.mu.count.copies > 0 && s.pacedByOthersLocked() {
+		return // or its topic would wait for it again
+	}
 	s.slow.Store(false)
 	if s.mu.executed > 0 {
 		s.watch()

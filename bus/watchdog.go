@@ -124,14 +124,24 @@ func (s *Stage) watchQueueLocked() (again bool) {
 	}
 	if m.claimsSeen != m.claims {
 		m.claimsSeen = m.claims
-		return true
+		if again = true; !topic || !s.pacedByOthersLocked() {
+			return true
+		}
+	} else {
+		s.unattended.Store(true)
 	}
-	s.unattended.Store(true)
 	if topic {
 		s.standsStillLocked()
 		s.tellUpstreamLocked() // also if it was slow already
 	}
-	return false
+	return again
+}
+
+// pacedByOthersLocked says that more places are held by what waits for its time or for another stage than by what
+// waits for a handler: however quick that is, room comes no sooner.
+func (s *Stage) pacedByOthersLocked() bool {
+	m := &s.mu
+	return m.delayed+s.sentLocked()+s.heldLocked() > s.queuedLocked()+m.due.Len()+m.claimed
 }
 
 // lanesWaitLocked says that producers go by the coarse clock, and no executor of s keeps that going.

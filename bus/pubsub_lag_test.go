@@ -1,0 +1,58 @@
+package bus_test
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+)
+
+// Such a subscriber's own work is quick, and it gets on all the time, but only at the pace of something else.
+func TestASubscriberThatWaitsForSomethingElseDelaysNoOther(t *testing.T) {
+	const n, pace = 1000, 300 * time.Microsecond
+	slowOnes := map[string]func(*testing.T, *bus.Stage){
+		"its own subscriber": func(t *testing.T, topic *bus.Stage) {
+			inner := subscribe(t, topic, "inner", bus.StageConfig{Delivery: bus.PubSub, Capacity: 8}, bus.LagWait, nil)
+			c := bus.StageConfig{Capacity: 8, Concurrency: 1, Blocking: true}
+			subscribe(t, inner, "slow", c, bus.LagWait, func(context.Context, *bus.Envelope) error {
+				time.Sleep(pace)
+				return nil
+			})
+		},
+		"its retries": func(t *testing.T, topic *bus.Stage) {
+			subscribe(t, topic, "slow", bus.StageConfig{Capacity: 4}, bus.LagWait, func(_ context.Context, e *bus.Envelope) error {
+				if e.Attempt() == 1 {
+					return bus.RetryAfter(pace)
+				}
+				return nil
+			})
+		},
+	}
+	for name, addSlow := range slowOnes {
+		for _, shards := range []int{0, 4} {
+			onShards(t, fmt.Sprint(name, shards), shards, func(t *testing.T, b *bus.Bus) {
+				var v visits
+				topic := topicOf(t, b, bus.StageConfig{})
+				subscribe(t, topic, "fast", bus.StageConfig{}, bus.LagWait, v.noting(""))
+				addSlow(t, topic)
+				for i := range n {
+					require.NoError(t, topic.TryPublish(&bus.Envelope{}))
+					if i < 16 { // it proves quick
+						settle()
+					}
+				}
+				time.Sleep(5 * time.Millisecond) // two looks of the watchdog, and some
+				synctest.Wait()
+				early := len(v.all())
+				require.EqualValues(t, n, bustest.Drain(t, b).Stats.Completed)
+				require.Equal(t, n, early)
+			})
+		}
+	}
+}
