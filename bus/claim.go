@@ -405,7 +405,10 @@ func (s *Stage) helpLocked() {
 			continue
 		}
 		w := ex.claim.Load()
-		started := ex.size - (claimLim(w) - claimCur(w))
+		started := ex.size
+		if s.mu.topic == nil { // what is being copied is out of the queue for good
+			started -= claimLim(w) - claimCur(w)
+		}
 		if n := started - ex.counted; n > 0 {
 			ex.counted = started
 			s.mu.claimed -= n

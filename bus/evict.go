@@ -72,7 +72,7 @@ func (s *Stage) hopFirstLocked() bool {
 // nil a free one of another part. It may release s.mu meanwhile.
 func (s *Stage) takeByForceLocked(victim *Envelope) (from *Stage, ok bool) {
 	if s.whole == nil {
-		return s, s.evictLocked(victim)
+		return s.vacateLocked(victim)
 	}
 	s.unlockAndStart()
 	from, ok = s.vacate(victim)
@@ -96,8 +96,8 @@ func (s *Stage) vacate(victim *Envelope) (from *Stage, ok bool) {
 			p := all[(first+i)%len(all)]
 			p.mu.Lock()
 			p.helpLocked()
-			if ok = p.takeFreeLocked(); !ok && p.mayGiveLocked(s) && p.evictLocked(victim) {
-				from, ok = p, true
+			if ok = p.takeFreeLocked(); !ok && p.mayGiveLocked(s) {
+				from, ok = p.vacateLocked(victim)
 			}
 			if ok {
 				p.lent.Add(-1)
@@ -112,6 +112,21 @@ func (s *Stage) vacate(victim *Envelope) (from *Stage, ok bool) {
 		}
 	}
 	return nil, false
+}
+
+// vacateLocked evicts here. Claims come last, since they are about to be started: if they
+// have been meanwhile, it takes a place that this has freed, and from is nil.
+func (s *Stage) vacateLocked(victim *Envelope) (from *Stage, ok bool) {
+	if s.mu.claimed > 0 && s.evictableLocked().q == nil {
+		s.runJobsApart(s.takeBackLocked())
+		if s.helpLocked(); s.takeFreeLocked() {
+			return nil, true
+		}
+	}
+	if !s.evictLocked(victim) {
+		return nil, false
+	}
+	return s, true
 }
 
 // mayGiveLocked says whether the place of an envelope of s can go to that part. The one above

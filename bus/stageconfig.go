@@ -137,7 +137,9 @@ const (
 // String returns the setting's name.
 func (d Delivery) String() string { return enumName(d, "point-to-point", "pub/sub") }
 
-// FullPolicy is what a publish does when the stage is full.
+// FullPolicy is what a publish does when the stage is full. With DropOldest a hop evicts as well, in
+// sharded mode on its own shard if it can. Retries, publishes for later and parked hops are never evicted,
+// and what an executor has claimed only if nothing else waits; with none to evict a publish is ErrFull.
 type FullPolicy uint8
 
 // Full policies.

@@ -1,0 +1,63 @@
+package bus_test
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/reason"
+)
+
+func TestDropOldestTakesWhatIsClaimedAndNotStarted(t *testing.T) {
+	for _, shards := range []int{0, 4} {
+		onShards(t, fmt.Sprint(shards), shards, func(t *testing.T, b *bus.Bus) {
+			var v visits
+			gate := bustest.NewGate()
+			c := bus.StageConfig{Capacity: 4, Batch: 4, Concurrency: 1, Full: bus.DropOldest}
+			s := bustest.Stage(t, b, "s", c, gate.Handler(v.noting("")))
+			s.Suspend(bus.Hold{})
+			publish(t, s, bus.Slip{}, nil, 0, 1, 2, 3)
+			s.Resume("")
+			synctest.Wait()
+			_, err := s.PublishAfter(t.Context(), time.Second, &bus.Envelope{Payload: "later"}) // in the place of the first
+			require.NoError(t, err)
+			require.NoError(t, s.TryPublish(&bus.Envelope{Payload: 4}))
+			gate.Open()
+			require.EqualValues(t, 1, bustest.Drain(t, b).Stats.Dropped[reason.Evicted])
+			require.Equal(t, []string{"0", "2", "3", "4", "later"}, v.all())
+		})
+	}
+}
+
+func TestDropOldestRefusesNothingOfAFlood(t *testing.T) {
+	nothing := func(context.Context, *bus.Envelope) error { return nil }
+	for _, delivery := range []bus.Delivery{bus.PointToPoint, bus.PubSub} {
+		for _, shards := range []int{0, 4} {
+			onShards(t, fmt.Sprint(delivery, shards), shards, func(t *testing.T, b *bus.Bus) {
+				s := bustest.Stage(t, b, "s", bus.StageConfig{Capacity: 8, Delivery: delivery, Full: bus.DropOldest}, nil)
+				if delivery == bus.PubSub {
+					subscribe(t, s, "sub", bus.StageConfig{}, bus.LagDrop, nothing)
+				} else {
+					require.NoError(t, s.Handle(nothing))
+				}
+				var wg sync.WaitGroup
+				for range 2 {
+					wg.Go(func() {
+						for range 20_000 {
+							_ = s.TryPublish(&bus.Envelope{})
+						}
+					})
+				}
+				wg.Wait()
+				require.Zero(t, bustest.Drain(t, b).Stats.Refused[reason.Full])
+			})
+		}
+	}
+}
