@@ -62,11 +62,11 @@ func (b *Batch) Len() int {
 // refusal. From inside a handler none waits any more once one was refused for want of
 // room. The batch is empty afterwards; call Begin for the next one.
 func (b *Batch) Publish(ctx context.Context) (accepted int, err error) {
+	b.errs = b.errs[:0]
 	if b.c == nil || b.c.N == 0 {
 		return 0, nil
 	}
 	n, together := b.c.N, !b.strays() // else the lanes of the shards gather larger chunks than these few make
-	b.errs = b.errs[:0]
 	b.ready, b.stale = false, false
 	refused := 0
 	for b.c.Size() > 0 {

@@ -272,3 +272,19 @@ func TestBatchFromInsideWaitsOneHopTimeout(t *testing.T) {
 		}
 	}
 }
+
+func TestAnEmptyBatchHasNoVerdicts(t *testing.T) {
+	for _, shards := range []int{0, 4} {
+		bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+			p := bustest.Stage(t, b, "s", bus.StageConfig{}, nil).Producer()
+			defer p.Close()
+			batch := p.Begin(1)
+			batch.Next()
+			_, err := batch.Publish(t.Context())
+			require.ErrorIs(t, err, bus.ErrNotStarted)
+			_, err = batch.Publish(t.Context())
+			require.NoError(t, err)
+			require.Nil(t, batch.Errs())
+		})
+	}
+}
