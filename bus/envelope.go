@@ -190,7 +190,7 @@ func (e *Envelope) SetHeader(name, value string) {
 func (e *Envelope) Push(stages ...string) { e.Slip = e.Slip.push(stages) }
 
 // Reply sets the value that a waiting Call returns at the end of the
-// itinerary. The last one set counts; without a Call it does nothing.
+// itinerary. The last one set counts; without a Call, and in a subscriber's copy, it does nothing.
 func (e *Envelope) Reply(v any) {
 	if e.par != nil && e.par.call != nil {
 		e.par.call.reply = v

@@ -19,7 +19,8 @@ type Hooks struct {
 	// Drop gets every envelope that ended Dropped, in batches, on a goroutine
 	// of the bus that serves all drops one after the other. The slice is valid
 	// during the call only. While a call does not return, up to 65,536 drops wait
-	// for the next one; it is not told of more, see Stats.DropsUntold.
+	// for the next one; it is not told of more, see Stats.DropsUntold. Of a publish to
+	// a pub/sub stage that ends Dropped because copies did, it gets these copies.
 	Drop func([]DropInfo)
 	// DeadLetter is called for every dead letter, before its Result is given.
 	DeadLetter func(LetterInfo)

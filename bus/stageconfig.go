@@ -46,7 +46,8 @@ type StageConfig struct {
 	// What it does hold back takes turns with those. A topic keeps its order, and so waits as a whole.
 	EgressCap int
 	// Delivery is PointToPoint (default) or PubSub, which excludes Pull, ByKey,
-	// Classes and a Concurrency above 1: set them on the subscribers.
+	// Classes and a Concurrency above 1: set them on the subscribers. In sharded mode subscribers
+	// get the copies of each key in the order of the publishes, and all of them only with InOrder here.
 	Delivery Delivery
 	// Full is what a publish does when the stage is full. Default Block. Live.
 	Full FullPolicy

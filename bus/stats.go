@@ -72,7 +72,7 @@ type StageStats struct {
 	Refused      [reason.Count]uint64
 	Copies       CopyStats // of the ends above: those of copies
 
-	Delivered uint64 // handler calls and deliveries handed out
+	Delivered uint64 // handler calls, when their claim has ended; deliveries handed out; publishes that a topic has copied
 	Nacked    uint64
 	Retried   uint64
 	Late      uint64 // settlements after the end
