@@ -101,7 +101,7 @@ func (s *Stage) adaptLocked(per time.Duration, n int) {
 		s.becomeFastLocked()
 		m.setBatch(min(most, 2*m.batch))
 	case m.batch > most:
-		m.setBatch(mostBatch)
+		m.setBatch(min(most, mostBatch))
 	}
 }
 
