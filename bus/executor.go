@@ -71,7 +71,7 @@ type executor struct {
 	seq       uint64 // number of the claim
 	size      int    // envelopes in the claim when it was made
 	repeats   int    // calls of the claim that were retries at once
-	unstarted int    // envelopes of the claim that were dropped instead of handled
+	unstarted int    // envelopes of the claim that were dropped instead of handled; in a topic guarded by stage.mu
 	released  int    // places given back so far
 	counted   int    // envelopes no longer in stage.mu.claimed
 	resv      reservations

@@ -172,6 +172,7 @@ func (ex *executor) dropExpired() {
 		if e.deadline != 0 && s.bus.expired(e.deadline, now) {
 			s.mu.Lock()
 			s.endLocked(e, Dropped, reason.Expired)
+			ex.unstarted++
 			s.mu.Unlock()
 			s.dropped(e, reason.Expired)
 			continue

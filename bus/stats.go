@@ -341,7 +341,7 @@ func (s *Stage) readInFlightLocked(dst *StageStats, now int64) {
 		}
 		for _, ex := range m.execs {
 			if w := ex.claim.Load(); ex.working && claimLim(w) > 0 {
-				dst.InFlight += ex.size // being copied
+				dst.InFlight += ex.size - ex.unstarted // being copied
 			}
 		}
 		return
