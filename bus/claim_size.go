@@ -49,8 +49,11 @@ func (s *Stage) recordLocked(ex *executor, now int64) {
 	} else {
 		s.mu.recordCalls(n, repeats-unstarted, took, ex.waited+took)
 	}
-	s.mu.pace.add(time.Duration(took/int64(n)), now)
-	s.adaptLocked(time.Duration(took/int64(n)), n)
+	if started := n - unstarted; started > 0 { // the others say nothing of the handler
+		per := time.Duration(took / int64(started))
+		s.mu.pace.add(per, now)
+		s.adaptLocked(per, n)
+	}
 }
 
 // recordCalls records the calls for n envelopes, and so many more or fewer, that took so long together, and

@@ -375,3 +375,16 @@ func TestWhatHasExpiredHasNoServiceTime(t *testing.T) {
 		})
 	}
 }
+
+func TestWhatHasExpiredDoesNotMakeHandlersSeemFast(t *testing.T) {
+	for _, shards := range []int{0, 1} {
+		onShards(t, fmt.Sprint(shards), shards, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "s", bus.StageConfig{}, pause(10*time.Millisecond))
+			for range 500 {
+				require.NoError(t, s.TryPublish(due(45*time.Millisecond, nil, nil)))
+			}
+			bustest.Drain(t, b)
+			require.Equal(t, 1, readStage(s).Batch)
+		})
+	}
+}
