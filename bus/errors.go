@@ -78,12 +78,14 @@ type RejectedError struct {
 	Stage           string        // the stage, or the name asked for
 	Reason          reason.Reason // why
 	Policy          FullPolicy    // the stage's full policy
-	Capacity, Depth int           // of the stage; 0 if it does not exist
+	Capacity, Depth int           // of the stage; 0 if it does not exist. In a pub/sub stage lagging copies count in Depth here
 	At              string        // shed, no_credit: the stage that refused; Stage itself, or a later one of the slip
 	Rule            shedder.Rule  // shed: which of its rules decided
 	Limit, Value    float64       // shed: the limit that decided and the value it was compared with; no_credit: the window and the credits out
 	RetryAfter      time.Duration // a hint: when to try again; 0 is unknown
 	Cause           error         // a further error that errors.Is matches, such as the context's; may be nil
+
+	topic bool // the stage is pub/sub
 }
 
 // Error names stage, reason, bound and remedy.
@@ -92,7 +94,7 @@ func (e *RejectedError) Error() string {
 	fmt.Fprintf(&b, "bus: stage %q refused (%s)", e.Stage, e.Reason)
 	switch e.Reason {
 	case reason.Full, reason.Newest:
-		fmt.Fprintf(&b, ": depth %d of capacity %d, full policy %s; raise Capacity or Concurrency, or publish less", e.Depth, e.Capacity, e.Policy)
+		e.describeFull(&b)
 	case reason.NoCredit:
 		if e.Rule != shedder.RuleNone {
 			e.describeShed(&b)
@@ -124,6 +126,16 @@ func (e *RejectedError) Error() string {
 		fmt.Fprintf(&b, ": %v", e.Cause)
 	}
 	return b.String()
+}
+
+// describeFull says what has the places and what to do.
+func (e *RejectedError) describeFull(b *strings.Builder) {
+	if e.topic {
+		fmt.Fprintf(b, ": %d of %d places are taken by its queue and by copies that wait for a slow subscriber, full policy %s; "+
+			"see StageStats.Lagging and the subscribers, raise Capacity, or publish less", e.Depth, e.Capacity, e.Policy)
+		return
+	}
+	fmt.Fprintf(b, ": depth %d of capacity %d, full policy %s; raise Capacity or Concurrency, or publish less", e.Depth, e.Capacity, e.Policy)
 }
 
 // describeCredit says whose credits are missing and what to do.

@@ -498,7 +498,7 @@ func (s *Stage) describe(why reason.Reason) *RejectedError {
 			beyond += p.beyond.Load()
 		}
 	}
-	e := &RejectedError{Stage: s.name, Reason: why, Policy: info.Full, Capacity: info.Capacity}
+	e := &RejectedError{Stage: s.name, Reason: why, Policy: info.Full, Capacity: info.Capacity, topic: info.Delivery == PubSub}
 	e.Depth = max(0, info.Capacity-int(free))
 	if why == reason.NoCredit {
 		e.At, e.Value = s.name, float64(e.Depth)

@@ -56,3 +56,24 @@ func TestASubscriberThatWaitsForSomethingElseDelaysNoOther(t *testing.T) {
 		}
 	}
 }
+
+func TestATopicThatIsFullOfLaggingCopiesSaysSo(t *testing.T) {
+	for _, shards := range []int{0, 4} {
+		onShards(t, fmt.Sprint(shards), shards, func(t *testing.T, b *bus.Bus) {
+			topic := topicOf(t, b, bus.StageConfig{Capacity: 8})
+			stuck := subscribe(t, topic, "stuck", bus.StageConfig{Capacity: 1}, bus.LagWait, ack)
+			stuck.Suspend(bus.Hold{})
+			var err error
+			for err == nil {
+				err = topic.TryPublish(&bus.Envelope{})
+				settle()
+			}
+			st := readStage(topic)
+			stuck.Resume("")
+			bustest.Drain(t, b)
+			require.Equal(t, [2]int{0, 8}, [2]int{st.Depth, st.Lagging})
+			require.ErrorIs(t, err, bus.ErrFull)
+			require.ErrorContains(t, err, "8 of 8 places are taken by its queue and by copies that wait for a slow subscriber")
+		})
+	}
+}

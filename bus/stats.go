@@ -110,7 +110,8 @@ type StageStats struct {
 	Stalls  uint64
 
 	// The ages of the oldest that waits for a handler, so neither delayed nor parked,
-	// and of the oldest call or delivery.
+	// and of the oldest call or delivery. A pub/sub stage makes none: its subscribers
+	// have the ages of what it has in flight.
 	OldestWaiting, OldestInFlight time.Duration
 
 	Wait    Timing // from entry to start
