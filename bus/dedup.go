@@ -19,7 +19,8 @@ type keyWindow struct {
 	mu       spin.Mutex // a leaf
 	entering atomic.Int32
 	accepted *dedup.Window
-	busy     map[string]chan struct{} // being published; closed at the end, nil while nobody waits
+	busy     map[string]chan struct{}          // being published; closed at the end, nil while nobody waits
+	refusal  atomic.Pointer[[2]*RejectedError] // the latest of the stage's errors, and the same for a busy key
 }
 
 func newKeyWindow(n int) *keyWindow {
@@ -43,17 +44,35 @@ func (s *Stage) takeKey(ctx context.Context, e *Envelope) (rest context.Context,
 		full, limit := s.fullLocked(), s.mu.cfg.HopTimeout
 		s.mu.Unlock()
 		if ctx == nil {
-			return nil, s.refuse(full, nil)
+			return nil, s.refuseBusyKey(full, nil)
 		}
 		if limit = insideLimit(rest, limit); !s.bus.isInside(ctx) {
 			limit = 0
 		}
 		began := s.bus.clock.Now()
 		if why, cause := s.awaitOther(ctx, e, other, limit, full); why != reason.None {
-			return nil, s.refuse(why, cause)
+			return nil, s.refuseBusyKey(why, cause)
 		}
 		rest = s.bus.waitedSince(rest, began) //nolint:fatcontext // once for each publish that was before it
 	}
+}
+
+// refuseBusyKey is refuse for a publish that cannot wait, or wait longer, for the other one of its key.
+func (s *Stage) refuseBusyKey(why reason.Reason, cause error) error {
+	err := s.refuse(why, cause)
+	plain, ok := err.(*RejectedError) //nolint:errorlint // the bus's own, never wrapped
+	if !ok || why == reason.Expired {
+		return err
+	}
+	if last := s.mu.keys.refusal.Load(); last != nil && last[0] == plain {
+		return last[1]
+	}
+	busy := *plain
+	busy.keyBusy = true
+	if cause == nil { // else it is not shared
+		s.mu.keys.refusal.Store(&[2]*RejectedError{plain, &busy})
+	}
+	return &busy
 }
 
 // awaitOther waits for the outcome of the other publish of e's key.

@@ -285,3 +285,26 @@ func TestHandlersWithOneKeyWaitForOneHopTimeout(t *testing.T) {
 		})
 	}
 }
+
+func TestARefusalForAKeyThatIsBeingPublishedSaysSo(t *testing.T) {
+	for _, full := range []bus.FullPolicy{bus.Block, bus.Credit} {
+		bustest.Run(t, bus.Config{Journal: &tardy{where: "journal accept"}}, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "s", bus.StageConfig{DedupWindow: 10, Full: full}, acknowledge)
+			bustest.Start(t, b)
+			first := make(chan error)
+			go func() { first <- s.Publish(t.Context(), keyed("a")) }()
+			synctest.Wait()
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+			tried, waited := s.TryPublish(keyed("a")), s.Publish(ctx, keyed("a"))
+			require.NoError(t, <-first)
+			st := bustest.Drain(t, b).Stats
+			require.EqualValues(t, 2, st.Refused[reason.Full]+st.Refused[reason.NoCredit])
+			require.ErrorIs(t, waited, context.DeadlineExceeded)
+			for _, err := range []error{tried, waited} {
+				require.ErrorContains(t, err, "another publish of its idempotency key")
+				require.NotContains(t, err.Error(), "raise")
+			}
+		})
+	}
+}

@@ -85,24 +85,38 @@ type RejectedError struct {
 	RetryAfter      time.Duration // a hint: when to try again; 0 is unknown
 	Cause           error         // a further error that errors.Is matches, such as the context's; may be nil
 
-	topic bool // the stage is pub/sub
+	topic   bool // the stage is pub/sub
+	keyBusy bool // it is not room that was missing, but the outcome of another publish of the idempotency key
 }
 
 // Error names stage, reason, bound and remedy.
 func (e *RejectedError) Error() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "bus: stage %q refused (%s)", e.Stage, e.Reason)
+	if e.keyBusy {
+		b.WriteString(": another publish of its idempotency key is under way, and may still be refused; try again")
+	} else {
+		e.describeReason(&b)
+	}
+	if e.Cause != nil {
+		fmt.Fprintf(&b, ": %v", e.Cause)
+	}
+	return b.String()
+}
+
+// describeReason says what the reason means and what to do.
+func (e *RejectedError) describeReason(b *strings.Builder) {
 	switch e.Reason {
 	case reason.Full, reason.Newest:
-		e.describeFull(&b)
+		e.describeFull(b)
 	case reason.NoCredit:
 		if e.Rule != shedder.RuleNone {
-			e.describeShed(&b)
+			e.describeShed(b)
 		} else {
-			e.describeCredit(&b)
+			e.describeCredit(b)
 		}
 	case reason.Shed, reason.ShedDeadline, reason.Rate:
-		e.describeShed(&b)
+		e.describeShed(b)
 	case reason.NoStage:
 		b.WriteString(": no stage of that name is registered")
 	case reason.Closed:
@@ -119,13 +133,9 @@ func (e *RejectedError) Error() string {
 		b.WriteString(": admission is paused, see Bus.Holds")
 	default:
 		if e.Rule != shedder.RuleNone {
-			e.describeShed(&b)
+			e.describeShed(b)
 		}
 	}
-	if e.Cause != nil {
-		fmt.Fprintf(&b, ": %v", e.Cause)
-	}
-	return b.String()
 }
 
 // describeFull says what has the places and what to do.
