@@ -28,7 +28,8 @@ type Hooks struct {
 	Panic func(PanicInfo)
 	// State is called after the bus or a stage changed its state, before the
 	// call that changed it returns. Shutdown waits for it until a second after its
-	// context has ended, and Close for a second.
+	// context has ended, and Close for a second. A pub/sub stage that has detached
+	// a subscriber goes on meanwhile.
 	State func(StateInfo)
 }
 

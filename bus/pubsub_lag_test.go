@@ -3,6 +3,7 @@ package bus_test
 import (
 	"context"
 	"fmt"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -74,6 +75,34 @@ func TestATopicThatIsFullOfLaggingCopiesSaysSo(t *testing.T) {
 			require.Equal(t, [2]int{0, 8}, [2]int{st.Depth, st.Lagging})
 			require.ErrorIs(t, err, bus.ErrFull)
 			require.ErrorContains(t, err, "8 of 8 places are taken by its queue and by copies that wait for a slow subscriber")
+		})
+	}
+}
+
+func TestAHookThatIsToldOfADetachedSubscriberDelaysNoOther(t *testing.T) {
+	for _, shards := range []int{0, 4} {
+		var told atomic.Bool
+		hook := func(info bus.StateInfo) {
+			if info.State == "detached" {
+				time.Sleep(time.Minute)
+				told.Store(true)
+			}
+		}
+		bustest.Run(t, bus.Config{Shards: shards, Hooks: bus.Hooks{State: hook}}, func(t *testing.T, b *bus.Bus) {
+			topic := topicOf(t, b, bus.StageConfig{})
+			stuck := subscribe(t, topic, "stuck", bus.StageConfig{Capacity: 1}, bus.LagDetach, ack)
+			well := subscribe(t, topic, "well", bus.StageConfig{}, bus.LagWait, ack)
+			stuck.Suspend(bus.Hold{})
+			bustest.Start(t, b)
+			for range 10 {
+				require.NoError(t, topic.TryPublish(&bus.Envelope{Key: "k"}))
+				settle()
+			}
+			early := readStage(well).Completed
+			stuck.Resume("")
+			bustest.Drain(t, b)
+			require.EqualValues(t, 10, early)
+			require.True(t, told.Load(), "a shutdown waits for the hook")
 		})
 	}
 }
