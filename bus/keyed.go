@@ -392,6 +392,9 @@ func (k *keyed) release(slot *keySlot, key string) {
 		if side.delayed {
 			k.aside -= side.Len()
 		}
+		if side.guest != nil { // its retry has ended before it was done
+			k.guests--
+		}
 		slot.q.PrependRun(&side.fifo) // all but the first may come back at once
 	}
 	k.offer(slot)

@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
 )
 
 // whileResharding calls f while the number of shards goes up and down.
@@ -144,4 +145,44 @@ func TestShardsAgree(t *testing.T) {
 		require.NoError(t, s.RemoveHandler())
 	}
 	finish(t, b)
+}
+
+// The executor is not done with the retry yet, since the journal is still told of the envelope before.
+func TestARetryThatIsCancelledJustAfterAMoveLeavesNothingBehind(t *testing.T) {
+	journal := &tardy{where: "journal settle"}
+	journal.calls.Store(2) // slow once
+	bustest.Run(t, bus.Config{Shards: 2, Journal: journal}, func(t *testing.T, b *bus.Bus) {
+		gate := bustest.NewGate()
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Order: bus.ByKey, Batch: 8}, func(ctx context.Context, e *bus.Envelope) error {
+			if e.Payload == nil {
+				return nil
+			}
+			_ = gate.Wait(ctx)
+			return bus.RetryAfter(24 * time.Hour)
+		})
+		bustest.Start(t, b)
+		offer := func(payloads ...any) {
+			for _, p := range payloads {
+				require.NoError(t, s.TryPublish(&bus.Envelope{Key: "k", Payload: p}))
+			}
+		}
+		s.Suspend(bus.Hold{})
+		offer(nil, "fails")
+		s.Resume("")
+		settle()
+		require.NoError(t, b.Tune(func(c *bus.Config) { c.Shards = 4 }))
+		gate.Open()
+		settle()
+		require.True(t, s.CancelDelayed(s.Delayed()[0].ID))
+		time.Sleep(time.Hour)
+
+		offer("fails", nil)
+		time.Sleep(time.Hour)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+		defer cancel()
+		r, err := b.Shutdown(ctx)
+		require.ErrorIs(t, err, bus.ErrNotDrained)
+		require.EqualValues(t, 2, bustest.RequireBalanced(t, b).Abandoned)
+		require.Less(t, r.Took, time.Hour, "it has waited for what follows a retry that comes too late")
+	})
 }
