@@ -190,14 +190,20 @@ func (s *Stage) aimParts() {
 	if s.parts() == nil {
 		return
 	}
-	_ = s.together(func(p *Stage) (func(), error) {
+	s.bus.shape.Lock()
+	s.gate.Add(1) // they share their places: none copies until all have counted what lags
+	for _, p := range s.parts() {
 		s.aim(p)
-		return func() {
-			p.mu.Lock()
-			p.recountLaggingLocked()
-			p.unlockAndStart()
-		}, nil
-	})
+		p.mu.Lock()
+		p.recountLaggingLocked()
+		p.mu.Unlock()
+	}
+	s.gate.Add(-1)
+	s.bus.shape.Unlock()
+	for _, p := range s.parts() {
+		p.mu.Lock()
+		p.startManyLocked() // unlocks
+	}
 }
 
 // retune puts new settings of a stage in sharded mode into force. A Concurrency

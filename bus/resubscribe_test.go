@@ -3,6 +3,7 @@ package bus_test
 import (
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -433,5 +434,34 @@ func TestASubscriberThatComesBackMayUseThePlacesOfAllShards(t *testing.T) {
 		offer("k")
 		require.EqualValues(t, 51, readStage(well).Completed)
 		stuck.Resume("")
+	})
+}
+
+// A publisher starts a part of the topic as soon as that knows of the subscriber.
+func TestAStuckSubscriberThatKeepsComingBackBesideAPublisher(t *testing.T) {
+	const capacity = 32
+	bustest.Run(t, bus.Config{Shards: 16}, func(t *testing.T, b *bus.Bus) {
+		topic := topicOf(t, b, bus.StageConfig{Capacity: capacity, NoHandler: bus.NoHandlerHold})
+		config := bus.StageConfig{Capacity: 1}
+		stuck := subscribe(t, topic, "s", config, bus.LagWait, ack)
+		stuck.Suspend(bus.Hold{})
+		bustest.Start(t, b)
+		var stop atomic.Bool
+		var wg sync.WaitGroup
+		wg.Go(func() {
+			for i := 0; !stop.Load(); i++ {
+				_ = topic.TryPublish(&bus.Envelope{Key: fmt.Sprint(i % 64)})
+			}
+		})
+		for range 3000 {
+			require.NoError(t, topic.Unsubscribe("s"))
+			subscribe(t, topic, "s", config, bus.LagWait, ack)
+		}
+		stop.Store(true)
+		wg.Wait()
+		stuck.Resume("")
+		n := bustest.Drain(t, b).Stats.Accepted
+		t.Log("accepted", n)
+		require.LessOrEqual(t, n, uint64(5*capacity))
 	})
 }
