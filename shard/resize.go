@@ -242,12 +242,14 @@ func (s *Shard[T]) seal() {
 // moveTo moves everything to the shards of the next world, in an order that
 // keeps that of each key. Both worlds stand; the shard is sealed.
 func (s *Shard[T]) moveTo(next *world[T]) {
-	move := func(e *entry[T]) bool {
-		i := s.index % len(next.shards)
-		if e.hash != 0 {
-			i = next.layout.Of(e.hash)
+	home := func(hash uint64) *Shard[T] {
+		if hash == 0 {
+			return next.shards[s.index%len(next.shards)]
 		}
-		to := next.shards[i]
+		return next.shards[next.layout.Of(hash)]
+	}
+	move := func(e *entry[T]) bool {
+		to := home(e.hash)
 		to.moved.Push(&to.pool, e)
 		return true
 	}
@@ -265,7 +267,7 @@ func (s *Shard[T]) moveTo(next *world[T]) {
 	s.in.mu.plain.All(move)
 	for when, ok := s.delayed.Peek(); ok; when, ok = s.delayed.Peek() { // in order: several may have one time
 		e, _ := s.delayed.PopDue(when)
-		next.shards[s.index%len(next.shards)].delayed.Push(when, e)
+		home(e.hash).delayed.Push(when, e)
 	}
 	if s.alarm != nil {
 		s.alarm.Stop()

@@ -228,3 +228,37 @@ func TestResizeWhoseContextEndsWhileNoHandlerRuns(t *testing.T) {
 		require.Equal(t, 2, stayed)
 	})
 }
+
+// The shard that has delayed the first is held up when that is due, and the key has another by then.
+func TestResizeTakesDelayedItemsToTheShardOfTheirKey(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		on := func(before, after int) uint64 {
+			from, to := shard.NewLayout(2), shard.NewLayout(3)
+			for key := 0; ; key++ {
+				if h := hashOf(key); from.Of(h) == before && to.Of(h) == after {
+					return h
+				}
+			}
+		}
+		moves, stays := on(0, 2), on(0, 0)
+		var got []int
+		rt := start(t, shard.Config[int]{Shards: 2, Handle: func(s *shard.Shard[int], v *int) {
+			switch {
+			case *v == 0:
+				time.Sleep(time.Minute)
+			case *v < 0:
+				s.After(10*time.Second, moves, -*v)
+			default:
+				got = append(got, *v)
+			}
+		}})
+		require.NoError(t, rt.Push(t.Context(), moves, -1))
+		time.Sleep(time.Second)
+		require.NoError(t, rt.Resize(t.Context(), 3))
+		require.NoError(t, rt.Push(t.Context(), moves, -2))
+		require.NoError(t, rt.Push(t.Context(), stays, 0))
+		time.Sleep(time.Hour)
+		closeAll(t, rt)
+		require.Equal(t, []int{1, 2}, got)
+	})
+}

@@ -193,8 +193,8 @@ func (s *Shard[T]) Forward(hash uint64, v T) {
 
 // After gives v to the shard of its key once d is over. It allocates. What is
 // not due when the runtime is closed is dropped and stands in the report; a
-// change of the number of shards takes it along. The caller keeps the number of
-// such items bounded.
+// change of the number of shards takes it to the shard of its key. The caller keeps
+// the number of such items bounded.
 func (s *Shard[T]) After(d time.Duration, hash uint64, v T) {
 	now := s.rt.clk.Now()
 	when := int64(math.MaxInt64)
