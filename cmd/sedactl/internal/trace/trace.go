@@ -159,30 +159,31 @@ func quote(s string) string {
 
 // lineReader cuts a stream into lines of a bounded length.
 type lineReader struct {
-	r *bufio.Reader
-	n int // number of the line read last, from 1
+	r    *bufio.Reader
+	n    int  // number of the line read last, from 1
+	long bool // the rest of that line has not been read
 }
 
-// next returns the next line without its end. A line beyond maxLine is read
-// over and told as a fault, so that one of them cannot take all the memory.
+// next returns the next line without its end. A line beyond maxLine is told as a
+// fault, so that one of them cannot take all the memory, and is read over only
+// when another one is asked for: it may have no end.
 func (l *lineReader) next() (line, fault string, err error) {
+	for l.long {
+		_, err = l.r.ReadSlice('\n')
+		if l.long = errors.Is(err, bufio.ErrBufferFull); err != nil && !l.long {
+			return "", "", err
+		}
+	}
 	raw, err := l.r.ReadSlice('\n')
 	if errors.Is(err, io.EOF) && len(raw) > 0 {
 		err = nil
 	}
-	long := errors.Is(err, bufio.ErrBufferFull)
-	if err != nil && !long {
+	if l.long = errors.Is(err, bufio.ErrBufferFull); err != nil && !l.long {
 		return "", "", err
 	}
 	l.n++
-	if !long {
-		return string(bytes.TrimRight(raw, "\r\n")), "", nil
+	if l.long {
+		return "", fmt.Sprintf("longer than %d bytes", maxLine), nil
 	}
-	for errors.Is(err, bufio.ErrBufferFull) {
-		_, err = l.r.ReadSlice('\n')
-	}
-	if err != nil && !errors.Is(err, io.EOF) {
-		return "", "", err
-	}
-	return "", fmt.Sprintf("longer than %d bytes", maxLine), nil
+	return string(bytes.TrimRight(raw, "\r\n")), "", nil
 }

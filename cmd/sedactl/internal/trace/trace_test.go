@@ -175,3 +175,11 @@ func FuzzRead(f *testing.F) {
 		require.GreaterOrEqual(t, got.Generated(), int64(0))
 	})
 }
+
+// Such as /dev/zero, which has no end.
+func TestReadDoesNotLookForTheEndOfALongHeader(t *testing.T) {
+	t.Parallel()
+	zeros := io.MultiReader(strings.NewReader(strings.Repeat("\x00", 4*maxLine)), iotest.ErrReader(errors.New("read too far")))
+	_, err := Read(zeros, "t.csv")
+	require.EqualError(t, err, "t.csv:1: longer than 4096 bytes")
+}
