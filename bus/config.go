@@ -145,7 +145,9 @@ func (c *Config) validate() error {
 
 // AutoShards lets a bus have as many shards as GOMAXPROCS says, and follow when that
 // changes: within Config.Stall while the bus is at work. Setting another
-// number than the present one ends that.
+// number than the present one ends that. So does a change that is refused, as for a
+// handler of a stage with a [Local] that does not return in time: the State hook is told
+// "shards fixed", and AutoShards has to be set again.
 // More shards than processors only make the parts of each stage smaller.
 const AutoShards = -1
 

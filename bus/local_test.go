@@ -329,3 +329,25 @@ func TestAllAfterAShutdownWaitsForAMoveUnderWay(t *testing.T) {
 		time.Sleep(time.Hour)
 	})
 }
+
+// The change waits for the handler, and the handler for the change.
+func TestAHandlerOfALocalThatTunesGetsAChangeOfShardsRefused(t *testing.T) {
+	bustest.Run(t, bus.Config{Shards: 4}, func(t *testing.T, b *bus.Bus) {
+		other := bustest.Stage(t, b, "other", bus.StageConfig{}, ack)
+		s := bustest.Stage(t, b, "s", bus.StageConfig{HopTimeout: time.Minute}, func(context.Context, *bus.Envelope) error {
+			time.Sleep(time.Second)
+			return other.Tune(func(c *bus.StageConfig) { c.Capacity = 7 })
+		})
+		require.NoError(t, keyCounts().Attach(s))
+		bustest.Start(t, b)
+		require.NoError(t, s.Publish(t.Context(), &bus.Envelope{}))
+		synctest.Wait()
+		began := time.Now()
+		require.ErrorIs(t, b.Tune(func(c *bus.Config) { c.Shards = 2 }), bus.ErrConflict)
+		require.WithinDuration(t, began.Add(time.Minute), time.Now(), time.Second)
+		synctest.Wait()
+		require.Equal(t, 7, other.Config().Capacity)
+		require.NoError(t, b.Tune(func(c *bus.Config) { c.Shards = 2 }))
+		require.EqualValues(t, 1, bustest.Drain(t, b).Stats.Completed)
+	})
+}
