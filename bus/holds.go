@@ -17,7 +17,9 @@ type Hold struct {
 	// Why is shown to people.
 	Why string
 	// For ends the hold by itself after that time; 0 is until Resume. A negative
-	// one, such as a remaining time that is over, ends it at once.
+	// one, such as a remaining time that is over, ends it at once. A closed bus
+	// keeps no time: its holds stay listed as they were, and can still be set and
+	// lifted, which the State hook is told of, to no other effect.
 	For time.Duration
 	// Since and Until are set by the bus; Until is zero without For.
 	Since, Until time.Time
