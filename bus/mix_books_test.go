@@ -33,7 +33,7 @@ type piece struct {
 
 	// Guarded by item.mu.
 	want   string // the next stage at which it is to be handled; end when there is none
-	holder int    // the delivery that has it; 0 is none
+	holder *call  // the delivery that has it; nil is none
 	calls  int
 	path   string // the ordered stages behind it
 	lead   int    // the topics that it was published to first
@@ -195,10 +195,10 @@ func (b *books) begin(st *mixStage, e *bus.Envelope) *call {
 		b.faultf("%v: handled by %s although it was refused", p.item, st.name)
 	case p.want != st.name && p.want != anywhere:
 		b.faultf("%v: comes to %s, attempt %d", p.item, st.name, attempt)
-	case p.holder != 0 && !st.lapses:
-		b.faultf("%v: is in two calls of %s, attempt %d", p.item, st.name, attempt)
+	case p.holder != nil && !st.lapses:
+		b.faultf("%v: comes to %s, attempt %d, while in a call of %s (lapses: %v)", p.item, st.name, attempt, p.holder.st.name, p.holder.st.lapses)
 	}
-	p.holder = c.id
+	p.holder = c
 	p.want = st.name
 	if attempt > 1 {
 		p.loose = p.loose || !st.explicit()
@@ -267,8 +267,8 @@ func (c *call) endLocked(ack bool, rest []string) {
 	if c.id == 0 {
 		return
 	}
-	if p.holder == c.id {
-		p.holder = 0
+	if p.holder == c || (ack && p.holder != nil && p.holder.st == c.st && c.st.lapses) { // who came to a lapsed lease later does not have it
+		p.holder = nil
 	}
 	if ack {
 		p.path += ">" + c.st.name
