@@ -376,7 +376,7 @@ func (s *Stage) readInFlightLocked(dst *StageStats, now int64) {
 		}
 	}
 	if m.telling > 0 { // what has left its handler and has not ended is neither here nor there
-		dst.InFlight = max(dst.InFlight, int(m.count.entered-m.count.left())-dst.Depth)
+		dst.InFlight = max(dst.InFlight, int(m.count.entered-m.count.left())+int(m.count.moved)-dst.Depth)
 	}
 }
 

@@ -312,3 +312,20 @@ func TestAnExpiredPublishToATopicCountsOnceWhileThatIsRecorded(t *testing.T) {
 		}
 	}
 }
+
+func TestTheAccountBalancesWhileALetterIsToldAfterAMove(t *testing.T) {
+	hooks := bus.Hooks{DeadLetter: func(bus.LetterInfo) { time.Sleep(time.Minute) }}
+	bustest.Run(t, bus.Config{Shards: 2, Hooks: hooks}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Batch: 8, Order: bus.ByKey, Blocking: true}, acknowledge)
+		bustest.Start(t, b)
+		s.Suspend(bus.Hold{})
+		for i := range 100 {
+			require.NoError(t, s.TryPublish(&bus.Envelope{Key: fmt.Sprint(i), Slip: bus.Via("nowhere")}))
+		}
+		require.NoError(t, b.Tune(func(c *bus.Config) { c.Shards = 1 }))
+		s.Resume("")
+		time.Sleep(time.Second)
+		balancesNow(t, b)
+		bustest.Drain(t, b)
+	})
+}
