@@ -61,3 +61,21 @@ func TestDropOldestRefusesNothingOfAFlood(t *testing.T) {
 		}
 	}
 }
+
+func TestTheAccountBalancesWhileTheJournalIsToldOfWhatAHopHasEvicted(t *testing.T) {
+	for _, shards := range []int{0, 4} {
+		bustest.Run(t, bus.Config{Shards: shards, Journal: &tardyJournal{op: bus.OpSettle}}, func(t *testing.T, b *bus.Bus) {
+			from := bustest.Stage(t, b, "from", bus.StageConfig{Batch: 8}, ack)
+			s := bustest.Stage(t, b, "s", bus.StageConfig{Capacity: 2, Full: bus.DropOldest}, ack)
+			bustest.Start(t, b)
+			s.Suspend(bus.Hold{})
+			for i := range 20 {
+				require.NoError(t, from.TryPublish(&bus.Envelope{Key: fmt.Sprint(i), Slip: bus.Via("s")}))
+				time.Sleep(700 * time.Millisecond)
+				balancesNow(t, b)
+			}
+			s.Resume("")
+			require.Positive(t, bustest.Drain(t, b).Stats.Dropped[reason.Evicted])
+		})
+	}
+}

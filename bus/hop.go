@@ -41,9 +41,7 @@ func (s *Stage) arrive(from *Stage, by *executor, c *chunk, a, b, reserved int, 
 		now := s.moveOn(c, a, b)
 		s.mu.Lock()
 		if !s.turnsAwayLocked(c, a, b) {
-			parked = s.arriveLocked(from, by, c, a, b, reserved, now)
-			t.hopped += uint64(b - a - parked)
-			return parked
+			return s.arriveLocked(from, by, c, a, b, reserved, now, t)
 		}
 		s.mu.Unlock()
 	}
@@ -58,20 +56,16 @@ func (s *Stage) arrive(from *Stage, by *executor, c *chunk, a, b, reserved int, 
 		}
 		to := s.lockFor(c, i)
 		if to != s { // its stage has moved meanwhile
-			n := to.arriveLocked(from, nil, c, i, i+1, 0, 0)
-			if n > 0 {
+			if n := to.arriveLocked(from, nil, c, i, i+1, 0, 0, t); n > 0 {
 				from.addParked(to, n)
 			}
-			t.hopped += uint64(1 - n)
 			continue
 		}
 		follows := by
 		if i < b-1 {
 			follows = nil // a letter may still keep it
 		}
-		n := s.arriveLocked(from, follows, c, i, i+1, min(reserved, 1), 0)
-		parked += n
-		t.hopped += uint64(1 - n)
+		parked += s.arriveLocked(from, follows, c, i, i+1, min(reserved, 1), 0, t)
 		reserved = max(0, reserved-1)
 	}
 	if reserved > 0 { // for those that were lettered
@@ -158,8 +152,8 @@ func moveOnAt(items []Envelope, now int64) {
 }
 
 // arriveLocked enters or parks the envelopes, which were moved on at now unless that
-// is 0. It unlocks s.mu.
-func (s *Stage) arriveLocked(from *Stage, by *executor, c *chunk, a, b, reserved int, now int64) (parked int) {
+// is 0, and counts those that entered in t. It unlocks s.mu.
+func (s *Stage) arriveLocked(from *Stage, by *executor, c *chunk, a, b, reserved int, now int64, t *tally) (parked int) {
 	m := &s.mu
 	if now == 0 {
 		now = s.stampHere()
@@ -193,27 +187,38 @@ func (s *Stage) arriveLocked(from *Stage, by *executor, c *chunk, a, b, reserved
 	}
 	displaces := s.hopDisplacesLocked()
 	s.unlockAndFollow(by, now)
+	t.hopped += uint64(entered)
+	if displaces || len(victims) > 0 {
+		s.evictedForHops(from, by, t, victims, displaces)
+	}
+	return parked
+}
+
+// evictedForHops ends the victims of the hops in t, and with more lets those evict that were parked.
+func (s *Stage) evictedForHops(from *Stage, by *executor, t *tally, victims []Envelope, more bool) {
+	if s.bus.cfg.Journal != nil {
+		from.bookHops(by, t)
+	}
 	for i := range victims {
 		s.dropped(&victims[i], reason.Evicted)
 	}
-	if displaces {
+	if more {
 		s.displaceForParked()
 	}
-	return parked
 }
 
 // arriveWhole moves all of c in, which has a place for each, and returns an
 // empty chunk for it. If others wait, who come first, it does as arrive and
 // returns c, and how many of its envelopes were parked. In sharded mode it may do
-// nothing, and ok is false. The executor that brings them may go on with them here;
-// nil is none.
-func (s *Stage) arriveWhole(from *Stage, by *executor, c *chunk) (empty *chunk, parked int, ok bool) {
+// nothing, and ok is false. It counts those that entered in t. The executor that brings
+// them may go on with them here; nil is none.
+func (s *Stage) arriveWhole(from *Stage, by *executor, c *chunk, t *tally) (empty *chunk, parked int, ok bool) {
 	now := s.moveOn(c, c.Rd, c.N)
 	s.mu.LockPatiently()
 	m := &s.mu
 	if m.arrivals.Len() > 0 || (m.keyed != nil && !m.keyed.whole()) || s.turnsAwayLocked(c, c.Rd, c.N) {
 		if now != 0 {
-			return c, s.arriveLocked(from, by, c, c.Rd, c.N, c.Size(), now), true
+			return c, s.arriveLocked(from, by, c, c.Rd, c.N, c.Size(), now, t), true
 		}
 		s.mu.Unlock()
 		return c, 0, false
@@ -223,6 +228,7 @@ func (s *Stage) arriveWhole(from *Stage, by *executor, c *chunk) (empty *chunk, 
 		moveChunkOn(c, c.Rd, c.N, now)
 	}
 	s.cameLocked(from, EdgeHop, c.Size())
+	t.hopped += uint64(c.Size())
 	switch {
 	case m.keyed != nil:
 		c = m.keyed.pushChunk(&m.pool, c)
@@ -534,9 +540,9 @@ func (s *Stage) hopTimeout() time.Duration {
 	return s.mu.cfg.HopTimeout
 }
 
-// letterHop dead-letters e, which s has acknowledged but the next stage cannot
-// take. That may take a while, so first the hops in t are booked, and what they have started goes on without by, which may be nil.
-func (s *Stage) letterHop(e *Envelope, to string, why reason.Reason, by *executor, t *tally) {
+// bookHops comes before what may take a while: the hops in t are booked, and what they have
+// started goes on without by, which may be nil.
+func (s *Stage) bookHops(by *executor, t *tally) {
 	if by != nil {
 		by.letGo()
 	}
@@ -544,6 +550,12 @@ func (s *Stage) letterHop(e *Envelope, to string, why reason.Reason, by *executo
 	s.mu.count.hopped += t.hopped
 	t.hopped = 0
 	s.mu.Unlock()
+}
+
+// letterHop dead-letters e, which s has acknowledged but the next stage cannot
+// take.
+func (s *Stage) letterHop(e *Envelope, to string, why reason.Reason, by *executor, t *tally) {
+	s.bookHops(by, t)
 	e.hop()
 	s.toLetter(e, letterCause{
 		why: why, stage: to, from: s.name,

@@ -63,13 +63,12 @@ func (ex *executor) passWhole(to *Stage) bool {
 		ex.resv.restore(to, got)
 		return false
 	}
-	c, parked, ok := to.arriveWhole(ex.stage, ex, ex.c)
+	c, parked, ok := to.arriveWhole(ex.stage, ex, ex.c, &ex.tally)
 	if !ok {
 		ex.resv.restore(to, got)
 		return false
 	}
 	ex.c = c
-	ex.tally.hopped += uint64(n - parked)
 	if parked > 0 {
 		ex.stage.addParked(to, parked)
 	}
@@ -256,11 +255,9 @@ func (o *sorter) flush(s *Stage, resv *reservations, t *tally) {
 		whole := held == n && way.to.takesAll()
 		parked := 0
 		if whole {
-			way.c, parked, whole = way.to.arriveWhole(s, o.by, way.c)
+			way.c, parked, whole = way.to.arriveWhole(s, o.by, way.c, t)
 		}
-		if whole {
-			t.hopped += uint64(n - parked)
-		} else {
+		if !whole {
 			parked = way.to.arrive(s, o.by, way.c, 0, n, held, t)
 		}
 		if parked > 0 {
