@@ -18,14 +18,17 @@ type handlerContext struct {
 	ex              *executor
 }
 
-// insideKey is the key under which a handler's context names its bus.
-type insideKey struct{}
+// insideKey is the key under which the context of a handler or a lease names its bus. Each
+// bus has its own: that of a lease may be derived from a handler's of another one.
+type insideKey struct{ bus *Bus }
 
 // Value answers for the bus.
 func (c *handlerContext) Value(key any) any {
-	switch key.(type) {
+	switch k := key.(type) {
 	case insideKey:
-		return c.ex.stage.bus
+		if k.bus == c.ex.stage.bus {
+			return k.bus
+		}
 	case executorKey:
 		return c.ex
 	}
@@ -61,7 +64,7 @@ func ownValue(ctx context.Context, key any) any {
 
 // isInside says whether ctx is a handler's context of this bus.
 func (b *Bus) isInside(ctx context.Context) bool {
-	return ownValue(ctx, insideKey{}) == b
+	return ownValue(ctx, insideKey{b}) == b
 }
 
 // waitedKey is the key of how long a publish, or a batch, has waited with a handler's context already.

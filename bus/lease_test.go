@@ -204,3 +204,24 @@ func TestB013_ConsumerPublishesDuringAShutdown(t *testing.T) {
 		})
 	}
 }
+
+func TestAHandlerThatPullsFromAnotherBusStaysInsideItsOwn(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		other := bustest.New(t, bus.Config{})
+		source := bustest.Stage(t, other, "source", bus.StageConfig{Pull: true}, nil)
+		results := bustest.Stage(t, b, "results", bus.StageConfig{}, acknowledge)
+		s := bustest.Stage(t, b, "s", bus.StageConfig{}, func(ctx context.Context, _ *bus.Envelope) error {
+			l := must(source.Receive(ctx))
+			defer func() { _ = l.Ack() }()
+			time.Sleep(time.Second) // the shutdown begins
+			return results.Publish(l.Context(), &bus.Envelope{})
+		})
+		bustest.Start(t, other)
+		bustest.Start(t, b)
+		put(t, source, 1)
+		put(t, s, 1)
+		st := bustest.Drain(t, b).Stats
+		bustest.Drain(t, other)
+		require.EqualValues(t, 2, st.Completed)
+	})
+}
