@@ -121,7 +121,7 @@ func (s *Stage) becomeFastLocked() {
 	if !s.slow.Load() {
 		return // publishers read its line
 	}
-	if s.mu.count.copies > 0 && s.pacedByOthersLocked() {
+	if s.mu.count.copies > 0 && s.stillPacedLocked() {
 		return // or its topic would wait for it again
 	}
 	s.slow.Store(false)

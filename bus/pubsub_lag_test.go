@@ -34,6 +34,15 @@ func TestASubscriberThatWaitsForSomethingElseDelaysNoOther(t *testing.T) {
 				return nil
 			})
 		},
+		"its retries in an outage": func(t *testing.T, topic *bus.Stage) {
+			var calls atomic.Int32
+			subscribe(t, topic, "slow", bus.StageConfig{Capacity: 4}, bus.LagWait, func(_ context.Context, e *bus.Envelope) error {
+				if calls.Add(1) > 16 && e.Attempt() == 1 {
+					return bus.RetryAfter(pace)
+				}
+				return nil
+			})
+		},
 	}
 	for name, addSlow := range slowOnes {
 		for _, shards := range []int{0, 4} {

@@ -244,6 +244,7 @@ type stageMu struct {
 
 	execs      []*executor   // at work
 	claimsSeen uint64        // claims at the watchdog's last look, see watchQueueLocked
+	pacedUntil int64         // see stillPacedLocked
 	thieves    int           // of them: run in the loops of other shards
 	heldUp     int           // of them: those that the watchdog found held up in a handler
 	idle       []*executor   // kept for the next burst

@@ -56,7 +56,7 @@ func (s *Stage) watchClaims(now int64) (again bool) {
 	if s.flowing.Load() { // publishers read its line
 		s.flowing.Store(false)
 	}
-	again = s.watchQueueLocked()
+	again = s.watchQueueLocked(now)
 	again = s.watchHeldLocked(now) || again
 	for _, ex := range s.toWatchLocked() {
 		if !ex.working || s.mu.topic != nil {
@@ -115,7 +115,7 @@ func (ex *executor) judgeLocked(now int64) (cut, again bool) {
 // watchQueueLocked looks whether s starts nothing although something waits: it may be suspended, or full of
 // what waits for something else. Then producers read the clock themselves, and topics that wait for room go
 // on. It reports whether to look again.
-func (s *Stage) watchQueueLocked() (again bool) {
+func (s *Stage) watchQueueLocked(now int64) (again bool) {
 	m := &s.mu
 	waits := func(e *edge) bool { return e.from.mu.topic != nil && e.want.Load() } // topic is immutable
 	topic := s.upstream.wanting.Load() > 0 && slices.ContainsFunc(*s.upstream.list.Load(), waits)
@@ -131,6 +131,9 @@ func (s *Stage) watchQueueLocked() (again bool) {
 		s.unattended.Store(true)
 	}
 	if topic {
+		if s.pacedByOthersLocked() || s.inLineLocked() == 0 { // or its places are on other shards
+			m.pacedUntil = now + pacedFor
+		}
 		s.standsStillLocked()
 		s.tellUpstreamLocked() // also if it was slow already
 	}
@@ -142,6 +145,19 @@ func (s *Stage) watchQueueLocked() (again bool) {
 func (s *Stage) pacedByOthersLocked() bool {
 	m := &s.mu
 	return m.delayed+s.sentLocked()+s.heldLocked() > s.queuedLocked()+m.due.Len()+m.claimed
+}
+
+// pacedFor is for how long that is taken to last: between two retries it does not look so for a moment, and
+// a topic that has begun to wait then needs two looks to go on.
+const pacedFor = int64(2 * watchAfter)
+
+// stillPacedLocked is pacedByOthersLocked, now or a short while ago.
+func (s *Stage) stillPacedLocked() bool {
+	now := s.bus.clock.Coarse()
+	if s.pacedByOthersLocked() {
+		s.mu.pacedUntil = now + pacedFor
+	}
+	return now < s.mu.pacedUntil
 }
 
 // lanesWaitLocked says that producers go by the coarse clock, and no executor of s keeps that going.
