@@ -92,19 +92,17 @@ func (s *Stage) adaptLocked(per time.Duration, n int) {
 	switch {
 	case m.cfg.Batch > 0 && m.classes == nil: // classes are booked by claims, of which slow handlers start one envelope only
 		m.setBatch(m.cfg.Batch)
-		if per >= slowHandler {
-			s.becomeSlowLocked()
-		} else {
-			s.becomeFastLocked()
-		}
 	case per >= slowHandler:
 		m.setBatch(1)
-		s.becomeSlowLocked()
 	case n >= m.batch:
-		s.becomeFastLocked()
 		m.setBatch(min(most, 2*m.batch))
 	case m.batch > most:
 		m.setBatch(min(most, mostBatch))
+	}
+	if per >= slowHandler {
+		s.becomeSlowLocked()
+	} else {
+		s.becomeFastLocked() // also if the claim was not full: none may ever be
 	}
 }
 

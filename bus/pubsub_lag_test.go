@@ -115,3 +115,26 @@ func TestAHookThatIsToldOfADetachedSubscriberDelaysNoOther(t *testing.T) {
 		})
 	}
 }
+
+// A topic waits for a subscriber of fast handlers instead of parking copies there, until the watchdog looks.
+func TestAStageIsTakenForFastAlthoughItsClaimsAreNeverFull(t *testing.T) {
+	onShards(t, "", 0, func(t *testing.T, b *bus.Bus) {
+		topic := topicOf(t, b, bus.StageConfig{})
+		c := bus.StageConfig{Capacity: 32, Batch: 64, Classes: []bus.Class{{Name: "high"}, {Name: "low"}}}
+		s := subscribe(t, topic, "s", c, bus.LagWait, ack)
+		offer := func() {
+			for range 100 {
+				put(t, topic, 0)
+			}
+			synctest.Wait()
+		}
+		offer()
+		settle()
+		s.Suspend(bus.Hold{})
+		offer()
+		lagging := readStage(topic).Lagging
+		s.Resume("")
+		bustest.Drain(t, b)
+		require.Zero(t, lagging)
+	})
+}
