@@ -336,15 +336,7 @@ func (s *Stage) readInFlightLocked(dst *StageStats, now int64) {
 	m := &s.mu
 	dst.InFlight, dst.Lagging, dst.Stuck, dst.OldestInFlight = 0, 0, 0, 0
 	if m.topic != nil {
-		dst.InFlight = m.topic.out
-		for _, a := range m.topic.behind {
-			dst.Lagging += max(0, a.n)
-		}
-		for _, ex := range m.execs {
-			if w := ex.claim.Load(); ex.working && claimLim(w) > 0 {
-				dst.InFlight += ex.size - ex.unstarted // being copied
-			}
-		}
+		s.readTopicLocked(dst)
 		return
 	}
 	for _, ex := range m.execs {
@@ -358,6 +350,9 @@ func (s *Stage) readInFlightLocked(dst *StageStats, now int64) {
 		in := ex.handledLocked(w) != nil
 		ex.claim.Store(w)
 		if !in {
+			if ex.single && claimCur(w) < claimLim(w) {
+				dst.InFlight++ // it has given its place away, and may wait for its turn behind a hook or the journal
+			}
 			continue
 		}
 		dst.InFlight++
@@ -377,6 +372,20 @@ func (s *Stage) readInFlightLocked(dst *StageStats, now int64) {
 	}
 	if m.telling > 0 { // what has left its handler and has not ended is neither here nor there
 		dst.InFlight = max(dst.InFlight, int(m.count.entered-m.count.left())+int(m.count.moved)-dst.Depth)
+	}
+}
+
+// readTopicLocked is readInFlightLocked for a pub/sub stage.
+func (s *Stage) readTopicLocked(dst *StageStats) {
+	m := &s.mu
+	dst.InFlight = m.topic.out
+	for _, a := range m.topic.behind {
+		dst.Lagging += max(0, a.n)
+	}
+	for _, ex := range m.execs {
+		if w := ex.claim.Load(); ex.working && claimLim(w) > 0 {
+			dst.InFlight += ex.size - ex.unstarted // being copied
+		}
 	}
 }
 

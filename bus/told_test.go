@@ -329,3 +329,22 @@ func TestTheAccountBalancesWhileALetterIsToldAfterAMove(t *testing.T) {
 		bustest.Drain(t, b)
 	})
 }
+
+// On a shard the first one is claimed at its next stage, to be started when the second has been told of.
+func TestTheAccountBalancesWhileALetterIsToldAfterAHopOnItsShard(t *testing.T) {
+	hooks := bus.Hooks{DeadLetter: func(bus.LetterInfo) { time.Sleep(time.Minute) }}
+	bustest.Run(t, bus.Config{Shards: 2, Hooks: hooks}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Batch: 2}, acknowledge)
+		bustest.Stage(t, b, "next", bus.StageConfig{}, acknowledge)
+		bustest.Stage(t, b, "unhandled", bus.StageConfig{}, nil)
+		bustest.Start(t, b)
+		s.Suspend(bus.Hold{})
+		for _, next := range []string{"next", "unhandled"} {
+			require.NoError(t, s.TryPublish(&bus.Envelope{Key: "k", Slip: bus.Via(next)}))
+		}
+		s.Resume("")
+		time.Sleep(time.Second)
+		balancesNow(t, b)
+		require.EqualValues(t, 1, bustest.Drain(t, b).Stats.Completed)
+	})
+}
