@@ -359,3 +359,22 @@ func TestAHandlerWaitsForOneHopTimeoutForASlowBranchAndACreditTogether(t *testin
 		synctest.Wait()
 	})
 }
+
+// It goes along with a publish, which may be refused.
+func TestACreditThatHasGoneToAnotherShardLapsesThere(t *testing.T) {
+	for k := range 8 {
+		bustest.Run(t, bus.Config{Shards: 4}, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "s", credit(1), ack)
+			bustest.Start(t, b)
+			p := s.Producer()
+			defer p.Close()
+			require.NoError(t, p.Acquire(t.Context(), 1))
+			late := &bus.Envelope{Key: strconv.Itoa(k)}
+			late.SetDeadline(time.Now().Add(-time.Second))
+			require.ErrorIs(t, p.TryPublish(late), bus.ErrExpired)
+			ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+			defer cancel()
+			require.NoError(t, s.Publish(ctx, &bus.Envelope{}), "key %d", k)
+		})
+	}
+}

@@ -118,6 +118,7 @@ func (a *account) takeOver() {
 	d.ledger.Hold(a.led, 1) // it was acquired, or is as good as spent
 	a.toldLocked()
 	d.noteAheadLocked(a)
+	d.awaitLapseLocked() // the publish may be refused
 }
 
 func (p *Producer) returnOfParts(n int) (returned int) {
