@@ -48,7 +48,7 @@ func TestASubscriberThatWaitsForSomethingElseDelaysNoOther(t *testing.T) {
 		for _, shards := range []int{0, 4} {
 			onShards(t, fmt.Sprint(name, shards), shards, func(t *testing.T, b *bus.Bus) {
 				var v visits
-				topic := topicOf(t, b, bus.StageConfig{})
+				topic := topicOf(t, b, bus.StageConfig{Capacity: 2 * n}) // while work moves, a nearly full one may refuse
 				subscribe(t, topic, "fast", bus.StageConfig{}, bus.LagWait, v.noting(""))
 				addSlow(t, topic)
 				for i := range n {
