@@ -12,6 +12,7 @@ import (
 
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/reason"
 )
 
 // Such a subscriber's own work is quick, and it gets on all the time, but only at the pace of something else.
@@ -48,7 +49,7 @@ func TestASubscriberThatWaitsForSomethingElseDelaysNoOther(t *testing.T) {
 		for _, shards := range []int{0, 4} {
 			onShards(t, fmt.Sprint(name, shards), shards, func(t *testing.T, b *bus.Bus) {
 				var v visits
-				topic := topicOf(t, b, bus.StageConfig{Capacity: 2 * n}) // while work moves, a nearly full one may refuse
+				topic := topicOf(t, b, bus.StageConfig{})
 				subscribe(t, topic, "fast", bus.StageConfig{}, bus.LagWait, v.noting(""))
 				addSlow(t, topic)
 				for i := range n {
@@ -137,4 +138,25 @@ func TestAStageIsTakenForFastAlthoughItsClaimsAreNeverFull(t *testing.T) {
 		bustest.Drain(t, b)
 		require.Zero(t, lagging)
 	})
+}
+
+// Parked copies take places of their part whether it has any or not, while its executor is at work.
+// That this meets a publish is left to chance.
+func TestATopicRefusesNothingWhileOtherShardsHaveRoom(t *testing.T) {
+	for range 100 {
+		bustest.Run(t, bus.Config{Shards: 4}, func(t *testing.T, b *bus.Bus) {
+			topic := topicOf(t, b, bus.StageConfig{Capacity: 1024})
+			stuck := subscribe(t, topic, "stuck", bus.StageConfig{Capacity: 4}, bus.LagWait, ack)
+			stuck.Suspend(bus.Hold{})
+			bustest.Start(t, b)
+			for i := range 1000 {
+				_ = topic.TryPublish(&bus.Envelope{})
+				if i < 16 { // the topic proves quick, the subscriber stuck
+					settle()
+				}
+			}
+			stuck.Resume("")
+			require.Zero(t, bustest.Drain(t, b).Stats.Refused[reason.Full])
+		})
+	}
 }

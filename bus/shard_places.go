@@ -208,7 +208,8 @@ func (s *Stage) askSiblingsLocked() {
 	s.callBack()
 	s.mu.Lock()
 	if s.free.Load() <= s.mu.shut {
-		s.borrow(1)
+		s.helpLocked()                                   // a topic's claim and its parked copies may both have come to hold places meanwhile
+		s.borrow(max(0, int(s.mu.shut-s.free.Load()+1))) // also for what the part has beyond its places
 	}
 }
 
