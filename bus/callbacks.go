@@ -100,7 +100,7 @@ func (c *callbacks) callAll() {
 	var cb *callback
 	defer func() {
 		if cb != nil {
-			c.bus.contained("callback", cb.r.Stage, cb.r.ID, recover())
+			c.bus.reportPanic(PanicInfo{Stage: cb.r.Stage, Where: "callback", ID: cb.r.ID, Err: c.bus.caught(recover())})
 		}
 	}()
 	for c.cur.Rd < c.cur.N {

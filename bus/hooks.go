@@ -70,35 +70,30 @@ type StateInfo struct {
 // contain calls f and turns a panic into a report; a Goexit ends the goroutine
 // as it should, after the report.
 func (b *Bus) contain(where, stage string, id uint64, f func()) {
+	b.catch(f, func(err *PanicError) { b.reportPanic(PanicInfo{Stage: stage, Where: where, ID: id, Err: err}) })
+}
+
+// catch calls f, and tell if that ends by a panic or a Goexit, which it counts.
+func (b *Bus) catch(f func(), tell func(*PanicError)) {
 	ended := false
 	defer func() {
-		if ended {
-			return
+		if !ended {
+			tell(b.caught(recover()))
 		}
-		b.contained(where, stage, id, recover())
 	}()
 	f()
 	ended = true
 }
 
-// contained reports a panic with that value; nil is a Goexit.
-func (b *Bus) contained(where, stage string, id uint64, value any) {
-	err := &PanicError{Value: value, Stack: debug.Stack()}
+// caught counts a panic with that value; nil is a Goexit.
+func (b *Bus) caught(value any) *PanicError {
 	b.panics.Add(1)
-	b.reportPanic(PanicInfo{Stage: stage, Where: where, ID: id, Err: err})
+	return &PanicError{Value: value, Stack: debug.Stack()}
 }
 
 // containLocked is contain for who holds b.mu, and calls reportKept when it has no lock any more.
 func (b *Bus) containLocked(where, stage string, f func()) {
-	ended := false
-	defer func() {
-		if !ended {
-			b.panics.Add(1)
-			b.mu.kept = append(b.mu.kept, PanicInfo{Stage: stage, Where: where, Err: &PanicError{Value: recover(), Stack: debug.Stack()}})
-		}
-	}()
-	f()
-	ended = true
+	b.catch(f, func(err *PanicError) { b.mu.kept = append(b.mu.kept, PanicInfo{Stage: stage, Where: where, Err: err}) })
 }
 
 func (b *Bus) reportKept() {

@@ -3,7 +3,6 @@ package bus
 import (
 	"context"
 	"fmt"
-	"runtime/debug"
 	"slices"
 	"strconv"
 	"time"
@@ -106,18 +105,11 @@ func (l *Local[T]) grow(n int) {
 // call calls what the user has made. A Goexit there must not end who holds the bus's
 // locks or has stopped the stage. The caller holds bus.tuning, so that the hook is told afterwards.
 func (l *Local[T]) call(f func()) {
+	b := l.stage.bus
 	aside(func() {
-		ended := false
-		defer func() {
-			if ended {
-				return
-			}
-			b, err := l.stage.bus, &PanicError{Value: recover(), Stack: debug.Stack()}
-			b.panics.Add(1)
+		b.catch(f, func(err *PanicError) {
 			b.tuning.afterwards(func() { b.reportPanic(PanicInfo{Stage: l.stage.name, Where: "local", Err: err}) })
-		}()
-		f()
-		ended = true
+		})
 	})
 }
 
