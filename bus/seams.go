@@ -17,7 +17,7 @@ import (
 // become dead letters are: OpAccept and OpDeadLetter in one call, before the end of the publish.
 type Journal interface {
 	// Append records entries in order. An error refuses the publish that asked
-	// for it (OpAccept), and is counted and logged for everything else.
+	// for it (OpAccept), and is counted in [Stats].JournalErrors for everything else.
 	Append(entries []Entry) error
 }
 
