@@ -47,8 +47,8 @@ func (st *standing) isFor(s *Stage, e *Envelope) bool {
 	return only == nil || (only == s && e.Key == "")
 }
 
-// likeAny says that a shedder asks nothing of e but its class, and whether a handler is free for it.
-func (e *Envelope) likeAny() bool { return e.deadline == 0 && (e.Meta == nil || e.Meta.Sender == "") }
+// likeAny says that a shedder asks nothing of e but its class and deadline, and whether a handler is free for it.
+func (e *Envelope) likeAny() bool { return e.Meta == nil || e.Meta.Sender == "" }
 
 // waitingForAnyLocked is how many wait before an envelope that finds no handler, whatever its slip, or notAlike.
 func (s *Stage) waitingForAnyLocked(l *shedder.Load) int {
@@ -84,15 +84,26 @@ func (s *Stage) onlyShedderAsks(ctx context.Context, e *Envelope) bool {
 	return gates(s.gates.Load())&gatesOfBus == 0 && s.accepts(e.Payload) && !ended(ctx) && (e.Meta == nil || e.Meta.Idempotency == "")
 }
 
+// coarseLag is how old the coarse clock gets while a refusal stands: until the watchdog comes by.
+const coarseLag = 2 * time.Millisecond
+
 // shedAgain counts and returns the refusal that stands for e, or nil.
 //
-// hot: 0 allocs, no locks, no time
+// hot: 0 allocs, no locks
 func (s *Stage) shedAgain(ctx context.Context, e *Envelope, par *parent) error {
 	if s.shed == nil || (par != nil && par.later != nil) {
 		return nil
 	}
 	st := &s.door.standing
-	if !st.isFor(s, e) || !s.onlyShedderAsks(ctx, e) || !s.shed.RefuseAgain(time.Duration(s.bus.clock.Coarse()), int(st.waiting.Load())) {
+	if !st.isFor(s, e) || !s.onlyShedderAsks(ctx, e) {
+		return nil
+	}
+	now := s.bus.clock.Coarse()
+	var deadline time.Duration
+	if e.deadline != 0 { // 0 would be none
+		deadline = max(1, time.Duration(now)+s.bus.timeLeft(e, now)-coarseLag)
+	}
+	if !s.shed.RefuseAgain(time.Duration(now), deadline, int(st.waiting.Load())) {
 		return nil
 	}
 	err := st.err.Load()

@@ -119,6 +119,19 @@ func TestInAFloodOtherReasonsComeFirstAsEver(t *testing.T) {
 	})
 }
 
+func TestInAFloodADeadlineIsTheReasonOnlyIfItWouldBeMissed(t *testing.T) {
+	inFlood(t, func(t *testing.T, f swamped) {
+		asked := f.s.ShedderState().At
+		time.Sleep(apart)
+		e := bus.Envelope{Payload: ""}
+		e.SetDeadline(time.Now().Add(time.Minute))
+		require.Equal(t, reason.Shed, refusedFor(f.try(&e)))
+		require.Equal(t, asked, f.s.ShedderState().At, "the law was asked")
+		e.SetDeadline(time.Now().Add(time.Millisecond))
+		require.Equal(t, reason.ShedDeadline, refusedFor(f.try(&e)))
+	})
+}
+
 // Nobody looks at the clock while all handlers hang.
 func TestAfterAFloodTheShedderIsAskedAgain(t *testing.T) {
 	inFlood(t, func(t *testing.T, f swamped) {

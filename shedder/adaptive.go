@@ -310,6 +310,13 @@ func (a *Adaptive) late(r *Request, l *Load, v *Verdict, wait, ahead float64) bo
 	return true
 }
 
+// enough returns nanoseconds in which late finds no work late: at once, and for each
+// that waits and the work itself. It is the tangent to that root: √(1+x) ≤ 1 + x/2.
+func (a *Adaptive) enough() (atOnce, each float64) {
+	margin := a.cfg.Deviations * a.deviation
+	return a.mean + margin, a.each + margin/(2*a.workers*a.workers)
+}
+
 // cold decides while too little is known: only work that is late already is
 // refused.
 func (a *Adaptive) cold(r *Request, v *Verdict) {

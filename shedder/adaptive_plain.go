@@ -11,7 +11,7 @@ func (a *Adaptive) plain(r *Request, v *Verdict) bool {
 	if a.spares.n > 0 {
 		a.countSpares()
 	}
-	if r.special() || !a.warm || a.guarded || r.Guards.measured() ||
+	if !a.byQueue(r) || r.Deadline != 0 ||
 		r.Now < a.now || r.Now >= a.ends || float64(r.Concurrency) != a.workers {
 		return false
 	}
@@ -36,9 +36,14 @@ func (a *Adaptive) plain(r *Request, v *Verdict) bool {
 	return true
 }
 
-// special says that the law has to look at more of r than the queue.
+// byQueue says that the law goes by nothing but the queue and r's deadline.
+func (a *Adaptive) byQueue(r *Request) bool {
+	return !r.special() && a.warm && !a.guarded && !r.Guards.measured()
+}
+
+// special says that the law has to look at more of r than the queue and its deadline.
 func (r *Request) special() bool {
-	return r.Classes > 1 || r.Sender != "" || r.Deadline != 0 || r.Later || r.Passes || r.Evictable > 0 || r.Held
+	return r.Classes > 1 || r.Sender != "" || r.Later || r.Passes || r.Evictable > 0 || r.Held
 }
 
 // take sets l to what was given, made counts. Field by field: a copy in larger

@@ -24,6 +24,8 @@ type flood struct {
 	limit   atomic.Uint64 // bits of a float64: from how many waiting on; +Inf is never
 	each    atomic.Uint64 // the same: ns that one that waits takes
 	service atomic.Int64
+	// Bits as well: see [Adaptive.enough].
+	enough, enoughEach atomic.Uint64
 
 	_       [64]byte // what all write is on a cache line of its own
 	refused atomic.Uint64
@@ -38,9 +40,16 @@ func (f *flood) on(now time.Duration) bool {
 	return uint64(f.until.Load()-int64(now)) < uint64(floodFor)
 }
 
+// inTime says that the law would not find work late that begins to wait at start behind
+// so many others; a deadline of 0 is none.
+func (f *flood) inTime(start, deadline time.Duration, ahead int) bool {
+	return deadline == 0 || float64(deadline) >=
+		float64(start)+math.Float64frombits(f.enough.Load())+float64(ahead+1)*math.Float64frombits(f.enoughEach.Load())
+}
+
 // refuses says whether it did.
 func (f *flood) refuses(r *Request, v *Verdict) bool {
-	if r.special() {
+	if r.special() || (r.Deadline != 0 && r.Transit != 0) || !f.inTime(r.Now, r.Deadline, r.Waiting) {
 		return false
 	}
 	waiting, limit := float64(r.Waiting), math.Float64frombits(f.limit.Load())
@@ -64,21 +73,25 @@ func (f *flood) refuses(r *Request, v *Verdict) bool {
 func (s *Shedder) Floods(now time.Duration) bool { return s.flood.on(now) && s.Sheds() }
 
 // RefuseAgain is [Shedder.Decide] for a caller who has been refused in a flood, and knows without
-// looking that so many still wait. It is for a request without class, sender and deadline that has
-// to wait behind these. If it is false, nothing was counted and Decide has to be asked.
+// looking that so many still wait. It is for a request without class and sender that has to wait
+// behind these; deadline is as in [Request]. If it is false, as for a deadline that may be missed,
+// nothing was counted and Decide has to be asked.
 //
 // hot: 0 allocs, no locks, no clock
-func (s *Shedder) RefuseAgain(now time.Duration, waiting int) bool {
-	if !s.Floods(now) || float64(waiting) < math.Float64frombits(s.flood.limit.Load()) {
+func (s *Shedder) RefuseAgain(now, deadline time.Duration, waiting int) bool {
+	if !s.Floods(now) || float64(waiting) < math.Float64frombits(s.flood.limit.Load()) || !s.flood.inTime(now, deadline, waiting) {
 		return false
 	}
 	s.flood.refused.Add(1)
 	return true
 }
 
-// floodLocked makes v speak for what comes next, if refusals come that often.
+// floodLocked makes v speak for what comes next, if refusals for the queue alone come that often.
 func (s *Shedder) floodLocked(r *Request, v *Verdict) {
 	m := &s.mu
+	if v.Rule != RuleBound || m.adaptive == nil || !m.adaptive.byQueue(r) {
+		return
+	}
 	often := m.floodSeen >= floodOften || r.Now-m.refusedAt <= floodFor/floodOften && r.Now >= m.refusedAt
 	m.refusedAt, m.floodSeen = r.Now, 0
 	if !often || m.rails.on || !gate(s.gate.Load()).sheds() {
@@ -87,6 +100,9 @@ func (s *Shedder) floodLocked(r *Request, v *Verdict) {
 	f := &s.flood
 	m.flooded = true
 	changeBits(&f.each, m.adaptive.each)
+	enough, each := m.adaptive.enough()
+	changeBits(&f.enough, enough)
+	changeBits(&f.enoughEach, each)
 	change(&f.service, int64(v.Service))
 	changeBits(&f.limit, v.Limit)
 	f.until.Store(int64(r.Now + floodFor))

@@ -154,18 +154,49 @@ func TestFloodFromManySides(t *testing.T) {
 func TestRefuseAgainIsDecideInAFloodAndNothingElse(t *testing.T) {
 	s, r := flooded(t)
 	require.True(t, s.Floods(r.Now+micro))
-	require.True(t, s.RefuseAgain(r.Now+micro, r.Waiting))
-	require.False(t, s.RefuseAgain(r.Now+micro, 1), "a shorter queue")
-	require.False(t, s.RefuseAgain(r.Now+ms, r.Waiting), "later")
+	require.True(t, s.RefuseAgain(r.Now+micro, 0, r.Waiting))
+	require.False(t, s.RefuseAgain(r.Now+micro, 0, 1), "a shorter queue")
+	require.False(t, s.RefuseAgain(r.Now+ms, 0, r.Waiting), "later")
 	s.Kill(true)
-	require.False(t, s.RefuseAgain(r.Now+micro, r.Waiting), "killed")
+	require.False(t, s.RefuseAgain(r.Now+micro, 0, r.Waiting), "killed")
 	st := s.State(r.Now)
 	require.Equal(t, uint64(1001), st.Shed)
 	requireAccount(t, st)
-	require.False(t, newShedder(t, shedder.Config{}).RefuseAgain(0, 1<<30), "nothing was refused before")
+	require.False(t, newShedder(t, shedder.Config{}).RefuseAgain(0, 0, 1<<30), "nothing was refused before")
 }
 
 func TestAllocs_FloodsAndRefuseAgain(t *testing.T) {
 	s, r := flooded(t)
-	require.Zero(t, testing.AllocsPerRun(100, func() { s.RefuseAgain(r.Now, r.Waiting) }))
+	require.Zero(t, testing.AllocsPerRun(100, func() { s.RefuseAgain(r.Now, 0, r.Waiting) }))
+}
+
+// A deadline changes nothing about a flood as long as the law would not find it missed, and is never
+// taken for safe where it would.
+func TestFloodTellsDeadlinesApartAsTheLawDoes(t *testing.T) {
+	for _, workers := range []int{1, 4, 64} {
+		s, law := newShedder(t, shedder.Config{}), newAdaptive(t, shedder.AdaptiveConfig{})
+		load := shedder.Load{Waiting: 5000, Ahead: 5000, Busy: workers, Concurrency: workers}
+		for i := range 1000 {
+			d := done(time.Duration(i)*ms, ms/10+time.Duration(i%2)*2*ms, load)
+			s.Done(d)
+			law.Done(d)
+		}
+		now, again, rules := time.Second, 0, map[shedder.Rule]int{}
+		for left := time.Hour; left > ms; left -= left / 200 {
+			for _, deadline := range []time.Duration{now + 2*time.Hour, now + 2*time.Hour, now + left} {
+				now += micro
+				r := &shedder.Request{Now: now, Deadline: deadline, Load: load}
+				want := law.Admit(r).Rule
+				rules[want]++
+				if s.RefuseAgain(now, deadline, load.Waiting) {
+					again++
+					require.Equal(t, shedder.RuleBound, want, "%d workers, %v left", workers, left)
+				}
+				require.Equal(t, want, s.Decide(r).Rule, "%d workers, %v left", workers, left)
+			}
+		}
+		require.Positive(t, rules[shedder.RuleDeadline])
+		require.Greater(t, again, rules[shedder.RuleBound]*9/10)
+		requireAccount(t, s.State(now))
+	}
 }

@@ -146,9 +146,7 @@ func (s *Shedder) decideLocked(r *Request, v *Verdict) {
 	case v.Action == Refuse, v.Action == PushOut && r.Evictable <= 0:
 		r.asked = false
 		if !m.rails.on || !s.railedLocked(m.rails.admit(r), v) {
-			if plain {
-				s.floodLocked(r, v)
-			}
+			s.floodLocked(r, v)
 			s.refuseLocked(r, v)
 			return
 		}
