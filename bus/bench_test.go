@@ -135,6 +135,42 @@ func BenchmarkLone(b *testing.B) {
 	}
 }
 
+// BenchmarkPin is what threads of their own cost shards, in three stages: an envelope that
+// comes alone, and a producer that keeps them busy with 1 µs for each call.
+func BenchmarkPin(b *testing.B) {
+	configs := []bus.Config{{Shards: bus.AutoShards}, {Shards: bus.AutoShards, Pin: func(int) error { return nil }}}
+	for _, c := range configs {
+		b.Run(fmt.Sprint("lone/pinned=", c.Pin != nil), func(b *testing.B) {
+			one := echoOn(b, bustest.New(b, c), bus.StageConfig{}, 2)
+			for b.Loop() {
+				one()
+			}
+		})
+	}
+	work := func(context.Context, *bus.Envelope) error {
+		for began := time.Now(); time.Since(began) < time.Microsecond; {
+		}
+		return nil
+	}
+	for _, c := range configs {
+		b.Run(fmt.Sprint("busy/pinned=", c.Pin != nil), func(b *testing.B) {
+			on := bustest.New(b, c)
+			p := bustest.Stage(b, on, "first", bus.StageConfig{}, work).Producer()
+			defer p.Close()
+			bustest.Stage(b, on, "second", bus.StageConfig{}, work)
+			bustest.Stage(b, on, "third", bus.StageConfig{}, work)
+			bustest.Start(b, on)
+			e := &bus.Envelope{Slip: bus.Via("second", "third")}
+			for i := 0; b.Loop(); i++ {
+				e.Key = "abcdefghijklmnop"[i%16:][:1]
+				if err := p.Publish(b.Context(), e); err != nil {
+					b.Fatal(err)
+				}
+			}
+		})
+	}
+}
+
 // BenchmarkRefuse is a publish to a stage that is full because it is suspended.
 func BenchmarkRefuse(b *testing.B) {
 	for _, shards := range []int{0, 2, 8} {

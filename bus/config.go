@@ -53,6 +53,15 @@ type Config struct {
 	// counts as stalled, which AppendShards and the State hook tell. Default 100 ms,
 	// 1 ms at least; only with Shards.
 	Stall time.Duration
+	// Pin, if set, gives each shard a thread of its own, for the handlers that run in its
+	// loop: not those of a Blocking stage, nor those beyond one a shard. It is
+	// called on that thread before the first handler, and again on the next one if a
+	// handler has called runtime.Goexit; calls for different shards may overlap.
+	// shard.BindTo returns one that binds threads to processors. After an error the shard
+	// works all the same, and the State hook is told "unpinned". Threads end with the
+	// bus. It needs Shards. To wake a thread takes many times as long as to wake a goroutine,
+	// so it pays only for shards that are seldom idle; see docs/sharding.md.
+	Pin func(shard int) error
 	// Journal records accepted work and its ends; nil is none. Its type, and
 	// that of Tracer, must be comparable, such as a pointer.
 	Journal Journal
@@ -136,6 +145,9 @@ func (c *Config) validate() error {
 	)
 	if c.Stall > 0 && c.Stall < time.Millisecond {
 		errs = append(errs, fault(where, "Stall", c.Stall, "must be 0 (default 100ms) or 1ms at least"))
+	}
+	if c.Pin != nil && c.Shards == 0 {
+		errs = append(errs, fault(where, "Pin", "a function", "must be nil without Shards: only shards have threads"))
 	}
 	if c.DeadLetters.MaxBytes < 0 {
 		errs = append(errs, fault(where, "DeadLetters.MaxBytes", c.DeadLetters.MaxBytes, "must be 0 (default) or more"))

@@ -58,7 +58,7 @@ func (ex *executor) run() {
 		}
 	}()
 	for {
-		then := ex.turn()
+		then := ex.turn().ifFor(nil)
 		if faults.On(faults.ExecutorStays) {
 			select {}
 		}
@@ -103,8 +103,12 @@ func deepen() {
 	runtime.KeepAlive(&room)
 }
 
-// launch runs ex on a goroutine that has nothing else to do.
+// launch runs ex on a goroutine that has nothing else to do, or on the thread of its shard.
 func (ex *executor) launch() {
+	if t := ex.thread(); t != nil {
+		t.give(ex)
+		return
+	}
 	if wake := ex.stage.crew().take(); wake != nil {
 		wake <- ex
 		return
@@ -211,5 +215,10 @@ func (w *crewWatch) fire(int64) {
 func (b *Bus) dismissCrews() {
 	for i := range b.crews {
 		b.crews[i].dismiss(true)
+	}
+	if b.cfg.Pin != nil {
+		for _, loop := range *b.loops.Load() {
+			loop.thread.dismiss()
+		}
 	}
 }

@@ -54,7 +54,7 @@ type LetterInfo struct {
 // PanicInfo describes a contained panic.
 type PanicInfo struct {
 	Stage string
-	Where string // "handler", "callback", "hook", "admission", "journal", "tracer", "shedder", "local", "clone", "size" or "error"
+	Where string // "handler", "callback", "hook", "admission", "journal", "tracer", "shedder", "local", "pin", "clone", "size" or "error"
 	ID    uint64
 	Err   *PanicError
 }
@@ -62,7 +62,7 @@ type PanicInfo struct {
 // StateInfo describes a change of state.
 type StateInfo struct {
 	Stage string // "" is the bus
-	State string // "started", "paused", "resumed", "suspended", "draining", "closed", "tuned", "window clamped", "detached", "stalled", "unstalled", "shards fixed"
+	State string // "started", "paused", "resumed", "suspended", "draining", "closed", "tuned", "window clamped", "detached", "stalled", "unstalled", "shards fixed", "unpinned"
 	By    string
 	Why   string
 }

@@ -15,6 +15,7 @@ import (
 // runLoop is one shard: what its permit stands for.
 type runLoop struct {
 	index   int
+	thread  *thread // nil is any goroutine
 	permits permits
 	watch   loopWatch
 	_       [64]byte // the next one is another processor's
@@ -40,7 +41,7 @@ func (b *Bus) growLoops(n int) {
 		loops = slices.Clone(*old)
 	}
 	for i := len(loops); i < n; i++ {
-		sh := &runLoop{index: i}
+		sh := &runLoop{index: i, thread: b.newThread(i)}
 		sh.permits.mu.limit, sh.permits.kind, sh.permits.loop = 1, ofShard, sh
 		loops = append(loops, sh)
 	}

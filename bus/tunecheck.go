@@ -77,10 +77,7 @@ func (b *Bus) planTune(change func(*Config)) (Config, error) {
 		return next, fmt.Errorf("%w: bus %q: Shards cannot change from %d to %d while it lives: whether it has shards is settled by New",
 			ErrConflict, b.cfg.Name, old.Shards, next.Shards)
 	}
-	if next.Name != old.Name || next.Grace != old.Grace || next.Stall != old.Stall ||
-		next.Journal != old.Journal || next.ProfileLabels != old.ProfileLabels ||
-		next.Tracer != old.Tracer || next.Logger != old.Logger || !next.Hooks.same(&old.Hooks) ||
-		!sameFunc(next.NewShedder, old.NewShedder) {
+	if !next.sameFrozen(&old) {
 		return next, fmt.Errorf("%w: only MaxHandlers, DeadLetters and Shards can change while the bus lives", ErrConflict)
 	}
 	if b.state() >= stateClosed {
@@ -91,6 +88,13 @@ func (b *Bus) planTune(change func(*Config)) (Config, error) {
 	}
 	_, _, err := planMoves(b.named(), layout.NewLayout(next.Shards))
 	return next, err
+}
+
+// sameFrozen says whether c and o agree in what cannot change while a bus lives.
+func (c *Config) sameFrozen(o *Config) bool {
+	return c.Name == o.Name && c.Grace == o.Grace && c.Stall == o.Stall && c.ProfileLabels == o.ProfileLabels &&
+		c.Journal == o.Journal && c.Tracer == o.Tracer && c.Logger == o.Logger &&
+		c.Hooks.same(&o.Hooks) && sameFunc(c.NewShedder, o.NewShedder) && sameFunc(c.Pin, o.Pin)
 }
 
 // Phase returns where the bus is in its life: "new", "running", "draining" or

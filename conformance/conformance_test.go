@@ -17,6 +17,14 @@ func TestConformance(t *testing.T) {
 	})
 }
 
+func TestConformancePinned(t *testing.T) {
+	conformance.Run(t, conformance.Kit{Shards: 2, New: func(t testing.TB, c bus.Config) *bus.Bus {
+		t.Helper()
+		c.Shards, c.Pin = 2, func(int) error { return nil }
+		return bustest.New(t, c)
+	}})
+}
+
 // The suite holds with shards, too: as many as processors, fewer and more. The
 // long form has all pairs.
 func TestConformanceSharded(t *testing.T) {

@@ -456,6 +456,12 @@ func TestPinnedShardsWork(t *testing.T) {
 func TestPinToWhatIsNotThere(t *testing.T) {
 	_, err := shard.New(shard.Config[int]{Pin: shard.Pin{CPUs: []int{1023}}, Handle: func(*shard.Shard[int], *int) {}})
 	require.ErrorIs(t, err, shard.ErrAffinity)
+	_, err = shard.BindTo(1023)
+	require.ErrorIs(t, err, shard.ErrAffinity)
+	for _, cpus := range [][]int{nil, {-1}, {0, 1024}} {
+		_, err = shard.BindTo(cpus...)
+		require.ErrorIs(t, err, shard.ErrInvalid, "%v", cpus)
+	}
 }
 
 func TestClosedProducerIsForgotten(t *testing.T) {

@@ -14,7 +14,7 @@ func canBind(cpus []int) error {
 	}
 	for _, cpu := range cpus {
 		if !may.IsSet(cpu) {
-			return fmt.Errorf("%w: Config.Pin.CPUs holds %d, which is none of the %d processors that this process may use", ErrAffinity, cpu, may.Count())
+			return fmt.Errorf("%w: processor %d is none of the %d processors that this process may use", ErrAffinity, cpu, may.Count())
 		}
 	}
 	return nil

@@ -9,8 +9,8 @@ import (
 
 // canBind returns why shards cannot be bound to processors.
 func canBind([]int) error {
-	return fmt.Errorf("%w: Config.Pin.CPUs works on linux, this is %s", ErrAffinity, runtime.GOOS)
+	return fmt.Errorf("%w: threads can be bound to processors on linux, this is %s", ErrAffinity, runtime.GOOS)
 }
 
-// bind is never reached: New asks canBind first.
+// bind is never reached: canBind is asked first.
 func bind(int) error { return ErrAffinity }

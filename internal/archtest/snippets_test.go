@@ -14,7 +14,7 @@ import (
 // known are the packages that texts name without importing them.
 var known = map[string]string{
 	"bus": module + "/bus", "bustest": module + "/bustest", "conformance": module + "/conformance",
-	"metrics": module + "/metrics", "shedder": module + "/shedder", "tune": module + "/tune",
+	"metrics": module + "/metrics", "shard": module + "/shard", "shedder": module + "/shedder", "tune": module + "/tune",
 	"context": "context", "http": "net/http", "testing": "testing", "prometheus": "github.com/prometheus/client_golang/prometheus",
 }
 

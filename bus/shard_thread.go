@@ -1,0 +1,130 @@
+package bus
+
+import (
+	"context"
+	"fmt"
+	"runtime"
+	"runtime/pprof"
+
+	"github.com/sedabus/seda/internal/spin"
+)
+
+// With Config.Pin a shard's loop is one goroutine, locked to its thread, instead of
+// whichever has the shard's permit. Who would run an executor with that permit hands it over.
+
+// thread is that goroutine. It is started by the first executor and ends with the bus.
+type thread struct {
+	bus   *Bus
+	shard int
+	wake  chan struct{} // has a token when there may be something new below
+	mu    struct {
+		spin.Mutex
+		next   *executor // there is one permit, so no more than one waits
+		alive  bool
+		closed bool
+	}
+}
+
+// newThread returns that of a shard, or nil if the bus pins none.
+func (b *Bus) newThread(shard int) *thread {
+	if b.cfg.Pin == nil {
+		return nil
+	}
+	return &thread{bus: b, shard: shard, wake: make(chan struct{}, 1)}
+}
+
+// thread is where ex has to run; nil is anywhere.
+func (ex *executor) thread() *thread {
+	if !ex.permit.loops() {
+		return nil
+	}
+	return ex.permit.shard.loop.thread
+}
+
+// ifFor returns ex if it may run on t, which is nil for any other goroutine. Else it launches it.
+func (ex *executor) ifFor(t *thread) *executor {
+	if ex == nil || ex.thread() == t {
+		return ex
+	}
+	ex.launch()
+	return nil
+}
+
+// give has t run ex.
+func (t *thread) give(ex *executor) {
+	t.mu.Lock()
+	if !t.mu.alive {
+		t.mu.alive = true
+		t.mu.Unlock()
+		go t.run(ex, true)
+		return
+	}
+	t.mu.next = ex
+	t.mu.Unlock()
+	t.signal()
+}
+
+// dismiss lets t end whenever it has nothing to run.
+func (t *thread) dismiss() {
+	t.mu.Lock()
+	t.mu.closed = true
+	t.mu.Unlock()
+	t.signal()
+}
+
+func (t *thread) signal() {
+	select {
+	case t.wake <- struct{}{}:
+	default:
+	}
+}
+
+// run is the goroutine. It never unlocks its thread, which so ends with it: no other
+// goroutine inherits what Pin has done.
+//
+//nolint:contextcheck,nolintlint // handlers have contexts of their own, not that of whoever started it
+func (t *thread) run(ex *executor, pin bool) {
+	defer func() {
+		if ex != nil { // a Goexit; if that was Pin's, it would only be the same again
+			go t.run(ex, !pin)
+		}
+	}()
+	runtime.LockOSThread()
+	if pin {
+		t.pin()
+		pin = false
+	}
+	for ex != nil {
+		if ex = ex.turn().ifFor(t); ex == nil {
+			ex = t.awaitWorkOrShutdown()
+		}
+	}
+}
+
+// pin calls Config.Pin. A shard that cannot be pinned works all the same.
+func (t *thread) pin() {
+	b := t.bus
+	b.contain("pin", "", 0, func() {
+		if err := b.cfg.Pin(t.shard); err != nil {
+			b.fireChange(fmt.Sprint("thread ", t.shard), StateInfo{State: "unpinned", Why: fmt.Sprintf("shard %d: %v", t.shard, err)})
+		}
+	})
+}
+
+// awaitWorkOrShutdown is that of a crew.
+func (t *thread) awaitWorkOrShutdown() *executor {
+	if t.bus.cfg.ProfileLabels {
+		pprof.SetGoroutineLabels(context.Background()) // it belongs to no stage
+	}
+	for {
+		t.mu.Lock()
+		ex := t.mu.next
+		t.mu.next, t.mu.alive = nil, ex != nil || !t.mu.closed
+		alive := t.mu.alive
+		t.mu.Unlock()
+		if ex != nil || !alive {
+			return ex
+		}
+		<-t.wake
+	}
+}

@@ -1,0 +1,207 @@
+package bus_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"runtime"
+	"sync"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+	"golang.org/x/sys/unix"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/shard"
+)
+
+// threads notes which threads Pin was called on.
+type threads struct {
+	mu sync.Mutex
+	of map[int][]int // by shard
+}
+
+func (p *threads) pin(i int) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.of == nil {
+		p.of = map[int][]int{}
+	}
+	p.of[i] = append(p.of[i], syscall.Gettid())
+	return nil
+}
+
+// shardOfCaller is the shard whose latest thread the caller is on, or -1.
+func (p *threads) shardOfCaller() int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for i, all := range p.of {
+		if all[len(all)-1] == syscall.Gettid() {
+			return i
+		}
+	}
+	return -1
+}
+
+// checkOnThreadOfLoop fails unless the caller, a handler of the stage, is on the thread of a shard that runs it.
+func (p *threads) checkOnThreadOfLoop(t *testing.T, b *bus.Bus, stage string) {
+	t.Helper()
+	on := p.shardOfCaller()
+	for _, sh := range b.AppendShards(nil) {
+		if sh.Shard == on && sh.Stage == stage {
+			return
+		}
+	}
+	t.Errorf("a handler of %s runs on the thread of shard %d, shards: %+v", stage, on, b.AppendShards(nil))
+}
+
+// However work comes to a shard: by a publish, a hop with a new key, as another's backlog, after a reshard.
+func TestPinnedShardRunsAllOnItsOneThread(t *testing.T) {
+	var p threads
+	bustest.Run(t, bus.Config{Shards: 3, Pin: p.pin}, func(t *testing.T, b *bus.Bus) {
+		stage := func(name string, c bus.StageConfig) *bus.Stage {
+			return bustest.Stage(t, b, name, c, func(_ context.Context, e *bus.Envelope) error {
+				time.Sleep(time.Millisecond)
+				p.checkOnThreadOfLoop(t, b, name)
+				if e.Key != "" {
+					e.Rekey(e.Key + name)
+				}
+				return nil
+			})
+		}
+		first := stage("first", bus.StageConfig{})
+		stage("serial", bus.StageConfig{Concurrency: 1})
+		stage("last", bus.StageConfig{})
+		bustest.Start(t, b)
+		slip := bus.Via("serial", "last")
+		for _, shards := range []int{5, 2, 4} {
+			for i := range 60 {
+				require.NoError(t, first.Publish(t.Context(), &bus.Envelope{Key: fmt.Sprint(i), Slip: slip}))
+				require.NoError(t, first.Publish(t.Context(), &bus.Envelope{Slip: slip}))
+			}
+			time.Sleep(20 * time.Millisecond)
+			require.NoError(t, b.Tune(func(c *bus.Config) { c.Shards = shards }))
+			time.Sleep(time.Minute) // goroutines that are not pinned end meanwhile
+		}
+		require.EqualValues(t, 360, bustest.RequireBalanced(t, b).Completed)
+	})
+	require.Len(t, p.of, 5)
+	for i, all := range p.of {
+		require.Len(t, all, 1, "threads of shard %d", i)
+	}
+}
+
+func TestBlockingHandlerKeepsOffPinnedThreads(t *testing.T) {
+	var p threads
+	bustest.Run(t, bus.Config{Shards: 1, Pin: p.pin}, func(t *testing.T, b *bus.Bus) {
+		first := bustest.Stage(t, b, "first", bus.StageConfig{}, ack)
+		bustest.Stage(t, b, "waits", bus.StageConfig{Blocking: true}, func(context.Context, *bus.Envelope) error {
+			assert.Equal(t, -1, p.shardOfCaller())
+			return nil
+		})
+		bustest.Stage(t, b, "last", bus.StageConfig{}, func(context.Context, *bus.Envelope) error {
+			assert.Equal(t, 0, p.shardOfCaller())
+			return nil
+		})
+		bustest.Start(t, b)
+		for range 20 {
+			_, err := first.Call(t.Context(), &bus.Envelope{Slip: bus.Via("waits", "last")})
+			require.NoError(t, err)
+		}
+	})
+}
+
+func TestPinnedShardGetsAnotherThreadAfterGoexit(t *testing.T) {
+	var p threads
+	bustest.Run(t, bus.Config{Shards: 1, Pin: p.pin}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{}, func(_ context.Context, e *bus.Envelope) error {
+			p.checkOnThreadOfLoop(t, b, "s")
+			if e.Payload == 3 {
+				runtime.Goexit()
+			}
+			return nil
+		})
+		bustest.Start(t, b)
+		for i := range 10 {
+			require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Payload: i}))
+		}
+		require.EqualValues(t, 9, bustest.Drain(t, b).Stats.Completed)
+	})
+	require.Len(t, p.of[0], 2)
+}
+
+func TestShardThatCannotBePinnedWorksAndSaysSo(t *testing.T) {
+	for says, pin := range map[string]func(int) error{
+		"unpinned shard 0: no such processor": func(int) error { return errors.New("no such processor") },
+		"pin boom":                            func(int) error { panic("boom") },
+		"pin <nil>":                           func(int) error { runtime.Goexit(); return nil },
+	} {
+		var told []string
+		hooks := bus.Hooks{
+			Panic: func(p bus.PanicInfo) { told = append(told, fmt.Sprint(p.Where, " ", p.Err.Value)) },
+			State: func(s bus.StateInfo) {
+				if s.State == "unpinned" {
+					told = append(told, s.State+" "+s.Why)
+				}
+			},
+		}
+		bustest.Run(t, bus.Config{Shards: 1, Pin: pin, Hooks: hooks}, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "s", bus.StageConfig{}, ack)
+			bustest.Start(t, b)
+			for range 3 {
+				require.NoError(t, s.Publish(t.Context(), &bus.Envelope{}))
+				synctest.Wait()
+			}
+			require.EqualValues(t, 3, bustest.RequireBalanced(t, b).Completed)
+			require.Equal(t, []string{says}, told)
+		})
+	}
+}
+
+func TestPinIsSettledByNewAndNeedsShards(t *testing.T) {
+	var p threads
+	_, err := bus.New(bus.Config{Pin: p.pin})
+	require.ErrorIs(t, err, bus.ErrInvalid)
+	require.ErrorContains(t, err, "without Shards")
+	bustest.Run(t, bus.Config{Shards: 2}, func(t *testing.T, b *bus.Bus) {
+		require.ErrorIs(t, b.Tune(func(c *bus.Config) { c.Pin = p.pin }), bus.ErrConflict)
+	})
+}
+
+// The kernel is asked, and the goroutines that a handler starts are not bound.
+func TestBindToBindsTheShardsOfABus(t *testing.T) {
+	allowed := func() (cpus []int) {
+		var set unix.CPUSet
+		assert.NoError(t, unix.SchedGetaffinity(0, &set))
+		for cpu := range 1024 {
+			if set.IsSet(cpu) {
+				cpus = append(cpus, cpu)
+			}
+		}
+		return cpus
+	}
+	all := allowed()
+	bind := must(shard.BindTo(all...))
+	var p threads
+	pin := func(i int) error { return errors.Join(p.pin(i), bind(i)) }
+	bustest.Run(t, bus.Config{Shards: 3, Pin: pin}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{}, func(context.Context, *bus.Envelope) error {
+			assert.Equal(t, []int{all[p.shardOfCaller()%len(all)]}, allowed())
+			other := make(chan []int)
+			go func() { other <- allowed() }()
+			assert.Equal(t, all, <-other)
+			return nil
+		})
+		bustest.Start(t, b)
+		for i := range 30 {
+			require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Key: fmt.Sprint(i)}))
+		}
+		bustest.Drain(t, b)
+	})
+	require.Len(t, p.of, 3)
+}
