@@ -227,7 +227,9 @@ func (s *Stats) add(st *StageStats) {
 	s.Copies.Pending += c.Pending
 }
 
-// ReadStats writes a reading of the stage to dst, without allocating.
+// ReadStats writes a reading of the stage to dst, without allocating. In sharded mode
+// it takes one shard after the other: a place that is lent from one to the next meanwhile
+// counts in both, so that Depth can read above a Capacity that was never exceeded.
 //
 // It writes each field anew instead of clearing dst first: most of its 19 KB are
 // buckets that no duration falls into.
