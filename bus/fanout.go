@@ -24,6 +24,7 @@ type group struct {
 	plain     members       // publishes that need no more than to be counted when they complete
 	ended     sharedMembers // publishes that somebody has taken on to end
 	travels   bool          // some go on from the topic, and any of several subscribers may be the last
+	tells     bool          // the end of one may have to wait for the journal or a hook
 	anyFailed atomic.Bool
 	refs      atomic.Int32 // copies whose end has not been booked
 	mu        struct {
@@ -98,6 +99,7 @@ func (ex *executor) fanOut() {
 	}
 	g.plain = s.plainOnes(g.c)
 	g.travels = len(subs) > 1 && g.plain.count() < n && slices.ContainsFunc(c.Items[c.Rd:c.N], func(e Envelope) bool { return e.Slip.route != nil })
+	g.tells = s.bus.cfg.Journal != nil || (s.bus.tellsOfEnds() && g.plain.count() < n && slices.ContainsFunc(c.Items[c.Rd:c.N], goesBeyond))
 	g.ended = sharedMembers{}
 	g.refs.Store(int32(n * len(subs)))
 	if cap(g.done) < len(subs) {
@@ -113,6 +115,9 @@ func (ex *executor) fanOut() {
 	s.mu.Unlock()
 	g.deal(&ex.ids)
 }
+
+// goesBeyond says whether a publish may hop when its copies have ended, or be the copy of one that does.
+func goesBeyond(e Envelope) bool { return e.Slip.route != nil || e.flags&flagCopy != 0 }
 
 // deal gives each subscriber its copies. The group may have ended when it returns.
 func (g *group) deal(ids *idBlock) {

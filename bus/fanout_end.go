@@ -47,6 +47,10 @@ func (g *group) failed(s *Stage, e *Envelope, r *Result) {
 // end marks the copies in mask as ended at s, and ends the publishes of which
 // they were the last.
 func (g *group) end(s *Stage, mask members) {
+	if g.tells { // s books the copies afterwards
+		s.telling(1)
+		defer s.telling(-1)
+	}
 	if g.travels {
 		g.endInTurn(s, mask)
 	} else if mine := g.mark(s, mask); mine != (members{}) {

@@ -59,15 +59,15 @@ func (s *Stage) toLetter(e *Envelope, c letterCause) {
 		b.letters.add(l)
 	}
 	s.mu.Lock()
-	hooked := b.cfg.Hooks.DeadLetter != nil // the caller may have more in hand, which waits for that, too
-	if !hooked {
+	if b.tellsOfEnds() { // the caller may have more in hand, which waits for that, too
+		defer s.telling(-1)
+	} else {
 		s.mu.telling--
 	}
 	s.endLocked(e, DeadLettered, c.why)
 	s.unlockAndStart()
-	if hooked {
+	if b.cfg.Hooks.DeadLetter != nil {
 		b.fireLetter(LetterInfo{Stage: c.stage, Reason: c.why, ID: e.id, TextID: e.TextID(), Err: c.err, To: sent})
-		s.telling(-1)
 	}
 	b.finish(e, Result{End: DeadLettered, Reason: c.why, Stage: s.name, Err: c.err})
 	if faults.On(faults.ResultTwice) {

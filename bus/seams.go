@@ -209,6 +209,9 @@ func (s *Stage) telling(n int) {
 	s.mu.Unlock()
 }
 
+// tellsOfEnds says whether who ends an envelope may have to wait for a user: for the journal or the DeadLetter hook.
+func (b *Bus) tellsOfEnds() bool { return b.cfg.Journal != nil || b.cfg.Hooks.DeadLetter != nil }
+
 // journalEnd records an end other than completion and dead letter.
 func (s *Stage) journalEnd(e *Envelope, end End, why reason.Reason) {
 	if e.flags&flagCopy == 0 {

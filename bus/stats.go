@@ -267,7 +267,7 @@ const readerPatience = 100 * time.Millisecond
 
 // runJobsForReader is runJobs that does not wait long for a user's code: that may hang, or wait for the reader.
 func (s *Stage) runJobsForReader(jobs []job) {
-	if c := &s.bus.cfg; c.Journal == nil && c.Hooks.DeadLetter == nil {
+	if !s.bus.tellsOfEnds() {
 		s.runJobs(jobs)
 		return
 	}
@@ -373,7 +373,7 @@ func (s *Stage) readInFlightLocked(dst *StageStats, now int64) {
 		}
 	}
 	if m.telling > 0 { // what has left its handler and has not ended is neither here nor there
-		dst.InFlight = max(dst.InFlight, int(m.count.entered-m.count.left())+int(m.count.moved)-dst.Depth)
+		dst.InFlight = max(dst.InFlight, m.count.here()-dst.Depth)
 	}
 }
 
@@ -388,6 +388,9 @@ func (s *Stage) readTopicLocked(dst *StageStats) {
 		if w := ex.claim.Load(); ex.working && claimLim(w) > 0 {
 			dst.InFlight += ex.size - ex.unstarted // being copied
 		}
+	}
+	if m.telling > 0 { // some of those that are out may have left already
+		dst.InFlight = max(0, m.count.here()-dst.Depth)
 	}
 }
 

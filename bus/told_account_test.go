@@ -1,6 +1,7 @@
 package bus_test
 
 import (
+	"fmt"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -39,4 +40,52 @@ func TestTheAccountBalancesWhileTheJournalIsToldOfWhatExpiredInATopic(t *testing
 			require.EqualValues(t, 4, bustest.Drain(t, b).Stats.Dropped[reason.Expired])
 		})
 	}
+}
+
+// The subscriber that is the last with its copy ends the publish, before either of them has booked that.
+func TestTheAccountBalancesWhileAPublishThatLeavesATopicIsTold(t *testing.T) {
+	for _, way := range []string{"pushed", "pulled", "nested", "recorded"} {
+		for _, shards := range []int{0, 2} {
+			t.Run(fmt.Sprint(way, shards), func(t *testing.T) {
+				c := bus.Config{Shards: shards, Hooks: bus.Hooks{DeadLetter: func(bus.LetterInfo) { time.Sleep(time.Second) }}}
+				if way == "recorded" {
+					c = bus.Config{Shards: shards, Journal: &tardyJournal{op: bus.OpDeadLetter}}
+				}
+				bustest.Run(t, c, func(t *testing.T, b *bus.Bus) {
+					topic := topicOf(t, b, bus.StageConfig{Batch: 4})
+					switch way {
+					case "pulled":
+						go consumeLikeHandler(subscribe(t, topic, "s", bus.StageConfig{Pull: true}, bus.LagWait, nil), ack)
+					case "nested":
+						inner := subscribe(t, topic, "inner", bus.StageConfig{Delivery: bus.PubSub}, bus.LagWait, nil)
+						subscribe(t, inner, "s", bus.StageConfig{}, bus.LagWait, ack)
+					default:
+						subscribe(t, topic, "s", bus.StageConfig{Batch: 4}, bus.LagWait, ack)
+					}
+					bustest.Start(t, b)
+					topic.Suspend(bus.Hold{})
+					publish(t, topic, bus.Via("nowhere"), nil, 1, 2, 3, 4)
+					topic.Resume("")
+					for range 6 {
+						time.Sleep(700 * time.Millisecond)
+						balancesNow(t, b)
+					}
+					require.EqualValues(t, 4, bustest.Drain(t, b).Stats.DeadLettered)
+				})
+			})
+		}
+	}
+}
+
+func TestTheAccountBalancesWhileTheJournalIsToldOfAPublishWhoseCopyFoundNoHandler(t *testing.T) {
+	bustest.Run(t, bus.Config{Journal: &tardyJournal{op: bus.OpSettle}}, func(t *testing.T, b *bus.Bus) {
+		topic := topicOf(t, b, bus.StageConfig{})
+		s := subscribe(t, topic, "s", bus.StageConfig{}, bus.LagWait, ack)
+		bustest.Start(t, b)
+		s.Suspend(bus.Hold{})
+		publish(t, topic, bus.Slip{}, nil, 1, 2, 3)
+		go func() { _ = s.RemoveHandler() }()
+		balancesNow(t, b)
+		require.EqualValues(t, 3, bustest.Drain(t, b).Stats.DeadLettered)
+	})
 }
