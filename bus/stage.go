@@ -336,10 +336,15 @@ func (s *Stage) setHandler(h Handler, replace bool) (then func(), err error) {
 }
 
 // goOn lets the stage look for work after a change of what it may start, and settles
-// what others had finished.
+// what others had finished. It waits for no journal or hook: the change may be made by
+// one, or because one hangs.
 func (s *Stage) goOn(jobs []job) {
 	s.mu.Lock()
 	s.unlockAndStart()
+	if s.bus.tellsOfEnds() {
+		s.runJobsApart(jobs)
+		return
+	}
 	s.runJobs(jobs)
 }
 
@@ -377,7 +382,8 @@ func (s *Stage) checkHandleLocked() error {
 
 // RemoveHandler takes the handler away; calls that run may finish, and none
 // starts after it has returned. The no-handler policy is in force then, also
-// for what is queued. Without a handler it does nothing.
+// for what is queued; with a Journal or a DeadLetter hook that becomes dead letters
+// only as these are told, for which it does not wait. Without a handler it does nothing.
 func (s *Stage) RemoveHandler() error {
 	return s.together(func(p *Stage) (func(), error) { return p.unsetHandler(), nil })
 }
@@ -392,13 +398,9 @@ func (s *Stage) unsetHandler() (then func()) {
 	s.setGateLocked(gateNoHandler, s.mu.cfg.NoHandler != NoHandlerHold)
 	gone := s.countLocked(false)
 	jobs := s.stopLocked()
-	letters := s.mu.cfg.NoHandler == NoHandlerDeadLetter
 	return func() {
-		s.runJobs(jobs)
+		s.goOn(jobs)
 		settleGrants(gone, nil, false)
-		if letters {
-			s.letterQueued()
-		}
 	}
 }
 

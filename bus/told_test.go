@@ -348,3 +348,66 @@ func TestTheAccountBalancesWhileALetterIsToldAfterAHopOnItsShard(t *testing.T) {
 		require.EqualValues(t, 1, bustest.Drain(t, b).Stats.Completed)
 	})
 }
+
+// Whoever comes by a stage that has lost its handler finds what is to become dead letters.
+func TestNobodyWaitsForTheLettersOfAStageWithoutHandler(t *testing.T) {
+	for _, how := range []string{"remove", "read", "unsubscribe"} {
+		for _, shards := range []int{0, 3} {
+			t.Run(fmt.Sprint(how, shards), func(t *testing.T) {
+				hooks := bus.Hooks{DeadLetter: func(bus.LetterInfo) { time.Sleep(time.Minute) }}
+				bustest.Run(t, bus.Config{Shards: shards, Hooks: hooks}, func(t *testing.T, b *bus.Bus) {
+					s := bustest.Stage(t, b, "s", bus.StageConfig{}, acknowledge)
+					topic := topicOf(t, b, bus.StageConfig{})
+					subscribe(t, topic, "sub", bus.StageConfig{}, bus.LagWait, ack)
+					bustest.Start(t, b)
+					at := s
+					if how == "unsubscribe" {
+						at = topic
+					}
+					at.Suspend(bus.Hold{})
+					for i := range 20 {
+						require.NoError(t, at.TryPublish(&bus.Envelope{Key: fmt.Sprint(i)}))
+					}
+					began := time.Now()
+					switch how {
+					case "remove":
+						require.NoError(t, s.RemoveHandler())
+					case "read":
+						go func() { _ = s.RemoveHandler() }()
+					default:
+						require.NoError(t, topic.Unsubscribe("sub"))
+					}
+					balancesNow(t, b)
+					assert.Zero(t, time.Since(began))
+					require.EqualValues(t, 20, bustest.Drain(t, b).Stats.DeadLettered)
+				})
+			})
+		}
+	}
+}
+
+// To stop a stage settles what a handler that is held up has finished before.
+func TestToStopAStageWaitsForNoJournal(t *testing.T) {
+	for name, stop := range map[string]func(*bus.Stage){
+		"suspend": func(s *bus.Stage) { s.Suspend(bus.Hold{For: time.Second}) },
+		"remove":  func(s *bus.Stage) { _ = s.RemoveHandler() },
+	} {
+		t.Run(name, func(t *testing.T) {
+			bustest.Run(t, bus.Config{Journal: &tardy{where: "journal settle"}}, func(t *testing.T, b *bus.Bus) {
+				s := bustest.Stage(t, b, "s", bus.StageConfig{Batch: 8}, func(_ context.Context, e *bus.Envelope) error {
+					time.Sleep(e.Payload.(time.Duration))
+					return nil
+				})
+				bustest.Start(t, b)
+				s.Suspend(bus.Hold{})
+				publish(t, s, bus.Slip{}, nil, time.Duration(0), time.Hour)
+				s.Resume("")
+				synctest.Wait()
+				began := time.Now()
+				stop(s)
+				assert.Zero(t, time.Since(began))
+				require.EqualValues(t, 2, bustest.Drain(t, b).Stats.Completed)
+			})
+		})
+	}
+}

@@ -51,7 +51,8 @@ func (s *Stage) orphanedLocked() bool {
 }
 
 // letterQueued dead-letters everything that is queued, and with it the parked
-// hops and waiting publishers that get in.
+// hops and waiting publishers that get in. Anybody may come by to do that, so it waits
+// for no journal or hook.
 func (s *Stage) letterQueued() {
 	var queued []Envelope
 	s.mu.Lock()
@@ -60,11 +61,20 @@ func (s *Stage) letterQueued() {
 		s.drainLocked(func(e *Envelope) { queued = append(queued, *e) })
 		s.releaseAsideLocked(len(queued) - n)
 	}
+	s.mu.telling++
 	s.unlockAndStart()
-	for i := range queued {
-		queued[i].notDelivered()
-		s.toLetter(&queued[i], letterCause{why: reason.NoHandler, stage: s.name, err: ErrNoHandler})
+	letter := func() {
+		defer s.telling(-1)
+		for i := range queued {
+			queued[i].notDelivered()
+			s.toLetter(&queued[i], letterCause{why: reason.NoHandler, stage: s.name, err: ErrNoHandler})
+		}
 	}
+	if s.bus.tellsOfEnds() || s.bus.changing() {
+		go letter() // ends when the hooks know of them
+		return
+	}
+	letter()
 }
 
 // drainLocked takes everything that waits in the queue itself, due retries and

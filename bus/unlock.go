@@ -149,10 +149,7 @@ func (s *Stage) settleOdd() {
 	if jammed {
 		s.unjam()
 	}
-	switch {
-	case orphaned && s.bus.changing():
-		go s.letterQueued() // ends when the hooks know of them
-	case orphaned:
+	if orphaned {
 		s.letterQueued()
 	}
 }
