@@ -48,7 +48,7 @@ var groupPool = sync.Pool{New: func() any { //nolint:gochecknoglobals // groups 
 // Then it will be told when it may.
 func (s *Stage) topicStopsLocked() bool {
 	t := s.mu.topic
-	stops := t.overdrawn || cmp.Or(s.whole, s).mu.topic.waiting.Load() >= mostEndings
+	stops := t.overdrawn || len(t.unrecorded) >= mostUnrecorded || cmp.Or(s.whole, s).mu.topic.waiting.Load() >= mostEndings
 	t.held = t.held || stops
 	return stops
 }

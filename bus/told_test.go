@@ -411,3 +411,63 @@ func TestToStopAStageWaitsForNoJournal(t *testing.T) {
 		})
 	}
 }
+
+func TestTheFailedPublishesOfATopicAreRecordedTogether(t *testing.T) {
+	const n = 200
+	run := func(name string, f func(t *testing.T, b *bus.Bus, topic *bus.Stage, done func(bus.Result))) {
+		for _, shards := range []int{0, 2} {
+			t.Run(fmt.Sprint(name, shards), func(t *testing.T) {
+				var ends atomic.Int32
+				bustest.Run(t, bus.Config{Shards: shards, Journal: diskJournal{}}, func(t *testing.T, b *bus.Bus) {
+					bustest.Start(t, b)
+					f(t, b, topicOf(t, b, bus.StageConfig{}), func(bus.Result) { ends.Add(1) })
+					synctest.Wait()
+					assert.EqualValues(t, n, ends.Load())
+					time.Sleep(time.Minute)
+					require.Zero(t, bustest.RequireBalanced(t, b).Pending)
+				})
+			})
+		}
+	}
+	run("abandoned", func(t *testing.T, b *bus.Bus, topic *bus.Stage, done func(bus.Result)) {
+		subscribe(t, topic, "s", bus.StageConfig{}, bus.LagWait, ack).Suspend(bus.Hold{})
+		for i := range n {
+			publish(t, topic, bus.Slip{}, done, i)
+		}
+		assert.ErrorContains(t, b.Close(), "200 abandoned")
+	})
+	run("dropped", func(t *testing.T, _ *bus.Bus, topic *bus.Stage, done func(bus.Result)) {
+		stuck := subscribe(t, topic, "stuck", bus.StageConfig{Capacity: 1}, bus.LagDrop, ack)
+		subscribe(t, topic, "well", bus.StageConfig{}, bus.LagWait, ack)
+		_, err := stuck.PublishAfter(t.Context(), time.Minute, &bus.Envelope{})
+		require.NoError(t, err)
+		for i := range n {
+			require.NoError(t, topic.TryPublish(&bus.Envelope{Key: fmt.Sprint(i), OnDone: done}))
+		}
+		time.Sleep(100 * time.Millisecond)
+	})
+}
+
+// diskJournal takes 20 ms for a call that tells of ends.
+type diskJournal struct{}
+
+func (diskJournal) Append(entries []bus.Entry) error {
+	if entries[0].Op == bus.OpSettle {
+		time.Sleep(20 * time.Millisecond)
+	}
+	return nil
+}
+
+func TestATopicStopsWhileTheJournalHangsAtItsFailedPublishes(t *testing.T) {
+	bustest.Run(t, bus.Config{Journal: &tardy{where: "journal settle"}}, func(t *testing.T, b *bus.Bus) {
+		topic := topicOf(t, b, bus.StageConfig{Capacity: 8})
+		subscribe(t, topic, "s", bus.StageConfig{Capacity: 8}, bus.LagWait, func(context.Context, *bus.Envelope) error { return bus.Discard("no") })
+		bustest.Start(t, b)
+		n := 0
+		for ; n < 3000 && topic.TryPublish(&bus.Envelope{}) == nil; n++ {
+			synctest.Wait()
+		}
+		assert.Less(t, n, 1100)
+		require.EqualValues(t, n, bustest.Drain(t, b).Stats.Dropped[reason.Discarded])
+	})
+}
