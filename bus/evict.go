@@ -36,14 +36,15 @@ func (s *Stage) displaceLocked(ctx context.Context, use func()) error {
 }
 
 // displaceForParked lets the hops that are parked at a full stage with DropOldest evict, as long as there
-// is something to evict: they came under another policy, or that is on another shard. No lock is held.
-func (s *Stage) displaceForParked() {
+// is something to evict: they came under another policy, or that is on another shard. It appends the
+// victims, which the caller has to tell of. No lock is held.
+func (s *Stage) displaceForParked(victims []leftover) []leftover {
 	for ok := true; ok; {
 		var victim Envelope
 		s.mu.Lock()
 		if !s.hopDisplacesLocked() {
 			s.mu.Unlock()
-			return
+			break
 		}
 		var from *Stage
 		if from, ok = s.takeByForceLocked(&victim); ok && s.hopFirstLocked() {
@@ -53,9 +54,20 @@ func (s *Stage) displaceForParked() {
 		}
 		s.unlockAndStart()
 		if ok && from != nil {
-			from.dropped(&victim, reason.Evicted)
+			victims = append(victims, leftover{at: from, env: victim})
 		}
 	}
+	return victims
+}
+
+// displaceApart is displaceForParked for who must not wait for the journal.
+func (s *Stage) displaceApart() {
+	victims := s.displaceForParked(nil)
+	if len(victims) > 0 && s.bus.cfg.Journal != nil {
+		go s.droppedAll(victims, reason.Evicted) // ends when they are recorded
+		return
+	}
+	s.droppedAll(victims, reason.Evicted)
 }
 
 func (s *Stage) hopDisplacesLocked() bool {

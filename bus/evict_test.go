@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/sedabus/seda/bus"
@@ -76,6 +77,25 @@ func TestTheAccountBalancesWhileTheJournalIsToldOfWhatAHopHasEvicted(t *testing.
 			}
 			s.Resume("")
 			require.Positive(t, bustest.Drain(t, b).Stats.Dropped[reason.Evicted])
+		})
+	}
+}
+
+func TestATuneToDropOldestWaitsForNoJournal(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		bustest.Run(t, bus.Config{Shards: shards, Journal: &tardyJournal{op: bus.OpSettle}}, func(t *testing.T, b *bus.Bus) {
+			from := bustest.Stage(t, b, "from", bus.StageConfig{EgressCap: 100}, ack)
+			s := bustest.Stage(t, b, "s", bus.StageConfig{Capacity: 2}, ack)
+			bustest.Start(t, b)
+			s.Suspend(bus.Hold{For: time.Minute})
+			for i := range 20 {
+				publish(t, from, bus.Via("s"), nil, i)
+			}
+			began := time.Now()
+			require.NoError(t, s.Tune(func(c *bus.StageConfig) { c.Full = bus.DropOldest }))
+			assert.Zero(t, time.Since(began))
+			assert.Zero(t, readStage(from).Parked)
+			require.Zero(t, bustest.Drain(t, b).Stats.DeadLettered)
 		})
 	}
 }

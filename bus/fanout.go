@@ -172,6 +172,7 @@ func (ex *executor) dropExpired() {
 	s, c := ex.stage, ex.c
 	now := s.bus.clock.Coarse()
 	kept := c.Rd
+	var expired []leftover
 	for i := c.Rd; i < c.N; i++ {
 		e := &c.Items[i]
 		if e.deadline != 0 && s.bus.expired(e.deadline, now) {
@@ -179,7 +180,7 @@ func (ex *executor) dropExpired() {
 			s.endLocked(e, Dropped, reason.Expired)
 			ex.unstarted++
 			s.mu.Unlock()
-			s.dropped(e, reason.Expired)
+			expired = append(expired, leftover{at: s, env: *e})
 			continue
 		}
 		if kept != i {
@@ -189,6 +190,9 @@ func (ex *executor) dropExpired() {
 	}
 	clear(c.Items[kept:c.N])
 	c.N = kept
+	if len(expired) > 0 {
+		s.droppedAll(expired, reason.Expired)
+	}
 }
 
 // copyTo enters the copies in c at subscriber i.

@@ -162,7 +162,7 @@ func (s *Stage) arriveLocked(from *Stage, by *executor, c *chunk, a, b, reserved
 	for ; reserved > 0 && m.arrivals.Len() > 0 && !m.closed && !m.emptied; reserved-- {
 		s.enterArrivalLocked() // who waits already comes first
 	}
-	var victims []Envelope
+	var victims []leftover
 	entered := 0
 	for i := a; i < b; i++ {
 		e := &c.Items[i]
@@ -195,16 +195,14 @@ func (s *Stage) arriveLocked(from *Stage, by *executor, c *chunk, a, b, reserved
 }
 
 // evictedForHops ends the victims of the hops in t, and with more lets those evict that were parked.
-func (s *Stage) evictedForHops(from *Stage, by *executor, t *tally, victims []Envelope, more bool) {
+func (s *Stage) evictedForHops(from *Stage, by *executor, t *tally, victims []leftover, more bool) {
+	if more {
+		victims = s.displaceForParked(victims)
+	}
 	if s.bus.cfg.Journal != nil {
 		from.bookHops(by, t)
 	}
-	for i := range victims {
-		s.dropped(&victims[i], reason.Evicted)
-	}
-	if more {
-		s.displaceForParked()
-	}
+	s.droppedAll(victims, reason.Evicted)
 }
 
 // arriveWhole moves all of c in, which has a place for each, and returns an
@@ -246,7 +244,7 @@ func (s *Stage) arriveWhole(from *Stage, by *executor, c *chunk, t *tally) (empt
 
 // placeForHopLocked takes a place for a hop: a free one, the one above
 // capacity, or that of an evicted envelope.
-func (s *Stage) placeForHopLocked(victims *[]Envelope) bool {
+func (s *Stage) placeForHopLocked(victims *[]leftover) bool {
 	m := &s.mu
 	if m.arrivals.Len() > 0 || m.closed {
 		return false
@@ -267,7 +265,7 @@ func (s *Stage) placeForHopLocked(victims *[]Envelope) bool {
 	if m.cfg.Full == DropOldest && s.free.Load() <= 0 {
 		var victim Envelope
 		if s.evictLocked(&victim) {
-			*victims = append(*victims, victim)
+			*victims = append(*victims, leftover{at: s, env: victim})
 			return true
 		}
 	}

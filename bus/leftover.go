@@ -2,7 +2,7 @@ package bus
 
 import "github.com/sedabus/seda/reason"
 
-// leftover is an envelope that was counted as abandoned at a stage.
+// leftover is an envelope that was counted as abandoned or dropped at a stage.
 type leftover struct {
 	at     *Stage
 	env    Envelope
@@ -14,17 +14,34 @@ func (s *Stage) tellAbandoned(gone []leftover, leases []*Lease) {
 	for _, l := range leases {
 		l.lost()
 	}
-	if s.bus.cfg.Journal != nil {
-		var entries []Entry
-		for i := range gone {
-			if g := &gone[i]; g.env.flags&flagCopy == 0 {
-				entries = append(entries, Entry{Op: OpSettle, Stage: g.at.name, Envelope: &g.env, End: Abandoned, Reason: reason.Shutdown})
-			}
-		}
-		s.record(entries)
-	}
+	s.journalEnds(gone, Abandoned, reason.Shutdown)
 	for i := range gone {
 		s.bus.finish(&gone[i].env, Result{End: Abandoned, Reason: reason.Shutdown, Stage: gone[i].at.name})
 		s.bus.told()
 	}
+}
+
+// droppedAll is dropped for several, of which the journal is told at once.
+func (s *Stage) droppedAll(gone []leftover, why reason.Reason) {
+	for i := range gone {
+		gone[i].env.notDelivered()
+	}
+	s.journalEnds(gone, Dropped, why)
+	for i := range gone {
+		gone[i].at.tellDropped(&gone[i].env, why, nil)
+	}
+}
+
+// journalEnds is journalEnd for several, if there is a journal.
+func (s *Stage) journalEnds(gone []leftover, end End, why reason.Reason) {
+	if s.bus.cfg.Journal == nil {
+		return
+	}
+	var entries []Entry
+	for i := range gone {
+		if g := &gone[i]; g.env.flags&flagCopy == 0 {
+			entries = append(entries, Entry{Op: OpSettle, Stage: g.at.name, Envelope: &g.env, End: end, Reason: why})
+		}
+	}
+	s.record(entries)
 }

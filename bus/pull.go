@@ -273,7 +273,7 @@ func (s *Stage) wakeAllReceiversLocked() {
 // tryReceive fills dst with what is there.
 func (s *Stage) tryReceive(ctx context.Context, dst []*Lease) (n int, err error) {
 	now := s.bus.clock.Touch()
-	var expired []Envelope
+	var expired []leftover
 	s.mu.Lock()
 	if err = s.pullEndedLocked(); err == nil {
 		s.cameForLocked(now)
@@ -291,8 +291,8 @@ func (s *Stage) tryReceive(ctx context.Context, dst []*Lease) (n int, err error)
 		}
 	}
 	s.unlockAndStart()
-	for i := range expired {
-		s.dropped(&expired[i], reason.Expired)
+	if len(expired) > 0 {
+		s.droppedAll(expired, reason.Expired)
 	}
 	s.beginLeases(dst[:n]) //nolint:contextcheck // each has it
 	return n, err
@@ -300,7 +300,7 @@ func (s *Stage) tryReceive(ctx context.Context, dst []*Lease) (n int, err error)
 
 // leaseLocked claims one envelope. It returns nil when there is none, and an
 // empty lease for one whose deadline has passed.
-func (s *Stage) leaseLocked(ctx context.Context, now int64, expired *[]Envelope) *Lease {
+func (s *Stage) leaseLocked(ctx context.Context, now int64, expired *[]leftover) *Lease {
 	m := &s.mu
 	ex := s.claimerLocked()
 	if !s.claimLocked(ex, now, false) {
@@ -317,7 +317,7 @@ func (s *Stage) leaseLocked(ctx context.Context, now int64, expired *[]Envelope)
 		s.endLocked(&l.given, Dropped, reason.Expired)
 		s.releaseKeyLocked(l)
 		s.releaseKeptLocked(l)
-		*expired = append(*expired, l.given)
+		*expired = append(*expired, leftover{at: s, env: l.given})
 		return &Lease{}
 	}
 	m.count.delivered++

@@ -303,6 +303,11 @@ func (s *Stage) droppedAfter(e *Envelope, why reason.Reason, err error) {
 	if s.bus.cfg.Journal != nil {
 		s.journalEnd(e, Dropped, why)
 	}
+	s.tellDropped(e, why, err)
+}
+
+// tellDropped tells all but the journal.
+func (s *Stage) tellDropped(e *Envelope, why reason.Reason, err error) {
 	s.bus.drops.add(s, e, why, err)
 	if !faults.On(faults.VictimSilent) {
 		s.bus.finish(e, Result{End: Dropped, Reason: why, Stage: s.name, Err: err})

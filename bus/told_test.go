@@ -471,3 +471,18 @@ func TestATopicStopsWhileTheJournalHangsAtItsFailedPublishes(t *testing.T) {
 		require.EqualValues(t, n, bustest.Drain(t, b).Stats.Dropped[reason.Discarded])
 	})
 }
+
+// The lease runs while the journal is told of what was before it in the queue.
+func TestALeaseOutlastsTheRecordsOfWhatHasExpiredBeforeIt(t *testing.T) {
+	bustest.Run(t, bus.Config{Journal: diskJournal{}}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Pull: true, Lease: time.Second}, nil)
+		bustest.Start(t, b)
+		for range 100 {
+			require.NoError(t, s.TryPublish(due(time.Second, nil, nil)))
+		}
+		require.NoError(t, s.TryPublish(&bus.Envelope{}))
+		time.Sleep(time.Minute)
+		assert.NoError(t, must(s.Receive(t.Context())).Ack())
+		require.EqualValues(t, 1, bustest.Drain(t, b).Stats.Completed)
+	})
+}

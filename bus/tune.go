@@ -61,7 +61,7 @@ func (s *Stage) Tune(change func(*StageConfig)) error {
 	diff, err := s.tune(change)
 	if len(diff) > 0 {
 		for _, p := range s.workers() {
-			p.displaceForParked()
+			p.displaceApart()
 		}
 		s.bus.fireState(StateInfo{Stage: s.name, State: stateTuned, Why: strings.Join(diff, ", ")})
 		s.tellClamped()
