@@ -47,8 +47,8 @@ func (s *Stage) displaceForParked(victims []leftover) []leftover {
 			break
 		}
 		var from *Stage
-		if from, ok = s.takeByForceLocked(&victim); ok && s.hopFirstLocked() {
-			s.enterArrivalLocked()
+		if from, ok = s.takeByForceLocked(&victim); ok && s.hopWaitsLocked() {
+			s.enterHopLocked()
 		} else if ok { // it has left meanwhile
 			s.releaseAsideLocked(1)
 		}
@@ -71,13 +71,35 @@ func (s *Stage) displaceApart() {
 }
 
 func (s *Stage) hopDisplacesLocked() bool {
-	return s.mu.cfg.Full == DropOldest && s.free.Load() <= 0 && s.hopFirstLocked()
+	return s.mu.cfg.Full == DropOldest && s.free.Load() <= 0 && s.hopWaitsLocked()
 }
 
-// hopFirstLocked says whether the next place goes to a parked hop.
-func (s *Stage) hopFirstLocked() bool {
-	first := s.mu.arrivals.Front()
-	return first != nil && first.env.flags&flagCopy == 0 && !s.mu.closed && !s.mu.emptied
+// hopWaitsLocked says whether a parked hop can have the place of a victim. Copies never evict, so it passes them.
+func (s *Stage) hopWaitsLocked() bool {
+	if s.mu.closed || s.mu.emptied {
+		return false
+	}
+	for a := range s.mu.arrivals.All {
+		if a.isHop() || !s.crowded() {
+			return a.isHop()
+		}
+	}
+	return false
+}
+
+func (a *arrival) isHop() bool { return a.env.flags&flagCopy == 0 }
+
+// enterHopLocked lets the first parked hop enter; there is a place for it.
+func (s *Stage) enterHopLocked() {
+	m := &s.mu
+	if m.arrivals.Front().isHop() {
+		s.enterArrivalLocked()
+		return
+	}
+	var a arrival
+	m.arrivals.RemoveFirst(&m.arrPool, &a, (*arrival).isHop)
+	s.admitArrivalLocked(&a)
+	s.findLastHopLocked()
 }
 
 // takeByForceLocked gets a place: that of victim, which it has evicted from that stage, or with
@@ -190,7 +212,7 @@ type evictable struct {
 func (s *Stage) evictableLocked() evictable {
 	m := &s.mu
 	switch {
-	case (m.arrivals.Len() > 0 && !s.hopFirstLocked()) || m.waiters.n > 0:
+	case (m.arrivals.Len() > 0 && !s.hopWaitsLocked()) || m.waiters.n > 0:
 		return evictable{} // others come first
 	case faults.On(faults.EvictsRetries) && m.due.Len() > 0:
 		return evictable{q: &m.due}

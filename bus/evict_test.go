@@ -99,3 +99,44 @@ func TestATuneToDropOldestWaitsForNoJournal(t *testing.T) {
 		})
 	}
 }
+
+func TestAHopEvictsAlsoBehindCopiesThatWait(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		onShards(t, fmt.Sprint(shards), shards, func(t *testing.T, b *bus.Bus) {
+			var v visits
+			from := bustest.Stage(t, b, "from", bus.StageConfig{Concurrency: 1}, ack)
+			topic := topicOf(t, b, bus.StageConfig{Order: bus.InOrder})
+			s := subscribe(t, topic, "s", bus.StageConfig{Capacity: 2, Concurrency: 1, Full: bus.DropOldest}, bus.LagWait, v.noting(""))
+			s.Suspend(bus.Hold{For: time.Minute})
+			publish(t, topic, bus.Slip{}, nil, 0, 1, 2, 3, 4)
+			require.Positive(t, readStage(topic).Lagging)
+			publish(t, from, bus.Via("topic.s"), nil, "a")
+			assert.Zero(t, readStage(from).Parked)
+			assert.ErrorIs(t, s.TryPublish(&bus.Envelope{}), bus.ErrFull, "copies come before publishes")
+			st := bustest.Drain(t, b).Stats
+			require.Zero(t, st.DeadLettered)
+			require.EqualValues(t, 1, st.Dropped[reason.Evicted])
+			require.ElementsMatch(t, []string{"1", "a", "2", "3", "4"}, v.all())
+		})
+	}
+}
+
+func TestAParkedHopEvictsWhatHasFallenDueRatherThanTimeOut(t *testing.T) {
+	onShards(t, "", 0, func(t *testing.T, b *bus.Bus) {
+		from := bustest.Stage(t, b, "from", bus.StageConfig{}, ack)
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Capacity: 1, Full: bus.DropOldest}, func(_ context.Context, e *bus.Envelope) error {
+			if e.Payload == "retried" && e.Attempt() == 1 {
+				return bus.RetryAfter(time.Hour)
+			}
+			return nil
+		})
+		_, err := s.PublishAfter(t.Context(), time.Second, &bus.Envelope{})
+		require.NoError(t, err)
+		publish(t, from, bus.Via("s"), nil, "retried", "parked")
+		require.Equal(t, 1, readStage(from).Parked)
+		s.Suspend(bus.Hold{For: time.Minute})
+		st := bustest.Drain(t, b).Stats
+		require.Zero(t, st.DeadLettered)
+		require.EqualValues(t, 1, st.Dropped[reason.Evicted])
+	})
+}

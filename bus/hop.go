@@ -489,6 +489,7 @@ func (t *parkTimeout) fire(now int64) {
 	s := t.s
 	var late []arrival
 	next := int64(forever)
+	s.displaceApart() // there may be something to evict by now, such as a publish that was for later
 	s.mu.Lock()
 	s.mu.arrivals.RemoveIf(&s.mu.arrPool, func(a *arrival) bool {
 		if until := max(a.until, a.since+int64(s.mu.cfg.HopTimeout)); until > now {
