@@ -394,6 +394,14 @@ func (ls *Letters) Stats() LetterStats {
 func (ls *Letters) setBounds(b LetterBounds) {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
+	if b.MaxBytes < ls.mu.bounds.MaxBytes {
+		for _, st := range ls.mu.list[ls.mu.head:] { // a compaction makes another list
+			if !st.gone && st.size > b.MaxBytes { // as in add
+				ls.removeLocked(st)
+				ls.mu.evicted++
+			}
+		}
+	}
 	ls.mu.bounds = b
 	ls.retrimLocked(ls.bus.clock.Now())
 }

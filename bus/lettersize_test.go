@@ -54,3 +54,15 @@ func TestALetterThatIsTooLargeEvictsNoOther(t *testing.T) {
 		})
 	}
 }
+
+func TestALetterThatIsTooLargeForALoweredBoundEvictsNoOther(t *testing.T) {
+	letterBus(t, bus.Config{}, func(t *testing.T, b *bus.Bus, s *bus.Stage) {
+		ids := []uint64{letter(t, s, bus.Envelope{}), letter(t, s, bus.Envelope{})}
+		for range 100 {
+			letter(t, s, bus.Envelope{Payload: sized(60_000)})
+		}
+		require.NoError(t, b.Tune(func(c *bus.Config) { c.DeadLetters.MaxBytes = 50_000 }))
+		require.Equal(t, ids, idsOf(b.Letters().List(bus.LetterFilter{})))
+		require.EqualValues(t, 100, bustest.RequireBalanced(t, b).Letters.Evicted)
+	})
+}
