@@ -65,7 +65,7 @@ func (t *topic) setSubs(subs []*subscription) {
 // a stage named "<stage>.<name>". It gets a copy of every envelope published
 // from then on: its own headers, and the payload shared unless that is a
 // Cloner. lag says what happens when the subscriber's queue is full. A
-// subscriber's envelopes end there: one that pushes hops is dead-lettered. The
+// subscriber's copies end there: one that pushes hops is dead-lettered. The
 // published envelope travels on when every copy has ended well: with several subscribers one
 // after the other, so that a slow journal, or hook for one of them, holds up the rest.
 //

@@ -354,3 +354,21 @@ func TestTwoRedrivesRepeatNoStage(t *testing.T) {
 		require.Equal(t, "last", letters[0].Stage)
 	})
 }
+
+func TestARedrivenCopyIsAnEnvelopeOfItsOwn(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		topic := topicOf(t, b, bus.StageConfig{})
+		next := bustest.Stage(t, b, "next", bus.StageConfig{}, ack)
+		other := subscribe(t, topic, "other", bus.StageConfig{}, bus.LagWait, ack)
+		subscribe(t, topic, "s", bus.StageConfig{}, bus.LagWait, func(_ context.Context, e *bus.Envelope) error {
+			e.Push("next")
+			return nil
+		})
+		bustest.Start(t, b)
+		require.Equal(t, bus.DeadLettered, must(topic.Call(t.Context(), &bus.Envelope{})).End)
+		require.Equal(t, 1, must(b.Letters().Redrive(t.Context(), bus.RedriveOptions{})).Redriven)
+		bustest.Drain(t, b)
+		require.EqualValues(t, 1, readStage(next).Completed)
+		require.EqualValues(t, 1, readStage(other).Entered)
+	})
+}
