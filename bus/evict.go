@@ -35,6 +35,20 @@ func (s *Stage) displaceLocked(ctx context.Context, use func()) error {
 	return nil
 }
 
+// displaceForHopLocked gets a hop that has found none free a place in a stage with DropOldest: one that a
+// claim no longer needs, else that of a victim, which it appends.
+func (s *Stage) displaceForHopLocked(victims *[]leftover) bool {
+	if s.helpLocked(); s.takeForHops(1, 1) == 1 {
+		return true
+	}
+	var victim Envelope
+	if s.free.Load() > 0 || !s.evictLocked(&victim) {
+		return false
+	}
+	*victims = append(*victims, leftover{at: s, env: victim})
+	return true
+}
+
 // displaceForParked lets the hops that are parked at a full stage with DropOldest evict, as long as there
 // is something to evict: they came under another policy, or that is on another shard. It appends the
 // victims, which the caller has to tell of. No lock is held.

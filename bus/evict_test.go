@@ -140,3 +140,34 @@ func TestAParkedHopEvictsWhatHasFallenDueRatherThanTimeOut(t *testing.T) {
 		require.EqualValues(t, 1, st.Dropped[reason.Evicted])
 	})
 }
+
+// The places of a claim come back at its end, but those of what has been started are free already.
+func TestAHopEvictsNothingWhileAClaimHasPlacesToSpare(t *testing.T) {
+	for _, shards := range []int{0, 1} {
+		onShards(t, fmt.Sprint(shards), shards, func(t *testing.T, b *bus.Bus) {
+			const capacity, started = 16, 6
+			gate := bustest.NewGate()
+			from := bustest.Stage(t, b, "from", bus.StageConfig{Blocking: true}, ack)
+			s := bustest.Stage(t, b, "s", bus.StageConfig{Capacity: capacity, Batch: 8, Full: bus.DropOldest}, func(ctx context.Context, e *bus.Envelope) error {
+				if time.Sleep(quickCall); e.Payload == started-1 {
+					return gate.Wait(ctx)
+				}
+				return nil
+			})
+			for range 100 {
+				must(s.Call(t.Context(), &bus.Envelope{}))
+			}
+			s.Suspend(bus.Hold{})
+			for i := range capacity {
+				require.NoError(t, s.TryPublish(&bus.Envelope{Payload: i}))
+			}
+			s.Resume("")
+			time.Sleep(time.Microsecond)
+			for range started {
+				publish(t, from, bus.Via("s"), nil, "hop")
+			}
+			gate.Open()
+			require.Zero(t, bustest.Drain(t, b).Stats.Dropped[reason.Evicted])
+		})
+	}
+}

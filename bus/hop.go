@@ -262,12 +262,8 @@ func (s *Stage) placeForHopLocked(victims *[]leftover) bool {
 			return true
 		}
 	}
-	if m.cfg.Full == DropOldest && s.free.Load() <= 0 {
-		var victim Envelope
-		if s.evictLocked(&victim) {
-			*victims = append(*victims, leftover{at: s, env: victim})
-			return true
-		}
+	if m.cfg.Full == DropOldest && s.displaceForHopLocked(victims) {
+		return true
 	}
 	if s.mayEscapeLocked() {
 		m.escape = true
