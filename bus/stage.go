@@ -233,6 +233,7 @@ type stageMu struct {
 	parked    int    // own envelopes that wait for room elsewhere
 	journaled int    // admitted, but the journal is still being written
 	telling   int    // calls of the journal and the like that envelopes wait for before they end or go on
+	lettering bool   // what was queued without a handler is being made dead letters
 	forced    uint64 // the id of the envelope being admitted, if it has one already
 
 	keys    *keyWindow

@@ -486,3 +486,29 @@ func TestALeaseOutlastsTheRecordsOfWhatHasExpiredBeforeIt(t *testing.T) {
 		require.EqualValues(t, 1, bustest.Drain(t, b).Stats.Completed)
 	})
 }
+
+func TestAHookThatHangsHoldsBackWhatFallsDueWithoutAHandler(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		var open chan struct{}
+		var told []uint64
+		hooks := bus.Hooks{DeadLetter: func(l bus.LetterInfo) { <-open; told = append(told, l.ID) }}
+		bustest.Run(t, bus.Config{Shards: shards, Hooks: hooks}, func(t *testing.T, b *bus.Bus) {
+			open = make(chan struct{})
+			const capacity = 4
+			s := must(b.Stage("s", bus.StageConfig{Capacity: capacity, Full: bus.Reject, NoHandler: bus.NoHandlerDeadLetter}))
+			bustest.Start(t, b)
+			var accepted []uint64
+			for range 100 {
+				if id, err := s.PublishAfter(t.Context(), time.Millisecond, &bus.Envelope{Key: "k"}); err == nil {
+					accepted = append(accepted, id)
+				}
+				time.Sleep(time.Second)
+			}
+			assert.Len(t, accepted, 1+capacity)
+			bustest.RequireBalanced(t, b)
+			close(open)
+			require.EqualValues(t, len(accepted), bustest.Drain(t, b).Stats.DeadLettered)
+			require.Equal(t, accepted, told)
+		})
+	}
+}

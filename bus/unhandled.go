@@ -43,11 +43,11 @@ func (s *Stage) publishUnhandled(e *Envelope, par *parent) (done bool, err error
 // orphanedLocked says whether something is queued although the stage has
 // nobody to hand it to and does not keep it. Whoever puts something into the
 // queue may have looked before the handler was removed, so this is asked at
-// every unlock.
+// every unlock. While others are being made letters it stays there, with its place: a hook may be slow.
 func (s *Stage) orphanedLocked() bool {
 	m := &s.mu
 	return !faults.On(faults.UnhandledWaits) && m.cfg.NoHandler == NoHandlerDeadLetter && m.pull == nil && !m.closed && !s.handledLocked() &&
-		s.queuedLocked()+m.due.Len()+s.heldLocked() > 0
+		!m.lettering && s.queuedLocked()+m.due.Len()+s.heldLocked() > 0
 }
 
 // letterQueued dead-letters everything that is queued, and with it the parked
@@ -61,14 +61,22 @@ func (s *Stage) letterQueued() {
 		s.drainLocked(func(e *Envelope) { queued = append(queued, *e) })
 		s.releaseAsideLocked(len(queued) - n)
 	}
+	if len(queued) == 0 { // another was quicker
+		s.unlockAndStart()
+		return
+	}
 	s.mu.telling++
+	s.mu.lettering = true
 	s.unlockAndStart()
 	letter := func() {
-		defer s.telling(-1)
 		for i := range queued {
 			queued[i].notDelivered()
 			s.toLetter(&queued[i], letterCause{why: reason.NoHandler, stage: s.name, err: ErrNoHandler})
 		}
+		s.mu.Lock()
+		s.mu.telling--
+		s.mu.lettering = false
+		s.unlockAndStart() // which comes here again for what has come meanwhile
 	}
 	if s.bus.tellsOfEnds() || s.bus.changing() {
 		go letter() // ends when the hooks know of them
