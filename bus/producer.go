@@ -10,9 +10,13 @@ import (
 // where several are handled at once: they start in that order. It is several
 // times faster than Stage.Publish where many publish at once, because it has a
 // lane of its own into the stage, and asks a shedder for many envelopes at once while
-// far less waits than may. A stage that drops the oldest, and one with Credit and
-// Classes or a shedder, has no lanes, and only the first 256 producers of a stage have
-// one; the others publish like Stage.Publish.
+// far less waits than may. A stage with InOrder, one that drops the oldest, and one with
+// Credit and Classes or a shedder, has no lanes, and only the first 256 producers of a stage
+// have one; the others publish like Stage.Publish.
+//
+// What is in a lane may pass what has come by another way, or be passed by it, also with
+// the same key. Where that matters publish each key through one Producer or through
+// none, or give the stage InOrder.
 //
 // It belongs to one goroutine at a time.
 type Producer struct {

@@ -20,7 +20,9 @@ func (s *Stage) shareShedder(whole *Stage) {
 	}
 	s.shed, s.door = whole.shed, whole.door
 	s.mu.lots = &lots{}
-	s.laneless.Store(s.mu.cfg.Full == DropOldest || s.mu.cfg.Full == Credit)
+	if s.mu.cfg.Full == Credit {
+		s.laneless.Store(true)
+	}
 }
 
 // noteLoadLocked leaves what the part has in hand.

@@ -158,8 +158,8 @@ func (p FullPolicy) String() string {
 }
 
 // Order is the order in which a stage handles envelopes. Publishers that wait
-// for one publish before the next see their order kept up to the queue in any
-// case; this says what happens behind it.
+// for one publish before the next see their order kept up to the queue, if all of it
+// goes through one [Producer] or through none; this says what happens behind it.
 type Order uint8
 
 // Orders.
@@ -172,7 +172,7 @@ const (
 	// a key share the empty one.
 	ByKey
 	// InOrder handles all envelopes one at a time and in order, whatever the
-	// concurrency; one that is retried holds all.
+	// concurrency and over all Producers; one that is retried holds all.
 	InOrder
 )
 
