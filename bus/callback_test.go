@@ -382,3 +382,43 @@ func TestBlockedCallbackKeepsTheBacklogSmall(t *testing.T) {
 		finish(t, b)
 	})
 }
+
+// A program may exit as soon as the shutdown has returned.
+func TestShutdownTellsOfWhatItAbandons(t *testing.T) {
+	for _, shards := range []int{0, 4} {
+		for _, grace := range []time.Duration{0, time.Minute} {
+			onShards(t, fmt.Sprintf("%d/%v", shards, grace), shards, func(t *testing.T, b *bus.Bus) {
+				s := bustest.Stage(t, b, "s", bus.StageConfig{NoHandler: bus.NoHandlerHold}, nil)
+				var told atomic.Int32
+				for range 10 {
+					require.NoError(t, s.TryPublish(&bus.Envelope{OnDone: func(bus.Result) {
+						time.Sleep(time.Millisecond)
+						told.Add(1)
+					}}))
+				}
+				ctx, cancel := context.WithTimeout(t.Context(), grace)
+				defer cancel()
+				r, err := b.Shutdown(ctx)
+				defer time.Sleep(time.Second) // for those that were not waited for
+				require.EqualValues(t, 10, told.Load())
+				require.EqualError(t, err, `bus: not drained: bus "bus": 10 abandoned`)
+				require.Equal(t, grace+10*time.Millisecond, r.Took)
+			})
+		}
+	}
+}
+
+func TestShutdownWaitsASecondForCallbacksOfTheAbandoned(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{NoHandler: bus.NoHandlerHold}, nil)
+		bustest.Start(t, b)
+		release := make(chan struct{})
+		defer close(release)
+		for range 3 {
+			require.NoError(t, s.TryPublish(&bus.Envelope{OnDone: func(bus.Result) { <-release }}))
+		}
+		began := time.Now()
+		require.ErrorContains(t, b.Close(), "3 abandoned, 2 callbacks left, a callback that has not returned")
+		require.Equal(t, time.Second, time.Since(began))
+	})
+}

@@ -220,6 +220,14 @@ func (c *callbacks) wait(ctx context.Context, cut <-chan struct{}) bool {
 	return c.idle()
 }
 
+// waitBriefly is wait for settleTime: the callbacks of what a shutdown abandons come only
+// when its time is over.
+func (c *callbacks) waitBriefly(over context.Context) bool {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(over), settleTime)
+	defer cancel()
+	return c.wait(ctx, nil)
+}
+
 // gathered collects the callbacks of a settled chunk.
 type gathered struct{ c *queue.Chunk[callback] }
 

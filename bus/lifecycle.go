@@ -161,7 +161,8 @@ func (r Report) untold() (parts []string) {
 // accepted finish until ctx ends: hops, retries and publishes from inside go
 // on. It does not wait for a retry or a later publish that is due after ctx's
 // deadline. What is left then is abandoned, and each such envelope gets that
-// Result. It returns the report, and an error that matches ErrNotDrained if
+// Result: their callbacks are waited for, for up to a second after ctx has ended.
+// It returns the report, and an error that matches ErrNotDrained if
 // something was abandoned or somebody was not told. Further and concurrent calls
 // return the same report. A call from inside a handler, a hook or a callback waits
 // for that one as well, so give it a deadline.
@@ -231,8 +232,8 @@ func (b *Bus) tellClosed(ctx context.Context, draining <-chan struct{}, left str
 }
 
 // Close cuts: what was accepted and is not finished is abandoned at once, and
-// the handlers' contexts are cancelled. It does not wait for handlers. It is
-// an error if something was abandoned.
+// the handlers' contexts are cancelled. It does not wait for handlers, and for the
+// callbacks of what it abandons a second at most. It is an error if something was abandoned.
 func (b *Bus) Close() error {
 	over, cancel := context.WithCancel(context.Background())
 	cancel()
@@ -363,7 +364,7 @@ func (b *Bus) conclude(ctx context.Context, began int64) *Report {
 	b.over.Store(true)
 	b.abandonLate()
 	b.cancel(errBusClosed)
-	toldAll := b.callbacks.wait(ctx, b.cutNow)
+	toldAll := b.callbacks.wait(ctx, b.cutNow) || (len(r.Abandoned) > 0 && b.callbacks.waitBriefly(ctx))
 	r.Callbacks, r.calling = b.callbacks.pending(), !toldAll
 	r.Untold = max(0, int(b.untold.Load())) + b.drops.left()
 	r.writing = b.inJournal()
