@@ -196,6 +196,7 @@ var (
 	errExpiredAtStart = &causeError{"bus: deadline passed before the start", ErrExpired}
 	errDoomed         = &causeError{"bus: the deadline cannot be met any more", ErrExpired}
 	errCanceledByID   = &causeError{"bus: delivery cancelled by id", context.Canceled}
+	errHoldsPermit    = &causeError{"all handlers that may run wait in a Call; raise Config.MaxHandlers", context.DeadlineExceeded}
 	errHoldsShard     = &causeError{"the handler that calls holds up its shard; see StageConfig.Blocking", context.DeadlineExceeded}
 	errBusClosed      = &causeError{"bus: closed", ErrClosed}
 	errNilContext     = &causeError{"the context must not be nil", ErrInvalid}

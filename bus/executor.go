@@ -82,6 +82,8 @@ type executor struct {
 	ids       idBlock // for the copies that a pub/sub stage makes
 	permitRun int     // claims since the permit was taken
 	chases    bool    // it has caught up with a lone publisher
+
+	calls int // Calls in which its handler waits; guarded by the mu of the bus's permits
 }
 
 // tally is what an executor has done since it last held the lock.

@@ -2,6 +2,7 @@ package bus
 
 import (
 	"cmp"
+	"context"
 	"slices"
 	"sync/atomic"
 
@@ -23,6 +24,7 @@ type permits struct {
 		limit   int // 0 is none
 		running int
 		idle    int // stages with a handler and none running
+		calling int // of running: their handlers wait in a Call
 		queue   []*Stage
 		thief   permitBook // of whichever part of another shard has it
 	}
@@ -259,6 +261,32 @@ func (p *permits) grantLocked() *Stage {
 
 // wanted says whether a stage waits for a permit, or too many are out.
 func (p *permits) wanted() bool { return p.waits.Load() > 0 || p.over.Load() }
+
+// withPermit returns the executor whose handler has ctx, if the bus has a limit; else nil.
+func (b *Bus) withPermit(ctx context.Context) *executor {
+	if !b.permits.limited.Load() {
+		return nil
+	}
+	if ex, ok := ownValue(ctx, executorKey{}).(*executor); ok && ex.stage.bus == b {
+		return ex
+	}
+	return nil
+}
+
+// noteCalls counts Calls of the handler of ex, which may make several at once.
+func (p *permits) noteCalls(ex *executor, n int) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.mu.calling += min(1, ex.calls+n) - min(1, ex.calls)
+	ex.calls += n
+}
+
+// allCall says whether work waits for a permit while all are held by handlers that wait in a Call.
+func (p *permits) allCall() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return len(p.mu.queue) > 0 && p.mu.calling >= max(p.mu.running, p.mu.limit)
+}
 
 func (p *permits) checkOverLocked() {
 	if over := p.mu.limit > 0 && p.mu.running > p.mu.limit; over != p.over.Load() {

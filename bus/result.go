@@ -136,8 +136,13 @@ func (c *call) finish(r Result) {
 // error is returned and the envelope lives on.
 //
 // In sharded mode a handler that calls holds up its shard, which the envelope may need:
-// mark its stage Blocking. Else, if the shard is stalled and work waits for it, the wait
-// ends after the HopTimeout of s, with an error that matches context.DeadlineExceeded.
+// mark its stage Blocking. Else, if the shard is stalled and work of another stage waits for
+// it, the wait ends after the HopTimeout of s, with an error that matches
+// context.DeadlineExceeded. So it does, in either mode, if work waits for MaxHandlers while all
+// handlers that run are in a Call.
+//
+// A handler keeps its place of the Concurrency, and its key, while it calls. If the envelope
+// needs these, as one to the handler's own stage may, only ctx ends the wait: give it a deadline.
 func (s *Stage) Call(ctx context.Context, e *Envelope) (Result, error) {
 	if ctx == nil || e == nil {
 		return Result{}, s.refuse(reason.Invalid, nilArgument(ctx, e))
@@ -165,10 +170,14 @@ func (s *Stage) Call(ctx context.Context, e *Envelope) (Result, error) {
 
 // awaitResult is the wait of a Call.
 func (s *Stage) awaitResult(ctx context.Context, done chan Result) (Result, error) {
-	caller := s.bus.inLoop(ctx)
+	caller, holder := s.bus.inLoop(ctx), s.bus.withPermit(ctx)
+	if holder != nil {
+		s.bus.permits.noteCalls(holder, 1)
+		defer s.bus.permits.noteCalls(holder, -1)
+	}
 	for {
 		var look <-chan time.Time
-		if caller != nil {
+		if caller != nil || holder != nil {
 			look = clock.NewTimer(s.hopTimeout()).C
 		}
 		select {
@@ -180,7 +189,10 @@ func (s *Stage) awaitResult(ctx context.Context, done chan Result) (Result, erro
 		case <-ctx.Done():
 			return Result{}, fmt.Errorf("bus: stage %q: waiting for the result: %w", s.name, overBecause(ctx))
 		case <-look:
-			if caller.holdsOthersUp() {
+			if holder != nil && s.bus.permits.allCall() {
+				return Result{}, fmt.Errorf("bus: stage %q: waiting for the result: %w", s.name, errHoldsPermit)
+			}
+			if caller != nil && caller.holdsOthersUp() {
 				return Result{}, fmt.Errorf("bus: stage %q: waiting for the result: %w", s.name, errHoldsShard)
 			}
 		}
