@@ -100,8 +100,7 @@ func (p *Producer) Acquire(ctx context.Context, n int) error {
 		return nil
 	}
 	if s.mu.waiters.n >= s.mu.cfg.MaxWaiters {
-		s.unlockAndStart()
-		return s.refuse(reason.NoCredit, nil)
+		return s.refuseWaiter()
 	}
 	w, _ := s.bus.waiters.Get().(*waiter)
 	w.want, w.acct, w.reserve, w.inside = n, a, false, s.bus.isInside(ctx)

@@ -19,8 +19,8 @@ type keyWindow struct {
 	mu       spin.Mutex // a leaf
 	entering atomic.Int32
 	accepted *dedup.Window
-	busy     map[string]chan struct{}          // being published; closed at the end, nil while nobody waits
-	refusal  atomic.Pointer[[2]*RejectedError] // the latest of the stage's errors, and the same for a busy key
+	busy     map[string]chan struct{} // being published; closed at the end, nil while nobody waits
+	refusal  variant                  // for a busy key
 }
 
 func newKeyWindow(n int) *keyWindow {
@@ -60,19 +60,13 @@ func (s *Stage) takeKey(ctx context.Context, e *Envelope) (rest context.Context,
 // refuseBusyKey is refuse for a publish that cannot wait, or wait longer, for the other one of its key.
 func (s *Stage) refuseBusyKey(why reason.Reason, cause error) error {
 	err := s.refuse(why, cause)
-	plain, ok := err.(*RejectedError) //nolint:errorlint // the bus's own, never wrapped
-	if !ok || why == reason.Expired {
+	if why == reason.Expired {
 		return err
 	}
-	if last := s.mu.keys.refusal.Load(); last != nil && last[0] == plain {
-		return last[1]
-	}
-	busy := *plain
-	busy.keyBusy = true
-	if cause == nil { // else it is not shared
-		s.mu.keys.refusal.Store(&[2]*RejectedError{plain, &busy})
-	}
-	return &busy
+	return s.mu.keys.refusal.of(err, func(e RejectedError) RejectedError {
+		e.keyBusy = true
+		return e
+	})
 }
 
 // awaitOther waits for the outcome of the other publish of e's key.

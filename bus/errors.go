@@ -87,6 +87,9 @@ type RejectedError struct {
 
 	topic   bool // the stage is pub/sub
 	keyBusy bool // it is not room that was missing, but the outcome of another publish of the idempotency key
+
+	maxWaiters int           // it could not wait, because so many do; else 0
+	hopTimeout time.Duration // it came from inside and has waited so long; else 0
 }
 
 // Error names stage, reason, bound and remedy.
@@ -97,6 +100,12 @@ func (e *RejectedError) Error() string {
 		b.WriteString(": another publish of its idempotency key is under way, and may still be refused; try again")
 	} else {
 		e.describeReason(&b)
+	}
+	if e.maxWaiters > 0 {
+		fmt.Fprintf(&b, "; it could not wait: the MaxWaiters of %d are reached", e.maxWaiters)
+	}
+	if e.hopTimeout > 0 {
+		fmt.Fprintf(&b, "; from inside a handler it waits for the HopTimeout of %v at most", e.hopTimeout)
 	}
 	if e.Cause != nil {
 		fmt.Fprintf(&b, ": %v", e.Cause)

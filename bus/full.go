@@ -159,13 +159,12 @@ func (s *Stage) shutToLocked(ctx context.Context) bool {
 // wait blocks until e was entered or will not be; with batch that is what is left
 // in it, of which e is the first. It unlocks s.mu.
 func (s *Stage) wait(ctx context.Context, e *Envelope, par *parent, reserve bool, batch *Batch) error {
-	if s.mu.closed || s.mu.waiters.n >= s.mu.cfg.MaxWaiters {
-		why := s.fullLocked()
-		if s.mu.closed {
-			why = reason.Closed
-		}
+	if s.mu.closed {
 		s.unlockAndStart()
-		return s.refuse(why, nil)
+		return s.refuse(reason.Closed, nil)
+	}
+	if s.mu.waiters.n >= s.mu.cfg.MaxWaiters {
+		return s.refuseWaiter()
 	}
 	w, _ := s.bus.waiters.Get().(*waiter)
 	w.env, w.par, w.reserve, w.inside, w.want, w.batch = *e, par, reserve, s.bus.isInside(ctx), 0, batch
@@ -173,21 +172,32 @@ func (s *Stage) wait(ctx context.Context, e *Envelope, par *parent, reserve bool
 	return s.waitInLine(ctx, w)
 }
 
+// refuseWaiter refuses who would be one more than MaxWaiters. It unlocks s.mu.
+func (s *Stage) refuseWaiter() error {
+	why, most := s.fullLocked(), s.mu.cfg.MaxWaiters
+	s.unlockAndStart()
+	return s.tooMany.of(s.refuse(why, nil), func(e RejectedError) RejectedError {
+		e.maxWaiters = most
+		return e
+	})
+}
+
 // waitInLine waits until w, which is in line, is served or gives up. It unlocks
 // s.mu.
 func (s *Stage) waitInLine(ctx context.Context, w *waiter) error {
-	limit := s.mu.cfg.HopTimeout
+	hopTimeout := s.mu.cfg.HopTimeout
 	s.unlockAndStart()
 
-	if !w.inside || faults.On(faults.InsideWaits) {
-		limit = 0
-	} else {
-		limit = insideLimit(ctx, limit)
+	limit, began := time.Duration(0), int64(0)
+	if w.inside && !faults.On(faults.InsideWaits) {
+		limit, began = insideLimit(ctx, hopTimeout), s.bus.clock.Now()
 	}
 	timeout := w.after(s.waitAtMost(&w.env, limit))
 	why, cause := s.await(ctx, w, timeout)
+	timedOut := false // by the limit of a publish from inside
 	if timeout != nil {
 		w.timer.Stop()
+		timedOut = limit > 0 && cause == nil && (why == reason.Full || why == reason.NoCredit) && s.bus.clock.Now()-began >= int64(limit)
 	}
 	if why == reason.None && w.alone {
 		why = s.enterReserved(&w.env, w.par)
@@ -200,7 +210,13 @@ func (s *Stage) waitInLine(ctx context.Context, w *waiter) error {
 	if why == reason.Closed {
 		cause = nil
 	}
-	return s.refuse(why, cause)
+	if !timedOut {
+		return s.refuse(why, cause)
+	}
+	return s.overdue.of(s.refuse(why, nil), func(e RejectedError) RejectedError {
+		e.hopTimeout = hopTimeout
+		return e
+	})
 }
 
 // await waits until w is served, or gives up.
@@ -441,6 +457,28 @@ const wakeWithin = 500 * time.Microsecond
 type snapshot struct {
 	err atomic.Pointer[RejectedError]
 	at  atomic.Int64
+}
+
+// variant is a refusal that says more than the shared one of its reason: the latest of these,
+// and what was made of it.
+type variant struct {
+	last atomic.Pointer[[2]*RejectedError]
+}
+
+// of returns err, an error of refuse, with what change adds. It allocates once for each err.
+func (v *variant) of(err error, change func(RejectedError) RejectedError) error {
+	plain, ok := err.(*RejectedError) //nolint:errorlint // the bus's own, never wrapped
+	if !ok {
+		return err
+	}
+	if last := v.last.Load(); last != nil && last[0] == plain {
+		return last[1]
+	}
+	e := change(*plain)
+	if e.Cause == nil { // else it is not shared
+		v.last.Store(&[2]*RejectedError{plain, &e})
+	}
+	return &e
 }
 
 const (

@@ -132,6 +132,8 @@ type Stage struct {
 
 	refused   [reason.Count]atomic.Uint64
 	snapshots [reason.Count]snapshot
+	tooMany   variant                 // of refusals by MaxWaiters
+	overdue   variant                 // and by the HopTimeout
 	shedSnaps [shedSnapshots]snapshot // by the stage whose shedder refused
 	panicLog  logLimit
 	root      context.Context //nolint:containedctx // of the handlers' contexts, with profile labels if they are on
