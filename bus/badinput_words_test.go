@@ -11,6 +11,7 @@ import (
 
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/retry"
 )
 
 // inBothModes runs f on a started bus without shards, and on one with four.
@@ -49,4 +50,56 @@ func TestRefusalNamesWhatEndedTheWait(t *testing.T) {
 			require.ErrorContains(t, err, "HopTimeout of 3s")
 		})
 	}
+}
+
+func TestFailedHopSaysWhyAndAfterHowManyAttempts(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		c := bus.StageConfig{Retry: retry.Policy{MaxAttempts: 2}}
+		a := bustest.Stage(t, b, "a", c, func(_ context.Context, e *bus.Envelope) error {
+			if e.Attempt() == 1 {
+				return errFails
+			}
+			return nil
+		})
+		bustest.Stage(t, b, "ints", bus.StageConfig{Accepts: bus.TypeOf[int]()}, acknowledge)
+		bustest.Stage(t, b, "bare", bus.StageConfig{}, nil)
+		for to, want := range map[string]string{
+			"ints": "payload is string, not int", "nope": "no stage of that name is registered", "bare": "it has no handler",
+		} {
+			r, err := a.Call(t.Context(), &bus.Envelope{Payload: "text", Slip: bus.Via(to)})
+			require.NoError(t, err)
+			require.Equal(t, "a", r.Stage)
+			require.Equal(t, 2, r.Attempts, to)
+			l, ok := b.Letters().Get(r.ID)
+			require.True(t, ok)
+			require.Equal(t, 2, l.Attempts, to)
+			require.Contains(t, l.Error, want)
+		}
+		attempts := make(chan int, 1)
+		bustest.Stage(t, b, "nope", bus.StageConfig{}, func(_ context.Context, e *bus.Envelope) error {
+			attempts <- e.Attempt()
+			return nil
+		})
+		must(b.Letters().Redrive(t.Context(), bus.RedriveOptions{Filter: bus.LetterFilter{Stage: "nope"}}))
+		require.Equal(t, 1, <-attempts)
+	})
+}
+
+func TestEndOfAPublishNamesTheSubscriberThatFailed(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		topic := bustest.Stage(t, b, "t", bus.StageConfig{Delivery: bus.PubSub}, nil)
+		must(topic.Subscribe("well", bus.StageConfig{}, bus.LagWait, acknowledge))
+		c := bus.StageConfig{Retry: retry.Policy{MaxAttempts: 3}}
+		must(topic.Subscribe("ill", c, bus.LagWait, func(_ context.Context, e *bus.Envelope) error {
+			if e.Payload == "push" {
+				e.Push("t.well")
+				return nil
+			}
+			return errFails
+		}))
+		r := must(topic.Call(t.Context(), &bus.Envelope{}))
+		require.ErrorContains(t, r.Error(), `at stage "t" (attempts), by its copy at "t.ill" after 3 attempts`)
+		r = must(topic.Call(t.Context(), &bus.Envelope{Payload: "push"}))
+		require.ErrorContains(t, r.Error(), "a subscriber's copy cannot hop")
+	})
 }

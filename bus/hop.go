@@ -2,6 +2,7 @@ package bus
 
 import (
 	"math"
+	"reflect"
 	"time"
 
 	faults "github.com/sedabus/seda/internal/fault"
@@ -551,9 +552,12 @@ func (s *Stage) bookHops(by *executor, t *tally) {
 // take.
 func (s *Stage) letterHop(e *Envelope, to string, why reason.Reason, by *executor, t *tally) {
 	s.bookHops(by, t)
+	attempt := e.attempt
 	e.hop()
-	s.toLetter(e, letterCause{
-		why: why, stage: to, from: s.name,
-		err: &HopError{From: s.name, To: to, Reason: why},
-	})
+	e.attempt = attempt // it ends at s
+	err := &HopError{From: s.name, To: to, Reason: why}
+	if why == reason.Type {
+		err.types = &typeError{have: reflect.TypeOf(e.Payload), want: s.bus.lookup(to).takes}
+	}
+	s.toLetter(e, letterCause{why: why, stage: to, from: s.name, err: err})
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -57,6 +58,10 @@ type EndError struct{ Result Result }
 func (e *EndError) Error() string {
 	r := &e.Result
 	s := fmt.Sprintf("bus: envelope %d %v at stage %q (%s)", r.ID, r.End, r.Stage, r.Reason)
+	if i := slices.IndexFunc(r.Copies, func(c Result) bool { return c.End == r.End && c.Reason == r.Reason }); i >= 0 {
+		r = &r.Copies[i]
+		s += fmt.Sprintf(", by its copy at %q", r.Stage)
+	}
 	switch {
 	case r.Attempts == 1:
 		s += " after 1 attempt"
@@ -77,6 +82,8 @@ type HopError struct {
 	From, To string
 	Reason   reason.Reason
 	Waited   fmt.Stringer // the hop timeout, if that was why
+
+	types *typeError // if they were why
 }
 
 // Error names both stages and the reason.
@@ -84,7 +91,18 @@ func (e *HopError) Error() string {
 	if e.Waited != nil {
 		return fmt.Sprintf("bus: hop from %q to %q: no room for %v (%s)", e.From, e.To, e.Waited, e.Reason)
 	}
-	return fmt.Sprintf("bus: hop from %q to %q refused (%s)", e.From, e.To, e.Reason)
+	var why string
+	switch {
+	case e.types != nil:
+		why = ": payload is " + typeName(e.types.have) + ", not " + typeName(e.types.want)
+	case e.Reason == reason.NoStage:
+		why = ": no stage of that name is registered"
+	case e.Reason == reason.NoHandler:
+		why = ": it has no handler, see Handle and NoHandler"
+	case e.Reason == reason.Invalid:
+		why = ": a subscriber's copy cannot hop; publish a Clone instead"
+	}
+	return fmt.Sprintf("bus: hop from %q to %q refused (%s)%s", e.From, e.To, e.Reason, why)
 }
 
 // Is matches the reason's sentinel.
