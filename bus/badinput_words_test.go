@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/sedabus/seda/bus"
@@ -101,5 +102,33 @@ func TestEndOfAPublishNamesTheSubscriberThatFailed(t *testing.T) {
 		require.ErrorContains(t, r.Error(), `at stage "t" (attempts), by its copy at "t.ill" after 3 attempts`)
 		r = must(topic.Call(t.Context(), &bus.Envelope{Payload: "push"}))
 		require.ErrorContains(t, r.Error(), "a subscriber's copy cannot hop")
+	})
+}
+
+func TestNilArgumentsDoNotPanic(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Pull: true}, nil)
+		missing, _ := b.Lookup("missing")
+		var none context.Context
+		for name, f := range map[string]func(){
+			"CallAs": func() {
+				_, err := bus.CallAs[int](t.Context(), missing, &bus.Envelope{})
+				require.ErrorIs(t, err, bus.ErrInvalid)
+			},
+			"Bus.ReadStats":   func() { b.ReadStats(nil) },
+			"Stage.ReadStats": func() { s.ReadStats(nil) },
+			"ReadCredit":      func() { s.ReadCredit(nil) },
+			"ReadShard":       func() { require.Equal(t, b.Shards() > 0, s.ReadShard(0, nil)) },
+			"Since":           func() { require.Zero(t, new(bus.Timing).Since(nil)) },
+			"Local.Get":       func() { require.Nil(t, new(bus.Local[int]).Get(none)) },
+		} {
+			assert.NotPanics(t, f, name)
+		}
+		_, err := s.Receive(none)
+		assert.ErrorContains(t, err, "ctx is nil")
+		_, err = s.ReceiveBatch(t.Context(), nil)
+		assert.ErrorContains(t, err, "len(dst) is 0")
+		_, err = s.PublishBatch(t.Context(), make([]bus.Envelope, 2), []error{})
+		require.ErrorContains(t, err, "len(verdicts) is 0: must be 2, the number of envelopes")
 	})
 }

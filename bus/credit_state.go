@@ -49,6 +49,9 @@ type ProducerCredit struct {
 // ReadCredit writes a reading of the stage's credits to dst. It reuses dst's
 // memory: with enough of it nothing is allocated, unless there is a Note.
 func (s *Stage) ReadCredit(dst *CreditState) {
+	if dst == nil {
+		return
+	}
 	list := dst.Producers[:0]
 	*dst = CreditState{Producers: list}
 	if s.parts() != nil {

@@ -62,6 +62,9 @@ func (l *Local[T]) Attach(s *Stage) error {
 // Get returns the value of the shard that the handler runs on. ctx is the handler's
 // context, or one made of it; with any other the result is nil.
 func (l *Local[T]) Get(ctx context.Context) *T {
+	if ctx == nil {
+		return nil
+	}
 	ex, ok := ctx.Value(executorKey{}).(*executor)
 	switch {
 	case !ok, l.stage == nil:

@@ -2,6 +2,7 @@ package bus
 
 import (
 	"context"
+	"fmt"
 	"reflect"
 
 	"github.com/sedabus/seda/reason"
@@ -52,7 +53,7 @@ func (s *Stage) TryPublish(e *Envelope) error {
 // any more once one was refused for want of room.
 func (s *Stage) PublishBatch(ctx context.Context, es []Envelope, verdicts []error) (accepted int, err error) {
 	if verdicts != nil && len(verdicts) != len(es) {
-		return 0, fault(s.where(), "len(verdicts)", len(verdicts), "must be 0 or the number of envelopes")
+		return 0, fault(s.where(), "len(verdicts)", len(verdicts), fmt.Sprintf("must be %d, the number of envelopes, or verdicts nil", len(es)))
 	}
 	for i := range es {
 		verdict := s.Publish(ctx, &es[i])

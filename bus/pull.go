@@ -116,8 +116,11 @@ func (s *Stage) TryReceive() (*Lease, error) {
 // ReceiveBatch waits like Receive for the first envelope and fills dst with
 // what is there, at least one and at most len(dst).
 func (s *Stage) ReceiveBatch(ctx context.Context, dst []*Lease) (int, error) {
-	if ctx == nil || len(dst) == 0 {
-		return 0, fault(s.where(), "Receive", "a nil context or an empty destination", "must not be")
+	if ctx == nil {
+		return 0, fault(s.where(), "ctx", "nil", "must not be nil")
+	}
+	if len(dst) == 0 {
+		return 0, fault(s.where(), "len(dst)", 0, "must be 1 or more")
 	}
 	if s.parts() != nil {
 		return s.receiveFromParts(ctx, dst)

@@ -221,6 +221,9 @@ func (s *Stage) awaitResult(ctx context.Context, done chan Result) (Result, erro
 // envelope, and an error for everything else.
 func CallAs[T any](ctx context.Context, s *Stage, e *Envelope) (T, error) {
 	var zero T
+	if s == nil {
+		return zero, fault("CallAs", "stage", "nil", "must not be nil")
+	}
 	r, err := s.Call(ctx, e)
 	if err != nil {
 		return zero, err

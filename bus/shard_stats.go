@@ -10,7 +10,11 @@ func (b *Bus) Shards() int { return int(b.shards.Load()) }
 // counts of all parts add up to those of [Stage.ReadStats]; one part's account
 // need not balance, since a place or an end can be another's.
 func (s *Stage) ReadShard(i int, dst *StageStats) bool {
-	if i < 0 || i >= len(s.parts()) {
+	exists := i >= 0 && i < len(s.parts())
+	if dst == nil {
+		return exists
+	}
+	if !exists {
 		*dst = StageStats{}
 		return false
 	}

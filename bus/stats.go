@@ -178,6 +178,9 @@ func sum(a *[reason.Count]uint64) (n uint64) {
 // ReadStats writes a reading of the bus and all its stages to dst. It reuses
 // dst's memory: with enough of it nothing is allocated.
 func (b *Bus) ReadStats(dst *Stats) {
+	if dst == nil {
+		return
+	}
 	stages := b.named()
 	list := dst.Stages[:0]
 	if cap(list) < len(stages) {
@@ -234,6 +237,9 @@ func (s *Stats) add(st *StageStats) {
 // It writes each field anew instead of clearing dst first: most of its 19 KB are
 // buckets that no duration falls into.
 func (s *Stage) ReadStats(dst *StageStats) {
+	if dst == nil {
+		return
+	}
 	if s.parts() != nil {
 		s.readParts(dst)
 		return
@@ -489,10 +495,12 @@ func (t *Timing) Max() time.Duration { return t.h.Max() }
 func (t *Timing) Sum() time.Duration { return t.h.Sum() }
 
 // Since returns what was added after old, an earlier reading of the same
-// stage.
+// stage; all of it if that is nil.
 func (t *Timing) Since(old *Timing) Timing {
 	d := *t
-	d.h.Sub(&old.h)
+	if old != nil {
+		d.h.Sub(&old.h)
+	}
 	return d
 }
 

@@ -142,9 +142,6 @@ func (s *Stage) awaitRoomInParts(ctx context.Context) error {
 
 // receiveFromParts fills dst from the parts in turn, or waits at all of them.
 func (s *Stage) receiveFromParts(ctx context.Context, dst []*Lease) (int, error) {
-	if ctx == nil || len(dst) == 0 {
-		return 0, fault(s.where(), "Receive", "a nil context or an empty destination", "must not be")
-	}
 	for {
 		if err := ctx.Err(); err != nil {
 			return 0, err
