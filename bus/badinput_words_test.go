@@ -132,3 +132,19 @@ func TestNilArgumentsDoNotPanic(t *testing.T) {
 		require.ErrorContains(t, err, "len(verdicts) is 0: must be 2, the number of envelopes")
 	})
 }
+
+func TestRegistrationNamesAllFaultsAtOnce(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		bad := bus.StageConfig{Capacity: -1, DeadLetterTo: "nope"}
+		_, err := b.Stage("s", bad)
+		assert.ErrorContains(t, err, "Capacity is -1")
+		assert.ErrorContains(t, err, "DeadLetterTo is nope")
+		topic := bustest.Stage(t, b, "t", bus.StageConfig{Delivery: bus.PubSub}, nil)
+		_, err = topic.Subscribe("a/b", bad, 9, nil)
+		for _, want := range []string{"lag is", "handler is nil", "byte '/'", "Capacity is -1", "DeadLetterTo is nope"} {
+			assert.ErrorContains(t, err, want)
+		}
+		require.ErrorIs(t, err, bus.ErrInvalid)
+		require.Len(t, b.Stages(), 1)
+	})
+}

@@ -161,7 +161,7 @@ func (b *Bus) Stage(name string, c StageConfig) (*Stage, error) {
 }
 
 func (b *Bus) register(name string, c StageConfig) (*Stage, error) {
-	if err := errors.Join(checkName(name), c.validate(name)); err != nil {
+	if err := b.checkStage(name, &c); err != nil {
 		return nil, err
 	}
 	b.mu.Lock()
@@ -181,9 +181,6 @@ func (b *Bus) register(name string, c StageConfig) (*Stage, error) {
 	if len(old.list) >= mostStages {
 		return nil, fault(fmt.Sprintf("bus %q", b.cfg.Name), "number of stages", len(old.list)+1, fmt.Sprintf(
 			"at most %d; stage %q was not made: stages stay until the bus ends, so use names again", mostStages, name))
-	}
-	if err := old.checkLetterRing(name, c.DeadLetterTo); err != nil {
-		return nil, err
 	}
 	s, err := b.newStage(name, c, len(old.list))
 	if err != nil {
@@ -209,6 +206,12 @@ func (b *Bus) register(name string, c StageConfig) (*Stage, error) {
 // mostStages bounds what a program that makes up names can use up, here and in
 // what scrapes its metrics.
 const mostStages = 10_000
+
+// checkStage returns all faults of a stage's name and settings. Stages stay, so that what
+// it finds of others holds without the lock.
+func (b *Bus) checkStage(name string, c *StageConfig) error {
+	return errors.Join(checkName(name), c.validate(name), b.stages.Load().checkLetterRing(name, c.DeadLetterTo))
+}
 
 func checkName(name string) error {
 	if err := names.Check(name); err != nil {

@@ -1,6 +1,7 @@
 package bus
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"sync/atomic"
@@ -81,11 +82,12 @@ func (t *topic) setSubs(subs []*subscription) {
 // A name that is subscribed, a stage of that name from elsewhere, other settings,
 // and a DeadLetterTo that leads back to s are ErrConflict, and change nothing.
 func (s *Stage) Subscribe(name string, c StageConfig, lag Lag, h Handler, mw ...Middleware) (*Stage, error) {
-	if err := s.checkSubscribe(lag); err != nil {
+	err := s.checkSubscribe(lag)
+	if errors.Is(err, ErrClosed) {
 		return nil, err
 	}
-	h, err := s.subscriberHandler(&c, h, mw) // all that could fail later, so that nothing is half done
-	if err != nil {
+	h, unfit := s.subscriberHandler(&c, h, mw) // all that could fail later, so that nothing is half done
+	if err := errors.Join(err, unfit, s.bus.checkStage(s.name+"."+name, &c)); err != nil {
 		return nil, err
 	}
 	defer s.bus.reportKept()
