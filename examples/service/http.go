@@ -87,7 +87,7 @@ func parseJob(query string) (*job, error) {
 		case "fail":
 			j.fail, err = strconv.ParseBool(v)
 		default:
-			err = errors.New("no such parameter")
+			err = errors.New("no such parameter; there are hold, wait, stuck and fail")
 		}
 		if err != nil {
 			return nil, fmt.Errorf("%s=%q: %w", name, v, err)
@@ -148,6 +148,7 @@ func (s *service) serveWork(w http.ResponseWriter, r *http.Request) {
 		p := problem{Status: http.StatusBadRequest, Reason: reason.Invalid.String(), Detail: err.Error()}
 		if _, large := errors.AsType[*http.MaxBytesError](err); large {
 			p.Status = http.StatusRequestEntityTooLarge
+			p.Detail = fmt.Sprintf("the body has more than %d bytes, see --max-body", s.o.maxBody)
 		}
 		p.write(w)
 		return

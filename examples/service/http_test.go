@@ -121,6 +121,16 @@ func TestCallerErrors(t *testing.T) {
 	})
 }
 
+func TestBadRequestsSayWhatIsAllowed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := testService(t, bus.StageConfig{})
+		require.NoError(t, s.bus.Start())
+		require.Contains(t, ask(s, t.Context(), http.MethodGet, "/work?sleep=1s", "").Body.String(), "hold, wait, stuck and fail")
+		require.Contains(t, ask(s, t.Context(), http.MethodPost, "/work", "12345678901").Body.String(), "more than 10 bytes")
+		finish(t, s)
+	})
+}
+
 func TestRefusalsWhenFull(t *testing.T) {
 	tests := []struct {
 		policy bus.FullPolicy

@@ -8,7 +8,8 @@
 //
 // It serves
 //
-//	/work    one unit of work, through the stage; see parseJob for its parameters
+//	/work    one unit of work, through the stage: ?hold=50ms takes so long, wait=drain
+//	         waits for the drain first, stuck=true never returns, fail=true fails
 //	/stats   the account and what is waiting, as JSON
 //	/metrics the same and more, for Prometheus
 //	/readyz  200 while new requests are welcome, 503 once it goes down
