@@ -85,7 +85,7 @@ type DelayedInfo struct {
 
 // PublishAt publishes e at t, or at once if t has passed. It is accepted now:
 // it counts in the depth and capacity until it is due, its deadline is checked
-// now and when it is due, and the id cancels it.
+// now and when it is due, and the id cancels it, see [Stage.CancelDelayed]. The zero time is ErrInvalid.
 func (s *Stage) PublishAt(ctx context.Context, t time.Time, e *Envelope) (id uint64, err error) {
 	if ctx == nil || e == nil {
 		return 0, s.refuse(reason.Invalid, nilArgument(ctx, e))

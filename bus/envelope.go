@@ -186,7 +186,8 @@ func (e *Envelope) SetHeader(name, value string) {
 }
 
 // Push puts stages before the rest of the slip, in the order given: the first
-// one is visited next.
+// one is visited next. They stay for a retry, which would push them once more: push when
+// nothing can fail any more.
 func (e *Envelope) Push(stages ...string) { e.Slip = e.Slip.push(stages) }
 
 // Reply sets the value that a waiting Call returns at the end of the

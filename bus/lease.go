@@ -12,8 +12,8 @@ import (
 
 // Lease is a delivery that a pull consumer holds until it settles it with Ack,
 // Nack, RetryAfter or DeadLetter. The first settlement counts; a further one
-// is ErrSettled, and one after the lease has lapsed ErrLeaseExpired. Its
-// methods are safe for concurrent use.
+// is ErrSettled, one after the lease has lapsed ErrLeaseExpired, after [Stage.Cancel]
+// context.Canceled, and after the end of the bus ErrClosed. Its methods are safe for concurrent use.
 type Lease struct {
 	stage *Stage
 	env   Envelope // the consumer's

@@ -96,7 +96,7 @@ type StageConfig struct {
 	Blocking bool
 	// Spread lets all shards handle envelopes of the same key, at the same time and
 	// in any order: the answer to a hot key, for a stage to which keys mean nothing.
-	// Only in sharded mode, and not with an Order. The next stage has the key again;
+	// Without shards it does nothing; not with an Order. The next stage has the key again;
 	// Envelope.Rekey changes it for good.
 	Spread bool
 
