@@ -197,6 +197,7 @@ var (
 	errDoomed         = &causeError{"bus: the deadline cannot be met any more", ErrExpired}
 	errCanceledByID   = &causeError{"bus: delivery cancelled by id", context.Canceled}
 	errHoldsPermit    = &causeError{"all handlers that may run wait in a Call; raise Config.MaxHandlers", context.DeadlineExceeded}
+	errHoldsPlace     = &causeError{"the handler that calls keeps a place or a key that the envelope needs in its own stage; publish instead, or Push", context.DeadlineExceeded}
 	errHoldsShard     = &causeError{"the handler that calls holds up its shard; see StageConfig.Blocking", context.DeadlineExceeded}
 	errBusClosed      = &causeError{"bus: closed", ErrClosed}
 	errNilContext     = &causeError{"the context must not be nil", ErrInvalid}

@@ -2,7 +2,6 @@ package bus
 
 import (
 	"cmp"
-	"context"
 	"slices"
 	"sync/atomic"
 
@@ -261,17 +260,6 @@ func (p *permits) grantLocked() *Stage {
 
 // wanted says whether a stage waits for a permit, or too many are out.
 func (p *permits) wanted() bool { return p.waits.Load() > 0 || p.over.Load() }
-
-// withPermit returns the executor whose handler has ctx, if the bus has a limit; else nil.
-func (b *Bus) withPermit(ctx context.Context) *executor {
-	if !b.permits.limited.Load() {
-		return nil
-	}
-	if ex, ok := ownValue(ctx, executorKey{}).(*executor); ok && ex.stage.bus == b {
-		return ex
-	}
-	return nil
-}
 
 // noteCalls counts Calls of the handler of ex, which may make several at once.
 func (p *permits) noteCalls(ex *executor, n int) {

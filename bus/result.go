@@ -153,14 +153,15 @@ func (c *call) finish(r Result) {
 // deadline becomes the envelope's, if that has none. If ctx ends first, its
 // error is returned and the envelope lives on.
 //
-// In sharded mode a handler that calls holds up its shard, which the envelope may need:
-// mark its stage Blocking. Else, if the shard is stalled and work of another stage waits for
-// it, the wait ends after the HopTimeout of s, with an error that matches
-// context.DeadlineExceeded. So it does, in either mode, if work waits for MaxHandlers while all
-// handlers that run are in a Call.
+// A handler that calls keeps what it has, which the envelope may need. With the handler's
+// context the wait therefore ends after the HopTimeout of s, or a multiple of it, with an
+// error that matches context.DeadlineExceeded,
 //
-// A handler keeps its place of the Concurrency, and its key, while it calls. If the envelope
-// needs these, as one to the handler's own stage may, only ctx ends the wait: give it a deadline.
+//   - if the envelope is to visit the handler's own stage, and work has waited there for as long;
+//   - if work waits for MaxHandlers while all handlers that run are in a Call;
+//   - if the handler has stalled a shard for which another stage waits: mark its stage Blocking.
+//
+// Stages whose handlers call each other in a ring are not found out: give ctx a deadline.
 func (s *Stage) Call(ctx context.Context, e *Envelope) (Result, error) {
 	if ctx == nil || e == nil {
 		return Result{}, s.refuse(reason.Invalid, nilArgument(ctx, e))
@@ -183,20 +184,21 @@ func (s *Stage) Call(ctx context.Context, e *Envelope) (Result, error) {
 		s.bus.results.Put(c.done)
 		return Result{}, err
 	}
-	return s.awaitResult(ctx, c.done)
+	return s.awaitResult(ctx, c.done, s.callerOf(ctx, e.Slip))
 }
 
 // awaitResult is the wait of a Call.
-func (s *Stage) awaitResult(ctx context.Context, done chan Result) (Result, error) {
-	caller, holder := s.bus.inLoop(ctx), s.bus.withPermit(ctx)
-	if holder != nil {
-		s.bus.permits.noteCalls(holder, 1)
-		defer s.bus.permits.noteCalls(holder, -1)
+func (s *Stage) awaitResult(ctx context.Context, done chan Result, from caller) (Result, error) {
+	if from.permit {
+		s.bus.permits.noteCalls(from.ex, 1)
+		defer s.bus.permits.noteCalls(from.ex, -1)
 	}
 	for {
 		var look <-chan time.Time
-		if caller != nil || holder != nil {
-			look = clock.NewTimer(s.hopTimeout()).C
+		var limit time.Duration
+		if from.mayObstruct() {
+			limit = s.hopTimeout()
+			look = clock.NewTimer(limit).C
 		}
 		select {
 		case r := <-done:
@@ -207,11 +209,8 @@ func (s *Stage) awaitResult(ctx context.Context, done chan Result) (Result, erro
 		case <-ctx.Done():
 			return Result{}, fmt.Errorf("bus: stage %q: waiting for the result: %w", s.name, overBecause(ctx))
 		case <-look:
-			if holder != nil && s.bus.permits.allCall() {
-				return Result{}, fmt.Errorf("bus: stage %q: waiting for the result: %w", s.name, errHoldsPermit)
-			}
-			if caller != nil && caller.holdsOthersUp() {
-				return Result{}, fmt.Errorf("bus: stage %q: waiting for the result: %w", s.name, errHoldsShard)
+			if err := from.obstructs(limit); err != nil {
+				return Result{}, fmt.Errorf("bus: stage %q: waiting for the result: %w", s.name, err)
 			}
 		}
 	}

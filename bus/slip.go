@@ -54,6 +54,11 @@ func (s Slip) Stages() []string {
 // String returns the names joined by " > ".
 func (s Slip) String() string { return strings.Join(s.Stages(), " > ") }
 
+// visits says whether a stage of that name is still to be visited.
+func (s Slip) visits(name string) bool {
+	return s.route != nil && slices.Contains(s.route.names[s.at:], name)
+}
+
 // next returns the next stage's name, or "" at the end.
 func (s Slip) next() string {
 	if s.Len() == 0 {

@@ -1,7 +1,6 @@
 package bus
 
 import (
-	"context"
 	"fmt"
 	"runtime"
 	"slices"
@@ -64,17 +63,6 @@ func (ex *executor) look() (seq uint64, word uint32, start int64) {
 		return 0, 0, 0
 	}
 	return ex.seq, ex.claim.Load(), max(ex.start, ex.begun.Load())
-}
-
-// inLoop returns the executor whose handler has ctx, if it may be in the loop of a shard; else nil.
-func (b *Bus) inLoop(ctx context.Context) *executor {
-	if b.cfg.Shards == 0 {
-		return nil
-	}
-	if ex, ok := ownValue(ctx, executorKey{}).(*executor); ok && ex.stage.bus == b && !ex.stage.blocking {
-		return ex
-	}
-	return nil
 }
 
 // holdsOthersUp says whether ex has stalled a shard for which work waits.

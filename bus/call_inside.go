@@ -1,0 +1,56 @@
+package bus
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+)
+
+// A handler keeps what it has while it waits in a Call: its place, its key, its shard, its permit. If the
+// envelope needs one of them, both would wait for ever. So such a Call looks once in each HopTimeout.
+
+// caller is the handler that waits in a Call, as far as the envelope may need what it has.
+type caller struct {
+	ex     *executor
+	loops  bool // it may be in the loop of a shard
+	permit bool // it has one of MaxHandlers
+	own    bool // the envelope is to visit its stage
+}
+
+// callerOf returns who calls s with ctx and that slip; the zero value if that is no handler of the bus.
+func (s *Stage) callerOf(ctx context.Context, slip Slip) caller {
+	b := s.bus
+	ex, ok := ownValue(ctx, executorKey{}).(*executor)
+	if !ok || ex.stage.bus != b {
+		return caller{}
+	}
+	return caller{
+		ex: ex, loops: b.cfg.Shards > 0 && !ex.stage.blocking, permit: b.permits.limited.Load(),
+		own: s.name == ex.stage.name || slip.visits(ex.stage.name),
+	}
+}
+
+// mayObstruct says whether there is anything to look at.
+func (c *caller) mayObstruct() bool { return c.loops || c.permit || c.own }
+
+// obstructs returns what the handler is in the way of, after it has waited so long once more, or nil.
+func (c *caller) obstructs(limit time.Duration) error {
+	switch s := c.ex.stage; {
+	case c.permit && s.bus.permits.allCall():
+		return errHoldsPermit
+	case c.loops && c.ex.holdsOthersUp():
+		return errHoldsShard
+	case c.own && slices.ContainsFunc(cmp.Or(s.whole, s).workers(), func(p *Stage) bool { return p.keepsWaiting(limit) }):
+		return errHoldsPlace
+	}
+	return nil
+}
+
+// keepsWaiting says whether something has waited for its start at s for that long.
+func (s *Stage) keepsWaiting(d time.Duration) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	first := s.oldestLocked()
+	return first != 0 && time.Duration(s.bus.clock.Now()-first) >= d
+}

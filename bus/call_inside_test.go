@@ -1,0 +1,125 @@
+package bus_test
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+)
+
+// callFromHandler publishes to a stage whose handler calls one that takes a minute, and
+// returns how that call has ended within an hour.
+func callFromHandler(t *testing.T, b *bus.Bus) (took time.Duration, err error) {
+	t.Helper()
+	c := bus.StageConfig{Blocking: true, Concurrency: 2}
+	inner := bustest.Stage(t, b, "inner", c, func(context.Context, *bus.Envelope) error {
+		time.Sleep(time.Minute)
+		return nil
+	})
+	outer := bustest.Stage(t, b, "outer", c, func(ctx context.Context, e *bus.Envelope) error {
+		if e.Payload == nil {
+			return nil
+		}
+		began := time.Now()
+		_, err = inner.Call(ctx, &bus.Envelope{})
+		took = time.Since(began)
+		return nil
+	})
+	bustest.Start(t, b)
+	require.NoError(t, outer.TryPublish(&bus.Envelope{Payload: "call"}))
+	time.Sleep(time.Second)
+	require.NoError(t, outer.TryPublish(&bus.Envelope{})) // it waits for the limit, too
+	ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+	defer cancel()
+	r, ended := b.Shutdown(ctx)
+	require.NoError(t, ended)
+	require.EqualValues(t, 3, r.Stats.Completed)
+	return took, err
+}
+
+func TestCallOfTheOnlyWorkerEnds(t *testing.T) {
+	for _, shards := range []int{0, 4} {
+		t.Run(fmt.Sprint(shards), func(t *testing.T) {
+			bustest.Run(t, bus.Config{Shards: shards, MaxHandlers: 1}, func(t *testing.T, b *bus.Bus) {
+				took, err := callFromHandler(t, b)
+				require.ErrorIs(t, err, context.DeadlineExceeded)
+				require.ErrorContains(t, err, "MaxHandlers")
+				require.Equal(t, 5*time.Second, took)
+			})
+		})
+	}
+}
+
+func TestCallUnderMaxHandlersWaitsForWhatRuns(t *testing.T) {
+	for _, shards := range []int{0, 4} {
+		t.Run(fmt.Sprint(shards), func(t *testing.T) {
+			bustest.Run(t, bus.Config{Shards: shards, MaxHandlers: 2}, func(t *testing.T, b *bus.Bus) {
+				took, err := callFromHandler(t, b)
+				require.NoError(t, err)
+				require.Equal(t, time.Minute, took)
+			})
+		})
+	}
+}
+
+// callOwnStage has a handler of "s" call with e, for which it takes a minute, and returns how that has ended.
+func callOwnStage(t *testing.T, b *bus.Bus, c bus.StageConfig, at string, e bus.Envelope) (took time.Duration, err error) {
+	t.Helper()
+	bustest.Stage(t, b, "before", bus.StageConfig{Blocking: true}, ack)
+	s := bustest.Stage(t, b, "s", c, func(ctx context.Context, got *bus.Envelope) error {
+		if got.Payload == nil {
+			time.Sleep(time.Minute)
+			return nil
+		}
+		began := time.Now()
+		to, _ := b.Lookup(at)
+		_, err = to.Call(ctx, &e)
+		took = time.Since(began)
+		return nil
+	})
+	bustest.Start(t, b)
+	require.NoError(t, s.TryPublish(&bus.Envelope{Key: "k", Payload: "call"}))
+	time.Sleep(time.Hour)
+	require.EqualValues(t, 2, bustest.RequireBalanced(t, b).Completed)
+	return took, err
+}
+
+func TestCallThatWaitsForItsOwnHandlerEnds(t *testing.T) {
+	for name, tc := range map[string]struct {
+		c  bus.StageConfig
+		at string
+		e  bus.Envelope
+	}{
+		"its place":           {bus.StageConfig{Concurrency: 1}, "s", bus.Envelope{}},
+		"its place, blocking": {bus.StageConfig{Concurrency: 1, Blocking: true}, "s", bus.Envelope{}},
+		"its place, by a hop": {bus.StageConfig{Concurrency: 1, Blocking: true}, "before", bus.Envelope{Slip: bus.Via("s")}},
+		"its key":             {bus.StageConfig{Concurrency: 8, Blocking: true, Order: bus.ByKey}, "s", bus.Envelope{Key: "k"}},
+		"its order":           {bus.StageConfig{Concurrency: 8, Order: bus.InOrder}, "s", bus.Envelope{}},
+	} {
+		for _, shards := range []int{0, 4} {
+			t.Run(fmt.Sprint(name, "/", shards), func(t *testing.T) {
+				bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+					took, err := callOwnStage(t, b, tc.c, tc.at, tc.e)
+					require.ErrorIs(t, err, context.DeadlineExceeded)
+					require.ErrorContains(t, err, "its own stage")
+					require.Equal(t, 5*time.Second, took)
+				})
+			})
+		}
+	}
+}
+
+func TestCallToTheOwnStageWaitsForAnotherHandler(t *testing.T) {
+	for _, shards := range []int{0, 4} {
+		bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+			took, err := callOwnStage(t, b, bus.StageConfig{Concurrency: 2, Blocking: true}, "s", bus.Envelope{})
+			require.NoError(t, err)
+			require.Equal(t, time.Minute, took)
+		})
+	}
+}
