@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -122,4 +123,20 @@ func TestCallToTheOwnStageWaitsForAnotherHandler(t *testing.T) {
 			require.Equal(t, time.Minute, took)
 		})
 	}
+}
+
+func TestShutdownWithAHandlersContextEndsAfterTheGrace(t *testing.T) {
+	bustest.Run(t, bus.Config{Grace: time.Minute}, func(t *testing.T, b *bus.Bus) {
+		var report bus.Report
+		s := bustest.Stage(t, b, "s", bus.StageConfig{}, func(ctx context.Context, _ *bus.Envelope) (err error) {
+			report, err = b.Shutdown(ctx)
+			return err
+		})
+		bustest.Start(t, b)
+		require.NoError(t, s.TryPublish(&bus.Envelope{}))
+		time.Sleep(time.Hour)
+		synctest.Wait()
+		require.Equal(t, time.Minute, report.Took)
+		require.Len(t, report.Stuck, 1)
+	})
 }

@@ -165,10 +165,15 @@ func (r Report) untold() (parts []string) {
 // It returns the report, and an error that matches ErrNotDrained if
 // something was abandoned or somebody was not told. Further and concurrent calls
 // return the same report. A call from inside a handler, a hook or a callback waits
-// for that one as well, so give it a deadline.
+// for that one as well, so give it a deadline; with a handler's context that has none it is Config.Grace.
 func (b *Bus) Shutdown(ctx context.Context) (Report, error) {
 	if ctx == nil {
 		return Report{}, fault("shutdown", "ctx", "nil", "must not be nil")
+	}
+	if _, limited := ctx.Deadline(); !limited && b.isInside(ctx) {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, b.cfg.Grace)
+		defer cancel()
 	}
 	first, done := b.beginShutdown()
 	if !first && faults.On(faults.ReportAgain) {
