@@ -7,6 +7,7 @@ import (
 	"maps"
 	"runtime"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 
@@ -210,7 +211,11 @@ const mostStages = 10_000
 // checkStage returns all faults of a stage's name and settings. Stages stay, so that what
 // it finds of others holds without the lock.
 func (b *Bus) checkStage(name string, c *StageConfig) error {
-	return errors.Join(checkName(name), c.validate(name), b.stages.Load().checkLetterRing(name, c.DeadLetterTo))
+	var unshed error
+	if c.ShedInside && c.Shedder == nil && b.cfg.NewShedder == nil {
+		unshed = fault(fmt.Sprintf("stage %q", name), "ShedInside", true, "needs a Shedder, or Config.NewShedder")
+	}
+	return errors.Join(checkName(name), c.validate(name), b.stages.Load().checkLetterRing(name, c.DeadLetterTo), unshed)
 }
 
 func checkName(name string) error {
@@ -230,10 +235,15 @@ func (s *Stage) sameSettings(c *StageConfig) error {
 	if have.anyShard && c.anyShard { // not set, both: the number of shards may be changing
 		c.Concurrency = have.Concurrency
 	}
-	if diff := append(frozenDiff(&have, c), liveDiff(&have, c)...); len(diff) > 0 {
-		return fmt.Errorf("%w: %s is registered with other settings: %v; use Tune to change it", ErrConflict, s.where(), diff)
+	frozen, live := frozenDiff(&have, c).texts, liveDiff(&have, c).texts
+	if len(frozen)+len(live) == 0 {
+		return nil
 	}
-	return nil
+	remedy := "use Tune to change it"
+	if len(frozen) > 0 {
+		remedy = "give the new one another name"
+	}
+	return fmt.Errorf("%w: %s is registered with other settings: %s; %s", ErrConflict, s.where(), strings.Join(append(frozen, live...), ", "), remedy)
 }
 
 // checkLetterRing refuses a dead-letter stage that does not exist, is the
@@ -289,6 +299,7 @@ func (b *Bus) newStage(name string, c StageConfig, index int) (*Stage, error) {
 		m.pull = newPullState()
 	}
 	s.tuneCreditLocked() // nobody else knows it yet
+	s.noteStoppageLocked()
 	s.gates.Store(uint32(b.gatesFor(&c)))
 	return s, nil
 }

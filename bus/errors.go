@@ -88,6 +88,9 @@ type RejectedError struct {
 	topic   bool // the stage is pub/sub
 	keyBusy bool // it is not room that was missing, but the outcome of another publish of the idempotency key
 
+	stoppage stoppage // why nothing starts there, if that is so
+	waitsOn  string   // the next stage for whose room its work waits, or ""
+
 	maxWaiters int           // it could not wait, because so many do; else 0
 	hopTimeout time.Duration // it came from inside and has waited so long; else 0
 }
@@ -149,12 +152,30 @@ func (e *RejectedError) describeReason(b *strings.Builder) {
 
 // describeFull says what has the places and what to do.
 func (e *RejectedError) describeFull(b *strings.Builder) {
-	if e.topic {
+	if e.topic && e.stoppage != stoppedByHold {
 		fmt.Fprintf(b, ": %d of %d places are taken by its queue and by copies that wait for a slow subscriber, full policy %s; "+
 			"see StageStats.Lagging and the subscribers, raise Capacity, or publish less", e.Depth, e.Capacity, e.Policy)
 		return
 	}
-	fmt.Fprintf(b, ": depth %d of capacity %d, full policy %s; raise Capacity or Concurrency, or publish less", e.Depth, e.Capacity, e.Policy)
+	fmt.Fprintf(b, ": depth %d of capacity %d, full policy %s", e.Depth, e.Capacity, e.Policy)
+	if !e.describeStoppage(b) {
+		b.WriteString("; raise Capacity or Concurrency, or publish less")
+	}
+}
+
+// describeStoppage says why more handlers would not help, and reports whether there is such a cause.
+func (e *RejectedError) describeStoppage(b *strings.Builder) bool {
+	switch {
+	case e.stoppage == stoppedByHold:
+		b.WriteString("; it is suspended, see Stage.Holds and Resume")
+	case e.stoppage == stoppedUnhandled:
+		b.WriteString("; it has no handler, see Handle")
+	case e.waitsOn != "":
+		fmt.Fprintf(b, "; its work waits for room in stage %q: raise the Concurrency there, or publish less", e.waitsOn)
+	default:
+		return false
+	}
+	return true
 }
 
 // describeCredit says whose credits are missing and what to do.
@@ -163,6 +184,9 @@ func (e *RejectedError) describeCredit(b *strings.Builder) {
 		fmt.Fprintf(b, ": too much waits for stage %q on its way", e.At)
 	} else {
 		fmt.Fprintf(b, ": %.0f of the window of %.0f credits are out", e.Value, e.Limit)
+		if e.describeStoppage(b) {
+			return
+		}
 	}
 	b.WriteString("; wait with Publish or Producer.Acquire, or raise Concurrency, see Stage.ReadCredit")
 }

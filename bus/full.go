@@ -537,7 +537,10 @@ func (s *Stage) describe(why reason.Reason) *RejectedError {
 		}
 	}
 	e := &RejectedError{Stage: s.name, Reason: why, Policy: info.Full, Capacity: info.Capacity, topic: info.Delivery == PubSub}
-	e.Depth = max(0, info.Capacity-int(free))
+	e.Depth, e.stoppage = max(0, info.Capacity-int(free)), stoppage(s.stopped.Load())
+	if next := s.blockedOn.Load(); next != nil {
+		e.waitsOn = next.name
+	}
 	if why == reason.NoCredit {
 		e.At, e.Value = s.name, float64(e.Depth)
 		e.Limit = float64(int64(info.Capacity) - beyond)

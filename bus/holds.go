@@ -183,6 +183,7 @@ func (s *Stage) suspend(h Hold) (then func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	told := s.mu.holds.set(s.bus, h, s.endHold)
+	s.noteStoppageLocked()
 	jobs := s.stopLocked()
 	s.handBackLocked()
 	return func() {
@@ -215,6 +216,7 @@ func (s *Stage) liftHold(by string, t *holdEnd, lift func(*holds) bool) (ok bool
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	ok = lift(&s.mu.holds)
+	s.noteStoppageLocked()
 	open := ok && !s.mu.holds.any()
 	return ok, func() {
 		s.goOn(nil)
@@ -232,4 +234,25 @@ func (s *Stage) Holds() []Hold {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.mu.holds.all()
+}
+
+// stoppage is why a stage starts nothing, for refusals, which are made without its lock.
+type stoppage uint32
+
+const (
+	notStopped stoppage = iota
+	stoppedByHold
+	stoppedUnhandled
+)
+
+// noteStoppageLocked is called after each change of the holds and the handler.
+func (s *Stage) noteStoppageLocked() {
+	why := notStopped
+	switch m := &s.mu; {
+	case m.holds.any():
+		why = stoppedByHold
+	case m.handler == nil && !m.cfg.Pull && m.cfg.Delivery != PubSub:
+		why = stoppedUnhandled
+	}
+	s.stopped.Store(uint32(why))
 }

@@ -167,6 +167,7 @@ func (s *Stage) adoptState(from *Stage) {
 		}
 		s.mu.holds.list = append(s.mu.holds.list, one)
 	}
+	s.noteStoppageLocked()
 }
 
 // aim lets a part of a pub/sub stage copy to the parts of its subscribers on the same

@@ -135,6 +135,7 @@ type Stage struct {
 	tooMany   variant                 // of refusals by MaxWaiters
 	overdue   variant                 // and by the HopTimeout
 	shedSnaps [shedSnapshots]snapshot // by the stage whose shedder refused
+	stopped   atomic.Uint32           // a stoppage, for refusals
 	panicLog  logLimit
 	root      context.Context //nolint:containedctx // of the handlers' contexts, with profile labels if they are on
 	// Guarded by the permits' own locks.
@@ -326,6 +327,7 @@ func (s *Stage) setHandler(h Handler, replace bool) (then func(), err error) {
 		return nil, err
 	}
 	s.mu.handler = s.traced(h)
+	s.noteStoppageLocked()
 	s.setGateLocked(gateNoHandler, false)
 	s.countLocked(true)
 	var jobs []job
@@ -398,6 +400,7 @@ func (s *Stage) unsetHandler() (then func()) {
 		return nothing
 	}
 	s.mu.handler = nil
+	s.noteStoppageLocked()
 	s.setGateLocked(gateNoHandler, s.mu.cfg.NoHandler != NoHandlerHold)
 	gone := s.countLocked(false)
 	jobs := s.stopLocked()

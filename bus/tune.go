@@ -58,19 +58,19 @@ func (s *Stage) Tune(change func(*StageConfig)) error {
 	if change == nil {
 		return fault(s.where(), "change", "nil", "must not be nil")
 	}
-	diff, err := s.tune(change)
-	if len(diff) > 0 {
+	changed, err := s.tune(change)
+	if len(changed) > 0 {
 		for _, p := range s.workers() {
 			p.displaceApart()
 		}
-		s.bus.fireState(StateInfo{Stage: s.name, State: stateTuned, Why: strings.Join(diff, ", ")})
+		s.bus.fireState(StateInfo{Stage: s.name, State: stateTuned, Why: strings.Join(changed, ", ")})
 		s.tellClamped()
 	}
 	return err
 }
 
 // tune changes settings and names those that it changed.
-func (s *Stage) tune(change func(*StageConfig)) (diff []string, err error) {
+func (s *Stage) tune(change func(*StageConfig)) (changed []string, err error) {
 	s.bus.tuning.Lock() // one at a time, so that change runs without s.mu
 	defer s.bus.tuning.Unlock()
 	old := s.Config()
@@ -78,13 +78,13 @@ func (s *Stage) tune(change func(*StageConfig)) (diff []string, err error) {
 	if err != nil {
 		return nil, err
 	}
-	diff = liveDiff(&old, &next)
+	changed = liveDiff(&old, &next).fields
 	if old.anyShard != next.anyShard && old.Concurrency == next.Concurrency {
-		diff = append(diff, "Concurrency") // the same for now, but not with another number of shards
+		changed = append(changed, "Concurrency") // the same for now, but not with another number of shards
 	}
 	s.lowered.Store(max(s.lowered.Load(), int64(old.Capacity)))
 	switch {
-	case len(diff) == 0:
+	case len(changed) == 0:
 	case s.parts() != nil:
 		if err := s.retune(&old, &next); err != nil {
 			return nil, err
@@ -92,7 +92,7 @@ func (s *Stage) tune(change func(*StageConfig)) (diff []string, err error) {
 	default:
 		s.apply(&old, &next)
 	}
-	return diff, nil
+	return changed, nil
 }
 
 // apply puts settings into force.

@@ -2,6 +2,7 @@ package bus
 
 import (
 	"fmt"
+	"strings"
 
 	"github.com/sedabus/seda/internal/layout"
 	"github.com/sedabus/seda/reason"
@@ -30,8 +31,8 @@ func (s *Stage) planTune(old *StageConfig, change func(*StageConfig)) (StageConf
 	next.anyShard = next.anyShard && next.Concurrency == old.Concurrency
 	shardDefaults(&next, s.bus.Shards())
 	next = next.withDefaults()
-	if diff := frozenDiff(old, &next); len(diff) > 0 {
-		return next, fmt.Errorf("%w: %s: %v cannot change while it lives", ErrConflict, s.where(), diff)
+	if frozen := frozenDiff(old, &next).texts; len(frozen) > 0 {
+		return next, fmt.Errorf("%w: %s: %s: that cannot change while it lives", ErrConflict, s.where(), strings.Join(frozen, ", "))
 	}
 	if s.bus.state() >= stateClosed {
 		return next, s.refusal(reason.Closed, nil)

@@ -1,0 +1,82 @@
+package bus_test
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+)
+
+// fillUp publishes until nothing gets on any more, and returns the text of the refusal then.
+func fillUp(t *testing.T, s *bus.Stage, slip bus.Slip) string {
+	t.Helper()
+	for range 100 {
+		_ = s.TryPublish(&bus.Envelope{Slip: slip})
+		time.Sleep(20 * time.Millisecond) // a refusal is shared for 10
+	}
+	err := s.TryPublish(&bus.Envelope{Slip: slip})
+	require.ErrorIs(t, err, bus.ErrFull)
+	return err.Error()
+}
+
+// More handlers do not help a stage that is full because none of them may start.
+func TestAFullStageSaysWhatKeepsItFull(t *testing.T) {
+	const more = "raise Capacity or Concurrency"
+	for _, shards := range []int{0, 2} {
+		onShards(t, fmt.Sprint(shards), shards, func(t *testing.T, b *bus.Bus) {
+			gate := bustest.NewGate()
+			c := bus.StageConfig{Capacity: 4, Concurrency: 2, Blocking: true, EgressCap: 2, NoHandler: bus.NoHandlerHold, HopTimeout: time.Hour}
+			s := must(b.Stage("s", c))
+			require.Contains(t, fillUp(t, s, bus.Slip{}), "it has no handler")
+
+			s.Suspend(bus.Hold{})
+			require.NoError(t, s.Handle(func(ctx context.Context, _ *bus.Envelope) error { return gate.Wait(ctx) }))
+			text := fillUp(t, s, bus.Slip{})
+			require.Contains(t, text, "it is suspended")
+			require.NotContains(t, text, more)
+
+			s.Resume("")
+			require.Contains(t, fillUp(t, s, bus.Slip{}), more)
+
+			before := bustest.Stage(t, b, "before", c, ack)
+			require.Contains(t, fillUp(t, before, bus.Via("s")), `waits for room in stage "s"`)
+
+			require.NoError(t, s.RemoveHandler())
+			require.Contains(t, fillUp(t, s, bus.Slip{}), "it has no handler")
+			gate.Open()
+			require.NoError(t, s.Handle(ack))
+			synctest.Wait()
+		})
+	}
+}
+
+func TestAConflictNamesBothValues(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		s := must(b.Stage("s", bus.StageConfig{Capacity: 10}))
+		_, err := b.Stage("s", bus.StageConfig{Capacity: 20})
+		require.ErrorIs(t, err, bus.ErrConflict)
+		require.ErrorContains(t, err, "Capacity is 10, not 20; use Tune")
+
+		_, err = b.Stage("s", bus.StageConfig{Capacity: 10, Order: bus.ByKey, Shedder: shell(t, waitsAtMost(1))})
+		require.ErrorContains(t, err, "Order is unordered, not by-key, Shedder is <nil>, not 0x")
+		require.NotContains(t, err.Error(), "Tune", "which cannot change these")
+
+		err = s.Tune(func(c *bus.StageConfig) { c.DeadLetterTo = "other" })
+		require.ErrorIs(t, err, bus.ErrConflict)
+		require.ErrorContains(t, err, `DeadLetterTo is "", not "other"`)
+	})
+}
+
+func TestShedInsideWithoutAShedderIsNamedWithOtherFaults(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		_, err := b.Stage("s", bus.StageConfig{Capacity: -1, ShedInside: true})
+		require.ErrorContains(t, err, "Capacity")
+		require.ErrorContains(t, err, "ShedInside")
+	})
+}
