@@ -1,6 +1,7 @@
 package bus_test
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -38,6 +39,7 @@ type piece struct {
 	path   string // the ordered stages behind it
 	lead   int    // the topics that it was published to first
 	loose  bool   // it may have been overtaken
+	passed bool   // by those of other keys, possibly
 	wild   bool   // it came back from the store of dead letters
 }
 
@@ -56,6 +58,7 @@ func (p *piece) clone() *piece {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	c := &piece{item: p.item, copy: true, want: anywhere, loose: p.copy || p.lead != 1 || p.calls > 0, path: "a copy of " + p.to, wild: p.wild, calls: p.calls}
+	c.passed = p.books.scatters[p.to]
 	p.copies = append(p.copies, c)
 	return c
 }
@@ -80,11 +83,15 @@ type books struct {
 	inside   map[string]int // by stage and key: how many are in handlers
 	canceled map[uint64]bool
 	topics   map[string]bool
-	ending   bool // the bus has been told to cut: ends and handlers cross
+	scatters map[string]bool // topics that keep the order of each key only
+	ending   bool            // the bus has been told to cut: ends and handlers cross
 }
 
 func newBooks() *books {
-	return &books{last: map[string]int{}, inside: map[string]int{}, canceled: map[uint64]bool{}, topics: map[string]bool{}}
+	return &books{
+		last: map[string]int{}, inside: map[string]int{}, canceled: map[uint64]bool{},
+		topics: map[string]bool{}, scatters: map[string]bool{},
+	}
 }
 
 func (b *books) faultf(format string, args ...any) {
@@ -144,6 +151,13 @@ func (b *books) refuse(err error) {
 	b.mu.Lock()
 	b.refused[why]++
 	b.mu.Unlock()
+}
+
+func refusedFor(err error) reason.Reason {
+	if r, ok := errors.AsType[*bus.RejectedError](err); ok {
+		return r.Reason
+	}
+	return reason.None
 }
 
 // done is the callback of the envelope.
@@ -210,10 +224,18 @@ func (b *books) begin(st *mixStage, e *bus.Envelope) *call {
 
 // inOrder checks that p is not overtaken by what its publisher has sent before.
 func (b *books) inOrder(p *piece, st *mixStage, key string) {
-	if p.way == "" || p.loose || !st.explicit() || st.lapses || (st.sharded && key == "" && p.path != "") {
+	p.passed = p.passed || st.order != bus.InOrder
+	if p.way == "" || p.loose || !st.explicit() || st.lapses || (st.sharded && key == "" && p.path != "" && p.passed) {
 		p.loose = true
 		return
 	}
+	b.notOvertaken(p, st, key)
+	if !p.passed {
+		b.notOvertaken(p, st, "of any name")
+	}
+}
+
+func (b *books) notOvertaken(p *piece, st *mixStage, key string) {
 	at := fmt.Sprintf("%s after %q by %s key %s", st.name, p.path, p.way, key)
 	b.mu.Lock()
 	last, seen := b.last[at]

@@ -308,6 +308,10 @@ func (m *mix) topic(name, box string) {
 		Delivery: bus.PubSub, Capacity: m.capacity(), Full: m.policy(), HopTimeout: m.hopTimeout(),
 		NoHandler: bus.NoHandler(m.rnd.IntN(3)), DeadLetterTo: box, Batch: m.pick(0, 0, 1, 64),
 	}
+	if m.has(withOrders) && m.seed%(2<<len(m.topics)) == 0 { // no draw, which would change the runs of TestMixAgain
+		c.Order = bus.InOrder
+	}
+	m.books.scatters[name] = c.Order != bus.InOrder && m.b.Shards() > 0
 	s := bustest.Stage(m.t, m.b, name, c, nil)
 	st := m.known(s, &c)
 	m.topics = append(m.topics, st)
@@ -509,13 +513,6 @@ func (m *mix) account() {
 	if m.log != nil && !m.books.cutting() {
 		m.log.check(m)
 	}
-}
-
-func refusedFor(err error) reason.Reason {
-	if r, ok := errors.AsType[*bus.RejectedError](err); ok {
-		return r.Reason
-	}
-	return reason.None
 }
 
 // newMix draws the traits and the bus.
