@@ -59,7 +59,7 @@ func (ex *executor) run() {
 	}()
 	for {
 		then := ex.turn().ifFor(nil)
-		if faults.On(faults.ExecutorStays) {
+		if faults.On(faults.ExecutorStays) && then == nil {
 			select {}
 		}
 		if then == nil {

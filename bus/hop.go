@@ -305,7 +305,7 @@ func (s *Stage) sentLocked() int {
 }
 
 func (s *Stage) shutToHopsLocked() bool {
-	return (s.mu.desk != nil && faults.On(faults.CreditRingFull)) || s.windowShutLocked()
+	return faults.On(faults.RingStands) || (s.mu.desk != nil && faults.On(faults.CreditRingFull)) || s.windowShutLocked()
 }
 
 // windowShutLocked says whether a stage with Credit grants none. A part may have none

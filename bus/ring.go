@@ -3,6 +3,8 @@ package bus
 import (
 	"cmp"
 	"slices"
+
+	faults "github.com/sedabus/seda/internal/fault"
 )
 
 // jammedLocked says whether nothing here can be started while s waits for
@@ -191,6 +193,9 @@ func (s *Stage) inRingLocked(to *Stage) bool { return slices.Contains(s.mu.ring,
 // unjam moves one envelope in the ring of stages that s belongs to, if it does: where fewest are
 // parked. Always at the same stage they would pile up there, while others let more in from outside.
 func (s *Stage) unjam() {
+	if faults.On(faults.RingStands) {
+		return
+	}
 	ring := s.ring()
 	if openRoundabout(ring) {
 		return

@@ -5,6 +5,7 @@ import (
 	"math"
 	"slices"
 
+	faults "github.com/sedabus/seda/internal/fault"
 	"github.com/sedabus/seda/internal/queue"
 )
 
@@ -283,6 +284,9 @@ func (s *Stage) reshare(more, add, take int) (took int) {
 	if take > 0 {
 		s.helpLocked()
 		took = s.takeLeaving(0, 1, take)
+	}
+	for v := (Envelope{}); faults.On(faults.ShrinkDrops) && took < take && s.evictLocked(&v); {
+		took++
 	}
 	s.lent.Add(int64(add - took - more))
 	if add > 0 {

@@ -86,6 +86,9 @@ func (s *Stage) tune(change func(*StageConfig)) (changed []string, err error) {
 	switch {
 	case len(changed) == 0:
 	case s.parts() != nil:
+		if faults.On(faults.ResizeIgnored) {
+			next.Concurrency = max(next.Concurrency, old.Concurrency)
+		}
 		if err := s.retune(&old, &next); err != nil {
 			return nil, err
 		}

@@ -144,6 +144,9 @@ func (d *bed) serial(c bus.StageConfig) bus.StageConfig {
 	return c
 }
 
+// allShards is the concurrency at which a stage has one handler in the loop of each shard.
+func (d *bed) allShards() int { return max(1, d.kit.Shards) }
+
 func (d *bed) start() {
 	d.Helper()
 	bustest.Start(d.T, d.bus)
@@ -233,6 +236,23 @@ func (d *bed) mustPublish(s *bus.Stage, a, b int, via ...string) {
 	d.Helper()
 	for n := a; n < b; n++ {
 		if err := d.publish(s, d.env(n, via...)); err != nil {
+			d.Fatalf("publish %d to %q: %v", n, s.Name(), err)
+		}
+	}
+}
+
+// keyed is env with a key of its own, so that such envelopes go to all shards.
+func (d *bed) keyed(n int, via ...string) *bus.Envelope {
+	e := d.env(n, via...)
+	e.Key = keyOf(n)
+	return e
+}
+
+// mustPublishKeyed publishes keyed envelopes a to b-1, for which there must be room.
+func (d *bed) mustPublishKeyed(s *bus.Stage, a, b int) {
+	d.Helper()
+	for n := a; n < b; n++ {
+		if err := d.try(s, d.keyed(n)); err != nil {
 			d.Fatalf("publish %d to %q: %v", n, s.Name(), err)
 		}
 	}

@@ -5,21 +5,30 @@ import (
 	"time"
 
 	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/shard"
 )
 
 func crossShard() []check {
 	return []check{
+		{name: "BothFull", run: func(d *bed) { fullRing(d, d.allShards(), "a", "b") }},
 		{name: "KeysChange", run: keysChange},
-		{name: "KeysChangeInARing", run: keysChangeInARing},
+		{name: "KeysChangeInARing", run: func(d *bed) { fullRing(d, d.allShards(), "a", "b", "c") }},
+		{name: "RingOfSingleHomes", run: func(d *bed) { fullRing(d, 1, "a", "b", "c") }},
 		{name: "FewerHomes", run: fewerHomes},
 	}
 }
 
-// rekeying gives the envelope the next of a few keys, which are spread over the
-// shards.
-func rekeying(_ context.Context, e *bus.Envelope) error {
-	e.Rekey(keyOf((number(e) + len(e.Key)*7 + int(e.ID())) % 16))
-	return nil
+// rekeying returns a handler that gives the envelope a key of another shard, if there is one.
+func (d *bed) rekeying() bus.Handler {
+	layout := shard.NewLayout(d.allShards())
+	return func(_ context.Context, e *bus.Envelope) error {
+		here, n := layout.Of(shard.Hash(e.Key)), (number(e)+e.Slip.Len())%16
+		for d.kit.Shards > 1 && layout.Of(shard.Hash(keyOf(n))) == here {
+			n++
+		}
+		e.Rekey(keyOf(n))
+		return nil
+	}
 }
 
 // keysChange: two stages with few places, whose work goes to another shard with
@@ -27,8 +36,8 @@ func rekeying(_ context.Context, e *bus.Envelope) error {
 func keysChange(d *bed) {
 	const all = 400
 	c := bus.StageConfig{Capacity: 2, Concurrency: 64, HopTimeout: time.Hour}
-	a := d.stage("a", c, rekeying)
-	b := d.stage("b", c, rekeying)
+	a := d.stage("a", c, d.rekeying())
+	b := d.stage("b", c, d.rekeying())
 	d.start()
 	done := make(chan struct{}, 2)
 	for i, from := range []*bus.Stage{a, b} {
@@ -53,39 +62,35 @@ func keysChange(d *bed) {
 	}
 }
 
-// keysChangeInARing: the ring is filled while it is held, so that every stage of
-// it is full on every shard when it starts.
-func keysChangeInARing(d *bed) {
-	c := bus.StageConfig{Capacity: 3, HopTimeout: time.Hour}
+// fullRing: the ring is filled while its handlers are held, so that it has more than its
+// places when they go on. With less the place that a start gives back would move it.
+func fullRing(d *bed, concurrency int, names ...string) {
+	const laps = 20
+	gate := d.gate()
+	c := bus.StageConfig{Capacity: 3 * concurrency, Concurrency: concurrency, HopTimeout: time.Hour}
 	var stages []*bus.Stage
-	for _, name := range []string{"a", "b", "c"} {
-		s := d.stage(name, c, rekeying)
-		s.Suspend(bus.Hold{})
-		stages = append(stages, s)
+	for _, name := range names {
+		stages = append(stages, d.stage(name, c, gate.Handler(d.rekeying())))
 	}
 	d.start()
-	const laps = 5
+	n := 0
 	for i, s := range stages {
 		var via []string
-		for k := range 3 * laps {
-			via = append(via, stages[(i+k+1)%3].Name())
+		for k := range len(names) * laps {
+			via = append(via, names[(i+k+1)%len(names)])
 		}
-		for n := range 3 {
-			e := d.env(10*i+n, via...)
-			e.Key = keyOf(n)
-			if err := d.publish(s, e); err != nil {
-				d.Fatal(err)
+		for range 2 { // again when the handlers have taken theirs
+			for d.try(s, d.keyed(n, via...)) == nil {
+				n++
 			}
+			rest()
 		}
+		equal(d, "depth of a stage of the ring", d.stageStats(s).Depth, c.Capacity)
 	}
-	for _, s := range stages {
-		s.Resume("")
-	}
+	gate.Open()
 	d.mustDrain()
-	for i := range stages {
-		for n := range 3 {
-			d.wantEnd(10*i+n, bus.Completed, 0)
-		}
+	for i := range n {
+		d.wantEnd(i, bus.Completed, 0)
 	}
 }
 
@@ -94,8 +99,7 @@ func keysChangeInARing(d *bed) {
 func fewerHomes(d *bed) {
 	one := d.stage("one", bus.StageConfig{Concurrency: 1}, func(context.Context, *bus.Envelope) error { return nil })
 	d.stage("many", bus.StageConfig{Concurrency: 64, Order: bus.ByKey}, func(context.Context, *bus.Envelope) error { return nil })
-	last := d.stage("last", bus.StageConfig{Concurrency: 1}, d.note)
-	_ = last
+	d.stage("last", bus.StageConfig{Concurrency: 1}, d.note)
 	d.start()
 	const keys, each = 5, 40
 	for n := range keys * each {

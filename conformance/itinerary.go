@@ -258,6 +258,7 @@ func ownStage() []check {
 		{name: "Block", run: ownStageBlocks},
 		{name: "Reject", run: ownStageRejects},
 		{name: "Room", run: ownStageWithRoom},
+		{name: "OnAllShards", run: ownStageOnAllShards},
 	}
 }
 

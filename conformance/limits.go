@@ -26,8 +26,9 @@ func busWideLimit() []check {
 // no publish can repair a lost wake-up.
 func moreStagesThanPermits(d *bed) {
 	const stages, each = 6, 50
+	gate := d.gate()
 	for i := range stages {
-		s := d.stage(fmt.Sprintf("s%d", i), bus.StageConfig{Concurrency: 4}, d.note)
+		s := d.stage(fmt.Sprintf("s%d", i), bus.StageConfig{Concurrency: 4}, gate.Handler(d.note))
 		s.Suspend(bus.Hold{})
 	}
 	d.start()
@@ -37,6 +38,9 @@ func moreStagesThanPermits(d *bed) {
 	for _, s := range d.bus.Stages() {
 		s.Resume("")
 	}
+	rest() // the others wait for a permit
+	equal(d, "handlers at once with two permits", gate.Waiting(), 2)
+	gate.Open()
 	synctest.Wait()
 	equal(d, "handled with two permits for six stages, and nobody publishes any more", len(d.seen()), stages*each)
 	d.mustDrain()

@@ -18,6 +18,10 @@ func backPressure() []check {
 		{name: "Reject", run: rejectRefuses},
 		{name: "DropNewest", run: dropNewestTells},
 		{name: "DropOldest", run: dropOldestEvicts},
+		{name: "BlockOnAllShards", run: func(d *bed) { oneBound(d, bus.Block, bus.ErrFull) }},
+		{name: "RejectOnAllShards", run: func(d *bed) { oneBound(d, bus.Reject, bus.ErrFull) }},
+		{name: "DropNewestOnAllShards", run: func(d *bed) { oneBound(d, bus.DropNewest, bus.ErrDropped) }},
+		{name: "DropOldestOnAllShards", run: func(d *bed) { oneBound(d, bus.DropOldest, nil) }},
 	}
 }
 

@@ -240,6 +240,7 @@ func retryNotEvicted() []check {
 		{name: "Requeued", run: requeuedNotEvicted},
 		{name: "Delayed", run: delayedNotEvicted},
 		{name: "ByKey", run: keyedNotEvicted},
+		{name: "OnAllShards", run: retriesStayOnAllShards},
 	}
 }
 

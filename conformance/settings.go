@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
 	"github.com/sedabus/seda/reason"
 	"github.com/sedabus/seda/retry"
 )
@@ -118,8 +119,14 @@ func zeroConfig() []check {
 	return []check{{name: "Works", run: zeroWorks}, {name: "Defaults", run: zeroDefaults}}
 }
 
+// zeroStage is stage without the concurrency that this sets with shards.
+func (d *bed) zeroStage(h bus.Handler) *bus.Stage {
+	d.Helper()
+	return bustest.Stage(d.T, d.bus, "work", bus.StageConfig{}, h)
+}
+
 func zeroWorks(d *bed) {
-	s := d.stage("work", bus.StageConfig{}, d.note)
+	s := d.zeroStage(d.note)
 	d.start()
 	for n := range 100 {
 		ctx, cancel := context.WithTimeout(d.ctx, time.Minute)
@@ -130,16 +137,20 @@ func zeroWorks(d *bed) {
 		d.noteAccepted(n)
 	}
 	d.mustDrain()
-	sameOrder(d, "handled", d.seen(), upTo(0, 100))
+	seen := d.seen()
+	if d.kit.Shards > 1 {
+		seen = sorted(seen) // what has no key is spread
+	}
+	sameOrder(d, "handled", seen, upTo(0, 100))
 }
 
 func zeroDefaults(d *bed) {
 	gate := d.gate()
-	s := d.stage("work", bus.StageConfig{}, gate.Handler(d.noting(func(context.Context, *bus.Envelope) error { return errWanted })))
+	s := d.zeroStage(gate.Handler(d.noting(returns(errWanted))))
 	d.start()
 	c := s.Config()
 	equal(d, "default capacity", c.Capacity, 1024)
-	equal(d, "default concurrency", c.Concurrency, 1)
+	equal(d, "default concurrency", c.Concurrency, d.allShards())
 	equal(d, "default full policy", c.Full, bus.Block)
 	equal(d, "default order", c.Order, bus.Unordered)
 	equal(d, "default delivery", c.Delivery, bus.PointToPoint)
@@ -147,13 +158,15 @@ func zeroDefaults(d *bed) {
 	equal(d, "default attempts", c.Retry.MaxAttempts, 1)
 	equal(d, "default hop timeout", c.HopTimeout, 5*time.Second)
 	// What the figures say is what happens.
-	n := d.fill(s)
-	equal(d, "envelopes in a stage of the zero configuration", n, 1025)
-	d.want(errors.Is(d.try(s, d.env(n)), bus.ErrFull), "a full stage of the zero configuration takes more")
-	gate.Pass(1)
-	synctest.Wait()
-	d.wantEnd(0, bus.DeadLettered, reason.Attempts)
+	d.queued(s, func() {
+		d.mustPublishKeyed(s, 0, c.Capacity)
+		d.want(errors.Is(d.try(s, d.env(-1)), bus.ErrFull), "a full stage of the zero configuration takes more")
+	})
+	rest()
+	equal(d, "handlers at once in a stage of the zero configuration", gate.Waiting(), c.Concurrency)
 	gate.Open()
+	d.wantEnd(0, bus.DeadLettered, reason.Attempts)
+	equal(d, "handler calls at one attempt each", len(d.seen()), c.Capacity)
 	d.mustDrain()
 }
 
@@ -161,6 +174,7 @@ func resize() []check {
 	return []check{
 		{name: "Concurrency", run: resizeConcurrency},
 		{name: "Capacity", run: resizeCapacity},
+		{name: "CapacityOnAllShards", run: shrinksOnAllShards},
 		{name: "FullPolicy", run: changePolicy},
 		{name: "MaxHandlers", run: resizeMaxHandlers, cfg: bus.Config{MaxHandlers: 6}},
 	}
@@ -267,6 +281,7 @@ func resizeMaxHandlers(d *bed) {
 	tune(2)
 	equal(d, "handlers that a lower bus-wide limit left alone", gate.Waiting(), 6)
 	for range 12 {
+		d.want(gate.Waiting() > 0, "handlers under the new bus-wide limit: got none")
 		gate.Pass(1)
 		rest()
 	}

@@ -144,6 +144,7 @@ func recoversFromDeadlines(d *bed) {
 		}
 		time.Sleep(10 * time.Second)
 	}
+	d.want(refused > 0, "the outage has made no deadline look hopeless")
 	d.want(refused < 50, "refused for their deadlines although the handlers were quick again: %d of 100", refused)
 	done := d.stageStats(s).Completed - before
 	d.want(done >= 70, "handled in time since the handlers are quick again: %d of 100", done)

@@ -21,8 +21,8 @@ func TestEveryRowIsSeenRed(t *testing.T) {
 			t.Errorf("%s has no cases", r.Test())
 		case r.Promise == "":
 			t.Errorf("%s promises nothing", r.Test())
-		case !slices.ContainsFunc(reds, func(x red) bool { return x.row == r.Test() }):
-			t.Errorf("%s is not seen red by any fault", r.Test())
+		case !slices.ContainsFunc(reds, func(x red) bool { return x.row == r.Test() && sparedByShards[x.row+"/"+x.name] == "" }):
+			t.Errorf("%s is not seen red by any fault in both modes", r.Test())
 		}
 	}
 	for _, x := range reds {

@@ -51,6 +51,7 @@ const (
 	InsideWaits       Name = "inside-waits"        // a publish from inside waits without a limit
 	PermitLost        Name = "permit-lost"         // a permit given back wakes no stage
 	NoShare           Name = "no-share"            // stages keep no reserved share of the permits
+	RingStands        Name = "ring-stands"         // a hop enters a free place only, also in a ring
 	NoDefault         Name = "no-default"          // the capacity has no default
 	HeadersShared     Name = "headers-shared"      // subscribers share one array of headers
 	CopyFailureLost   Name = "copy-failure-lost"   // a publish completes although a copy failed
