@@ -104,7 +104,7 @@ var reds = []red{
 	{"C18_PubSub", "OwnRetries", faults.CopyFailureLost, "ended completed (none), want dead-lettered (attempts)"},
 	{"C18_PubSub", "NoSubscriber", faults.UnhandledWaits, "got no Result, want dead-lettered (no_handler)"},
 	{"C19_CreditLeak", "Cancelled", faults.CreditCancelKeeps, "free credits after all waits were cancelled: got 2, want 10"},
-	{"C19_CreditLeak", "PanicsAndRetries", faults.CreditFailKeeps, "publish 11: "},
+	{"C19_CreditLeak", "PanicsAndRetries", faults.CreditFailKeeps, "of the window of 10 credits are out"},
 	{"C19_CreditLeak", "Closed", faults.CreditCloseKeeps, "free credits after the producer was closed: got 3, want 10"},
 	{"C19_CreditLeak", "Collected", faults.CreditOrphanKeeps, "credits of a producer that was collected"},
 	{"C19_CreditLeak", "Lapsed", faults.CreditNeverLapses, "a publish after a hoarder's lease"},
