@@ -24,21 +24,25 @@ func balancesNow(t *testing.T, b *bus.Bus) {
 }
 
 func TestTheAccountBalancesWhileTheJournalIsToldOfWhatExpiredInATopic(t *testing.T) {
-	for _, c := range []struct{ shards, batch int }{{0, 1}, {0, 8}, {2, 8}} {
-		bustest.Run(t, bus.Config{Shards: c.shards, Journal: &tardyJournal{op: bus.OpSettle}}, func(t *testing.T, b *bus.Bus) {
-			topic := topicOf(t, b, bus.StageConfig{Batch: c.batch})
-			subscribe(t, topic, "s", bus.StageConfig{}, bus.LagWait, ack)
-			bustest.Start(t, b)
-			topic.Suspend(bus.Hold{For: time.Second})
-			for range 4 {
-				e := &bus.Envelope{}
-				e.SetDeadline(time.Now().Add(time.Millisecond))
-				require.NoError(t, topic.TryPublish(e))
-			}
-			time.Sleep(1500 * time.Millisecond)
-			balancesNow(t, b)
-			require.EqualValues(t, 4, bustest.Drain(t, b).Stats.Dropped[reason.Expired])
-		})
+	const soon, late = time.Second, time.Hour
+	for _, deadlines := range [][]time.Duration{{soon, soon, soon, soon}, {soon, soon, late, soon, soon}} {
+		for _, c := range []struct{ shards, batch int }{{0, 1}, {0, 8}, {2, 1}, {2, 8}} {
+			bustest.Run(t, bus.Config{Shards: c.shards, Journal: &slowJournal{}}, func(t *testing.T, b *bus.Bus) {
+				topic := topicOf(t, b, bus.StageConfig{Batch: c.batch})
+				subscribe(t, topic, "s", bus.StageConfig{}, bus.LagWait, ack)
+				bustest.Start(t, b)
+				topic.Suspend(bus.Hold{For: time.Minute})
+				for _, d := range deadlines {
+					require.NoError(t, topic.TryPublish(due(d, nil, nil)))
+				}
+				for range 100 {
+					time.Sleep(time.Second)
+					synctest.Wait()
+					bustest.RequireBalanced(t, b)
+				}
+				require.EqualValues(t, 4, bustest.Drain(t, b).Stats.Dropped[reason.Expired])
+			})
+		}
 	}
 }
 

@@ -289,30 +289,6 @@ func TestTheWatchdogWaitsForNoHook(t *testing.T) {
 	})
 }
 
-func TestAnExpiredPublishToATopicCountsOnceWhileThatIsRecorded(t *testing.T) {
-	for _, shards := range []int{0, 2} {
-		for _, batch := range []int{1, 8} {
-			bustest.Run(t, bus.Config{Shards: shards, Journal: &slowJournal{}}, func(t *testing.T, b *bus.Bus) {
-				topic := topicOf(t, b, bus.StageConfig{Batch: batch})
-				subscribe(t, topic, "s", bus.StageConfig{}, bus.LagWait, ack)
-				bustest.Start(t, b)
-				topic.Suspend(bus.Hold{})
-				for _, d := range []time.Duration{time.Second, time.Hour, time.Second} {
-					require.NoError(t, topic.TryPublish(due(d, nil, nil)))
-				}
-				time.Sleep(time.Minute)
-				topic.Resume("")
-				for range 20 {
-					time.Sleep(time.Second)
-					synctest.Wait()
-					bustest.RequireBalanced(t, b)
-				}
-				require.EqualValues(t, 2, bustest.Drain(t, b).Stats.Dropped[reason.Expired])
-			})
-		}
-	}
-}
-
 func TestTheAccountBalancesWhileALetterIsToldAfterAMove(t *testing.T) {
 	hooks := bus.Hooks{DeadLetter: func(bus.LetterInfo) { time.Sleep(time.Minute) }}
 	bustest.Run(t, bus.Config{Shards: 2, Hooks: hooks}, func(t *testing.T, b *bus.Bus) {
