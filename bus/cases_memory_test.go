@@ -3,8 +3,10 @@ package bus_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os"
 	"runtime"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -108,7 +110,10 @@ func blob(collected *atomic.Int64) *[1024]byte {
 // looks at what is left. Virtual time does not matter here, so that there is no
 // bubble, in which cleanups would not run.
 func TestB055_BurstGivesItsMemoryBack(t *testing.T) {
-	n := scaled(1_500, 200_000)
+	n := scaled(10_000, 200_000)
+	if underRace {
+		n /= 5
+	}
 	hold := bus.StageConfig{Capacity: n, NoHandler: bus.NoHandlerHold}
 	with := func(change func(*bus.StageConfig)) bus.StageConfig {
 		c := hold
@@ -126,29 +131,32 @@ func TestB055_BurstGivesItsMemoryBack(t *testing.T) {
 		"pull":         with(func(c *bus.StageConfig) { c.Pull = true }),
 		"evicted":      with(func(c *bus.StageConfig) { c.Capacity, c.Full = n/10, bus.DropOldest }),
 	} {
-		t.Run(name, func(t *testing.T) {
-			b := newBus(t, bus.Config{})
-			s := addStage(t, b, "s", c, nil)
-			require.NoError(t, b.Start())
-			before := heapNow()
-			var collected atomic.Int64
-			for range n {
-				require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Payload: blob(&collected), Key: name}))
-			}
-			emptyBurst(t, b, s, name)
-			grown := heapNow() - before
-			require.Less(t, grown, int64(5<<20), "the burst was of %d KiB", n)
-			for range 100 { // cleanups run on a goroutine of their own
-				if collected.Load() == int64(n) {
-					break
-				}
-				runtime.GC()
-				runtime.Gosched()
-			}
-			require.EqualValues(t, n, collected.Load(), "no payload is reachable any more")
-			finish(t, b)
-		})
+		for _, shards := range []int{0, 4} {
+			t.Run(fmt.Sprint(name, " ", shards), func(t *testing.T) { burstAndLook(t, name, c, shards, n) })
+		}
 	}
+}
+
+func burstAndLook(t *testing.T, name string, c bus.StageConfig, shards, n int) {
+	b := newBus(t, bus.Config{Shards: shards, DeadLetters: bus.LetterBounds{MaxCount: n, MaxBytes: 1 << 30}})
+	s := addStage(t, b, "s", c, nil)
+	require.NoError(t, b.Start())
+	before := heapNow()
+	var collected atomic.Int64
+	for i := range n {
+		require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Payload: blob(&collected), Key: strconv.Itoa(i)}))
+	}
+	emptyBurst(t, b, s, name)
+	for range 100 { // cleanups run on a goroutine of their own
+		if collected.Load() == int64(n) {
+			break
+		}
+		runtime.GC()
+		runtime.Gosched()
+	}
+	require.EqualValues(t, n, collected.Load(), "no payload is reachable any more")
+	require.Less(t, heapNow()-before, int64(scaled(1<<19, 5<<20)), "the burst was of %d KiB", n) // less than its queue took
+	finish(t, b)
 }
 
 // emptyBurst takes everything out of s, in the way that the case is about.
