@@ -30,6 +30,8 @@ func TestB025_ConcurrencyIsNeverExceeded(t *testing.T) {
 		{"chunks", bus.Config{}, bus.StageConfig{Concurrency: 10, Batch: 16}},
 		{"by key", bus.Config{}, bus.StageConfig{Concurrency: 10, Order: bus.ByKey}},
 		{"bus", bus.Config{MaxHandlers: 10}, bus.StageConfig{Concurrency: 50}},
+		{"fewer shards", bus.Config{Shards: 4}, bus.StageConfig{Concurrency: 10}},
+		{"more shards", bus.Config{Shards: 16}, bus.StageConfig{Concurrency: 10}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			b := bustest.New(t, c.config)
@@ -43,7 +45,7 @@ func TestB025_ConcurrencyIsNeverExceeded(t *testing.T) {
 				return nil
 			})
 			bustest.Start(t, b)
-			each := caseCount(40, 2_000)
+			each := caseCount(40+40*min(c.config.Shards, 4), 2_000)
 			done := make(chan struct{})
 			var publishers, sampler sync.WaitGroup
 			sampler.Go(func() {
@@ -54,7 +56,8 @@ func TestB025_ConcurrencyIsNeverExceeded(t *testing.T) {
 					default:
 					}
 					st := caseStats(s)
-					if st.InFlight < 0 || st.InFlight > 10 || st.Depth < 0 || st.Depth > st.Capacity+st.Concurrency || st.MaxInFlight > 10 {
+					tooDeep := st.Depth > st.Capacity+st.Concurrency && c.config.Shards == 0 // shards are read one after the other
+					if st.InFlight < 0 || st.InFlight > 10 || st.Depth < 0 || tooDeep || st.MaxInFlight > 10 {
 						t.Errorf("in flight %d (at most %d), depth %d", st.InFlight, st.MaxInFlight, st.Depth)
 						return
 					}

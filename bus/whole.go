@@ -70,6 +70,7 @@ func (s *Stage) readParts(dst *StageStats) {
 	for i := range dst.Refused {
 		dst.Refused[i] += s.refused[i].Load()
 	}
+	s.discountEnded(dst)
 	s.mu.Lock()
 	dst.Capacity, dst.Concurrency = s.mu.cfg.Capacity, s.mu.cfg.Concurrency
 	most = max(most, dst.InFlight, s.mu.maxInFlight, cmp.Or(s.mu.cfg.MaxOutstanding, dst.Concurrency))
@@ -84,6 +85,22 @@ func (s *Stage) readParts(dst *StageStats) {
 		dst.MaxInFlight = min(dst.MaxInFlight, most)
 	}
 	dst.shareHeat()
+}
+
+// discountEnded takes off what is in flight beyond the concurrency only because the parts were
+// read one after the other: a handler has ended in one, and another has started in a later one.
+func (s *Stage) discountEnded(dst *StageStats) {
+	c := s.info.Load()
+	if dst.InFlight <= c.Concurrency || c.Pull || c.Delivery == PubSub {
+		return
+	}
+	var delivered uint64
+	for _, p := range s.parts() {
+		p.mu.Lock()
+		delivered += p.mu.count.delivered
+		p.mu.Unlock()
+	}
+	dst.InFlight -= int(min(delivered-dst.Delivered, uint64(dst.InFlight-c.Concurrency)))
 }
 
 // add adds another part's reading.
