@@ -225,6 +225,22 @@ func TestB029_AskingForMoreTimeIsNoFailure(t *testing.T) {
 	})
 }
 
+func TestB029_AskingForMoreTimeCostsNoAttempt(t *testing.T) {
+	for _, delay := range []time.Duration{0, time.Millisecond, time.Second} {
+		bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+			answers := []error{bus.RetryAfter(delay), bus.RetryAfter(delay), errFails, bus.RetryAfter(delay), errFails, nil}
+			s := bustest.Stage(t, b, "s", bus.StageConfig{Retry: retry.Policy{MaxAttempts: 3}}, func(_ context.Context, e *bus.Envelope) error {
+				return answers[e.Attempt()-1]
+			})
+			bustest.Start(t, b)
+			r, err := s.Call(t.Context(), &bus.Envelope{})
+			require.NoError(t, err)
+			require.Equal(t, bus.Completed, r.End, "after two failures of three")
+			require.EqualValues(t, 2, bustest.Drain(t, b).Stats.Stages[0].Nacked)
+		})
+	}
+}
+
 // A limit of n never lets n+1 in.
 func TestB030_BoundsAreExact(t *testing.T) {
 	for _, capacity := range []int{1, 2, 3, 4, 10, 100} {

@@ -206,14 +206,16 @@ func TestB089_ProducerCanSlowDown(t *testing.T) {
 		}
 		require.Equal(t, 8, room())
 		n := caseCount(300, 3_000)
-		began := time.Now()
+		began, full := time.Now(), 0
 		for range n {
 			if room() == 0 {
+				full++
 				require.ErrorIs(t, s.TryPublish(&bus.Envelope{}), bus.ErrFull, "the figure is exact")
 			}
 			require.NoError(t, s.Publish(t.Context(), &bus.Envelope{})) // waits, without polling
 			synctest.Wait()
 		}
+		require.Greater(t, full, n/2, "it has seen a full stage")
 		bustest.Drain(t, b)
 		require.Equal(t, time.Duration(n)*period, time.Since(began), "a wake-up was late")
 	})
@@ -236,7 +238,7 @@ func TestB089_NoWakeUpIsLost(t *testing.T) {
 			bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
 				s := bustest.Stage(t, b, "s", c.stage, caseAck)
 				bustest.Start(t, b)
-				each := caseCount(150, 10_000)
+				began, each := time.Now(), caseCount(150, 10_000)
 				var accepted atomic.Int64
 				var producers sync.WaitGroup
 				for p := range 16 {
@@ -258,6 +260,7 @@ func TestB089_NoWakeUpIsLost(t *testing.T) {
 					})
 				}
 				producers.Wait()
+				require.Zero(t, time.Since(began), "a timer has made up for a wake-up")
 				r := bustest.Drain(t, b)
 				require.EqualValues(t, accepted.Load(), r.Stats.Completed)
 				require.GreaterOrEqual(t, accepted.Load(), int64(16*each*4/5))

@@ -23,7 +23,7 @@ import (
 func TestB080_EverythingWhileOthersClose(t *testing.T) {
 	rounds := scaled(8, 200)
 	for round := range rounds {
-		b := newBus(t, bus.Config{MaxHandlers: round % 3})
+		b := newBus(t, bus.Config{MaxHandlers: round % 3, Shards: round % 2 * 4})
 		s := addStage(t, b, "s", bus.StageConfig{Capacity: 8, Concurrency: 2, Retry: retry.Policy{MaxAttempts: 2}},
 			func(_ context.Context, e *bus.Envelope) error {
 				if e.Attempt() == 1 && e.ID()%3 == 0 {
@@ -113,7 +113,7 @@ func (w *world) anything(r *rand.Rand) {
 			c.Concurrency, c.Capacity, c.Full = 1+r.IntN(4), 1+r.IntN(16), bus.FullPolicy(r.IntN(4))
 		})
 	case 11:
-		_ = w.b.Tune(func(c *bus.Config) { c.MaxHandlers = r.IntN(4) })
+		_ = w.b.Tune(func(c *bus.Config) { c.MaxHandlers, c.Shards = r.IntN(4), min(c.Shards, 1)*(1+r.IntN(4)) })
 	case 12:
 		w.publish(func(e *bus.Envelope) error { e.Slip = bus.Slip{}; return w.pull.TryPublish(e) })
 		if l, err := w.pull.TryReceive(); err == nil {
@@ -307,10 +307,6 @@ func TestB080_TopicsOwnHopsPark(t *testing.T) {
 		gate.Open()
 		synctest.Wait()
 		st = bustest.RequireBalanced(t, b)
-		for _, x := range st.Stages {
-			x.Wait, x.Service, x.Total = bus.Timing{}, bus.Timing{}, bus.Timing{}
-			t.Logf("%+v", x)
-		}
 		require.EqualValues(t, 6, st.Completed)
 		require.Zero(t, st.Pending)
 		require.EqualValues(t, 6, st.Stages[0].Hopped)

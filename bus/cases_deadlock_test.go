@@ -262,22 +262,25 @@ func TestB004_RetiringExecutorLosesNothing(t *testing.T) {
 		{"one permit", bus.Config{MaxHandlers: 1}, bus.StageConfig{Concurrency: 4}},
 		{"by key", bus.Config{}, bus.StageConfig{Concurrency: 4, Order: bus.ByKey}},
 		{"classes", bus.Config{}, bus.StageConfig{Classes: []bus.Class{{Name: "a"}, {Name: "b"}}}},
+		{"shards", bus.Config{Shards: 4}, bus.StageConfig{}},
+		{"shards with one permit", bus.Config{Shards: 4, MaxHandlers: 1}, bus.StageConfig{Concurrency: 8}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			bustest.Run(t, c.config, func(t *testing.T, b *bus.Bus) {
 				s := bustest.Stage(t, b, "s", c.stage, caseAck)
 				bustest.Start(t, b)
 				n := caseCount(2_000, 1_000_000)
-				done := make(chan bus.Result)
+				began, done := time.Now(), make(chan bus.Result)
 				onDone := func(r bus.Result) { done <- r }
 				for i := range n {
 					require.NoError(t, s.Publish(t.Context(), &bus.Envelope{OnDone: onDone}))
-					r := <-done // nothing else could wake a stage that has missed it
+					r := <-done
 					require.Equal(t, bus.Completed, r.End)
 					for range i % 7 {
 						runtime.Gosched() // meets the executor at another point of its end
 					}
 				}
+				require.Zero(t, time.Since(began), "a timer has made up for a wake-up")
 				r := bustest.Drain(t, b)
 				require.EqualValues(t, n, r.Stats.Completed)
 			})
@@ -291,7 +294,7 @@ func TestB004_TwoPublishersMeetRetiringExecutor(t *testing.T) {
 	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
 		s := bustest.Stage(t, b, "s", bus.StageConfig{Concurrency: 2}, caseAck)
 		bustest.Start(t, b)
-		n := caseCount(2_000, 200_000)
+		began, n := time.Now(), caseCount(2_000, 200_000)
 		var publishers sync.WaitGroup
 		for range 2 {
 			publishers.Go(func() {
@@ -304,6 +307,7 @@ func TestB004_TwoPublishersMeetRetiringExecutor(t *testing.T) {
 			})
 		}
 		publishers.Wait()
+		require.Zero(t, time.Since(began), "a timer has made up for a wake-up")
 		r := bustest.Drain(t, b)
 		require.EqualValues(t, 2*n, r.Stats.Completed)
 	})

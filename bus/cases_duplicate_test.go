@@ -90,19 +90,19 @@ func TestB018_OneOfManySettlementsWins(t *testing.T) {
 		s := bustest.Stage(t, b, "s", bus.StageConfig{Pull: true}, nil)
 		bustest.Start(t, b)
 		n := caseCount(500, 20_000)
-		var won atomic.Int64
-		for range n {
+		var acks, letters atomic.Uint64
+		for round := range n {
 			require.NoError(t, s.Publish(t.Context(), &bus.Envelope{}))
 			l, err := s.Receive(t.Context())
 			require.NoError(t, err)
 			var settlers sync.WaitGroup
 			for i := range 3 {
 				settlers.Go(func() {
-					err := l.Ack()
-					if i == 0 {
-						err = l.DeadLetter("test")
+					settle, won := l.Ack, &acks
+					if i == round%3 {
+						settle, won = func() error { return l.DeadLetter("test") }, &letters
 					}
-					if err == nil {
+					if err := settle(); err == nil {
 						won.Add(1)
 					} else {
 						assert.ErrorIs(t, err, bus.ErrSettled)
@@ -112,7 +112,8 @@ func TestB018_OneOfManySettlementsWins(t *testing.T) {
 			settlers.Wait()
 		}
 		r := bustest.Drain(t, b)
-		require.LessOrEqual(t, won.Load(), int64(n))
+		require.Equal(t, acks.Load(), r.Stats.Completed, "who was told that it has won has done so")
+		require.Equal(t, letters.Load(), r.Stats.DeadLettered)
 		require.EqualValues(t, n, r.Stats.Completed+r.Stats.DeadLettered)
 	})
 }

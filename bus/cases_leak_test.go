@@ -60,6 +60,7 @@ func busyBus(t *testing.T, shards int) *bus.Bus {
 	lost := bustest.Stage(t, b, "lost", bus.StageConfig{}, func(context.Context, *bus.Envelope) error { panic("lost") })
 	hangs := bustest.Stage(t, b, "hangs", bus.StageConfig{Capacity: 1, HandlerTimeout: time.Hour}, gate.Handler(nil))
 	pull := bustest.Stage(t, b, "pull", bus.StageConfig{Pull: true, Lease: time.Minute}, nil)
+	granting := bustest.Stage(t, b, "granting", credit(4), gate.Handler(nil))
 	topic := bustest.Stage(t, b, "topic", bus.StageConfig{Delivery: bus.PubSub}, nil)
 	_, err := topic.Subscribe("slow", bus.StageConfig{Capacity: 1}, bus.LagWait, gate.Handler(nil))
 	require.NoError(t, err)
@@ -75,6 +76,7 @@ func busyBus(t *testing.T, shards int) *bus.Bus {
 		require.NoError(t, err)
 		go func() { _ = hangs.Publish(context.Background(), &bus.Envelope{OnDone: onDone}) }() // freed by the end of the bus
 	}
+	require.NoError(t, granting.Producer().Acquire(t.Context(), 1))
 	_, err = pull.Receive(t.Context())
 	require.NoError(t, err)
 	ok.Suspend(bus.Hold{By: "test", For: time.Hour})
@@ -273,7 +275,7 @@ func TestB011_CloseInTheMiddleCallsBackOnce(t *testing.T) {
 func closeInTheMiddle(t *testing.T, order bus.Order, round int) {
 	t.Helper()
 	const publishers, each = 4, 200
-	b := bustest.New(t, bus.Config{})
+	b := bustest.New(t, bus.Config{Shards: round % 2 * 4})
 	for i, name := range []string{"a", "b", "c"} {
 		bustest.Stage(t, b, name, bus.StageConfig{Capacity: 8 << (round % 3), Concurrency: 1 + (round+i)%3, Order: order}, caseAck)
 	}

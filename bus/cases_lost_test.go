@@ -33,7 +33,7 @@ func TestB012_ShutdownRightAfterPublishLosesNothing(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				for round := range caseCount(200, 10_000) {
 					var handled atomic.Int64
-					b := bustest.New(t, bus.Config{})
+					b := bustest.New(t, bus.Config{Shards: round / 20 % 2 * 4})
 					s := bustest.Stage(t, b, "s", c.stage, func(context.Context, *bus.Envelope) error {
 						handled.Add(1)
 						return nil

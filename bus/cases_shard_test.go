@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
 	"github.com/sedabus/seda/retry"
 )
 
@@ -26,30 +27,43 @@ func setShards(t testing.TB, b *bus.Bus, n int) {
 // go on. Each change is done at once, and afterwards everything is handled once and
 // in order.
 func TestB008_ReshardWhileBlocked(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		b := newBus(t, bus.Config{Shards: 8})
-		gate := make(chan struct{})
-		w := watchKeys(t, 20)
-		s := addStage(t, b, "s", bus.StageConfig{Capacity: 64}, func(ctx context.Context, e *bus.Envelope) error {
-			<-gate
-			return w.handle(ctx, e)
+	for name, c := range map[string]bus.StageConfig{
+		"in the loops": {},
+		"blocking":     {Blocking: true},
+		"by key":       {Order: bus.ByKey, Concurrency: 16},
+		"credit":       {Full: bus.Credit, Credit: bus.CreditConfig{Window: 32, Exclusive: -1}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bustest.Run(t, bus.Config{Shards: 8}, func(t *testing.T, b *bus.Bus) { reshardWhileBlocked(t, b, c) })
 		})
-		require.NoError(t, b.Start())
-		wait := publishKeys(t, s, 20, 30, bus.Slip{})
+	}
+}
+
+func reshardWhileBlocked(t *testing.T, b *bus.Bus, c bus.StageConfig) {
+	const timeout = time.Second
+	gate, w := bustest.NewGate(), watchKeys(t, 20)
+	c.Capacity = 64
+	s := addStage(t, b, "s", c, gate.Handler(w.handle))
+	require.NoError(t, b.Start())
+	wait := publishKeys(t, s, 20, 30, bus.Slip{})
+	time.Sleep(time.Minute)
+	require.Positive(t, gate.Waiting())
+	for i, n := range []int{2, 8, 1, 5} {
+		ctx, cancel := context.WithTimeout(t.Context(), timeout)
+		began, refused := time.Now(), make(chan error, 1)
+		go func() { refused <- s.Publish(ctx, &bus.Envelope{Key: fmt.Sprint(i), Payload: numbered{}}) }()
 		synctest.Wait()
-		began := time.Now()
-		for _, n := range []int{2, 8, 1, 5} {
-			setShards(t, b, n)
-			synctest.Wait()
-			var st bus.StageStats
-			s.ReadStats(&st)
-			require.LessOrEqual(t, st.Depth, 64)
-		}
+		setShards(t, b, n)
 		require.Zero(t, time.Since(began))
-		close(gate)
-		wait()
-		require.EqualValues(t, 20*30, finish(t, b).Stats.Completed)
-	})
+		require.ErrorIs(t, <-refused, context.DeadlineExceeded)
+		require.Equal(t, timeout, time.Since(began), "a publisher waits over a change as long as it has asked for")
+		cancel()
+		synctest.Wait()
+		require.LessOrEqual(t, bustest.RequireBalanced(t, b).Stages[0].Depth, c.Capacity)
+	}
+	gate.Open()
+	wait()
+	require.EqualValues(t, 20*30, finish(t, b).Stats.Completed)
 }
 
 // B020: retries that wait for their time while the number of shards changes are each
@@ -93,7 +107,8 @@ func TestB023_RetryHoldsItsKeyOverAReshard(t *testing.T) {
 		b := newBus(t, bus.Config{Shards: 4})
 		w := watchKeys(t, 40)
 		var failed atomic.Int32
-		c := bus.StageConfig{Order: bus.ByKey, Retry: retry.Policy{MaxAttempts: 5, Kind: retry.Constant, Base: 7 * time.Millisecond}}
+		const capacity, mostShards = 100, 7
+		c := bus.StageConfig{Capacity: capacity, Order: bus.ByKey, Retry: retry.Policy{MaxAttempts: 5, Kind: retry.Constant, Base: 7 * time.Millisecond}}
 		s := addStage(t, b, "s", c, func(ctx context.Context, e *bus.Envelope) error {
 			time.Sleep(time.Duration(e.ID()%5) * 100 * time.Microsecond)
 			if v, _ := e.Payload.(numbered); (v.n+v.key)%6 == 0 && e.Attempt() < 3 {
@@ -106,7 +121,10 @@ func TestB023_RetryHoldsItsKeyOverAReshard(t *testing.T) {
 		wait := publishKeys(t, s, 40, 50, bus.Slip{})
 		for i := range 60 {
 			time.Sleep(time.Duration(1+i%9) * time.Millisecond)
-			setShards(t, b, []int{7, 2, 4}[i%3])
+			setShards(t, b, []int{mostShards, 2, 4}[i%3])
+			synctest.Wait()
+			st := caseStats(s)
+			require.LessOrEqual(t, st.Depth+st.InFlight, capacity+mostShards, "old and new shards together")
 		}
 		wait()
 		require.EqualValues(t, 40*50, finish(t, b).Stats.Completed)

@@ -121,15 +121,12 @@ func TestB089_WithCreditsNothingIsReadInVain(t *testing.T) {
 		require.NoError(t, b.Start())
 		p := s.Producer()
 		const n = 500
-		calls := 0
 		began := time.Now()
 		for source := range n {
 			require.NoError(t, p.Acquire(t.Context(), 1))
-			calls++
 			require.Positive(t, p.Credits())
 			require.NoError(t, p.TryPublish(&bus.Envelope{Payload: source}))
 		}
-		require.Equal(t, n, calls, "one wait for each, and no more")
 		require.Less(t, time.Since(began), n*21*time.Millisecond, "a wake-up was late")
 		require.Positive(t, p.Blocked().Total)
 		p.Close()
