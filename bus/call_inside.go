@@ -16,6 +16,9 @@ type caller struct {
 	loops  bool // it may be in the loop of a shard
 	permit bool // it has one of MaxHandlers
 	own    bool // the envelope is to visit its stage
+
+	waited  time.Duration // at the latest look
+	counted bool          // among those whom the permits know to wait in a Call
 }
 
 // callerOf returns who calls s with ctx and that slip; the zero value if that is no handler of the bus.
@@ -36,7 +39,12 @@ func (c *caller) mayObstruct() bool { return c.loops || c.permit || c.own }
 
 // obstructs returns what the handler is in the way of, after it has waited so long once more, or nil.
 func (c *caller) obstructs(limit time.Duration) error {
-	switch s := c.ex.stage; {
+	s, since := c.ex.stage, c.ex.busySince()
+	c.waited += limit
+	waits := since != 0 && time.Duration(s.bus.clock.Now()-since) >= c.waited
+	c.count(waits && c.permit)
+	switch {
+	case !waits: // it has left the Call to a goroutine, and has returned
 	case c.permit && s.bus.permits.allCall():
 		return errHoldsPermit
 	case c.loops && c.ex.holdsOthersUp():
@@ -45,6 +53,18 @@ func (c *caller) obstructs(limit time.Duration) error {
 		return errHoldsPlace
 	}
 	return nil
+}
+
+// count tells the permits whether the handler waits with one of them.
+func (c *caller) count(waits bool) {
+	if waits == c.counted {
+		return
+	}
+	n := -1
+	if c.counted = waits; waits {
+		n = 1
+	}
+	c.ex.stage.bus.permits.noteCalls(c.ex, n)
 }
 
 // keepsWaiting says whether something has waited for its start at s for that long.

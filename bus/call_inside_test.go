@@ -140,3 +140,39 @@ func TestShutdownWithAHandlersContextEndsAfterTheGrace(t *testing.T) {
 		require.Len(t, report.Stuck, 1)
 	})
 }
+
+// A handler that has left the Call to a goroutine, and has returned, is in the way of nothing.
+func TestCallThatOutlivesItsHandlerWaits(t *testing.T) {
+	for name, most := range map[string]int{"other": 1, "s": 0} {
+		for _, shards := range []int{0, 4} {
+			t.Run(fmt.Sprint(name, "/", shards), func(t *testing.T) {
+				bustest.Run(t, bus.Config{Shards: shards, MaxHandlers: most}, func(t *testing.T, b *bus.Bus) {
+					called := make(chan error, 1)
+					h := func(ctx context.Context, e *bus.Envelope) error {
+						if to, ok := e.Payload.(*bus.Stage); ok {
+							go func() {
+								_, err := to.Call(context.WithoutCancel(ctx), &bus.Envelope{})
+								called <- err
+							}()
+						}
+						time.Sleep(time.Second)
+						return nil
+					}
+					c := bus.StageConfig{Concurrency: 1, Blocking: true}
+					s := bustest.Stage(t, b, "s", c, h)
+					bustest.Stage(t, b, "other", c, h)
+					bustest.Start(t, b)
+					to, _ := b.Lookup(name)
+					require.NoError(t, s.TryPublish(&bus.Envelope{Payload: to}))
+					for range 20 {
+						require.NoError(t, to.TryPublish(&bus.Envelope{}))
+						require.NoError(t, s.TryPublish(&bus.Envelope{}))
+					}
+					time.Sleep(time.Hour)
+					require.NoError(t, <-called)
+					require.EqualValues(t, 42, bustest.RequireBalanced(t, b).Completed)
+				})
+			})
+		}
+	}
+}

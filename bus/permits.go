@@ -23,7 +23,7 @@ type permits struct {
 		limit   int // 0 is none
 		running int
 		idle    int // stages with a handler and none running
-		calling int // of running: their handlers wait in a Call
+		calling int // of running: their handlers have waited in a Call for a HopTimeout
 		queue   []*Stage
 		thief   permitBook // of whichever part of another shard has it
 	}

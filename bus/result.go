@@ -158,10 +158,11 @@ func (c *call) finish(r Result) {
 // error that matches context.DeadlineExceeded,
 //
 //   - if the envelope is to visit the handler's own stage, and work has waited there for as long;
-//   - if work waits for MaxHandlers while all handlers that run are in a Call;
+//   - if work waits for MaxHandlers while all handlers that run have been in a Call for as long;
 //   - if the handler has stalled a shard for which another stage waits: mark its stage Blocking.
 //
 // Stages whose handlers call each other in a ring are not found out: give ctx a deadline.
+// A Call that the handler does not wait for is best made with another context.
 func (s *Stage) Call(ctx context.Context, e *Envelope) (Result, error) {
 	if ctx == nil || e == nil {
 		return Result{}, s.refuse(reason.Invalid, nilArgument(ctx, e))
@@ -189,10 +190,7 @@ func (s *Stage) Call(ctx context.Context, e *Envelope) (Result, error) {
 
 // awaitResult is the wait of a Call.
 func (s *Stage) awaitResult(ctx context.Context, done chan Result, from caller) (Result, error) {
-	if from.permit {
-		s.bus.permits.noteCalls(from.ex, 1)
-		defer s.bus.permits.noteCalls(from.ex, -1)
-	}
+	defer from.count(false)
 	for {
 		var look <-chan time.Time
 		var limit time.Duration
