@@ -176,3 +176,24 @@ func TestCallThatOutlivesItsHandlerWaits(t *testing.T) {
 		}
 	}
 }
+
+// The stage that is called does not ask for the shard: it has it, and has gone along with the hop.
+func TestCallBackToTheStageBeforeOnTheShardEnds(t *testing.T) {
+	bustest.Run(t, bus.Config{Shards: 1}, func(t *testing.T, b *bus.Bus) {
+		var took time.Duration
+		var err error
+		before := bustest.Stage(t, b, "before", bus.StageConfig{}, ack)
+		bustest.Stage(t, b, "s", bus.StageConfig{}, func(ctx context.Context, _ *bus.Envelope) error {
+			began := time.Now()
+			_, err = before.Call(ctx, &bus.Envelope{})
+			took = time.Since(began)
+			return nil
+		})
+		bustest.Start(t, b)
+		require.NoError(t, before.TryPublish(&bus.Envelope{Slip: bus.Via("s")}))
+		time.Sleep(time.Hour)
+		require.EqualValues(t, 2, bustest.RequireBalanced(t, b).Completed)
+		require.ErrorContains(t, err, "holds up its shard")
+		require.Equal(t, 5*time.Second, took)
+	})
+}

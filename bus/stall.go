@@ -67,9 +67,19 @@ func (ex *executor) look() (seq uint64, word uint32, start int64) {
 
 // holdsOthersUp says whether ex has stalled a shard for which work waits.
 func (ex *executor) holdsOthersUp() bool {
-	return slices.ContainsFunc(*ex.stage.bus.loops.Load(), func(sh *runLoop) bool {
-		return sh.watch.at.Load() == ex && sh.watch.behind.Load() != nil && sh.permits.wanted()
+	b := ex.stage.bus
+	return slices.ContainsFunc(*b.loops.Load(), func(sh *runLoop) bool {
+		return sh.watch.at.Load() == ex && sh.watch.behind.Load() != nil && (sh.permits.wanted() ||
+			slices.ContainsFunc(b.stagesNow(), func(p *Stage) bool { return p.home == sh && p != ex.stage && p.waitsInLoop() }))
 	})
+}
+
+// waitsInLoop says whether work waits at a part that has its shard's permit, and so does not
+// ask for it: its executor may have gone along with a hop.
+func (s *Stage) waitsInLoop() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.mu.looping && s.mayStartLocked()
 }
 
 // watchLoops makes sure that the detector runs while some shard does.
