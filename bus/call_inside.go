@@ -15,7 +15,7 @@ type caller struct {
 	ex     *executor
 	loops  bool // it may be in the loop of a shard
 	permit bool // it has one of MaxHandlers
-	own    bool // the envelope is to visit its stage
+	own    bool // the envelope, or a copy, is to visit its stage
 
 	waited  time.Duration // at the latest look
 	counted bool          // among those whom the permits know to wait in a Call
@@ -30,8 +30,17 @@ func (s *Stage) callerOf(ctx context.Context, slip Slip) caller {
 	}
 	return caller{
 		ex: ex, loops: b.cfg.Shards > 0 && !ex.stage.blocking, permit: b.permits.limited.Load(),
-		own: s.name == ex.stage.name || slip.visits(ex.stage.name),
+		own: s.passesTo(ex.stage.name) || slices.ContainsFunc(slip.ahead(), func(name string) bool { return b.lookup(name).passesTo(ex.stage.name) }),
 	}
+}
+
+// passesTo says whether s, which may be nil, is the stage of that name or has copies made for it.
+func (s *Stage) passesTo(name string) bool {
+	if s == nil || s.name == name {
+		return s != nil
+	}
+	t := s.mu.topic // immutable
+	return t != nil && slices.ContainsFunc(*t.subs.Load(), func(sub *subscription) bool { return sub.to.passesTo(name) })
 }
 
 // mayObstruct says whether there is anything to look at.

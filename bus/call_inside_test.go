@@ -197,3 +197,32 @@ func TestCallBackToTheStageBeforeOnTheShardEnds(t *testing.T) {
 		require.Equal(t, 5*time.Second, took)
 	})
 }
+
+func TestCallOfASubscriberThatWaitsForItsOwnCopyEnds(t *testing.T) {
+	for _, at := range []string{"topic", "before"} {
+		for _, shards := range []int{0, 4} {
+			bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+				var err error
+				bustest.Stage(t, b, "before", bus.StageConfig{}, ack)
+				topic := must(b.Stage("topic", bus.StageConfig{Delivery: bus.PubSub}))
+				inner := must(topic.Subscribe("inner", bus.StageConfig{Delivery: bus.PubSub}, bus.LagWait, nil))
+				must(inner.Subscribe("s", bus.StageConfig{Concurrency: 1, Blocking: true}, bus.LagWait, func(ctx context.Context, got *bus.Envelope) error {
+					if got.Payload != nil {
+						e := &bus.Envelope{}
+						if at == "before" {
+							e.Push("topic")
+						}
+						to, _ := b.Lookup(at)
+						_, err = to.Call(ctx, e)
+					}
+					return nil
+				}))
+				bustest.Start(t, b)
+				require.NoError(t, topic.TryPublish(&bus.Envelope{Payload: "call"}))
+				time.Sleep(time.Hour)
+				require.EqualValues(t, 2, bustest.RequireBalanced(t, b).Completed)
+				require.ErrorContains(t, err, "its own stage")
+			})
+		}
+	}
+}

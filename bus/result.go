@@ -157,7 +157,7 @@ func (c *call) finish(r Result) {
 // context the wait therefore ends after the HopTimeout of s, or a multiple of it, with an
 // error that matches context.DeadlineExceeded,
 //
-//   - if the envelope is to visit the handler's own stage, and work has waited there for as long;
+//   - if the envelope, or a copy, is to visit the handler's own stage, and work has waited there for as long;
 //   - if work waits for MaxHandlers while all handlers that run have been in a Call for as long;
 //   - if the handler has stalled a shard for which another stage waits: mark its stage Blocking.
 //

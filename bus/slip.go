@@ -44,19 +44,17 @@ func (s Slip) Len() int {
 }
 
 // Stages returns the names of the stages still to visit.
-func (s Slip) Stages() []string {
-	if s.Len() == 0 {
-		return nil
-	}
-	return slices.Clone(s.route.names[s.at:])
-}
+func (s Slip) Stages() []string { return slices.Clone(s.ahead()) }
 
 // String returns the names joined by " > ".
 func (s Slip) String() string { return strings.Join(s.Stages(), " > ") }
 
-// visits says whether a stage of that name is still to be visited.
-func (s Slip) visits(name string) bool {
-	return s.route != nil && slices.Contains(s.route.names[s.at:], name)
+// ahead is Stages without a copy.
+func (s Slip) ahead() []string {
+	if s.Len() == 0 {
+		return nil
+	}
+	return s.route.names[s.at:]
 }
 
 // next returns the next stage's name, or "" at the end.
