@@ -73,7 +73,7 @@ type waitedKey struct{}
 // afterRefusal returns the context for the rest of a batch, of which one got that verdict.
 func (b *Bus) afterRefusal(ctx context.Context, verdict error) context.Context {
 	e, ok := verdict.(*RejectedError) //nolint:errorlint // the bus's own, never wrapped
-	full := ok && (e.Reason == reason.NoCredit || (e.Reason == reason.Full && e.Policy == Block))
+	full := ok && (e.keyBusy || e.Reason == reason.NoCredit || (e.Reason == reason.Full && e.Policy == Block))
 	if !full || !b.isInside(ctx) || ownValue(ctx, waitedKey{}) != nil {
 		return ctx
 	}

@@ -308,3 +308,39 @@ func TestARefusalForAKeyThatIsBeingPublishedSaysSo(t *testing.T) {
 		})
 	}
 }
+
+func TestABatchFromInsideWaitsOnceForKeysThatAreBeingPublished(t *testing.T) {
+	keys := []string{"a", "b", "c"}
+	for _, full := range []bus.FullPolicy{bus.Block, bus.Reject, bus.DropNewest, bus.DropOldest, bus.Credit} {
+		t.Run(full.String(), func(t *testing.T) {
+			journal := &tardy{}
+			bustest.Run(t, bus.Config{Journal: journal}, func(t *testing.T, b *bus.Bus) {
+				to := bustest.Stage(t, b, "to", bus.StageConfig{DedupWindow: 10, Full: full}, ack)
+				var waited time.Duration
+				from := bustest.Stage(t, b, "from", bus.StageConfig{}, func(ctx context.Context, _ *bus.Envelope) error {
+					time.Sleep(time.Second)
+					var es []bus.Envelope
+					for _, key := range keys {
+						es = append(es, *keyed(key))
+					}
+					began := time.Now()
+					_, _ = to.PublishBatch(ctx, es, nil) // the account has the verdicts
+					waited = time.Since(began)
+					return nil
+				})
+				bustest.Start(t, b)
+				put(t, from, 0)
+				synctest.Wait()
+				journal.where = "journal accept"
+				for _, key := range keys {
+					go func() { _ = to.TryPublish(keyed(key)) }()
+				}
+				time.Sleep(time.Hour)
+				st := bustest.Drain(t, b).Stats
+				require.EqualValues(t, 1+len(keys), st.Completed)
+				require.EqualValues(t, len(keys), st.Refused[reason.Full]+st.Refused[reason.NoCredit])
+				require.Equal(t, 5*time.Second, waited.Truncate(time.Microsecond))
+			})
+		})
+	}
+}

@@ -50,7 +50,7 @@ func (s *Stage) TryPublish(e *Envelope) error {
 // PublishBatch publishes es in order and returns how many were accepted. It is
 // not atomic: each envelope has its own verdict in verdicts, which may be nil
 // or must be as long as es. err is the first refusal. From inside a handler none waits
-// any more once one was refused for want of room.
+// any more once one was refused for want of room, or for another publish of its idempotency key.
 func (s *Stage) PublishBatch(ctx context.Context, es []Envelope, verdicts []error) (accepted int, err error) {
 	if verdicts != nil && len(verdicts) != len(es) {
 		return 0, fault(s.where(), "len(verdicts)", len(verdicts), fmt.Sprintf("must be %d, the number of envelopes, or verdicts nil", len(es)))
