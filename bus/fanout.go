@@ -465,9 +465,6 @@ func (s *Stage) detach(sub *subscription) {
 	s.mu.Lock()
 	s.mu.count.detached++
 	s.mu.Unlock()
-	s.bus.untold.Add(1)
-	go func() { // ends with the hooks; the caller has copies to make for the others
-		defer s.bus.told()
-		s.bus.fireState(StateInfo{Stage: sub.to.name, State: stateDetached, By: s.name, Why: "its queue was full"})
-	}()
+	info := StateInfo{Stage: sub.to.name, State: stateDetached, By: s.name, Why: "its queue was full"}
+	s.bus.fireApart(matterOf(&info), info) // the caller has copies to make for the others
 }

@@ -29,7 +29,7 @@ type Hooks struct {
 	// State is called after the bus or a stage changed its state, before the
 	// call that changed it returns. Shutdown waits for it until a second after its
 	// context has ended, and Close for a second. A pub/sub stage that has detached
-	// a subscriber goes on meanwhile.
+	// a subscriber goes on meanwhile, and so does a shard that could not be pinned.
 	State func(StateInfo)
 }
 
@@ -198,6 +198,15 @@ func (b *Bus) fireChange(what string, info StateInfo) {
 			aside(func() { b.contain("hook", info.Stage, 0, func() { (*w)(info) }) })
 		}
 	}
+}
+
+// fireApart is fireChange for who must not wait for the hooks. A shutdown does.
+func (b *Bus) fireApart(what string, info StateInfo) {
+	b.untold.Add(1)
+	go func() { // ends with the hooks
+		defer b.told()
+		b.fireChange(what, info)
+	}()
 }
 
 // WatchStates calls f after every change of state, as [Hooks].State would, until

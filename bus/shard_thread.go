@@ -106,7 +106,7 @@ func (t *thread) pin() {
 	b := t.bus
 	b.contain("pin", "", 0, func() {
 		if err := b.cfg.Pin(t.shard); err != nil {
-			b.fireChange(fmt.Sprint("thread ", t.shard), StateInfo{State: "unpinned", Why: fmt.Sprintf("shard %d: %v", t.shard, err)})
+			b.fireApart(fmt.Sprint("thread ", t.shard), StateInfo{State: "unpinned", Why: fmt.Sprintf("shard %d: %v", t.shard, err)})
 		}
 	})
 }

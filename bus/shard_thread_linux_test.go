@@ -205,3 +205,24 @@ func TestBindToBindsTheShardsOfABus(t *testing.T) {
 	})
 	require.Len(t, p.of, 3)
 }
+
+func TestShardThatCannotBePinnedWaitsForNoHook(t *testing.T) {
+	hooks := bus.Hooks{State: func(s bus.StateInfo) {
+		if s.State == "unpinned" {
+			time.Sleep(time.Minute)
+		}
+	}}
+	pin := func(int) error { return errors.New("no such processor") }
+	bustest.Run(t, bus.Config{Shards: 1, Pin: pin, Hooks: hooks}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{}, ack)
+		bustest.Start(t, b)
+		began := time.Now()
+		_, err := s.Call(t.Context(), &bus.Envelope{})
+		require.NoError(t, err)
+		require.Zero(t, time.Since(began))
+		_, err = b.Shutdown(t.Context())
+		require.NoError(t, err)
+		require.Equal(t, time.Minute, time.Since(began), "the end waits for it")
+		bustest.RequireBalanced(t, b)
+	})
+}
