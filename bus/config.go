@@ -54,9 +54,10 @@ type Config struct {
 	// 1 ms at least; only with Shards.
 	Stall time.Duration
 	// Pin, if set, gives each shard a thread of its own, for the handlers that run in its
-	// loop: not those of a Blocking stage, nor those beyond one a shard. It is
-	// called on that thread before the first handler, and again on the next one if a
-	// handler has called runtime.Goexit; calls for different shards may overlap.
+	// loop. Those of a Blocking stage never do. Where the Concurrency is above the number of
+	// shards, or above 1 with InOrder, any call may run elsewhere, also the only one. Pin is
+	// called on that thread before the first handler, which waits for it, and again on the next
+	// thread if a handler has called runtime.Goexit; calls for different shards may overlap.
 	// shard.BindTo returns one that binds threads to processors. After an error the shard
 	// works all the same, and the State hook is told "unpinned". Threads end with the
 	// bus. It needs Shards. To wake a thread takes many times as long as to wake a goroutine,
