@@ -252,7 +252,7 @@ func (s *Shard[T]) settle() {
 	case r.fifo != nil:
 		r.fifo.Skip(&s.pool, n)
 	case r.lane != nil:
-		r.lane.consumed(n, s.rt.scrub)
+		r.lane.consumed(n, s.rt.scrub, s.length == 1)
 	}
 	if r.inside {
 		s.delta -= int64(n)
@@ -277,16 +277,16 @@ func (s *Shard[T]) settle() {
 	}
 }
 
-// consumed moves the lane's head on and wakes a producer that waits, once half
-// of the lane is free.
-func (l *lane[T]) consumed(n int, scrub bool) {
+// consumed moves the lane's head on and wakes a producer that waits: at once while
+// handlers are slow, else once half of the lane is free.
+func (l *lane[T]) consumed(n int, scrub, slow bool) {
 	if scrub {
 		from := l.rd & l.mask
 		clear(l.slots[from : from+uint64(n)])
 	}
 	l.rd += uint64(n)
 	l.head.Store(l.rd)
-	if l.waiting.Load() && l.tail.Load()&^sealBit-l.rd <= (l.mask+1)/2 && l.waiting.CompareAndSwap(true, false) {
+	if l.waiting.Load() && (slow || l.tail.Load()&^sealBit-l.rd <= (l.mask+1)/2) && l.waiting.CompareAndSwap(true, false) {
 		select {
 		case l.room <- struct{}{}:
 		default:
