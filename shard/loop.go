@@ -113,8 +113,9 @@ func (s *Shard[T]) turn() bool {
 			s.spent = lifts + 1
 		}
 	}
-	if s.rt.cfg.Turn != nil && s.rt.fence.Load() == nil {
-		worked = s.callTurn() || worked
+	if s.rt.cfg.Turn != nil {
+		// Left out for a fence it may have more, and the fence be gone before the loop would sleep.
+		worked = s.rt.fence.Load() != nil || s.callTurn() || worked
 	}
 	s.end(worked)
 	return worked

@@ -1,0 +1,47 @@
+package shard_test
+
+import (
+	"context"
+	"runtime"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/shard"
+)
+
+// endsWhenAwaited is a context that ends as soon as somebody would wait for it.
+type endsWhenAwaited struct {
+	context.Context
+	cancel func()
+}
+
+func (c endsWhenAwaited) Done() <-chan struct{} {
+	c.cancel()
+	return c.Context.Done()
+}
+
+// A Resize that gives up has asked the loops to stop for a moment. Nothing would wake one that
+// went to sleep over that, since the work of Turn comes from nowhere else.
+func TestAResizeThatGivesUpLeavesTurnAtWork(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var enough atomic.Bool
+		rt := start(t, shard.Config[item]{
+			Shards:   1,
+			Handle:   func(*shard.Shard[item], *item) {},
+			Turn:     func(*shard.Shard[item]) bool { runtime.Gosched(); return !enough.Load() },
+			OnResize: func(_, _ *shard.Layout) error { return context.Canceled },
+		})
+		var st shard.Stats
+		for i := 0; i < 20_000 && st.Total.Parks == 0; i++ {
+			ctx, cancel := context.WithCancel(t.Context())
+			_ = rt.Resize(endsWhenAwaited{ctx, cancel}, 2)
+			rt.ReadStats(&st)
+		}
+		enough.Store(true)
+		closeAll(t, rt)
+		require.Zero(t, st.Total.Parks)
+	})
+}
