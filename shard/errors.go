@@ -26,7 +26,10 @@ var (
 	ErrCut = errors.New("shard: cut")
 )
 
-var errNoContext = fmt.Errorf("%w: ctx is nil: a context, such as context.Background()", ErrInvalid)
+var (
+	errNoContext  = fmt.Errorf("%w: ctx is nil: a context, such as context.Background()", ErrInvalid)
+	errPushInside = fmt.Errorf("%w: a push found no room and must not wait there; use Shard.Send", ErrInside)
+)
 
 // refusedBy says why ctx lets nothing begin; nil is that it does.
 func refusedBy(ctx context.Context) error {

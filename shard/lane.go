@@ -288,10 +288,10 @@ func (p *Producer[T]) wait(ctx context.Context, hash uint64) error {
 		case <-p.rt.closing:
 			return ErrClosed
 		case <-ctx.Done():
-			return fullError(ctx)
+			return p.world.shards[i].fullError(ctx, "Lane", p.rt.cfg.Lane)
 		case <-p.timer.C:
 			if p.rt.onLoop() {
-				return ErrInside
+				return errPushInside
 			}
 		}
 	}

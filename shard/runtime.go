@@ -193,10 +193,10 @@ func (rt *Runtime[T]) await(ctx context.Context, w *world[T], s *Shard[T], wt *w
 		case <-rt.closing:
 			err = ErrClosed
 		case <-ctx.Done():
-			err = fullError(ctx)
+			err = s.fullError(ctx, "Mailbox", rt.cfg.Mailbox)
 		case <-look.C:
 			if rt.onLoop() {
-				err = ErrInside
+				err = errPushInside
 			}
 		}
 	}
@@ -206,8 +206,14 @@ func (rt *Runtime[T]) await(ctx context.Context, w *world[T], s *Shard[T], wt *w
 	return false, nil
 }
 
-// fullError is the end of a wait.
-func fullError(ctx context.Context) error { return fmt.Errorf("%w: %w", ErrFull, context.Cause(ctx)) }
+// fullError is the end of a wait for room at s, which that setting bounds.
+func (s *Shard[T]) fullError(ctx context.Context, setting string, bound int) error {
+	advice := "raise that, push less, or see Stats for what its handler is at"
+	if s.rt.fence.Load() != nil && !s.rt.closed.Load() {
+		advice = "the shards stand for a Resize"
+	}
+	return fmt.Errorf("%w: shard %d has no room within Config.%s, which is %d; %s: %w", ErrFull, s.index, setting, bound, advice, context.Cause(ctx))
+}
 
 // shardOf returns the shard of a hash; one at random for 0, so that pushers
 // without a key do not all meet at one lock.

@@ -59,8 +59,11 @@ func (c *Counters) add(o *Counters) {
 }
 
 // ReadStats fills dst and reuses its memory. A shard's figures are those of the
-// end of its last turn.
+// end of its last turn. With a nil dst it does nothing.
 func (rt *Runtime[T]) ReadStats(dst *Stats) {
+	if dst == nil {
+		return
+	}
 	rt.totals.Lock()
 	defer rt.totals.Unlock()
 	w, now := rt.cur.Load(), rt.clk.Now()
