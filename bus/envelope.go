@@ -43,7 +43,8 @@ type Meta struct {
 // returns. Use Clone to keep it, and to publish it elsewhere: published as it is, it
 // takes OnDone along, which is then called for both. What a handler writes to
 // Payload, Headers and Slip travels on to the next stage, and stays for a retry.
-// Key must not be written by a handler: use Rekey.
+// Key must not be written by a handler: use Rekey. Nor must OnDone, or the envelope as a
+// whole (*e = ...): who waits for its Result would never get it.
 type Envelope struct {
 	// Payload is the work. A pointer costs nothing; another value is boxed once.
 	Payload any

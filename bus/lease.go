@@ -18,6 +18,7 @@ type Lease struct {
 	stage *Stage
 	env   Envelope // the consumer's
 	given Envelope // as it was handed out: what goes on if the consumer doesn't settle it
+	reply *call    // takes the consumer's Reply; nil without a Call
 	start int64
 	slot  *keySlot
 	key   string
@@ -48,25 +49,26 @@ func newLease(ctx context.Context, ex *executor, e *Envelope, now int64) *Lease 
 	l.env.Headers = slices.Clip(e.Headers)
 	l.given.disp, l.env.disp = dispAck, dispAck
 	if e.par != nil && e.par.call != nil {
-		own := newCall()
-		own.reply = e.par.call.reply
-		l.env.par = &own.parent
+		l.reply = newCall()
+		l.reply.reply = e.par.call.reply
+		l.env.par = &l.reply.parent
 	}
 	return l
 }
 
-// resultLocked is the envelope as the consumer hands it in.
+// resultLocked is the envelope as the consumer hands it in, with what is not its to change as it was.
 func (l *Lease) resultLocked() Envelope {
-	e := l.env
-	if l.given.par != nil && l.given.par.call != nil {
-		l.given.par.call.reply = l.env.par.call.reply
-		e.par = l.given.par
+	e, own := l.given, &l.env
+	e.Payload, e.Headers, e.Slip, e.Meta, e.deadline = own.Payload, own.Headers, own.Slip, own.Meta, own.deadline
+	if l.reply != nil {
+		e.par.call.reply = l.reply.reply
 	}
 	return e
 }
 
 // Envelope returns the envelope. What is written to it counts from the settlement
-// on, and for nothing once the lease has lapsed or was taken away.
+// on, and for nothing once the lease has lapsed or was taken away. Its id, Key and
+// OnDone stay what they were: use Rekey for another key.
 func (l *Lease) Envelope() *Envelope { return &l.env }
 
 func (s *Stage) armLeaseLocked(l *Lease, d time.Duration, now int64) {
