@@ -127,17 +127,22 @@ func (l *Lease) settle(err error) error {
 func (l *Lease) lateLocked() error {
 	s := l.stage
 	defer s.mu.Unlock()
-	switch {
+	if l.state != leaseSettled {
+		s.mu.count.late++
+	}
+	return l.endedLocked()
+}
+
+// endedLocked says why the lease is held no more.
+func (l *Lease) endedLocked() error {
+	switch s := l.stage; {
 	case l.state == leaseSettled:
 		return ErrSettled
 	case l.state == leaseLapsed:
-		s.mu.count.late++
 		return ErrLeaseExpired
 	case s.bus.state() >= stateClosed:
-		s.mu.count.late++
 		return s.refusal(reason.Closed, nil)
 	default:
-		s.mu.count.late++
 		return errCanceledByID
 	}
 }
@@ -262,17 +267,14 @@ func (l *Lease) RetryAfter(d time.Duration) error { return l.settle(RetryAfter(d
 // DeadLetter gives the envelope up.
 func (l *Lease) DeadLetter(why string) error { return l.settle(DeadLetter(why)) }
 
-// Extend lets the lease end d from now instead; 0 or less is without end.
+// Extend lets the lease end d from now instead; 0 or less is without end. If it is
+// over already, the error is that of a settlement.
 func (l *Lease) Extend(d time.Duration) error {
 	s := l.stage
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	switch l.state {
-	case leaseSettled:
-		return ErrSettled
-	case leaseLapsed, leaseLost:
-		return ErrLeaseExpired
-	case leaseHeld:
+	if l.state != leaseHeld {
+		return l.endedLocked()
 	}
 	s.armLeaseLocked(l, d, s.bus.clock.Now())
 	return nil

@@ -63,3 +63,23 @@ func TestAConsumerThatWritesTheKeyDoesNotHoldItForGood(t *testing.T) {
 		require.Equal(t, []any{"a", 0, "a", 1}, got)
 	})
 }
+
+func TestExtendSaysWhyALeaseIsOverAsASettlementDoes(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		s := must(b.Stage("s", bus.StageConfig{Pull: true}))
+		for _, c := range []struct {
+			end  func(id uint64)
+			want error
+		}{
+			{func(id uint64) { require.True(t, s.Cancel(id)) }, context.Canceled},
+			{func(uint64) { require.Error(t, b.Close()) }, bus.ErrClosed},
+		} {
+			require.NoError(t, s.TryPublish(&bus.Envelope{}))
+			l := must(s.TryReceive())
+			c.end(l.Envelope().ID())
+			require.ErrorIs(t, l.Extend(time.Second), c.want)
+			require.NotErrorIs(t, l.Extend(time.Second), bus.ErrLeaseExpired, "which says that it comes again")
+		}
+		require.Zero(t, bustest.RequireBalanced(t, b).Stages[0].Late)
+	})
+}
