@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/sedabus/seda/bus"
@@ -78,5 +79,42 @@ func TestShedInsideWithoutAShedderIsNamedWithOtherFaults(t *testing.T) {
 		_, err := b.Stage("s", bus.StageConfig{Capacity: -1, ShedInside: true})
 		require.ErrorContains(t, err, "Capacity")
 		require.ErrorContains(t, err, "ShedInside")
+	})
+}
+
+func TestSubscribingSaysWhatIsInTheWay(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		topic := must(b.Stage("t", bus.StageConfig{Delivery: bus.PubSub}))
+		subscribe := func(name string, c bus.StageConfig, h bus.Handler, mw ...bus.Middleware) error {
+			_, err := topic.Subscribe(name, c, bus.LagWait, h, mw...)
+			return err
+		}
+		require.NoError(t, subscribe("a", bus.StageConfig{}, ack))
+		bustest.Stage(t, b, "t.b", bus.StageConfig{}, ack)
+		other := bustest.New(t, bus.Config{Name: "other"})
+		defer bustest.Drain(t, other)
+		for want, err := range map[string]error{
+			`"t.a" is a subscriber of stage "t" already; Unsubscribe`: subscribe("a", bus.StageConfig{}, ack),
+			"choose another name, or use SubscribeStage":              subscribe("b", bus.StageConfig{}, ack),
+			"len(middleware) is 1":                                    subscribe("c", bus.StageConfig{Pull: true}, nil, func(h bus.Handler) bus.Handler { return h }),
+			"subscriber is nil:":                                      topic.SubscribeStage(nil, bus.LagWait),
+			"subscriber is the stage itself:":                         topic.SubscribeStage(topic, bus.LagWait),
+			`subscriber is stage "x" of bus "other":`:                 topic.SubscribeStage(must(other.Stage("x", bus.StageConfig{})), bus.LagWait),
+			"see Stage.Subscribers":                                   topic.Unsubscribe("z"),
+		} {
+			assert.ErrorContains(t, err, want)
+		}
+		require.Equal(t, []string{"t.a"}, topic.Subscribers())
+	})
+}
+
+func TestLocalAndClassesNameTheSettingInTheWay(t *testing.T) {
+	onShards(t, "sharded", 4, func(t *testing.T, b *bus.Bus) {
+		for setting, c := range map[string]bus.StageConfig{"Blocking": {Blocking: true}, "Pull": {Pull: true}, "PubSub": {Delivery: bus.PubSub}} {
+			var l bus.Local[int]
+			assert.ErrorContains(t, l.Attach(must(b.Stage(setting, c))), "it has "+setting)
+		}
+		_, err := b.Stage("s", bus.StageConfig{Classes: []bus.Class{{Name: "a", MinShare: 100}, {Name: "b"}}})
+		require.ErrorContains(t, err, "sum of Classes[].MinShare is 105: must not exceed 100 percent; one that is not set counts as 5")
 	})
 }

@@ -31,8 +31,8 @@ type Local[T any] struct {
 }
 
 // Attach gives s state for each shard. Its handlers must run one at a time on
-// each: a stage with Blocking, Pull or PubSub, or with a Concurrency above the number
-// of shards (above 1 without shards), is ErrConflict, and so is a later change that
+// each: a stage with Pull or PubSub, with Blocking on a bus with shards, or, unless it is InOrder, with a
+// Concurrency above the number of shards (above 1 without shards), is ErrConflict, and so is a later change that
 // makes it one. A change that moves keys waits for the handlers of the stage, for as
 // long as the HopTimeout at most; then it is refused as ErrConflict, with the shard
 // that did not come to an end, and everything stays as it was. So a handler of s
@@ -151,9 +151,16 @@ type executorKey struct{}
 // serial says whether the handlers of s run one at a time on each of n shards with
 // these settings.
 func (s *Stage) serial(c *StageConfig, n int) error {
+	unfit := func(setting string) error {
+		return fmt.Errorf("%w: %s cannot have a Local, which is for handlers that run one at a time: it has %s", ErrConflict, s.where(), setting)
+	}
 	switch {
-	case c.Blocking && n > 0, c.Pull, c.Delivery == PubSub:
-		return fmt.Errorf("%w: %s has no handler on the loop of a shard, and so no state there", ErrConflict, s.where())
+	case c.Pull:
+		return unfit("Pull")
+	case c.Delivery == PubSub:
+		return unfit("PubSub; attach it to a subscriber")
+	case c.Blocking && n > 0:
+		return unfit("Blocking")
 	case c.Concurrency > max(1, n) && c.Order != InOrder:
 		return fmt.Errorf("%w: %s has state without locks, and Concurrency %d is above %s", ErrConflict, s.where(), c.Concurrency, oneEach(n))
 	}

@@ -70,7 +70,7 @@ func (t *topic) setSubs(subs []*subscription) {
 // published envelope travels on when every copy has ended well: with several subscribers one
 // after the other, so that a slow journal, or hook for one of them, holds up the rest.
 //
-// h is the subscriber's handler, wrapped in mw as by Handle; it must be nil if
+// h is the subscriber's handler, wrapped in mw as by Handle; it must be nil, and mw empty, if
 // c has Pull, and then the subscriber's own Receive hands the copies out, or if
 // c is pub/sub itself.
 //
@@ -104,8 +104,14 @@ func (s *Stage) subscribeOwn(name string, c *StageConfig, lag Lag, h Handler) (*
 	s.bus.joining.Lock()
 	defer s.bus.joining.Unlock()
 	full := s.name + "." + name
-	if old := s.bus.lookup(full); old != nil && (!t.made[old] || s.feeds(old) || old.leadsTo(s)) {
-		return nil, fmt.Errorf("%w: there is a %s already", ErrConflict, old.where())
+	switch old := s.bus.lookup(full); {
+	case old == nil:
+	case s.feeds(old):
+		return nil, s.subscribedAlready(old)
+	case !t.made[old]:
+		return nil, fmt.Errorf("%w: there is a %s already; choose another name, or use SubscribeStage", ErrConflict, old.where())
+	case old.leadsTo(s):
+		return nil, s.ringThrough(old)
 	}
 	if box := s.bus.lookup(c.DeadLetterTo); box != nil && box.leadsTo(s) {
 		return nil, fmt.Errorf("%w: the dead letters of %q would come back to %s", ErrConflict, full, s.where())
@@ -126,6 +132,8 @@ func (s *Stage) subscribeOwn(name string, c *StageConfig, lag Lag, h Handler) (*
 // subscriberHandler is compose for a subscriber with these settings, which may have to be without.
 func (s *Stage) subscriberHandler(c *StageConfig, h Handler, mw []Middleware) (Handler, error) {
 	switch without := c.Pull || c.Delivery == PubSub; {
+	case h == nil && without && len(mw) > 0:
+		return nil, fault(s.where(), "len(middleware)", len(mw), "must be 0 for a subscriber with Pull or PubSub, which has no handler to wrap")
 	case h == nil && without:
 		return h, nil
 	case h == nil:
@@ -143,15 +151,29 @@ func (s *Stage) SubscribeStage(to *Stage, lag Lag) error {
 	if err := s.checkSubscribe(lag); err != nil {
 		return err
 	}
-	if to == nil || to.bus != s.bus || to == s {
-		return fault(s.where(), "subscriber", "nil, itself or a stage of another bus", "must be another stage of the bus")
+	const bound = "must be another stage of the same bus"
+	switch {
+	case to == nil:
+		return fault(s.where(), "subscriber", "nil", bound)
+	case to == s:
+		return fault(s.where(), "subscriber", "the stage itself", bound)
+	case to.bus != s.bus:
+		return fault(s.where(), "subscriber", fmt.Sprintf("%s of bus %q", to.where(), to.bus.Name()), bound)
 	}
 	s.bus.joining.Lock()
 	defer s.bus.joining.Unlock()
 	if to.leadsTo(s) {
-		return fmt.Errorf("%w: %s already gets what %q is given, or its dead letters", ErrConflict, s.where(), to.name)
+		return s.ringThrough(to)
 	}
 	return s.subscribe(&subscription{from: s, to: to, lag: lag})
+}
+
+func (s *Stage) ringThrough(to *Stage) error {
+	return fmt.Errorf("%w: %s already gets what %q is given, or its dead letters", ErrConflict, s.where(), to.name)
+}
+
+func (s *Stage) subscribedAlready(to *Stage) error {
+	return fmt.Errorf("%w: %q is a subscriber of %s already; Unsubscribe it first", ErrConflict, to.name, s.where())
 }
 
 func (s *Stage) checkSubscribe(lag Lag) error {
@@ -195,7 +217,7 @@ func (s *Stage) subscribe(sub *subscription) error {
 	s.mu.Lock()
 	if s.feeds(sub.to) {
 		s.mu.Unlock()
-		return fmt.Errorf("%w: %q is a subscriber of %s already", ErrConflict, sub.to.name, s.where())
+		return s.subscribedAlready(sub.to)
 	}
 	next := append(slices.Clone(*s.mu.topic.subs.Load()), sub)
 	s.mu.topic.setSubs(next)
@@ -220,7 +242,7 @@ func (s *Stage) Unsubscribe(name string) error {
 		return sub.to.name == name || (sub.own && sub.to.name == s.name+"."+name)
 	})
 	if !gone {
-		return fmt.Errorf("%w: %s has no subscriber %q", ErrNoStage, s.where(), name)
+		return fmt.Errorf("%w: %s has no subscriber %q, see Stage.Subscribers", ErrNoStage, s.where(), name)
 	}
 	return nil
 }

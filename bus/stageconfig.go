@@ -348,7 +348,7 @@ func (c *StageConfig) validateClasses(where string) []error {
 		shares += max(0, cl.MinShare)
 	}
 	if shares > 100 {
-		errs = append(errs, fault(where, "Classes", shares, "the minimum shares must not exceed 100 percent"))
+		errs = append(errs, fault(where, "the sum of Classes[].MinShare", shares, "must not exceed 100 percent; one that is not set counts as 5, unless it is Strict"))
 	}
 	return errs
 }
