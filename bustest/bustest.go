@@ -26,6 +26,8 @@ package bustest
 
 import (
 	"context"
+	"slices"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -35,7 +37,8 @@ import (
 
 // Run runs f in a synctest bubble, where time is virtual, with a new bus that
 // is not started. When f has returned, the bus is drained unless f has shut it
-// down, and its account must balance. When f
+// down, and its account must balance; what is left after an hour is abandoned and logged, but
+// no failure: end f with [Drain] for that. When f
 // fails or skips the test, the bus is closed, so that gated handlers end.
 func Run(t *testing.T, c bus.Config, f func(t *testing.T, b *bus.Bus)) {
 	t.Helper()
@@ -101,10 +104,23 @@ func Start(t testing.TB, b *bus.Bus) {
 }
 
 // Drain shuts b down without a deadline and fails the test unless everything
-// was drained and the account balances.
+// was drained and the account balances. It gives up after a day, in a bubble a
+// virtual one, in which nothing has moved or waited for its time, as behind a closed [Gate].
 func Drain(t testing.TB, b *bus.Bus) bus.Report {
 	t.Helper()
-	r, err := b.Shutdown(context.Background())
+	ctx, cancel := context.WithCancel(context.Background())
+	var watch sync.WaitGroup
+	watch.Go(func() {
+		awaitStandstill(ctx, b)
+		cancel()
+	})
+	r, err := b.Shutdown(ctx)
+	stood := ctx.Err() != nil
+	cancel()
+	watch.Wait()
+	if err != nil && stood {
+		t.Fatalf("not drained, and nothing has moved for %v: is a gate closed, a stage suspended, or one without handler or consumer?\n%s", standstill, r.String())
+	}
 	if err != nil {
 		t.Fatalf("not drained: %v\n%s", err, r.String())
 	}
@@ -113,6 +129,35 @@ func Drain(t testing.TB, b *bus.Bus) bus.Report {
 		t.Fatalf("pending after the shutdown: %s", r.Stats.Account())
 	}
 	return r
+}
+
+// standstill is how long Drain waits for anything to move.
+const standstill = 24 * time.Hour
+
+// awaitStandstill returns when nothing in b has moved or been delayed for so long, or ctx ends.
+func awaitStandstill(ctx context.Context, b *bus.Bus) {
+	var st bus.Stats
+	for before := uint64(0); ; {
+		wait, stop := context.WithTimeout(ctx, standstill)
+		<-wait.Done()
+		stop()
+		if ctx.Err() != nil {
+			return
+		}
+		b.ReadStats(&st)
+		moves := 1 + st.Accepted - st.Pending
+		for i := range st.Stages {
+			moves += st.Stages[i].Entered + st.Stages[i].Delivered
+		}
+		switch {
+		case slices.ContainsFunc(b.Stages(), func(s *bus.Stage) bool { return len(s.Delayed()) > 0 }):
+			before = 0
+		case moves == before:
+			return
+		default:
+			before = moves
+		}
+	}
 }
 
 // RequireBalanced fails the test unless every account of b balances. Nothing

@@ -1,9 +1,14 @@
 package bustest_test
 
 import (
+	"context"
 	"errors"
+	"fmt"
+	"runtime"
+	"sync"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -61,5 +66,48 @@ func TestRunEndsTheBusOfASkippedTest(t *testing.T) {
 		synctest.Wait()
 		bustest.RequireBalanced(t, b)
 		t.Skip("a handler that is left at its gate would be a deadlock of the bubble")
+	})
+}
+
+// failing is a test whose failure is expected.
+type failing struct {
+	testing.TB
+
+	text string
+}
+
+func (f *failing) Fatalf(format string, args ...any) {
+	f.text = fmt.Sprintf(format, args...)
+	runtime.Goexit()
+}
+
+func TestDrainFailsTheTestThatHasLeftAGateClosed(t *testing.T) {
+	for _, c := range []bus.Config{{}, {Shards: 4, Stall: time.Minute}} {
+		bustest.Run(t, c, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "work", bus.StageConfig{}, bustest.NewGate().Handler(nil))
+			bustest.Start(t, b)
+			require.NoError(t, s.TryPublish(&bus.Envelope{}))
+			f := &failing{TB: t}
+			var wg sync.WaitGroup
+			wg.Go(func() { bustest.Drain(f, b) })
+			wg.Wait()
+			require.Contains(t, f.text, "nothing has moved")
+			require.Contains(t, f.text, `stuck: stage "work"`)
+		})
+	}
+}
+
+func TestDrainWaitsAsLongAsWorkGoesOnOrIsDue(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "work", bus.StageConfig{}, func(context.Context, *bus.Envelope) error {
+			time.Sleep(23 * time.Hour)
+			return nil
+		})
+		bustest.Start(t, b)
+		for range 4 {
+			_, err := s.PublishAfter(t.Context(), 100*time.Hour, &bus.Envelope{})
+			require.NoError(t, err)
+		}
+		require.EqualValues(t, 4, bustest.Drain(t, b).Stats.Completed)
 	})
 }
