@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"testing"
+	"testing/synctest"
 
 	"github.com/sedabus/seda/bus"
 )
@@ -16,7 +17,7 @@ type Kit struct {
 	// the bus. Required.
 	New func(t testing.TB, c bus.Config) *bus.Bus
 	// Shards is how many shards the buses of New have; 0 is a bus without
-	// shards. With shards, rows of scope Shard put one key on all that they
+	// shards. It sets nothing: New does that. With shards, rows of scope Shard put one key on all that they
 	// publish, so that it meets in one shard.
 	Shards int
 }
@@ -181,9 +182,7 @@ func furtherRows() []Row {
 // Run runs every row as a subtest of t.
 func Run(t *testing.T, k Kit) {
 	t.Helper()
-	if k.New == nil {
-		t.Fatal("conformance: Kit.New is nil")
-	}
+	k.check(t)
 	rows := Rows()
 	for i := range rows {
 		r := &rows[i]
@@ -193,6 +192,27 @@ func Run(t *testing.T, k Kit) {
 			}
 		})
 	}
+}
+
+// check fails the test if the buses of the kit are not what it says: all rows would, for other reasons.
+func (k Kit) check(t *testing.T) {
+	t.Helper()
+	if k.New == nil {
+		t.Fatal("conformance: Kit.New is nil")
+	}
+	synctest.Test(t, func(t *testing.T) {
+		b := k.New(t, bus.Config{})
+		if b == nil {
+			t.Fatal("conformance: Kit.New returned nil: it must return a bus, or fail the test")
+		}
+		defer func() { _ = b.Close() }()
+		if phase := b.Phase(); phase != "new" {
+			t.Fatalf("conformance: Kit.New returned a bus that is %s: it must not be started", phase)
+		}
+		if n := b.Shards(); n != k.Shards {
+			t.Fatalf("conformance: Kit.Shards is %d, but the buses of Kit.New have %d: it must be that number", k.Shards, n)
+		}
+	})
 }
 
 func (c *check) start(t *testing.T, k Kit, r *Row) {
