@@ -85,7 +85,7 @@ func parseFlags(args []string, stdout io.Writer) (o options, err error) {
 	fs.DurationVar(&o.compute, "work", time.Microsecond, "how long a handler computes")
 	fs.DurationVar(&o.sleep, "sleep", 0, "how long it then waits for something else")
 	fs.Float64Var(&o.rate, "rate", 0, "messages a second; 0 is as many as are taken")
-	fs.DurationVar(&o.length, "for", 300*time.Millisecond, "length of a run")
+	fs.DurationVar(&o.length, "for", 300*time.Millisecond, "how long a run publishes; then it waits for what is queued, which takes long with slow handlers")
 	fs.IntVar(&o.rounds, "rounds", 7, "runs of each mode")
 	if err := fs.Parse(args); errors.Is(err, flag.ErrHelp) {
 		_, _ = fmt.Fprintln(stdout, "usage: modes [flags]\n\nCompares the bus with and without shards under your load.")
@@ -125,17 +125,22 @@ func (o *options) check(fs *flag.FlagSet, shards string) error {
 	within("keys", o.keys, 0, 10_000_000)
 	within("hot", o.hot, 0, 100)
 	within("rounds", o.rounds, 1, 1000)
-	if o.compute < 0 || o.sleep < 0 || o.compute+o.sleep > time.Minute {
+	if o.compute < 0 || o.sleep < 0 || o.compute > time.Minute-o.sleep {
 		errs = append(errs, fmt.Errorf("--work %v and --sleep %v: must not be negative, and at most 1m together", o.compute, o.sleep))
 	}
 	if o.length < time.Millisecond || o.length > time.Hour {
 		errs = append(errs, fmt.Errorf("--for %v: must be from 1ms to 1h", o.length))
 	}
-	if !(o.rate >= 0 && o.rate <= 1e7) {
-		errs = append(errs, fmt.Errorf("--rate %v: must be from 0 to 1e7", o.rate))
+	if o.rate != 0 && !(o.rate >= 1e-3 && o.rate <= 1e7) {
+		errs = append(errs, fmt.Errorf("--rate %v: must be 0, or from 0.001 to 1e7", o.rate))
+	}
+	if o.hot > 0 && o.keys == 0 {
+		errs = append(errs, fmt.Errorf("--hot %d: needs --keys", o.hot))
 	}
 	return errors.Join(errs...)
 }
+
+const maxShards = 1024 // see bus.Config.Shards
 
 func (o *options) parseShards(list string) error {
 	for text := range strings.SplitSeq(list, ",") {
@@ -143,8 +148,8 @@ func (o *options) parseShards(list string) error {
 		if text == "auto" {
 			n, err = bus.AutoShards, nil
 		}
-		if err != nil || (n < 0 && n != bus.AutoShards) {
-			return fmt.Errorf("--shards %q: must be numbers from 0 on, or auto, with commas between them", list)
+		if err != nil || (n < 0 && n != bus.AutoShards) || n > maxShards {
+			return fmt.Errorf("--shards %q: must be numbers from 0 to %d, or auto, with commas between them", list, maxShards)
 		}
 		o.shards = append(o.shards, n)
 	}

@@ -3,11 +3,13 @@ package main
 import (
 	"bytes"
 	"context"
+	"io"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
 
@@ -71,4 +73,16 @@ func TestVerdict(t *testing.T) {
 	require.Contains(t, o.verdict(runs(90, 110, 95, 105, 100), base, "no shards"), "no difference")
 	o.rate = 1 // no message is due in a run
 	require.Contains(t, o.verdict(runs(0), runs(0), "no shards"), "no median delay to compare")
+}
+
+func TestRefusesWhatItWouldMeasureWrongly(t *testing.T) {
+	for want, args := range map[string][]string{
+		"--work 2562047h": {"--work", "2562047h", "--sleep", "2562047h"},
+		"--rate 1e-300":   {"--rate", "1e-300"},
+		"--hot 50: needs": {"--hot", "50"},
+		`--shards "5000"`: {"--shards", "5000"},
+	} {
+		_, err := parseFlags(args, io.Discard)
+		assert.ErrorContains(t, err, want)
+	}
 }
