@@ -28,7 +28,11 @@ func main() {
 	dur := flag.Duration("dur", 60*time.Millisecond, "how long one measurement publishes")
 	only := flag.String("only", "", "features by a part of their names, such as ByKey,shedder; default all")
 	flag.Parse()
-	if err := run(os.Stdout, *rounds, *dur, *only); err != nil {
+	err := fmt.Errorf("unexpected argument %q", flag.Arg(0))
+	if flag.NArg() == 0 {
+		err = run(os.Stdout, *rounds, *dur, *only)
+	}
+	if err != nil {
 		fmt.Fprintln(os.Stderr, "features:", err)
 		os.Exit(1)
 	}
@@ -50,7 +54,7 @@ var ways = []way{
 
 func run(out io.Writer, rounds int, dur time.Duration, only string) error {
 	if rounds < 1 || dur < time.Millisecond {
-		return errors.New("--rounds must be at least 1 and --dur at least 1ms")
+		return fmt.Errorf("--rounds %d, --dur %v: must be at least 1 and 1ms", rounds, dur)
 	}
 	chosen, err := choose(only)
 	if err != nil {
@@ -87,7 +91,11 @@ func choose(only string) ([]feature, error) {
 	for name := range strings.SplitSeq(only, ",") {
 		i := slices.IndexFunc(features, func(f feature) bool { return strings.Contains(f.name, name) })
 		if i < 0 {
-			return nil, fmt.Errorf("no feature has %q in its name", name)
+			var names []string
+			for _, f := range features {
+				names = append(names, f.name)
+			}
+			return nil, fmt.Errorf("no feature has %q in its name; there are: %s", name, strings.Join(names, ", "))
 		}
 		if i > 0 {
 			chosen = append(chosen, features[i])

@@ -4,6 +4,7 @@
 package main
 
 import (
+	"errors"
 	"flag"
 	"fmt"
 	"os"
@@ -21,6 +22,9 @@ func main() {
 	flag.Float64Var(&c.Entry, "entry", c.Entry, "ns for entering a chunk")
 	flag.IntVar(&c.Socket, "socket", c.Socket, "processors of a socket")
 	flag.Parse()
+	if err := check(&c); err != nil {
+		fail(err)
+	}
 
 	rows := [][]string{{"processors", "hops that stay: M/s", "new key at each hop: M/s", "of those that stay", "envelopes a chunk", "lock held", "pairs of shards"}}
 	for _, n := range []int{2, 16, 64, 192} {
@@ -32,7 +36,30 @@ func main() {
 		})
 	}
 	if err := report.Markdown(os.Stdout, rows); err != nil {
-		fmt.Fprintln(os.Stderr, "mesh:", err)
-		os.Exit(1)
+		fail(err)
 	}
+}
+
+// check returns all faults of the command line.
+func check(c *mesh.Costs) error {
+	var errs []error
+	if flag.NArg() > 0 {
+		errs = append(errs, fmt.Errorf("unexpected argument %q", flag.Arg(0)))
+	}
+	within := func(name string, v, low float64) {
+		if !(v >= low && v <= 1e9) {
+			errs = append(errs, fmt.Errorf("--%s %v: must be from %v to 1e9", name, v, low))
+		}
+	}
+	within("visit", c.Visit, 0.1)
+	within("line", c.Line, 0)
+	within("far", c.Far, 1)
+	within("entry", c.Entry, 0)
+	within("socket", float64(c.Socket), 1)
+	return errors.Join(errs...)
+}
+
+func fail(err error) {
+	fmt.Fprintln(os.Stderr, "mesh:", err)
+	os.Exit(1)
 }

@@ -14,6 +14,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"flag"
 	"fmt"
 	"io"
 	"os"
@@ -33,6 +34,9 @@ const missedCode = 3
 
 func main() {
 	o, err := parse(os.Args[1:], os.Stderr)
+	if errors.Is(err, flag.ErrHelp) {
+		return
+	}
 	if err != nil {
 		fail(err)
 	}
@@ -63,9 +67,6 @@ func run(ctx context.Context, o *options, out, diag io.Writer) (missed int, err 
 	start := time.Now()
 	say := func(text string) { _, _ = fmt.Fprintln(diag, text) } // progress only
 	plan := newPlan(o.only, o.loads)
-	if len(o.loads) > 0 && plan.Count() == 0 {
-		return 0, fmt.Errorf("no workload of %v is in %v", o.loads, o.only)
-	}
 	say(fmt.Sprintf("%d measurements of %v in each of %d rounds", plan.Count(), o.dur, o.pairs))
 	children := &report.Children{
 		Args: func(c report.Cell) []string {

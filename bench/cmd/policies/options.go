@@ -1,7 +1,7 @@
 package main
 
 import (
-	"errors"
+	"cmp"
 	"flag"
 	"fmt"
 	"io"
@@ -50,7 +50,7 @@ func parse(args []string, diag io.Writer) (*options, error) {
 		return nil, fmt.Errorf("unexpected argument %q", f.Arg(0))
 	}
 	if o.pairs < 1 || o.dur < 10*time.Millisecond || o.tries < 1 {
-		return nil, errors.New("--pairs and --tries must be at least 1, --dur at least 10ms")
+		return nil, fmt.Errorf("--pairs %d, --tries %d, --dur %v: must be at least 1, 1 and 10ms", o.pairs, o.tries, o.dur)
 	}
 	o.only = parts
 	if only != "" {
@@ -61,10 +61,26 @@ func parse(args []string, diag io.Writer) (*options, error) {
 	}
 	for _, p := range o.only {
 		if !slices.Contains(parts, p) {
-			return nil, fmt.Errorf("no part %q", p)
+			return nil, fmt.Errorf("no part %q; there are: %s", p, strings.Join(parts, ", "))
 		}
 	}
-	return o, nil
+	return o, o.checkLoads()
+}
+
+// checkLoads returns an error for a workload that is in none of the parts chosen.
+func (o *options) checkLoads() error {
+	var known []string
+	for _, r := range newPlan(o.only, nil).Rows {
+		if !slices.Contains(known, r.Workload) {
+			known = append(known, r.Workload)
+		}
+	}
+	for _, w := range o.loads {
+		if !slices.Contains(known, w) {
+			return fmt.Errorf("no workload %q in the parts %s; there are: %s", w, strings.Join(o.only, ","), cmp.Or(strings.Join(known, ", "), "none"))
+		}
+	}
+	return nil
 }
 
 func wants(only []string, part string) bool { return slices.Contains(only, part) }

@@ -37,6 +37,12 @@ func main() {
 	client := flag.String("client", "", "ask this address instead")
 	stages := flag.Int("stages", 3, "number of stages of the bus")
 	flag.Parse()
+	if flag.NArg() > 0 {
+		log.Fatalf("unexpected argument %q", flag.Arg(0))
+	}
+	if *stages < 1 {
+		log.Fatalf("--stages %d: must be at least 1", *stages)
+	}
 	if *client != "" {
 		ask(*client)
 		return

@@ -63,7 +63,7 @@ func parse(args []string, diag io.Writer) (*options, error) {
 		return nil, fmt.Errorf("unexpected argument %q", f.Arg(0))
 	}
 	if o.pairs < 1 || o.dur < 10*time.Millisecond || o.tries < 1 {
-		return nil, errors.New("--pairs and --tries must be at least 1, --dur at least 10ms")
+		return nil, fmt.Errorf("--pairs %d, --tries %d, --dur %v: must be at least 1, 1 and 10ms", o.pairs, o.tries, o.dur)
 	}
 	if err := o.chooseWorkloads(only); err != nil {
 		return nil, err
@@ -168,10 +168,12 @@ func findSystem(name string) (load.System, error) {
 	for _, n := range report.ShardNumbers() {
 		all = append(all, form.OfShards(n))
 	}
+	var names []string
 	for _, s := range all {
 		if s.Name == name {
 			return s, nil
 		}
+		names = append(names, s.Name)
 	}
-	return load.System{}, fmt.Errorf("no system %q", name)
+	return load.System{}, fmt.Errorf("no system %q; there are: %s", name, strings.Join(slices.Concat(names, report.Peers()), ", "))
 }

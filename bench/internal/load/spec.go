@@ -192,10 +192,12 @@ func Policies() []Spec {
 
 // Lookup finds a workload by its name, in any case.
 func Lookup(name string) (Spec, error) {
+	var names []string
 	for _, s := range slices.Concat(All(), Conditions(), Policies()) {
 		if strings.EqualFold(s.Name, name) {
 			return s, nil
 		}
+		names = append(names, s.Name)
 	}
-	return Spec{}, fmt.Errorf("load: no workload %q", name)
+	return Spec{}, fmt.Errorf("load: no workload %q; there are: %s", name, strings.Join(names, ", "))
 }
