@@ -86,6 +86,9 @@ type DelayedInfo struct {
 // PublishAt publishes e at t, or at once if t has passed. It is accepted now:
 // it counts in the depth and capacity until it is due, its deadline is checked
 // now and when it is due, and the id cancels it, see [Stage.CancelDelayed]. The zero time is ErrInvalid.
+//
+// Such envelopes join the queue in the order of their times, also of times that have passed:
+// a Publish that is made after it may come first, whatever the Order.
 func (s *Stage) PublishAt(ctx context.Context, t time.Time, e *Envelope) (id uint64, err error) {
 	if ctx == nil || e == nil {
 		return 0, s.refuse(reason.Invalid, nilArgument(ctx, e))

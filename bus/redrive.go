@@ -55,6 +55,8 @@ type RedriveReport struct {
 // is full say, leaves it in the store, which the report says. It never waits for
 // room. Options out of their bounds are ErrInvalid and redrive nothing; if ctx
 // ends, its error comes with the report of what was done until then.
+//
+// A redriven envelope has no deadline any more. Neither a Pause nor a DedupWindow keeps it out.
 func (ls *Letters) Redrive(ctx context.Context, o RedriveOptions) (RedriveReport, error) {
 	if err := o.validate(); err != nil {
 		return RedriveReport{}, err

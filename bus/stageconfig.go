@@ -85,7 +85,8 @@ type StageConfig struct {
 	// DedupWindow is how many idempotency keys of accepted envelopes are remembered:
 	// another one with such a key is refused as a duplicate. While one is being
 	// published, which may wait for room or the journal, a Publish of its key waits for the outcome,
-	// and a TryPublish is refused as full even if there is room. Default 0 is off; at most 1<<24.
+	// and a TryPublish is refused as full even if there is room. Only publishes count: hops, a topic's
+	// copies, dead letters and redrives are neither refused nor remembered. Default 0 is off; at most 1<<24.
 	DedupWindow int
 	// MaxWaiters bounds the publishers that wait in a full stage with Block; the
 	// next one is refused as full. In sharded mode it bounds those of each shard.

@@ -9,7 +9,7 @@ const MaxShards = layout.MaxShards
 // is the same in every process and after every series of changes. Going from m
 // to m+1 shards moves keys to the new shard only, and the shards' parts of the
 // hashes differ by at most one in 4,096. It is immutable and safe for concurrent
-// use.
+// use. Its method Shards() returns n, and Of(hash) the index of that hash's shard.
 type Layout = layout.Layout
 
 // NewLayout returns the layout of n shards, with n held to 1 to [MaxShards].
