@@ -40,6 +40,12 @@ func (s *Stage) joinLocked(e *Envelope, now int64) bool {
 	return true
 }
 
+// anonymousLocked says that par is a Producer without a lane, and that it makes no difference whose
+// its envelope is: there are no credits to book, and no shard to keep it on.
+func (s *Stage) anonymousLocked(par *parent) bool {
+	return par.acct != nil && par.lane == nil && s.mu.desk == nil && (s.home == nil || s.ordered)
+}
+
 // staysAlike says that all of c go the same way, also with e behind them.
 func staysAlike(c *chunk, e *Envelope) bool {
 	last := &c.Items[c.N-1]

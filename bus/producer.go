@@ -86,6 +86,8 @@ func (p *Producer) publish(ctx context.Context, e *Envelope, over bool) (err err
 		p = p.partFor(e)
 	}
 	switch l := p.lane; {
+	case l == nil && !over && p.stage.needsOnlyAPlace(e):
+		err = p.stage.enter(ctx, e, &p.acct.par)
 	case l == nil:
 		err = p.stage.publishSlow(ctx, e, &p.acct.par)
 	case over || !l.takesAtOnce(e):

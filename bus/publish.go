@@ -25,7 +25,7 @@ func (s *Stage) Publish(ctx context.Context, e *Envelope) error {
 	if gates(s.gates.Load())&gateSharded != 0 {
 		to = s.partFor(e)
 	}
-	if to.gates.Load() != 0 || e.deadline != 0 || s.bus.cloggedFor(e) {
+	if !to.needsOnlyAPlace(e) {
 		return to.publishSlow(ctx, e, nil)
 	}
 	if ctx.Err() != nil {
@@ -41,7 +41,7 @@ func (s *Stage) TryPublish(e *Envelope) error {
 		return s.refuse(reason.Invalid, errNilEnvelope)
 	}
 	to := s.partOf(e)
-	if to.gates.Load() != 0 || e.deadline != 0 || s.bus.cloggedFor(e) {
+	if !to.needsOnlyAPlace(e) {
 		return to.publishSlow(nil, e, nil) //nolint:staticcheck // no context: never waits
 	}
 	return to.enter(nil, e, nil) //nolint:staticcheck // no context: never waits
@@ -72,6 +72,11 @@ func (s *Stage) PublishBatch(ctx context.Context, es []Envelope, verdicts []erro
 	return accepted, err
 }
 
+// needsOnlyAPlace says that no check but that for room concerns e.
+func (s *Stage) needsOnlyAPlace(e *Envelope) bool {
+	return s.gates.Load() == 0 && e.deadline == 0 && !s.bus.cloggedFor(e)
+}
+
 // enter admits a checked envelope. A nil ctx never waits.
 //
 // hot: 0 allocs, no time unless the stage is slow or idle
@@ -86,7 +91,7 @@ func (s *Stage) enter(ctx context.Context, e *Envelope, par *parent) error {
 	if !s.mu.TryLock() {
 		s.mu.LockAmong(&s.entering)
 	}
-	if !slow && par == nil && s.joinLocked(e, now) {
+	if !slow && (par == nil || s.anonymousLocked(par)) && s.joinLocked(e, now) {
 		s.mu.Unlock()
 		return nil
 	}

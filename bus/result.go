@@ -174,7 +174,7 @@ func (s *Stage) Call(ctx context.Context, e *Envelope) (Result, error) {
 	c := newCall()
 	c.done, _ = s.bus.results.Get().(chan Result)
 	var err error
-	if s.gates.Load() != 0 || v.deadline != 0 || s.bus.cloggedFor(&v) {
+	if !s.needsOnlyAPlace(&v) {
 		err = s.publishSlow(ctx, &v, &c.parent)
 	} else if ctx.Err() != nil {
 		err = s.refuse(reason.Canceled, overBecause(ctx))

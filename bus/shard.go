@@ -244,7 +244,7 @@ func (s *Stage) leads() bool { return s.home == nil || s.home.index == 0 }
 
 func (s *Stage) publishPart(ctx context.Context, e *Envelope, par *parent) error {
 	part := s.partFor(e)
-	if part.gates.Load() != 0 || e.deadline != 0 || s.bus.cloggedFor(e) || par != nil {
+	if !part.needsOnlyAPlace(e) || par != nil {
 		return part.publishSlow(ctx, e, par)
 	}
 	if ctx != nil && ctx.Err() != nil {
