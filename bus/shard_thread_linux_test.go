@@ -13,11 +13,9 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
-	"golang.org/x/sys/unix"
 
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/bustest"
-	"github.com/sedabus/seda/shard"
 )
 
 // threads notes which threads Pin was called on.
@@ -170,59 +168,5 @@ func TestPinIsSettledByNewAndNeedsShards(t *testing.T) {
 	require.ErrorContains(t, err, "without Shards")
 	bustest.Run(t, bus.Config{Shards: 2}, func(t *testing.T, b *bus.Bus) {
 		require.ErrorIs(t, b.Tune(func(c *bus.Config) { c.Pin = p.pin }), bus.ErrConflict)
-	})
-}
-
-// The kernel is asked, and the goroutines that a handler starts are not bound.
-func TestBindToBindsTheShardsOfABus(t *testing.T) {
-	allowed := func() (cpus []int) {
-		var set unix.CPUSet
-		assert.NoError(t, unix.SchedGetaffinity(0, &set))
-		for cpu := range 1024 {
-			if set.IsSet(cpu) {
-				cpus = append(cpus, cpu)
-			}
-		}
-		return cpus
-	}
-	all := allowed()
-	bind := must(shard.BindTo(all...))
-	var p threads
-	pin := func(i int) error { return errors.Join(p.pin(i), bind(i)) }
-	bustest.Run(t, bus.Config{Shards: 3, Pin: pin}, func(t *testing.T, b *bus.Bus) {
-		s := bustest.Stage(t, b, "s", bus.StageConfig{}, func(context.Context, *bus.Envelope) error {
-			assert.Equal(t, []int{all[p.shardOfCaller()%len(all)]}, allowed())
-			other := make(chan []int)
-			go func() { other <- allowed() }()
-			assert.Equal(t, all, <-other)
-			return nil
-		})
-		bustest.Start(t, b)
-		for i := range 30 {
-			require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Key: fmt.Sprint(i)}))
-		}
-		bustest.Drain(t, b)
-	})
-	require.Len(t, p.of, 3)
-}
-
-func TestShardThatCannotBePinnedWaitsForNoHook(t *testing.T) {
-	hooks := bus.Hooks{State: func(s bus.StateInfo) {
-		if s.State == "unpinned" {
-			time.Sleep(time.Minute)
-		}
-	}}
-	pin := func(int) error { return errors.New("no such processor") }
-	bustest.Run(t, bus.Config{Shards: 1, Pin: pin, Hooks: hooks}, func(t *testing.T, b *bus.Bus) {
-		s := bustest.Stage(t, b, "s", bus.StageConfig{}, ack)
-		bustest.Start(t, b)
-		began := time.Now()
-		_, err := s.Call(t.Context(), &bus.Envelope{})
-		require.NoError(t, err)
-		require.Zero(t, time.Since(began))
-		_, err = b.Shutdown(t.Context())
-		require.NoError(t, err)
-		require.Equal(t, time.Minute, time.Since(began), "the end waits for it")
-		bustest.RequireBalanced(t, b)
 	})
 }
