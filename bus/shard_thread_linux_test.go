@@ -170,3 +170,15 @@ func TestPinIsSettledByNewAndNeedsShards(t *testing.T) {
 		require.ErrorIs(t, b.Tune(func(c *bus.Config) { c.Pin = p.pin }), bus.ErrConflict)
 	})
 }
+
+// Two that shard.BindTo returns have the same code.
+func TestTuneTellsAnotherPinFromTheOneInForce(t *testing.T) {
+	var pins []func(int) error
+	for cpu := range 2 {
+		pins = append(pins, func(int) error { return fmt.Errorf("processor %d", cpu) })
+	}
+	bustest.Run(t, bus.Config{Shards: 2, Pin: pins[0]}, func(t *testing.T, b *bus.Bus) {
+		require.NoError(t, b.Tune(func(c *bus.Config) { c.Pin = pins[0] }))
+		require.ErrorIs(t, b.Tune(func(c *bus.Config) { c.Pin = pins[1] }), bus.ErrConflict)
+	})
+}

@@ -1,9 +1,9 @@
 package bus
 
 import (
-	"reflect"
 	"strings"
 	"sync/atomic"
+	"unsafe"
 
 	faults "github.com/sedabus/seda/internal/fault"
 	"github.com/sedabus/seda/reason"
@@ -244,9 +244,13 @@ type liveConfig struct {
 	letters     LetterBounds
 }
 
-// same says whether h and o are the same functions, as far as can be told.
+// same says whether h and o are the same functions.
 func (h *Hooks) same(o *Hooks) bool {
 	return sameFunc(h.Drop, o.Drop) && sameFunc(h.DeadLetter, o.DeadLetter) && sameFunc(h.Panic, o.Panic) && sameFunc(h.State, o.State)
 }
 
-func sameFunc(a, b any) bool { return reflect.ValueOf(a).Pointer() == reflect.ValueOf(b).Pointer() }
+// sameFunc says whether two func values are copies of one. reflect tells their code only, which
+// all closures of one literal share.
+func sameFunc(a, b any) bool {
+	return (*[2]unsafe.Pointer)(unsafe.Pointer(&a))[1] == (*[2]unsafe.Pointer)(unsafe.Pointer(&b))[1] //nolint:gosec // the data word of an interface
+}
