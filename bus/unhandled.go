@@ -69,20 +69,25 @@ func (s *Stage) letterQueued() {
 	s.mu.lettering = true
 	s.unlockAndStart()
 	letter := func() {
+		defer s.endLettering()
 		for i := range queued {
 			queued[i].notDelivered()
 			s.toLetter(&queued[i], letterCause{why: reason.NoHandler, stage: s.name, err: ErrNoHandler})
 		}
-		s.mu.Lock()
-		s.mu.telling--
-		s.mu.lettering = false
-		s.unlockAndStart() // which comes here again for what has come meanwhile
 	}
 	if s.bus.tellsOfEnds() || s.bus.changing() {
 		go letter() // ends when the hooks know of them
 		return
 	}
 	letter()
+}
+
+// endLettering ends what letterQueued has begun, and calls it again for what has come meanwhile.
+func (s *Stage) endLettering() {
+	s.mu.Lock()
+	s.mu.telling--
+	s.mu.lettering = false
+	s.unlockAndStart()
 }
 
 // drainLocked takes everything that waits in the queue itself, due retries and
