@@ -113,7 +113,7 @@ func (b *Bus) state() int32 { return b.phase.Load() }
 // the configuration are returned at once, joined.
 //
 // End it with Shutdown or Close: goroutines that have handled something rest for up to
-// 0.1 s, and a testing/synctest bubble fails if one is left at its end.
+// 0.1 s, those of pinned shards until then, and a testing/synctest bubble fails if one is left at its end.
 func New(c Config) (*Bus, error) {
 	if err := c.validate(); err != nil {
 		return nil, err

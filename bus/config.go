@@ -60,8 +60,8 @@ type Config struct {
 	// thread if a handler has called runtime.Goexit; calls for different shards may overlap.
 	// shard.BindTo returns one that binds threads to processors. After an error the shard
 	// works all the same, and the State hook is told "unpinned". Threads end with the
-	// bus. It needs Shards. To wake a thread takes many times as long as to wake a goroutine,
-	// so it pays only for shards that are seldom idle; see docs/sharding.md.
+	// bus. It needs Shards. To wake a thread takes many times as long as to wake a goroutine, which
+	// shards that are often idle pay for; see docs/sharding.md.
 	Pin func(shard int) error
 	// Journal records accepted work and its ends; nil is none. Its type, and
 	// that of Tracer, must be comparable, such as a pointer.

@@ -89,7 +89,7 @@ const coarseLag = 2 * time.Millisecond
 
 // shedAgain counts and returns the refusal that stands for e, or nil.
 //
-// hot: 0 allocs, no locks
+// hot: 0 allocs, no locks, no time but once in 10 ms for deadlines
 func (s *Stage) shedAgain(ctx context.Context, e *Envelope, par *parent) error {
 	if s.shed == nil || (par != nil && par.later != nil) {
 		return nil
