@@ -67,6 +67,7 @@ type Bus struct {
 	untold        atomic.Int64  // ends that are counted, and that someone is still being told of
 	panicLog      logLimit      // of panics outside stages
 	changes       changeLog
+	callers       callers
 	crews         [crews]crew
 	watchers      atomic.Pointer[[]*func(StateInfo)]
 

@@ -3,83 +3,168 @@ package bus
 import (
 	"cmp"
 	"context"
+	"fmt"
+	"maps"
 	"slices"
+	"sync"
 	"time"
 )
 
 // A handler keeps what it has while it waits in a Call: its place, its key, its shard, its permit. If the
-// envelope needs one of them, both would wait for ever. So such a Call looks once in each HopTimeout.
+// envelope needs one of them, or a handler that it waits for does, all would wait for ever. So such a
+// Call looks once in each HopTimeout.
 
-// caller is the handler that waits in a Call, as far as the envelope may need what it has.
+// caller is a handler that waits in a Call.
 type caller struct {
-	ex     *executor
-	loops  bool // it may be in the loop of a shard
-	permit bool // it has one of MaxHandlers
-	own    bool // the envelope, or a copy, is to visit its stage
+	ex      *executor
+	way     callWay
+	keyless bool // the envelope has no key, nor a hop at which it could get one
+	permit  bool // the handler counts against MaxHandlers, also one that is set later
 
-	waited  time.Duration // at the latest look
-	counted bool          // among those whom the permits know to wait in a Call
+	waited time.Duration // at the latest look
+	listed bool          // among the bus's callers
 }
 
-// callerOf returns who calls s with ctx and that slip; the zero value if that is no handler of the bus.
-func (s *Stage) callerOf(ctx context.Context, slip Slip) caller {
+// callWay is what a handler of one stage waits for.
+type callWay struct {
+	from, to *Stage // as they were registered
+	slip     Slip
+}
+
+// callers counts those that have waited for a HopTimeout, so that a Call that ends in time shares nothing.
+type callers struct {
+	mu    sync.Mutex // a leaf
+	byWay map[callWay]int
+}
+
+// callerOf returns who calls s with ctx and e; the zero value if that is no handler of the bus.
+func (s *Stage) callerOf(ctx context.Context, e *Envelope) caller {
 	b := s.bus
 	ex, ok := ownValue(ctx, executorKey{}).(*executor)
 	if !ok || ex.stage.bus != b {
 		return caller{}
 	}
 	return caller{
-		ex: ex, loops: b.cfg.Shards > 0 && !ex.stage.blocking, permit: b.permits.limited.Load(),
-		own: s.passesTo(ex.stage.name) || slices.ContainsFunc(slip.ahead(), func(name string) bool { return b.lookup(name).passesTo(ex.stage.name) }),
+		ex: ex, way: callWay{from: cmp.Or(ex.stage.whole, ex.stage), to: s, slip: e.Slip},
+		keyless: e.Key == "" && e.Slip.Len() == 0, permit: b.cfg.Shards == 0 || b.permits.limited.Load(),
 	}
 }
-
-// passesTo says whether s, which may be nil, is the stage of that name or has copies made for it.
-func (s *Stage) passesTo(name string) bool {
-	if s == nil || s.name == name {
-		return s != nil
-	}
-	t := s.mu.topic // immutable
-	return t != nil && slices.ContainsFunc(*t.subs.Load(), func(sub *subscription) bool { return sub.to.passesTo(name) })
-}
-
-// mayObstruct says whether there is anything to look at.
-func (c *caller) mayObstruct() bool { return c.loops || c.permit || c.own }
 
 // obstructs returns what the handler is in the way of, after it has waited so long once more, or nil.
 func (c *caller) obstructs(limit time.Duration) error {
 	s, since := c.ex.stage, c.ex.busySince()
+	b := s.bus
 	c.waited += limit
-	waits := since != 0 && time.Duration(s.bus.clock.Now()-since) >= c.waited
-	c.count(waits && c.permit)
+	c.list(since != 0 && time.Duration(b.clock.Now()-since) >= c.waited)
 	switch {
-	case !waits: // it has left the Call to a goroutine, and has returned
-	case c.permit && s.bus.permits.allCall():
+	case !c.listed: // it has left the Call to a goroutine, and has returned
+		return nil
+	case c.permit && b.permits.allCall():
 		return errHoldsPermit
-	case c.loops && c.ex.holdsOthersUp():
+	case b.cfg.Shards > 0 && !s.blocking && c.ex.holdsOthersUp():
 		return errHoldsShard
-	case c.own && slices.ContainsFunc(cmp.Or(s.whole, s).workers(), func(p *Stage) bool { return p.keepsWaiting(limit) }):
-		return errHoldsPlace
+	}
+	return c.closesRing(b.callers.ways(), limit)
+}
+
+// list notes whether the handler waits.
+func (c *caller) list(waits bool) {
+	if waits == c.listed {
+		return
+	}
+	n := -1
+	if c.listed = waits; waits {
+		n = 1
+	}
+	b := c.ex.stage.bus
+	c.ex.longCalls.Add(int32(n))
+	b.callers.add(c.way, n)
+	if c.permit {
+		b.permits.noteCalls(c.ex, n)
+	}
+}
+
+func (cs *callers) add(w callWay, n int) {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	if cs.byWay == nil {
+		cs.byWay = map[callWay]int{}
+	}
+	if cs.byWay[w] += n; cs.byWay[w] == 0 {
+		delete(cs.byWay, w)
+	}
+}
+
+func (cs *callers) ways() []callWay {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	return slices.Collect(maps.Keys(cs.byWay))
+}
+
+// appendVisits appends the stages that the envelope, or a copy of it, is known to come to.
+func (w callWay) appendVisits(dst []*Stage) []*Stage {
+	dst = w.to.appendWithSubscribers(dst)
+	for _, name := range w.slip.ahead() {
+		dst = w.to.bus.lookup(name).appendWithSubscribers(dst)
+	}
+	return dst
+}
+
+// appendWithSubscribers appends s, and all that it has copies made for, unless it is nil or there already.
+func (s *Stage) appendWithSubscribers(dst []*Stage) []*Stage {
+	if s == nil || slices.Contains(dst, s) {
+		return dst
+	}
+	dst = append(dst, s)
+	if t := s.mu.topic; t != nil { // immutable
+		for _, sub := range *t.subs.Load() {
+			dst = sub.to.appendWithSubscribers(dst)
+		}
+	}
+	return dst
+}
+
+// closesRing returns an error if the envelope may be kept waiting by callers that wait for c's stage.
+func (c *caller) closesRing(all []callWay, limit time.Duration) error {
+	own := c.way.from
+	kept := func(p *Stage) bool { return p.keptByCallers(limit, c.keyless) }
+	for _, s := range c.way.appendVisits(nil) {
+		if !s.callsLeadTo(own, all) || !slices.ContainsFunc(s.workers(), kept) {
+			continue
+		}
+		if s == own {
+			return errHoldsPlace
+		}
+		return &causeError{fmt.Sprintf("handlers of stage %q keep a place or a key that the envelope needs, and wait in Calls "+
+			"that lead back to %q; publish instead, or Push", s.name, own.name), context.DeadlineExceeded}
 	}
 	return nil
 }
 
-// count tells the permits whether the handler waits with one of them.
-func (c *caller) count(waits bool) {
-	if waits == c.counted {
-		return
+// callsLeadTo says whether s is other, or has handlers whose Calls lead there, be it over those of others.
+func (s *Stage) callsLeadTo(other *Stage, all []callWay) bool {
+	reached := []*Stage{s}
+	for i := 0; i < len(reached); i++ {
+		for _, w := range all {
+			if w.from == reached[i] {
+				reached = w.appendVisits(reached)
+			}
+		}
 	}
-	n := -1
-	if c.counted = waits; waits {
-		n = 1
-	}
-	c.ex.stage.bus.permits.noteCalls(c.ex, n)
+	return slices.Contains(reached, other)
 }
 
-// keepsWaiting says whether something has waited for its start at s for that long.
-func (s *Stage) keepsWaiting(d time.Duration) bool {
+// keptByCallers says whether something has waited for its start at s for d, and may do so until a
+// Call returns: all its handlers are in one, or it keeps keys apart.
+func (s *Stage) keptByCallers(d time.Duration, keyless bool) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	first := s.oldestLocked()
-	return first != 0 && time.Duration(s.bus.clock.Now()-first) >= d
+	m := &s.mu
+	if first := s.oldestLocked(); first == 0 || time.Duration(s.bus.clock.Now()-first) < d {
+		return false
+	}
+	if s.ordered || (!keyless && (m.keyed != nil || m.locks != nil)) {
+		return true
+	}
+	return !slices.ContainsFunc(m.execs, func(ex *executor) bool { return ex.longCalls.Load() == 0 })
 }

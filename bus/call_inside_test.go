@@ -2,6 +2,7 @@ package bus_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"testing"
 	"testing/synctest"
@@ -123,6 +124,100 @@ func TestCallToTheOwnStageWaitsForAnotherHandler(t *testing.T) {
 			require.Equal(t, time.Minute, took)
 		})
 	}
+}
+
+// Others of its handlers get on, so the envelope has its turn in the end.
+func TestCallToTheOwnStageWaitsBehindABacklog(t *testing.T) {
+	for _, shards := range []int{0, 1} {
+		bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+			err := context.Canceled
+			var s *bus.Stage
+			s = bustest.Stage(t, b, "s", bus.StageConfig{Concurrency: 2, Blocking: true}, func(ctx context.Context, e *bus.Envelope) error {
+				time.Sleep(time.Second)
+				if e.Payload != nil {
+					_, err = s.Call(ctx, &bus.Envelope{})
+				}
+				return nil
+			})
+			bustest.Start(t, b)
+			require.NoError(t, s.TryPublish(&bus.Envelope{Payload: "call"}))
+			for range 60 {
+				require.NoError(t, s.TryPublish(&bus.Envelope{}))
+			}
+			time.Sleep(time.Hour)
+			require.EqualValues(t, 62, bustest.RequireBalanced(t, b).Completed)
+			require.NoError(t, err)
+		})
+	}
+}
+
+// callRound has the handlers of n stages call the next one, and the last one the first, for which it then takes a minute.
+// It returns the errors of these calls.
+func callRound(t *testing.T, b *bus.Bus, n int, c bus.StageConfig) []error {
+	t.Helper()
+	stages, errs := make([]*bus.Stage, n), make([]error, n)
+	for i := range n {
+		stages[i] = bustest.Stage(t, b, fmt.Sprint("s", i), c, func(ctx context.Context, e *bus.Envelope) error {
+			if e.Payload == n {
+				time.Sleep(time.Minute)
+				return nil
+			}
+			_, errs[i] = stages[(i+1)%n].Call(ctx, &bus.Envelope{Key: e.Key, Payload: i + 1})
+			return nil
+		})
+	}
+	key := ""
+	if c.Order == bus.ByKey {
+		key = "k"
+	}
+	require.NoError(t, stages[0].TryPublish(&bus.Envelope{Key: key}))
+	time.Sleep(time.Hour)
+	require.EqualValues(t, n+1, bustest.RequireBalanced(t, b).Completed)
+	return errs
+}
+
+func TestCallsInARingEnd(t *testing.T) {
+	for name, c := range map[string]bus.StageConfig{
+		"a place": {Concurrency: 1, Blocking: true},
+		"a key":   {Concurrency: 8, Blocking: true, Order: bus.ByKey},
+	} {
+		for _, shards := range []int{0, 4} {
+			for _, n := range []int{2, 5} {
+				onShards(t, fmt.Sprint(name, "/", shards, "/", n), shards, func(t *testing.T, b *bus.Bus) {
+					errs := callRound(t, b, n, c)
+					require.ErrorIs(t, errs[n-1], context.DeadlineExceeded)
+					require.ErrorContains(t, errs[n-1], `handlers of stage "s0"`)
+					require.NoError(t, errors.Join(errs[:n-1]...), "one is enough")
+				})
+			}
+		}
+	}
+}
+
+func TestCallsInARingWaitWhileItHasRoom(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		require.NoError(t, errors.Join(callRound(t, b, 3, bus.StageConfig{Concurrency: 2, Blocking: true})...))
+	})
+}
+
+// With shards a handler that began without a limit does not count against it, and is in nobody's way.
+func TestCallSeesMaxHandlersThatIsSetWhileItWaits(t *testing.T) {
+	onShards(t, "unsharded", 0, func(t *testing.T, b *bus.Bus) {
+		var err error
+		c := bus.StageConfig{Concurrency: 1, Blocking: true}
+		inner := bustest.Stage(t, b, "inner", c, ack)
+		outer := bustest.Stage(t, b, "outer", c, func(ctx context.Context, _ *bus.Envelope) error {
+			_, err = inner.Call(ctx, &bus.Envelope{})
+			return nil
+		})
+		inner.Suspend(bus.Hold{For: time.Minute})
+		require.NoError(t, outer.TryPublish(&bus.Envelope{}))
+		time.Sleep(time.Second)
+		require.NoError(t, b.Tune(func(c *bus.Config) { c.MaxHandlers = 1 }))
+		time.Sleep(time.Hour)
+		require.EqualValues(t, 2, bustest.RequireBalanced(t, b).Completed)
+		require.ErrorContains(t, err, "MaxHandlers")
+	})
 }
 
 func TestShutdownWithAHandlersContextEndsAfterTheGrace(t *testing.T) {

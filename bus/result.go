@@ -157,11 +157,12 @@ func (c *call) finish(r Result) {
 // context the wait therefore ends after the HopTimeout of s, or a multiple of it, with an
 // error that matches context.DeadlineExceeded,
 //
-//   - if the envelope, or a copy, is to visit the handler's own stage, and work has waited there for as long;
+//   - if the envelope, or a copy, is to visit the handler's own stage, or one whose handlers wait in Calls that lead
+//     back to it; and work has waited there for as long, while all its handlers are in Calls or it keeps keys apart;
 //   - if work waits for MaxHandlers while all handlers that run have been in a Call for as long;
 //   - if the handler has stalled a shard for which another stage waits: mark its stage Blocking.
 //
-// Stages whose handlers call each other in a ring are not found out: give ctx a deadline.
+// A ring that only a handler's Push closes is not found out: give ctx a deadline.
 // A Call that the handler does not wait for is best made with another context.
 func (s *Stage) Call(ctx context.Context, e *Envelope) (Result, error) {
 	if ctx == nil || e == nil {
@@ -185,16 +186,16 @@ func (s *Stage) Call(ctx context.Context, e *Envelope) (Result, error) {
 		s.bus.results.Put(c.done)
 		return Result{}, err
 	}
-	return s.awaitResult(ctx, c.done, s.callerOf(ctx, e.Slip))
+	return s.awaitResult(ctx, c.done, s.callerOf(ctx, e))
 }
 
 // awaitResult is the wait of a Call.
 func (s *Stage) awaitResult(ctx context.Context, done chan Result, from caller) (Result, error) {
-	defer from.count(false)
+	defer from.list(false)
 	for {
 		var look <-chan time.Time
 		var limit time.Duration
-		if from.mayObstruct() {
+		if from.ex != nil {
 			limit = s.hopTimeout()
 			look = clock.NewTimer(limit).C
 		}
