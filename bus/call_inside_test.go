@@ -236,6 +236,57 @@ func TestShutdownWithAHandlersContextEndsAfterTheGrace(t *testing.T) {
 	})
 }
 
+func TestShutdownFromInsideWithAnotherContextEndsAfterTheGrace(t *testing.T) {
+	for _, from := range []string{"handler", "callback", "drop hook", "letter hook"} {
+		for _, shards := range []int{0, 4} {
+			t.Run(fmt.Sprint(from, "/", shards), func(t *testing.T) {
+				var shutDown func(where string)
+				hooks := bus.Hooks{
+					Drop:       func([]bus.DropInfo) { shutDown("drop hook") },
+					DeadLetter: func(bus.LetterInfo) { shutDown("letter hook") },
+				}
+				bustest.Run(t, bus.Config{Shards: shards, Grace: time.Minute, Hooks: hooks}, func(t *testing.T, b *bus.Bus) {
+					ended := make(chan error, 1)
+					shutDown = func(where string) {
+						if where == from {
+							_, err := b.Shutdown(context.Background())
+							ended <- err
+						}
+					}
+					s := bustest.Stage(t, b, "s", bus.StageConfig{}, func(context.Context, *bus.Envelope) error {
+						shutDown("handler")
+						return map[string]error{"drop hook": bus.Discard(""), "letter hook": errFails}[from]
+					})
+					bustest.Start(t, b)
+					require.NoError(t, s.TryPublish(&bus.Envelope{OnDone: func(bus.Result) { shutDown("callback") }}))
+					time.Sleep(59 * time.Second)
+					require.Empty(t, ended)
+					time.Sleep(5 * time.Second)
+					require.Len(t, ended, 1)
+					require.ErrorIs(t, <-ended, bus.ErrNotDrained)
+				})
+			})
+		}
+	}
+}
+
+func TestShutdownThatAHandlerLeavesToAGoroutineHasNoLimit(t *testing.T) {
+	bustest.Run(t, bus.Config{Grace: time.Second}, func(t *testing.T, b *bus.Bus) {
+		ended := make(chan error)
+		s := bustest.Stage(t, b, "s", bus.StageConfig{}, func(context.Context, *bus.Envelope) error {
+			go func() {
+				_, err := b.Shutdown(context.Background())
+				ended <- err
+			}()
+			time.Sleep(time.Hour)
+			return nil
+		})
+		bustest.Start(t, b)
+		require.NoError(t, s.TryPublish(&bus.Envelope{}))
+		require.NoError(t, <-ended)
+	})
+}
+
 // A handler that has left the Call to a goroutine, and has returned, is in the way of nothing.
 func TestCallThatOutlivesItsHandlerWaits(t *testing.T) {
 	for name, most := range map[string]int{"other": 1, "s": 0} {

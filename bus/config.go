@@ -27,7 +27,7 @@ type Config struct {
 	MaxHandlers int
 	// DeadLetters bounds the dead-letter store. Live-tunable.
 	DeadLetters LetterBounds
-	// Grace is how long Run waits for a drain, and a Shutdown by a handler; default 30 s.
+	// Grace is how long Run waits for a drain, and a Shutdown by a handler, hook or callback; default 30 s.
 	Grace time.Duration
 	// Hooks are called on changes; all fields are optional.
 	Hooks Hooks

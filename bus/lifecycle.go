@@ -164,13 +164,16 @@ func (r Report) untold() (parts []string) {
 // Result: their callbacks are waited for, for up to a second after ctx has ended.
 // It returns the report, and an error that matches ErrNotDrained if
 // something was abandoned or somebody was not told. Further and concurrent calls
-// return the same report. A call from inside a handler, a hook or a callback waits
-// for that one as well, so give it a deadline; with a handler's context that has none it is Config.Grace.
+// return the same report.
+//
+// A call from a handler, a hook or a callback waits for that one as well. So if ctx has no deadline then, it
+// gets Config.Grace, also if the caller belongs to another bus. To drain without that wait, call it on a new
+// goroutine with a new context, and return.
 func (b *Bus) Shutdown(ctx context.Context) (Report, error) {
 	if ctx == nil {
 		return Report{}, fault("shutdown", "ctx", "nil", "must not be nil")
 	}
-	if _, limited := ctx.Deadline(); !limited && b.isInside(ctx) {
+	if b.wouldAwaitItself(ctx) {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, b.cfg.Grace)
 		defer cancel()
