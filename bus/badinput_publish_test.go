@@ -301,9 +301,24 @@ func TestLaterPublishesAtAbsurdTimes(t *testing.T) {
 		synctest.Wait()
 		require.EqualValues(t, 4, bustest.RequireBalanced(t, b).Completed, "what has passed is due at once")
 
-		far, err := s.PublishAt(t.Context(), time.Date(9999, 1, 1, 0, 0, 0, 0, time.UTC), &bus.Envelope{})
+		const most = time.Duration(math.MaxInt64 / 4)
+		for _, at := range []time.Time{time.Date(9999, 1, 1, 0, 0, 0, 0, time.UTC), time.Now().Add(most + 1), time.Unix(1<<62, 0)} {
+			_, err = s.PublishAt(t.Context(), at, &bus.Envelope{})
+			require.ErrorIs(t, err, bus.ErrInvalid)
+			require.ErrorContains(t, err, at.String())
+			require.ErrorContains(t, err, most.String())
+		}
+		for _, d := range []time.Duration{most + 1, math.MaxInt64} {
+			_, err = s.PublishAfter(t.Context(), d, &bus.Envelope{})
+			require.ErrorIs(t, err, bus.ErrInvalid)
+			require.ErrorContains(t, err, d.String())
+			require.ErrorContains(t, err, most.String())
+		}
+		require.EqualValues(t, 5, bustest.RequireBalanced(t, b).Refused[reason.Invalid])
+
+		far, err := s.PublishAt(t.Context(), time.Now().Add(most), &bus.Envelope{})
 		require.NoError(t, err)
-		longest, err := s.PublishAfter(t.Context(), math.MaxInt64, &bus.Envelope{})
+		longest, err := s.PublishAfter(t.Context(), most, &bus.Envelope{})
 		require.NoError(t, err)
 		require.Len(t, s.Delayed(), 2)
 		require.True(t, s.CancelDelayed(far))
@@ -313,6 +328,21 @@ func TestLaterPublishesAtAbsurdTimes(t *testing.T) {
 		synctest.Wait()
 		st := bustest.RequireBalanced(t, b)
 		require.EqualValues(t, 2, st.Dropped[reason.Canceled])
+	})
+}
+
+// A retry that never comes would keep its place, and its key, for good.
+func TestRetryAfterAnAbsurdTimeIsADeadLetter(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{}, func(context.Context, *bus.Envelope) error { return bus.RetryAfter(math.MaxInt64) })
+		ctx, cancel := context.WithCancel(t.Context())
+		defer time.AfterFunc(time.Hour, cancel).Stop()
+		r, err := s.Call(ctx, &bus.Envelope{})
+		require.NoError(t, err)
+		require.Equal(t, reason.RetryTime, r.Reason)
+		require.ErrorContains(t, r.Err, time.Duration(math.MaxInt64).String())
+		synctest.Wait()
+		require.EqualValues(t, 1, bustest.RequireBalanced(t, b).DeadLettered)
 	})
 }
 

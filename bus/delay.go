@@ -3,6 +3,7 @@ package bus
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
 	"time"
 
@@ -85,7 +86,8 @@ type DelayedInfo struct {
 
 // PublishAt publishes e at t, or at once if t has passed. It is accepted now:
 // it counts in the depth and capacity until it is due, its deadline is checked
-// now and when it is due, and the id cancels it, see [Stage.CancelDelayed]. The zero time is ErrInvalid.
+// now and when it is due, and the id cancels it, see [Stage.CancelDelayed]. The zero time
+// is ErrInvalid, and so is one that is more than 73 years away.
 //
 // Such envelopes join the queue in the order of their times, also of times that have passed:
 // a Publish that is made after it may come first, whatever the Order.
@@ -96,7 +98,11 @@ func (s *Stage) PublishAt(ctx context.Context, t time.Time, e *Envelope) (id uin
 	if t.IsZero() {
 		return 0, s.refuse(reason.Invalid, errZeroTime)
 	}
-	return s.publishLater(ctx, min(s.bus.clock.FromWall(t), s.bus.clock.Now()+int64(maxDuration)), e)
+	when := s.bus.clock.FromWall(t)
+	if when > s.bus.clock.Now()+int64(maxDuration) {
+		return 0, s.refuseTooFar(t)
+	}
+	return s.publishLater(ctx, when, e)
 }
 
 // PublishAfter is PublishAt for d from now. A negative d counts as 0.
@@ -104,7 +110,14 @@ func (s *Stage) PublishAfter(ctx context.Context, d time.Duration, e *Envelope) 
 	if ctx == nil || e == nil {
 		return 0, s.refuse(reason.Invalid, nilArgument(ctx, e))
 	}
-	return s.publishLater(ctx, s.bus.clock.Now()+int64(min(max(0, d), maxDuration)), e)
+	if d > maxDuration {
+		return 0, s.refuseTooFar(d)
+	}
+	return s.publishLater(ctx, s.bus.clock.Now()+int64(max(0, d)), e)
+}
+
+func (s *Stage) refuseTooFar(given fmt.Stringer) error {
+	return s.refuse(reason.Invalid, &causeError{fmt.Sprintf("%v is too far away: the delay must be at most %v", given, maxDuration), ErrInvalid})
 }
 
 // publishLater admits e like any publish, into the timers instead of the queue.

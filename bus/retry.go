@@ -141,6 +141,9 @@ func (s *Stage) judgeLocked(e *Envelope, err error, o outcome, canceled bool) ju
 		m.count.nacked++
 		return judgement{do: judgeLetter, why: reason.Type}
 	case outRetry:
+		if o.delay > maxDuration {
+			return judgement{do: judgeLetter, why: reason.RetryTime}
+		}
 		if o.shed {
 			return judgement{do: judgeLetter, why: reason.Shed}
 		}
