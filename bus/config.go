@@ -59,7 +59,7 @@ type Config struct {
 	// called on that thread before the first handler, which waits for it, and again on the next
 	// thread if a handler has called runtime.Goexit; calls for different shards may overlap.
 	// shard.BindTo returns one that binds threads to processors. After an error the shard
-	// works all the same, and the State hook is told "unpinned". Threads end with the
+	// works all the same, and the State hook is told "unpinned", as it is when Pin takes longer than Stall. Threads end with the
 	// bus. It needs Shards. To wake a thread takes many times as long as to wake a goroutine, which
 	// shards that are often idle pay for; see docs/sharding.md.
 	Pin func(shard int) error

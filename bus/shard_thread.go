@@ -104,11 +104,23 @@ func (t *thread) run(ex *executor, pin bool) {
 // pin calls Config.Pin. A shard that cannot be pinned works all the same.
 func (t *thread) pin() {
 	b := t.bus
+	defer b.timers.remove(b.timers.push(b.clock.Now()+int64(b.cfg.Stall), (*slowPin)(t)))
 	b.contain("pin", "", 0, func() {
 		if err := b.cfg.Pin(t.shard); err != nil {
-			b.fireApart(fmt.Sprint("thread ", t.shard), StateInfo{State: "unpinned", Why: fmt.Sprintf("shard %d: %v", t.shard, err)})
+			t.tellUnpinned(err.Error())
 		}
 	})
+}
+
+// slowPin tells of a Pin that holds the shard up; the stall detector looks at handlers only.
+type slowPin thread
+
+func (p *slowPin) fire(int64) {
+	(*thread)(p).tellUnpinned(fmt.Sprintf("Pin has not returned after %v, and its work waits for that", p.bus.cfg.Stall))
+}
+
+func (t *thread) tellUnpinned(why string) {
+	t.bus.fireApart(fmt.Sprint("thread ", t.shard), StateInfo{State: "unpinned", Why: fmt.Sprintf("shard %d: %s", t.shard, why)})
 }
 
 // awaitWorkOrShutdown is that of a crew.

@@ -161,6 +161,28 @@ func TestShardThatCannotBePinnedWorksAndSaysSo(t *testing.T) {
 	}
 }
 
+func TestPinThatDoesNotReturnIsToldOf(t *testing.T) {
+	told := make(chan string, 2)
+	hooks := bus.Hooks{State: func(s bus.StateInfo) {
+		if s.State == "unpinned" {
+			told <- s.Why
+		}
+	}}
+	pin := func(int) error {
+		time.Sleep(time.Minute)
+		return nil
+	}
+	bustest.Run(t, bus.Config{Shards: 1, Pin: pin, Hooks: hooks, Stall: time.Second}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{}, ack)
+		bustest.Start(t, b)
+		require.NoError(t, s.Publish(t.Context(), &bus.Envelope{}))
+		time.Sleep(time.Hour)
+		require.Len(t, told, 1)
+		require.Equal(t, "shard 0: Pin has not returned after 1s, and its work waits for that", <-told)
+		require.EqualValues(t, 1, bustest.RequireBalanced(t, b).Completed)
+	})
+}
+
 func TestPinIsSettledByNewAndNeedsShards(t *testing.T) {
 	var p threads
 	_, err := bus.New(bus.Config{Pin: p.pin})
