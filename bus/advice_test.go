@@ -57,6 +57,55 @@ func TestAFullStageSaysWhatKeepsItFull(t *testing.T) {
 	}
 }
 
+func TestAStageFullOfWorkForLaterSaysSo(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Capacity: 8}, func(_ context.Context, e *bus.Envelope) error {
+			if e.Attempt() == 1 && e.Payload == nil {
+				return bus.RetryAfter(time.Hour)
+			}
+			return nil
+		})
+		for range 3 {
+			must(s.PublishAfter(t.Context(), time.Hour, &bus.Envelope{Payload: "later"}))
+		}
+		text := fillUp(t, s, bus.Slip{})
+		require.Contains(t, text, "8 wait for their time")
+		require.NotContains(t, text, "Concurrency")
+
+		time.Sleep(2 * time.Hour)
+		gate := bustest.NewGate()
+		defer gate.Open()
+		require.NoError(t, s.RemoveHandler())
+		require.NoError(t, s.Handle(gate.Handler(nil)))
+		require.Contains(t, fillUp(t, s, bus.Slip{}), "raise Capacity or Concurrency")
+	})
+}
+
+func TestTuneNamesBadValuesAndWhatCannotChangeAtOnce(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		s := must(b.Stage("s", bus.StageConfig{}))
+		for _, err := range []error{
+			s.Tune(func(c *bus.StageConfig) { c.Capacity, c.Order = -1, bus.ByKey }),
+			b.Tune(func(c *bus.Config) { c.MaxHandlers, c.Grace = -1, time.Hour }),
+		} {
+			require.ErrorIs(t, err, bus.ErrInvalid)
+			require.ErrorIs(t, err, bus.ErrConflict)
+		}
+	})
+}
+
+func TestUnsubscribeTakesTheStageOfExactlyThatNameFirst(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		topic := must(b.Stage("t", bus.StageConfig{Delivery: bus.PubSub}))
+		must(topic.Subscribe("a", bus.StageConfig{}, bus.LagWait, ack))
+		require.NoError(t, topic.SubscribeStage(bustest.Stage(t, b, "a", bus.StageConfig{}, ack), bus.LagWait))
+		require.NoError(t, topic.Unsubscribe("a"))
+		require.Equal(t, []string{"t.a"}, topic.Subscribers(), "which has a name of its own to be removed by")
+		require.NoError(t, topic.Unsubscribe("a"))
+		require.Empty(t, topic.Subscribers())
+	})
+}
+
 func TestAConflictNamesBothValues(t *testing.T) {
 	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
 		s := must(b.Stage("s", bus.StageConfig{Capacity: 10}))

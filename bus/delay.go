@@ -18,11 +18,17 @@ type delayedEnvelope struct {
 	retry bool
 }
 
+// addDelayed counts envelopes that wait for their time.
+func (m *stageMu) addDelayed(n int) {
+	m.delayed += n
+	m.delayedNow.Store(int32(m.delayed))
+}
+
 // fire lets the envelope go on.
 func (d *delayedEnvelope) fire(now int64) {
 	s := d.stage
 	s.mu.Lock()
-	s.mu.delayed--
+	s.mu.addDelayed(-1)
 	if !d.retry {
 		s.mu.postponed--
 	}
@@ -141,7 +147,7 @@ type later struct {
 func (s *Stage) admitLaterLocked(e *Envelope, l *later, now int64) {
 	s.mu.count.accepted++
 	s.mu.count.entered++
-	s.mu.delayed++
+	s.mu.addDelayed(1)
 	s.mu.postponed++
 	s.noteDepthLocked(0) // it may be cancelled
 	d := &delayedEnvelope{stage: s, env: *e}
@@ -182,7 +188,7 @@ func (s *Stage) CancelDelayed(id uint64) bool {
 // dropDelayed drops an envelope that was taken out of the timers.
 func (s *Stage) dropDelayed(d *delayedEnvelope, why reason.Reason) {
 	s.mu.Lock()
-	s.mu.delayed--
+	s.mu.addDelayed(-1)
 	if !d.retry {
 		s.mu.postponed--
 	}

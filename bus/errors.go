@@ -90,6 +90,7 @@ type RejectedError struct {
 
 	stoppage stoppage // why nothing starts there, if that is so
 	waitsOn  string   // the next stage for whose room its work waits, or ""
+	delayed  int      // of Depth: retries and later publishes
 
 	maxWaiters int           // it could not wait, because so many do; else 0
 	hopTimeout time.Duration // it came from inside and has waited so long; else 0
@@ -172,6 +173,8 @@ func (e *RejectedError) describeStoppage(b *strings.Builder) bool {
 		b.WriteString("; it has no handler, see Handle")
 	case e.waitsOn != "":
 		fmt.Fprintf(b, "; its work waits for room in stage %q: raise the Concurrency there, or publish less", e.waitsOn)
+	case e.delayed > e.Depth/2:
+		fmt.Fprintf(b, "; %d wait for their time, as retries or later publishes: see Stage.Delayed, or raise Capacity", e.delayed)
 	default:
 		return false
 	}

@@ -529,15 +529,17 @@ func (s *Stage) snapshotOf(why reason.Reason, now int64) error {
 // may hold.
 func (s *Stage) describe(why reason.Reason) *RejectedError {
 	info, free, beyond := s.info.Load(), s.free.Load(), s.beyond.Load()
+	delayed := s.mu.delayedNow.Load()
 	if s.whole != nil {
-		info, free, beyond = s.whole.info.Load(), 0, 0
+		info, free, beyond, delayed = s.whole.info.Load(), 0, 0, 0
 		for _, p := range s.whole.parts() {
 			free += max(0, p.free.Load())
 			beyond += p.beyond.Load()
+			delayed += p.mu.delayedNow.Load()
 		}
 	}
 	e := &RejectedError{Stage: s.name, Reason: why, Policy: info.Full, Capacity: info.Capacity, topic: info.Delivery == PubSub}
-	e.Depth, e.stoppage = max(0, info.Capacity-int(free)), stoppage(s.stopped.Load())
+	e.Depth, e.stoppage, e.delayed = max(0, info.Capacity-int(free)), stoppage(s.stopped.Load()), int(delayed)
 	if next := s.blockedOn.Load(); next != nil {
 		e.waitsOn = next.name
 	}

@@ -204,7 +204,7 @@ func (s *Stage) refuseLeaseLocked(l *Lease, e *Envelope, err error, o outcome, n
 		if m.keyed != nil {
 			m.keyed.delay(e.Key, true)
 		}
-		m.delayed++
+		m.addDelayed(1)
 		s.bus.timers.push(now+int64(v.delay), &delayedEnvelope{stage: s, env: *e, retry: true})
 		s.unlockAndStart()
 		s.bus.settled() // a shutdown may not wait for it

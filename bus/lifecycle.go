@@ -515,7 +515,7 @@ func (s *Stage) takeDelayedLocked(take func(*Envelope, bool)) {
 			return ok && d.stage == s
 		}) {
 			if d, ok := t.(*delayedEnvelope); ok {
-				m.delayed--
+				m.addDelayed(-1)
 				take(&d.env, false)
 			}
 		}

@@ -228,8 +228,8 @@ func (s *Stage) subscribe(sub *subscription) error {
 	return nil
 }
 
-// Unsubscribe removes the subscriber of that name: the one given to Subscribe,
-// or a stage's. Copies made from then on do not include it; what it has queued
+// Unsubscribe removes the subscriber of that name: a stage's, or else the one
+// given to Subscribe. Copies made from then on do not include it; what it has queued
 // it still handles, and what is parked for it, which holds the publishers back no more.
 // Its stage stays, so that Subscribe can take it up again, and takes
 // about 32 KiB, and 22 more for each shard: use names again. An
@@ -238,9 +238,8 @@ func (s *Stage) Unsubscribe(name string) error {
 	if s.mu.topic == nil {
 		return s.checkSubscribe(LagWait)
 	}
-	gone := s.removeSubscription(func(sub *subscription) bool {
-		return sub.to.name == name || (sub.own && sub.to.name == s.name+"."+name)
-	})
+	gone := s.removeSubscription(func(sub *subscription) bool { return sub.to.name == name }) ||
+		s.removeSubscription(func(sub *subscription) bool { return sub.own && sub.to.name == s.name+"."+name })
 	if !gone {
 		return fmt.Errorf("%w: %s has no subscriber %q, see Stage.Subscribers", ErrNoStage, s.where(), name)
 	}

@@ -194,7 +194,7 @@ func (s *Stage) admitRedriveLocked(e *Envelope, delay time.Duration) {
 	redrives := e.redrives
 	s.mu.count.accepted++
 	s.mu.count.entered++
-	s.mu.delayed++
+	s.mu.addDelayed(1)
 	s.mu.postponed++
 	d := &delayedEnvelope{stage: s, env: *e}
 	s.initLocked(&d.env, nil, now)

@@ -275,7 +275,7 @@ func (s *Stage) postponeRetryLocked(ex *executor, e *Envelope, delay time.Durati
 		s.mu.keyed.delay(e.Key, true)
 	}
 	s.keepPlaceLocked(ex)
-	s.mu.delayed++
+	s.mu.addDelayed(1)
 	d := &delayedEnvelope{stage: s, env: r, retry: true}
 	s.bus.timers.push(s.bus.clock.Now()+int64(delay), d)
 }

@@ -231,13 +231,14 @@ type stageMu struct {
 	notes     []note     // upstreams to tell that their parked hops entered
 	grants    []grant    // permits to pass on, when the lock is released
 
-	delayed   int    // retries and later publishes that hold a token
-	postponed int    // of them: later publishes
-	parked    int    // own envelopes that wait for room elsewhere
-	journaled int    // admitted, but the journal is still being written
-	telling   int    // calls of the journal and the like that envelopes wait for before they end or go on
-	lettering bool   // what was queued without a handler is being made dead letters
-	forced    uint64 // the id of the envelope being admitted, if it has one already
+	delayed    int          // retries and later publishes that hold a token
+	postponed  int          // of them: later publishes
+	parked     int          // own envelopes that wait for room elsewhere
+	journaled  int          // admitted, but the journal is still being written
+	telling    int          // calls of the journal and the like that envelopes wait for before they end or go on
+	lettering  bool         // what was queued without a handler is being made dead letters
+	delayedNow atomic.Int32 // delayed, for refusals, which are made without the lock
+	forced     uint64       // the id of the envelope being admitted, if it has one already
 
 	keys    *keyWindow
 	pull    *pullState

@@ -1,6 +1,7 @@
 package bus
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 
@@ -25,14 +26,15 @@ func (s *Stage) CheckTune(change func(*StageConfig)) (StageConfig, error) {
 func (s *Stage) planTune(old *StageConfig, change func(*StageConfig)) (StageConfig, error) {
 	next := s.Config() // shares nothing with old
 	change(&next)
-	if err := next.validate(s.name); err != nil {
-		return next, err
-	}
+	err := next.validate(s.name)
 	next.anyShard = next.anyShard && next.Concurrency == old.Concurrency
 	shardDefaults(&next, s.bus.Shards())
 	next = next.withDefaults()
 	if frozen := frozenDiff(old, &next).texts; len(frozen) > 0 {
-		return next, fmt.Errorf("%w: %s: %s: that cannot change while it lives", ErrConflict, s.where(), strings.Join(frozen, ", "))
+		err = errors.Join(err, fmt.Errorf("%w: %s: %s: that cannot change while it lives", ErrConflict, s.where(), strings.Join(frozen, ", ")))
+	}
+	if err != nil {
+		return next, err
 	}
 	if s.bus.state() >= stateClosed {
 		return next, s.refusal(reason.Closed, nil)
@@ -70,16 +72,10 @@ func (b *Bus) planTune(change func(*Config)) (Config, error) {
 	next := old
 	change(&next)
 	next.autoShards = b.auto.Load() && next.Shards == old.Shards
-	if err := next.validate(); err != nil {
-		return next, err
-	}
+	invalid := next.validate()
 	next.setDefaults()
-	if (next.Shards == 0) != (old.Shards == 0) {
-		return next, fmt.Errorf("%w: bus %q: Shards cannot change from %d to %d while it lives: whether it has shards is settled by New",
-			ErrConflict, b.cfg.Name, old.Shards, next.Shards)
-	}
-	if !next.sameFrozen(&old) {
-		return next, fmt.Errorf("%w: only MaxHandlers, DeadLetters and Shards can change while the bus lives", ErrConflict)
+	if err := errors.Join(invalid, next.checkFrozen(&old)); err != nil {
+		return next, err
 	}
 	if b.state() >= stateClosed {
 		return next, fmt.Errorf("bus %q: %w", b.cfg.Name, ErrClosed)
@@ -89,6 +85,18 @@ func (b *Bus) planTune(change func(*Config)) (Config, error) {
 	}
 	_, _, err := planMoves(b.named(), layout.NewLayout(next.Shards))
 	return next, err
+}
+
+// checkFrozen refuses a change of what is settled by New.
+func (c *Config) checkFrozen(old *Config) error {
+	if (c.Shards == 0) != (old.Shards == 0) {
+		return fmt.Errorf("%w: bus %q: Shards cannot change from %d to %d while it lives: whether it has shards is settled by New",
+			ErrConflict, old.Name, old.Shards, c.Shards)
+	}
+	if !c.sameFrozen(old) {
+		return fmt.Errorf("%w: only MaxHandlers, DeadLetters and Shards can change while the bus lives", ErrConflict)
+	}
+	return nil
 }
 
 // sameFrozen says whether c and o agree in what cannot change while a bus lives.
