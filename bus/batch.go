@@ -3,6 +3,7 @@ package bus
 import (
 	"context"
 
+	"github.com/sedabus/seda/internal/invariant"
 	"github.com/sedabus/seda/internal/queue"
 )
 
@@ -21,6 +22,9 @@ func (p *Producer) Begin(n int) *Batch {
 		b.c = p.stage.bus.chunks.Get()
 	}
 	b.c.Reset()
+	if invariant.Enabled {
+		b.endLoans()
+	}
 	return b
 }
 
@@ -34,9 +38,10 @@ type Batch struct {
 	limit int
 	errs  []error
 	ids   idBlock
-	ready bool      // the envelopes are prepared
-	stale bool      // it may have waited since: their times are old
-	owner *Producer // in sharded mode, of which its producer is one part
+	ready bool        // the envelopes are prepared
+	stale bool        // it may have waited since: their times are old
+	owner *Producer   // in sharded mode, of which its producer is one part
+	loans []*Envelope // in the assertion build: what Next has returned
 }
 
 // Next returns the next envelope to fill, empty, or nil when the batch has as
@@ -46,6 +51,9 @@ func (b *Batch) Next() *Envelope {
 		return nil
 	}
 	b.c.N++
+	if invariant.Enabled {
+		return b.lend()
+	}
 	return &b.c.Items[b.c.N-1]
 }
 
@@ -65,6 +73,9 @@ func (b *Batch) Publish(ctx context.Context) (accepted int, err error) {
 	b.errs = b.errs[:0]
 	if b.c == nil || b.c.N == 0 {
 		return 0, nil
+	}
+	if invariant.Enabled {
+		b.takeLoans()
 	}
 	n, together := b.c.N, !b.strays() // else the lanes of the shards gather larger chunks than these few make
 	b.ready, b.stale = false, false

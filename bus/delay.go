@@ -128,6 +128,7 @@ func (s *Stage) refuseTooFar(given fmt.Stringer) error {
 
 // publishLater admits e like any publish, into the timers instead of the queue.
 func (s *Stage) publishLater(ctx context.Context, when int64, e *Envelope) (id uint64, err error) {
+	e.checkValid()
 	later := &later{when: when}
 	if err := s.publishSlow(ctx, e, &parent{later: later}); err != nil {
 		return 0, err

@@ -45,6 +45,10 @@ type Meta struct {
 // Payload, Headers and Slip travels on to the next stage, and stays for a retry.
 // Key must not be written by a handler: use Rekey. Nor must OnDone, or the envelope as a
 // whole (*e = ...): who waits for its Result would never get it.
+//
+// With the race detector or the build tag invariants, an envelope that was kept for too long, from a
+// handler, a [Batch], the [Journal] or the drop hook, is poisoned: its Payload says so, and
+// its methods and a publish of it panic.
 type Envelope struct {
 	// Payload is the work. A pointer costs nothing; another value is boxed once.
 	Payload any
@@ -94,8 +98,9 @@ const (
 type disp uint8
 
 const (
-	dispAck  disp = iota // acknowledged: hop on or complete
-	dispGone             // settled already
+	dispAck      disp = iota // acknowledged: hop on or complete
+	dispGone                 // settled already
+	dispPoisoned             // of a loan that has ended, see loan.go
 )
 
 // keepFlags are the flags that survive a hop.
@@ -103,10 +108,14 @@ const keepFlags = flagCopy | flagRedriven | flagLetter | flagRecovered
 
 // ID returns the number that the bus gave to the envelope at publish: unique
 // in the life of a bus and never 0. It is 0 before.
-func (e *Envelope) ID() uint64 { return e.id }
+func (e *Envelope) ID() uint64 {
+	e.checkValid()
+	return e.id
+}
 
 // TextID returns the user's own identity, or "".
 func (e *Envelope) TextID() string {
+	e.checkValid()
 	if e.Meta == nil {
 		return ""
 	}
@@ -115,7 +124,10 @@ func (e *Envelope) TextID() string {
 
 // Attempt returns which delivery at this stage it is: 1 for the first. It
 // starts anew at each hop and saturates at 65,535.
-func (e *Envelope) Attempt() int { return int(e.attempt) }
+func (e *Envelope) Attempt() int {
+	e.checkValid()
+	return int(e.attempt)
+}
 
 // notDelivered takes back the attempt that e was waiting for, for its Result.
 func (e *Envelope) notDelivered() {
@@ -128,6 +140,7 @@ func (e *Envelope) notDelivered() {
 // without a settlement: a lease lapsed, it came from the dead-letter store, or
 // from a journal.
 func (e *Envelope) Redelivered() bool {
+	e.checkValid()
 	return e.flags&(flagRedelive|flagRedriven|flagRecovered) != 0
 }
 
@@ -136,6 +149,7 @@ func (e *Envelope) Redelivered() bool {
 // zero time removes the deadline. Call it before publishing; in a handler it
 // counts from the next hop on.
 func (e *Envelope) SetDeadline(t time.Time) {
+	e.checkValid()
 	switch sec := t.Unix(); {
 	case t.IsZero():
 		e.deadline = 0
@@ -156,6 +170,7 @@ const (
 
 // Deadline returns the deadline and whether there is one.
 func (e *Envelope) Deadline() (t time.Time, ok bool) {
+	e.checkValid()
 	if e.deadline == 0 {
 		return time.Time{}, false
 	}
@@ -164,6 +179,7 @@ func (e *Envelope) Deadline() (t time.Time, ok bool) {
 
 // Header returns the value of the first header of that name.
 func (e *Envelope) Header(name string) (value string, ok bool) {
+	e.checkValid()
 	for _, h := range e.Headers {
 		if h.Name == name {
 			return h.Value, true
@@ -175,6 +191,7 @@ func (e *Envelope) Header(name string) (value string, ok bool) {
 // SetHeader sets the first header of that name or adds it. It never writes to
 // an array that another envelope may share.
 func (e *Envelope) SetHeader(name, value string) {
+	e.checkValid()
 	hs := slices.Clone(e.Headers)
 	for i := range hs {
 		if hs[i].Name == name {
@@ -189,11 +206,15 @@ func (e *Envelope) SetHeader(name, value string) {
 // Push puts stages before the rest of the slip, in the order given: the first
 // one is visited next. They stay for a retry, which would push them once more: push when
 // nothing can fail any more.
-func (e *Envelope) Push(stages ...string) { e.Slip = e.Slip.push(stages) }
+func (e *Envelope) Push(stages ...string) {
+	e.checkValid()
+	e.Slip = e.Slip.push(stages)
+}
 
 // Reply sets the value that a waiting Call returns at the end of the
 // itinerary. The last one set counts; without a Call, and in a subscriber's copy, it does nothing.
 func (e *Envelope) Reply(v any) {
+	e.checkValid()
 	if e.par != nil && e.par.call != nil {
 		e.par.call.reply = v
 	}
@@ -204,6 +225,7 @@ func (e *Envelope) Reply(v any) {
 //
 // hot: 0 allocs for a key that others have got of late, unless the envelope has a Meta
 func (e *Envelope) Rekey(key string) {
+	e.checkValid()
 	var m *Meta // others may have the old one, too
 	if e.Meta == nil || e.Meta.empty() {
 		if next := e.Slip.known(); next != nil {
@@ -261,6 +283,7 @@ func (m *Meta) empty() bool {
 // its own headers and no completion callback, and is a new envelope when
 // published. The payload is shared.
 func (e *Envelope) Clone() Envelope {
+	e.checkValid()
 	return Envelope{
 		Payload: e.Payload, Key: e.Key, Headers: slices.Clone(e.Headers),
 		Slip: e.Slip, Meta: e.Meta, id: e.id, deadline: e.deadline,

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	faults "github.com/sedabus/seda/internal/fault"
+	"github.com/sedabus/seda/internal/invariant"
 	"github.com/sedabus/seda/reason"
 )
 
@@ -316,6 +317,9 @@ func (q *dropQueue) run() {
 		}
 		q.mu.Unlock()
 		q.bus.contain("hook", batch[0].Stage, 0, func() { q.bus.cfg.Hooks.Drop(batch) })
+		if invariant.Enabled {
+			endDropLoans(batch)
+		}
 	}
 }
 

@@ -60,6 +60,7 @@ func (p *Producer) Publish(ctx context.Context, e *Envelope) error {
 	if ctx == nil || e == nil {
 		return p.stage.Publish(ctx, e) // says what is wrong
 	}
+	e.checkValid()
 	over := ctx.Err() != nil
 	if l := p.usual; l != nil && !over && p.goesAsUsual(e) && l.takesAtOnce(e) && l.putLeased(e) {
 		runtime.KeepAlive(p) // or the lane could be closed under way
@@ -73,6 +74,7 @@ func (p *Producer) TryPublish(e *Envelope) error {
 	if e == nil {
 		return p.stage.TryPublish(e) // says what is wrong
 	}
+	e.checkValid()
 	return p.publish(nil, e, false) //nolint:staticcheck // no context: never waits
 }
 

@@ -21,6 +21,7 @@ func (s *Stage) Publish(ctx context.Context, e *Envelope) error {
 	if ctx == nil || e == nil {
 		return s.refuse(reason.Invalid, nilArgument(ctx, e))
 	}
+	e.checkValid()
 	to := s
 	if gates(s.gates.Load())&gateSharded != 0 {
 		to = s.partFor(e)
@@ -40,6 +41,7 @@ func (s *Stage) TryPublish(e *Envelope) error {
 	if e == nil {
 		return s.refuse(reason.Invalid, errNilEnvelope)
 	}
+	e.checkValid()
 	to := s.partOf(e)
 	if !to.needsOnlyAPlace(e) {
 		return to.publishSlow(nil, e, nil) //nolint:staticcheck // no context: never waits

@@ -168,6 +168,7 @@ func (s *Stage) Call(ctx context.Context, e *Envelope) (Result, error) {
 	if ctx == nil || e == nil {
 		return Result{}, s.refuse(reason.Invalid, nilArgument(ctx, e))
 	}
+	e.checkValid()
 	v := *e
 	if t, ok := ctx.Deadline(); ok && v.deadline == 0 {
 		v.SetDeadline(t)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/sedabus/seda/internal/invariant"
 	"github.com/sedabus/seda/reason"
 )
 
@@ -39,7 +40,7 @@ func (o Op) String() string {
 	return enumName(o, "accept", "refuse", "advance", "settle", "delay", "dead-letter")
 }
 
-// Entry is one journal record. Envelope is valid during the call only; of one that is
+// Entry is one journal record. Envelope may be read, and during the call only; of one that is
 // abandoned inside a handler it has no payload, headers and slip.
 type Entry struct {
 	Op       Op
@@ -55,6 +56,11 @@ type Entry struct {
 // appendJournal calls the journal; a panic in it counts as ErrStore, and so does a
 // Goexit, which would else take along what is to be told next.
 func (b *Bus) appendJournal(stage string, entries []Entry) error {
+	if invariant.Enabled {
+		var end func()
+		entries, end = lendEntries(entries)
+		defer end()
+	}
 	err := ErrStore
 	aside(func() { b.contain("journal", stage, 0, func() { err = b.cfg.Journal.Append(entries) }) })
 	return err

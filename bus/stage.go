@@ -327,7 +327,7 @@ func (s *Stage) setHandler(h Handler, replace bool) (then func(), err error) {
 		s.mu.handler = old
 		return nil, err
 	}
-	s.mu.handler = s.traced(h)
+	s.mu.handler = s.lending(s.traced(h))
 	s.noteStoppageLocked()
 	s.setGateLocked(gateNoHandler, false)
 	s.countLocked(true)

@@ -1,6 +1,8 @@
 // Package invariant is the one place in which seda panics, and it does so only
 // for a fault of seda itself: a state that the code around it proves to be
 // impossible. Bad input, a full queue or a failing handler never come here.
+// The exception is an envelope that a user has kept for too long, which only
+// the costly checks can see.
 //
 // The costly checks run when the race detector is on or the build tag
 // invariants is set; without either they cost nothing.
