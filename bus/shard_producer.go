@@ -20,7 +20,8 @@ const mostTags = math.MaxUint8
 
 // siblings are the handles of a producer, by shard; nil where there is none yet.
 type siblings struct {
-	list atomic.Pointer[[]*Producer]
+	list   atomic.Pointer[[]*Producer]
+	closed atomic.Bool // and so are those that are made from now on
 	// The producer's goroutine alone uses these.
 	near *Producer // the one for what has no key, as long as the stage has not moved; nil until there is some
 	away bool      // credits may have stayed where that was before
@@ -115,6 +116,9 @@ func (p *Producer) part(i int) *Producer {
 	if part.lane != nil {
 		part.lane.tag = part.acct.tag
 	}
+	if p.parts.closed.Load() {
+		part.Close()
+	}
 	if !p.parts.add(i, part) { // Credits may be called from anywhere
 		part.Close()
 	}
@@ -122,6 +126,7 @@ func (p *Producer) part(i int) *Producer {
 }
 
 func (p *Producer) closeParts() {
+	p.parts.closed.Store(true)
 	for _, part := range p.parts.all() {
 		if part != nil {
 			part.Close()
