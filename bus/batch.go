@@ -2,6 +2,7 @@ package bus
 
 import (
 	"context"
+	"sync"
 
 	"github.com/sedabus/seda/internal/invariant"
 	"github.com/sedabus/seda/internal/queue"
@@ -15,7 +16,7 @@ func (p *Producer) Begin(n int) *Batch {
 		p = p.atHome()
 		p.stage.noteProduced()
 	}
-	b := &p.batch
+	b := &p.batch.self.batch // p may be a copy
 	b.limit = min(max(1, n), mostBatch)
 	b.errs = b.errs[:0]
 	if b.c == nil {
@@ -29,7 +30,9 @@ func (p *Producer) Begin(n int) *Batch {
 }
 
 // Batch is a set of envelopes that is filled in place and published in one go.
+// Pass on the pointer: publishing a copy is ErrInvalid.
 type Batch struct {
+	_     [0]sync.Mutex // so that go vet tells of copies, also of a Producer
 	self  *Producer
 	stage *Stage
 	lane  *lane
@@ -73,6 +76,9 @@ func (b *Batch) Publish(ctx context.Context) (accepted int, err error) {
 	b.errs = b.errs[:0]
 	if b.c == nil || b.c.N == 0 {
 		return 0, nil
+	}
+	if b != &b.self.batch { // the original would keep the chunk that goes into the queue
+		return 0, fault(b.stage.where(), "Batch", "a copy", "must be the pointer that Begin has returned")
 	}
 	if invariant.Enabled {
 		b.takeLoans()

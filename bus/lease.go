@@ -3,6 +3,7 @@ package bus
 import (
 	"context"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/sedabus/seda/internal/shrink"
@@ -14,7 +15,11 @@ import (
 // Nack, RetryAfter or DeadLetter. The first settlement counts; a further one
 // is ErrSettled, one after the lease has lapsed ErrLeaseExpired, after [Stage.Cancel]
 // context.Canceled, and after the end of the bus ErrClosed. Its methods are safe for concurrent use.
+//
+// Pass on the pointer: settling or extending a copy, or nil, is ErrInvalid.
 type Lease struct {
+	_     [0]sync.Mutex // so that go vet tells of copies
+	self  *Lease
 	stage *Stage
 	env   Envelope // the consumer's
 	given Envelope // as it was handed out: what goes on if the consumer doesn't settle it
@@ -46,7 +51,7 @@ const (
 // may still write to it when the lease has lapsed.
 func newLease(ctx context.Context, ex *executor, e *Envelope, now int64) *Lease {
 	l := &Lease{ctx: ctx, stage: ex.stage, env: *e, given: *e, start: now, slot: ex.slot, key: ex.key, keeps: ex.keeps}
-	l.env.Headers = slices.Clip(e.Headers)
+	l.self, l.env.Headers = l, slices.Clip(e.Headers)
 	l.given.disp, l.env.disp = dispAck, dispAck
 	if e.par != nil && e.par.call != nil {
 		l.reply = newCall()
@@ -108,6 +113,9 @@ var errLeaseLapsed = &causeError{"bus: lease lapsed", ErrLeaseExpired}
 
 // settle ends the lease with what err says.
 func (l *Lease) settle(err error) error {
+	if l == nil || l.self != l {
+		return notALease(l)
+	}
 	s := l.stage
 	o := s.outcomeOf(&l.env, err)
 	s.mu.Lock()
@@ -120,6 +128,15 @@ func (l *Lease) settle(err error) error {
 		return l.lateLocked() // unlocks
 	}
 	return nil
+}
+
+// notALease says what is wrong with one that was not handed out.
+func notALease(l *Lease) error {
+	const bound = "must be the pointer that Receive has returned"
+	if l == nil || l.stage == nil {
+		return fault("lease", "Lease", "nil or zero", bound)
+	}
+	return fault(l.stage.where(), "Lease", "a copy", bound)
 }
 
 // lateLocked counts a settlement that came after the end and says what that was.
@@ -270,6 +287,9 @@ func (l *Lease) DeadLetter(why string) error { return l.settle(DeadLetter(why)) 
 // Extend lets the lease end d from now instead; 0 or less is without end. If it is
 // over already, the error is that of a settlement.
 func (l *Lease) Extend(d time.Duration) error {
+	if l == nil || l.self != l {
+		return notALease(l)
+	}
 	s := l.stage
 	s.mu.Lock()
 	defer s.mu.Unlock()

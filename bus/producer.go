@@ -18,7 +18,7 @@ import (
 // the same key. Where that matters publish each key through one Producer or through
 // none, or give the stage InOrder.
 //
-// It belongs to one goroutine at a time.
+// It belongs to one goroutine at a time, and must not be copied.
 type Producer struct {
 	stage *Stage
 	lane  *lane
