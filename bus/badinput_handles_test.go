@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/sedabus/seda/bus"
@@ -76,5 +77,18 @@ func TestCopiesOfABatchOrAProducerLoseNothing(t *testing.T) {
 			require.NoError(t, l.Ack())
 		}
 		require.EqualValues(t, 2*n, bustest.Drain(t, b).Stats.Completed)
+	})
+}
+
+func TestANilYieldIsToldOfNothing(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Concurrency: 1}, func(context.Context, *bus.Envelope) error { return nil })
+		var local bus.Local[int]
+		require.NoError(t, local.Attach(s))
+		require.NoError(t, s.Publish(t.Context(), &bus.Envelope{}))
+		total := &bustest.Drain(t, b).Stats.Stages[0].Total
+		require.NotZero(t, total.Count())
+		assert.NotPanics(t, func() { total.Buckets(nil) })
+		assert.NotPanics(t, func() { local.All(nil) })
 	})
 }

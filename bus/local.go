@@ -82,7 +82,7 @@ func (l *Local[T]) Get(ctx context.Context) *T {
 // used only while no handler of the stage can run, such as after a shutdown. It waits for a
 // change that is under way, so New and Move must not call it.
 func (l *Local[T]) All(yield func(shard int, v *T) bool) {
-	if l.stage == nil {
+	if l.stage == nil || yield == nil {
 		return
 	}
 	l.stage.bus.tuning.Lock()

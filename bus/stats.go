@@ -506,7 +506,11 @@ func (t *Timing) Since(old *Timing) Timing {
 
 // Buckets calls yield with the upper bound and the count of each bucket that
 // is not empty, in rising order, until it returns false.
-func (t *Timing) Buckets(yield func(upper time.Duration, count uint64) bool) { t.h.Buckets(yield) }
+func (t *Timing) Buckets(yield func(upper time.Duration, count uint64) bool) {
+	if yield != nil {
+		t.h.Buckets(yield)
+	}
+}
 
 func (s *Stage) readTimesLocked(dst *StageStats) {
 	dst.Wait.h.Set(&s.mu.wait)
