@@ -47,4 +47,8 @@
 // Every method of Bus and Stage is safe for concurrent use, also from inside
 // handlers, hooks and callbacks. A [Producer] and a [Batch] belong to one
 // goroutine at a time. No hook or callback is called with a lock held.
+//
+// A Bus, Stage, Producer, Lease or Letters comes from [New] or from a method, and is
+// used by that pointer. Their zero values are of no use, nor is the nil that comes
+// with an error or from a failed [Bus.Lookup].
 package bus

@@ -63,7 +63,7 @@ func (l *lane[T]) tell() {
 // Producer pushes items through lanes of its own, one for each shard it pushes
 // to: without a lock, and many times faster than [Runtime.Push] when several
 // push. It is used by one goroutine at a time. Items of one producer and key are
-// handled in the order of the pushes.
+// handled in the order of the pushes. It comes from [Runtime.Producer], and must not be copied.
 type Producer[T any] struct {
 	rt       *Runtime[T]
 	world    *world[T]
