@@ -39,6 +39,8 @@ func TestCommandLines(t *testing.T) {
 		"policies --only rate --workload W1,W99" + brief: `no workload "W99" in the parts rate; there are: W1,`,
 		"table --only W99":                               "there are: W1,",
 		"table --systems x":                              "there are: chan,",
+		"table --only W99 --limit NaN":                   "--limit NaN",
+		"policies --only x --wait -1s":                   "--wait -1s",
 		"table --tries 0":                                "--tries 0",
 	} {
 		out, err := run(line)

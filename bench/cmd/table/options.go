@@ -65,6 +65,9 @@ func parse(args []string, diag io.Writer) (*options, error) {
 	if o.pairs < 1 || o.dur < 10*time.Millisecond || o.tries < 1 {
 		return nil, fmt.Errorf("--pairs %d, --tries %d, --dur %v: must be at least 1, 1 and 10ms", o.pairs, o.tries, o.dur)
 	}
+	if !(o.limit >= 0 && o.limit <= 1) || o.wait < 0 {
+		return nil, fmt.Errorf("--limit %v, --wait %v: must be from 0 to 1, and not negative", o.limit, o.wait)
+	}
 	if err := o.chooseWorkloads(only); err != nil {
 		return nil, err
 	}
