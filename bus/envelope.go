@@ -44,7 +44,8 @@ type Meta struct {
 // takes OnDone along, which is then called for both. What a handler writes to
 // Payload, Headers and Slip travels on to the next stage, and stays for a retry.
 // Key must not be written by a handler: use Rekey. Nor must OnDone, or the envelope as a
-// whole (*e = ...): who waits for its Result would never get it.
+// whole (*e = ...): who waits for its Result may never get it. The latter makes a dead letter
+// that says so: always with the race detector, else unless the stage is at its quickest.
 //
 // With the race detector or the build tag invariants, an envelope that was kept for too long, from a
 // handler, a [Batch], the [Journal] or the drop hook, is poisoned: its Payload says so, and

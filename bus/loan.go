@@ -51,10 +51,14 @@ func (s *Stage) lending(h Handler) Handler {
 	if !invariant.Enabled {
 		return h
 	}
-	return func(ctx context.Context, e *Envelope) error {
+	return func(ctx context.Context, e *Envelope) (err error) {
 		loan := *e
 		defer func() {
-			e.takeWrites(&loan)
+			if loan.replaces(e) {
+				err = errOverwritten
+			} else {
+				e.takeWrites(&loan)
+			}
 			loan.endLoan("a handler", s.name)
 		}()
 		return h(ctx, &loan)
@@ -63,7 +67,7 @@ func (s *Stage) lending(h Handler) Handler {
 
 // takeWrites does to e what a handler has done to its loan. Others may be reading its outline.
 func (e *Envelope) takeWrites(loan *Envelope) {
-	if loan.Key != e.Key || loan.id != e.id || loan.par != e.par || !sameFunc(loan.OnDone, e.OnDone) {
+	if loan.Key != e.Key || !sameFunc(loan.OnDone, e.OnDone) {
 		*e = *loan // forbidden, and has the same outcome as in other builds
 		return
 	}

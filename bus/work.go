@@ -36,7 +36,7 @@ func (ex *executor) work() {
 		case faults.On(faults.DeliverTwice):
 		case ex.minds || e.flags&flagTimed != 0:
 			e = ex.callLimited(e)
-		case !ex.fetches:
+		case !ex.fetches && !ex.single:
 			e = ex.callPlain(e)
 		}
 		if e != nil {
@@ -110,10 +110,14 @@ func (ex *executor) deliver(e *Envelope) {
 	for {
 		ex.tally.delivered++
 		var err error
+		was := *e
 		if ex.minds || e.flags&flagTimed != 0 {
 			err = ex.callTimed(e)
 		} else {
 			err = ex.handler(ex.ctx, e)
+		}
+		if e.replaces(&was) {
+			*e, err = was, errOverwritten
 		}
 		if faults.On(faults.DeliverTwice) && e.id%64 == 0 {
 			err = ex.handler(ex.ctx, e)
@@ -123,6 +127,12 @@ func (ex *executor) deliver(e *Envelope) {
 		}
 	}
 }
+
+// replaces says whether e is another envelope than it was, or a Clone. The tight loops above do not
+// ask: keeping what it takes to mend that costs handlers that do nothing up to a tenth of their rate.
+func (e *Envelope) replaces(was *Envelope) bool { return e.id != was.id || e.entered != was.entered }
+
+var errOverwritten = DeadLetter("the handler has overwritten its envelope as a whole (*e = ...); set its fields instead")
 
 // recoverCall turns a panic or a Goexit into a nack of the envelope that was
 // being handled.
