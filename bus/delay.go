@@ -34,6 +34,7 @@ func (d *delayedEnvelope) fire(now int64) {
 	}
 	e := &d.env
 	if e.deadline != 0 && s.bus.expired(e.deadline, now) {
+		defer s.endsByTime()()
 		s.endLocked(e, Dropped, reason.Expired)
 		s.endRetryLocked(d)
 		s.releaseBesideLocked(1)

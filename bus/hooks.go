@@ -23,7 +23,9 @@ type Hooks struct {
 	// for the next one; it is not told of more, see Stats.DropsUntold. Of a publish to
 	// a pub/sub stage that ends Dropped because copies did, it gets these copies.
 	Drop func([]DropInfo)
-	// DeadLetter is called for every dead letter, before its Result is given.
+	// DeadLetter is called for every dead letter, before its Result is given. While it, or the
+	// Journal, holds up 1,024 envelopes of a stage whose lease, hop or delay has run out, each
+	// further one takes a place there until it returns.
 	DeadLetter func(LetterInfo)
 	// Panic is called after a handler, callback or hook panicked.
 	Panic func(PanicInfo)

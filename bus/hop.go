@@ -515,6 +515,7 @@ func (t *parkTimeout) fire(now int64) {
 
 // letterParked dead-letters e, which was parked at s for room in to, or drops it if it has expired.
 func (s *Stage) letterParked(e *Envelope, to *Stage) {
+	defer s.endsByTime()()
 	s.mu.Lock()
 	s.leaveParkedLocked(to, 1)
 	if e.deadline != 0 && s.bus.expired(e.deadline, s.bus.clock.Now()) { // a redrive would handle it

@@ -102,6 +102,7 @@ func (t *leaseEnd) fire(now int64) {
 		s.mu.Unlock()
 		return
 	}
+	defer s.endsByTime()()
 	l.state = leaseLapsed
 	s.mu.count.lapsed++
 	e := l.given

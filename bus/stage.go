@@ -136,6 +136,7 @@ type Stage struct {
 	overdue   variant                 // and by the HopTimeout
 	shedSnaps [shedSnapshots]snapshot // by the stage whose shedder refused
 	stopped   atomic.Uint32           // a stoppage, for refusals
+	timedOut  atomic.Int32            // of any but a part: see endsByTime
 	panicLog  logLimit
 	root      context.Context //nolint:containedctx // of the handlers' contexts, with profile labels if they are on
 	// Guarded by the permits' own locks.

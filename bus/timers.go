@@ -1,6 +1,7 @@
 package bus
 
 import (
+	"cmp"
 	"sync"
 	"time"
 
@@ -11,6 +12,29 @@ import (
 
 // task is something that falls due. fire is called without a lock.
 type task interface{ fire(now int64) }
+
+// mostUnplaced is how many envelopes that a timer has ended may wait for the journal or a hook without a place.
+const mostUnplaced = 1024
+
+// endsByTime is called before a timer ends an envelope of s, and what it returns afterwards. Nothing
+// else bounds the goroutines that wait there for a slow journal or hook: so once they are many, each
+// takes a place as a retry does, and holds publishers back. The first take none: a hook may publish.
+func (s *Stage) endsByTime() (told func()) {
+	if !s.bus.tellsOfEnds() {
+		return nothing
+	}
+	count := &cmp.Or(s.whole, s).timedOut
+	if count.Add(1) <= mostUnplaced {
+		return func() { count.Add(-1) }
+	}
+	s.free.Add(-1)
+	return func() {
+		count.Add(-1)
+		s.mu.Lock()
+		s.releaseBesideLocked(1)
+		s.unlockAndStart()
+	}
+}
 
 // timers runs what falls due on one runtime timer, which is armed only while
 // there is something to wait for: an idle bus has no goroutine and no tick.
