@@ -106,3 +106,61 @@ func TestEndsByTimeDoNotPileUpAtASlowJournalOrHook(t *testing.T) {
 		}
 	}
 }
+
+func TestBlockedCallbackSlowsConsumersDown(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		onShards(t, fmt.Sprint(shards), shards, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "s", bus.StageConfig{Pull: true}, nil)
+			go consumeEach(s, func(l *bus.Lease) { assert.NoError(t, l.Ack()) })
+			gate := make(chan struct{})
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+			n := 0
+			for n < 20_000 && s.Publish(ctx, &bus.Envelope{OnDone: func(bus.Result) { <-gate }}) == nil {
+				n++
+			}
+			close(gate)
+			assert.Less(t, n, 10_000)
+			bustest.Drain(t, b)
+		})
+	}
+}
+
+// No handler is there to be slowed down, and these publishers never wait.
+func TestBlockedCallbackRefusesWhatEndsWithoutAHandler(t *testing.T) {
+	const most = 1 << 18
+	onShards(t, "unsharded", 0, func(t *testing.T, b *bus.Bus) {
+		latest := bustest.Stage(t, b, "latest", bus.StageConfig{Capacity: 1, Full: bus.DropOldest, NoHandler: bus.NoHandlerHold}, nil)
+		unhandled := bustest.Stage(t, b, "unhandled", bus.StageConfig{}, nil)
+		gate := make(chan struct{})
+		e := &bus.Envelope{OnDone: func(bus.Result) { <-gate }}
+		ways := map[string]func() error{
+			"evicting":  func() error { return latest.Publish(t.Context(), e) },
+			"unhandled": func() error { return unhandled.Publish(t.Context(), e) },
+			"for later": func() error {
+				_, err := unhandled.PublishAfter(t.Context(), time.Second, e)
+				return err
+			},
+		}
+		n := 0
+		for evicting := ways["evicting"]; n < 2*most && evicting() == nil; n++ {
+			if n == 1 {
+				synctest.Wait() // the first callback has begun
+			}
+		}
+		assert.Equal(t, most+2, n, "and one in the callback, one in the stage")
+		for name, publish := range ways {
+			err := publish()
+			assert.ErrorIs(t, err, bus.ErrFull, name)           //nolint:testifylint // the gate has to be opened
+			assert.ErrorContains(t, err, "OnDone blocks", name) //nolint:testifylint // likewise
+		}
+		assert.NoError(t, latest.Publish(t.Context(), &bus.Envelope{}), "it adds no callback")
+		close(gate)
+		synctest.Wait()
+		for name, publish := range ways {
+			require.NoError(t, publish(), name)
+		}
+		require.NoError(t, latest.Handle(ack))
+		bustest.Drain(t, b)
+	})
+}

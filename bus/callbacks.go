@@ -11,6 +11,7 @@ import (
 	faults "github.com/sedabus/seda/internal/fault"
 	"github.com/sedabus/seda/internal/queue"
 	"github.com/sedabus/seda/internal/spin"
+	"github.com/sedabus/seda/reason"
 )
 
 // callbacks runs completion callbacks in the order of the ends, on a goroutine
@@ -46,6 +47,9 @@ const (
 	// waits, up to longGrace, so that one that never returns does not use up the memory.
 	callbacksGrace = 10 * time.Millisecond
 	longGrace      = time.Second
+	// mostCallbacks is how many may wait before publishes are refused that could add to them without
+	// anybody who can be slowed down. It is far above what gathers while their goroutine waits for a processor.
+	mostCallbacks = 1 << 18
 )
 
 func (c *callbacks) init(b *Bus) {
@@ -142,9 +146,19 @@ func (c *callbacks) fill() bool {
 // crowded says whether more wait than should.
 func (c *callbacks) crowded() bool { return c.left.Load() >= callbacksBound }
 
-// throttle lets the callbacks catch up for a moment if too many wait. No lock
-// is held.
-func (c *callbacks) throttle() {
+// swampedFor says whether e has a callback, and far too many wait.
+func (c *callbacks) swampedFor(e *Envelope) bool {
+	return e.OnDone != nil && c.left.Load() >= mostCallbacks
+}
+
+// refuseSwamped is refuse for an envelope for which swampedFor holds.
+func (s *Stage) refuseSwamped() error {
+	return s.refuse(reason.Full, errSwamped)
+}
+
+// throttle lets the callbacks catch up for a moment if too many wait, or until done
+// is closed, which may be nil. No lock is held.
+func (c *callbacks) throttle(done <-chan struct{}) {
 	if !c.crowded() {
 		return
 	}
@@ -158,6 +172,7 @@ func (c *callbacks) throttle() {
 	defer t.Stop()
 	select {
 	case <-room:
+	case <-done:
 	case <-t.C:
 	}
 }
@@ -172,7 +187,7 @@ func (ex *executor) giveWay() (now, paused int64) {
 		ex.stage.mu.Lock()
 		ex.stage.mu.count.take(&ex.tally) // it may be a while
 		ex.stage.mu.Unlock()
-		callbacks.throttle()
+		callbacks.throttle(nil)
 	}
 	end := ex.lookUp()
 	if !ex.chases {

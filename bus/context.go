@@ -199,6 +199,7 @@ var (
 	errHoldsPermit    = &causeError{"all handlers that may run wait in a Call; raise Config.MaxHandlers", context.DeadlineExceeded}
 	errHoldsPlace     = &causeError{"the handler that calls keeps a place or a key that the envelope needs in its own stage; publish instead, or Push", context.DeadlineExceeded}
 	errHoldsShard     = &causeError{"the handler that calls holds up its shard; see StageConfig.Blocking", context.DeadlineExceeded}
+	errSwamped        = &causeError{"an OnDone blocks or is too slow, see Stats.CallbacksPending", ErrFull}
 	errBusClosed      = &causeError{"bus: closed", ErrClosed}
 	errNilContext     = &causeError{"the context must not be nil", ErrInvalid}
 	errNilEnvelope    = &causeError{"the envelope must not be nil", ErrInvalid}

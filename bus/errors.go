@@ -100,9 +100,12 @@ type RejectedError struct {
 func (e *RejectedError) Error() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "bus: stage %q refused (%s)", e.Stage, e.Reason)
-	if e.keyBusy {
+	switch {
+	case e.keyBusy:
 		b.WriteString(": another publish of its idempotency key is under way, and may still be refused; try again")
-	} else {
+	case e.Cause == errSwamped: //nolint:errorlint // the bus's own, never wrapped
+		fmt.Fprintf(&b, ": %d callbacks wait", mostCallbacks)
+	default:
 		e.describeReason(&b)
 	}
 	if e.maxWaiters > 0 {

@@ -7,9 +7,13 @@ import (
 	"github.com/sedabus/seda/reason"
 )
 
-// displaceLocked is what a publish with ctx does in a full stage with DropOldest: it gets
+// displaceLocked is what a publish of e with ctx does in a full stage with DropOldest: it gets
 // a place and calls use with the lock held, or is refused. It unlocks s.mu.
-func (s *Stage) displaceLocked(ctx context.Context, use func()) error {
+func (s *Stage) displaceLocked(ctx context.Context, e *Envelope, use func()) error {
+	if s.bus.callbacks.swampedFor(e) {
+		s.unlockAndStart()
+		return s.refuseSwamped()
+	}
 	var victim Envelope
 	from, ok := s, faults.On(faults.NoEviction)
 	if !ok {

@@ -91,7 +91,7 @@ func (s *Stage) enterFull(ctx context.Context, e *Envelope, par *parent, now int
 	}
 	switch s.mu.cfg.Full {
 	case DropOldest:
-		return s.displaceLocked(ctx, func() { s.admitLocked(e, par, now) }) // unlocks
+		return s.displaceLocked(ctx, e, func() { s.admitLocked(e, par, now) }) // unlocks
 	case DropNewest:
 		s.unlockAndStart()
 		if faults.On(faults.NewestAccepted) {

@@ -326,6 +326,9 @@ func (s *Stage) publishChecked(ctx context.Context, v *Envelope, par *parent, g 
 
 // enterSlow enters an envelope for which nothing but room may be missing.
 func (s *Stage) enterSlow(ctx context.Context, v *Envelope, par *parent, g gates, asked *asking) error {
+	if par != nil && par.later != nil && s.bus.callbacks.swampedFor(v) { // it may expire, or be cancelled
+		return s.refuseSwamped()
+	}
 	if g&gateNoHandler != 0 {
 		if done, err := s.publishUnhandled(v, par); done {
 			return err

@@ -122,6 +122,9 @@ func (s *Stage) ReceiveBatch(ctx context.Context, dst []*Lease) (int, error) {
 	if len(dst) == 0 {
 		return 0, fault(s.where(), "len(dst)", 0, "must be 1 or more")
 	}
+	if s.bus.callbacks.crowded() {
+		s.bus.callbacks.throttle(ctx.Done())
+	}
 	if s.parts() != nil {
 		return s.receiveFromParts(ctx, dst)
 	}

@@ -181,7 +181,7 @@ func (s *Stage) reserve(ctx context.Context, e *Envelope, par *parent, asked *as
 		asked.stepAside()
 		return s.wait(ctx, e, par, true, nil)
 	case s.mu.cfg.Full == DropOldest:
-		return s.displaceLocked(ctx, func() { s.mu.journaled++ }) // unlocks
+		return s.displaceLocked(ctx, e, func() { s.mu.journaled++ }) // unlocks
 	case s.mu.cfg.Full == DropNewest:
 		s.unlockAndStart()
 		return s.refuse(reason.Newest, nil)

@@ -18,6 +18,10 @@ func (s *Stage) publishUnhandled(e *Envelope, par *parent) (done bool, err error
 		s.mu.Unlock()
 		return true, s.refuse(reason.NoHandler, nil)
 	}
+	if s.bus.callbacks.swampedFor(e) {
+		s.mu.Unlock()
+		return true, s.refuseSwamped()
+	}
 	v := *e // escapes
 	v.id = 0
 	if err := s.askJournalLocked(&v, 0); err != nil {
