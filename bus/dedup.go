@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/sedabus/seda/internal/dedup"
+	"github.com/sedabus/seda/internal/shrink"
 	"github.com/sedabus/seda/internal/spin"
 	"github.com/sedabus/seda/reason"
 )
@@ -20,6 +21,7 @@ type keyWindow struct {
 	entering atomic.Int32
 	accepted *dedup.Window
 	busy     map[string]chan struct{} // being published; closed at the end, nil while nobody waits
+	peak     shrink.Peak              // of busy
 	refusal  variant                  // for a busy key
 }
 
@@ -111,5 +113,5 @@ func (w *keyWindow) end(key string, accepted bool) {
 	if others := w.busy[key]; others != nil {
 		close(others)
 	}
-	delete(w.busy, key)
+	shrink.Delete(&w.busy, key, &w.peak)
 }

@@ -317,7 +317,7 @@ func (s *Stage) leaseLocked(ctx context.Context, now int64, expired *[]leftover)
 	ex.working = false
 	ex.leaveWayLocked() // a consumer may take long
 	ex.c.Reset()
-	ex.c, ex.slot, ex.holding = nil, nil, false
+	ex.c, ex.slot, ex.holding, ex.key = nil, nil, false, ""
 	ex.claim.Store(0)
 	if l.given.deadline != 0 && s.bus.expired(l.given.deadline, now) {
 		s.endLocked(&l.given, Dropped, reason.Expired)
@@ -358,6 +358,6 @@ func (s *Stage) offerInRingLocked(ring []*Stage) bool {
 		ex.c.Reset()
 	}
 	ex.leaveWayLocked()
-	ex.c, ex.slot, ex.holding = nil, nil, false
+	ex.c, ex.slot, ex.holding, ex.key = nil, nil, false, ""
 	return ok
 }

@@ -187,6 +187,27 @@ func TestWhatHasEndedIsNotKept(t *testing.T) {
 		time.Sleep(time.Minute)
 		require.Less(t, heapNow()-before, int64(1<<20))
 	})
+	onShards(t, "by the key that was pulled last", 0, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Order: bus.ByKey, Pull: true}, nil)
+		before := heapNow()
+		require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Key: string(make([]byte, 4<<20))[:8]}))
+		require.NoError(t, must(s.TryReceive()).Ack())
+		require.Less(t, heapNow()-before, int64(1<<20))
+	})
+	onShards(t, "by the idempotency keys of those who have waited", 0, func(t *testing.T, b *bus.Bus) {
+		s := newSleeper(t, b, "s", bus.StageConfig{Capacity: 1, DedupWindow: 1}, time.Millisecond)
+		crowd := func(key func(int) string) int64 {
+			var all sync.WaitGroup
+			for i := range 5000 {
+				all.Go(func() { assert.NoError(t, s.Publish(t.Context(), &bus.Envelope{Meta: &bus.Meta{Idempotency: key(i)}})) })
+			}
+			all.Wait()
+			time.Sleep(time.Minute)
+			return heapNow()
+		}
+		before := crowd(func(int) string { return "" }) // the runtime keeps something of each goroutine
+		require.Less(t, crowd(strconv.Itoa)-before, int64(128<<10))
+	})
 	onShards(t, "as the text of a purged letter", 0, func(t *testing.T, b *bus.Bus) {
 		s := bustest.Stage(t, b, "s", bus.StageConfig{}, func(context.Context, *bus.Envelope) error { return fmt.Errorf("%s", make([]byte, 256<<10)) })
 		before := heapNow()
