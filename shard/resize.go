@@ -251,6 +251,7 @@ func (s *Shard[T]) moveTo(next *world[T]) {
 	move := func(e *entry[T]) bool {
 		to := home(e.hash)
 		to.moved.Push(&to.pool, e)
+		*e = entry[T]{} // a producer has the old world until its next push
 		return true
 	}
 	s.in.mu.Lock() // a Push that gives up may still come by

@@ -1,0 +1,49 @@
+package shard_test
+
+import (
+	"runtime"
+	"testing"
+	"testing/synctest"
+	"time"
+	"weak"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/shard"
+)
+
+// A producer knows the shards of its last push until it pushes again.
+func TestAnIdleProducerKeepsNothingThatWasMoved(t *testing.T) {
+	type parcel [64]byte
+	synctest.Test(t, func(t *testing.T) {
+		const items = 200
+		rt := start(t, shard.Config[*parcel]{Shards: 2, Handle: func(*shard.Shard[*parcel], **parcel) { time.Sleep(100 * time.Microsecond) }})
+		prod := rt.Producer()
+		var all []weak.Pointer[parcel]
+		for i := range items {
+			p, push := new(parcel), rt.TryPush
+			if i%2 == 0 {
+				push = prod.TryPush
+			}
+			all = append(all, weak.Make(p))
+			require.NoError(t, push(hashOf(i), p))
+		}
+		require.NoError(t, rt.Resize(t.Context(), 3))
+		time.Sleep(time.Minute)
+		runtime.GC()
+		runtime.GC()
+		alive := 0
+		for _, w := range all {
+			if w.Value() != nil {
+				alive++
+			}
+		}
+		assert.Zero(t, alive)
+		prod.Close()
+		var st shard.Stats
+		rt.ReadStats(&st)
+		assert.EqualValues(t, items, st.Total.Handled)
+		closeAll(t, rt)
+	})
+}
