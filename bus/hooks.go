@@ -25,7 +25,7 @@ type Hooks struct {
 	Drop func([]DropInfo)
 	// DeadLetter is called for every dead letter, before its Result is given. While it, or the
 	// Journal, holds up 1,024 envelopes of a stage whose lease, hop or delay has run out, each
-	// further one takes a place there until it returns.
+	// further one takes a place there until it returns: a hook that publishes to that stage should not wait without a limit.
 	DeadLetter func(LetterInfo)
 	// Panic is called after a handler, callback or hook panicked.
 	Panic func(PanicInfo)
