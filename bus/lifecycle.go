@@ -240,8 +240,9 @@ func (b *Bus) tellClosed(ctx context.Context, draining <-chan struct{}, left str
 }
 
 // Close cuts: what was accepted and is not finished is abandoned at once, and
-// the handlers' contexts are cancelled. It does not wait for handlers, and for the
-// callbacks of what it abandons a second at most. It is an error if something was abandoned.
+// the handlers' contexts are cancelled. It does not wait for handlers. For the journal and the
+// hooks that are told of ends, then for the callbacks of what it abandons, then for the State hook it waits a
+// second each at most, so that one that hangs costs the others nothing. It is an error if something was abandoned.
 func (b *Bus) Close() error {
 	over, cancel := context.WithCancel(context.Background())
 	cancel()
