@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"runtime"
 	"slices"
 	"strings"
@@ -93,13 +92,6 @@ type Bus struct {
 	}
 }
 
-// stageTable is an immutable registry.
-type stageTable struct {
-	byName map[string]*Stage
-	list   []*Stage // as registered
-	work   []*Stage // those that have queues: the parts of sharded ones
-}
-
 // The phases of a bus's life.
 const (
 	stateNew int32 = iota
@@ -131,7 +123,7 @@ func New(c Config) (*Bus, error) {
 	b.timers.clock = b.clock
 	b.callbacks.init(b)
 	b.permits.setLimit(c.MaxHandlers)
-	b.stages.Store(&stageTable{byName: map[string]*Stage{}})
+	b.stages.Store(&stageTable{})
 	b.drops.bus = b
 	b.letters.init(b, c.DeadLetters)
 	b.initShards()
@@ -177,7 +169,7 @@ func (b *Bus) register(name string, c StageConfig) (*Stage, error) {
 		return nil, &RejectedError{Stage: name, Reason: reason.Closed}
 	}
 	old := b.stages.Load()
-	if s := old.byName[name]; s != nil {
+	if s := old.find(name); s != nil {
 		return s, s.sameSettings(&c)
 	}
 	if len(old.list) >= mostStages {
@@ -195,9 +187,7 @@ func (b *Bus) register(name string, c StageConfig) (*Stage, error) {
 		s.mu.topic = newTopic(s)
 		s.countLocked(true)
 	}
-	next := &stageTable{byName: maps.Clone(old.byName), list: append(slices.Clone(old.list), s), work: append(slices.Clone(old.work), s.workers()...)}
-	next.byName[name] = s
-	b.stages.Store(next)
+	b.stages.Store(old.with(s))
 	if s.shed != nil && !b.mu.sheds {
 		b.mu.sheds = true
 		b.setGates(gateShed, true)
@@ -258,7 +248,7 @@ func (t *stageTable) checkLetterRing(name, to string) error {
 	if to == name {
 		return fault(where, "DeadLetterTo", to, "must not be the stage itself")
 	}
-	if t.byName[to] == nil {
+	if t.find(to) == nil {
 		return fault(where, "DeadLetterTo", to, "must be a registered stage")
 	}
 	return nil
@@ -356,13 +346,6 @@ func (b *Bus) setGates(g gates, on bool) {
 		s.setGateLocked(g, on) // a compare-and-swap: no lock needed
 	}
 }
-
-func (b *Bus) stagesNow() []*Stage { return b.stages.Load().work }
-
-// named are the stages as they were registered.
-func (b *Bus) named() []*Stage { return b.stages.Load().list }
-
-func (b *Bus) lookup(name string) *Stage { return b.stages.Load().byName[name] }
 
 // Lookup returns the stage of that name.
 func (b *Bus) Lookup(name string) (*Stage, bool) {

@@ -145,7 +145,7 @@ func (b *Bus) growParts(s *Stage, n int) error {
 	}
 	s.place.Store(&to)
 	old := b.stages.Load()
-	b.stages.Store(&stageTable{byName: old.byName, list: old.list, work: append(slices.Clone(old.work), to.parts[len(from.parts):]...)})
+	b.stages.Store(old.withParts(to.parts[len(from.parts):]))
 	return nil
 }
 
