@@ -85,11 +85,12 @@ type Bus struct {
 		sync.Mutex
 		holds   holds
 		report  *Report
-		ending  chan struct{} // closed when the shutdown's report is there
+		ending  chan struct{} // ended, once a shutdown has begun
 		sheds   bool          // some stage has a shedder
 		shedOff bool          // the kill switch
 		kept    []PanicInfo   // see containLocked
 	}
+	ended chan struct{} // closed when the shutdown's report is there
 }
 
 // The phases of a bus's life.
@@ -114,7 +115,7 @@ func New(c Config) (*Bus, error) {
 	c.autoShards = c.autoShards && c.Shards == runtime.GOMAXPROCS(0) // in a copy of another's a number may have been set
 	c.setDefaults()
 	b := &Bus{
-		cfg: c, clock: clock.New(), wake: make(chan struct{}, 1), cutNow: make(chan struct{}),
+		cfg: c, clock: clock.New(), wake: make(chan struct{}, 1), cutNow: make(chan struct{}), ended: make(chan struct{}),
 		chunks: queue.NewShared[Envelope](), arrs: queue.NewShared[arrival](), waiters: newWaiters(), askings: newAskings(), results: newResults(),
 	}
 	b.epoch = b.clock.Wall(1).UnixNano() - 1

@@ -35,7 +35,8 @@ func (b *Bus) Start() error {
 }
 
 // Run starts the bus, waits until ctx ends, and shuts it down within
-// Config.Grace. It returns nil if everything was drained.
+// Config.Grace. It returns nil if everything was drained. It also returns, with
+// the same error, when a Shutdown or Close from elsewhere has ended the bus.
 func (b *Bus) Run(ctx context.Context) error {
 	if ctx == nil {
 		return fault("run", "ctx", "nil", "must not be nil")
@@ -43,7 +44,10 @@ func (b *Bus) Run(ctx context.Context) error {
 	if err := b.Start(); err != nil {
 		return err
 	}
-	<-ctx.Done()
+	select {
+	case <-ctx.Done():
+	case <-b.ended:
+	}
 	grace, cancel := context.WithTimeout(context.WithoutCancel(ctx), b.cfg.Grace)
 	defer cancel()
 	_, err := b.Shutdown(grace)
@@ -257,7 +261,7 @@ func (b *Bus) beginShutdown() (first bool, done chan struct{}) {
 	if b.mu.ending != nil {
 		return false, b.mu.ending
 	}
-	b.mu.ending = make(chan struct{})
+	b.mu.ending = b.ended
 	if b.phase.Swap(stateDraining) == stateNew {
 		b.setGates(gateNotStarted, false)
 	}
