@@ -85,10 +85,11 @@ type Bus struct {
 		sync.Mutex
 		holds   holds
 		report  *Report
-		ending  chan struct{} // ended, once a shutdown has begun
-		sheds   bool          // some stage has a shedder
-		shedOff bool          // the kill switch
-		kept    []PanicInfo   // see containLocked
+		ending  chan struct{}   // ended, once a shutdown has begun
+		sheds   bool            // some stage has a shedder
+		shedOff bool            // the kill switch
+		kept    []PanicInfo     // see containLocked
+		givenUp []AbandonedInfo // during the drain, see abandonedAfter
 	}
 	ended chan struct{} // closed when the shutdown's report is there
 }

@@ -272,6 +272,7 @@ const (
 	outLetter
 	outDiscard
 	outWrongType
+	outClosed // a shutdown has refused what the handler needed
 )
 
 func (o *outcome) Error() string {
@@ -321,7 +322,9 @@ func (s *Stage) outcomeOf(e *Envelope, err error) (o outcome) {
 	case *PanicError:
 		o = s.outcomeAside(err)
 	default:
-		o = s.outcomeWithin(err)
+		if o = s.outcomeWithin(err); o.kind == outNack && s.causedByShutdown(err) {
+			o.kind = outClosed
+		}
 	}
 	if gates(s.gates.Load())&gateShedInside != 0 && s.wouldRetry(e, o.kind) {
 		o.shed = s.shedInside(e, e.Slip) != reason.None

@@ -227,11 +227,11 @@ func (s *Stage) refuseLeaseLocked(l *Lease, e *Envelope, err error, o outcome, n
 		s.unlockAndStart()
 		s.bus.settled() // a shutdown may not wait for it
 	case judgeDrop:
-		s.endLocked(e, Dropped, v.why)
+		s.endLocked(e, v.end(), v.why)
 		s.releaseKeyLocked(l)
 		s.releaseKeptLocked(l)
 		s.unlockAndStart()
-		s.droppedAfter(e, v.why, err)
+		s.endedAfter(e, v, err)
 	case judgeLetter:
 		s.releaseKeyLocked(l)
 		s.releaseKeptLocked(l)

@@ -1,6 +1,10 @@
 package bus
 
-import "github.com/sedabus/seda/reason"
+import (
+	"errors"
+
+	"github.com/sedabus/seda/reason"
+)
 
 // leftover is an envelope that was counted as abandoned or dropped at a stage.
 type leftover struct {
@@ -19,6 +23,30 @@ func (s *Stage) tellAbandoned(gone []leftover, leases []*Lease) {
 		s.bus.finish(&gone[i].env, Result{End: Abandoned, Reason: reason.Shutdown, Stage: gone[i].at.name})
 		s.bus.told()
 	}
+}
+
+// causedByShutdown says whether a handler's error is the refusal of a shutdown that is under way. No
+// further attempt would fare better, and nothing is wrong with the envelope.
+func (s *Stage) causedByShutdown(err error) (is bool) {
+	if s.bus.state() >= stateDraining {
+		s.bus.contain("error", s.name, 0, func() { is = errors.Is(err, ErrClosed) })
+	}
+	return is
+}
+
+// abandonedAfter tells of e, which was counted as abandoned for such an error, and notes it for the report.
+func (s *Stage) abandonedAfter(e *Envelope, err error) {
+	b := s.bus
+	b.mu.Lock()
+	if len(b.mu.givenUp) < maxListed {
+		b.mu.givenUp = append(b.mu.givenUp, AbandonedInfo{Stage: s.name, ID: e.id, TextID: e.TextID()})
+	}
+	b.mu.Unlock()
+	if b.cfg.Journal != nil {
+		s.journalEnd(e, Abandoned, reason.Shutdown)
+	}
+	b.finish(e, Result{End: Abandoned, Reason: reason.Shutdown, Stage: s.name, Err: err})
+	b.told()
 }
 
 // droppedAll is dropped for several, of which the journal is told at once.

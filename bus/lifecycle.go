@@ -385,6 +385,7 @@ func (b *Bus) conclude(ctx context.Context, began int64) *Report {
 	b.ReadStats(&r.Stats)
 	r.Drained = r.sum() == "" // also if the last work has ended only after ctx
 	b.mu.Lock()
+	r.Abandoned = append(r.Abandoned, b.mu.givenUp[:min(len(b.mu.givenUp), maxListed-len(r.Abandoned))]...)
 	b.mu.report = r
 	close(b.mu.ending)
 	b.mu.Unlock()

@@ -85,11 +85,11 @@ func (s *Stage) refuseLocked(ex *executor, e *Envelope, err error, o outcome, ca
 		e.disp = dispGone
 		s.unlockAndStart()
 	case judgeDrop:
-		s.endLocked(e, Dropped, v.why)
+		s.endLocked(e, v.end(), v.why)
 		end := *e
 		e.disp = dispGone
 		s.unlockAndStart()
-		s.droppedAfter(&end, v.why, err)
+		s.endedAfter(&end, v, err)
 	case judgeLetter:
 		end := *e
 		e.disp = dispGone
@@ -110,6 +110,23 @@ type judgement struct {
 	do    judgeDo
 	why   reason.Reason
 	delay time.Duration
+}
+
+// end is that of judgeDrop.
+func (j judgement) end() End {
+	if j.why == reason.Shutdown {
+		return Abandoned
+	}
+	return Dropped
+}
+
+// endedAfter tells of the end that judgeDrop has made of e, whose handler has returned err.
+func (s *Stage) endedAfter(e *Envelope, j judgement, err error) {
+	if j.end() == Abandoned {
+		s.abandonedAfter(e, err)
+		return
+	}
+	s.droppedAfter(e, j.why, err)
 }
 
 type judgeDo uint8
@@ -134,6 +151,8 @@ func (s *Stage) judgeLocked(e *Envelope, err error, o outcome, canceled bool) ju
 	switch o.kind {
 	case outDiscard:
 		return judgement{do: judgeDrop, why: reason.Discarded}
+	case outClosed:
+		return judgement{do: judgeDrop, why: reason.Shutdown}
 	case outLetter:
 		m.count.nacked++
 		return judgement{do: judgeLetter, why: reason.Handler}
@@ -150,6 +169,12 @@ func (s *Stage) judgeLocked(e *Envelope, err error, o outcome, canceled bool) ju
 		return s.retryLocked(e, o.delay)
 	case outNack:
 	}
+	return s.judgeNackLocked(e, o)
+}
+
+// judgeNackLocked is judgeLocked for a plain failure, which costs an attempt.
+func (s *Stage) judgeNackLocked(e *Envelope, o outcome) judgement {
+	m := &s.mu
 	m.count.nacked++
 	if e.failures < math.MaxUint16 {
 		e.failures++

@@ -25,7 +25,8 @@ import (
 // ends with the call; what is to go on afterwards must not ask it for the first time
 // only then, when it may be that of a later call.
 // A publish with it is a publish from inside the bus: it waits for room no
-// longer than the hop timeout, and is accepted during a shutdown.
+// longer than the hop timeout, and is accepted during a shutdown. Another one, such as
+// a TryPublish, is not: an error that matches ErrClosed is no nack then, and the envelope is abandoned.
 type Handler func(ctx context.Context, e *Envelope) error
 
 // Middleware wraps a handler.

@@ -1,0 +1,91 @@
+package bus_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/reason"
+	"github.com/sedabus/seda/retry"
+)
+
+// A TryPublish has no context that says that it comes from inside, so a shutdown refuses it.
+func TestB013_RefusedByTheDrainIsNoFailure(t *testing.T) {
+	c := bus.StageConfig{Order: bus.ByKey, Retry: retry.Policy{MaxAttempts: 3}}
+	for name, stage := range map[string]func(*testing.T, *bus.Bus, bus.Handler) *bus.Stage{
+		"handler": func(t *testing.T, b *bus.Bus, h bus.Handler) *bus.Stage {
+			t.Helper()
+			return bustest.Stage(t, b, "s", c, h)
+		},
+		"consumer": func(t *testing.T, b *bus.Bus, h bus.Handler) *bus.Stage {
+			t.Helper()
+			pulled := c
+			pulled.Pull = true
+			s := bustest.Stage(t, b, "s", pulled, nil)
+			go func() {
+				for l, err := s.Receive(t.Context()); err == nil; l, err = s.Receive(t.Context()) {
+					_ = l.Nack(h(t.Context(), l.Envelope()))
+				}
+			}()
+			return s
+		},
+		"subscriber": func(t *testing.T, b *bus.Bus, h bus.Handler) *bus.Stage {
+			t.Helper()
+			topic := bustest.Stage(t, b, "t", bus.StageConfig{Delivery: bus.PubSub}, nil)
+			require.NoError(t, topic.SubscribeStage(bustest.Stage(t, b, "s", c, h), bus.LagWait))
+			return topic
+		},
+	} {
+		for _, shards := range []int{0, 2} {
+			onShards(t, fmt.Sprint(name, shards), shards, func(t *testing.T, b *bus.Bus) {
+				out := bustest.Stage(t, b, "out", bus.StageConfig{}, acknowledge)
+				s := stage(t, b, func(context.Context, *bus.Envelope) error {
+					time.Sleep(time.Second)
+					return fmt.Errorf("handing on: %w", out.TryPublish(&bus.Envelope{}))
+				})
+				ends := make(chan bus.Result, 2)
+				for range 2 {
+					require.NoError(t, s.TryPublish(&bus.Envelope{Key: "k", OnDone: func(r bus.Result) { ends <- r }}))
+				}
+				r, err := b.Shutdown(context.Background())
+				require.Zero(t, r.Stats.Letters.Added)
+				require.ErrorIs(t, err, bus.ErrNotDrained)
+				require.EqualValues(t, 2, r.Stats.Abandoned)
+				require.Len(t, r.Abandoned, 2)
+				require.Empty(t, r.Stuck)
+				for i := range 2 {
+					end := <-ends
+					require.Equal(t, bus.Abandoned, end.End)
+					require.Equal(t, reason.Shutdown, end.Reason)
+					require.ErrorIs(t, end.Err, bus.ErrClosed)
+					require.Equal(t, "s", r.Abandoned[i].Stage)
+				}
+				for i := range r.Stats.Stages {
+					require.Zero(t, r.Stats.Stages[i].Nacked+r.Stats.Stages[i].Retried)
+				}
+			})
+		}
+	}
+}
+
+func TestOtherFailuresCountBesideADrain(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{}, bus.Typed(func(_ context.Context, err error, _ *bus.Envelope) error {
+			time.Sleep(time.Second)
+			return err
+		}))
+		bustest.Start(t, b)
+		put(t, s, bus.ErrClosed) // of another bus, while this one runs
+		time.Sleep(time.Minute)
+		synctest.Wait()
+		put(t, s, errFails, errors.Join(bus.ErrClosed, bus.DeadLetter("asked for")))
+		require.EqualValues(t, 3, bustest.Drain(t, b).Stats.DeadLettered)
+	})
+}
