@@ -422,3 +422,31 @@ func TestShutdownWaitsASecondForCallbacksOfTheAbandoned(t *testing.T) {
 		require.Equal(t, time.Second, time.Since(began))
 	})
 }
+
+func TestReportNamesTheCallbackThatHasNotReturned(t *testing.T) {
+	for _, stuck := range []int{0, 1, 127, 128, 299} {
+		bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "s", bus.StageConfig{}, acknowledge)
+			bustest.Start(t, b)
+			release, id := make(chan struct{}), make(chan uint64, 1)
+			defer close(release)
+			s.Suspend(bus.Hold{})
+			for i := range 300 {
+				require.NoError(t, s.TryPublish(&bus.Envelope{OnDone: func(r bus.Result) {
+					if i == stuck {
+						id <- r.ID
+						<-release
+					}
+				}}))
+			}
+			s.Resume("")
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			r, err := b.Shutdown(ctx)
+			want := <-id
+			require.ErrorContains(t, err, fmt.Sprintf(`a callback that has not returned (envelope %d of stage "s")`, want))
+			require.Equal(t, want, r.StuckCallback.ID)
+			require.Equal(t, 299-stuck, r.Callbacks)
+		})
+	}
+}

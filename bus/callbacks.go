@@ -20,7 +20,7 @@ type callbacks struct {
 	bus    *Bus
 	chunks *queue.Shared[callback]
 	loop   func()       // run, as a value, so that starting it does not allocate
-	left   atomic.Int64 // added and not begun
+	left   atomic.Int64 // added and not begun; rises with mu held
 
 	mu struct {
 		sync.Mutex
@@ -30,7 +30,7 @@ type callbacks struct {
 		idle    chan struct{} // closed when nothing is left; nil while nobody waits
 		room    chan struct{} // closed when there is room again; nil while nobody waits
 	}
-	cur *queue.Chunk[callback] // owned by the goroutine that runs
+	cur *queue.Chunk[callback] // owned by the goroutine that runs, which replaces it with mu held
 }
 
 type callback struct {
@@ -60,8 +60,8 @@ func (c *callbacks) init(b *Bus) {
 
 // add queues one callback.
 func (c *callbacks) add(f func(Result), r Result) {
-	c.left.Add(1)
 	c.mu.Lock()
+	c.left.Add(1)
 	slot, _ := c.mu.todo.Slot(&c.mu.pool)
 	*slot = callback{f, r}
 	c.startUnlock()
@@ -69,8 +69,8 @@ func (c *callbacks) add(f func(Result), r Result) {
 
 // addAll queues a chunk of callbacks and empties it.
 func (c *callbacks) addAll(cs *queue.Chunk[callback]) *queue.Chunk[callback] {
-	c.left.Add(int64(cs.Size()))
 	c.mu.Lock()
+	c.left.Add(int64(cs.Size()))
 	cs = c.mu.todo.PushChunk(&c.mu.pool, cs)
 	c.startUnlock()
 	return cs
@@ -205,6 +205,21 @@ func (ex *executor) giveWay() (now, paused int64) {
 
 // pending is the number of callbacks that have not begun.
 func (c *callbacks) pending() int { return int(c.left.Load()) }
+
+// current returns what the callback that has begun last was called with, or nil. How far cur is
+// follows from the counts, so that calling one costs nothing for this.
+func (c *callbacks) current() *Result {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.cur == nil {
+		return nil
+	}
+	begun := c.cur.N - (c.pending() - c.mu.todo.Len())
+	if begun <= 0 {
+		return nil
+	}
+	return new(c.cur.Items[begun-1].r)
+}
 
 // idle says whether no callback is left, nor running.
 func (c *callbacks) idle() bool {
