@@ -305,6 +305,47 @@ func TestAllocs_refuse(t *testing.T) {
 	}
 }
 
+func TestAllocsOfRefusalsWithACause(t *testing.T) {
+	b := bustest.New(t, bus.Config{})
+	s := bustest.Stage(t, b, "s", bus.StageConfig{}, ack)
+	ints := bustest.Stage(t, b, "ints", bus.StageConfig{Accepts: bus.TypeOf[int]()}, ack)
+	full := bustest.Stage(t, b, "full", bus.StageConfig{Capacity: 1, Full: bus.Reject}, ack)
+	bustest.Start(t, b)
+	ctx, e, p := t.Context(), &bus.Envelope{Payload: "text"}, s.Producer()
+	full.Suspend(bus.Hold{})
+	require.NoError(t, full.TryPublish(e))
+	canceled, cancel := context.WithCancel(ctx)
+	cancel()
+	late, cancel := context.WithTimeout(ctx, 0)
+	defer cancel()
+	for _, tc := range []struct {
+		name, says string
+		publish    func() error
+	}{
+		{"canceled", "context canceled", func() error { return s.Publish(canceled, e) }},
+		{"late", "deadline exceeded", func() error { return s.Publish(late, e) }},
+		{"producer", "context canceled", func() error { return p.Publish(canceled, e) }},
+		{"nil", "envelope must not be nil", func() error { return s.TryPublish(nil) }},
+		{"type", "payload is string", func() error { return ints.TryPublish(e) }},
+		{"another type", "payload is nil", func() error { return ints.TryPublish(&bus.Envelope{}) }},
+		{"no stage", `"one"`, func() error { return b.Publish(ctx, "one", e) }},
+		{"another name", `"two"`, func() error { return b.Publish(ctx, "two", e) }},
+		{"call", "(full)", func() error { _, err := full.Call(ctx, e); return err }},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			require.ErrorContains(t, tc.publish(), tc.says)
+			noAllocs(t, func() {
+				if tc.publish() == nil {
+					t.Error("accepted")
+				}
+			})
+		})
+	}
+	full.Resume("")
+	bustest.Drain(t, b)
+	require.ErrorIs(t, b.Publish(ctx, "two", e), bus.ErrClosed)
+}
+
 func TestAllocs_AppendEdges(t *testing.T) {
 	b := bustest.New(t, bus.Config{})
 	once := echoOn(t, b, bus.StageConfig{}, 3)

@@ -31,7 +31,7 @@ type Bus struct {
 	arrs      *queue.Shared[arrival]
 	waiters   *sync.Pool
 	askings   *sync.Pool
-	results   *sync.Pool    // chan Result
+	results   *sync.Pool    // *call
 	clogs     atomic.Int32  // edges that are clogged, see credit_path.go
 	edgesMade atomic.Uint32 // between stages, so far
 
@@ -91,7 +91,8 @@ type Bus struct {
 		kept    []PanicInfo     // see containLocked
 		givenUp []AbandonedInfo // during the drain, see abandonedAfter
 	}
-	ended chan struct{} // closed when the shutdown's report is there
+	ended   chan struct{}                 // closed when the shutdown's report is there
+	noStage atomic.Pointer[RejectedError] // the latest refusal of a publish to a stage that does not exist
 }
 
 // The phases of a bus's life.
@@ -363,13 +364,18 @@ func (b *Bus) Publish(ctx context.Context, to string, e *Envelope) error {
 	if s := b.lookup(to); s != nil {
 		return s.Publish(ctx, e)
 	}
-	r := &RejectedError{Stage: to, Reason: reason.NoStage}
-	if what := nilArgument(ctx, e); what != nil {
-		r.Reason, r.Cause = reason.Invalid, what
+	why, cause := reason.NoStage, nilArgument(ctx, e)
+	if cause != nil {
+		why = reason.Invalid
 	} else if b.state() >= stateDraining {
-		r.Reason = reason.Closed
+		why = reason.Closed
 	}
-	b.refused[r.Reason].Add(1)
+	b.refused[why].Add(1)
+	r := b.noStage.Load()
+	if r == nil || r.Stage != to || r.Reason != why || r.Cause != cause { //nolint:errorlint // the bus's own, never wrapped
+		r = &RejectedError{Stage: strings.Clone(to), Reason: why, Cause: cause}
+		b.noStage.Store(r)
+	}
 	return r
 }
 

@@ -2,6 +2,7 @@ package bus
 
 import (
 	"context"
+	"reflect"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -487,7 +488,7 @@ const (
 	snapshotCheck = 64   // refusals between two looks at the clock
 )
 
-// refuse counts a refusal and returns its error. Without a cause it does not
+// refuse counts a refusal and returns its error. Without a cause, or with one that comes again, it does not
 // allocate, but for a new snapshot every 10 ms.
 func (s *Stage) refuse(why reason.Reason, cause error) error {
 	n := s.refused[why].Add(1)
@@ -495,12 +496,36 @@ func (s *Stage) refuse(why reason.Reason, cause error) error {
 		s.refused[why].Store(0)
 	}
 	switch {
-	case cause != nil:
+	case cause != nil && !comesAgain(why, cause):
 		return s.refusal(why, cause)
 	case n%snapshotCheck == 0: // nobody else may be looking at the clock
-		return s.snapshotOf(why, s.bus.clock.Tick())
+		return s.snapshotOf(why, cause, s.bus.clock.Tick())
 	}
-	return s.snapshotOf(why, s.bus.clock.Coarse())
+	return s.snapshotOf(why, cause, s.bus.clock.Coarse())
+}
+
+// comesAgain says whether refusals with that cause share an error: it can be compared, and the reason has
+// no refusals without a cause, whose error this one would keep replacing.
+func comesAgain(why reason.Reason, cause error) bool {
+	if why != reason.Canceled && why != reason.Invalid && why != reason.Type {
+		return false
+	}
+	switch cause.(type) { //nolint:errorlint // the very value is shared
+	case *causeError, *typeError:
+		return true
+	}
+	return cause == context.Canceled || cause == context.DeadlineExceeded //nolint:errorlint // the same
+}
+
+// wrongType is the cause for which payload is refused: that of the refusal before, if it says the same.
+func (s *Stage) wrongType(payload any) *typeError {
+	have := reflect.TypeOf(payload)
+	if e := s.snapshots[reason.Type].err.Load(); e != nil {
+		if last, ok := e.Cause.(*typeError); ok && last.have == have { //nolint:errorlint // the bus's own, never wrapped
+			return last
+		}
+	}
+	return &typeError{have: have, want: s.takes}
 }
 
 // refusal returns the error without counting.
@@ -510,16 +535,17 @@ func (s *Stage) refusal(why reason.Reason, cause error) error {
 		e.Cause = cause
 		return e
 	}
-	return s.snapshotOf(why, s.bus.clock.Tick())
+	return s.snapshotOf(why, nil, s.bus.clock.Tick())
 }
 
-// snapshotOf returns the shared error of a reason.
-func (s *Stage) snapshotOf(why reason.Reason, now int64) error {
+// snapshotOf returns the shared error of a reason, with nil or a cause that comes again.
+func (s *Stage) snapshotOf(why reason.Reason, cause error, now int64) error {
 	snap := &s.snapshots[why]
-	if e := snap.err.Load(); e != nil && now-snap.at.Load() < snapshotAge {
+	if e := snap.err.Load(); e != nil && now-snap.at.Load() < snapshotAge && e.Cause == cause { //nolint:errorlint // the very value
 		return e
 	}
 	e := s.describe(why)
+	e.Cause = cause
 	snap.at.Store(now)
 	snap.err.Store(e)
 	return e

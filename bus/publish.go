@@ -3,7 +3,6 @@ package bus
 import (
 	"context"
 	"fmt"
-	"reflect"
 
 	"github.com/sedabus/seda/reason"
 )
@@ -369,7 +368,7 @@ func (s *Stage) check(ctx context.Context, e *Envelope, g gates, inside bool) (w
 		return reason.Closed, nil
 	}
 	if g&gateAccepts != 0 && !s.accepts(e.Payload) {
-		return reason.Type, &typeError{have: reflect.TypeOf(e.Payload), want: s.takes}
+		return reason.Type, s.wrongType(e.Payload)
 	}
 	if ctx != nil {
 		if ctx.Err() != nil {

@@ -133,11 +133,17 @@ func newCall() *call {
 	return c
 }
 
-// newResults makes the pool of the channels of calls. They are used again, since a Result
-// comes once. A call is not: a handler that keeps its envelope for too long would write
+// newResults makes the pool of calls that no envelope has had. Their channels are used again, since a Result
+// comes once. A call is only if it was refused: a handler that keeps its envelope for too long would write
 // its reply to another caller.
 func newResults() *sync.Pool {
-	return &sync.Pool{New: func() any { return make(chan Result, 1) }}
+	return &sync.Pool{New: func() any { return callOn(make(chan Result, 1)) }}
+}
+
+func callOn(done chan Result) *call {
+	c := newCall()
+	c.done = done
+	return c
 }
 
 func (c *call) finish(r Result) {
@@ -173,8 +179,7 @@ func (s *Stage) Call(ctx context.Context, e *Envelope) (Result, error) {
 	if t, ok := ctx.Deadline(); ok && v.deadline == 0 {
 		v.SetDeadline(t)
 	}
-	c := newCall()
-	c.done, _ = s.bus.results.Get().(chan Result)
+	c, _ := s.bus.results.Get().(*call)
 	var err error
 	if !s.needsOnlyAPlace(&v) {
 		err = s.publishSlow(ctx, &v, &c.parent)
@@ -184,7 +189,7 @@ func (s *Stage) Call(ctx context.Context, e *Envelope) (Result, error) {
 		err = s.enter(ctx, &v, &c.parent)
 	}
 	if err != nil {
-		s.bus.results.Put(c.done)
+		s.bus.results.Put(c)
 		return Result{}, err
 	}
 	return s.awaitResult(ctx, c.done, s.callerOf(ctx, e))
@@ -203,7 +208,7 @@ func (s *Stage) awaitResult(ctx context.Context, done chan Result, from caller) 
 		select {
 		case r := <-done:
 			if r.End != Abandoned {
-				s.bus.results.Put(done)
+				s.bus.results.Put(callOn(done))
 			}
 			return r, nil
 		case <-ctx.Done():
