@@ -4,7 +4,6 @@ import (
 	"math"
 	"slices"
 	"sort"
-	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -90,14 +89,6 @@ func (s *Stage) newLetter(e *Envelope, c letterCause) Letter {
 	return l
 }
 
-// Headers that a dead letter has in a dead-letter stage.
-const (
-	HeaderLetterStage    = "seda-letter-stage"
-	HeaderLetterReason   = "seda-letter-reason"
-	HeaderLetterError    = "seda-letter-error"
-	HeaderLetterAttempts = "seda-letter-attempts"
-)
-
 // sendLetter enters l into a dead-letter stage as a new envelope without a
 // slip, and reports whether there was room: it never waits.
 func (s *Stage) sendLetter(name string, l *Letter) bool {
@@ -110,10 +101,7 @@ func (s *Stage) sendLetter(name string, l *Letter) bool {
 	if !faults.On(faults.LetterKeepsSlip) {
 		e.Slip = Slip{}
 	}
-	e.SetHeader(HeaderLetterStage, l.Stage) // in place of an earlier dead-letter stage's
-	e.SetHeader(HeaderLetterReason, l.Reason.String())
-	e.SetHeader(HeaderLetterError, l.Error)
-	e.SetHeader(HeaderLetterAttempts, strconv.Itoa(l.Attempts))
+	l.writeTo(&e)
 	to.mu.Lock()
 	if to.mu.closed || !to.takeAnyLocked() {
 		to.unlockAndStart()

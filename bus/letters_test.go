@@ -310,6 +310,12 @@ func TestDeadLetterStage(t *testing.T) {
 			{Name: bus.HeaderLetterReason, Value: "attempts"},
 			{Name: bus.HeaderLetterError, Value: errFails.Error()},
 			{Name: bus.HeaderLetterAttempts, Value: "2"},
+			{Name: "seda-letter-id", Value: fmt.Sprint(ends[0].ID)},
+			{Name: "seda-letter-from"},
+			{Name: "seda-letter-first", Value: time.Now().UTC().Format(time.RFC3339Nano)},
+			{Name: "seda-letter-last", Value: time.Now().UTC().Format(time.RFC3339Nano)},
+			{Name: "seda-letter-slip", Value: `"never"`},
+			{Name: "seda-letter-redrives", Value: "0"},
 		}, got[0].Headers)
 		require.Zero(t, got[0].Slip.Len())
 		require.Empty(t, b.Letters().List(bus.LetterFilter{}))
@@ -439,5 +445,46 @@ func TestANegativeLimitSelectsNoLetter(t *testing.T) {
 		require.Empty(t, b.Letters().List(bus.LetterFilter{Limit: -1}))
 		require.Zero(t, b.Letters().Purge(bus.LetterFilter{Limit: -1}))
 		require.Equal(t, 1, b.Letters().Stats().Count)
+	})
+}
+
+func TestADeadLetterStageLearnsAllThatTheStoreWould(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		dead := bustest.Stage(t, b, "dead", bus.StageConfig{Pull: true, Capacity: 1}, nil)
+		s := bustest.Stage(t, b, "s", bus.StageConfig{DeadLetterTo: "dead", Retry: retry.Policy{MaxAttempts: 2}}, func(_ context.Context, e *bus.Envelope) error {
+			time.Sleep(time.Second)
+			if e.Payload == "hop" {
+				return nil
+			}
+			return errFails
+		})
+		bustest.Start(t, b)
+		take := func() (bus.Letter, bool) {
+			time.Sleep(time.Minute)
+			l := must(dead.TryReceive())
+			defer func() { require.NoError(t, l.Ack()) }()
+			return l.Envelope().Letter()
+		}
+		put(t, dead, "takes the place")
+		own := []bus.Header{{Name: "a", Value: "b"}}
+		require.NoError(t, s.TryPublish(&bus.Envelope{Payload: 1, Headers: own, Slip: bus.Via("x", `"odd", name`, ""), Meta: &bus.Meta{ID: "mine"}}))
+		_, ok := take()
+		require.False(t, ok, "what was published there is no letter")
+		want := b.Letters().List(bus.LetterFilter{})[0]
+		began := time.Now()
+		require.Equal(t, 1, must(b.Letters().Redrive(t.Context(), bus.RedriveOptions{})).Redriven)
+		got, ok := take()
+		require.True(t, ok)
+		require.Equal(t, own, got.Envelope.Headers)
+		require.Equal(t, 1, got.Envelope.Payload)
+		require.Zero(t, got.First.Sub(began))
+		require.GreaterOrEqual(t, got.Last.Sub(got.First), 2*time.Second)
+		want.Seq, want.Redrives, want.First, want.Last, want.Envelope = 0, 1, got.First, got.Last, got.Envelope
+		require.Equal(t, want, got)
+
+		require.NoError(t, s.TryPublish(&bus.Envelope{Payload: "hop", Slip: bus.Via("nowhere")}))
+		got, _ = take()
+		require.Equal(t, []string{"s", "nowhere"}, []string{got.From, got.Stage})
+		require.Empty(t, got.Slip)
 	})
 }

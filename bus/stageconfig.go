@@ -77,7 +77,7 @@ type StageConfig struct {
 	// Default NoHandlerDeadLetter; a Pull stage holds.
 	NoHandler NoHandler
 	// DeadLetterTo names the stage that gets this stage's dead letters. Default
-	// "" is the bus's store. The stage must exist, and rings are refused.
+	// "" is the bus's store. The stage must exist, and rings are refused. See [Envelope.Letter].
 	DeadLetterTo string
 	// Accepts is the payload type that the stage takes, an interface for all
 	// that implement it; nil takes everything. See TypeOf.
