@@ -36,6 +36,29 @@ type Hooks struct {
 	State func(StateInfo)
 }
 
+// Join returns hooks that call those of h and then those of next, these also if the first has panicked.
+// Both get the same slice of drops.
+func (h Hooks) Join(next Hooks) Hooks {
+	return Hooks{
+		Drop: both(h.Drop, next.Drop), DeadLetter: both(h.DeadLetter, next.DeadLetter),
+		Panic: both(h.Panic, next.Panic), State: both(h.State, next.State),
+	}
+}
+
+// both is nil if both are: a hook that is set has its costs.
+func both[T any](first, second func(T)) func(T) {
+	switch {
+	case first == nil:
+		return second
+	case second == nil:
+		return first
+	}
+	return func(info T) {
+		defer second(info)
+		first(info)
+	}
+}
+
 // DropInfo describes an envelope that was dropped.
 type DropInfo struct {
 	Stage    string

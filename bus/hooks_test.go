@@ -477,3 +477,34 @@ func TestADeadLetterHookMayChangeWhatIsBeingChanged(t *testing.T) {
 		}
 	}
 }
+
+func TestJoinedHooksAreAllCalled(t *testing.T) {
+	var mu sync.Mutex
+	told := map[string]string{}
+	hooks := func(who string) bus.Hooks {
+		note := func(what string) {
+			mu.Lock()
+			defer mu.Unlock()
+			told[what] += who
+		}
+		return bus.Hooks{
+			Drop:  func([]bus.DropInfo) { note("drop") },
+			Panic: func(bus.PanicInfo) { note("panic") },
+			State: func(info bus.StateInfo) { note(info.State) },
+			DeadLetter: func(bus.LetterInfo) {
+				if note("letter"); who == "a" {
+					panic("the first")
+				}
+			},
+		}
+	}
+	var none bus.Hooks
+	require.Zero(t, none.Join(none))
+	bustest.Run(t, bus.Config{Hooks: none.Join(hooks("a")).Join(none).Join(hooks("b"))}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{}, bus.Typed(func(_ context.Context, err error, _ *bus.Envelope) error { return err }))
+		bustest.Start(t, b)
+		put(t, s, bus.Discard(""), errFails)
+		bustest.Drain(t, b)
+	})
+	require.Equal(t, map[string]string{"started": "ab", "drop": "ab", "letter": "ab", "panic": "ab", "draining": "ab", "closed": "ab"}, told)
+}

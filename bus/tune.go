@@ -245,7 +245,7 @@ type liveConfig struct {
 }
 
 // same says whether h and o are the same functions.
-func (h *Hooks) same(o *Hooks) bool {
+func (h Hooks) same(o *Hooks) bool {
 	return sameFunc(h.Drop, o.Drop) && sameFunc(h.DeadLetter, o.DeadLetter) && sameFunc(h.Panic, o.Panic) && sameFunc(h.State, o.State)
 }
 
