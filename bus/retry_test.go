@@ -88,3 +88,27 @@ func TestRetryAtOnceKeepsToALoweredLimit(t *testing.T) {
 		}
 	}
 }
+
+func TestJitterFollowsItsSeed(t *testing.T) {
+	times := func(jitter retry.Jitter, seed uint64) (at []time.Duration) {
+		bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+			began := time.Now()
+			p := retry.Policy{MaxAttempts: 6, Kind: retry.Exponential, Base: time.Second, Cap: time.Hour, Jitter: jitter, Seed: seed}
+			s := bustest.Stage(t, b, "s", bus.StageConfig{Retry: p}, func(context.Context, *bus.Envelope) error {
+				at = append(at, time.Since(began))
+				return errFails
+			})
+			bustest.Start(t, b)
+			put(t, s, 1)
+			bustest.Drain(t, b)
+		})
+		require.Len(t, at, 6)
+		return at
+	}
+	for _, jitter := range []retry.Jitter{retry.Full, retry.Equal, retry.Decorrelated} {
+		seeded, unseeded := times(jitter, 7), times(jitter, 0)
+		require.Equal(t, seeded, times(jitter, 7), jitter)
+		require.NotEqual(t, seeded, times(jitter, 8), jitter)
+		require.NotEqual(t, unseeded, times(jitter, 0), jitter)
+	}
+}

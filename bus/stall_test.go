@@ -184,3 +184,22 @@ func TestANumberOfShardsIsNotUndoneByFollowing(t *testing.T) {
 		finish(t, b)
 	})
 }
+
+// No hop timeout ends the wait of a handler that publishes with another context than its own.
+func TestAPublishWithAnotherContextShowsAsAStall(t *testing.T) {
+	onShards(t, "two shards", 2, func(t *testing.T, b *bus.Bus) {
+		full := bustest.Stage(t, b, "full", bus.StageConfig{Capacity: 1}, acknowledge)
+		s := bustest.Stage(t, b, "s", bus.StageConfig{}, func(context.Context, *bus.Envelope) error {
+			return full.Publish(context.Background(), &bus.Envelope{})
+		})
+		full.Suspend(bus.Hold{})
+		put(t, full, 1)
+		put(t, s, 1)
+		time.Sleep(time.Minute)
+		require.Equal(t, 1, caseStats(full).Waiters)
+		require.Equal(t, 1, caseStats(s).Stalled)
+		full.Resume("")
+		time.Sleep(time.Second)
+		require.EqualValues(t, 3, bustest.Drain(t, b).Stats.Completed)
+	})
+}
