@@ -100,6 +100,15 @@ func lettersLabel(q *api.LettersRequest) string {
 	return "letters"
 }
 
+func redrivenAs(name string) (bus.RedriveIdentity, *api.Problem) {
+	for _, as := range []bus.RedriveIdentity{bus.KeepID, bus.NewID, bus.AllNew} {
+		if name == "" || name == as.String() {
+			return as, nil
+		}
+	}
+	return 0, malformed([]api.Fault{{Field: "as", Value: clip(name), Bound: "must be keep-id, new-id or all-new"}})
+}
+
 func (a *API) redrive(c *call) (any, *api.Problem) {
 	q, f, p := lettersOf(c)
 	if p != nil {
@@ -111,6 +120,9 @@ func (a *API) redrive(c *call) (any, *api.Problem) {
 		if o.Delay, err = time.ParseDuration(q.Delay); err != nil || o.Delay < 0 {
 			return nil, malformed([]api.Fault{{Field: "delay", Value: clip(q.Delay), Bound: "must be a duration"}})
 		}
+	}
+	if o.Identity, p = redrivenAs(q.As); p != nil {
+		return nil, p
 	}
 	// It never waits, and is done although its sender has gone: who asks again gets its answer.
 	rep, err := a.bus.Letters().Redrive(context.WithoutCancel(c.Context()), o)

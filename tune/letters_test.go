@@ -151,3 +151,35 @@ func TestRedriveWaitsAndSpreads(t *testing.T) {
 		require.Equal(t, 3, b.Letters().Stats().Count)
 	})
 }
+
+func TestRedriveSaysWhoTheyAreThen(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBus(t)
+		a := newAPI(t, b, tune.Options{})
+		s, _ := b.Lookup("parse")
+		require.NoError(t, s.Handle(func(context.Context, *bus.Envelope) error { return bus.DeadLetter("no") }))
+		require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Meta: &bus.Meta{Idempotency: "k"}}))
+		letter := func() bus.Letter {
+			synctest.Wait()
+			return b.Letters().List(bus.LetterFilter{})[0]
+		}
+		redrive := func(as string) string {
+			return do(a, "POST", "/v1/letters/redrive", `{"actor":"a","reason":"r","as":"`+as+`"}`).Body.String()
+		}
+		for _, tc := range []struct {
+			as, key string
+			sameID  bool
+		}{{"", "k", true}, {"keep-id", "k", true}, {"new-id", "k", false}, {"all-new", "", false}} {
+			before := letter()
+			require.JSONEq(t, `{"redriven":1,"refused":0,"purged":0}`, redrive(tc.as))
+			after := letter()
+			require.Equal(t, tc.sameID, after.ID == before.ID, tc.as)
+			require.Equal(t, tc.key, after.Envelope.Meta.Idempotency, tc.as)
+		}
+		require.Contains(t, redrive("other"), "must be keep-id, new-id or all-new")
+		var st bus.Stats
+		b.ReadStats(&st)
+		require.NoError(t, st.Check())
+		require.EqualValues(t, 5, st.DeadLettered)
+	})
+}

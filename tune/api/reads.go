@@ -154,6 +154,9 @@ type LettersRequest struct {
 	Delay       string  `json:"delay,omitempty"`
 	Rate        float64 `json:"per_second,omitempty"`
 	MaxRedrives int     `json:"max_redrives,omitempty"`
+	// For redrive alone: who they are then. It is keep-id (the default), new-id with
+	// the same idempotency key, or all-new without one.
+	As string `json:"as,omitempty"`
 }
 
 // LettersDone says what redrive or purge did.

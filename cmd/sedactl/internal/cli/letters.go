@@ -143,16 +143,19 @@ func pairs(all ...string) (lines []table.Line) {
 }
 
 func newRedrive(env *Env) *cobra.Command {
-	rate := 0.0
+	var how api.LettersRequest
 	cmd, run := lettersWrite("redrive", "Sends dead letters back to where they failed",
 		"Sends dead letters back to the stage where they failed, oldest first. What finds no\nroom stays a dead letter.",
 		`  sedactl dlq redrive 4711 -m "a try"
   sedactl dlq redrive --stage store --rate 50 -m "database is back"`,
 		func(ctx context.Context, c *client.Client, q *api.LettersRequest) (*api.LettersDone, error) {
-			q.Rate = rate
+			q.Rate, q.Delay, q.MaxRedrives, q.As = how.Rate, how.Delay, how.MaxRedrives, how.As
 			return c.Redrive(ctx, q)
 		})
-	cmd.Flags().Float64Var(&rate, "rate", 0, "how many a second at most; 0 is all at once")
+	cmd.Flags().Float64Var(&how.Rate, "rate", 0, "how many a second at most; 0 is all at once")
+	cmd.Flags().StringVar(&how.Delay, "delay", "", "how long each waits before it is started, such as 10s")
+	cmd.Flags().IntVar(&how.MaxRedrives, "max-redrives", 0, "leave those that were sent back so often; 0 is no bound")
+	cmd.Flags().StringVar(&how.As, "as", "", "keep-id (default), new-id, or all-new without the idempotency key")
 	return remote(env, cmd, run)
 }
 
@@ -203,7 +206,11 @@ func lettersWrite(name, short, long, example string, do func(context.Context, *c
 			if name == "purge" {
 				return []table.Line{table.Text(table.Count(done.Purged) + " deleted")}
 			}
-			return []table.Line{table.Text(table.Count(done.Redriven) + " sent back")}
+			sent := table.Count(done.Redriven) + " sent back"
+			if done.Skipped > 0 {
+				sent += ", " + table.Count(done.Skipped) + " left because of --max-redrives"
+			}
+			return []table.Line{table.Text(sent)}
 		}); err != nil {
 			return err
 		}
