@@ -89,7 +89,7 @@ func (c *callbacks) run() {
 	ended := false
 	defer func() {
 		if !ended && !faults.On(faults.CallbackDies) { // a callback called Goexit: another goroutine goes on
-			go c.run()
+			go c.run() // ends as this one would have
 		}
 	}()
 	for c.fill() {

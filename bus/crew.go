@@ -113,7 +113,7 @@ func (ex *executor) launch() {
 		wake <- ex
 		return
 	}
-	go ex.loop()
+	go ex.loop() // ends when its crew does not need it any more
 }
 
 // launchOne launches a if there are two of them, and returns the other one.

@@ -326,7 +326,7 @@ func (q *dropQueue) run() {
 	ended := false
 	defer func() {
 		if !ended && !faults.On(faults.HookDies) { // the hook called Goexit
-			go q.run()
+			go q.run() // ends as this one would have
 		}
 	}()
 	for {

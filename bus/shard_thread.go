@@ -56,7 +56,7 @@ func (t *thread) give(ex *executor) {
 	if !t.mu.alive {
 		t.mu.alive = true
 		t.mu.Unlock()
-		go t.run(ex, true)
+		go t.run(ex, true) // ends with the bus
 		return
 	}
 	t.mu.next = ex
@@ -86,7 +86,7 @@ func (t *thread) signal() {
 func (t *thread) run(ex *executor, pin bool) {
 	defer func() {
 		if ex != nil { // a Goexit; if that was Pin's, it would only be the same again
-			go t.run(ex, !pin)
+			go t.run(ex, !pin) // ends as this one would have
 		}
 	}()
 	runtime.LockOSThread()

@@ -43,7 +43,7 @@ func (s *Shard[T]) loop() {
 			s.rt.loops.Done()
 		} else {
 			s.exited = true
-			go s.loop()
+			go s.loop() // takes the shard over, and ends as this one would have
 		}
 	}()
 	s.pin()

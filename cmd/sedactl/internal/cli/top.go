@@ -85,6 +85,7 @@ func runTop(ctx context.Context, s *session, _ []string) (err error) {
 func (l *live) run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+	// They end with ctx; a read of the terminal under way, with the next key or the process.
 	go l.readKeys(ctx)
 	go l.follow(ctx)
 	go l.obey(ctx)
