@@ -85,7 +85,6 @@ type Bus struct {
 		sync.Mutex
 		holds   holds
 		report  *Report
-		ending  chan struct{}   // ended, once a shutdown has begun
 		sheds   bool            // some stage has a shedder
 		shedOff bool            // the kill switch
 		kept    []PanicInfo     // see containLocked

@@ -74,16 +74,16 @@ func (b *Bus) Shutdown(ctx context.Context) (Report, error) {
 		ctx, cancel = context.WithTimeout(ctx, b.cfg.Grace)
 		defer cancel()
 	}
-	first, done := b.beginShutdown()
+	first := b.beginShutdown()
 	if !first && faults.On(faults.ReportAgain) {
 		return Report{}, nil
 	}
 	if !first {
 		select {
-		case <-done:
+		case <-b.ended:
 		case <-ctx.Done():
 			b.cut() // whoever has the shorter deadline ends it
-			<-done
+			<-b.ended
 		}
 		return b.lastReport()
 	}
@@ -147,18 +147,17 @@ func (b *Bus) Close() error {
 }
 
 // beginShutdown moves to draining; first is true for the caller that does it.
-func (b *Bus) beginShutdown() (first bool, done chan struct{}) {
+func (b *Bus) beginShutdown() (first bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.mu.ending != nil {
-		return false, b.mu.ending
+	if b.state() >= stateDraining {
+		return false
 	}
-	b.mu.ending = b.ended
 	if b.phase.Swap(stateDraining) == stateNew {
 		b.setGates(gateNotStarted, false)
 	}
 	b.setGates(gateClosed, true)
-	return true, b.mu.ending
+	return true
 }
 
 func (b *Bus) lastReport() (Report, error) {
@@ -282,7 +281,7 @@ func (b *Bus) conclude(ctx context.Context, began int64) *Report {
 	b.mu.Lock()
 	r.Abandoned = append(r.Abandoned, b.mu.givenUp[:min(len(b.mu.givenUp), maxListed-len(r.Abandoned))]...)
 	b.mu.report = r
-	close(b.mu.ending)
+	close(b.ended)
 	b.mu.Unlock()
 	return r
 }
