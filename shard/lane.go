@@ -3,8 +3,10 @@ package shard
 import (
 	"context"
 	"runtime"
+	"slices"
 	"sync/atomic"
 	"time"
+	"weak"
 
 	"github.com/sedabus/seda/internal/clock"
 )
@@ -35,7 +37,6 @@ type lane[T any] struct {
 	ready   atomic.Bool // the loop knows of it, or is being told
 	waiting atomic.Bool // the producer waits for room
 	closed  atomic.Bool // the producer was closed
-	listed  bool        // in the inbox's list; guarded by its lock
 	_       [cacheLine]byte
 }
 
@@ -73,8 +74,8 @@ type Producer[T any] struct {
 	closed   bool
 }
 
-// Producer returns a new producer. Close it when it is no longer used, for the
-// memory of its lanes.
+// Producer returns a new producer. The memory of its lanes is free once what it has
+// pushed is handled, and it is closed or nobody has it any more.
 func (rt *Runtime[T]) Producer() *Producer[T] {
 	p := &Producer[T]{rt: rt}
 	p.renew()
@@ -113,13 +114,16 @@ func (p *Producer[T]) lane(hash uint64) *lane[T] {
 
 func (p *Producer[T]) open(i int) *lane[T] {
 	s, size := p.world.shards[i], p.rt.cfg.Lane
-	l := &lane[T]{shard: s, slots: make([]entry[T], size), mask: uint64(size - 1), room: make(chan struct{}, 1), listed: true}
+	l := &lane[T]{shard: s, slots: make([]entry[T], size), mask: uint64(size - 1), room: make(chan struct{}, 1)}
 	s.in.mu.Lock()
 	defer s.in.mu.Unlock()
 	if s.in.mu.sealed {
 		return nil
 	}
-	s.in.mu.lanes = append(s.in.mu.lanes, l)
+	if all := s.in.mu.lanes; len(all) == cap(all) {
+		s.in.mu.lanes = slices.DeleteFunc(all, func(w weak.Pointer[lane[T]]) bool { return w.Value() == nil })
+	}
+	s.in.mu.lanes = append(s.in.mu.lanes, weak.Make(l))
 	p.lanes[i] = l
 	return l
 }

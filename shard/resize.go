@@ -234,7 +234,7 @@ func (s *Shard[T]) seal() {
 	s.in.mu.Lock()
 	defer s.in.mu.Unlock()
 	s.in.mu.sealed = true
-	for _, l := range s.in.mu.lanes {
+	for l := range s.in.eachLane {
 		l.tail.Or(sealBit)
 	}
 }
@@ -259,7 +259,7 @@ func (s *Shard[T]) moveTo(next *world[T]) {
 	for _, q := range []*queue.FIFO[entry[T]]{&s.moved, &s.transit, &s.in.mu.transit, &s.local} {
 		q.All(move)
 	}
-	for _, l := range s.in.mu.lanes {
+	for l := range s.in.eachLane {
 		for end := l.tail.Load() &^ sealBit; l.rd != end; l.rd++ {
 			move(&l.slots[l.rd&l.mask])
 		}

@@ -47,3 +47,38 @@ func TestAnIdleProducerKeepsNothingThatWasMoved(t *testing.T) {
 		closeAll(t, rt)
 	})
 }
+
+// What a producer has pushed is handled, also over a Resize, although nobody has it any more.
+// Then its lanes go.
+func TestAForgottenProducerLeavesNothingBehind(t *testing.T) {
+	heap := func() int64 {
+		var m runtime.MemStats
+		runtime.GC()
+		runtime.GC()
+		runtime.ReadMemStats(&m)
+		return int64(m.HeapAlloc)
+	}
+	synctest.Test(t, func(t *testing.T) {
+		const producers, lane = 200, 1 << 12 // 64 KiB each
+		rt := start(t, shard.Config[int]{Shards: 2, Lane: lane, Handle: func(*shard.Shard[int], *int) { time.Sleep(time.Millisecond) }})
+		crowd := func() {
+			for i := range producers {
+				require.NoError(t, rt.Producer().TryPush(hashOf(i), i))
+			}
+			runtime.GC() // while they wait
+		}
+		var st shard.Stats
+		base := heap()
+		crowd()
+		require.NoError(t, rt.Resize(t.Context(), 3))
+		for range 5 {
+			crowd()
+			time.Sleep(time.Minute)
+			assert.Less(t, heap()-base, int64(producers*lane), "a sixteenth of one crowd's lanes")
+		}
+		assert.Less(t, shard.OpenLanes(rt), 3*producers, "the list of lanes grows with all that ever were")
+		rt.ReadStats(&st)
+		assert.EqualValues(t, 6*producers, st.Total.Handled)
+		closeAll(t, rt)
+	})
+}

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+	"weak"
 
 	"github.com/sedabus/seda/internal/queue"
 	"github.com/sedabus/seda/internal/spin"
@@ -94,7 +95,18 @@ type inbox[T any] struct {
 		held    int        // accepted for plain and not known to be handled
 		waiting list.List  // of *waiter, first come first served
 		ready   []*lane[T] // not active yet
-		lanes   []*lane[T] // all
+		// All lanes. One with items is in ready or active, or about to be; an empty one
+		// goes with its producer, whether that was closed or not.
+		lanes []weak.Pointer[lane[T]]
+	}
+}
+
+// eachLane yields the lanes that somebody still has; the lock is held.
+func (in *inbox[T]) eachLane(yield func(*lane[T]) bool) {
+	for _, w := range in.mu.lanes {
+		if l := w.Value(); l != nil && !yield(l) {
+			return
+		}
 	}
 }
 
@@ -307,7 +319,7 @@ func (s *Shard[T]) outside() int {
 	s.in.mu.Lock()
 	defer s.in.mu.Unlock()
 	n := s.in.mu.held
-	for _, l := range s.in.mu.lanes {
+	for l := range s.in.eachLane {
 		n += l.size()
 	}
 	return n
