@@ -89,11 +89,22 @@ func (s *Stage) newLetter(e *Envelope, c letterCause) Letter {
 	return l
 }
 
+// refusesLetter is refusesHop for a dead-letter stage. Its shedder is asked aside, since a letter,
+// and those behind it, must come to their end even if the policy does not return.
+func (s *Stage) refusesLetter(e *Envelope) bool {
+	if gates(s.gates.Load())&gateShedInside == 0 {
+		return s.refusesHop(e) != reason.None
+	}
+	refused, v := true, *e
+	aside(func() { s.bus.contain("shedder", s.name, v.id, func() { refused = s.refusesHop(&v) != reason.None }) })
+	return refused
+}
+
 // sendLetter enters l into a dead-letter stage as a new envelope without a
 // slip, and reports whether there was room: it never waits.
 func (s *Stage) sendLetter(name string, l *Letter) bool {
 	to := s.bus.lookup(name).partOf(&l.Envelope)
-	if to == nil || to.refusesHop(&l.Envelope) != reason.None {
+	if to == nil || to.refusesLetter(&l.Envelope) {
 		return false
 	}
 	e := l.Envelope.Clone()

@@ -343,10 +343,11 @@ func (s *Stage) shedInside(e *Envelope, onward Slip) reason.Reason {
 	}
 	a, _ := s.bus.askings.Get().(*asking)
 	a.begin(s)
+	admitted := false
+	defer func() { a.settle(s.bus, admitted) }() // also if the policy calls runtime.Goexit
 	a.clear = onward.clear(s.bus)
 	v, at := a.visit(s, e, false)
-	admitted := at == nil && (a.pushOut < 0 || s.pushOut(a.pushOut))
-	a.settle(s.bus, admitted)
+	admitted = at == nil && (a.pushOut < 0 || s.pushOut(a.pushOut))
 	if admitted {
 		return reason.None
 	}
