@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"runtime"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -201,5 +202,37 @@ func TestAPublishWithAnotherContextShowsAsAStall(t *testing.T) {
 		full.Resume("")
 		time.Sleep(time.Second)
 		require.EqualValues(t, 3, bustest.Drain(t, b).Stats.Completed)
+	})
+}
+
+// A handler that begins just while the detector finds all shards idle is seen all the same.
+// With many shards its look takes long enough to be met now and then.
+func TestAStallThatBeginsDuringTheDetectorsLookIsSeen(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(max(2, runtime.GOMAXPROCS(0))))
+	const shards, stall = 1024, time.Minute
+	rounds := 3000
+	if underRace {
+		rounds /= 20
+	}
+	bustest.Run(t, bus.Config{Shards: shards, Stall: stall}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{}, func(_ context.Context, e *bus.Envelope) error {
+			if e.Payload != nil {
+				time.Sleep(2 * stall)
+			}
+			return nil
+		})
+		bustest.Start(t, b)
+		key := keyOnShard(0, shards) // which is looked at first
+		var spun atomic.Int64
+		for i := range rounds {
+			require.NoError(t, s.TryPublish(&bus.Envelope{Key: key})) // arms the detector
+			time.Sleep(stall / 2)
+			for range i % 100 * 100 {
+				spun.Add(1)
+			}
+			require.NoError(t, s.TryPublish(&bus.Envelope{Key: key, Payload: "slow"}))
+			time.Sleep(4 * stall)
+		}
+		require.EqualValues(t, rounds, readStage(s).Stalls)
 	})
 }
