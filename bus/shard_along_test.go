@@ -2,13 +2,16 @@ package bus_test
 
 import (
 	"context"
+	"fmt"
 	"runtime"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
 	"github.com/sedabus/seda/retry"
 )
 
@@ -99,4 +102,76 @@ func TestARingLeavesOthersTheirTurns(t *testing.T) {
 	}
 	close(done)
 	require.EqualValues(t, 1_100, finish(t, b).Stats.Completed)
+}
+
+// A shard goes along with one envelope for so many hops only, whatever its slip says.
+func TestALongSlipLeavesOthersTheirTurns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const stages = 100
+		b := newBus(t, bus.Config{Shards: 1})
+		hops, waited := 0, 0 // one shard: one at a time
+		other := addStage(t, b, "other", bus.StageConfig{}, func(context.Context, *bus.Envelope) error {
+			waited = hops
+			return nil
+		})
+		var slip []string
+		for i := range stages {
+			slip = append(slip, fmt.Sprint("s", i))
+			addStage(t, b, slip[i], bus.StageConfig{}, func(context.Context, *bus.Envelope) error {
+				hops++
+				return nil
+			})
+		}
+		first := addStage(t, b, "first", bus.StageConfig{}, func(ctx context.Context, e *bus.Envelope) error {
+			for _, name := range slip {
+				e.Push(name)
+			}
+			return other.Publish(ctx, &bus.Envelope{})
+		})
+		require.NoError(t, b.Start())
+		require.NoError(t, first.Publish(t.Context(), &bus.Envelope{}))
+		synctest.Wait()
+		require.EqualValues(t, 2, finish(t, b).Stats.Completed)
+		require.Equal(t, stages, hops)
+		require.LessOrEqual(t, waited, 16)
+	})
+}
+
+// A next stage that is Blocking is not called in the loop, which goes on meanwhile.
+func TestAShardDoesNotGoAlongToABlockingStage(t *testing.T) {
+	bustest.Run(t, bus.Config{Shards: 1}, func(t *testing.T, b *bus.Bus) {
+		gate := bustest.NewGate()
+		defer gate.Open()
+		first := bustest.Stage(t, b, "first", bus.StageConfig{}, ack)
+		bustest.Stage(t, b, "waits", bus.StageConfig{Blocking: true}, gate.Handler(nil))
+		bustest.Start(t, b)
+		require.NoError(t, first.Publish(t.Context(), &bus.Envelope{Slip: bus.Via("waits")}))
+		synctest.Wait()
+		require.Equal(t, 1, gate.Waiting())
+		require.NoError(t, first.Publish(t.Context(), &bus.Envelope{}))
+		time.Sleep(time.Second)
+		require.EqualValues(t, 1, readStage(first).Completed)
+		require.Zero(t, b.AppendShards(nil)[0].Stalls)
+	})
+}
+
+// Under MaxHandlers a next stage needs a permit of its own: in that of the stage before, it
+// would use up the share that is reserved for that one.
+func TestAShardDoesNotGoAlongWithoutAPermit(t *testing.T) {
+	const shards = 4
+	bustest.Run(t, bus.Config{Shards: shards, MaxHandlers: 3}, func(t *testing.T, b *bus.Bus) {
+		gate := bustest.NewGate()
+		defer gate.Open()
+		first := bustest.Stage(t, b, "first", bus.StageConfig{}, ack)
+		bustest.Stage(t, b, "next", bus.StageConfig{}, gate.Handler(nil))
+		bustest.Start(t, b)
+		for i := range shards - 1 {
+			require.NoError(t, first.Publish(t.Context(), &bus.Envelope{Key: keyOnShard(i, shards), Slip: bus.Via("next")}))
+			time.Sleep(time.Millisecond)
+		}
+		require.Equal(t, 2, gate.Waiting())
+		require.NoError(t, first.Publish(t.Context(), &bus.Envelope{Key: keyOnShard(shards-1, shards)}))
+		synctest.Wait()
+		require.EqualValues(t, 1, readStage(first).Completed)
+	})
 }
