@@ -28,6 +28,19 @@ func (s *Stage) checkLocked() {
 		"stage %q: %d places free of %d: one was given back twice", s.name, s.free.Load(), s.capacityNow())
 }
 
+// checkOwnerLocked verifies that a part starts no key that belongs to another one.
+func (s *Stage) checkOwnerLocked(c *chunk) {
+	if s.whole == nil {
+		return
+	}
+	place := s.whole.place.Load()
+	for i := c.Rd; i < c.N; i++ {
+		if key := c.Items[i].Key; place.keyed(key) && place.ofKey(key) != s {
+			invariant.Violated("stage %q: key %q of shard %d is started on shard %d", s.name, key, place.ofKey(key).home.index, s.home.index)
+		}
+	}
+}
+
 // unstartedLocked is how many envelopes executors have claimed and not started.
 func (s *Stage) unstartedLocked() (n int) {
 	for _, ex := range s.mu.execs {

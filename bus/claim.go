@@ -8,6 +8,7 @@ import (
 	"unsafe"
 
 	faults "github.com/sedabus/seda/internal/fault"
+	"github.com/sedabus/seda/internal/invariant"
 	"github.com/sedabus/seda/internal/prefetch"
 	"github.com/sedabus/seda/internal/queue"
 )
@@ -352,6 +353,9 @@ func (s *Stage) startClaimLocked(ex *executor, now int64) {
 	ex.working = true
 	m.claims++
 	ex.seq = m.claims
+	if invariant.Enabled {
+		s.checkOwnerLocked(c)
+	}
 	s.noteHotLocked(c)
 	s.noteKeyLocked(&c.Items[c.Rd])
 	ex.size, ex.released, ex.counted = c.Size(), 0, 0
