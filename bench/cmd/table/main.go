@@ -100,7 +100,10 @@ func table(ctx context.Context, o *options, out, diag io.Writer) error {
 		if err != nil {
 			return err
 		}
-		fmt.Fprintf(&doc, "\n%d missed.\n", missed)
+		fmt.Fprintf(&doc, "\n%d missed.\n\n", missed)
+		if err := report.AllocationGate(&doc, rows); err != nil {
+			return err
+		}
 	}
 	for _, w := range o.spread {
 		if line := report.SpreadOfShards(rows, w); line != "" {

@@ -3,6 +3,7 @@ package report
 import (
 	"fmt"
 	"io"
+	"strings"
 
 	"github.com/sedabus/seda/bench/internal/stat"
 )
@@ -30,6 +31,34 @@ func Gate(w io.Writer, rows []Summary, floors []Floor) (missed int, err error) {
 			fmt.Sprintf("%+.0f %%", 100*f.distance(got.Mid)), outcome)
 	}
 	return missed, t.flush()
+}
+
+// What a message may allocate in the bus, whatever the workload.
+const (
+	mostAllocs = 0.02
+	mostBytes  = 2
+)
+
+// AllocationGate writes a line for each measurement of the bus that allocates more, and how many there are.
+func AllocationGate(w io.Writer, rows []Summary) error {
+	told := map[Cell]bool{}
+	for _, s := range rows {
+		if !ofBus(s.System) || s.Workload == "idle" || told[s.Cell] || (s.Allocs <= mostAllocs && s.Bytes <= mostBytes) {
+			continue
+		}
+		told[s.Cell] = true
+		if _, err := fmt.Fprintf(w, "- %s, %s: %.3f allocations and %.1f bytes\n", s.Workload, s.System, s.Allocs, s.Bytes); err != nil {
+			return err
+		}
+	}
+	_, err := fmt.Fprintf(w, "\n%d with more than %v allocations or %v bytes a message.\n", len(told), mostAllocs, mostBytes)
+	return err
+}
+
+// ofBus says whether a system is a form of the bus.
+func ofBus(system string) bool {
+	form, _, _ := strings.Cut(strings.TrimPrefix(system, "sharded-"), "-")
+	return form == "publish" || form == "handle" || form == "batch"
 }
 
 func find(rows []Summary, r Row) (Summary, bool) {

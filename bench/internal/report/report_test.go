@@ -225,6 +225,22 @@ func TestGateWritesDistances(t *testing.T) {
 	require.NotContains(t, out.String(), "W9")
 }
 
+func TestAllocationGateNamesTheFormsOfTheBusThatTakeTooMuch(t *testing.T) {
+	var out bytes.Buffer
+	require.NoError(t, AllocationGate(&out, []Summary{
+		{Row: beside("W1", "publish", plain), Allocs: 0.02, Bytes: 2},
+		{Row: beside("W2", "watermill", plain), Allocs: 9},
+		{Row: beside("W6", "batch", plain), Allocs: 0.03},
+		{Row: beside("W6", "batch", plainBatched), Allocs: 0.03},
+		{Row: beside("W5n", "sharded-handle-64", plain), Bytes: 10},
+	}))
+	require.Equal(t, `- W6, batch: 0.030 allocations and 0.0 bytes
+- W5n, sharded-handle-64: 0.000 allocations and 10.0 bytes
+
+2 with more than 0.02 allocations or 2 bytes a message.
+`, out.String())
+}
+
 func TestTable(t *testing.T) {
 	base := Cell{"W1", "chan"}
 	var out bytes.Buffer
