@@ -34,10 +34,10 @@ func keyCounts() *bus.Local[map[string]int] {
 
 // A counter for each key, kept without a lock on the key's shard, is exact after the
 // number of shards, and the homes of the stage, have changed over and over under
-// load. SEDA_LONG makes it 1,000 changes.
+// load: 1,000 times, which with the race detector takes SEDA_LONG.
 func TestLocalIsExactOverReshards(t *testing.T) {
 	changes, keys := 30, 40
-	if os.Getenv("SEDA_LONG") != "" {
+	if !underRace || os.Getenv("SEDA_LONG") != "" {
 		changes = 1000
 	}
 	b := newBus(t, bus.Config{Shards: 4})

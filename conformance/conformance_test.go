@@ -25,12 +25,12 @@ func TestConformancePinned(t *testing.T) {
 	}})
 }
 
-// The suite holds with shards, too: as many as processors, fewer and more. The
-// long form has all pairs.
+// The suite holds with shards, too: as many as processors, fewer and more. With the
+// race detector only the long form has all pairs.
 func TestConformanceSharded(t *testing.T) {
 	type pair struct{ shards, procs int }
 	pairs := []pair{{1, 1}, {2, 2}, {8, 2}, {64, 8}}
-	if os.Getenv("SEDA_LONG") != "" {
+	if !underRace || os.Getenv("SEDA_LONG") != "" {
 		pairs = nil
 		for _, shards := range []int{1, 2, 8, 64} {
 			for _, procs := range []int{1, 2, 8} {
