@@ -113,8 +113,27 @@ func contend(t *testing.T, d *bed, c bus.StageConfig, via ...string) {
 	produce(t, d, s, each, slip)
 	r := bustest.Drain(t, b)
 	k.check()
+	d.checkProduced(b, each)
 	if want := uint64(producers * each); r.Stats.Completed != want {
 		t.Fatalf("completed: got %d, want %d", r.Stats.Completed, want)
+	}
+}
+
+// checkProduced checks on which shards the work of produce was done. To count the calls as
+// they come would take the contention away.
+func (d *bed) checkProduced(b *bus.Bus, each int) {
+	d.Helper()
+	if d.kit.Shards == 0 {
+		return
+	}
+	calls := map[string]uint64{}
+	for p := range producers {
+		calls[keyOf(p)] = uint64(each)
+	}
+	for _, s := range b.Stages() {
+		if err := checkStageShards(s, d.kit.Shards, calls); err != nil {
+			d.Errorf("work was done outside its shard: stage %q: %v", s.Name(), err)
+		}
 	}
 }
 
@@ -156,6 +175,7 @@ func contendWithRetries(t *testing.T, d *bed) {
 	produce(t, d, s, each, bus.Slip{})
 	r := bustest.Drain(t, b)
 	k.check()
+	d.checkProduced(b, each)
 	if want := uint64(producers * each / 5); r.Stats.Stages[0].Retried != want {
 		t.Fatalf("retried: got %d, want %d", r.Stats.Stages[0].Retried, want)
 	}

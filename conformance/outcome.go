@@ -12,11 +12,40 @@ import (
 )
 
 func oneOutcome() []check {
-	out := []check{{name: "AllAtOnce", run: everyEnd}, {name: "Call", run: everyEndOfCalls}}
+	out := []check{{name: "AllAtOnce", run: everyEnd}, {name: "Call", run: everyEndOfCalls}, {name: "PulledOnAllShards", run: everyEndOfPulled}}
 	for _, e := range ends() {
 		out = append(out, check{name: e.name, run: func(d *bed) { oneEnd(d, e) }})
 	}
 	return out
+}
+
+// everyEndOfPulled: consumers acknowledge, fail twice, make letters, and let leases lapse twice.
+func everyEndOfPulled(d *bed) {
+	const all = 40
+	s := d.stage("pull", bus.StageConfig{Pull: true, Lease: time.Second, Retry: retry.Policy{MaxAttempts: 2}}, nil)
+	d.start()
+	d.mustPublishKeyed(s, 0, all)
+	for range all + all/2 {
+		ctx, cancel := context.WithTimeout(d.ctx, patience)
+		l, err := s.Receive(ctx)
+		cancel()
+		d.want(err == nil, "a consumer got nothing although work is left: %v", err)
+		switch number(l.Envelope()) % 4 {
+		case 0:
+			err = l.Ack()
+		case 1:
+			err = l.Nack(errWanted)
+		case 2:
+			err = l.DeadLetter("on purpose")
+		}
+		d.want(err == nil, "settling a lease: %v", err)
+	}
+	d.mustDrain()
+	for n := range all {
+		r, _ := d.result(n)
+		equal(d, "end of a pulled envelope", r.End, []bus.End{bus.Completed, bus.DeadLettered}[min(n%4, 1)])
+		equal(d, "attempts of a pulled envelope", r.Attempts, 1+n%2)
+	}
 }
 
 // ending is one way for an envelope to end: setup registers a stage of that

@@ -71,6 +71,8 @@ var reds = []red{
 	{"C10_OneOutcome", "CopyDeadLettered", faults.CopyFailureLost, "ended completed (none), want dead-lettered (attempts)"},
 	{"C10_OneOutcome", "AbandonedInQueue", faults.AbandonUncounted, "does not balance"},
 	{"C10_OneOutcome", "AbandonedBeforeRetry", faults.AbandonUncounted, "does not balance"},
+	{"C10_OneOutcome", "PulledOnAllShards", faults.ResultTwice, "got 2 Results"},
+	{"C11_RetryOrder", "HigherClassFirst", faults.RetryToTail, "order of the classes"},
 	{"C11_RetryOrder", "ImmediateFirst", faults.RetryToTail, "order with an immediate retry of 2: got [0 1 2 3"},
 	{"C11_RetryOrder", "ByKeyHoldsFollowers", faults.FollowersPass, "a follower overtook the retry of its key"},
 	{"C11_RetryOrder", "InOrderHoldsAll", faults.FollowersPass, "a follower overtook the retry in an ordered stage"},

@@ -129,7 +129,25 @@ func retryOrder() []check {
 		{name: "ByKeyHoldsFollowersInChunks", run: func(d *bed) { byKeyHolds(d, 16) }},
 		{name: "InOrderHoldsAll", run: inOrderHolds},
 		{name: "RequeuedFirst", run: requeuedFirst},
+		{name: "HigherClassFirst", run: higherClassFirst},
 	}
+}
+
+// higherClassFirst: what waits starts by class, and a retry is made in between.
+func higherClassFirst(d *bed) {
+	c := bus.StageConfig{Classes: []bus.Class{{Name: "high"}, {Name: "low", Strict: true}}, Retry: retry.Policy{MaxAttempts: 2}}
+	s := d.stage("work", c, d.failOnce(3, errWanted))
+	d.start()
+	s.Suspend(bus.Hold{})
+	for n := range 6 {
+		e := d.env(n)
+		e.Meta = &bus.Meta{Class: []string{"low", "high"}[n%2]}
+		err := d.try(s, e)
+		d.want(err == nil, "publish %d: %v", n, err)
+	}
+	s.Resume("")
+	d.mustDrain()
+	sameOrder(d, "order of the classes", d.seen(), []int{1, 3, 3, 5, 0, 2, 4})
 }
 
 // failOnce returns a handler that fails envelope n's first attempt with err.

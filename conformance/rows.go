@@ -126,7 +126,7 @@ func furtherRows() []Row {
 		},
 		{
 			ID: "C11", Name: "RetryOrder", Scope: Shard, cases: retryOrder(),
-			Promise: "An immediate retry comes before the rest; in an ordered stage followers wait for a retry and others pass.",
+			Promise: "An immediate retry comes before the rest; in an ordered stage followers wait for a retry and others pass; a higher class goes first.",
 		},
 		{
 			ID: "C12", Name: "RetryNotEvicted", Scope: Stage, cases: retryNotEvicted(),
