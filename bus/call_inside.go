@@ -23,6 +23,7 @@ type caller struct {
 
 	waited time.Duration // at the latest look
 	listed bool          // among the bus's callers
+	host   *executor     // in whose turn it runs, if any, since it is listed
 }
 
 // callWay is what a handler of one stage waits for.
@@ -74,11 +75,15 @@ func (c *caller) list(waits bool) {
 	}
 	n := -1
 	if c.listed = waits; waits {
-		n = 1
+		n, c.host = 1, c.ex.host()
 	}
 	b := c.ex.stage.bus
 	c.ex.longCalls.Add(int32(n))
 	b.callers.add(c.way, n)
+	if c.host != nil { // it keeps its place, too, as if it had called the handler's stage
+		c.host.longCalls.Add(int32(n))
+		b.callers.add(callWay{from: c.host.stage.whole, to: c.way.from}, n)
+	}
 	if c.permit {
 		b.permits.noteCalls(c.ex, n)
 	}

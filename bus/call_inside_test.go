@@ -344,6 +344,51 @@ func TestCallBackToTheStageBeforeOnTheShardEnds(t *testing.T) {
 	})
 }
 
+// The thief has gone along with a hop, so it is as held up as the handler there.
+func TestCallsOfAHandlerAndBehindItsThiefEnd(t *testing.T) {
+	for _, keys := range []string{"ab", "ac", "ad", "ba", "ca", "da"} { // in some the first is of the shard of "before", and the second is not
+		key, next := keys[:1], keys[1:]
+		onShards(t, keys, 2, func(t *testing.T, b *bus.Bus) {
+			before := bustest.Stage(t, b, "before", bus.StageConfig{Concurrency: 1, Blocking: true}, ack)
+			var s *bus.Stage
+			s = bustest.Stage(t, b, "s", bus.StageConfig{}, func(ctx context.Context, e *bus.Envelope) error {
+				time.Sleep(time.Second)
+				if e.Slip.Len() > 0 {
+					e.Rekey(next)
+				} else if e.Payload != nil {
+					_, _ = s.Call(ctx, &bus.Envelope{Key: key})
+				}
+				return nil
+			})
+			require.NoError(t, s.TryPublish(&bus.Envelope{Key: key, Payload: "call"}))
+			time.Sleep(500 * time.Millisecond)
+			require.NoError(t, before.TryPublish(&bus.Envelope{Payload: "call", Slip: bus.Via("s", "s")}))
+			time.Sleep(time.Hour)
+			require.EqualValues(t, 4, bustest.RequireBalanced(t, b).Completed)
+		})
+	}
+}
+
+// The stage that is called has another shard by now, and its only handler has gone along with the hop.
+func TestCallBackToTheStageBeforeThatHasMovedEnds(t *testing.T) {
+	onShards(t, "2 to 1", 2, func(t *testing.T, b *bus.Bus) {
+		var err error
+		bustest.Stage(t, b, "first", bus.StageConfig{Concurrency: 1}, ack)
+		before := bustest.Stage(t, b, "before", bus.StageConfig{Concurrency: 1}, ack)
+		bustest.Stage(t, b, "s", bus.StageConfig{}, func(ctx context.Context, _ *bus.Envelope) error {
+			time.Sleep(2 * time.Second)
+			_, err = before.Call(ctx, &bus.Envelope{})
+			return nil
+		})
+		require.NoError(t, before.TryPublish(&bus.Envelope{Slip: bus.Via("s")}))
+		time.Sleep(time.Second)
+		require.NoError(t, b.Tune(func(c *bus.Config) { c.Shards = 1 }))
+		time.Sleep(time.Hour)
+		require.EqualValues(t, 2, bustest.RequireBalanced(t, b).Completed)
+		require.ErrorIs(t, err, context.DeadlineExceeded)
+	})
+}
+
 func TestCallOfASubscriberThatWaitsForItsOwnCopyEnds(t *testing.T) {
 	for _, at := range []string{"topic", "before"} {
 		for _, shards := range []int{0, 4} {

@@ -83,8 +83,8 @@ type executor struct {
 	permitRun int     // claims since the permit was taken
 	chases    bool    // it has caught up with a lone publisher
 
-	longCalls atomic.Int32 // Calls in which its handler has waited for a HopTimeout
-	calls     int          // those of them that keep a permit; guarded by the mu of the bus's permits
+	longCalls atomic.Int32 // Calls in which its handler, or that of a guest, has waited for a HopTimeout
+	calls     int          // those of its own that keep a permit; guarded by the mu of the bus's permits
 }
 
 // tally is what an executor has done since it last held the lock.

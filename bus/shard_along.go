@@ -91,6 +91,35 @@ func (ex *executor) goAlong() {
 	ex.shard().watch.at.Store(ex)
 }
 
+// host returns the executor in whose turn ex runs, or nil: the one that has the permit of its shard.
+func (ex *executor) host() *executor {
+	s := ex.stage
+	s.mu.Lock()
+	guest := ex.guest > 0
+	s.mu.Unlock()
+	if !guest {
+		return nil
+	}
+	for _, p := range s.bus.stagesNow() {
+		if host := p.executorIn(s.home); host != nil {
+			return host
+		}
+	}
+	return nil
+}
+
+// executorIn returns the one of s that has the loop's permit, or nil.
+func (s *Stage) executorIn(loop *runLoop) *executor {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, ex := range s.mu.execs {
+		if ex.permit.shard == &loop.permits {
+			return ex
+		}
+	}
+	return nil
+}
+
 // handIn hands the last claim's results in without making another one.
 func (ex *executor) handIn() {
 	s := ex.stage
