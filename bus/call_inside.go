@@ -163,13 +163,40 @@ func (s *Stage) callsLeadTo(other *Stage, all []callWay) bool {
 // Call returns: all its handlers are in one, or it keeps keys apart.
 func (s *Stage) keptByCallers(d time.Duration, keyless bool) bool {
 	s.mu.Lock()
-	defer s.mu.Unlock()
 	m := &s.mu
-	if first := s.oldestLocked(); first == 0 || time.Duration(s.bus.clock.Now()-first) < d {
+	first := s.oldestLocked()
+	byKey := s.ordered || (!keyless && (m.keyed != nil || m.locks != nil))
+	allCall := s.callingLocked() == len(m.execs)
+	s.mu.Unlock()
+	switch {
+	case first == 0 || time.Duration(s.bus.clock.Now()-first) < d:
 		return false
-	}
-	if s.ordered || (!keyless && (m.keyed != nil || m.locks != nil)) {
+	case byKey:
 		return true
+	case s.whole != nil && (s.blocking || s.whole.limits.beside.Load()): // the parts take turns with the handlers
+		return allCall && s.whole.allPartsCall()
 	}
-	return !slices.ContainsFunc(m.execs, func(ex *executor) bool { return ex.longCalls.Load() == 0 })
+	return allCall
+}
+
+// callingLocked is how many executors of s wait for a Call.
+func (s *Stage) callingLocked() (n int) {
+	for _, ex := range s.mu.execs {
+		n += int(min(1, ex.longCalls.Load()))
+	}
+	return n
+}
+
+// allPartsCall says whether callers have all permits of a whole that are out. One that is on its way
+// from one part to another is in none of them.
+func (s *Stage) allPartsCall() bool {
+	calling := 0
+	for _, p := range s.parts() {
+		p.mu.Lock()
+		calling += p.callingLocked()
+		p.mu.Unlock()
+	}
+	s.limits.mu.Lock()
+	defer s.limits.mu.Unlock()
+	return calling >= s.limits.mu.running
 }

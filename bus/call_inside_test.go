@@ -128,7 +128,7 @@ func TestCallToTheOwnStageWaitsForAnotherHandler(t *testing.T) {
 
 // Others of its handlers get on, so the envelope has its turn in the end.
 func TestCallToTheOwnStageWaitsBehindABacklog(t *testing.T) {
-	for _, shards := range []int{0, 1} {
+	for _, shards := range []int{0, 1, 2, 4} {
 		bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
 			err := context.Canceled
 			var s *bus.Stage
