@@ -63,7 +63,7 @@ func (b *Bus) Run(ctx context.Context) error {
 // return the same report.
 //
 // A call from a handler, a hook or a callback waits for that one as well. So if ctx has no deadline then, it
-// gets Config.Grace, also if the caller belongs to another bus. To drain without that wait, call it on a new
+// gets Config.Grace, as it does from any func that this bus or another one has called. To drain without that wait, call it on a new
 // goroutine with a new context, and return.
 func (b *Bus) Shutdown(ctx context.Context) (Report, error) {
 	if ctx == nil {
