@@ -10,7 +10,7 @@ import (
 	"github.com/sedabus/seda/shedder"
 )
 
-// askedStages bounds how many stages of an itinerary are asked.
+// askedStages is how many shedders on an itinerary are provided for; more take memory, and have no lots.
 const askedStages = 16
 
 // door is what a stage with a shedder keeps for its questions.
@@ -37,6 +37,7 @@ type asking struct {
 	at      *Stage        // whose shedder is being asked: at its door, but not in asked yet
 	asked   []question
 	n       int
+	beyond  map[*door]int32 // how often each is in asked after the first askedStages
 	late    bool            // a stage before waits for the loop of its shard, which no forecast knows
 	clear   bool            // no hops are parked where it goes after the stage that is asked
 	pushOut int             // take the place of the newest below this class; -1 is no
@@ -125,14 +126,17 @@ func (a *asking) visit(st *Stage, e *Envelope, goesOn bool) (v shedder.Verdict, 
 		a.transit = longest
 		return v, nil
 	}
-	if st.shed == nil || a.n == len(a.asked) {
+	if st.shed == nil {
 		if goesOn {
 			a.guess(st)
 		}
 		return v, nil
 	}
 	own := int32(0) // an itinerary that comes back is not in its own way
-	for i := range a.asked[:a.n] {
+	if a.n >= askedStages {
+		own = a.extend(st.door)
+	}
+	for i := range a.asked[:min(a.n, askedStages)] {
 		if a.asked[i].stage.door == st.door {
 			own++
 		}
@@ -154,6 +158,21 @@ func (a *asking) visit(st *Stage, e *Envelope, goesOn bool) (v shedder.Verdict, 
 	a.pass(v.Wait)
 	a.pass(v.Service)
 	return v, nil
+}
+
+// extend makes room for a question at d, one of a long way, and returns how many such there were before.
+func (a *asking) extend(d *door) int32 {
+	if a.n == len(a.asked) {
+		a.asked = append(a.asked, question{})
+	}
+	if a.beyond == nil {
+		a.beyond = map[*door]int32{}
+	}
+	if a.n == askedStages {
+		clear(a.beyond) // of an earlier publish
+	}
+	a.beyond[d]++
+	return a.beyond[d] - 1
 }
 
 // pass adds a time on the way, whatever a policy makes of it.

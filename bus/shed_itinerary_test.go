@@ -1,0 +1,64 @@
+package bus_test
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/reason"
+)
+
+func TestEveryShedderOfALongWayIsAsked(t *testing.T) {
+	for _, shards := range []int{0, 4} {
+		for _, topic := range []bool{false, true} {
+			onShards(t, fmt.Sprint(shards, " shards, topic ", topic), shards, func(t *testing.T, b *bus.Bus) {
+				var first *bus.Stage
+				if topic {
+					first = bustest.Stage(t, b, "first", bus.StageConfig{Delivery: bus.PubSub}, nil)
+				} else {
+					first = bustest.Stage(t, b, "first", bus.StageConfig{}, acknowledge)
+				}
+				var way []string
+				for i := range 40 {
+					name, c := fmt.Sprint("s", i), bus.StageConfig{Shedder: new(bustest.Refuse).Shedder()}
+					if topic {
+						subscribe(t, first, name, c, bus.LagWait, acknowledge)
+					} else {
+						bustest.Stage(t, b, name, c, acknowledge)
+						way = append(way, name)
+					}
+				}
+				var refuse bustest.Refuse
+				bustest.Stage(t, b, "last", bus.StageConfig{Shedder: refuse.Shedder()}, acknowledge)
+				slip := bus.Via(append(way, "last")...)
+				require.NoError(t, first.TryPublish(&bus.Envelope{Slip: slip}))
+				refuse.Shed()
+				err := first.TryPublish(&bus.Envelope{Slip: slip})
+				requireRefused(t, err, "first", reason.Shed, bus.ErrShed)
+				r, _ := errors.AsType[*bus.RejectedError](err)
+				require.Equal(t, "last", r.At)
+				require.EqualValues(t, 1, bustest.Drain(t, b).Stats.Completed)
+			})
+		}
+	}
+}
+
+func TestALongWayDoesNotCountItself(t *testing.T) {
+	onShards(t, "", 0, func(t *testing.T, b *bus.Bus) {
+		policy := &asked{}
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Shedder: shell(t, policy)}, acknowledge)
+		for range 2 {
+			_, err := s.Call(t.Context(), &bus.Envelope{Slip: bus.Via(slices.Repeat([]string{"s"}, 49)...)})
+			require.NoError(t, err)
+		}
+		require.Len(t, policy.asks, 100)
+		for _, r := range policy.asks {
+			require.Zero(t, r.Waiting)
+		}
+	})
+}
