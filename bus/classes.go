@@ -253,7 +253,7 @@ func (l *lanes) served(i, n int) {
 // removeNewest takes the newest envelope of the lowest class below class that
 // was published to the stage and never started. Classes that its shedder exempts stay.
 func (l *lanes) removeNewest(s *Stage, class int, victim *Envelope) bool {
-	fresh := func(e *Envelope) bool { return e.flags&(flagHopped|flagRequeued|flagLetter|flagRedriven) == 0 }
+	fresh := func(e *Envelope) bool { return e.flags&(flagHopped|flagCopy|flagRequeued|flagLetter|flagRedriven) == 0 }
 	for i := len(l.q) - 1; i > class; i-- {
 		if s.shed.Exempts(i) {
 			continue

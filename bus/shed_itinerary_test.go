@@ -62,3 +62,22 @@ func TestALongWayDoesNotCountItself(t *testing.T) {
 		}
 	})
 }
+
+// A copy has been through its topic, and its siblings may be done.
+func TestPushOutSparesCopies(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		gate := bustest.NewGate()
+		topic := bustest.Stage(t, b, "topic", bus.StageConfig{Delivery: bus.PubSub}, nil)
+		c := bus.StageConfig{Classes: []bus.Class{{Name: "high"}, {Name: "low"}}, Shedder: shell(t, waitsAtMost(3))}
+		s := bustest.Stage(t, b, "s", c, gate.Handler(nil))
+		require.NoError(t, topic.SubscribeStage(s, bus.LagWait))
+		bustest.Start(t, b)
+		for range 4 {
+			require.NoError(t, topic.TryPublish(&bus.Envelope{Meta: &bus.Meta{Class: "low"}}))
+			settle()
+		}
+		requireRefused(t, s.TryPublish(&bus.Envelope{Meta: &bus.Meta{Class: "high"}}), "s", reason.Shed, bus.ErrShed)
+		gate.Open()
+		require.EqualValues(t, 4, bustest.Drain(t, b).Stats.Copies.Completed)
+	})
+}
