@@ -40,6 +40,7 @@ type asking struct {
 	beyond  map[*door]int32 // how often each is in asked after the first askedStages
 	late    bool            // a stage before waits for the loop of its shard, which no forecast knows
 	clear   bool            // no hops are parked where it goes after the stage that is asked
+	inside  bool            // the work was accepted before: fairness by sender is over
 	pushOut int             // take the place of the newest below this class; -1 is no
 	noted   bool            // changes of the first stage's load are, since before it was asked; see standing
 	waiting int             // at the stage that was asked last, or notAlike
@@ -100,6 +101,7 @@ func (s *Stage) ask(e *Envelope, par *parent) (*asking, error) {
 }
 
 func (a *asking) begin(s *Stage) {
+	a.inside = false
 	a.now = time.Duration(s.stamp())
 	if s.idle.Load() {
 		a.now = time.Duration(s.bus.clock.Tick()) // no executor has looked at it of late
@@ -260,7 +262,7 @@ func (s *Stage) describeLoad(a *asking, e *Envelope, own int32, r *shedder.Reque
 	if e.deadline != 0 {
 		r.Deadline = time.Duration(e.deadline - s.bus.epoch)
 	}
-	if e.Meta != nil {
+	if e.Meta != nil && !a.inside {
 		r.Sender = e.Meta.Sender
 	}
 }
@@ -365,6 +367,7 @@ func (s *Stage) shedInside(e *Envelope, onward Slip) reason.Reason {
 	admitted := false
 	defer func() { a.settle(s.bus, admitted) }() // also if the policy calls runtime.Goexit
 	a.clear = onward.clear(s.bus)
+	a.inside = true
 	v, at := a.visit(s, e, false)
 	admitted = at == nil && (a.pushOut < 0 || s.pushOut(a.pushOut))
 	if admitted {

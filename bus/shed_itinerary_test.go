@@ -1,6 +1,7 @@
 package bus_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -11,6 +12,7 @@ import (
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/bustest"
 	"github.com/sedabus/seda/reason"
+	"github.com/sedabus/seda/retry"
 )
 
 func TestEveryShedderOfALongWayIsAsked(t *testing.T) {
@@ -79,5 +81,22 @@ func TestPushOutSparesCopies(t *testing.T) {
 		requireRefused(t, s.TryPublish(&bus.Envelope{Meta: &bus.Meta{Class: "high"}}), "s", reason.Shed, bus.ErrShed)
 		gate.Open()
 		require.EqualValues(t, 4, bustest.Drain(t, b).Stats.Copies.Completed)
+	})
+}
+
+func TestFairnessBySenderEndsWithAdmission(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		policy := &asked{}
+		first := bustest.Stage(t, b, "first", bus.StageConfig{}, acknowledge)
+		c := bus.StageConfig{Shedder: shell(t, policy), ShedInside: true, Retry: retry.Policy{MaxAttempts: 2}}
+		bustest.Stage(t, b, "s", c, func(context.Context, *bus.Envelope) error { return errFails })
+		bustest.Start(t, b)
+		require.NoError(t, first.TryPublish(&bus.Envelope{Slip: bus.Via("s"), Meta: &bus.Meta{Sender: "ann"}}))
+		bustest.Drain(t, b)
+		var senders []string
+		for _, r := range policy.asks {
+			senders = append(senders, r.Sender)
+		}
+		require.Equal(t, []string{"ann", "", ""}, senders, "at the door, for the hop, for the retry")
 	})
 }

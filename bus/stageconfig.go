@@ -121,9 +121,9 @@ type StageConfig struct {
 	// one. Its settings are its own: see Shedder.Tune.
 	Shedder *shedder.Shedder
 	// ShedInside asks the Shedder about arriving hops and about retries, too:
-	// those that it refuses become dead letters with the reason shed. Default
-	// off: work under way finishes. Needs a shedder, this one or that of
-	// Config.NewShedder.
+	// those that it refuses become dead letters with the reason shed. It is not
+	// told their Sender: fairness acts at the door alone. Default off: work under
+	// way finishes. Needs a shedder, this one or that of Config.NewShedder.
 	ShedInside bool
 }
 
