@@ -22,7 +22,9 @@
 // envelope and the recorded service time the chunk's mean, so p50 and p99 are
 // those of chunks, with an error of at most the time of one chunk (below
 // 1.3 ms; some milliseconds at the moment when handlers turn slow). A call that takes
-// several milliseconds among fast ones is recorded by itself. Slower stages are timed envelope by envelope. Either way the
+// several milliseconds among fast ones is recorded by itself. The waits of one chunk are
+// within a millisecond or 3.2 % of each other, which adds to their error.
+// Slower stages are timed envelope by envelope. Either way the
 // histogram's buckets add at most 3.2 %. StageConfig.ExactTiming reads the
 // clock for every envelope.
 //
