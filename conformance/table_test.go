@@ -59,6 +59,18 @@ func TestDocument(t *testing.T) {
 	}
 }
 
+func TestReadmeNamesTheTestOfEachRow(t *testing.T) {
+	text, err := os.ReadFile("../README.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, r := range conformance.Rows() {
+		if !strings.Contains(string(text), fmt.Sprintf("| %s | `%s` |", r.ID, r.Test())) {
+			t.Errorf("README.md does not name %s", r.Test())
+		}
+	}
+}
+
 func rowTable() string {
 	var b strings.Builder
 	b.WriteString("| row | test | scope | promise |\n|---|---|---|---|\n")
