@@ -3,6 +3,7 @@ package conformance
 import (
 	"context"
 	"errors"
+	"os"
 	"runtime"
 	"sync"
 	"testing"
@@ -148,13 +149,17 @@ func lifecycle() []check {
 }
 
 // nothingLeft makes and ends buses in every way that there is and counts
-// goroutines.
+// goroutines and open files.
 func nothingLeft(t *testing.T, d *bed) {
 	t.Helper()
 	oneLife(t, d, 0) // what the first use of anything starts
-	before := runtime.NumGoroutine()
+	openFiles()      // likewise
+	before, files := runtime.NumGoroutine(), openFiles()
 	for i := range long(20, 200) {
 		oneLife(t, d, i)
+	}
+	if now := openFiles(); now > files {
+		t.Errorf("files left open by buses that have ended: %d, at the start %d", now, files)
 	}
 	// Goroutines on their way out need the processor, nothing else.
 	for range 100_000 {
@@ -164,6 +169,12 @@ func nothingLeft(t *testing.T, d *bed) {
 		runtime.Gosched()
 	}
 	t.Fatalf("goroutines left by buses that have ended: %d, at the start %d", runtime.NumGoroutine(), before)
+}
+
+// openFiles counts those of the process; 0 where the system does not list them.
+func openFiles() int {
+	list, _ := os.ReadDir("/dev/fd")
+	return len(list)
 }
 
 func oneLife(t *testing.T, d *bed, i int) {
