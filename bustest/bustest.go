@@ -20,7 +20,8 @@
 //		}
 //	})
 //
-// [Run] needs a *testing.T, which an example has not; those of [Gate] and [Refuse] show these without it.
+// [Run] needs a *testing.T, which an example has not; those of [Gate], [Refuse], [Drain] and
+// [RequireBalanced] show these without it.
 // The package imports testing and is for tests only.
 package bustest
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log"
+	"testing"
 
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/bustest"
@@ -64,4 +65,40 @@ func ExampleRefuse() {
 	// shed: false
 	// shed: true
 	// imbalance: <nil>
+}
+
+// exampleT stands for the *testing.T that an example has not.
+type exampleT struct{ testing.TB }
+
+func (exampleT) Helper()                           {}
+func (exampleT) Fatal(args ...any)                 { log.Fatal(args...) }
+func (exampleT) Fatalf(format string, args ...any) { log.Fatalf(format, args...) }
+func (exampleT) Logf(format string, args ...any)   { log.Printf(format, args...) }
+
+func ExampleDrain() {
+	var t exampleT
+	b, s := started(bus.StageConfig{}, bus.Bool(func(_ context.Context, e *bus.Envelope) bool { return e.Payload != "bad" }))
+	for _, p := range []string{"good", "bad", "good"} {
+		if err := s.TryPublish(&bus.Envelope{Payload: p}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	r := bustest.Drain(t, b) // fails the test if anything is left, or lost
+	fmt.Println(r.Stats.Completed, "completed,", r.Stats.DeadLettered, "dead-lettered")
+	// Output: 2 completed, 1 dead-lettered
+}
+
+func ExampleRequireBalanced() {
+	var t exampleT
+	b, s := started(bus.StageConfig{}, bustest.NewGate().Handler(nil))
+	s.Suspend(bus.Hold{}) // nothing may be moving; in a bubble, synctest.Wait sees to that
+	if err := s.TryPublish(&bus.Envelope{}); err != nil {
+		t.Fatal(err)
+	}
+	fmt.Println("pending:", bustest.RequireBalanced(t, b).Pending)
+	_ = b.Close()
+	fmt.Println("abandoned:", bustest.RequireBalanced(t, b).Abandoned)
+	// Output:
+	// pending: 1
+	// abandoned: 1
 }
