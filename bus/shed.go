@@ -101,13 +101,12 @@ func (s *Stage) ask(e *Envelope, par *parent) (*asking, error) {
 }
 
 func (a *asking) begin(s *Stage) {
-	a.inside = false
 	a.now = time.Duration(s.stamp())
 	if s.idle.Load() {
 		a.now = time.Duration(s.bus.clock.Tick()) // no executor has looked at it of late
 	}
 	a.transit, a.before, a.later, a.late, a.n, a.pushOut = 0, 0, false, false, 0, -1
-	a.clear = false
+	a.clear, a.inside = false, false
 }
 
 // visit asks st, or the subscribers that it waits for, and adds the time that
