@@ -21,7 +21,7 @@ import (
 // TestB080_EverythingWhileOthersClose calls everything from many goroutines
 // while some of them shut the bus down.
 func TestB080_EverythingWhileOthersClose(t *testing.T) {
-	rounds := scaled(8, 200)
+	rounds, workers := scaled(8, 10_000), scaled(10, 50)
 	for round := range rounds {
 		b := newBus(t, bus.Config{MaxHandlers: round % 3, Shards: round % 2 * 4})
 		s := addStage(t, b, "s", bus.StageConfig{Capacity: 8, Concurrency: 2, Retry: retry.Policy{MaxAttempts: 2}},
@@ -39,17 +39,17 @@ func TestB080_EverythingWhileOthersClose(t *testing.T) {
 		var owed atomic.Int64
 		w := world{t: t, b: b, s: s, topic: topic, copies: copies, pull: pull, owed: &owed}
 		var wg sync.WaitGroup
-		for worker := range 10 {
+		for worker := range workers {
 			wg.Go(func() {
 				r := rand.New(rand.NewPCG(uint64(round), uint64(worker)))
-				for range 100 {
+				for range 1000 / workers {
 					w.anything(r)
 				}
 				ctx, cancel := context.WithTimeout(context.Background(), time.Duration(r.IntN(3))*time.Millisecond)
 				defer cancel()
-				if worker >= 8 {
+				if worker >= workers-2 {
 					_, _ = b.Shutdown(ctx)
-				} else if worker == 7 {
+				} else if worker == workers-3 {
 					_ = b.Close()
 				}
 				w.anything(r)

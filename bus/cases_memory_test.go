@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"os"
 	"runtime"
 	"strconv"
@@ -30,7 +31,8 @@ func scaled(n, long int) int {
 }
 
 func TestB053_WaitingPublishersAreBounded(t *testing.T) {
-	const waiters, publishers = 100, 1000
+	const waiters = 100
+	publishers := scaled(1000, 50_000)
 	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
 		gate := bustest.NewGate()
 		s := bustest.Stage(t, b, "s", bus.StageConfig{Capacity: 5, MaxWaiters: waiters}, gate.Handler(nil))
@@ -110,7 +112,7 @@ func blob(collected *atomic.Int64) *[1024]byte {
 // looks at what is left. Virtual time does not matter here, so that there is no
 // bubble, in which cleanups would not run.
 func TestB055_BurstGivesItsMemoryBack(t *testing.T) {
-	n := scaled(10_000, 200_000)
+	n := scaled(10_000, 1_000_000)
 	if underRace {
 		n /= 5
 	}
@@ -138,7 +140,7 @@ func TestB055_BurstGivesItsMemoryBack(t *testing.T) {
 }
 
 func burstAndLook(t *testing.T, name string, c bus.StageConfig, shards, n int) {
-	b := newBus(t, bus.Config{Shards: shards, DeadLetters: bus.LetterBounds{MaxCount: n, MaxBytes: 1 << 30}})
+	b := newBus(t, bus.Config{Shards: shards, DeadLetters: bus.LetterBounds{MaxCount: n, MaxBytes: math.MaxInt32}})
 	s := addStage(t, b, "s", c, nil)
 	require.NoError(t, b.Start())
 	before := heapNow()
