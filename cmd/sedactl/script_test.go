@@ -317,11 +317,17 @@ func change(ts *testscript.TestScript, _ bool, _ []string) {
 }
 
 // queue sends payloads to store, with a key and a header that nobody may see, and
-// waits for nothing.
+// waits for the end of those that are not slow.
 func queue(ts *testscript.TestScript, _ bool, args []string) {
 	s, _ := worldOf(ts).bus.Lookup("store")
 	for _, payload := range args {
-		ts.Check(s.Publish(context.Background(), &bus.Envelope{Payload: payload, Key: "s3cret", Headers: []bus.Header{{Name: "auth", Value: "s3cret"}}}))
+		e := &bus.Envelope{Payload: payload, Key: "s3cret", Headers: []bus.Header{{Name: "auth", Value: "s3cret"}}}
+		if payload == "slow" {
+			ts.Check(s.Publish(context.Background(), e))
+			continue
+		}
+		_, err := s.Call(context.Background(), e)
+		ts.Check(err)
 	}
 }
 
