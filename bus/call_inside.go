@@ -19,7 +19,7 @@ type caller struct {
 	ex      *executor
 	way     callWay
 	keyless bool // the envelope has no key, nor a hop at which it could get one
-	permit  bool // the handler counts against MaxHandlers, also one that is set later
+	permit  bool // the handler counts against MaxHandlers; without shards also against one that is set later
 
 	waited time.Duration // at the latest look
 	listed bool          // among the bus's callers
