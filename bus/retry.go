@@ -64,7 +64,7 @@ func (s *Stage) refuseLocked(ex *executor, e *Envelope, err error, o outcome, ca
 	case judgeAgain:
 		if faults.On(faults.RetryToTail) {
 			s.free.Add(-1)
-			s.enqueueLocked(&Envelope{Payload: e.Payload, OnDone: e.OnDone, id: e.id, attempt: e.attempt + 1})
+			s.enqueueLocked(&Envelope{Payload: e.Payload, Key: e.Key, OnDone: e.OnDone, id: e.id, attempt: e.attempt + 1})
 			e.disp = dispGone
 			s.unlockAndStart()
 			return false
