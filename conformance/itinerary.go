@@ -203,7 +203,7 @@ func wedged(d *bed, c bus.StageConfig) {
 // wedgedAlone: the wedged envelope was the only one when it started, in a stage
 // that was fast so far, and the others come later.
 func wedgedAlone(d *bed, c bus.StageConfig) {
-	const all = 80
+	const all = 300 // so that some follower is sure to share the slot of the wedged key
 	gate := d.gate()
 	c.Blocking = true
 	s := d.stage("work", c, d.noting(func(ctx context.Context, e *bus.Envelope) error {
