@@ -202,7 +202,7 @@ func (a *allowance) visit(s *Stage, e *Envelope, now int64) int {
 	q, _ := s.bus.askings.Get().(*asking)
 	defer s.bus.askings.Put(q)
 	q.now, q.transit, q.before, q.later, q.late, q.n, q.pushOut = time.Duration(now), 0, 0, false, false, 0, -1
-	q.clear = false
+	q.clear, q.tail = false, 0
 	n := queue.Len
 	for st, slip := s, e.Slip; st != nil; q.later = true {
 		switch {
@@ -217,8 +217,8 @@ func (a *allowance) visit(s *Stage, e *Envelope, now int64) int {
 			a.stops = append(a.stops, stop{stage: st, later: q.later, transit: q.transit})
 			q.pass(way.Wait)
 			q.pass(way.Service)
-		case slip.Len() > 0:
-			q.guess(st)
+		case slip.Len() > 0 || len(a.stops) > 0:
+			q.guess(st, e)
 		}
 		if slip.Len() == 0 {
 			break

@@ -32,6 +32,7 @@ type door struct {
 type asking struct {
 	now     time.Duration
 	transit time.Duration // until it arrives at the stage that is asked next
+	tail    time.Duration // how long it takes after that stage, if no later shedder counts that
 	before  int           // how much is in the stages until there
 	later   bool          // it does not arrive now: a delayed publish, or not the first stage
 	at      *Stage        // whose shedder is being asked: at its door, but not in asked yet
@@ -81,7 +82,7 @@ func (s *Stage) ask(e *Envelope, par *parent) (*asking, error) {
 	}()
 	slip := e.Slip
 	for st := s; st != nil; a.later = true {
-		a.clear = slip.clear(s.bus)
+		a.lookAhead(st, e, slip)
 		if v, at := a.visit(st, e, slip.Len() > 0); at != nil {
 			answered = true
 			err := s.refuseShed(&v, at)
@@ -106,7 +107,15 @@ func (a *asking) begin(s *Stage) {
 		a.now = time.Duration(s.bus.clock.Tick()) // no executor has looked at it of late
 	}
 	a.transit, a.before, a.later, a.late, a.n, a.pushOut = 0, 0, false, false, 0, -1
-	a.clear, a.inside = false, false
+	a.clear, a.inside, a.tail = false, false, 0
+}
+
+// lookAhead notes what the shedders of st have to know of slip, e's way after it.
+func (a *asking) lookAhead(st *Stage, e *Envelope, slip Slip) {
+	a.clear, a.tail = slip.clear(st.bus), 0
+	if e.deadline != 0 && (st.shed != nil || st.mu.topic != nil) {
+		a.tail = st.tailAfter(e, slip, a.now)
+	}
 }
 
 // visit asks st, or the subscribers that it waits for, and adds the time that
@@ -129,7 +138,7 @@ func (a *asking) visit(st *Stage, e *Envelope, goesOn bool) (v shedder.Verdict, 
 	}
 	if st.shed == nil {
 		if goesOn {
-			a.guess(st)
+			a.guess(st, e)
 		}
 		return v, nil
 	}
@@ -259,7 +268,7 @@ func (s *Stage) describeLoad(a *asking, e *Envelope, own int32, r *shedder.Reque
 	r.Waiting += others + behind
 	r.Ahead += others + behind
 	if e.deadline != 0 {
-		r.Deadline = time.Duration(e.deadline - s.bus.epoch)
+		r.Deadline = max(1, time.Duration(e.deadline-s.bus.epoch)-a.tail) // 0 would be none
 	}
 	if e.Meta != nil && !a.inside {
 		r.Sender = e.Meta.Sender
@@ -341,17 +350,6 @@ func (l *lanes) describe(s *Stage, r *shedder.Request, e *Envelope) {
 	r.Ahead = r.Waiting - lower
 	if !r.Later {
 		r.Evictable = lower - exempt
-	}
-}
-
-// guess passes a stage without shedder: it takes a service as of late, and the queue's.
-func (a *asking) guess(s *Stage) {
-	s.mu.Lock()
-	l, pace := s.loadLocked(), s.mu.pace
-	a.leaveLocked(s, &l)
-	s.mu.Unlock()
-	if l.Waiting > 0 || l.Busy >= l.Concurrency || !pace.stale(int64(a.now)) {
-		a.pass(time.Duration(min(float64(pace.mean)*(1+float64(l.Waiting)/float64(l.Concurrency)), float64(maxDuration))))
 	}
 }
 

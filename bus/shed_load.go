@@ -114,7 +114,7 @@ func (s *Stage) boundHopsLocked() {
 	}
 }
 
-// pace is the service time of late, for the shedders behind a stage that has none. They may
+// pace is the service time of late, for the shedders on the way of a stage that has none. They may
 // refuse all work because of it, so it is believed only while services bear it out.
 type pace struct {
 	mean  time.Duration

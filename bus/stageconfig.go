@@ -117,6 +117,8 @@ type StageConfig struct {
 	ExactTiming bool
 	// Shedder decides at the door which new itineraries are let in: those that
 	// are published here, and those published elsewhere whose slip leads here.
+	// Later stages without a shedder count against a deadline by their queues and
+	// their service times of late.
 	// It serves this stage only. Default nil: Config.NewShedder is asked for
 	// one. Its settings are its own: see Shedder.Tune.
 	Shedder *shedder.Shedder

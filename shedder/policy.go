@@ -56,7 +56,8 @@ type Load struct {
 type Request struct {
 	// Now is the time of the decision.
 	Now time.Duration
-	// Deadline is when the work has to be done, on the same clock; 0 is none.
+	// Deadline is when the work has to be done here, on the same clock; 0 is none. For the
+	// last shedder of an itinerary the bus takes off what the stages after it will need.
 	Deadline time.Duration
 	// Transit is how long the work needs to get here: waits and service of the
 	// stages before this one on its itinerary. 0 at the first stage.

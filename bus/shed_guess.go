@@ -1,0 +1,100 @@
+package bus
+
+import (
+	"time"
+
+	"github.com/sedabus/seda/shedder"
+)
+
+// The time in stages without a shedder is guessed. A shedder hears how long those before it
+// take, and adds its own. What follows the last one of an itinerary nobody would count, so
+// that one is given a deadline that is earlier by as much.
+
+// stay is what an envelope has to expect in a stage.
+type stay struct {
+	took   time.Duration
+	queues bool // others are in front of it
+	sheds  bool // a shedder will say; nothing was guessed
+}
+
+// tailAfter is how long e takes along slip, its way after s; 0 if a shedder there will count that.
+// It is 0 as well while e would queue nowhere: else one slow call could get all work refused,
+// and none would come to show that it is over.
+func (s *Stage) tailAfter(e *Envelope, slip Slip, now time.Duration) time.Duration {
+	var tail stay
+	for st := s; slip.Len() > 0; slip = slip.rest() {
+		if st = st.partAsked(slip.resolve(s.bus), e); st == nil {
+			break
+		}
+		next := st.stayOf(e, now)
+		if next.sheds {
+			return 0
+		}
+		tail.took, tail.queues = min(tail.took+next.took, maxDuration), tail.queues || next.queues
+	}
+	if !tail.queues {
+		return 0
+	}
+	return tail.took
+}
+
+// stayOf is that of e in s, or in the subscribers that s waits for.
+func (s *Stage) stayOf(e *Envelope, now time.Duration) (all stay) {
+	if t := s.mu.topic; t != nil {
+		for _, sub := range *t.subs.Load() {
+			if sub.lag == LagWait {
+				one := sub.to.partOf(e).stayOf(e, now)
+				all = stay{max(all.took, one.took), all.queues || one.queues, all.sheds || one.sheds}
+			}
+		}
+		return all
+	}
+	if s.shed != nil {
+		return stay{sheds: true}
+	}
+	s.mu.Lock()
+	all, _ = s.guessLocked(e, now)
+	s.mu.Unlock()
+	return all
+}
+
+// guess passes a stage without a shedder.
+func (a *asking) guess(s *Stage, e *Envelope) {
+	s.mu.Lock()
+	st, l := s.guessLocked(e, a.now)
+	a.leaveLocked(s, &l)
+	s.mu.Unlock()
+	a.pass(st.took)
+}
+
+// guessLocked is the stay of e in s, which has no shedder: a service as of late, and
+// those of what is in front of it.
+func (s *Stage) guessLocked(e *Envelope, now time.Duration) (stay, shedder.Load) {
+	m := &s.mu
+	ahead := s.behindStuckLocked(e.Key, int64(now))
+	l := s.loadLocked()
+	if l.Waiting == 0 && l.Busy < l.Concurrency && m.pace.stale(int64(now)) {
+		return stay{}, l
+	}
+	if l.Waiting > 0 && s.freeForLocked(e.Key, &l) <= 0 {
+		ahead += s.inFrontOfLocked(e, l.Waiting)
+	}
+	workers := l.Concurrency
+	if s.whole != nil && m.pull == nil && m.active > 0 {
+		workers = m.active // without a shedder a part knows only its own queue
+	}
+	took := min(float64(m.pace.mean)*(1+float64(ahead)/float64(workers)), float64(maxDuration))
+	return stay{took: time.Duration(took), queues: ahead > 0}, l
+}
+
+// inFrontOfLocked is how many of those that wait are neither of a lower class than e nor set aside for a branch.
+func (s *Stage) inFrontOfLocked(e *Envelope, waiting int) int {
+	class := 0
+	if cl := s.mu.classes; cl != nil {
+		class = cl.classOf(e)
+		for i := class + 1; i < len(cl.q); i++ {
+			waiting -= cl.q[i].Len() + s.heldOfLocked(i)
+		}
+	}
+	return max(0, waiting-s.asideLocked()+s.asideBelowLocked(class))
+}

@@ -1,0 +1,156 @@
+package bus_test
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/reason"
+	"github.com/sedabus/seda/shedder"
+)
+
+func dueIn(d time.Duration, slip bus.Slip) *bus.Envelope {
+	e := &bus.Envelope{Slip: slip, Key: "k"}
+	e.SetDeadline(time.Now().Add(d))
+	return e
+}
+
+func TestTheLastShedderLeavesTimeForTheStagesAfterIt(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		first, middle := &asked{}, &asked{}
+		a := bustest.Stage(t, b, "a", bus.StageConfig{Shedder: shell(t, first)}, acknowledge)
+		bustest.Stage(t, b, "middle", bus.StageConfig{Shedder: shell(t, middle)}, acknowledge)
+		bustest.Stage(t, b, "slow", bus.StageConfig{}, pause(time.Second))
+		topic := bustest.Stage(t, b, "topic", bus.StageConfig{Delivery: bus.PubSub}, nil)
+		subscribe(t, topic, "quick", bus.StageConfig{}, bus.LagWait, pause(100*time.Millisecond))
+		subscribe(t, topic, "slow", bus.StageConfig{}, bus.LagWait, pause(500*time.Millisecond))
+		subscribe(t, topic, "lossy", bus.StageConfig{}, bus.LagDrop, pause(700*time.Millisecond))
+		busy := bustest.Stage(t, b, "busy", bus.StageConfig{Concurrency: 1}, pause(10*time.Millisecond))
+		kept := func(p *asked, via ...string) time.Duration {
+			for range 2 { // the first shows how long the stages take
+				for range 3 {
+					require.NoError(t, busy.TryPublish(&bus.Envelope{}))
+					synctest.Wait()
+				}
+				require.NoError(t, a.TryPublish(dueIn(time.Minute, bus.Via(via...))))
+				time.Sleep(2500 * time.Millisecond)
+				synctest.Wait()
+			}
+			r := p.asks[len(p.asks)-1]
+			return time.Minute - (r.Deadline - r.Now)
+		}
+		const inBusy = 30 * time.Millisecond // two that wait, and itself
+		require.Zero(t, kept(first))
+		require.Zero(t, kept(first, "slow"), "it would queue nowhere")
+		require.Equal(t, inBusy, kept(first, "busy"))
+		require.Equal(t, 2*time.Second+inBusy, kept(first, "slow", "busy", "slow"))
+		require.Equal(t, 500*time.Millisecond+inBusy, kept(first, "busy", "topic"), "the slowest subscriber that is waited for")
+		require.Equal(t, inBusy, kept(first, "busy", "unknown", "slow"))
+		require.Zero(t, kept(first, "busy", "middle", "busy"), "the next shedder has the whole sum")
+		require.Equal(t, inBusy, kept(middle, "slow", "middle", "busy"))
+	})
+}
+
+// entryWithShedder makes a stage of quick handlers with the default shedder.
+func entryWithShedder(t *testing.T, b *bus.Bus) *bus.Stage {
+	t.Helper()
+	shed, err := shedder.New(shedder.Config{})
+	require.NoError(t, err)
+	return bustest.Stage(t, b, "entry", bus.StageConfig{Concurrency: 16, Shedder: shed}, pause(time.Millisecond))
+}
+
+// A service with one shedder, at its entry, and a bottleneck behind it.
+func TestWhatWouldExpireAfterTheLastShedderIsShedAtTheDoor(t *testing.T) {
+	const service, patience, seconds = 10 * time.Millisecond, 200 * time.Millisecond, 3
+	for _, workers := range []int{1, 4, 8} {
+		t.Run(fmt.Sprint(workers, " workers"), func(t *testing.T) {
+			inBothModes(t, func(t *testing.T, b *bus.Bus) {
+				entry := entryWithShedder(t, b)
+				bustest.Stage(t, b, "store", bus.StageConfig{Concurrency: workers}, pause(service))
+				slip, inTime := bus.Via("store"), 0
+				possible := workers * int(seconds*time.Second/service)
+				for i := range 2 * possible {
+					e, began := dueIn(patience, slip), time.Now()
+					e.Key = fmt.Sprint(i)
+					e.OnDone = func(r bus.Result) {
+						if r.End == bus.Completed && time.Since(began) <= patience+service {
+							inTime++
+						}
+					}
+					if err := entry.TryPublish(e); err != nil {
+						require.ErrorIs(t, err, bus.ErrShed)
+						require.ErrorIs(t, err, bus.ErrExpired)
+					}
+					time.Sleep(service / time.Duration(2*workers))
+				}
+				st := bustest.Drain(t, b).Stats
+				t.Logf("of %d possible: in time %d, completed %d, expired %d", possible, inTime, st.Completed, st.Dropped[reason.Expired])
+				if b.Shards() == 0 || workers <= b.Shards() { // else a part's share of the workers changes all the time
+					require.Zero(t, st.Dropped[reason.Expired])
+				}
+				require.Greater(t, inTime, possible*95/100)
+			})
+		})
+	}
+}
+
+// A backlog of a later stage sheds nothing that will pass it.
+func TestWhatPassesABacklogAfterTheLastShedderIsAdmitted(t *testing.T) {
+	const service = 10 * time.Millisecond
+	for name, c := range map[string]struct {
+		store        bus.StageConfig
+		behind, pass bus.Envelope
+	}{
+		"class": {
+			bus.StageConfig{Concurrency: 1, Classes: []bus.Class{{Name: "high"}, {Name: "low"}}},
+			bus.Envelope{Meta: &bus.Meta{Class: "low"}},
+			bus.Envelope{Meta: &bus.Meta{Class: "high"}},
+		},
+		"key": {bus.StageConfig{Concurrency: 8, Order: bus.ByKey}, bus.Envelope{Key: "hot"}, bus.Envelope{Key: "other"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBothModes(t, func(t *testing.T, b *bus.Bus) {
+				entry := entryWithShedder(t, b)
+				store := bustest.Stage(t, b, "store", c.store, pause(service))
+				for range 500 {
+					require.NoError(t, store.TryPublish(&c.behind))
+				}
+				time.Sleep(10*service + service/2)
+				try := func(e bus.Envelope) error {
+					e.Slip = bus.Via("store")
+					e.SetDeadline(time.Now().Add(20 * service))
+					return entry.TryPublish(&e)
+				}
+				require.ErrorIs(t, try(c.behind), bus.ErrShed)
+				require.NoError(t, try(c.pass))
+				require.EqualValues(t, 501, bustest.Drain(t, b).Stats.Completed)
+			})
+		})
+	}
+}
+
+// The first call may have to make a connection.
+func TestOneSlowCallAfterTheLastShedderShedsNothing(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		entry := entryWithShedder(t, b)
+		mended := time.Now().Add(2 * time.Second)
+		bustest.Stage(t, b, "store", bus.StageConfig{}, func(context.Context, *bus.Envelope) error {
+			time.Sleep(max(time.Millisecond, time.Until(mended)))
+			return nil
+		})
+		slip := bus.Via("store")
+		require.NoError(t, entry.TryPublish(dueIn(time.Second, slip)))
+		time.Sleep(3 * time.Second)
+		for range 100 {
+			require.NoError(t, entry.TryPublish(dueIn(time.Second, slip)))
+			time.Sleep(10 * time.Millisecond)
+		}
+		require.EqualValues(t, 101, bustest.Drain(t, b).Stats.Completed)
+	})
+}
