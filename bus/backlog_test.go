@@ -126,12 +126,14 @@ func TestBlockedCallbackSlowsConsumersDown(t *testing.T) {
 	}
 }
 
-// No handler is there to be slowed down, and these publishers never wait.
+// No handler is there to be slowed down, and these callers never wait.
 func TestBlockedCallbackRefusesWhatEndsWithoutAHandler(t *testing.T) {
 	const most = 1 << 18
 	onShards(t, "unsharded", 0, func(t *testing.T, b *bus.Bus) {
 		latest := bustest.Stage(t, b, "latest", bus.StageConfig{Capacity: 1, Full: bus.DropOldest, NoHandler: bus.NoHandlerHold}, nil)
 		unhandled := bustest.Stage(t, b, "unhandled", bus.StageConfig{}, nil)
+		pulled := bustest.Stage(t, b, "pulled", bus.StageConfig{Pull: true}, nil)
+		require.NoError(t, pulled.TryPublish(&bus.Envelope{}))
 		gate := make(chan struct{})
 		e := &bus.Envelope{OnDone: func(bus.Result) { <-gate }}
 		ways := map[string]func() error{
@@ -155,8 +157,14 @@ func TestBlockedCallbackRefusesWhatEndsWithoutAHandler(t *testing.T) {
 			assert.ErrorContains(t, err, "OnDone blocks", name) //nolint:testifylint // likewise
 		}
 		assert.NoError(t, latest.Publish(t.Context(), &bus.Envelope{}), "it adds no callback")
+		_, err := pulled.TryReceive()
+		assert.ErrorIs(t, err, bus.ErrEmpty, "where Receive would wait") //nolint:testifylint // likewise
+		assert.ErrorContains(t, err, "OnDone blocks")                    //nolint:testifylint // likewise
 		close(gate)
 		synctest.Wait()
+		l, err := pulled.TryReceive()
+		require.NoError(t, err)
+		require.NoError(t, l.Ack())
 		for name, publish := range ways {
 			require.NoError(t, publish(), name)
 		}

@@ -146,10 +146,11 @@ func (c *callbacks) fill() bool {
 // crowded says whether more wait than should.
 func (c *callbacks) crowded() bool { return c.left.Load() >= callbacksBound }
 
+// swamped says whether far too many wait.
+func (c *callbacks) swamped() bool { return c.left.Load() >= mostCallbacks }
+
 // swampedFor says whether e has a callback, and far too many wait.
-func (c *callbacks) swampedFor(e *Envelope) bool {
-	return e.OnDone != nil && c.left.Load() >= mostCallbacks
-}
+func (c *callbacks) swampedFor(e *Envelope) bool { return e.OnDone != nil && c.swamped() }
 
 // refuseSwamped is refuse for an envelope for which swampedFor holds.
 func (s *Stage) refuseSwamped() error {

@@ -200,6 +200,7 @@ var (
 	errHoldsPlace     = &causeError{"the handler that calls keeps a place or a key that the envelope needs in its own stage; publish instead, or Push", context.DeadlineExceeded}
 	errHoldsShard     = &causeError{"the handler that calls holds up its shard; see StageConfig.Blocking", context.DeadlineExceeded}
 	errSwamped        = &causeError{"an OnDone blocks or is too slow, see Stats.CallbacksPending", ErrFull}
+	errSwampedPull    = &causeError{"bus: nothing is handed out: " + errSwamped.Error(), ErrEmpty}
 	errBusClosed      = &causeError{"bus: closed", ErrClosed}
 	errNilContext     = &causeError{"the context must not be nil", ErrInvalid}
 	errNilEnvelope    = &causeError{"the envelope must not be nil", ErrInvalid}

@@ -64,8 +64,8 @@ type Envelope struct {
 	// OnDone is called exactly once with the envelope's end if it was accepted,
 	// on a goroutine of the bus that serves all callbacks, one after the other.
 	// Keep it short: while one blocks no other is called, and once 8,192 wait the
-	// handlers of all stages, and Receive, slow down to its pace, so that memory stays bounded;
-	// TryReceive does not. Once 262,144 wait, an envelope with an OnDone is ErrFull where it would
+	// handlers of all stages, and Receive, slow down to its pace, so that memory stays bounded.
+	// Once 262,144 wait, TryReceive finds nothing, and an envelope with an OnDone is ErrFull where it would
 	// evict another, become a dead letter for want of a handler, or is published for later.
 	// Hand what takes longer to a goroutine of yours, or to a stage.
 	// [Stats].CallbacksPending says how many wait.

@@ -99,8 +99,12 @@ func (s *Stage) Receive(ctx context.Context) (*Lease, error) {
 	return one[0], err
 }
 
-// TryReceive is Receive that returns ErrEmpty instead of waiting.
+// TryReceive is Receive that returns ErrEmpty instead of waiting. While far too many
+// callbacks wait it hands out nothing, see [Envelope].OnDone; its error matches ErrEmpty then.
 func (s *Stage) TryReceive() (*Lease, error) {
+	if s.bus.callbacks.swamped() && s.bus.state() < stateClosed {
+		return nil, errSwampedPull
+	}
 	var one [1]*Lease
 	try := s.tryReceive
 	if s.parts() != nil {
