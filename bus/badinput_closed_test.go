@@ -196,7 +196,6 @@ func TestSlipsThatLeadNowhere(t *testing.T) {
 			rest    []string
 		}{
 			"empty slip":      {bus.Via(), nil, "", reason.None, nil},
-			"empty name":      {bus.Via(""), nil, "", reason.NoStage, nil},
 			"unknown first":   {bus.Via("nope", "b"), nil, "nope", reason.NoStage, []string{"b"}},
 			"unknown later":   {bus.Via("b", "../etc", "b"), nil, "../etc", reason.NoStage, []string{"b"}},
 			"pushed no name":  {bus.Via("b"), "push", "", reason.NoStage, []string{"a"}},
@@ -225,9 +224,37 @@ func TestSlipsThatLeadNowhere(t *testing.T) {
 		requireRefusals(t, st.Refused, nil)
 		rep, err := b.Letters().Redrive(t.Context(), bus.RedriveOptions{})
 		require.NoError(t, err)
-		require.Equal(t, 5, rep.Refused, "they stay in the store")
+		require.Equal(t, 4, rep.Refused, "they stay in the store")
 		require.ErrorIs(t, rep.Err, bus.ErrRejected)
-		require.Len(t, b.Letters().List(bus.LetterFilter{}), 5)
+		require.Len(t, b.Letters().List(bus.LetterFilter{}), 4)
+	})
+}
+
+// It is refused before any stage has done its part of the work.
+func TestASlipWithAnEmptyNameIsRefused(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		ctx, good, bad := t.Context(), bus.Via("b"), bus.Via("b", "", "b")
+		bustest.Stage(t, b, "b", bus.StageConfig{}, acknowledge)
+		for name, c := range map[string]bus.StageConfig{"plain": {}, "credit": {Full: bus.Credit}, "ordered": {Order: bus.ByKey}} {
+			s := bustest.Stage(t, b, name, c, acknowledge)
+			p := s.Producer()
+			require.NoError(t, p.Publish(ctx, &bus.Envelope{Slip: good})) // its lane has places from here on
+			e := &bus.Envelope{Slip: bad}
+			_, called := s.Call(ctx, e)
+			_, later := s.PublishAfter(ctx, time.Second, e)
+			batch := p.Begin(3)
+			batch.Next().Slip, batch.Next().Slip, batch.Next().Slip = good, bad, good
+			accepted, batched := batch.Publish(ctx)
+			require.Equal(t, 2, accepted)
+			errs := []error{s.Publish(ctx, e), s.TryPublish(e), p.Publish(ctx, e), p.TryPublish(e), called, later, batched}
+			for _, err := range errs {
+				requireRefused(t, err, name, reason.Invalid, bus.ErrInvalid)
+				require.ErrorContains(t, err, "name 2 of 3 in the slip is empty")
+			}
+			p.Close()
+			require.EqualValues(t, len(errs), readStage(s).Refused[reason.Invalid])
+		}
+		require.EqualValues(t, 9, bustest.Drain(t, b).Stats.Completed)
 	})
 }
 

@@ -171,7 +171,7 @@ func (b *Batch) prepare() bool {
 	tag, marks := b.acct.tag, s.marks.Load()
 	for i := range items {
 		e := &items[i]
-		if e.deadline != 0 || s.bus.cloggedFor(e) {
+		if e.deadline != 0 || s.bus.mustCheckWay(e) {
 			return false
 		}
 		if e.Slip != slip || e.rekeyed() {

@@ -159,8 +159,11 @@ func (s *Stage) cloggedAhead(e *Envelope) *edge {
 	return nil
 }
 
-// cloggedFor says whether e might have to wait for a clogged edge.
-func (b *Bus) cloggedFor(e *Envelope) bool { return e.Slip.route != nil && b.clogs.Load() != 0 }
+// mustCheckWay says whether e might have to wait for a clogged edge, or be refused for its slip.
+func (b *Bus) mustCheckWay(e *Envelope) bool {
+	r := e.Slip.route
+	return r != nil && (b.clogs.Load() != 0 || r.nameless)
+}
 
 // awaitPath waits until e may go where its slip leads. The caller ends the
 // passage with passed, and goes on with rest, which knows how long it has waited. A nil ctx never waits.

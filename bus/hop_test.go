@@ -215,7 +215,14 @@ func TestHopToWhereItCannotGoIsLetteredAtOnce(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
-				a := bustest.Stage(t, b, "a", bus.StageConfig{}, ack)
+				way, first := bus.Via(tc.to, "after"), bus.Handler(ack)
+				if tc.to == "" { // only a handler can put that on a slip
+					way, first = bus.Via("after"), func(_ context.Context, e *bus.Envelope) error {
+						e.Push("")
+						return nil
+					}
+				}
+				a := bustest.Stage(t, b, "a", bus.StageConfig{}, first)
 				var h bus.Handler
 				if tc.next.Accepts != nil {
 					h = ack
@@ -224,7 +231,7 @@ func TestHopToWhereItCannotGoIsLetteredAtOnce(t *testing.T) {
 				bustest.Stage(t, b, "after", bus.StageConfig{}, ack)
 				bustest.Start(t, b)
 				var ends endLog
-				publish(t, a, bus.Via(tc.to, "after"), ends.done, 1)
+				publish(t, a, way, ends.done, 1)
 				letters := b.Letters().List(bus.LetterFilter{})
 				require.Len(t, letters, 1)
 				require.Equal(t, tc.reason, letters[0].Reason)

@@ -89,7 +89,7 @@ func (l *lane) put(ctx context.Context, e *Envelope) error {
 
 // takesAtOnce says that e needs nothing but a place.
 func (l *lane) takesAtOnce(e *Envelope) bool {
-	return l.stage.gates.Load() == 0 && e.deadline == 0 && !l.bus.cloggedFor(e)
+	return l.stage.gates.Load() == 0 && e.deadline == 0 && !l.bus.mustCheckWay(e)
 }
 
 // putLeased puts e into a place that the lane has leased, and reports whether it has one.

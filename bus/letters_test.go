@@ -456,6 +456,7 @@ func TestADeadLetterStageLearnsAllThatTheStoreWould(t *testing.T) {
 			if e.Payload == "hop" {
 				return nil
 			}
+			e.Slip = bus.Via("x", `"odd", name`, "")
 			return errFails
 		})
 		bustest.Start(t, b)
@@ -467,7 +468,7 @@ func TestADeadLetterStageLearnsAllThatTheStoreWould(t *testing.T) {
 		}
 		put(t, dead, "takes the place")
 		own := []bus.Header{{Name: "a", Value: "b"}}
-		require.NoError(t, s.TryPublish(&bus.Envelope{Payload: 1, Headers: own, Slip: bus.Via("x", `"odd", name`, ""), Meta: &bus.Meta{ID: "mine"}}))
+		require.NoError(t, s.TryPublish(&bus.Envelope{Payload: 1, Headers: own, Meta: &bus.Meta{ID: "mine"}}))
 		_, ok := take()
 		require.False(t, ok, "what was published there is no letter")
 		want := b.Letters().List(bus.LetterFilter{})[0]

@@ -102,7 +102,7 @@ func (l *lane) cleared(e *Envelope) bool {
 	s := l.stage
 	l.taken = nil
 	g := gates(s.gates.Load())
-	if g&^gateShed != 0 || s.bus.cloggedFor(e) {
+	if g&^gateShed != 0 || s.bus.mustCheckWay(e) {
 		return false
 	}
 	now := s.stampHere()

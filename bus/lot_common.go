@@ -12,7 +12,7 @@ import (
 // hot: 0 allocs, no time while a lot lasts and handlers are fast
 func (s *Stage) publishCleared(ctx context.Context, e *Envelope, g gates) (done bool, err error) {
 	asks := g&gateShed != 0 && (s.shed != nil || e.Slip.route != nil || s.mu.topic != nil)
-	if s.bus.cloggedFor(e) || (asks && !s.usesLots()) {
+	if s.bus.mustCheckWay(e) || (asks && !s.usesLots()) {
 		return false, nil
 	}
 	now := s.stampHere()

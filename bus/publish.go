@@ -75,7 +75,7 @@ func (s *Stage) PublishBatch(ctx context.Context, es []Envelope, verdicts []erro
 
 // needsOnlyAPlace says that no check but that for room concerns e.
 func (s *Stage) needsOnlyAPlace(e *Envelope) bool {
-	return s.gates.Load() == 0 && e.deadline == 0 && !s.bus.cloggedFor(e)
+	return s.gates.Load() == 0 && e.deadline == 0 && !s.bus.mustCheckWay(e)
 }
 
 // enter admits a checked envelope. A nil ctx never waits.
@@ -256,6 +256,9 @@ func (s *Stage) initLocked(e *Envelope, par *parent, now int64) {
 
 // publishSlow makes the checks that most publishes do not need.
 func (s *Stage) publishSlow(ctx context.Context, e *Envelope, par *parent) error {
+	if e.Slip.lacksName() {
+		return s.refuse(reason.Invalid, e.Slip.errNameless())
+	}
 	g := gates(s.gates.Load())
 	if g&gateSharded != 0 {
 		return s.publishPart(ctx, e, par)
@@ -268,6 +271,11 @@ func (s *Stage) publishSlow(ctx context.Context, e *Envelope, par *parent) error
 			return err
 		}
 	}
+	return s.publishUnchecked(ctx, e, par, g)
+}
+
+// publishUnchecked makes the checks for e by itself.
+func (s *Stage) publishUnchecked(ctx context.Context, e *Envelope, par *parent, g gates) error {
 	inside := g&gatesOfBus != 0 && ctx != nil && s.bus.isInside(ctx)
 	if why, cause := s.check(ctx, e, g, inside); why != reason.None {
 		return s.refuse(why, cause)

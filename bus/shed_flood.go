@@ -81,7 +81,8 @@ func (s *Stage) letStand(a *asking, e *Envelope, err *RejectedError) {
 
 // onlyShedderAsks says that e passes all checks that come before the shedder's, but for that of its deadline.
 func (s *Stage) onlyShedderAsks(ctx context.Context, e *Envelope) bool {
-	return gates(s.gates.Load())&gatesOfBus == 0 && s.accepts(e.Payload) && !ended(ctx) && (e.Meta == nil || e.Meta.Idempotency == "")
+	return gates(s.gates.Load())&gatesOfBus == 0 && s.accepts(e.Payload) && !ended(ctx) && !e.Slip.lacksName() &&
+		(e.Meta == nil || e.Meta.Idempotency == "")
 }
 
 // coarseLag is how old the coarse clock gets while a refusal stands: until the watchdog comes by.

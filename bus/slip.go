@@ -1,6 +1,7 @@
 package bus
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -17,13 +18,15 @@ type Slip struct {
 // route is an immutable list of names with the stages they were last resolved
 // to, so that a hop needs no lookup.
 type route struct {
-	names  []string
-	stages []atomic.Pointer[Stage]
+	names    []string
+	stages   []atomic.Pointer[Stage]
+	nameless bool // one of the names is empty
 }
 
 // Via returns the slip that visits stages in the order given. Names are looked
-// up when the envelope gets there: one that is unknown then, or empty, is
-// dead-lettered at once with the reason no_stage.
+// up when the envelope gets there: at one that is unknown then it is dead-lettered
+// with the reason no_stage. An empty name can never be a stage's, so a publish with
+// one is ErrInvalid.
 func Via(stages ...string) Slip {
 	if len(stages) == 0 {
 		return Slip{}
@@ -32,7 +35,7 @@ func Via(stages ...string) Slip {
 }
 
 func newRoute(names []string) *route {
-	return &route{names: names, stages: make([]atomic.Pointer[Stage], len(names))}
+	return &route{names: names, stages: make([]atomic.Pointer[Stage], len(names)), nameless: slices.Contains(names, "")}
 }
 
 // Len returns the number of stages still to visit.
@@ -55,6 +58,16 @@ func (s Slip) ahead() []string {
 		return nil
 	}
 	return s.route.names[s.at:]
+}
+
+// lacksName says whether one of the stages still to visit has an empty name.
+func (s Slip) lacksName() bool {
+	return s.route != nil && s.route.nameless && slices.Contains(s.ahead(), "")
+}
+
+// errNameless is for a slip that lacks a name.
+func (s Slip) errNameless() error {
+	return &causeError{fmt.Sprintf("name %d of %d in the slip is empty", slices.Index(s.ahead(), "")+1, s.Len()), ErrInvalid}
 }
 
 // next returns the next stage's name, or "" at the end.
