@@ -1,6 +1,7 @@
 package bus
 
 import (
+	"math"
 	"time"
 
 	"github.com/sedabus/seda/shedder"
@@ -12,9 +13,10 @@ import (
 
 // stay is what an envelope has to expect in a stage.
 type stay struct {
-	took   time.Duration
-	queues bool // others are in front of it
-	sheds  bool // a shedder will say; nothing was guessed
+	took     time.Duration
+	variance float64 // of took, in ns², if service times are exponential
+	queues   bool    // others are in front of it
+	sheds    bool    // a shedder will say; nothing was guessed
 }
 
 // tailAfter is how long e takes along slip, its way after s; 0 if a shedder there will count that.
@@ -31,12 +33,16 @@ func (s *Stage) tailAfter(e *Envelope, slip Slip, now time.Duration) time.Durati
 			return 0
 		}
 		tail.took, tail.queues = min(tail.took+next.took, maxDuration), tail.queues || next.queues
+		tail.variance += next.variance
 	}
 	if !tail.queues {
 		return 0
 	}
-	return tail.took
+	return tail.took + time.Duration(min(tailDeviations*math.Sqrt(tail.variance), float64(maxDuration)))
 }
+
+// tailDeviations is the margin for chance. Without one the queue grows until half of the work is late.
+const tailDeviations = 2
 
 // stayOf is that of e in s, or in the subscribers that s waits for.
 func (s *Stage) stayOf(e *Envelope, now time.Duration) (all stay) {
@@ -44,7 +50,7 @@ func (s *Stage) stayOf(e *Envelope, now time.Duration) (all stay) {
 		for _, sub := range *t.subs.Load() {
 			if sub.lag == LagWait {
 				one := sub.to.partOf(e).stayOf(e, now)
-				all = stay{max(all.took, one.took), all.queues || one.queues, all.sheds || one.sheds}
+				all = stay{max(all.took, one.took), max(all.variance, one.variance), all.queues || one.queues, all.sheds || one.sheds}
 			}
 		}
 		return all
@@ -80,11 +86,28 @@ func (s *Stage) guessLocked(e *Envelope, now time.Duration) (stay, shedder.Load)
 		ahead += s.inFrontOfLocked(e, l.Waiting)
 	}
 	workers := l.Concurrency
-	if s.whole != nil && m.pull == nil && m.active > 0 {
-		workers = m.active // without a shedder a part knows only its own queue
+	switch { // without a shedder a part knows only its own queue
+	case s.whole == nil:
+	case m.pull != nil: // consumers serve all parts
+		ahead = min(ahead*s.whole.place.Load().homes, max(ahead, s.whole.placesTaken()))
+	case m.active > 0:
+		workers = m.active
 	}
-	took := min(float64(m.pace.mean)*(1+float64(ahead)/float64(workers)), float64(maxDuration))
-	return stay{took: time.Duration(took), queues: ahead > 0}, l
+	mean, rounds := float64(m.pace.mean), float64(ahead)/float64(workers)
+	return stay{
+		took:     time.Duration(min(mean*(1+rounds), float64(maxDuration))),
+		variance: mean * mean * (1 + rounds/float64(workers)),
+		queues:   ahead > 0,
+	}, l
+}
+
+// placesTaken is about how many places of its parts are not free. It takes no lock.
+func (s *Stage) placesTaken() int {
+	n := s.info.Load().Capacity
+	for _, p := range s.parts() {
+		n -= int(p.free.Load())
+	}
+	return n
 }
 
 // inFrontOfLocked is how many of those that wait are neither of a lower class than e nor set aside for a branch.

@@ -3,10 +3,12 @@ package bus_test
 import (
 	"context"
 	"fmt"
+	"math"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/sedabus/seda/bus"
@@ -45,15 +47,22 @@ func TestTheLastShedderLeavesTimeForTheStagesAfterIt(t *testing.T) {
 			r := p.asks[len(p.asks)-1]
 			return time.Minute - (r.Deadline - r.Now)
 		}
-		const inBusy = 30 * time.Millisecond // two that wait, and itself
+		// Each service adds its time, and its square to that of a deviation, of which two are kept.
+		of := func(services ...time.Duration) (sum time.Duration) {
+			squares := 0.0
+			for _, d := range append(services, 10*time.Millisecond, 10*time.Millisecond, 10*time.Millisecond) { // two that wait in busy, and its own
+				sum, squares = sum+d, squares+float64(d)*float64(d)
+			}
+			return sum + time.Duration(2*math.Sqrt(squares))
+		}
 		require.Zero(t, kept(first))
 		require.Zero(t, kept(first, "slow"), "it would queue nowhere")
-		require.Equal(t, inBusy, kept(first, "busy"))
-		require.Equal(t, 2*time.Second+inBusy, kept(first, "slow", "busy", "slow"))
-		require.Equal(t, 500*time.Millisecond+inBusy, kept(first, "busy", "topic"), "the slowest subscriber that is waited for")
-		require.Equal(t, inBusy, kept(first, "busy", "unknown", "slow"))
+		require.InDelta(t, of(), kept(first, "busy"), 10)
+		require.InDelta(t, of(time.Second, time.Second), kept(first, "slow", "busy", "slow"), 10)
+		require.InDelta(t, of(500*time.Millisecond), kept(first, "busy", "topic"), 10, "the slowest subscriber that is waited for")
+		require.InDelta(t, of(), kept(first, "busy", "unknown", "slow"), 10)
 		require.Zero(t, kept(first, "busy", "middle", "busy"), "the next shedder has the whole sum")
-		require.Equal(t, inBusy, kept(middle, "slow", "middle", "busy"))
+		require.InDelta(t, of(), kept(middle, "slow", "middle", "busy"), 10)
 	})
 }
 
@@ -98,6 +107,27 @@ func TestWhatWouldExpireAfterTheLastShedderIsShedAtTheDoor(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestConsumersAfterTheLastShedderCountToo(t *testing.T) {
+	const service = 10 * time.Millisecond
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		entry := entryWithShedder(t, b)
+		store := bustest.Stage(t, b, "store", bus.StageConfig{Pull: true}, nil)
+		for range 4 {
+			go consumeEach(store, func(l *bus.Lease) {
+				time.Sleep(service)
+				assert.NoError(t, l.Ack())
+			})
+		}
+		for i := range 400 { // work for a second
+			require.NoError(t, store.TryPublish(&bus.Envelope{Key: fmt.Sprint(i)}))
+		}
+		time.Sleep(10*service + service/2)
+		require.ErrorIs(t, entry.TryPublish(dueIn(500*time.Millisecond, bus.Via("store"))), bus.ErrShed)
+		require.NoError(t, entry.TryPublish(dueIn(2*time.Second, bus.Via("store"))))
+		require.EqualValues(t, 401, bustest.Drain(t, b).Stats.Completed)
+	})
 }
 
 // A backlog of a later stage sheds nothing that will pass it.
