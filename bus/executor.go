@@ -55,6 +55,7 @@ type executor struct {
 	patient  bool      // work comes to the stage in chunks, by lanes or from others
 	fetches  bool      // ask for the next payload while one is handled
 	keeps    bool      // the places of the claim are given back when its envelopes have left
+	sampling bool      // the next call is to be a sample of the stage's extensions
 	key      string
 	slot     *keySlot      // the key slot that the claim owns, or nil
 	locked   *keyLock      // the key that it has locked, or nil
@@ -77,6 +78,7 @@ type executor struct {
 	resv      reservations
 	sized     credit.Sample // what the sizer of credits is to be told next
 	fed       shedder.Done  // what the shedder is to be told of the last claim
+	extension extension     // of the first envelope of the claim, beside a shedder
 	least     int64         // how long the claim's last envelope had waited
 	tally     tally
 	ids       idBlock // for the copies that a pub/sub stage makes

@@ -188,7 +188,7 @@ func (s *Stage) settleLeaseLocked(l *Lease, e Envelope, err error, o outcome) bo
 		defer l.cancel(l.overBecause(err))
 	}
 	if s.shed != nil {
-		defer s.shed.Done(s.leaseDoneLocked(l, now, err)) // without the lock
+		defer s.shed.Done(s.leaseDoneLocked(l, &e, now, err)) // without the lock
 	}
 	if err == nil {
 		s.ackLocked(l, &e) // unlocks

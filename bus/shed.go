@@ -23,6 +23,8 @@ type door struct {
 
 	strict   atomic.Bool // each is asked about: no lots
 	standing standing
+	backlog  atomic.Bool // work had to wait, as of the last that has ended
+	extended atomic.Bool // publishes are asked about along the stage's extensions
 
 	_ [64]byte
 }
@@ -30,22 +32,24 @@ type door struct {
 // asking is one publish at the door: what the shedders of the stages that it
 // is to visit were asked, in visiting order.
 type asking struct {
-	now     time.Duration
-	transit time.Duration // until it arrives at the stage that is asked next
-	tail    time.Duration // how long it takes after that stage, if no later shedder counts that
-	before  int           // how much is in the stages until there
-	later   bool          // it does not arrive now: a delayed publish, or not the first stage
-	at      *Stage        // whose shedder is being asked: at its door, but not in asked yet
-	asked   []question
-	n       int
-	beyond  map[*door]int32 // how often each is in asked after the first askedStages
-	late    bool            // a stage before waits for the loop of its shard, which no forecast knows
-	clear   bool            // no hops are parked where it goes after the stage that is asked
-	inside  bool            // the work was accepted before: fairness by sender is over
-	pushOut int             // take the place of the newest below this class; -1 is no
-	noted   bool            // changes of the first stage's load are, since before it was asked; see standing
-	waiting int             // at the stage that was asked last, or notAlike
-	instead shedder.Verdict // with pushOut: the refusal if that fails
+	now       time.Duration
+	transit   time.Duration // until it arrives at the stage that is asked next
+	tail      time.Duration // how long it takes after that stage, if no later shedder counts that
+	before    int           // how much is in the stages until there
+	later     bool          // it does not arrive now: a delayed publish, or not the first stage
+	at        *Stage        // whose shedder is being asked: at its door, but not in asked yet
+	asked     []question
+	n         int
+	extension extension       // that it is taken to make after the stage that was asked last
+	guessed   int             // stages of extensions that it has visited
+	beyond    map[*door]int32 // how often each is in asked after the first askedStages
+	late      bool            // a stage before waits for the loop of its shard, which no forecast knows
+	clear     bool            // no hops are parked where it goes after the stage that is asked
+	inside    bool            // the work was accepted before: fairness by sender is over
+	pushOut   int             // take the place of the newest below this class; -1 is no
+	noted     bool            // changes of the first stage's load are, since before it was asked; see standing
+	waiting   int             // at the stage that was asked last, or notAlike
+	instead   shedder.Verdict // with pushOut: the refusal if that fails
 }
 
 type question struct {
@@ -107,7 +111,7 @@ func (a *asking) begin(s *Stage) {
 		a.now = time.Duration(s.bus.clock.Tick()) // no executor has looked at it of late
 	}
 	a.transit, a.before, a.later, a.late, a.n, a.pushOut = 0, 0, false, false, 0, -1
-	a.clear, a.inside, a.tail = false, false, 0
+	a.clear, a.inside, a.tail, a.guessed = false, false, 0, 0
 }
 
 // lookAhead notes what the shedders of st have to know of slip, e's way after it.
@@ -122,19 +126,7 @@ func (a *asking) lookAhead(st *Stage, e *Envelope, slip Slip) {
 // the work spends there. at is the stage that refuses, or nil.
 func (a *asking) visit(st *Stage, e *Envelope, goesOn bool) (v shedder.Verdict, at *Stage) {
 	if t := st.mu.topic; t != nil {
-		begin, longest := a.transit, a.transit
-		for _, sub := range *t.subs.Load() {
-			if sub.lag != LagWait {
-				continue // it holds nobody up
-			}
-			a.transit, a.later = begin, true
-			if v, at = a.visit(sub.to.partOf(e), e, true); at != nil {
-				return v, at
-			}
-			longest = max(longest, a.transit)
-		}
-		a.transit = longest
-		return v, nil
+		return a.visitSubscribers(t, e)
 	}
 	if st.shed == nil {
 		if goesOn {
@@ -167,6 +159,25 @@ func (a *asking) visit(st *Stage, e *Envelope, goesOn bool) (v shedder.Verdict, 
 	a.n++
 	a.pass(v.Wait)
 	a.pass(v.Service)
+	if a.extension.n > 0 && !a.inside {
+		return a.follow(st, a.extension, e)
+	}
+	return v, nil
+}
+
+func (a *asking) visitSubscribers(t *topic, e *Envelope) (v shedder.Verdict, at *Stage) {
+	begin, longest := a.transit, a.transit
+	for _, sub := range *t.subs.Load() {
+		if sub.lag != LagWait {
+			continue // it holds nobody up
+		}
+		a.transit, a.later = begin, true
+		if v, at = a.visit(sub.to.partOf(e), e, true); at != nil {
+			return v, at
+		}
+		longest = max(longest, a.transit)
+	}
+	a.transit = longest
 	return v, nil
 }
 
@@ -256,6 +267,7 @@ func (s *Stage) describeLoad(a *asking, e *Envelope, own int32, r *shedder.Reque
 	}
 	before, late := a.before+m.delayed, a.late
 	a.leaveLocked(s, &r.Load)
+	a.extension = m.extensions.next()
 	s.mu.Unlock()
 	if a.transit > 0 {
 		r.Inbound = before // nothing before gets on while hops find no room here

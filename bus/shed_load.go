@@ -22,8 +22,8 @@ func (ex *executor) feedLocked(now int64) {
 	m.again = min(m.again+float64(n)*m.cfg.Retry.Budget, retriesAtMost)
 }
 
-// leaseDoneLocked is feedLocked for a pull consumer's delivery.
-func (s *Stage) leaseDoneLocked(l *Lease, now int64, err error) *shedder.Done {
+// leaseDoneLocked is feedLocked for a pull consumer's delivery, which has made e of the envelope.
+func (s *Stage) leaseDoneLocked(l *Lease, e *Envelope, now int64, err error) *shedder.Done {
 	took := time.Duration(max(0, now-l.start))
 	d := &shedder.Done{
 		Now: time.Duration(now), N: 1, Service: took, Squares: float64(took) * float64(took),
@@ -32,6 +32,8 @@ func (s *Stage) leaseDoneLocked(l *Lease, now int64, err error) *shedder.Done {
 	if err != nil {
 		d.Failed = 1
 	}
+	s.door.noteBacklog(d)
+	s.sampleLocked(extensionOf(l.given.Slip, e.Slip))
 	s.mu.again = min(s.mu.again+s.mu.cfg.Retry.Budget, retriesAtMost)
 	return d
 }
@@ -70,6 +72,9 @@ func (ex *executor) tellShedderLocked() {
 	s := ex.stage
 	s.tellLotsLocked(int64(ex.fed.Now))
 	ex.fed.Load = s.loadLocked()
+	s.door.noteBacklog(&ex.fed)
+	s.sampleLocked(ex.extension)
+	ex.extension = extension{}
 	s.mu.Unlock()
 	defer func() { ex.fed.N = 0 }() // also if the policy calls runtime.Goexit
 	s.shed.Done(&ex.fed)

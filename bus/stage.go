@@ -242,12 +242,13 @@ type stageMu struct {
 	delayedNow atomic.Int32 // delayed, for refusals, which are made without the lock
 	forced     uint64       // the id of the envelope being admitted, if it has one already
 
-	keys    *keyWindow
-	pull    *pullState
-	topic   *topic      // pub/sub
-	lots    *lots       // for publishes without a Producer, beside a shedder
-	holds   holds       // suspensions
-	orphans atomic.Bool // some producer was collected; set without the lock
+	keys       *keyWindow
+	pull       *pullState
+	topic      *topic      // pub/sub
+	lots       *lots       // for publishes without a Producer, beside a shedder
+	extensions *extensions // nil until a handler has added to an itinerary beside a shedder
+	holds      holds       // suspensions
+	orphans    atomic.Bool // some producer was collected; set without the lock
 
 	execs      []*executor   // at work
 	claimsSeen uint64        // claims at the watchdog's last look, see watchQueueLocked

@@ -117,6 +117,9 @@ type StageConfig struct {
 	ExactTiming bool
 	// Shedder decides at the door which new itineraries are let in: those that
 	// are published here, and those published elsewhere whose slip leads here.
+	// What a handler adds to a slip is guessed from where the stage's work went of late, if
+	// that stage has a shedder too, and three quarters of the work meet a backlog. A smaller
+	// branch that handlers choose is not shed at the door: give it ShedInside.
 	// Later stages without a shedder count against a deadline by their queues and
 	// their service times of late.
 	// It serves this stage only. Default nil: Config.NewShedder is asked for

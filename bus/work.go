@@ -12,6 +12,7 @@ func (ex *executor) workOff() {
 		ex.fanOut()
 		return
 	}
+	ex.sampling = ex.stage.shed != nil
 	for ex.ended = false; !ex.ended; {
 		ex.work()
 	}
@@ -33,7 +34,7 @@ func (ex *executor) work() {
 	defer ex.recoverCall()
 	for e := ex.begin(); e != nil; e = ex.begin() {
 		switch {
-		case faults.On(faults.DeliverTwice):
+		case ex.sampling, faults.On(faults.DeliverTwice):
 		case ex.minds || e.flags&flagTimed != 0:
 			e = ex.callLimited(e)
 		case !ex.fetches && !ex.single:
@@ -118,6 +119,9 @@ func (ex *executor) deliver(e *Envelope) {
 		}
 		if e.replaces(&was) {
 			*e, err = was, errOverwritten
+		}
+		if ex.sampling {
+			ex.sampling, ex.extension = false, extensionOf(was.Slip, e.Slip)
 		}
 		if faults.On(faults.DeliverTwice) && e.id%64 == 0 {
 			err = ex.handler(ex.ctx, e)

@@ -1,0 +1,121 @@
+package bus
+
+import (
+	"math/bits"
+	"time"
+
+	"github.com/sedabus/seda/shedder"
+)
+
+// What a handler adds to an itinerary is not known at the door, and hops are not refused: the
+// stages there would fill up unasked. So a stage with a shedder keeps samples of where its handlers
+// have sent work, and a publish is asked about along one of them, as if it were to go there.
+//
+// That refuses blindly, also work that would have gone elsewhere. So it is done only while three
+// in four of the samples lead to a backlog: a branch that is stuck does not get the others shed.
+
+// extension is the first n stages of a slip, which a handler has put there. The zero value is none.
+type extension struct {
+	slip Slip
+	n    int
+}
+
+// extensions are the latest samples of a stage, one for each claim.
+type extensions struct {
+	ring       [extensionSamples]extension
+	backlogged uint32 // a bit for each that led to a backlog
+	put, taken int
+}
+
+const (
+	extensionSamples = 32
+	// mostGuessed is how many stages of extensions one publish visits: handlers may send work in circles.
+	mostGuessed = 8
+	// backlogFrom is the wait from which a queue is a backlog. Quick stages have shorter ones at any high rate.
+	backlogFrom = time.Millisecond
+)
+
+// extensionOf is what a handler has added to the slip that was.
+func extensionOf(was, now Slip) extension {
+	if was == now {
+		return extension{}
+	}
+	n := now.Len()
+	if n > was.Len() {
+		n -= was.Len() // else it was replaced
+	}
+	return extension{now, min(n, mostGuessed)}
+}
+
+// sampleLocked keeps x, where one envelope went from s, which has a shedder.
+func (s *Stage) sampleLocked(x extension) {
+	if s.mu.extensions == nil {
+		if x.n == 0 {
+			return
+		}
+		s.mu.extensions = new(extensions)
+	}
+	all := s.mu.extensions
+	all.put = (all.put + 1) % extensionSamples
+	all.ring[all.put] = x
+	all.backlogged &^= 1 << all.put
+	if x.meetsBacklog(s) {
+		all.backlogged |= 1 << all.put
+	}
+	if is := all.followed(); is != s.door.extended.Load() {
+		s.door.extended.Store(is)
+	}
+}
+
+func (l *extensions) followed() bool {
+	return l != nil && 4*bits.OnesCount32(l.backlogged) >= 3*extensionSamples
+}
+
+// next returns the one that the next publish is taken to make.
+func (l *extensions) next() extension {
+	if !l.followed() {
+		return extension{}
+	}
+	l.taken = (l.taken + 1) % extensionSamples
+	return l.ring[l.taken]
+}
+
+func (x extension) meetsBacklog(from *Stage) bool {
+	for slip := x.slip; x.n > 0; x.n, slip = x.n-1, slip.rest() {
+		if st := from.sibling(slip.resolve(from.bus)); st != nil && st.hasBacklog() {
+			return true
+		}
+	}
+	return false
+}
+
+// hasBacklog says that work waits before a shedder at s, at a subscriber, or where its handlers send it.
+func (s *Stage) hasBacklog() bool {
+	if t := s.mu.topic; t != nil {
+		for _, sub := range *t.subs.Load() {
+			if sub.lag == LagWait && sub.to.hasBacklog() {
+				return true
+			}
+		}
+	}
+	return s.shed != nil && (s.door.backlog.Load() || s.door.extended.Load())
+}
+
+// noteBacklog is told of what has ended.
+func (d *door) noteBacklog(done *shedder.Done) {
+	if is := done.Waiting > 0 && done.Wait >= backlogFrom; is != d.backlog.Load() {
+		d.backlog.Store(is)
+	}
+}
+
+// follow visits the stages of x, an extension from st.
+func (a *asking) follow(st *Stage, x extension, e *Envelope) (v shedder.Verdict, at *Stage) {
+	for slip := x.slip; x.n > 0 && a.guessed < mostGuessed && at == nil; x.n, slip = x.n-1, slip.rest() {
+		if st = st.partAsked(slip.resolve(st.bus), e); st == nil {
+			break
+		}
+		a.guessed, a.later = a.guessed+1, true
+		v, at = a.visit(st, e, true)
+	}
+	return v, at
+}
