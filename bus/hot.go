@@ -1,23 +1,18 @@
 package bus
 
-import "time"
+import (
+	"time"
 
-// hotKeys finds the keys that make most of a part's work, in bounded memory: a
-// space-saving sketch over samples of what is started. Stage.mu guards it.
-type hotKeys struct {
-	top   [hotCounters]hotKey
-	total uint64 // samples, also of what has no key
-}
+	"github.com/sedabus/seda/internal/hot"
+)
 
-type hotKey struct {
-	key   string
-	count uint64
-}
+// hotKeys finds the keys that make most of a part's work, by samples of what is
+// started. Stage.mu guards it.
+type hotKeys = hot.Keys[string]
 
 const (
-	hotCounters = 16      // a key above a sixteenth of the work is among them for certain
-	hotEvery    = 8       // each eighth claim is a sample, as heavy as it is long
-	hotFades    = 1 << 14 // samples after which the old ones count half
+	hotEvery = 8       // each eighth claim is a sample, as heavy as it is long
+	hotFades = 1 << 14 // samples after which the old ones count half
 )
 
 // noteHotLocked takes a sample of every hotEvery-th claim of a shard, c, the first of
@@ -35,50 +30,8 @@ func (s *Stage) noteHotLocked(c *chunk) {
 		}
 		m.hot = &hotKeys{}
 	}
-	m.hot.note(key, n)
-}
-
-func (h *hotKeys) note(key string, n uint64) {
-	h.total += n
-	h.fade(hotFades)
-	if key == "" {
-		return
-	}
-	least := 0
-	for i := range h.top {
-		if h.top[i].key == key {
-			h.top[i].count += n
-			return
-		}
-		if h.top[i].count < h.top[least].count {
-			least = i
-		}
-	}
-	h.top[least].key = key
-	h.top[least].count += n // it may have had as many before
-}
-
-// fade lets the samples count half until they are no more than most. h may be nil.
-func (h *hotKeys) fade(most uint64) {
-	for h != nil && h.total > most {
-		h.total /= 2
-		for i := range h.top {
-			h.top[i].count /= 2
-		}
-	}
-}
-
-// first returns the key with most samples, how many it has, and how many there are.
-func (h *hotKeys) first() (key string, count, total uint64) {
-	if h == nil {
-		return "", 0, 0
-	}
-	for i := range h.top {
-		if h.top[i].count > count {
-			key, count = h.top[i].key, h.top[i].count
-		}
-	}
-	return key, count, h.total
+	m.hot.Note(key, n)
+	m.hot.Fade(hotFades)
 }
 
 // heat is how much had been delivered at two earlier readings: of which shard is the
@@ -108,7 +61,7 @@ func (s *Stage) coolParts() {
 	for _, p := range s.parts() {
 		p.mu.Lock()
 		p.mu.heat.old, p.mu.heat.young = p.mu.heat.young, p.mu.count.delivered
-		p.mu.hot.fade((p.mu.heat.young - p.mu.heat.old) / hotEvery)
+		p.mu.hot.Fade((p.mu.heat.young - p.mu.heat.old) / hotEvery)
 		p.mu.Unlock()
 	}
 }
@@ -123,7 +76,7 @@ func (s *Stage) readHotLocked(dst *StageStats) {
 	}
 	dst.HotShard, dst.hottest = s.home.index, dst.Delivered-s.mu.heat.old
 	dst.lately = dst.hottest
-	key, count, total := s.mu.hot.first()
+	key, count, total := s.mu.hot.First()
 	dst.HotKey, dst.hot = key, uint64(share(count, total)*float64(dst.lately)) // each sketch fades by itself
 	if dst.hot == 0 {
 		dst.HotKey = ""
