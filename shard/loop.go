@@ -214,6 +214,9 @@ func (s *Shard[T]) runLane(l *lane[T]) bool {
 
 // handle calls the handler for items until the world shall stand.
 func (s *Shard[T]) handle(items []entry[T]) {
+	if s.unsampled--; s.unsampled < 0 {
+		s.sample(items)
+	}
 	s.showDelta()
 	defer s.settle()
 	call, fence := s.rt.cfg.Handle, &s.rt.fence

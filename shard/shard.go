@@ -53,6 +53,7 @@ type Shard[T any] struct {
 	dirty     []int                    // the shards with one
 	run       run[T]
 	length    int    // of the next run
+	unsampled int    // runs before the next sample of keys
 	free      bool   // the item in hand may still pass its place on
 	exited    bool   // a call has ended the goroutine of the loop before
 	key       uint64 // hash of the item in hand
@@ -69,6 +70,7 @@ type Shard[T any] struct {
 	published struct {
 		sync.Mutex
 		Counters
+		heat heat
 	}
 
 	braked atomic.Bool           // takes nothing from outside

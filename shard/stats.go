@@ -42,6 +42,13 @@ type Stats struct {
 	Resizes uint64     // changes of the number of shards
 	Hottest int        // the shard that has handled most
 	Share   float64    // its share of what the present shards have handled, 0 to 1
+
+	// HotKey is the hash of the key that makes most of the work of late, 0 for none, and
+	// HotKeyShare its share of the items of all shards, 0 to 1. They are estimated from
+	// samples, which count half every ten seconds and begin anew with a Resize; a key
+	// below a tenth may be missed.
+	HotKey      uint64
+	HotKeyShare float64
 }
 
 func (c *Counters) add(o *Counters) {
@@ -68,7 +75,7 @@ func (rt *Runtime[T]) ReadStats(dst *Stats) {
 	defer rt.totals.Unlock()
 	w, now := rt.cur.Load(), rt.clk.Now()
 	*dst = Stats{Shards: slices.Grow(dst.Shards[:0], len(w.shards)), Total: rt.totals.gone, Resizes: rt.totals.resizes}
-	var handled uint64
+	var handled, hottest, sampled uint64
 	for i, s := range w.shards {
 		st := Snapshot{Outside: s.outside(), Note: s.note.Load(), Parked: s.state.Load() == parked}
 		if since := s.busy.Load(); since != 0 {
@@ -76,7 +83,12 @@ func (rt *Runtime[T]) ReadStats(dst *Stats) {
 		}
 		s.published.Lock()
 		st.Counters = s.published.Counters
+		key, count, total := s.published.heat.at(now).First()
 		s.published.Unlock()
+		sampled += total
+		if count > hottest {
+			dst.HotKey, hottest = key, count
+		}
 		handled += st.Handled
 		if i == 0 || st.Handled > dst.Shards[dst.Hottest].Handled {
 			dst.Hottest = i
@@ -89,5 +101,8 @@ func (rt *Runtime[T]) ReadStats(dst *Stats) {
 	dst.Pending += dst.Inside
 	if handled > 0 {
 		dst.Share = float64(dst.Shards[dst.Hottest].Handled) / float64(handled)
+	}
+	if hottest > 0 {
+		dst.HotKeyShare = float64(hottest) / float64(sampled)
 	}
 }
