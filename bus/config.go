@@ -161,6 +161,7 @@ func (c *Config) validate() error {
 // number than the present one ends that. So does a change that is refused, as for a
 // handler of a stage with a [Local] that does not return in time: the State hook is told
 // "shards fixed", and AutoShards has to be set again.
+// Go sets GOMAXPROCS from the CPU quota of a container, rounded up and to 2 at least.
 // More shards than processors only make the parts of each stage smaller.
 const AutoShards = -1
 

@@ -110,6 +110,24 @@ func TestHotKeyStarvesNoOtherStage(t *testing.T) {
 	})
 }
 
+// B092: a CPU quota reaches the bus as GOMAXPROCS, never as the processors of the node. The
+// numbers are what Go makes of each quota on 64 processors.
+func TestB092_AutoShardsUnderAQuota(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(0))
+	for quota, procs := range map[string]int{"0.5 or 1.5": 2, "the same, rounded down by a library": 1, "4": 4, "none": 64} {
+		runtime.GOMAXPROCS(procs)
+		synctest.Test(t, func(t *testing.T) {
+			b := newBus(t, bus.Config{Shards: bus.AutoShards})
+			s := addStage(t, b, "s", bus.StageConfig{}, ack)
+			require.NoError(t, b.Start())
+			must(s.Call(t.Context(), &bus.Envelope{Key: "a"}))
+			require.Equal(t, procs, b.Shards(), "quota %s", quota)
+			require.Equal(t, procs, readStage(s).Concurrency, "quota %s", quota)
+			finish(t, b)
+		})
+	}
+}
+
 // A change of GOMAXPROCS that cannot be followed is told, once.
 func TestB092_ShardsThatCannotFollowSaySo(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(2))

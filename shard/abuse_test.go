@@ -32,10 +32,23 @@ func TestConfigNamesAllFaults(t *testing.T) {
 	}
 }
 
-func TestZeroConfigIsFourShardsForEachProcessor(t *testing.T) {
-	rt := start(t, shard.Config[int]{Handle: func(*shard.Shard[int], *int) {}})
-	require.Equal(t, min(4*runtime.GOMAXPROCS(0), shard.MaxShards), rt.Layout().Shards())
-	closeAll(t, rt)
+// B092: a CPU quota reaches the runtime as GOMAXPROCS, which is 2 for a quota of 0.5 or 1.5,
+// or 1 where a library rounds down. A later change is left to Resize.
+func TestB092_ZeroConfigIsFourShardsForEachProcessor(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(0))
+	for procs, shards := range map[int]int{1: 4, 2: 8, 4: 16, 64: 256} {
+		runtime.GOMAXPROCS(procs)
+		synctest.Test(t, func(t *testing.T) {
+			rt := start(t, shard.Config[int]{Handle: func(*shard.Shard[int], *int) {}})
+			runtime.GOMAXPROCS(3)
+			require.NoError(t, rt.Push(t.Context(), 1, 0))
+			time.Sleep(time.Minute)
+			var st shard.Stats
+			rt.ReadStats(&st)
+			require.Len(t, st.Shards, shards)
+			closeAll(t, rt)
+		})
+	}
 }
 
 func TestPanicAndGoexitCostOneItem(t *testing.T) {
