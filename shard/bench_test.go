@@ -2,6 +2,7 @@ package shard_test
 
 import (
 	"context"
+	"fmt"
 	"sync"
 	"testing"
 
@@ -159,26 +160,61 @@ func BenchmarkThreeStages(b *testing.B) {
 	b.Run("producer-rekeyed", func(b *testing.B) { benchShards(b, 8, 3, 1, shard.Config[load]{}, true) })
 }
 
-// BenchmarkPinned shows what binding costs.
-func BenchmarkPinned(b *testing.B) {
-	for name, pin := range map[string]shard.Pin{"free": {}, "threads": {Thread: true}, "cpus": {CPUs: []int{0, 1}}} {
-		b.Run(name, func(b *testing.B) { benchShards(b, 8, 3, 1, shard.Config[load]{Shards: 2, Pin: pin}, true) })
+// eachPinning runs f with 1, 2 and 8 shards, bound in each way, for items that stay on their
+// shard and for items that go to another.
+func eachPinning(b *testing.B, f func(b *testing.B, cfg shard.Config[load], across bool)) {
+	b.Helper()
+	pins := []struct {
+		name string
+		pin  shard.Pin
+	}{{"free", shard.Pin{}}, {"threads", shard.Pin{Thread: true}}, {"cpus", shard.Pin{CPUs: []int{0, 1}}}}
+	for _, shards := range []int{1, 2, 8} {
+		for _, way := range []string{"within", "across"}[:min(shards, 2)] {
+			for _, p := range pins {
+				b.Run(fmt.Sprintf("shards=%d/%s/%s", shards, way, p.name), func(b *testing.B) {
+					if len(p.pin.CPUs) > 0 {
+						if _, err := shard.BindTo(p.pin.CPUs...); err != nil {
+							b.Skip(err)
+						}
+					}
+					f(b, shard.Config[load]{Shards: shards, Pin: p.pin}, way == "across")
+				})
+			}
+		}
 	}
 }
 
-// BenchmarkRoundTrip is one item at a time, so each wakes a parked loop.
+// BenchmarkPinned shows what binding costs a loaded pipeline; across, an item has a new key at each hop.
+func BenchmarkPinned(b *testing.B) {
+	eachPinning(b, func(b *testing.B, cfg shard.Config[load], across bool) {
+		b.Helper()
+		benchShards(b, 8, 3, 1, cfg, across)
+	})
+}
+
+// BenchmarkRoundTrip is one item at a time with one hop, so each wakes a parked loop, or across two.
 func BenchmarkRoundTrip(b *testing.B) {
-	for name, pin := range map[string]shard.Pin{"free": {}, "threads": {Thread: true}} {
-		b.Run(name, func(b *testing.B) {
-			back := make(chan struct{}, 1)
-			rt, err := shard.New(shard.Config[load]{Shards: 2, Pin: pin, Handle: func(*shard.Shard[load], *load) { back <- struct{}{} }})
-			require.NoError(b, err)
-			p := rt.Producer()
-			for b.Loop() {
-				_ = p.TryPush(1, load{})
-				<-back
+	eachPinning(b, func(b *testing.B, cfg shard.Config[load], across bool) {
+		b.Helper()
+		l, from, to := shard.NewLayout(cfg.Shards), benchHashes[0], benchHashes[0]
+		for i := 1; across && l.Of(to) == l.Of(from); i++ {
+			to = benchHashes[i]
+		}
+		back := make(chan struct{}, 1)
+		cfg.Handle = func(s *shard.Shard[load], v *load) {
+			if v[0] == 0 {
+				s.Forward(to, load{1})
+				return
 			}
-			_, _ = rt.Close(context.Background())
-		})
-	}
+			back <- struct{}{}
+		}
+		rt, err := shard.New(cfg)
+		require.NoError(b, err)
+		p := rt.Producer()
+		for b.Loop() {
+			_ = p.TryPush(from, load{})
+			<-back
+		}
+		_, _ = rt.Close(context.Background())
+	})
 }

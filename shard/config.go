@@ -95,8 +95,10 @@ type Idle struct {
 // costs more than it brings. Measured on two processors (BenchmarkRoundTrip,
 // BenchmarkPinned): a push that wakes a parked loop, and the answer, take 33 µs with
 // a thread for each loop, 0.6 µs without; a loaded pipeline between two shards gets
-// 0.55 of its throughput. It pays for loops that never park, on processors that
-// nothing else uses.
+// 0.55 of its throughput. Roughly, since these were taken beside other load: a hop to a
+// second parked shard makes the answer take 50 µs instead of 2, with 2 shards as with 8; the
+// pipeline loses nothing with 1 shard, and with 8 keeps 0.6 within shards and 0.4 across them.
+// It pays for loops that never park, on processors that nothing else uses.
 type Pin struct {
 	// Thread gives each loop a thread of its own (runtime.LockOSThread).
 	Thread bool
