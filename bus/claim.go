@@ -74,6 +74,12 @@ func (ex *executor) advance(w uint32) bool {
 	return w < claimLost && claimCur(w) < claimLim(w) && ex.claim.CompareAndSwap(w, w+claimStep)
 }
 
+// inCall says whether ex has started an envelope that it has not settled, abandoned or not.
+func (ex *executor) inCall() bool {
+	w := ex.claim.Load()
+	return claimCur(w) > claimSettled(w)
+}
+
 // beginSlow is begin at the end of the claim, or when somebody else is at it.
 func (ex *executor) beginSlow() *Envelope {
 	if ex.redo {

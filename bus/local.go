@@ -60,14 +60,16 @@ func (l *Local[T]) Attach(s *Stage) error {
 }
 
 // Get returns the value of the shard that the handler runs on. ctx is the handler's
-// context, or one made of it; with any other the result is nil.
+// context, or one made of it; with any other, such as that of another stage's handler, the result
+// is nil. So it is once the handler has returned, unless the stage is in a later call by then:
+// calls share their contexts, so neither ctx nor the value may be kept for use after the call.
 func (l *Local[T]) Get(ctx context.Context) *T {
 	if ctx == nil {
 		return nil
 	}
 	ex, ok := ctx.Value(executorKey{}).(*executor)
 	switch {
-	case !ok, l.stage == nil:
+	case !ok, l.stage == nil, !ex.inCall():
 		return nil
 	case ex.stage == l.stage:
 		return l.values[0]

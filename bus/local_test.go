@@ -139,6 +139,49 @@ func TestLocalWithoutShards(t *testing.T) {
 	})
 }
 
+// A context gives no value once its call has returned, and none of another stage. A call
+// that the end of the bus has abandoned keeps its value.
+func TestLocalIsOnlyForACallUnderWay(t *testing.T) {
+	for _, c := range []struct {
+		shards  int
+		timeout time.Duration
+	}{{0, 0}, {0, time.Hour}, {4, 0}, {4, time.Hour}} {
+		synctest.Test(t, func(t *testing.T) {
+			b := newBus(t, bus.Config{Shards: c.shards})
+			var state bus.Local[int]
+			kept, gate := make(chan context.Context, 1), make(chan struct{})
+			var before, after *int
+			s := addStage(t, b, "s", bus.StageConfig{HandlerTimeout: c.timeout}, func(ctx context.Context, _ *bus.Envelope) error {
+				before = state.Get(ctx)
+				kept <- context.WithoutCancel(ctx)
+				<-gate
+				after = state.Get(ctx)
+				return nil
+			})
+			other := addStage(t, b, "other", bus.StageConfig{}, func(ctx context.Context, _ *bus.Envelope) error {
+				assert.Nil(t, state.Get(ctx), "of another stage")
+				return nil
+			})
+			require.NoError(t, state.Attach(s))
+			require.NoError(t, b.Start())
+			must(other.Call(t.Context(), &bus.Envelope{}))
+			for _, abandoned := range []bool{false, true} {
+				require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Key: "a"}))
+				ctx := <-kept
+				if abandoned {
+					_ = b.Close()
+				}
+				gate <- struct{}{}
+				synctest.Wait()
+				require.NotNil(t, before)
+				require.Same(t, before, after)
+				require.Nil(t, state.Get(ctx), "it has returned; abandoned: %t", abandoned)
+			}
+			bustest.RequireBalanced(t, b)
+		})
+	}
+}
+
 // A Move or New that ends its goroutine, as a failed requirement in a test does, holds up
 // neither the stage nor the bus.
 func TestLocalThatCallsGoexit(t *testing.T) {
