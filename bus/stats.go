@@ -231,8 +231,9 @@ func (s *Stats) add(st *StageStats) {
 }
 
 // ReadStats writes a reading of the stage to dst, without allocating. In sharded mode
-// it takes one shard after the other: a place that is lent from one to the next meanwhile
-// counts in both, so that Depth can read above a Capacity that was never exceeded.
+// it takes one shard after the other. A place that is lent from one to the next meanwhile
+// does not bring Depth above the Capacity: what had it is then in no figure but Entered, as work
+// that moves may be in any reading. Only what a change of shards moves can count twice.
 //
 // It writes each field anew instead of clearing dst first: most of its 19 KB are
 // buckets that no duration falls into.

@@ -71,6 +71,7 @@ func (s *Stage) readParts(dst *StageStats) {
 		dst.Refused[i] += s.refused[i].Load()
 	}
 	s.discountEnded(dst)
+	s.discountStarted(dst)
 	s.mu.Lock()
 	dst.Capacity, dst.Concurrency = s.mu.cfg.Capacity, s.mu.cfg.Concurrency
 	most = max(most, dst.InFlight, s.mu.maxInFlight, cmp.Or(s.mu.cfg.MaxOutstanding, dst.Concurrency))
@@ -101,6 +102,30 @@ func (s *Stage) discountEnded(dst *StageStats) {
 		p.mu.Unlock()
 	}
 	dst.InFlight -= int(min(delivered-dst.Delivered, uint64(dst.InFlight-c.Concurrency)))
+}
+
+// discountStarted takes off what waits beyond the capacity only because the parts were read one after
+// the other: a place has come free in one, and was lent to a later one. What waits at a second look
+// and had entered by the first was there at once, so that much is never taken off.
+func (s *Stage) discountStarted(dst *StageStats) {
+	capacity := s.info.Load().Capacity
+	if dst.Depth <= capacity {
+		return
+	}
+	var depth int
+	var entered uint64
+	for _, p := range s.parts() {
+		p.mu.Lock()
+		p.helpLocked()
+		p.gatherLanesLocked()
+		depth += max(0, p.depthLocked())
+		entered += p.mu.count.entered
+		p.unlockAndStart()
+	}
+	stayed := depth - int(min(entered-dst.Entered, uint64(depth)))
+	dst.Depth = min(dst.Depth, max(capacity, stayed))
+	dst.Delayed = min(dst.Delayed, dst.Depth)
+	dst.Parked = min(dst.Parked, dst.Depth-dst.Delayed)
 }
 
 // add adds another part's reading.
