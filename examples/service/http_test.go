@@ -6,6 +6,7 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"strconv"
 	"strings"
 	"testing"
@@ -307,4 +308,20 @@ func TestProbes(t *testing.T) {
 	assert.Equal(t, http.StatusOK, status("/metrics"))
 	assert.Equal(t, http.StatusNotFound, status("/"))
 	require.NoError(t, s.bus.Close())
+}
+
+// The drain begins when the wait for the endpoints is over, and has all of its grace from then on.
+func TestTheDrainFollowsTheEndpointsWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := testService(t, bus.StageConfig{})
+		s.o.endpointsWait = 5 * time.Second
+		require.NoError(t, s.bus.Start())
+		signals := make(chan os.Signal, 1)
+		signals <- os.Interrupt
+		require.NoError(t, s.work.Publish(t.Context(), &bus.Envelope{Payload: &job{untilDown: true, hold: 800 * time.Millisecond}}))
+		began := time.Now()
+		assert.Equal(t, exitDrained, s.untilDown(signals, func(err error) { t.Error(err) }))
+		assert.Equal(t, 5800*time.Millisecond, time.Since(began))
+		finish(t, s)
+	})
 }

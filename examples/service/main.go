@@ -60,6 +60,9 @@ func main() {
 	// Two places: neither the first nor the second signal may be missed.
 	signals := make(chan os.Signal, 2)
 	signal.Notify(signals, syscall.SIGTERM, os.Interrupt)
+	// Ctrl-C also ends who reads the output in a pipeline; the next line printed
+	// would kill the process in the middle of its drain.
+	signal.Ignore(syscall.SIGPIPE)
 	os.Exit(run(os.Args[1:], signals, os.Stdout, os.Stderr))
 }
 

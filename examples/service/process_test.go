@@ -36,6 +36,7 @@ func TestMain(m *testing.M) {
 type process struct {
 	t      *testing.T
 	cmd    *exec.Cmd
+	out    io.Closer
 	lines  *bufio.Scanner
 	stderr bytes.Buffer
 	url    string
@@ -55,7 +56,7 @@ func launch(t *testing.T, args ...string) *process {
 	p.cmd.Stderr = &p.stderr
 	out, err := p.cmd.StdoutPipe()
 	require.NoError(t, err)
-	p.lines = bufio.NewScanner(out)
+	p.out, p.lines = out, bufio.NewScanner(out)
 	require.NoError(t, p.cmd.Start())
 	t.Cleanup(func() {
 		p.client.CloseIdleConnections()
@@ -177,6 +178,19 @@ func TestDrainIdle(t *testing.T) {
 	p := launch(t, "--endpoints-wait", "0s")
 	p.signal(os.Interrupt)
 	assert.Contains(t, p.expect("drained: "), "accepted=0 completed=0")
+	assert.Equal(t, exitDrained, p.exit(), "%s", &p.stderr)
+}
+
+// Ctrl-C ends all of a pipeline: in "service | tee log" the reader is gone before the drain.
+func TestDrainWithoutAReaderOfTheOutput(t *testing.T) {
+	p := launch(t, "--endpoints-wait", "0s", "--grace", "1h")
+	answers := p.send(1, "/work?wait=drain")
+	p.until(func(a account) bool { return a.InFlight == 1 })
+	require.NoError(t, p.out.Close())
+	p.signal(os.Interrupt)
+	a := <-answers
+	require.NoError(t, a.err)
+	assert.Equal(t, http.StatusOK, a.status, a.body)
 	assert.Equal(t, exitDrained, p.exit(), "%s", &p.stderr)
 }
 
