@@ -259,7 +259,7 @@ func (s *Stage) describeLoad(a *asking, e *Envelope, own int32, r *shedder.Reque
 		s.weighBranchesLocked(&r.Load, r.Class, a.clear)
 	}
 	free := 0
-	if !a.later && r.Waiting > 0 {
+	if r.Waiting > 0 && (!a.later || !s.crowded()) { // hops that are parked may have got other keys on their way
 		free = s.freeForLocked(e.Key, &r.Load)
 	}
 	if free > 0 {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -98,5 +99,26 @@ func TestFairnessBySenderEndsWithAdmission(t *testing.T) {
 			senders = append(senders, r.Sender)
 		}
 		require.Equal(t, []string{"ann", "", ""}, senders, "at the door, for the hop, for the retry")
+	})
+}
+
+func TestAHotKeyOfALaterStageShedsNoOther(t *testing.T) {
+	sheddingEverywhere(t, "by key", func(t *testing.T, b *bus.Bus) {
+		entry := bustest.Stage(t, b, "entry", bus.StageConfig{}, acknowledge)
+		bustest.Stage(t, b, "store", bus.StageConfig{Concurrency: 8, Order: bus.ByKey, Blocking: true}, pause(storeTakes))
+		slip, refused := bus.Via("store"), map[bool]int{}
+		for i := range 1600 { // 400 a second of the hot key, which gets 100 done, and 400 of others
+			e, hot := &bus.Envelope{Slip: slip, Key: fmt.Sprint(i)}, i%2 == 0
+			if hot {
+				e.Key = "hot"
+			}
+			if entry.TryPublish(e) != nil {
+				refused[hot]++
+			}
+			time.Sleep(storeTakes / 8)
+		}
+		bustest.Drain(t, b)
+		require.Greater(t, refused[true], 400)
+		require.Less(t, refused[false], 8)
 	})
 }

@@ -97,6 +97,9 @@ func (s *Stage) boundHopsLocked() {
 		if s.door.forks.Load() {
 			bound += min(bound, s.asideOfAllLocked()) // room for those that go to other branches
 		}
+		if s.whole == nil && s.waitsForKeysLocked() {
+			bound *= 2 // room for those of other keys; parts have a place each anyhow
+		}
 		capacity := m.cfg.Capacity
 		if s.whole != nil { // the siblings' work is within the bound, too
 			capacity = s.capacityNow()
@@ -182,6 +185,12 @@ func (s *Stage) freeForLocked(key string, l *shedder.Load) int {
 		return free
 	}
 	return s.lessWantedLocked(free)
+}
+
+// waitsForKeysLocked says that a handler is free, and all that waits does so for its key.
+func (s *Stage) waitsForKeysLocked() bool {
+	m := &s.mu
+	return m.keyed != nil && !m.keyed.serial && m.keyed.n > 0 && m.pull == nil && s.lessWantedLocked(m.cfg.Concurrency-m.executed) > 0
 }
 
 // lessWantedLocked is what is left of so many free handlers when those have one whose keys are free.

@@ -97,6 +97,10 @@ func idlePlaces(workers, load, idle float64) float64 {
 func (a *Adaptive) later(r *Request, l *Load) (queue, ahead float64, idle bool) {
 	gone := a.drain * float64(max(r.Transit, 0))
 	under := float64(l.Inbound)
+	if r.Passes { // only what is under way may take the free workers
+		queue = max(under-gone, 0)
+		return queue, queue, queue == 0
+	}
 	queue = max(float64(l.Waiting)+under-gone, 0)
 	ahead = max(float64(l.Ahead)+under-gone, 0)
 	return queue, ahead, queue == 0

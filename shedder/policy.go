@@ -66,7 +66,8 @@ type Request struct {
 	// does not arrive now, it is asked whether it will find room.
 	Later bool
 	// Passes says that the work would start at once although other work waits: that
-	// waits for its key or its shard, while a worker is free for this.
+	// waits for its key or its shard, while a worker is free for this. With Later,
+	// Inbound may still take that.
 	Passes bool
 	// Class is the priority class, 0 the highest, of Classes.
 	Class, Classes int
