@@ -214,3 +214,21 @@ func TestRetriesKeepToTheirBudget(t *testing.T) {
 		})
 	}
 }
+
+// A deadline that is nearer than a burst may wait refuses before the bound does.
+func TestDeadlinesDoNotKeepTheQueueAtTheirEdge(t *testing.T) {
+	bustest.Run(t, bus.Config{NewShedder: shedder.Default}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Concurrency: 8}, takes(meanService))
+		bustest.Start(t, b)
+		capacity := 8 / meanService.Seconds()
+		var f flood
+		f.run(t, s, 5*time.Second, capacity, always(2), func(int) (e bus.Envelope) {
+			e.SetDeadline(time.Now().Add(10 * meanService))
+			return e
+		})
+		bustest.Drain(t, b)
+		t.Logf("completed %.4f of capacity, p50 %v", float64(f.completed)/capacity/5, f.quantile(0.5))
+		require.Greater(t, float64(f.completed), 0.95*capacity*5)
+		require.Less(t, f.quantile(0.5), 4*meanService)
+	})
+}

@@ -304,6 +304,9 @@ func (a *Adaptive) late(r *Request, l *Load, v *Verdict, wait, ahead float64) bo
 		}
 	}
 	a.refused = true
+	if ahead >= a.low { // or a deadline below the bound for bursts would keep the queue at its edge for good
+		a.spend(1)
+	}
 	v.Action, v.Rule, v.Reason = Refuse, RuleDeadline, reason.ShedDeadline
 	v.Limit, v.Value = float64(r.Deadline), done
 	v.RetryAfter = quantise(v.Wait)
