@@ -252,6 +252,9 @@ func (s *Stage) describeLoad(a *asking, e *Envelope, own int32, r *shedder.Reque
 	if a.waiting = notAlike; a.noted && !a.later {
 		a.waiting = s.waitingForAnyLocked(&r.Load)
 	}
+	if e.deadline != 0 { // else it changes no answer, and would keep a flood from the short way
+		r.Behind = m.keyed.followersOf(e.Key)
+	}
 	if m.classes != nil {
 		m.classes.describe(s, r, e)
 	}
@@ -269,12 +272,7 @@ func (s *Stage) describeLoad(a *asking, e *Envelope, own int32, r *shedder.Reque
 	a.leaveLocked(s, &r.Load)
 	a.extension = m.extensions.next()
 	s.mu.Unlock()
-	if a.transit > 0 {
-		r.Inbound = before // nothing before gets on while hops find no room here
-		if s.hopRoom() > 0 && !late {
-			r.Inbound = min(s.door.coming.count(a.now, a.transit), before)
-		}
-	}
+	r.Inbound = s.inbound(a, before, late)
 	others := int(s.door.asking.Add(1) - 1 - own) // at the door together: each counts for the next
 	r.Passes = others < free
 	r.Waiting += others + behind
@@ -285,6 +283,17 @@ func (s *Stage) describeLoad(a *asking, e *Envelope, own int32, r *shedder.Reque
 	if e.Meta != nil && !a.inside {
 		r.Sender = e.Meta.Sender
 	}
+}
+
+// inbound is how many of those in the stages before will be at s sooner than the publish.
+func (s *Stage) inbound(a *asking, before int, late bool) int {
+	switch {
+	case a.transit <= 0:
+		return 0
+	case s.hopRoom() <= 0 || late:
+		return before // nothing before gets on while hops find no room here
+	}
+	return min(s.door.coming.count(a.now, a.transit), before)
 }
 
 // leaveLocked notes how much may still go on from s, with l in hand.

@@ -93,7 +93,7 @@ func (s *Stage) guessLocked(e *Envelope, now time.Duration) (stay, shedder.Load)
 	case m.active > 0:
 		workers = m.active
 	}
-	mean, rounds := float64(m.pace.mean), float64(ahead)/float64(workers)
+	mean, rounds := float64(m.pace.mean), max(float64(ahead)/float64(workers), float64(m.keyed.followersOf(e.Key)))
 	return stay{
 		took:     time.Duration(min(mean*(1+rounds), float64(maxDuration))),
 		variance: mean * mean * (1 + rounds/float64(workers)),

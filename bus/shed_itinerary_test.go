@@ -122,3 +122,24 @@ func TestAHotKeyOfALaterStageShedsNoOther(t *testing.T) {
 		require.Less(t, refused[false], 8)
 	})
 }
+
+// The stage has workers to spare, and the hot key can use none of them.
+func TestWhatWouldExpireBehindItsKeyIsShed(t *testing.T) {
+	for _, first := range []string{"store", "entry"} {
+		sheddingEverywhere(t, "published to "+first, func(t *testing.T, b *bus.Bus) {
+			bustest.Stage(t, b, "entry", bus.StageConfig{}, acknowledge)
+			bustest.Stage(t, b, "store", bus.StageConfig{Concurrency: 8, Order: bus.ByKey, Blocking: true}, pause(storeTakes))
+			s, _ := b.Lookup(first)
+			slip := map[string]bus.Slip{"entry": bus.Via("store")}[first]
+			for range 600 { // twice what one key gets done
+				if err := s.TryPublish(dueIn(20*storeTakes, slip)); err != nil {
+					require.ErrorIs(t, err, bus.ErrExpired)
+				}
+				time.Sleep(storeTakes / 2)
+			}
+			st := bustest.Drain(t, b).Stats
+			require.GreaterOrEqual(t, int(st.Completed), 300)
+			require.Less(t, int(st.Accepted-st.Completed), 10)
+		})
+	}
+}

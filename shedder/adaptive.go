@@ -182,8 +182,11 @@ func (a *Adaptive) judge(r *Request, l *Load, c *class, v *Verdict) {
 	wait := 0.0
 	if !idle {
 		wait = (ahead + 1) * a.each
-		v.Wait = toDuration(wait)
 	}
+	if r.Behind > 0 { // and one in service
+		wait = max(wait, float64(r.Behind+1)*a.mean-float64(max(r.Transit, 0)))
+	}
+	v.Wait = toDuration(wait)
 	if r.Deadline != 0 && a.late(r, l, v, wait, ahead) {
 		return
 	}

@@ -69,6 +69,10 @@ type Request struct {
 	// waits for its key or its shard, while a worker is free for this. With Later,
 	// Inbound may still take that.
 	Passes bool
+	// Behind is how many of Waiting have the same key and are served before it one at a
+	// time, however many workers are free; 0 where that is not known. The bus
+	// sets it for work with a Deadline.
+	Behind int
 	// Class is the priority class, 0 the highest, of Classes.
 	Class, Classes int
 	// Share is the part of the starts, 0 to 1, that the class gets at least; 0
