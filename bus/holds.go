@@ -131,6 +131,7 @@ func (b *Bus) Pause(h Hold) {
 		s.mu.Lock()
 		s.answerOutsideLocked(reason.Paused)
 		s.answerPathsLocked(reason.Paused, true)
+		s.wakeForRoomLocked()
 		s.handBackLocked()
 		s.unlockAndStart()
 	}

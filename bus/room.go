@@ -2,6 +2,7 @@ package bus
 
 import (
 	"context"
+	"time"
 
 	"github.com/sedabus/seda/reason"
 )
@@ -11,8 +12,11 @@ import (
 // Credit, Producer.Acquire says more: what it has got stays. It takes
 // no place: others may be quicker, and in a stage of fast handlers it may return
 // up to two milliseconds late. It returns ctx's error if that ends first,
-// and ErrClosed once the bus takes nothing in any more: with a handler's context
-// that is at the end of a shutdown.
+// ErrPaused while admission is paused, and ErrClosed once the bus takes nothing in any more.
+//
+// With a handler's context it goes on through a pause and to the end of a shutdown. But the
+// room may be that handler's to make: after the HopTimeout it returns ErrFull, or ErrNoCredit,
+// as a publish does.
 func (s *Stage) AwaitRoom(ctx context.Context) error {
 	if ctx == nil {
 		return fault(s.where(), "ctx", "nil", "must not be nil")
@@ -20,18 +24,21 @@ func (s *Stage) AwaitRoom(ctx context.Context) error {
 	if s.parts() != nil {
 		return s.awaitRoomInParts(ctx)
 	}
-	for {
-		if err := ctx.Err(); err != nil {
-			return overBecause(ctx)
-		}
+	var hopTimeout time.Duration
+	inside, late := s.bus.isInside(ctx), false
+	if inside {
+		s.mu.Lock()
+		hopTimeout = s.mu.cfg.HopTimeout
+		s.mu.Unlock()
+	}
+	stop, overdue := s.waitLimits(&Envelope{}, hopTimeout)
+	defer stop()
+	for ctx.Err() == nil {
 		s.mu.Lock()
 		s.reclaimLocked()
-		if closed := s.shutToLocked(ctx); closed || s.roomOrEndLocked() {
+		if why, over := s.roomAnswerLocked(ctx, inside, late); over {
 			s.unlockAndStart()
-			if closed {
-				return s.refusal(reason.Closed, nil)
-			}
-			return nil
+			return s.roomError(why, hopTimeout)
 		}
 		if s.mu.room == nil {
 			s.mu.room = make(chan struct{})
@@ -40,9 +47,37 @@ func (s *Stage) AwaitRoom(ctx context.Context) error {
 		s.unlockAndStart()
 		select {
 		case <-room:
+		case <-overdue:
+			late = true
 		case <-ctx.Done():
 		}
 	}
+	return overBecause(ctx)
+}
+
+// roomAnswerLocked says whether a wait for room is over, and why if it is not for room.
+func (s *Stage) roomAnswerLocked(ctx context.Context, inside, late bool) (why reason.Reason, over bool) {
+	switch {
+	case s.shutToLocked(ctx):
+		return reason.Closed, true
+	case !inside && gates(s.gates.Load())&gatePaused != 0:
+		return reason.Paused, true
+	case s.roomOrEndLocked():
+		return reason.None, true
+	}
+	return s.fullLocked(), late
+}
+
+// roomError is what AwaitRoom returns. It is not counted: nothing was published.
+func (s *Stage) roomError(why reason.Reason, hopTimeout time.Duration) error {
+	if why == reason.None {
+		return nil
+	}
+	e := s.describe(why)
+	if why == reason.Full || why == reason.NoCredit {
+		e.hopTimeout = hopTimeout
+	}
+	return e
 }
 
 // roomOrEndLocked says whether who waits for room has to look again.

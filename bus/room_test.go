@@ -67,11 +67,29 @@ func TestAwaitRoomEnds(t *testing.T) {
 	})
 }
 
+// Who is told of room reads its source, and would have nowhere to put what it has read.
+func TestAwaitRoomTellsOfAPause(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		next := bustest.Stage(t, b, "next", bus.StageConfig{}, acknowledge)
+		s := bustest.Stage(t, b, "s", bus.StageConfig{}, func(ctx context.Context, _ *bus.Envelope) error {
+			b.Pause(bus.Hold{})
+			return next.AwaitRoom(ctx)
+		})
+		r, err := s.Call(t.Context(), &bus.Envelope{})
+		require.NoError(t, err)
+		require.NoError(t, r.Error(), "a pause is for those outside")
+		require.ErrorIs(t, next.AwaitRoom(t.Context()), bus.ErrPaused)
+		b.Resume("")
+		require.NoError(t, next.AwaitRoom(t.Context()))
+		requireRefusals(t, bustest.Drain(t, b).Stats.Refused, nil)
+	})
+}
+
 func TestAwaitRoomFromInsideWaitsDuringADrain(t *testing.T) {
 	for _, shards := range []int{0, 2} {
 		for _, begins := range []time.Duration{0, 2 * time.Second} { // before the drain, and in it
 			bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
-				full := bustest.Stage(t, b, "full", bus.StageConfig{Capacity: 1, Full: bus.Reject}, acknowledge)
+				full := bustest.Stage(t, b, "full", bus.StageConfig{Capacity: 1, Full: bus.Reject, HopTimeout: time.Hour}, acknowledge)
 				s := bustest.Stage(t, b, "s", bus.StageConfig{}, func(ctx context.Context, _ *bus.Envelope) error {
 					time.Sleep(begins)
 					return errors.Join(full.AwaitRoom(ctx), full.Publish(ctx, &bus.Envelope{}))

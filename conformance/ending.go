@@ -293,10 +293,11 @@ func closeWakes() []check {
 		}},
 		{name: "Pause", run: func(d *bed) { wakes(d, bus.ErrPaused, func() { d.bus.Pause(bus.Hold{}) }) }},
 		{name: "Receivers", run: closeWakesReceivers},
-		{name: "EveryWayOnAllShards", run: func(d *bed) { wakesEveryWay(d, d.holding(bus.StageConfig{})) }},
-		{name: "EveryWayAtATopic", run: func(d *bed) { wakesEveryWay(d, d.holding(bus.StageConfig{Delivery: bus.PubSub})) }},
+		{name: "EveryWayOnAllShards", run: func(d *bed) { wakesEveryWay(d, d.holding(bus.StageConfig{}), false) }},
+		{name: "EveryWayAtAClose", run: func(d *bed) { wakesEveryWay(d, d.holding(bus.StageConfig{}), true) }},
+		{name: "EveryWayAtATopic", run: func(d *bed) { wakesEveryWay(d, d.holding(bus.StageConfig{Delivery: bus.PubSub}), false) }},
 		{name: "EveryWayToACredit", run: func(d *bed) {
-			wakesEveryWay(d, d.holding(bus.StageConfig{Full: bus.Credit, Credit: bus.CreditConfig{Window: wideCapacity}}))
+			wakesEveryWay(d, d.holding(bus.StageConfig{Full: bus.Credit, Credit: bus.CreditConfig{Window: wideCapacity}}), false)
 		}},
 	}
 }

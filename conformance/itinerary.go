@@ -259,6 +259,9 @@ func ownStage() []check {
 		{name: "Reject", run: ownStageRejects},
 		{name: "Room", run: ownStageWithRoom},
 		{name: "OnAllShards", run: ownStageOnAllShards},
+		{name: "EveryWay", run: func(d *bed) { ownStageEveryWay(d, bus.StageConfig{}, bus.ErrFull) }},
+		{name: "EveryWayToACredit", run: func(d *bed) { ownStageEveryWay(d, bus.StageConfig{Full: bus.Credit}, bus.ErrNoCredit) }},
+		{name: "EveryWayFromASubscriber", run: func(d *bed) { ownStageEveryWay(d, bus.StageConfig{Delivery: bus.PubSub}, bus.ErrFull) }},
 	}
 }
 

@@ -83,51 +83,64 @@ func retriesStayOnAllShards(d *bed) {
 }
 
 // waysToWait are the calls that wait at a full stage, each with envelope n.
-func (d *bed) waysToWait(s *bus.Stage) []func(n int) error {
+func (d *bed) waysToWait(ctx context.Context, s *bus.Stage) []func(n int) error {
 	ways := []func(int) error{
-		func(n int) error { return s.Publish(d.ctx, d.keyed(n)) },
-		func(n int) error { return s.Publish(d.ctx, d.env(n)) },
-		func(n int) error { return s.Producer().Publish(d.ctx, d.keyed(n)) },
-		func(n int) error { _, err := s.Call(d.ctx, d.keyed(n)); return err },
-		func(n int) error { _, err := s.PublishAfter(d.ctx, time.Second, d.keyed(n)); return err },
+		func(n int) error { return s.Publish(ctx, d.keyed(n)) },
+		func(n int) error { return s.Publish(ctx, d.env(n)) },
+		func(n int) error { return s.Producer().Publish(ctx, d.keyed(n)) },
+		func(n int) error { _, err := s.Call(ctx, d.keyed(n)); return err },
+		func(n int) error { _, err := s.PublishAfter(ctx, time.Second, d.keyed(n)); return err },
 		func(n int) error {
-			_, err := s.PublishBatch(d.ctx, []bus.Envelope{*d.keyed(n), *d.keyed(-n)}, nil)
+			_, err := s.PublishBatch(ctx, []bus.Envelope{*d.keyed(n), *d.keyed(-n)}, nil)
 			return err
 		},
 		func(n int) error {
 			batch := s.Producer().Begin(1)
 			*batch.Next() = *d.keyed(n)
-			_, err := batch.Publish(d.ctx)
+			_, err := batch.Publish(ctx)
 			return err
 		},
-		func(int) error { return s.AwaitRoom(d.ctx) },
+		func(int) error { return s.AwaitRoom(ctx) },
 	}
 	if s.Config().Full == bus.Credit {
-		ways = append(ways, func(int) error { return s.Producer().Acquire(d.ctx, 2) })
+		ways = append(ways, func(int) error { return s.Producer().Acquire(ctx, 2) })
 	}
 	return ways
 }
 
-// wakesEveryWay: all ways to wait, on all shards, end when a shutdown begins.
-func wakesEveryWay(d *bed, s *bus.Stage) {
+// wakesEveryWay: all ways to wait, on all shards, end with a pause, when a shutdown begins, and with a close.
+func wakesEveryWay(d *bed, s *bus.Stage, closes bool) {
 	d.start()
 	d.mustPublishKeyed(s, 0, wideCapacity)
-	ways := slices.Repeat(d.waysToWait(s), 8)
+	endWaits(d, s, bus.ErrPaused, func() { d.bus.Pause(bus.Hold{}) })
+	d.bus.Resume("")
+	endWaits(d, s, bus.ErrClosed, func() {
+		if closes {
+			_ = d.bus.Close()
+			return
+		}
+		go func() { _, _ = d.bus.Shutdown(d.ctx) }() // ends with the close below
+	})
+	_ = d.bus.Close()
+	rest()
+}
+
+// endWaits waits at the full stage in all ways, and wants each wait to end with the error.
+func endWaits(d *bed, s *bus.Stage, want error, end func()) {
+	ways := slices.Repeat(d.waysToWait(d.ctx, s), 8)
 	errs := make(chan error, len(ways))
 	for i, wait := range ways {
 		go func() { errs <- wait(wideCapacity + i) }()
 	}
 	rest()
 	equal(d, "publishers that came back from a full stage", len(errs), 0)
-	go func() { _, _ = d.bus.Shutdown(d.ctx) }() // ends with the close below
+	end()
 	synctest.Wait()
 	equal(d, "publishers that came back when their wait was ended", len(errs), len(ways))
 	for range ways {
 		err := <-errs
-		d.want(errors.Is(err, bus.ErrClosed), "a publisher that was woken: got %v, want closed", err)
+		d.want(errors.Is(err, want), "a publisher that was woken: got %v, want %v", err, want)
 	}
-	_ = d.bus.Close()
-	rest()
 }
 
 // holding returns a stage on all shards that keeps what it gets, for want of a handler.
@@ -165,6 +178,48 @@ func ownStageOnAllShards(d *bed) {
 	pass((wideCapacity + 1) * (wideCapacity + 1) * hopTimeout)
 	equal(d, "pending when all publishes from inside are past their hop timeout", d.stats().Pending, 0)
 	d.want(d.stageStats(s).Refused[reason.Full] > 0, "the stage was never full")
+}
+
+// ownStageEveryWay: however a handler waits for room that only it can make, the hop timeout ends that.
+func ownStageEveryWay(d *bed, c bus.StageConfig, refusal error) {
+	const hopTimeout = 70 * time.Millisecond
+	c.Capacity, c.HopTimeout = 1, hopTimeout
+	var s *bus.Stage
+	gate, through := d.gate(), make(chan struct{}, 1)
+	h := gate.Handler(func(ctx context.Context, e *bus.Envelope) error {
+		if number(e) != 0 {
+			return nil
+		}
+		for i, wait := range d.waysToWait(ctx, s) {
+			before := time.Now()
+			err := wait(100 + i)
+			if waited := time.Since(before).Truncate(time.Microsecond); waited != hopTimeout || !errors.Is(err, refusal) {
+				d.Errorf("way %d to wait from inside: got %v after %v, want %v after the hop timeout", i, err, waited, refusal)
+			}
+		}
+		through <- struct{}{}
+		return nil
+	})
+	switch {
+	case c.Delivery == bus.PubSub:
+		c.Order = bus.InOrder // or the copy that waits leaves the other shards free
+		s = d.stage("work", c, nil)
+		d.subscribe(s, "own", bus.StageConfig{Capacity: 1, Blocking: true, HopTimeout: patience}, h)
+	case c.Full == bus.Credit:
+		c.Capacity, c.Credit.Window = 2, 2 // what is in the handler has one
+		fallthrough
+	default:
+		s = d.stage("work", c, h)
+	}
+	d.start()
+	for n := 0; d.try(s, d.env(n)) == nil; n++ {
+		rest()
+	}
+	gate.Open()
+	pass(20 * hopTimeout)
+	synctest.Wait()
+	equal(d, "handlers that are through all ways to wait for their own stage", len(through), 1)
+	d.mustDrain()
 }
 
 // shrinksOnAllShards: what is above a lower capacity stays, and no shard takes more until it is gone.
