@@ -87,14 +87,14 @@ func TestB025_ConcurrencyIsNeverExceeded(t *testing.T) {
 
 // A consumer takes all it may and never settles; then a healthy one comes.
 func TestB027_LapsedLeasesComeBack(t *testing.T) {
-	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+	runInBothModes(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
 		const lease = 200 * time.Millisecond
 		s := bustest.Stage(t, b, "s", bus.StageConfig{
 			Pull: true, MaxOutstanding: 5, Lease: lease, Retry: retry.Policy{MaxAttempts: 2},
 		}, nil)
 		bustest.Start(t, b)
 		for i := range 10 {
-			require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Payload: i}))
+			require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Payload: i, Key: "one"})) // order is that of a shard
 		}
 		stuck := make([]*bus.Lease, 10)
 		n, err := s.ReceiveBatch(t.Context(), stuck)
@@ -134,7 +134,7 @@ func TestB027_LapsedLeasesComeBack(t *testing.T) {
 
 // A consumer that waits when the leases lapse is woken by that.
 func TestB027_WaitingConsumerGetsLapsedLeases(t *testing.T) {
-	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+	runInBothModes(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
 		const lease = 200 * time.Millisecond
 		s := bustest.Stage(t, b, "s", bus.StageConfig{
 			Pull: true, MaxOutstanding: 2, Lease: lease, Retry: retry.Policy{MaxAttempts: 2},
@@ -167,9 +167,9 @@ func TestB027_WaitingConsumerGetsLapsedLeases(t *testing.T) {
 
 // A burst between two readings stands in the counters and in the marks.
 func TestB028_BurstIsSeenLater(t *testing.T) {
-	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+	runInBothModes(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
 		gate := bustest.NewGate()
-		s := bustest.Stage(t, b, "s", bus.StageConfig{Capacity: 10, Full: bus.Reject}, gate.Handler(nil))
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Concurrency: 1, Capacity: 10, Full: bus.Reject}, gate.Handler(nil))
 		bustest.Start(t, b)
 		require.NoError(t, s.Publish(t.Context(), &bus.Envelope{}))
 		synctest.Wait() // it is in the handler
@@ -199,7 +199,7 @@ func TestB028_BurstIsSeenLater(t *testing.T) {
 
 func TestB029_AskingForMoreTimeIsNoFailure(t *testing.T) {
 	delays := []time.Duration{0, time.Millisecond, time.Second, 10 * time.Second}
-	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+	runInBothModes(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
 		began := time.Now()
 		var after [4]time.Duration
 		s := bustest.Stage(t, b, "s", bus.StageConfig{}, func(_ context.Context, e *bus.Envelope) error { // one attempt
@@ -227,7 +227,7 @@ func TestB029_AskingForMoreTimeIsNoFailure(t *testing.T) {
 
 func TestB029_AskingForMoreTimeCostsNoAttempt(t *testing.T) {
 	for _, delay := range []time.Duration{0, time.Millisecond, time.Second} {
-		bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		runInBothModes(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
 			answers := []error{bus.RetryAfter(delay), bus.RetryAfter(delay), errFails, bus.RetryAfter(delay), errFails, nil}
 			s := bustest.Stage(t, b, "s", bus.StageConfig{Retry: retry.Policy{MaxAttempts: 3}}, func(_ context.Context, e *bus.Envelope) error {
 				return answers[e.Attempt()-1]
@@ -247,7 +247,7 @@ func TestB030_BoundsAreExact(t *testing.T) {
 		for _, concurrency := range []int{1, 2, 5} {
 			for _, full := range []bus.FullPolicy{bus.Block, bus.Reject, bus.DropNewest, bus.DropOldest} {
 				t.Run(fmt.Sprint(capacity, " ", concurrency, " ", full), func(t *testing.T) {
-					bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+					runInBothModes(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
 						exactBound(t, b, bus.StageConfig{Capacity: capacity, Concurrency: concurrency, Full: full})
 					})
 				})

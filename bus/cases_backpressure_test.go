@@ -19,7 +19,7 @@ import (
 
 // What an operator has paused, nothing automatic resumes.
 func TestB088_ReasonsForAPauseAreKeptApart(t *testing.T) {
-	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+	runInBothModes(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
 		var handled atomic.Int64
 		s := bustest.Stage(t, b, "s", bus.StageConfig{Capacity: 4, Full: bus.Reject}, func(context.Context, *bus.Envelope) error {
 			handled.Add(1)
@@ -64,7 +64,7 @@ func TestB088_ReasonsForAPauseAreKeptApart(t *testing.T) {
 }
 
 func TestB088_PausedAdmissionStaysPaused(t *testing.T) {
-	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+	runInBothModes(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
 		s := bustest.Stage(t, b, "s", bus.StageConfig{}, caseAck)
 		bustest.Start(t, b)
 		b.Pause(bus.Hold{Why: "maintenance"})
@@ -91,7 +91,7 @@ func TestB088_SuspendedStageStartsNothing(t *testing.T) {
 		name  string
 		stage bus.StageConfig
 	}{
-		{"one executor", bus.StageConfig{}},
+		{"one executor", bus.StageConfig{Concurrency: 1}},
 		{"several executors", bus.StageConfig{Concurrency: 4}},
 		{"chunks", bus.StageConfig{Concurrency: 2, Batch: 64}},
 		{"by key", bus.StageConfig{Concurrency: 4, Order: bus.ByKey}},
@@ -99,15 +99,16 @@ func TestB088_SuspendedStageStartsNothing(t *testing.T) {
 		{"classes", bus.StageConfig{Classes: []bus.Class{{Name: "a"}}}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+			runInBothModes(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
 				var suspended atomic.Bool
 				var late, handled atomic.Int64
 				var last atomic.Int64
+				serial := c.stage.Concurrency == 1 || c.stage.Order == bus.InOrder || (c.stage.Concurrency == 0 && b.Shards() == 0)
 				s := bustest.Stage(t, b, "s", c.stage, func(_ context.Context, e *bus.Envelope) error {
 					if suspended.Load() {
 						late.Add(1)
 					}
-					if c.stage.Concurrency == 0 { // one at a time, in order
+					if serial {
 						if want := last.Add(1); e.Payload.(int64) != want {
 							t.Errorf("%d instead of %d", e.Payload, want)
 						}
@@ -151,7 +152,7 @@ func TestB088_SuspendedStageStartsNothing(t *testing.T) {
 
 // A topic is suspended and resumed while it copies.
 func TestB088_SuspendedTopicCopiesEachOnce(t *testing.T) {
-	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+	runInBothModes(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
 		topic := bustest.Stage(t, b, "topic", bus.StageConfig{Delivery: bus.PubSub}, nil)
 		n := caseCount(5_000, 200_000)
 		var seen [2][]atomic.Int32
@@ -193,9 +194,9 @@ func TestB088_SuspendedTopicCopiesEachOnce(t *testing.T) {
 // A producer can ask for the room that is left before it reads its source, and
 // is told by the end of its wait that there is room again.
 func TestB089_ProducerCanSlowDown(t *testing.T) {
-	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+	runInBothModes(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
 		const period = 10 * time.Millisecond
-		s := bustest.Stage(t, b, "s", bus.StageConfig{Capacity: 8}, func(context.Context, *bus.Envelope) error {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Concurrency: 1, Capacity: 8}, func(context.Context, *bus.Envelope) error {
 			time.Sleep(period)
 			return nil
 		})
@@ -235,7 +236,7 @@ func TestB089_NoWakeUpIsLost(t *testing.T) {
 		{"classes", bus.StageConfig{Capacity: 4, Classes: []bus.Class{{Name: "a"}}}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+			runInBothModes(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
 				s := bustest.Stage(t, b, "s", c.stage, caseAck)
 				bustest.Start(t, b)
 				began, each := time.Now(), caseCount(150, 10_000)

@@ -47,7 +47,9 @@ func (l *logBuffer) logger() *slog.Logger {
 
 // TestB069_NothingShowsAPayload: payloads and headers may hold secrets, so that
 // neither logs nor errors nor reports may show them.
-func TestB069_NothingShowsAPayload(t *testing.T) {
+func TestB069_NothingShowsAPayload(t *testing.T) { eachMode(t, nothingShowsAPayload) }
+
+func nothingShowsAPayload(t *testing.T, shards int) {
 	const secret = "hunter2"
 	var log logBuffer
 	var mu sync.Mutex // hooks and callbacks run on goroutines of the bus
@@ -60,7 +62,7 @@ func TestB069_NothingShowsAPayload(t *testing.T) {
 	hooks := bus.Hooks{
 		State: func(i bus.StateInfo) { add(i.Why) },
 	}
-	bustest.Run(t, bus.Config{Logger: log.logger(), Hooks: hooks}, func(t *testing.T, b *bus.Bus) {
+	bustest.Run(t, bus.Config{Shards: shards, Logger: log.logger(), Hooks: hooks}, func(t *testing.T, b *bus.Bus) {
 		s := bustest.Stage(t, b, "s", bus.StageConfig{Capacity: 1, Full: bus.Reject}, func(_ context.Context, e *bus.Envelope) error {
 			if e.Attempt() > 0 && e.Key == "panic" {
 				panic("contained")
@@ -228,10 +230,10 @@ func TestB092_DefaultsDoNotFollowTheProcessors(t *testing.T) {
 
 // TestB097_RefusalsSayWhatToDo provokes refusals and looks at their texts.
 func TestB097_RefusalsSayWhatToDo(t *testing.T) {
-	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+	runInBothModes(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
 		shed := &bustest.Refuse{}
 		gate := bustest.NewGate()
-		orders := bustest.Stage(t, b, "orders", bus.StageConfig{Capacity: 2, Accepts: bus.TypeOf[int](), Shedder: shed.Shedder()}, gate.Handler(nil))
+		orders := bustest.Stage(t, b, "orders", bus.StageConfig{Capacity: 2, Concurrency: 1, Accepts: bus.TypeOf[int](), Shedder: shed.Shedder()}, gate.Handler(nil))
 		bustest.Stage(t, b, "idle", bus.StageConfig{NoHandler: bus.NoHandlerReject}, nil)
 		require.ErrorContains(t, orders.TryPublish(&bus.Envelope{Payload: 1}), "Start")
 		bustest.Start(t, b)
@@ -274,10 +276,12 @@ func TestB097_RefusalsSayWhatToDo(t *testing.T) {
 
 // TestB099_FloodsDoNotFloodTheLog: numbers are in the counters; the log has a
 // few lines.
-func TestB099_FloodsDoNotFloodTheLog(t *testing.T) {
+func TestB099_FloodsDoNotFloodTheLog(t *testing.T) { eachMode(t, floodsDoNotFloodTheLog) }
+
+func floodsDoNotFloodTheLog(t *testing.T, shards int) {
 	n := scaled(2_000, 100_000)
 	var log logBuffer
-	bustest.Run(t, bus.Config{Logger: log.logger()}, func(t *testing.T, b *bus.Bus) {
+	bustest.Run(t, bus.Config{Shards: shards, Logger: log.logger()}, func(t *testing.T, b *bus.Bus) {
 		drop := bustest.Stage(t, b, "drop", bus.StageConfig{Capacity: 1, Full: bus.DropNewest, NoHandler: bus.NoHandlerHold}, nil)
 		panics := bustest.Stage(t, b, "panics", bus.StageConfig{}, func(context.Context, *bus.Envelope) error { panic("again") })
 		bustest.Start(t, b)
@@ -307,7 +311,9 @@ func TestB099_FloodsDoNotFloodTheLog(t *testing.T) {
 }
 
 // TestB099_LoggerMayCallTheBus: no lock is held while a line is written.
-func TestB099_LoggerMayCallTheBus(t *testing.T) {
+func TestB099_LoggerMayCallTheBus(t *testing.T) { eachMode(t, loggerMayCallTheBus) }
+
+func loggerMayCallTheBus(t *testing.T, shards int) {
 	var s *bus.Stage
 	calls := 0
 	log := slog.New(logFunc{func() error {
@@ -319,7 +325,7 @@ func TestB099_LoggerMayCallTheBus(t *testing.T) {
 		s.ReadStats(&st)
 		return errors.Join(s.TryPublish(&bus.Envelope{Payload: "from the logger"}), s.Tune(func(c *bus.StageConfig) { c.Capacity++ }))
 	}})
-	bustest.Run(t, bus.Config{Logger: log}, func(t *testing.T, b *bus.Bus) {
+	bustest.Run(t, bus.Config{Shards: shards, Logger: log}, func(t *testing.T, b *bus.Bus) {
 		work := bustest.Stage(t, b, "s", bus.StageConfig{}, func(_ context.Context, e *bus.Envelope) error {
 			if e.Payload == nil {
 				panic("first")

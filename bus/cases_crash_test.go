@@ -131,7 +131,11 @@ func (w *world) anything(r *rand.Rand) {
 // TestB081_SubscriptionsChangeUnderDelivery changes subscriptions and handlers
 // from inside handlers, while subscribers write to their copies.
 func TestB081_SubscriptionsChangeUnderDelivery(t *testing.T) {
-	b := newBus(t, bus.Config{})
+	eachMode(t, subscriptionsChangeUnderDelivery)
+}
+
+func subscriptionsChangeUnderDelivery(t *testing.T, shards int) {
+	b := newBus(t, bus.Config{Shards: shards})
 	topic := addStage(t, b, "topic", bus.StageConfig{Delivery: bus.PubSub}, nil)
 	var extra *bus.Stage
 	var seen [2]atomic.Int64
@@ -191,10 +195,10 @@ type counts map[string]int
 func (c counts) ClonePayload() any { return counts{"given": c["given"]} }
 
 func TestB081_HandlerReplacesItself(t *testing.T) {
-	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+	runInBothModes(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
 		var s *bus.Stage
 		var first, second int
-		s = bustest.Stage(t, b, "s", bus.StageConfig{NoHandler: bus.NoHandlerHold}, func(context.Context, *bus.Envelope) error {
+		s = bustest.Stage(t, b, "s", bus.StageConfig{Concurrency: 1, NoHandler: bus.NoHandlerHold}, func(context.Context, *bus.Envelope) error {
 			first++
 			require.NoError(t, s.RemoveHandler())
 			return s.Handle(func(context.Context, *bus.Envelope) error { second++; return nil })
@@ -215,7 +219,9 @@ type customPanic struct{ why string }
 
 // TestB082_PanicsAreNacks: see also TestHooksThatMisbehave for hooks and
 // callbacks.
-func TestB082_PanicsAreNacks(t *testing.T) {
+func TestB082_PanicsAreNacks(t *testing.T) { eachMode(t, panicsAreNacks) }
+
+func panicsAreNacks(t *testing.T, shards int) {
 	cause := errors.New("cause")
 	for name, misdeed := range map[string]func(){
 		"error":  func() { panic(cause) },
@@ -232,7 +238,7 @@ func TestB082_PanicsAreNacks(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			var infos []bus.PanicInfo
 			hooks := bus.Hooks{Panic: func(i bus.PanicInfo) { infos = append(infos, i) }}
-			bustest.Run(t, bus.Config{Hooks: hooks}, func(t *testing.T, b *bus.Bus) {
+			bustest.Run(t, bus.Config{Shards: shards, Hooks: hooks}, func(t *testing.T, b *bus.Bus) {
 				s := bustest.Stage(t, b, "s", bus.StageConfig{Retry: retry.Policy{MaxAttempts: 2}}, func(_ context.Context, e *bus.Envelope) error {
 					if e.Payload == nil {
 						misdeed()
@@ -291,12 +297,12 @@ func TestB083_StartAfterShutdownIsOneError(t *testing.T) {
 // TestB080_TopicsOwnHopsPark: what a pub/sub stage passes on may have to wait
 // for room, which is booked apart from copies that wait.
 func TestB080_TopicsOwnHopsPark(t *testing.T) {
-	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+	runInBothModes(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
 		topic := bustest.Stage(t, b, "topic", bus.StageConfig{Delivery: bus.PubSub}, nil)
 		_, err := topic.Subscribe("a", bus.StageConfig{}, bus.LagWait, acknowledge)
 		require.NoError(t, err)
 		gate := bustest.NewGate()
-		bustest.Stage(t, b, "next", bus.StageConfig{Capacity: 1}, gate.Handler(nil))
+		bustest.Stage(t, b, "next", bus.StageConfig{Capacity: 1, Concurrency: 1, Blocking: true}, gate.Handler(nil))
 		bustest.Start(t, b)
 		for range 6 {
 			require.NoError(t, topic.Publish(t.Context(), &bus.Envelope{Slip: bus.Via("next")}))

@@ -34,6 +34,24 @@ func caseCount(short, long int) int {
 	return short
 }
 
+// runInBothModes is bustest.Run without shards, and with four. A scenario of one handler has to
+// say so: the default is one a shard.
+func runInBothModes(t *testing.T, c bus.Config, f func(t *testing.T, b *bus.Bus)) {
+	t.Helper()
+	eachMode(t, func(t *testing.T, shards int) {
+		c.Shards = shards
+		bustest.Run(t, c, f)
+	})
+}
+
+// eachMode is for scenarios that make their buses, or the hooks of these, themselves.
+func eachMode(t *testing.T, f func(t *testing.T, shards int)) {
+	t.Helper()
+	for _, shards := range []int{0, 4} {
+		t.Run(fmt.Sprint(shards, " shards"), func(t *testing.T) { f(t, shards) })
+	}
+}
+
 // caseStats reads one stage.
 func caseStats(s *bus.Stage) bus.StageStats {
 	var st bus.StageStats
@@ -48,7 +66,7 @@ func caseAck(context.Context, *bus.Envelope) error { return nil }
 func TestB001_PublishFromInsideNeverStalls(t *testing.T) {
 	const hop = 200 * time.Millisecond
 	generations := caseCount(20, 100)
-	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+	runInBothModes(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
 		var s *bus.Stage
 		var accepted, refused atomic.Int64
 		s = bustest.Stage(t, b, "s", bus.StageConfig{Capacity: 16, HopTimeout: hop}, func(ctx context.Context, e *bus.Envelope) error {
@@ -90,7 +108,7 @@ func TestB001_PublishFromInsideNeverStalls(t *testing.T) {
 // With one permit for the whole bus the nested publish waits for a stage that
 // cannot run before it has returned.
 func TestB001_OneWorkerMakesProgress(t *testing.T) {
-	bustest.Run(t, bus.Config{MaxHandlers: 1}, func(t *testing.T, b *bus.Bus) {
+	runInBothModes(t, bus.Config{MaxHandlers: 1}, func(t *testing.T, b *bus.Bus) {
 		const n = 20
 		var stages [2]*bus.Stage
 		var handled, refused atomic.Int64
@@ -123,10 +141,10 @@ func TestB001_OneWorkerMakesProgress(t *testing.T) {
 // it waits as long as that allows, but everything else still answers and a
 // shutdown frees it.
 func TestB001_ShutdownFreesHandlerThatWaitsForItself(t *testing.T) {
-	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+	runInBothModes(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
 		var s *bus.Stage
 		var err error
-		s = bustest.Stage(t, b, "s", bus.StageConfig{Capacity: 1}, func(context.Context, *bus.Envelope) error {
+		s = bustest.Stage(t, b, "s", bus.StageConfig{Concurrency: 1, Capacity: 1}, func(context.Context, *bus.Envelope) error {
 			if err == nil {
 				err = s.Publish(context.Background(), &bus.Envelope{})
 			}
@@ -189,7 +207,7 @@ func TestB002_RaisingConcurrencyStartsWaitingWork(t *testing.T) {
 		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			bustest.Run(t, c.config, func(t *testing.T, b *bus.Bus) {
+			runInBothModes(t, c.config, func(t *testing.T, b *bus.Bus) {
 				gate := bustest.NewGate()
 				s := bustest.Stage(t, b, "s", c.stage, gate.Handler(nil))
 				bustest.Start(t, b)
@@ -200,6 +218,10 @@ func TestB002_RaisingConcurrencyStartsWaitingWork(t *testing.T) {
 				require.Equal(t, 1, gate.Waiting())
 				require.NoError(t, c.raise(b, s, 5))
 				synctest.Wait() // no time passes
+				if b.Shards() > 0 && c.stage.Batch > 0 {
+					time.Sleep(5 * time.Millisecond) // a shard's only executor may have claimed two: the watchdog takes one back
+					synctest.Wait()
+				}
 				require.Equal(t, 5, gate.Waiting())
 				bustest.RequireBalanced(t, b)
 
@@ -223,7 +245,7 @@ func TestB002_RaisingConcurrencyStartsWaitingWork(t *testing.T) {
 }
 
 func TestB003_PanicHandsItsPlaceOn(t *testing.T) {
-	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+	runInBothModes(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
 		s := bustest.Stage(t, b, "s", bus.StageConfig{Capacity: 1}, func(context.Context, *bus.Envelope) error {
 			panic("always")
 		})
@@ -291,7 +313,7 @@ func TestB004_RetiringExecutorLosesNothing(t *testing.T) {
 // With two publishers, one may find the executor at work that retires before
 // it sees the envelope.
 func TestB004_TwoPublishersMeetRetiringExecutor(t *testing.T) {
-	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+	runInBothModes(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
 		s := bustest.Stage(t, b, "s", bus.StageConfig{Concurrency: 2}, caseAck)
 		bustest.Start(t, b)
 		began, n := time.Now(), caseCount(2_000, 200_000)
@@ -322,7 +344,7 @@ func TestB005_CallsAfterTheEndReturn(t *testing.T) {
 		{"close", (*bus.Bus).Close},
 	} {
 		t.Run(end.name, func(t *testing.T) {
-			bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+			runInBothModes(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
 				s := bustest.Stage(t, b, "s", bus.StageConfig{}, caseAck)
 				pull := bustest.Stage(t, b, "pull", bus.StageConfig{Pull: true}, nil)
 				topic := bustest.Stage(t, b, "topic", bus.StageConfig{Delivery: bus.PubSub}, nil)
@@ -395,9 +417,9 @@ func requireClosed(t *testing.T, b *bus.Bus, s, pull, topic *bus.Stage) {
 
 func TestB006_WaitForRoomIsBounded(t *testing.T) {
 	full := func(t *testing.T, f func(t *testing.T, b *bus.Bus, s *bus.Stage, gate *bustest.Gate)) {
-		bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		runInBothModes(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
 			gate := bustest.NewGate()
-			s := bustest.Stage(t, b, "s", bus.StageConfig{Capacity: 1}, gate.Handler(func(_ context.Context, e *bus.Envelope) error {
+			s := bustest.Stage(t, b, "s", bus.StageConfig{Concurrency: 1, Capacity: 1}, gate.Handler(func(_ context.Context, e *bus.Envelope) error {
 				assert.NotEqual(t, "refused", e.Payload)
 				return nil
 			}))
@@ -451,7 +473,7 @@ func TestB006_WaitForRoomIsBounded(t *testing.T) {
 
 // Publishers give up at the very moments at which room is made.
 func TestB006_NeverBothRefusedAndDelivered(t *testing.T) {
-	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+	runInBothModes(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
 		const period = 10 * time.Millisecond
 		n := caseCount(100, 2_000)
 		delivered := make([]atomic.Int32, 8*n)

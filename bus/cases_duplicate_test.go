@@ -26,7 +26,7 @@ func TestB018_FirstSettlementCounts(t *testing.T) {
 	}
 	for first, settleFirst := range settle {
 		t.Run(first, func(t *testing.T) {
-			bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+			runInBothModes(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
 				s := bustest.Stage(t, b, "s", bus.StageConfig{Pull: true}, nil)
 				bustest.Start(t, b)
 				for range 2 {
@@ -60,7 +60,7 @@ func TestB018_FirstSettlementCounts(t *testing.T) {
 }
 
 func TestB018_LateSettlementIsStale(t *testing.T) {
-	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+	runInBothModes(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
 		s := bustest.Stage(t, b, "s", bus.StageConfig{Pull: true, Lease: time.Second, Retry: retry.Policy{MaxAttempts: 2}}, nil)
 		bustest.Start(t, b)
 		require.NoError(t, s.Publish(t.Context(), &bus.Envelope{}))
@@ -86,7 +86,7 @@ func TestB018_LateSettlementIsStale(t *testing.T) {
 
 // Several goroutines settle the same delivery at once.
 func TestB018_OneOfManySettlementsWins(t *testing.T) {
-	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+	runInBothModes(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
 		s := bustest.Stage(t, b, "s", bus.StageConfig{Pull: true}, nil)
 		bustest.Start(t, b)
 		n := caseCount(500, 20_000)
@@ -146,7 +146,7 @@ func removeWhilePublishing(t *testing.T, c bus.StageConfig, round int) {
 	const publishers, each = 4, 25
 	var removed atomic.Bool
 	var first, second, late atomic.Int64
-	b := bustest.New(t, bus.Config{})
+	b := bustest.New(t, bus.Config{Shards: round / 40 % 2 * 4})
 	s := bustest.Stage(t, b, "s", c, func(context.Context, *bus.Envelope) error {
 		if removed.Load() {
 			late.Add(1)
@@ -192,7 +192,7 @@ func TestB019_UnsubscribedGetsNothingNew(t *testing.T) {
 		for round := range caseCount(100, 5_000) {
 			var gone atomic.Bool
 			var kept, left atomic.Int64
-			b := bustest.New(t, bus.Config{})
+			b := bustest.New(t, bus.Config{Shards: round / 30 % 2 * 4})
 			topic := bustest.Stage(t, b, "topic", bus.StageConfig{Delivery: bus.PubSub}, nil)
 			_, err := topic.Subscribe("keeps", bus.StageConfig{}, bus.LagWait, func(context.Context, *bus.Envelope) error {
 				kept.Add(1)
@@ -245,7 +245,7 @@ func TestB020_EachAttemptRunsOnce(t *testing.T) {
 		c.stage.Concurrency = 8
 		c.stage.Retry = retry.Policy{MaxAttempts: 3, Kind: retry.Constant, Base: 10 * time.Millisecond}
 		t.Run(c.name, func(t *testing.T) {
-			bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+			runInBothModes(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
 				const n = 1_000
 				var runs [n][4]atomic.Int32
 				s := bustest.Stage(t, b, "s", c.stage, func(_ context.Context, e *bus.Envelope) error {
@@ -280,7 +280,7 @@ func TestB020_EachAttemptRunsOnce(t *testing.T) {
 func TestB021_RetryRepeatsNoSibling(t *testing.T) {
 	for _, kind := range []retry.Kind{retry.Immediate, retry.Constant} {
 		t.Run(kind.String(), func(t *testing.T) {
-			bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+			runInBothModes(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
 				var runs [3]int // each written by its own subscriber, one at a time
 				topic := bustest.Stage(t, b, "topic", bus.StageConfig{Delivery: bus.PubSub}, nil)
 				config := bus.StageConfig{Retry: retry.Policy{MaxAttempts: 3, Kind: kind}}
@@ -310,7 +310,7 @@ func TestB021_RetryRepeatsNoSibling(t *testing.T) {
 
 // A subscriber that fails for good takes nothing from the others.
 func TestB021_FailureSkipsNoSibling(t *testing.T) {
-	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+	runInBothModes(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
 		var runs [3]int
 		topic := bustest.Stage(t, b, "topic", bus.StageConfig{Delivery: bus.PubSub}, nil)
 		for i, name := range []string{"s1", "s2", "s3"} {

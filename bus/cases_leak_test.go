@@ -136,7 +136,7 @@ func TestB010_LongRetriesDoNotOutliveTheBus(t *testing.T) {
 		{"close", (*bus.Bus).Close},
 	} {
 		t.Run(end.name, func(t *testing.T) {
-			bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+			runInBothModes(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
 				var calls, ends atomic.Int64
 				n := caseCount(1_000, 10_000)
 				s := bustest.Stage(t, b, "s", bus.StageConfig{
@@ -180,8 +180,6 @@ type caseEnd struct {
 }
 
 func TestB011_EveryEndCallsBackOnce(t *testing.T) {
-	refuse := &bustest.Refuse{}
-	refuse.Shed()
 	hold := bus.NoHandlerHold
 	for _, c := range []caseEnd{
 		{name: "ack", handler: caseAck, end: bus.Completed},
@@ -193,11 +191,11 @@ func TestB011_EveryEndCallsBackOnce(t *testing.T) {
 		{name: "evicted", config: bus.StageConfig{NoHandler: hold, Full: bus.DropOldest}, end: bus.Dropped, why: reason.Evicted},
 		{name: "reject", config: bus.StageConfig{NoHandler: hold, Full: bus.Reject}, refused: true, why: reason.Full},
 		{name: "drop newest", config: bus.StageConfig{NoHandler: hold, Full: bus.DropNewest}, refused: true, why: reason.Newest},
-		{name: "shed", config: bus.StageConfig{Shedder: refuse.Shedder()}, handler: caseAck, refused: true, why: reason.Shed},
+		{name: "shed", handler: caseAck, refused: true, why: reason.Shed},
 		{name: "shutdown", config: bus.StageConfig{NoHandler: hold, Capacity: 1 << 20}, end: bus.Abandoned, why: reason.Shutdown},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) { everyEnd(t, b, &c) })
+			runInBothModes(t, bus.Config{}, func(t *testing.T, b *bus.Bus) { everyEnd(t, b, &c) })
 		})
 	}
 }
@@ -209,6 +207,11 @@ func everyEnd(t *testing.T, b *bus.Bus, c *caseEnd) {
 	}
 	if c.expires {
 		c.config.Capacity = n
+	}
+	if c.why == reason.Shed {
+		refuse := &bustest.Refuse{}
+		refuse.Shed()
+		c.config.Shedder = refuse.Shedder()
 	}
 	s := bustest.Stage(t, b, "s", c.config, c.handler)
 	bustest.Start(t, b)

@@ -58,7 +58,7 @@ func TestB012_ShutdownRightAfterPublishLosesNothing(t *testing.T) {
 
 // Fifty envelopes are in the first of three stages when the shutdown comes.
 func TestB013_ItinerariesFinishDuringShutdown(t *testing.T) {
-	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+	runInBothModes(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
 		const n = 50
 		var done, inside atomic.Int64
 		var c *bus.Stage
@@ -119,13 +119,13 @@ func TestB013_PublishFromInsideOutlivesAdmission(t *testing.T) {
 		{"pause", func(b *bus.Bus) { b.Pause(bus.Hold{}) }, bus.ErrPaused},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+			runInBothModes(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
 				gate := bustest.NewGate()
 				var out *bus.Stage
 				in := bustest.Stage(t, b, "in", bus.StageConfig{Concurrency: 3}, func(ctx context.Context, _ *bus.Envelope) error {
 					return out.Publish(ctx, &bus.Envelope{})
 				})
-				out = bustest.Stage(t, b, "out", bus.StageConfig{Capacity: 1}, gate.Handler(nil))
+				out = bustest.Stage(t, b, "out", bus.StageConfig{Capacity: 1, Concurrency: 1, Blocking: true}, gate.Handler(nil))
 				bustest.Start(t, b)
 				for range 2 { // one in the handler, one queued
 					require.NoError(t, out.Publish(t.Context(), &bus.Envelope{}))
@@ -154,9 +154,9 @@ func TestB013_PublishFromInsideOutlivesAdmission(t *testing.T) {
 
 // What fails because the grace is over has not failed: it is abandoned.
 func TestB013_FailureByShutdownIsNoFailure(t *testing.T) {
-	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+	runInBothModes(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
 		var cause error
-		s := bustest.Stage(t, b, "s", bus.StageConfig{}, func(ctx context.Context, _ *bus.Envelope) error {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Concurrency: 1}, func(ctx context.Context, _ *bus.Envelope) error {
 			<-ctx.Done()
 			cause = context.Cause(ctx)
 			return cause
@@ -188,7 +188,9 @@ func TestB013_FailureByShutdownIsNoFailure(t *testing.T) {
 	})
 }
 
-func TestB016_EvictionIsTold(t *testing.T) {
+func TestB016_EvictionIsTold(t *testing.T) { eachMode(t, evictionIsTold) }
+
+func evictionIsTold(t *testing.T, shards int) {
 	var mu sync.Mutex
 	var told []string
 	hooks := bus.Hooks{Drop: func(drops []bus.DropInfo) {
@@ -199,10 +201,10 @@ func TestB016_EvictionIsTold(t *testing.T) {
 			told = append(told, fmt.Sprint(d.Stage, " ", d.Reason, " ", d.Envelope.Payload))
 		}
 	}}
-	bustest.Run(t, bus.Config{Hooks: hooks}, func(t *testing.T, b *bus.Bus) {
+	bustest.Run(t, bus.Config{Shards: shards, Hooks: hooks}, func(t *testing.T, b *bus.Bus) {
 		gate := bustest.NewGate()
 		var handled []any
-		s := bustest.Stage(t, b, "s", bus.StageConfig{Capacity: 2, Full: bus.DropOldest}, gate.Handler(func(_ context.Context, e *bus.Envelope) error {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Concurrency: 1, Capacity: 2, Full: bus.DropOldest}, gate.Handler(func(_ context.Context, e *bus.Envelope) error {
 			handled = append(handled, e.Payload)
 			return nil
 		}))
@@ -246,8 +248,8 @@ func TestB017_ConsumerThatComesLateGetsEverything(t *testing.T) {
 		{bus.NoHandlerReject, 0, 10, 0, 0, 1000},
 	} {
 		t.Run(c.policy.String(), func(t *testing.T) {
-			bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
-				s := bustest.Stage(t, b, "s", bus.StageConfig{Capacity: 100, Full: bus.Reject, NoHandler: c.policy}, nil)
+			runInBothModes(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+				s := bustest.Stage(t, b, "s", bus.StageConfig{Concurrency: 1, Capacity: 100, Full: bus.Reject, NoHandler: c.policy}, nil)
 				bustest.Start(t, b)
 				accepted := 0
 				for i := range 1000 {
@@ -281,7 +283,7 @@ func TestB017_ConsumerThatComesLateGetsEverything(t *testing.T) {
 // A retry that is due later than the shutdown may wait is not waited for, and
 // not lost silently either.
 func TestB013_RetryBeyondTheGraceIsAbandonedAtOnce(t *testing.T) {
-	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+	runInBothModes(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
 		s := bustest.Stage(t, b, "s", bus.StageConfig{Retry: retry.Policy{MaxAttempts: 3, Kind: retry.Constant, Base: time.Minute}},
 			func(context.Context, *bus.Envelope) error { return assert.AnError })
 		bustest.Start(t, b)

@@ -33,9 +33,9 @@ func scaled(n, long int) int {
 func TestB053_WaitingPublishersAreBounded(t *testing.T) {
 	const waiters = 100
 	publishers := scaled(1000, 50_000)
-	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+	runInBothModes(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
 		gate := bustest.NewGate()
-		s := bustest.Stage(t, b, "s", bus.StageConfig{Capacity: 5, MaxWaiters: waiters}, gate.Handler(nil))
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Concurrency: 1, Capacity: 5, MaxWaiters: waiters}, gate.Handler(nil))
 		bustest.Start(t, b)
 		require.NoError(t, s.Publish(t.Context(), &bus.Envelope{}))
 		synctest.Wait() // the handler has it
@@ -66,7 +66,7 @@ func TestB053_WaitingPublishersAreBounded(t *testing.T) {
 }
 
 func TestB054_OpenDeliveriesAreBounded(t *testing.T) {
-	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+	runInBothModes(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
 		const capacity = 50
 		attempts := scaled(2_000, 1_000_000)
 		s := bustest.Stage(t, b, "pull", bus.StageConfig{Pull: true, Capacity: capacity, Full: bus.Reject}, nil)
@@ -218,7 +218,7 @@ func TestB056_DeadLettersAreBounded(t *testing.T) {
 		"one":   {bus.LetterBounds{MaxCount: 1000, MaxBytes: 1, MaxAge: time.Hour}, nil, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bustest.Run(t, bus.Config{DeadLetters: c.bounds}, func(t *testing.T, b *bus.Bus) {
+			runInBothModes(t, bus.Config{DeadLetters: c.bounds}, func(t *testing.T, b *bus.Bus) {
 				s := bustest.Stage(t, b, "s", bus.StageConfig{}, fails)
 				bustest.Start(t, b)
 				for range 1000 {
@@ -233,8 +233,9 @@ func TestB056_DeadLettersAreBounded(t *testing.T) {
 				require.Zero(t, st.Purged)
 				list := b.Letters().List(bus.LetterFilter{})
 				require.Len(t, list, c.keeps)
-				for i := 1; i < len(list); i++ {
-					require.Greater(t, list[i].ID, list[i-1].ID, "the oldest went first")
+				for i := range list {
+					require.EqualValues(t, 1000-c.keeps+1+i, list[i].Seq, "the oldest went first")
+					require.True(t, i == 0 || b.Shards() > 0 || list[i].ID > list[i-1].ID, "shards have numbers of their own")
 				}
 				time.Sleep(30 * time.Minute)
 				if c.keeps > 0 {
@@ -254,7 +255,7 @@ func TestB056_DeadLettersAreBounded(t *testing.T) {
 }
 
 func TestB058_DelayedWorkCountsInTheCapacity(t *testing.T) {
-	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+	runInBothModes(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
 		const capacity, concurrency = 100, 3
 		s := bustest.Stage(t, b, "s", bus.StageConfig{
 			Capacity: capacity, Concurrency: concurrency, Full: bus.Reject,

@@ -22,35 +22,37 @@ func TestB022_OneWorkerKeepsOrderThroughThreeStages(t *testing.T) {
 		name  string
 		stage bus.StageConfig
 	}{
-		{"adaptive", bus.StageConfig{}},
-		{"chunks", bus.StageConfig{Batch: 64}},
-		{"small", bus.StageConfig{Capacity: 3}}, // hops park
+		{"adaptive", bus.StageConfig{Concurrency: 1}},
+		{"chunks", bus.StageConfig{Concurrency: 1, Batch: 64}},
+		{"small", bus.StageConfig{Concurrency: 1, Capacity: 3}}, // hops park
 		{"in order", bus.StageConfig{Order: bus.InOrder, Concurrency: 4, Capacity: 16}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
-				var next [3]atomic.Int64
-				var out atomic.Int64
-				for i, name := range []string{"a", "b", "c"} {
-					bustest.Stage(t, b, name, c.stage, func(_ context.Context, e *bus.Envelope) error {
-						if want := next[i].Add(1) - 1; e.Payload.(int64) != want {
-							out.Add(1)
-						}
-						if e.Payload.(int64)%512 == 0 { // held up now and then, so that claims are taken back
-							time.Sleep(5 * time.Millisecond)
-						}
-						return nil
-					})
-				}
-				bustest.Start(t, b)
-				n := caseCount(3_000, 10_000)
-				slip := bus.Via("b", "c")
-				for i := range n {
-					require.NoError(t, b.Publish(t.Context(), "a", &bus.Envelope{Payload: int64(i), Slip: slip}))
-				}
-				r := bustest.Drain(t, b)
-				require.Zero(t, out.Load(), "envelopes out of order")
-				require.EqualValues(t, n, r.Stats.Completed)
+			eachMode(t, func(t *testing.T, shards int) {
+				bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+					var next [3]atomic.Int64
+					var out atomic.Int64
+					for i, name := range []string{"a", "b", "c"} {
+						bustest.Stage(t, b, name, c.stage, func(_ context.Context, e *bus.Envelope) error {
+							if want := next[i].Add(1) - 1; e.Payload.(int64) != want {
+								out.Add(1)
+							}
+							if e.Payload.(int64)%512 == 0 { // held up now and then, so that claims are taken back
+								time.Sleep(5 * time.Millisecond)
+							}
+							return nil
+						})
+					}
+					bustest.Start(t, b)
+					n := caseCount(3_000, 10_000)
+					slip := bus.Via("b", "c")
+					for i := range n {
+						require.NoError(t, b.Publish(t.Context(), "a", &bus.Envelope{Payload: int64(i), Slip: slip}))
+					}
+					r := bustest.Drain(t, b)
+					require.Zero(t, out.Load(), "envelopes out of order")
+					require.EqualValues(t, n, r.Stats.Completed)
+				})
 			})
 		})
 	}
@@ -109,47 +111,49 @@ func TestB022_ManyWorkersKeepOrderByKey(t *testing.T) {
 		{name: "tuned chunks", batch: 64, fails: true, tune: true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
-				const keys = 40
-				names := []string{"a", "b", "c"}
-				var orders []*keyOrder
-				var stages []*bus.Stage
-				for _, name := range names {
-					order := newKeyOrder()
-					orders = append(orders, order)
-					stages = append(stages, bustest.Stage(t, b, name, bus.StageConfig{
-						Order: bus.ByKey, Concurrency: 4, Batch: c.batch, Capacity: 64,
-						Retry: retry.Policy{MaxAttempts: 3, Kind: retry.Constant, Base: 3 * time.Millisecond},
-					}, func(_ context.Context, e *bus.Envelope) error {
-						n := e.Payload.(int)
-						order.enter(e.Key, n)
-						fail := c.fails && n%7 == 3 && e.Attempt() < 3
-						if c.sleep > 0 && n%3 == 0 {
-							time.Sleep(c.sleep)
-						}
-						order.leave(e.Key, !fail)
-						if fail {
-							return assert.AnError
-						}
-						return nil
-					}))
-				}
-				bustest.Start(t, b)
-				n := caseCount(30, 250)
-				slip := bus.Via("b", "c")
-				for i := range n {
-					for k := range keys {
-						require.NoError(t, stages[0].Publish(t.Context(), &bus.Envelope{Payload: i, Key: fmt.Sprint("k", k), Slip: slip}))
+			eachMode(t, func(t *testing.T, shards int) {
+				bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+					const keys = 40
+					names := []string{"a", "b", "c"}
+					var orders []*keyOrder
+					var stages []*bus.Stage
+					for _, name := range names {
+						order := newKeyOrder()
+						orders = append(orders, order)
+						stages = append(stages, bustest.Stage(t, b, name, bus.StageConfig{
+							Order: bus.ByKey, Concurrency: 4, Batch: c.batch, Capacity: 64,
+							Retry: retry.Policy{MaxAttempts: 3, Kind: retry.Constant, Base: 3 * time.Millisecond},
+						}, func(_ context.Context, e *bus.Envelope) error {
+							n := e.Payload.(int)
+							order.enter(e.Key, n)
+							fail := c.fails && n%7 == 3 && e.Attempt() < 3
+							if c.sleep > 0 && n%3 == 0 {
+								time.Sleep(c.sleep)
+							}
+							order.leave(e.Key, !fail)
+							if fail {
+								return assert.AnError
+							}
+							return nil
+						}))
 					}
-					if c.tune {
-						require.NoError(t, stages[i%3].Tune(func(c *bus.StageConfig) { c.Concurrency = 1 + i%5 }))
+					bustest.Start(t, b)
+					n := caseCount(30, 250)
+					slip := bus.Via("b", "c")
+					for i := range n {
+						for k := range keys {
+							require.NoError(t, stages[0].Publish(t.Context(), &bus.Envelope{Payload: i, Key: fmt.Sprint("k", k), Slip: slip}))
+						}
+						if c.tune {
+							require.NoError(t, stages[i%3].Tune(func(c *bus.StageConfig) { c.Concurrency = 1 + i%5 }))
+						}
 					}
-				}
-				r := bustest.Drain(t, b)
-				for i, o := range orders {
-					require.Empty(t, o.bad, names[i])
-				}
-				require.EqualValues(t, n*keys, r.Stats.Completed)
+					r := bustest.Drain(t, b)
+					for i, o := range orders {
+						require.Empty(t, o.bad, names[i])
+					}
+					require.EqualValues(t, n*keys, r.Stats.Completed)
+				})
 			})
 		})
 	}

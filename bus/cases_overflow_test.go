@@ -124,7 +124,7 @@ func TestB049_JitterStaysInBounds(t *testing.T) {
 }
 
 func TestB050_FirstWaitIsTheBase(t *testing.T) {
-	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+	runInBothModes(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
 		calls := callTimes{start: time.Now()}
 		s := bustest.Stage(t, b, "s", bus.StageConfig{Retry: retry.Policy{
 			MaxAttempts: 4, Kind: retry.Exponential, Base: 100 * time.Millisecond,
@@ -149,7 +149,7 @@ func TestB052_SuccessStartsTheWaitsAnew(t *testing.T) {
 	const base = 10 * time.Millisecond
 	policy := retry.Policy{MaxAttempts: 11, Kind: retry.Exponential, Base: base, Cap: time.Hour}
 	t.Run("stage", func(t *testing.T) {
-		bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		runInBothModes(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
 			left := 0
 			calls := callTimes{start: time.Now()}
 			s := bustest.Stage(t, b, "s", bus.StageConfig{Retry: policy}, calls.handler(func() error {
@@ -174,7 +174,7 @@ func TestB052_SuccessStartsTheWaitsAnew(t *testing.T) {
 		})
 	})
 	t.Run("redrive", func(t *testing.T) {
-		bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		runInBothModes(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
 			calls := callTimes{start: time.Now()}
 			s := bustest.Stage(t, b, "s", bus.StageConfig{Retry: policy}, calls.handler(func() error { return errFails }))
 			bustest.Start(t, b)

@@ -30,7 +30,7 @@ func TestB074_RetriesComeBeforeTheDeadLetter(t *testing.T) {
 		"store, retries": {bus.StageConfig{}, true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+			runInBothModes(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
 				var calls, letters atomic.Int64
 				bustest.Stage(t, b, "letters", bus.StageConfig{}, func(_ context.Context, e *bus.Envelope) error {
 					letters.Add(1)
@@ -66,7 +66,7 @@ func TestB074_RetriesComeBeforeTheDeadLetter(t *testing.T) {
 }
 
 func TestB075_DefaultsEndARefusedEnvelope(t *testing.T) {
-	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+	runInBothModes(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
 		calls := 0
 		s := bustest.Stage(t, b, "s", bus.StageConfig{}, bus.Bool(func(context.Context, *bus.Envelope) bool {
 			calls++
@@ -87,7 +87,7 @@ func TestB075_DefaultsEndARefusedEnvelope(t *testing.T) {
 // TestB075_RetriesPauseByDefault: a policy that says how to wait but not how
 // long waits all the same, and ends.
 func TestB075_RetriesPauseByDefault(t *testing.T) {
-	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+	runInBothModes(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
 		calls := callTimes{start: time.Now()}
 		s := bustest.Stage(t, b, "s", bus.StageConfig{
 			Retry: retry.Policy{MaxAttempts: 3, Kind: retry.Exponential},
@@ -122,10 +122,10 @@ func TestB076_RingsOfDeadLetterStagesAreRefused(t *testing.T) {
 // TestB076_FullDeadLetterStage: a letter never waits, is never refused for
 // good, and never pushes others out, whatever the policy of its stage.
 func TestB076_FullDeadLetterStage(t *testing.T) {
-	for _, full := range []bus.FullPolicy{bus.Block, bus.Reject, bus.DropNewest, bus.DropOldest} {
+	for _, full := range []bus.FullPolicy{bus.Block, bus.Reject, bus.DropNewest, bus.DropOldest, bus.Credit} {
 		t.Run(full.String(), func(t *testing.T) {
-			bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
-				letters := bustest.Stage(t, b, "letters", bus.StageConfig{Capacity: 2, Full: full, NoHandler: bus.NoHandlerHold}, nil)
+			runInBothModes(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+				letters := bustest.Stage(t, b, "letters", bus.StageConfig{Capacity: 2, Full: full, Credit: bus.CreditConfig{Window: 2}, NoHandler: bus.NoHandlerHold}, nil)
 				s := bustest.Stage(t, b, "s", bus.StageConfig{DeadLetterTo: "letters"}, fails)
 				bustest.Start(t, b)
 				for range 10 {
@@ -145,7 +145,7 @@ func TestB076_FullDeadLetterStage(t *testing.T) {
 }
 
 func TestB076_FailingDeadLetterHandlerEndsInTheStore(t *testing.T) {
-	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+	runInBothModes(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
 		bustest.Stage(t, b, "last", bus.StageConfig{}, fails)
 		bustest.Stage(t, b, "letters", bus.StageConfig{DeadLetterTo: "last", Retry: retry.Policy{MaxAttempts: 2}}, fails)
 		s := bustest.Stage(t, b, "s", bus.StageConfig{DeadLetterTo: "letters"}, fails)
@@ -167,7 +167,7 @@ func TestB076_FailingDeadLetterHandlerEndsInTheStore(t *testing.T) {
 
 // TestB077_ShutdownCostsNoAttempt: an interrupted handler has not failed.
 func TestB077_ShutdownCostsNoAttempt(t *testing.T) {
-	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+	runInBothModes(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
 		gate := bustest.NewGate()
 		s := bustest.Stage(t, b, "s", bus.StageConfig{Concurrency: 3}, gate.Handler(nil))
 		bustest.Start(t, b)
@@ -199,7 +199,7 @@ func TestB077_ShutdownCostsNoAttempt(t *testing.T) {
 
 // TestB078_NobodyHandlesIt: see also TestSlipsThatLeadNowhere.
 func TestB078_NobodyHandlesIt(t *testing.T) {
-	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+	runInBothModes(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
 		calls := 0
 		count := func(context.Context, *bus.Envelope) error { calls++; return nil }
 		policy := retry.Policy{MaxAttempts: 1000, Kind: retry.Constant}
@@ -234,7 +234,7 @@ func TestB078_NobodyHandlesIt(t *testing.T) {
 }
 
 func TestB079_OutageLongerThanTheRetryTime(t *testing.T) {
-	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+	runInBothModes(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
 		n := scaled(300, 1000)
 		start := time.Now()
 		var handled atomic.Int64

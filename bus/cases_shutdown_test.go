@@ -31,7 +31,7 @@ func fill(t *testing.T, s *bus.Stage, n, handlers int, done func(bus.Result)) {
 func TestB084_RunDrainsWithinItsGrace(t *testing.T) {
 	for name, stuck := range map[string]bool{"drains": false, "stuck": true} {
 		t.Run(name, func(t *testing.T) {
-			bustest.Run(t, bus.Config{Grace: 5 * time.Second}, func(t *testing.T, b *bus.Bus) {
+			runInBothModes(t, bus.Config{Grace: 5 * time.Second}, func(t *testing.T, b *bus.Bus) {
 				gate := bustest.NewGate()
 				s := bustest.Stage(t, b, "s", bus.StageConfig{Concurrency: 20}, func(context.Context, *bus.Envelope) error {
 					return gate.Wait(context.Background()) // ignores its own context
@@ -74,7 +74,7 @@ func TestB084_RunDrainsWithinItsGrace(t *testing.T) {
 // TestB084_SecondSignalEndsTheWait: a second shutdown with less time, or a
 // Close, ends the first.
 func TestB084_SecondSignalEndsTheWait(t *testing.T) {
-	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+	runInBothModes(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
 		gate := bustest.NewGate()
 		s := bustest.Stage(t, b, "s", bus.StageConfig{}, gate.Handler(nil))
 		bustest.Start(t, b)
@@ -95,7 +95,7 @@ func TestB084_SecondSignalEndsTheWait(t *testing.T) {
 }
 
 func TestB084_NothingRunningEndsAtOnce(t *testing.T) {
-	bustest.Run(t, bus.Config{Grace: time.Hour}, func(t *testing.T, b *bus.Bus) {
+	runInBothModes(t, bus.Config{Grace: time.Hour}, func(t *testing.T, b *bus.Bus) {
 		bustest.Stage(t, b, "s", bus.StageConfig{}, acknowledge)
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
@@ -106,9 +106,9 @@ func TestB084_NothingRunningEndsAtOnce(t *testing.T) {
 }
 
 func TestB085_HandlerIgnoresItsContext(t *testing.T) {
-	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+	runInBothModes(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
 		returned := false
-		s := bustest.Stage(t, b, "s", bus.StageConfig{HandlerTimeout: 10 * time.Second}, func(context.Context, *bus.Envelope) error {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Concurrency: 1, HandlerTimeout: 10 * time.Second}, func(context.Context, *bus.Envelope) error {
 			time.Sleep(60 * time.Second)
 			returned = true
 			return nil
@@ -147,10 +147,10 @@ func TestB085_HandlerIgnoresItsContext(t *testing.T) {
 }
 
 func TestB086_TwoDrainsWaitForEverything(t *testing.T) {
-	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+	runInBothModes(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
 		seen := map[uint64]int{}
 		s := bustest.Stage(t, b, "s", bus.StageConfig{
-			Retry: retry.Policy{MaxAttempts: 2, Kind: retry.Constant, Base: time.Minute},
+			Concurrency: 1, Retry: retry.Policy{MaxAttempts: 2, Kind: retry.Constant, Base: time.Minute},
 		}, func(_ context.Context, e *bus.Envelope) error {
 			time.Sleep(time.Second)
 			seen[e.ID()]++
@@ -193,7 +193,7 @@ func TestB086_TwoDrainsWaitForEverything(t *testing.T) {
 // TestB086_NoWaitForWhatIsDueAfterTheDeadline: the rest is drained, and what
 // could not come in time is reported at once.
 func TestB086_NoWaitForWhatIsDueAfterTheDeadline(t *testing.T) {
-	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+	runInBothModes(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
 		s := bustest.Stage(t, b, "s", bus.StageConfig{}, acknowledge)
 		bustest.Start(t, b)
 		_, err := s.PublishAfter(t.Context(), time.Hour, &bus.Envelope{})
@@ -212,9 +212,9 @@ func TestB086_NoWaitForWhatIsDueAfterTheDeadline(t *testing.T) {
 }
 
 func TestB087_ContextOfRunEndsWhileWorkIsQueued(t *testing.T) {
-	bustest.Run(t, bus.Config{Grace: 2 * time.Second}, func(t *testing.T, b *bus.Bus) {
+	runInBothModes(t, bus.Config{Grace: 2 * time.Second}, func(t *testing.T, b *bus.Bus) {
 		gate := bustest.NewGate()
-		s := bustest.Stage(t, b, "s", bus.StageConfig{}, gate.Handler(nil))
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Concurrency: 1}, gate.Handler(nil))
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan error, 1)
 		go func() { ended <- b.Run(ctx) }()

@@ -20,9 +20,9 @@ import (
 // Long handlers of one stage fill all that they may of the bus's limit; a
 // stage with nothing running has its share kept.
 func TestB032_EveryStageKeepsAReservedShare(t *testing.T) {
-	bustest.Run(t, bus.Config{MaxHandlers: 8}, func(t *testing.T, b *bus.Bus) {
+	runInBothModes(t, bus.Config{MaxHandlers: 8}, func(t *testing.T, b *bus.Bus) {
 		gate := bustest.NewGate()
-		long := bustest.Stage(t, b, "long", bus.StageConfig{Concurrency: 8}, gate.Handler(nil))
+		long := bustest.Stage(t, b, "long", bus.StageConfig{Concurrency: 8, Blocking: true}, gate.Handler(nil))
 		urgent := bustest.Stage(t, b, "urgent", bus.StageConfig{}, caseAck)
 		bustest.Start(t, b)
 		for range 20 {
@@ -47,9 +47,9 @@ func TestB032_EveryStageKeepsAReservedShare(t *testing.T) {
 
 // A stage that comes when all permits are taken gets the next one.
 func TestB032_LateStageGetsTheNextPermit(t *testing.T) {
-	bustest.Run(t, bus.Config{MaxHandlers: 8}, func(t *testing.T, b *bus.Bus) {
+	runInBothModes(t, bus.Config{MaxHandlers: 8}, func(t *testing.T, b *bus.Bus) {
 		gate := bustest.NewGate()
-		long := bustest.Stage(t, b, "long", bus.StageConfig{Concurrency: 8}, gate.Handler(nil))
+		long := bustest.Stage(t, b, "long", bus.StageConfig{Concurrency: 8, Blocking: true}, gate.Handler(nil))
 		bustest.Start(t, b)
 		for range 100 {
 			require.NoError(t, long.Publish(t.Context(), &bus.Envelope{}))
@@ -78,13 +78,13 @@ func TestB032_LateStageGetsTheNextPermit(t *testing.T) {
 // The highest class always has work; the lowest gets its minimum share.
 func TestB033_LowClassIsServedWithinItsShare(t *testing.T) {
 	const share = 5 // percent
-	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+	runInBothModes(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
 		high, low := &bus.Meta{Class: "high"}, &bus.Meta{Class: "low"}
 		began := time.Now()
 		var lowAt time.Duration
 		highBefore, highAfter := 0, 0
 		s := bustest.Stage(t, b, "s", bus.StageConfig{
-			Capacity: 50, Classes: []bus.Class{{Name: "high"}, {Name: "low", MinShare: share}},
+			Concurrency: 1, Capacity: 50, Classes: []bus.Class{{Name: "high"}, {Name: "low", MinShare: share}},
 		}, func(_ context.Context, e *bus.Envelope) error {
 			time.Sleep(10 * time.Millisecond)
 			switch {
@@ -116,11 +116,11 @@ func TestB033_LowClassIsServedWithinItsShare(t *testing.T) {
 // Without a minimum share the order is strictly by class, then first in, first
 // out.
 func TestB033_StrictClassesAreServedByClassThenAge(t *testing.T) {
-	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+	runInBothModes(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
 		classes := []string{"high", "middle", "low"}
 		var got []string
 		s := bustest.Stage(t, b, "s", bus.StageConfig{
-			Classes: []bus.Class{{Name: "high", Strict: true}, {Name: "middle", Strict: true}, {Name: "low", Strict: true}},
+			Concurrency: 1, Classes: []bus.Class{{Name: "high", Strict: true}, {Name: "middle", Strict: true}, {Name: "low", Strict: true}},
 		}, func(_ context.Context, e *bus.Envelope) error {
 			got = append(got, e.Payload.(string))
 			return nil
@@ -158,7 +158,7 @@ func TestB034_WaitingRetryHoldsNothing(t *testing.T) {
 		{bus.InOrder, backoff}, // the option that asks for it
 	} {
 		t.Run(c.order.String(), func(t *testing.T) {
-			bustest.Run(t, bus.Config{MaxHandlers: 1}, func(t *testing.T, b *bus.Bus) {
+			runInBothModes(t, bus.Config{MaxHandlers: 1}, func(t *testing.T, b *bus.Bus) {
 				began := time.Now()
 				at := map[string]time.Duration{}
 				s := bustest.Stage(t, b, "s", bus.StageConfig{
@@ -201,11 +201,11 @@ func TestB034_WaitingRetryHoldsNothing(t *testing.T) {
 // An envelope that waits for its time is published again and again: that is
 // refused, and does not move it.
 func TestB035_PublishingAgainMovesNothing(t *testing.T) {
-	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+	runInBothModes(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
 		const wait = 200 * time.Millisecond
 		began := time.Now()
 		var at []time.Duration
-		s := bustest.Stage(t, b, "s", bus.StageConfig{DedupWindow: 100}, func(context.Context, *bus.Envelope) error {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Concurrency: 1, DedupWindow: 100}, func(context.Context, *bus.Envelope) error {
 			at = append(at, time.Since(began))
 			return nil
 		})
@@ -236,10 +236,10 @@ func TestB036_HungSubscriberHoldsNobodyUp(t *testing.T) {
 		{lag: bus.LagDetach, dropped: 1, subscribers: 1},
 	} {
 		t.Run(c.lag.String(), func(t *testing.T) {
-			bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+			runInBothModes(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
 				gate := bustest.NewGate()
 				topic := bustest.Stage(t, b, "topic", bus.StageConfig{Delivery: bus.PubSub}, nil)
-				hung, err := topic.Subscribe("a", bus.StageConfig{Capacity: 2}, c.lag, gate.Handler(nil))
+				hung, err := topic.Subscribe("a", bus.StageConfig{Capacity: 2, Concurrency: 1, Blocking: true}, c.lag, gate.Handler(nil))
 				require.NoError(t, err)
 				var mu sync.Mutex
 				var got []int
