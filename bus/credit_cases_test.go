@@ -2,20 +2,30 @@ package bus_test
 
 import (
 	"context"
+	"runtime"
+	"strconv"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
 )
 
 // B007: a window that changes while envelopes flow must neither grant more than
 // it has nor forget what is out, and one above the capacity says where it ends.
 func TestB007_TheWindowChangesWhileEnvelopesFlow(t *testing.T) {
+	eachMode(t, windowChangesWhileEnvelopesFlow)
+}
+
+func windowChangesWhileEnvelopesFlow(t *testing.T, shards int) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBus(t, bus.Config{})
+		b := newBus(t, bus.Config{Shards: shards})
 		c := credit(10)
 		c.Concurrency = 4
 		s := addStage(t, b, "s", c, func(context.Context, *bus.Envelope) error { time.Sleep(time.Millisecond); return nil })
@@ -41,8 +51,14 @@ func TestB007_TheWindowChangesWhileEnvelopesFlow(t *testing.T) {
 			for range 10 {
 				got := checkCredit(t, s)
 				require.Equal(t, window, got.Window)
-				ceiling = max(window, min(ceiling, got.InHand+got.Used))
-				require.LessOrEqual(t, got.InHand+got.Used, ceiling)
+				out := got.InHand + got.Used
+				if shards > 0 { // they are read one after the other, and lend each other credits meanwhile
+					synctest.Wait()
+					st := caseStats(s)
+					out = st.Depth + st.InFlight
+				}
+				ceiling = max(window, min(ceiling, out))
+				require.LessOrEqual(t, out, ceiling)
 				time.Sleep(5 * time.Millisecond)
 			}
 			require.Less(t, i, 100, "it is stuck")
@@ -64,8 +80,12 @@ func TestB007_TheWindowChangesWhileEnvelopesFlow(t *testing.T) {
 
 // B031: credit lowered while all of it is out.
 func TestB031_TheCreditIsLoweredWhileAllOfItIsOut(t *testing.T) {
+	eachMode(t, creditIsLoweredWhileAllOfItIsOut)
+}
+
+func creditIsLoweredWhileAllOfItIsOut(t *testing.T, shards int) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBus(t, bus.Config{})
+		b := newBus(t, bus.Config{Shards: shards})
 		pass := make(chan struct{})
 		s := addStage(t, b, "s", credit(100), func(context.Context, *bus.Envelope) error { <-pass; return nil })
 		require.NoError(t, b.Start())
@@ -115,8 +135,12 @@ func TestB031_TheCreditIsLoweredWhileAllOfItIsOut(t *testing.T) {
 // B089: a producer that has a credit before it reads its source never sees a
 // refusal, needs no polling and misses no wake-up.
 func TestB089_WithCreditsNothingIsReadInVain(t *testing.T) {
+	eachMode(t, withCreditsNothingIsReadInVain)
+}
+
+func withCreditsNothingIsReadInVain(t *testing.T, shards int) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBus(t, bus.Config{})
+		b := newBus(t, bus.Config{Shards: shards})
 		s := addStage(t, b, "s", credit(3), func(context.Context, *bus.Envelope) error { time.Sleep(20 * time.Millisecond); return nil })
 		require.NoError(t, b.Start())
 		p := s.Producer()
@@ -135,5 +159,34 @@ func TestB089_WithCreditsNothingIsReadInVain(t *testing.T) {
 		for _, refused := range r.Stats.Refused {
 			require.Zero(t, refused)
 		}
+	})
+}
+
+// Shards lend each other credits between the readings of two of them, also because of a reading.
+func TestWindowReadsAsSetWhileShardsLendCredits(t *testing.T) {
+	const window = 20
+	bustest.Run(t, bus.Config{Shards: 8}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", credit(window), caseAck)
+		bustest.Start(t, b)
+		var publishers sync.WaitGroup
+		var left atomic.Int32
+		for p := range 4 {
+			left.Add(1)
+			publishers.Go(func() {
+				defer left.Add(-1)
+				for i := range 2_000 {
+					assert.NoError(t, s.Publish(t.Context(), &bus.Envelope{Key: strconv.Itoa(p + i/50)}))
+				}
+			})
+		}
+		var c bus.CreditState
+		for i := 0; i < 5_000 && left.Load() > 0; i++ {
+			if s.ReadCredit(&c); !assert.Equal(t, window, c.Window) {
+				break
+			}
+			runtime.Gosched()
+		}
+		publishers.Wait()
+		bustest.Drain(t, b)
 	})
 }

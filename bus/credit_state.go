@@ -8,7 +8,8 @@ import (
 // CreditState is a reading of a stage's credits. Granted = Spent + Returned +
 // Expired + InHand holds at every instant, for all producers together and for
 // each; and InHand + Used exceeds Window only after that was lowered, or by
-// retries and hops that must not wait.
+// retries and hops that must not wait. Shards are read one after the other: a credit that
+// one lends to another meanwhile may be missing from InHand, Used and Free, or be there twice.
 type CreditState struct {
 	On     bool   // the stage has Full Credit
 	Window int    // credits in all, in force
@@ -72,7 +73,7 @@ func (s *Stage) ReadCredit(dst *CreditState) {
 		dst.Producers = append(dst.Producers, a.readLocked(now))
 	}
 	c := d.ledger.Counts()
-	dst.On, dst.Window, dst.Asked, dst.Reserve = true, d.windowNow(), m.cfg.Credit.Window, int(m.shut-s.beyond.Load())
+	dst.On, dst.Window, dst.Asked, dst.Reserve = true, d.window, m.cfg.Credit.Window, int(m.shut-s.beyond.Load())
 	dst.Granted, dst.Spent, dst.Returned, dst.Expired, dst.InHand = c.Granted, c.Spent, c.Returned, c.Expired, c.Outstanding
 	free := int(s.free.Load())
 	dst.Used = max(0, s.capacityNow()-free-c.Outstanding) // a sibling may be borrowing at this moment

@@ -170,9 +170,9 @@ func (s *Stage) readCreditOfParts(dst *CreditState) {
 		}
 		dst.add(&one)
 	}
-	// What is above a capacity that was lowered is not granted again, and what was lent
-	// between two readings is in both.
-	dst.Window = min(max(0, dst.Window-int(s.owed.Load())), c.Capacity)
+	// Each has told of its own part of the window: what is lent between two readings would be
+	// in both, or in none. The capacity may change meanwhile.
+	dst.Window = min(dst.Window, c.Capacity)
 	dst.Asked, dst.Note = c.Credit.Window, s.clampNote()
 }
 
