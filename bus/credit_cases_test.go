@@ -15,6 +15,7 @@ import (
 
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/reason"
 )
 
 // B007: a window that changes while envelopes flow must neither grant more than
@@ -187,6 +188,56 @@ func TestWindowReadsAsSetWhileShardsLendCredits(t *testing.T) {
 			runtime.Gosched()
 		}
 		publishers.Wait()
+		bustest.Drain(t, b)
+	})
+}
+
+// A producer's own shard may have no part of the window, or have lent it.
+func TestB089_BlockedSpeaksOfTheWholeStage(t *testing.T) {
+	runInBothModes(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		c := credit(2)
+		c.NoHandler = bus.NoHandlerHold
+		s := bustest.Stage(t, b, "s", c, nil)
+		bustest.Start(t, b)
+		allSay := func(want bus.Blocked) {
+			t.Helper()
+			for range 8 {
+				p := s.Producer()
+				require.Equal(t, want, p.Blocked())
+				p.Close()
+			}
+		}
+		for range 2 {
+			allSay(bus.Blocked{})
+			require.NoError(t, s.TryPublish(&bus.Envelope{Key: "one"}))
+		}
+		allSay(bus.Blocked{Reason: reason.NoCredit, Why: "all 2 credits of the window are out"})
+		require.NoError(t, s.Handle(caseAck))
+		synctest.Wait()
+		allSay(bus.Blocked{})
+		s.Suspend(bus.Hold{Why: "repair"})
+		allSay(bus.Blocked{Reason: reason.NoCredit, Why: "the stage is suspended by operator: repair"})
+		s.Resume("")
+		require.NoError(t, s.Tune(func(c *bus.StageConfig) { c.Credit.Window = bus.CreditNone }))
+		allSay(bus.Blocked{Reason: reason.NoCredit, Why: "the window is 0: the stage grants no credits"})
+		bustest.Drain(t, b)
+	})
+}
+
+// What is granted ahead to one producer is called back for another.
+func TestB089_BlockedCountsOnCreditsThatLieIdle(t *testing.T) {
+	runInBothModes(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		c := credit(40)
+		c.NoHandler = bus.NoHandlerHold
+		s := bustest.Stage(t, b, "s", c, nil)
+		bustest.Start(t, b)
+		for i := range 50 {
+			p := s.Producer()
+			defer p.Close()
+			free := p.Blocked().Reason == reason.None
+			require.Equal(t, p.TryPublish(&bus.Envelope{}) == nil, free, "producer %d", i)
+		}
+		require.NoError(t, s.Handle(caseAck))
 		bustest.Drain(t, b)
 	})
 }

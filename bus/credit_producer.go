@@ -246,6 +246,9 @@ func (p *Producer) Blocked() Blocked {
 	g := gates(s.gates.Load())
 	var b Blocked
 	s.mu.Lock()
+	if a.lacksLocked() {
+		s.reclaimLocked() // as a publish would, from other producers and shards
+	}
 	b.Total, b.Waits = a.waits.at(now), a.waits.n > 0
 	if b.Waits {
 		b.Since = s.bus.clock.Wall(a.waits.since)
@@ -255,28 +258,39 @@ func (p *Producer) Blocked() Blocked {
 		b.Reason = reason.Closed
 	case g&gatePaused != 0:
 		b.Reason = reason.Paused
-	case s.mu.desk != nil && a.unspentLocked() == 0 && !s.roomOrEndLocked():
+	case a.lacksLocked():
 		b.Reason, b.Why = reason.NoCredit, s.whyNoCreditLocked()
 	}
-	s.mu.Unlock()
+	s.unlockAndStart()
 	return b
+}
+
+// lacksLocked says whether a has no credit, and its part of the stage none to grant.
+func (a *account) lacksLocked() bool {
+	return a.stage.mu.desk != nil && a.unspentLocked() == 0 && !a.stage.roomOrEndLocked()
 }
 
 // whyNoCreditLocked says to people why the stage grants no credit now.
 func (s *Stage) whyNoCreditLocked() string {
 	m := &s.mu
-	d := m.desk
+	window := m.desk.window
+	if s.whole != nil {
+		window = 0
+		for _, p := range s.whole.parts() {
+			window += p.info.Load().Capacity - int(p.beyond.Load())
+		}
+	}
 	switch {
 	case len(m.holds.list) > 0:
 		h := &m.holds.list[0]
 		return fmt.Sprintf("the stage is suspended by %s: %s", h.By, h.Why)
-	case d.windowNow() <= 0:
+	case window <= 0:
 		return "the window is 0: the stage grants no credits"
 	case m.arrivals.Len() > 0:
 		return fmt.Sprintf("%d hops from other stages wait for room and come first", m.arrivals.Len())
 	case m.waiters.n > 0:
-		return fmt.Sprintf("%d others wait for the %d credits of the window", m.waiters.n, d.windowNow())
+		return fmt.Sprintf("%d others wait for the %d credits of the window", m.waiters.n, window)
 	default:
-		return fmt.Sprintf("all %d credits of the window are out", d.windowNow())
+		return fmt.Sprintf("all %d credits of the window are out", window)
 	}
 }
