@@ -26,6 +26,7 @@ func creditLeak() []check {
 		{name: "NobodyForgotten", run: creditWakes},
 		{name: "WholeWindow", run: creditWholeWindow},
 		{name: "Weights", run: creditWeights},
+		{name: "OnAllShards", run: creditOnAllShards},
 	}
 }
 

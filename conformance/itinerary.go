@@ -167,6 +167,7 @@ func wedgedConsumer() []check {
 		{name: "AloneInChunks", run: func(d *bed) { wedgedAlone(d, bus.StageConfig{Concurrency: 3, Batch: 16}) }},
 		{name: "AloneByKey", run: func(d *bed) { wedgedAlone(d, bus.StageConfig{Concurrency: 3, Batch: 16, Order: bus.ByKey}) }},
 		{name: "RoomBehindIt", run: roomBehindWedged},
+		{name: "OthersTravelOn", run: wedgedOnTheWay},
 	}
 }
 

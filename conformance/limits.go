@@ -19,6 +19,12 @@ func busWideLimit() []check {
 		{name: "OneWorker", run: oneWorker, cfg: bus.Config{MaxHandlers: 1}},
 		{name: "EveryStageKeepsAShare", run: everyStageKeepsAShare, cfg: bus.Config{MaxHandlers: 3}},
 		{name: "BusyStagesTakeTurns", run: busyStagesTakeTurns, cfg: bus.Config{MaxHandlers: 1}},
+		{name: "NextIsSuspended", cfg: bus.Config{MaxHandlers: 1}, run: func(d *bed) {
+			permitNotNeeded(d, func(s *bus.Stage) { s.Suspend(bus.Hold{}) })
+		}},
+		{name: "NextLosesItsHandler", cfg: bus.Config{MaxHandlers: 1}, run: func(d *bed) {
+			permitNotNeeded(d, func(s *bus.Stage) { d.want(s.RemoveHandler() == nil, "the handler stays") })
+		}},
 	}
 }
 
@@ -152,6 +158,7 @@ func pubSub() []check {
 		{name: "WedgedSubscriber", run: wedgedSubscriber},
 		{name: "NoSubscriber", run: noSubscriber},
 		{name: "HeldUntilSubscribed", run: heldUntilSubscribed},
+		{name: "OnAllShards", run: copiesOnAllShards},
 	}
 }
 
@@ -188,7 +195,7 @@ func ownCopies(d *bed) {
 	})
 	var header string
 	var opened bool
-	d.subscribe(topic, "second", bus.StageConfig{}, gate.Handler(func(_ context.Context, e *bus.Envelope) error {
+	d.subscribe(topic, "second", bus.StageConfig{Blocking: true}, gate.Handler(func(_ context.Context, e *bus.Envelope) error {
 		header = e.Headers[0].Value
 		if p, ok := e.Payload.(*parcel); ok {
 			opened = p.opened
@@ -298,6 +305,7 @@ func deadlines() []check {
 		{name: "WhileWaitingForRoom", run: expiresWhileWaiting},
 		{name: "AfterHop", run: expiresAfterHop},
 		{name: "BeforeDue", run: expiresBeforeDue},
+		{name: "OnAllShards", run: expiresOnAllShards},
 	}
 }
 

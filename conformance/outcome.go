@@ -92,6 +92,7 @@ func ends() []ending {
 		},
 		{name: "DeadLetteredByHandler", end: bus.DeadLettered, why: reason.Handler, setup: simple(bus.StageConfig{}, returns(bus.DeadLetter("so"))), after: never},
 		{name: "Discarded", end: bus.Dropped, why: reason.Discarded, setup: simple(bus.StageConfig{}, returns(bus.Discard("so"))), after: never},
+		{name: "HandlerTimedOut", end: bus.DeadLettered, why: reason.Attempts, setup: simple(bus.StageConfig{Blocking: true, HandlerTimeout: time.Second}, waits), after: never},
 		{name: "NoHandler", end: bus.DeadLettered, why: reason.NoHandler, setup: simple(bus.StageConfig{}, nil), after: never},
 		{name: "Expired", end: bus.Dropped, why: reason.Expired, setup: suspended, form: func(e *bus.Envelope) {
 			e.SetDeadline(time.Now().Add(time.Second))
@@ -132,6 +133,7 @@ func ends() []ending {
 		{name: "AbandonedInHandler", end: bus.Abandoned, why: reason.Shutdown, setup: simple(bus.StageConfig{Blocking: true}, waits), after: never},
 		{name: "AbandonedInQueue", end: bus.Abandoned, why: reason.Shutdown, setup: suspended, after: never},
 		{name: "AbandonedBeforeRetry", end: bus.Abandoned, why: reason.Shutdown, setup: simple(bus.StageConfig{}, returns(bus.RetryAfter(2*patience))), after: never},
+		{name: "AbandonedCopy", end: bus.Abandoned, why: reason.Shutdown, after: never, setup: topicOf(returns(nil), returns(bus.RetryAfter(2*patience)))},
 	}
 }
 
