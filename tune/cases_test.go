@@ -141,6 +141,23 @@ func TestB071_WhatZeroMeans(t *testing.T) {
 			require.NotEmpty(t, problemOf(t, set(v), 400, api.Invalid).Detail, v)
 		}
 	}
+	for name, bad := range map[string][]string{
+		"batch":           {"-1", "65", `"8"`, "NaN"},
+		"hop_timeout":     {`"-1s"`, `"soon"`, `"9999999h"`, "NaN"},
+		"handler_timeout": {`"-1s"`, `"soon"`, `"9999999h"`, "NaN"},
+		"retry_base":      {`"-1s"`, `"soon"`, `"9999999h"`, "NaN"},
+	} {
+		before := s.Config()
+		for _, v := range bad {
+			w := do(a, "PATCH", "/v1/stages/parse", write("a", `{"`+name+`":`+v+`}`, ""))
+			require.Contains(t, []int{400, 422}, w.Code, "%s %s", name, v)
+			if v != "NaN" { // which is no JSON
+				field := "(?i)" + strings.ReplaceAll(name, "_", ".*") // the bus names it as Go does
+				require.Regexp(t, field, w.Body.String())
+			}
+		}
+		require.Equal(t, before, s.Config(), name)
+	}
 	c := s.Config()
 	require.Equal(t, []int{1024, 1, 1}, []int{c.Capacity, c.Concurrency, c.Retry.MaxAttempts})
 }
