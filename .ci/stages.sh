@@ -125,6 +125,7 @@ need_tools() { # name ...
 # ---- lint
 
 stage_lint() {
+  export GOGC=400 # on empty caches this stage is compiling, and much of that is collecting
   need_tools golangci-lint deadcode
   local lint=("$TOOLS/golangci-lint")
   step 'no workspace file' empty git ls-files -- go.work '*/go.work'
@@ -136,11 +137,8 @@ stage_lint() {
   done
   each_module 'go vet' go -C {} vet ./...
   each_module 'go fix' empty go -C {} fix -diff ./...
-  each_module 'golangci-lint' lint_module {}
+  step_in "$(modules | grep -v '^bench')" 'golangci-lint' lint_module {} # the rest in the stage bench
   step 'go generate is clean' generate_clean
-  step 'vet for 32 bits' env GOARCH=386 CGO_ENABLED=0 go vet ./...
-  step 'build for darwin' env GOOS=darwin go build ./...
-  step 'build for windows' env GOOS=windows go build ./...
   step 'dead code' empty "$TOOLS/deadcode" -test -filter "^$(go list -m)/internal" ./...
   step 'house rules' go test -count=1 ./internal/archtest
 }
@@ -295,9 +293,16 @@ stage_fuzz() {
 
 # ---- bench
 
-# A benchmark that no longer runs is found here; figures are not taken.
+# What no test runs and would rot: benchmarks, of which no figures are taken, and other
+# platforms. These, and the lint of the benchmarks, would not fit into the stage lint on empty caches.
 stage_bench() {
   each_plain_module 'every benchmark once' go -C {} test -run '^$' -bench . -benchtime=1x ./...
+  export GOGC=400
+  need_tools golangci-lint
+  step_in "$(modules | grep '^bench')" 'golangci-lint' lint_module {}
+  step 'vet for 32 bits' env GOARCH=386 CGO_ENABLED=0 go vet ./...
+  step 'build for darwin' env GOOS=darwin go build ./...
+  step 'build for windows' env GOOS=windows go build ./...
 }
 
 # ---- stress (long)
