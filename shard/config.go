@@ -93,11 +93,10 @@ type Idle struct {
 
 // Pin binds loops to threads and processors. It is off by default, because it
 // costs more than it brings. Measured on two processors (BenchmarkRoundTrip,
-// BenchmarkPinned): a push that wakes a parked loop, and the answer, take 33 µs with
-// a thread for each loop, 0.6 µs without; a loaded pipeline between two shards gets
-// 0.55 of its throughput. Roughly, since these were taken beside other load: a hop to a
-// second parked shard makes the answer take 50 µs instead of 2, with 2 shards as with 8; the
-// pipeline loses nothing with 1 shard, and with 8 keeps 0.6 within shards and 0.4 across them.
+// BenchmarkPinned, medians of five): a push that wakes a parked loop, and the answer, take
+// 10 to 15 µs with a thread for each loop and 1 µs without; with a hop to a second parked
+// shard 40 µs and 1.3. A loaded pipeline loses nothing on 1 shard, keeps 0.8 of its
+// throughput across 2, and on 8 keeps 0.4 within shards and 0.25 across them.
 // It pays for loops that never park, on processors that nothing else uses.
 type Pin struct {
 	// Thread gives each loop a thread of its own (runtime.LockOSThread).
