@@ -32,7 +32,7 @@ func (s *Stage) takeSingleLocked(ex *executor) {
 	}
 	e := &ex.c.Items[cur]
 	switch {
-	case e.flags&flagRequeued != 0:
+	case e.flags&flagRequeued != 0 && !ex.keepsKeyInVain():
 		m.due.PushFrontRange(&m.pool, ex.c, cur, lim)
 		if ex.slot != nil {
 			ex.holding, ex.passed = false, true // its key stays held
@@ -58,6 +58,12 @@ func (s *Stage) takeSingleLocked(ex *executor) {
 	s.keepPlaceLocked(ex)
 	ex.size, ex.released = 0, 0
 	ex.claim.Store(claimOf(cur, cur, cur))
+}
+
+// keepsKeyInVain says that ex has a key or a slot of an unordered stage. There a retry that
+// waits holds neither, and would wait for itself if it did.
+func (ex *executor) keepsKeyInVain() bool {
+	return ex.slot != nil && ex.stage.mu.keyed.loose && !ex.passed
 }
 
 // returnLocked puts c.Items[a:b] back to where they come first: before what was

@@ -1,0 +1,50 @@
+package bus_test
+
+import (
+	"context"
+	"fmt"
+	"runtime"
+	"sync/atomic"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+)
+
+// A suspension may find a retry claimed and not started. No test can make it meet that
+// moment, so there are thousands of both.
+func TestARetryThatIsTakenBackKeepsNoKeyForGood(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(max(2, runtime.GOMAXPROCS(0))))
+	for name, c := range map[string]bus.StageConfig{
+		"unordered": {Concurrency: 8},
+		"singly":    {Concurrency: 8, Batch: 1},
+		"by key":    {Concurrency: 8, Order: bus.ByKey},
+		"classes":   {Concurrency: 8, Classes: []bus.Class{{Name: "a"}, {Name: "b"}}},
+	} {
+		for _, shards := range []int{0, 2} {
+			onShards(t, fmt.Sprint(name, ", ", shards, " shards"), shards, func(t *testing.T, b *bus.Bus) {
+				var mended atomic.Bool
+				s := bustest.Stage(t, b, "s", c, func(context.Context, *bus.Envelope) error {
+					if mended.Load() {
+						return nil
+					}
+					return bus.RetryNow()
+				})
+				const n = 12
+				for i := range n {
+					require.NoError(t, s.TryPublish(&bus.Envelope{Key: []string{"", "a", "b", "c"}[i%4]}))
+				}
+				for range 2000 {
+					s.Suspend(bus.Hold{})
+					runtime.Gosched()
+					s.Resume("")
+					runtime.Gosched()
+				}
+				mended.Store(true)
+				require.EqualValues(t, n, bustest.Drain(t, b).Stats.Completed)
+			})
+		}
+	}
+}
