@@ -206,7 +206,10 @@ func (e *RejectedError) describeShed(b *strings.Builder) {
 	if e.At != e.Stage && e.At != "" {
 		fmt.Fprintf(b, " of stage %q on its way", e.At)
 	}
-	if e.Limit != 0 || e.Value != 0 {
+	switch {
+	case e.Rule == shedder.RuleDeadline && e.Value > e.Limit: // two readings of a clock say nothing to people
+		fmt.Fprintf(b, ": it would be %v late", time.Duration(min(e.Value-e.Limit, float64(maxDuration))))
+	case e.Limit != 0 || e.Value != 0:
 		fmt.Fprintf(b, ": %.4g against the limit %.4g", e.Value, e.Limit)
 	}
 	if e.RetryAfter > 0 {

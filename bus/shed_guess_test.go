@@ -148,6 +148,7 @@ func TestWhatPassesABacklogAfterTheLastShedderIsAdmitted(t *testing.T) {
 			inBothModes(t, func(t *testing.T, b *bus.Bus) {
 				entry := entryWithShedder(t, b)
 				store := bustest.Stage(t, b, "store", c.store, pause(service))
+				time.Sleep(time.Minute) // no deadline is put before the start of the bus
 				for range 500 {
 					require.NoError(t, store.TryPublish(&c.behind))
 				}
@@ -157,7 +158,9 @@ func TestWhatPassesABacklogAfterTheLastShedderIsAdmitted(t *testing.T) {
 					e.SetDeadline(time.Now().Add(20 * service))
 					return entry.TryPublish(&e)
 				}
-				require.ErrorIs(t, try(c.behind), bus.ErrShed)
+				err := try(c.behind)
+				require.ErrorIs(t, err, bus.ErrShed)
+				require.Regexp(t, `it would be [45]\.\d+s late`, err.Error(), "behind five seconds of work")
 				require.NoError(t, try(c.pass))
 				require.EqualValues(t, 501, bustest.Drain(t, b).Stats.Completed)
 			})

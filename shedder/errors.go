@@ -88,7 +88,10 @@ func (e *RefusedError) Error() string {
 }
 
 func (e *RefusedError) figures(b *strings.Builder) {
-	if e.Limit != 0 || e.Value != 0 {
+	switch {
+	case e.Rule == RuleDeadline && e.Value > e.Limit: // two readings of a clock say nothing to people
+		fmt.Fprintf(b, ": it would be %v late", toDuration(e.Value-e.Limit))
+	case e.Limit != 0 || e.Value != 0:
 		fmt.Fprintf(b, ": %.4g against the limit %.4g", e.Value, e.Limit)
 	}
 }

@@ -293,7 +293,7 @@ func TestAllowRequestDeadlines(t *testing.T) {
 		_, err = s.AllowRequest(shedder.Request{Deadline: s.Now() + 5, Sender: "a", Key: "b", Class: 1, Classes: 2})
 		require.ErrorIs(t, err, shedder.ErrDeadline)
 		require.ErrorIs(t, err, shedder.ErrShed)
-		require.Equal(t, `shedder "api": refused (shed_deadline, rule deadline): its deadline cannot be met: 7 against the limit 5; allow more time or send less`, err.Error())
+		require.Equal(t, `shedder "api": refused (shed_deadline, rule deadline): its deadline cannot be met: it would be 2ns late; allow more time or send less`, err.Error())
 		require.False(t, s.Overloaded(s.Now()), "nothing waited: the deadline was just too tight")
 	})
 }
