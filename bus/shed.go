@@ -75,7 +75,8 @@ func (s *Stage) ask(e *Envelope, par *parent) (*asking, error) {
 	a, _ := s.bus.askings.Get().(*asking)
 	a.begin(s)
 	a.noted = s.shed != nil && s.door.standing.state.Load() != standsNot
-	if par != nil && par.later != nil {
+	delayed := par != nil && par.later != nil
+	if delayed {
 		a.transit, a.later = max(0, time.Duration(par.later.when)-a.now), true
 	}
 	answered := false
@@ -86,7 +87,7 @@ func (s *Stage) ask(e *Envelope, par *parent) (*asking, error) {
 	}()
 	slip := e.Slip
 	for st := s; st != nil; a.later = true {
-		a.lookAhead(st, e, slip)
+		a.lookAhead(st, e, slip, delayed)
 		if v, at := a.visit(st, e, slip.Len() > 0); at != nil {
 			answered = true
 			err := s.refuseShed(&v, at)
@@ -114,10 +115,11 @@ func (a *asking) begin(s *Stage) {
 	a.clear, a.inside, a.tail, a.guessed = false, false, 0, 0
 }
 
-// lookAhead notes what the shedders of st have to know of slip, e's way after it.
-func (a *asking) lookAhead(st *Stage, e *Envelope, slip Slip) {
+// lookAhead notes what the shedders of st have to know of slip, e's way after it. The queues
+// there say nothing about a publish that is delayed.
+func (a *asking) lookAhead(st *Stage, e *Envelope, slip Slip, delayed bool) {
 	a.clear, a.tail = slip.clear(st.bus), 0
-	if e.deadline != 0 && (st.shed != nil || st.mu.topic != nil) {
+	if e.deadline != 0 && !delayed && (st.shed != nil || st.mu.topic != nil) {
 		a.tail = st.tailAfter(e, slip, a.now)
 	}
 }

@@ -41,7 +41,7 @@ func (s *Stage) tailAfter(e *Envelope, slip Slip, now time.Duration) time.Durati
 	return tail.took + time.Duration(min(tailDeviations*math.Sqrt(tail.variance), float64(maxDuration)))
 }
 
-// tailDeviations is the margin for chance. Without one the queue grows until half of the work is late.
+// tailDeviations is the margin for chance. Without one the queue grows until much of the work is late.
 const tailDeviations = 2
 
 // stayOf is that of e in s, or in the subscribers that s waits for.

@@ -126,7 +126,9 @@ func TestConsumersAfterTheLastShedderCountToo(t *testing.T) {
 		time.Sleep(10*service + service/2)
 		require.ErrorIs(t, entry.TryPublish(dueIn(500*time.Millisecond, bus.Via("store"))), bus.ErrShed)
 		require.NoError(t, entry.TryPublish(dueIn(2*time.Second, bus.Via("store"))))
-		require.EqualValues(t, 401, bustest.Drain(t, b).Stats.Completed)
+		_, err := entry.PublishAfter(t.Context(), 2*time.Second, dueIn(2500*time.Millisecond, bus.Via("store")))
+		require.NoError(t, err, "the queue of now says nothing about then")
+		require.EqualValues(t, 402, bustest.Drain(t, b).Stats.Completed)
 	})
 }
 
