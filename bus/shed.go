@@ -21,10 +21,11 @@ type door struct {
 
 	_ [64]byte // publishers of lots read this one only
 
-	strict   atomic.Bool // each is asked about: no lots
-	standing standing
-	backlog  atomic.Bool // work had to wait, as of the last that has ended
-	extended atomic.Bool // publishes are asked about along the stage's extensions
+	strict    atomic.Bool // each is asked about: no lots
+	standing  standing
+	backlog   atomic.Bool  // work had to wait, as of the last that has ended
+	extended  atomic.Bool  // publishes are asked about along the stage's extensions
+	toBacklog atomic.Int32 // while they are: see Stage.toBacklog
 
 	_ [64]byte
 }

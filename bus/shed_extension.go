@@ -12,7 +12,7 @@ import (
 // have sent work, and a publish is asked about along one of them, as if it were to go there.
 //
 // That refuses blindly, also work that would have gone elsewhere. So it is done only while three
-// in four of the samples lead to a backlog: a branch that is stuck does not get the others shed.
+// in four of the samples lead to a backlog: a smaller branch that is stuck gets no other shed.
 
 // extension is the first n stages of a slip, which a handler has put there. The zero value is none.
 type extension struct {
@@ -59,8 +59,11 @@ func (s *Stage) sampleLocked(x extension) {
 	all.put = (all.put + 1) % extensionSamples
 	all.ring[all.put] = x
 	all.backlogged &^= 1 << all.put
-	if x.meetsBacklog(s) {
+	if far := x.toBacklog(s); far < mostGuessed {
 		all.backlogged |= 1 << all.put
+		if far+1 != s.door.toBacklog.Load() {
+			s.door.toBacklog.Store(far + 1)
+		}
 	}
 	if is := all.followed(); is != s.door.extended.Load() {
 		s.door.extended.Store(is)
@@ -80,25 +83,35 @@ func (l *extensions) next() extension {
 	return l.ring[l.taken]
 }
 
-func (x extension) meetsBacklog(from *Stage) bool {
+// toBacklog is that of the stage of x that is nearest to one.
+func (x extension) toBacklog(from *Stage) int32 {
+	far := int32(mostGuessed)
 	for slip := x.slip; x.n > 0; x.n, slip = x.n-1, slip.rest() {
-		if st := from.sibling(slip.resolve(from.bus)); st != nil && st.hasBacklog() {
-			return true
+		if st := from.sibling(slip.resolve(from.bus)); st != nil {
+			far = min(far, st.toBacklog())
 		}
 	}
-	return false
+	return far
 }
 
-// hasBacklog says that work waits before a shedder at s, at a subscriber, or where its handlers send it.
-func (s *Stage) hasBacklog() bool {
-	if t := s.mu.topic; t != nil {
-		for _, sub := range *t.subs.Load() {
-			if sub.lag == LagWait && sub.to.hasBacklog() {
-				return true
+// toBacklog is after how many extensions from s, or from a subscriber, work waits before a shedder;
+// mostGuessed is never. In a circle without a backlog it grows with each sample until it is that.
+func (s *Stage) toBacklog() int32 {
+	far := int32(mostGuessed)
+	switch {
+	case s.mu.topic != nil:
+		for _, sub := range *s.mu.topic.subs.Load() {
+			if sub.lag == LagWait {
+				far = min(far, sub.to.toBacklog())
 			}
 		}
+	case s.shed == nil:
+	case s.door.backlog.Load():
+		return 0
+	case s.door.extended.Load():
+		return s.door.toBacklog.Load()
 	}
-	return s.shed != nil && (s.door.backlog.Load() || s.door.extended.Load())
+	return far
 }
 
 // noteBacklog is told of what has ended.

@@ -154,3 +154,32 @@ func TestHandlersThatSendWorkInCirclesDoNotHoldTheDoor(t *testing.T) {
 		require.Equal(t, st.Accepted, st.Completed)
 	})
 }
+
+// Stages that send work to each other must not take each other's word for a backlog.
+func TestGuessingEndsWithTheBacklogInACircle(t *testing.T) {
+	for _, ring := range [][]string{{"a"}, {"a", "b"}} {
+		sheddingEverywhere(t, fmt.Sprint(ring), func(t *testing.T, b *bus.Bus) {
+			for i, name := range ring {
+				bustest.Stage(t, b, name, bus.StageConfig{Concurrency: 1, Blocking: true}, func(_ context.Context, e *bus.Envelope) error {
+					time.Sleep(storeTakes)
+					rounds, _ := e.Payload.(int)
+					if e.Payload = rounds + 1; rounds < 20 {
+						e.Push(ring[(i+1)%len(ring)])
+					}
+					return nil
+				})
+			}
+			s, _ := b.Lookup("a")
+			offer(s, 6000, time.Millisecond) // six at once queue behind each other
+			time.Sleep(time.Minute)
+			offer(s, 1, 10*time.Second)
+			for range 5 {
+				must(s.Call(t.Context(), &bus.Envelope{})) // after a pause anything is admitted as a probe
+				time.Sleep(storeTakes)
+				assert.NoError(t, s.TryPublish(dueIn(3*storeTakes, bus.Slip{})), "as before the backlog")
+				time.Sleep(time.Second)
+			}
+			bustest.Drain(t, b)
+		})
+	}
+}
