@@ -79,7 +79,8 @@ func fullRing(d *bed, concurrency int, names ...string) {
 		for k := range len(names) * laps {
 			via = append(via, names[(i+k+1)%len(names)])
 		}
-		for range 2 { // again when the handlers have taken theirs
+		for before := -1; n > before; { // again when handlers have taken theirs, however the keys fall
+			before = n
 			for d.try(s, d.keyed(n, via...)) == nil {
 				n++
 			}

@@ -15,10 +15,9 @@ type Layout = layout.Layout
 // NewLayout returns the layout of n shards, with n held to 1 to [MaxShards].
 func NewLayout(n int) *Layout { return layout.NewLayout(n) }
 
-// Hash returns the hash of a key: FNV-1a of 64 bits with the final mix of
-// MurmurHash3, and never 0, which stands for no key. It is stable: the same for
-// ever, in every process. It keeps out nobody who chooses keys so that they fall on
-// one shard.
+// Hash returns the hash of a key, and never 0, which stands for no key. It is stable: the same
+// in every process, on every processor and in every release. It keeps out nobody who chooses
+// keys so that they fall on one shard.
 func Hash(key string) uint64 { return layout.Hash(key) }
 
 // HashUint64 is [Hash] of a number, for keys that are numbers.
