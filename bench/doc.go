@@ -56,6 +56,10 @@
 // counts in plain variables. Both sides prove that each message was handled
 // once and, with keys, in order; the bus's account must balance as well.
 //
+// Keys are numbers for the rivals and texts for the bus, which hashes them. Both
+// are dealt out evenly: the texts are chosen so that each shard has as many. With
+// few keys that are not, the fullest shard sets the rate, as in W5h.
+//
 // # How to read it
 //
 // A ratio is taken between two measurements of the same round, and the median

@@ -102,14 +102,14 @@ type kind struct {
 // open builds and starts a bus for the run.
 func (k kind) open(r *load.Run) (load.Instance, error) {
 	in := &instance{kind: k, run: r, spec: r.Spec(), deadline: time.Now().Add(time.Hour)}
-	for i := range in.spec.Keys {
-		in.keys = append(in.keys, "key-"+strconv.Itoa(i))
-	}
 	b, err := bus.New(bus.Config{Name: "bench", Shards: k.shards})
 	if err != nil {
 		return nil, err
 	}
 	in.bus = b
+	if in.spec.Keys > 0 {
+		in.keys = evenKeys(in.spec.Keys, b.Shards())
+	}
 	if err := in.build(); err != nil {
 		return nil, err // the bus was not started: there is nothing to stop
 	}
