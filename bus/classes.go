@@ -250,10 +250,35 @@ func (l *lanes) served(i, n int) {
 	}
 }
 
+// fresh says that e was published to its stage and never started: only such may be pushed out.
+func fresh(e *Envelope) bool {
+	return e.flags&(flagHopped|flagCopy|flagRequeued|flagLetter|flagRedriven) == 0
+}
+
+// freshSample is how many of a class are looked at to tell which part of it is fresh.
+const freshSample = 8
+
+// freshOfLocked is about how many of the n that wait in a class removeNewest can take. It is
+// exact if that is all or none, and above 0 only if there is one.
+func (s *Stage) freshOfLocked(class, n int) int {
+	seen, found := 0, 0
+	look := func(e *Envelope) bool {
+		if seen++; fresh(e) {
+			found++
+		}
+		return seen < freshSample
+	}
+	s.queuesOfLocked(class, func(q *fifo) {
+		if seen < freshSample {
+			q.All(look)
+		}
+	})
+	return n * found / max(seen, 1)
+}
+
 // removeNewest takes the newest envelope of the lowest class below class that
 // was published to the stage and never started. Classes that its shedder exempts stay.
 func (l *lanes) removeNewest(s *Stage, class int, victim *Envelope) bool {
-	fresh := func(e *Envelope) bool { return e.flags&(flagHopped|flagCopy|flagRequeued|flagLetter|flagRedriven) == 0 }
 	for i := len(l.q) - 1; i > class; i-- {
 		if s.shed.Exempts(i) {
 			continue

@@ -217,7 +217,11 @@ func (m *mix) settings() bus.StageConfig {
 	if m.has(withShedders) && m.chance(50) {
 		c.Shedder = shedder.Default("")
 		if m.chance(50) {
-			c.Shedder, c.ShedInside = shell(m.t, waitsAtMost(m.pick(1, 5, 50))), m.chance(30)
+			policy := waitsAtMost(m.pick(1, 5, 50))
+			if policy.bound == 5 { // publishes fill the stage beyond the bound of hops
+				policy.admit = waitsAtMost(50).admit
+			}
+			c.Shedder, c.ShedInside = shell(m.t, policy), m.chance(30)
 		}
 	}
 	if m.has(withWaits) && m.chance(20) {

@@ -161,7 +161,7 @@ func (s *Stage) takeOneLocked(e *Envelope, par *parent) bool {
 
 // takeFreeLocked takes a free place unless others wait for it.
 func (s *Stage) takeFreeLocked() bool {
-	if s.mu.waiters.n > 0 || s.mu.arrivals.Len() > 0 {
+	if s.mu.waiters.n > 0 || (s.mu.arrivals.Len() > 0 && !s.passesParkedLocked()) {
 		return false
 	}
 	for s.free.Add(-1) < s.mu.shut { // a sibling may borrow it back

@@ -363,17 +363,13 @@ func (s *Stage) startableLocked() int {
 func (l *lanes) describe(s *Stage, r *shedder.Request, e *Envelope) {
 	c := l.classOf(e)
 	r.Class, r.Classes, r.Share = c, len(l.classes), float64(l.classes[c].MinShare)/wholeOne
-	lower, exempt := 0, 0
+	r.Ahead = r.Waiting
 	for i := c + 1; i < len(l.q); i++ {
 		n := l.q[i].Len() + s.heldOfLocked(i)
-		lower += n
-		if n > 0 && s.shed.Exempts(i) {
-			exempt += n
+		r.Ahead -= n
+		if n > 0 && !r.Later && !s.shed.Exempts(i) {
+			r.Evictable += s.freshOfLocked(i, n)
 		}
-	}
-	r.Ahead = r.Waiting - lower
-	if !r.Later {
-		r.Evictable = lower - exempt
 	}
 }
 

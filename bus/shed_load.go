@@ -122,6 +122,18 @@ func (s *Stage) boundHopsLocked() {
 	}
 }
 
+// passesParkedLocked says whether a publish may take a place although hops are parked. These wait
+// at the shedder's bound, and not for the places beyond it, which are for those that it lets in
+// all the same: a high class, a free key. But that must not keep the hops out until they time out,
+// nor fill a ring that has stood still.
+func (s *Stage) passesParkedLocked() bool {
+	m := &s.mu
+	if m.desk != nil || m.round.ring != nil || s.slack.Load() <= 0 || s.hopRoom() > 0 {
+		return false
+	}
+	return time.Duration(s.bus.clock.Coarse()-m.arrivals.Front().env.entered) < m.cfg.HopTimeout/2
+}
+
 // pace is the service time of late, for the shedders on the way of a stage that has none. They may
 // refuse all work because of it, so it is believed only while services bear it out.
 type pace struct {

@@ -35,7 +35,7 @@ type Load struct {
 	// higher ones. Without classes it equals Waiting.
 	Ahead int
 	// Evictable is how many of Waiting are of a lower class and can be pushed
-	// out.
+	// out, which what came by a hop cannot. Where both kinds wait it is an estimate.
 	Evictable int
 	// Inbound is the number of units accepted elsewhere that are expected to
 	// arrive here before this one.

@@ -1,0 +1,107 @@
+package bus_test
+
+import (
+	"context"
+	"math/rand/v2"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/reason"
+	"github.com/sedabus/seda/shedder"
+)
+
+func ofClass(class string, via ...string) *bus.Envelope {
+	return &bus.Envelope{Meta: &bus.Meta{Class: class}, Slip: bus.Via(via...)}
+}
+
+// aboutAsLong takes the mean time, give or take all of it.
+func aboutAsLong(mean time.Duration) bus.Handler {
+	var mu sync.Mutex
+	r := rand.New(rand.NewPCG(1, 2))
+	return func(context.Context, *bus.Envelope) error {
+		mu.Lock()
+		d := time.Duration(r.Int64N(int64(2 * mean)))
+		mu.Unlock()
+		time.Sleep(d)
+		return nil
+	}
+}
+
+// A store that users ask directly, and that a pipeline feeds with twice what it can do.
+func TestAHighClassIsNotRefusedForLowWorkThatCameByHops(t *testing.T) {
+	for _, before := range []time.Duration{time.Millisecond, 3 * storeTakes} {
+		sheddingEverywhere(t, before.String(), func(t *testing.T, b *bus.Bus) {
+			store := bustest.Stage(t, b, "store", bus.StageConfig{Concurrency: 8, Blocking: true, Classes: highAndLow(0)}, aboutAsLong(storeTakes))
+			entry := bustest.Stage(t, b, "entry", bus.StageConfig{Concurrency: 128, Blocking: true}, aboutAsLong(before))
+			low := ofClass("low", "store")
+			for i := range 4_000 {
+				if i%6 == 0 {
+					require.NoError(t, store.TryPublish(ofClass("high")), "publish %d", i)
+				} else if err := entry.TryPublish(low); err != nil {
+					require.ErrorIs(t, err, bus.ErrShed)
+				}
+				time.Sleep(storeTakes / 16)
+			}
+			st := bustest.Drain(t, b).Stats
+			require.Greater(t, st.Refused[reason.Shed], uint64(1_000))
+			require.Zero(t, st.DeadLettered)
+		})
+	}
+}
+
+func TestOnlyWhatCanBePushedOutIsEvictable(t *testing.T) {
+	onShards(t, "", 0, func(t *testing.T, b *bus.Bus) {
+		policy, gate := &asked{}, bustest.NewGate()
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Classes: highAndLow(0), Shedder: shell(t, policy)}, gate.Handler(nil))
+		before := bustest.Stage(t, b, "before", bus.StageConfig{}, acknowledge)
+		evictable := func() int {
+			synctest.Wait()
+			require.NoError(t, s.TryPublish(ofClass("high")))
+			return policy.asks[len(policy.asks)-1].Evictable
+		}
+		require.Zero(t, evictable())
+		for range 3 {
+			require.NoError(t, before.TryPublish(ofClass("low", "s")))
+		}
+		require.Zero(t, evictable())
+		for range 2 {
+			require.NoError(t, s.TryPublish(ofClass("low")))
+		}
+		require.Equal(t, 2, evictable())
+		gate.Open()
+		require.EqualValues(t, 8, bustest.Drain(t, b).Stats.Completed)
+	})
+}
+
+func TestAnAdmittedPublishPassesHopsAtTheBoundForHalfOfTheirTime(t *testing.T) {
+	for _, shards := range []int{0, 4} {
+		onShards(t, "", shards, func(t *testing.T, b *bus.Bus) {
+			all := &judge{bound: 2, admit: func(*shedder.Request) shedder.Verdict { return shedder.Verdict{} }}
+			gate := bustest.NewGate()
+			c := bus.StageConfig{Concurrency: 1, Blocking: true, HopTimeout: 10 * time.Second, Shedder: shell(t, all)}
+			s := bustest.Stage(t, b, "s", c, gate.Handler(nil))
+			before := bustest.Stage(t, b, "before", bus.StageConfig{Concurrency: 1}, acknowledge)
+			for range 8 {
+				require.NoError(t, before.TryPublish(&bus.Envelope{Slip: bus.Via("s")}))
+				synctest.Wait()
+			}
+			var st bus.StageStats
+			before.ReadStats(&st)
+			require.Positive(t, st.Parked)
+
+			time.Sleep(4 * time.Second)
+			require.NoError(t, s.TryPublish(&bus.Envelope{}), "a thousand places are free")
+			require.NoError(t, s.Producer().Publish(t.Context(), &bus.Envelope{}))
+			time.Sleep(2 * time.Second)
+			require.ErrorIs(t, s.TryPublish(&bus.Envelope{}), bus.ErrFull)
+			gate.Open()
+			require.EqualValues(t, 10, bustest.Drain(t, b).Stats.Completed)
+		})
+	}
+}
