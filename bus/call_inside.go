@@ -17,6 +17,7 @@ import (
 // caller is a handler that waits in a Call.
 type caller struct {
 	ex      *executor
+	call    *call
 	way     callWay
 	keyless bool // the envelope has no key, nor a hop at which it could get one
 	permit  bool // the handler counts against MaxHandlers; without shards also against one that is set later
@@ -30,6 +31,7 @@ type caller struct {
 type callWay struct {
 	from, to *Stage // as they were registered
 	slip     Slip
+	pushed   *route // as of the latest look
 }
 
 // callers counts those that have waited for a HopTimeout, so that a Call that ends in time shares nothing.
@@ -39,14 +41,14 @@ type callers struct {
 }
 
 // callerOf returns who calls s with ctx and e; the zero value if that is no handler of the bus.
-func (s *Stage) callerOf(ctx context.Context, e *Envelope) caller {
+func (s *Stage) callerOf(ctx context.Context, e *Envelope, c *call) caller {
 	b := s.bus
 	ex, ok := ownValue(ctx, executorKey{}).(*executor)
 	if !ok || ex.stage.bus != b {
 		return caller{}
 	}
 	return caller{
-		ex: ex, way: callWay{from: cmp.Or(ex.stage.whole, ex.stage), to: s, slip: e.Slip},
+		ex: ex, call: c, way: callWay{from: cmp.Or(ex.stage.whole, ex.stage), to: s, slip: e.Slip},
 		keyless: e.Key == "" && e.Slip.Len() == 0, permit: b.cfg.Shards == 0 || b.permits.limited.Load(),
 	}
 }
@@ -56,6 +58,7 @@ func (c *caller) obstructs(limit time.Duration) error {
 	s, since := c.ex.stage, c.ex.busySince()
 	b := s.bus
 	c.waited += limit
+	c.followPushes()
 	c.list(since != 0 && time.Duration(b.clock.Now()-since) >= c.waited)
 	switch {
 	case !c.listed: // it has left the Call to a goroutine, and has returned
@@ -66,6 +69,38 @@ func (c *caller) obstructs(limit time.Duration) error {
 		return errHoldsShard
 	}
 	return c.closesRing(b.callers.ways(), limit)
+}
+
+// notePushed adds the stages of s, which a handler has given the envelope, to those that it is known
+// to come to. Earlier ones stay: the handler that pushes may be of one, and wait in a Call itself.
+func (c *call) notePushed(s Slip) {
+	old := c.pushed.Load()
+	if old == nil {
+		c.pushed.Store(s.route)
+		return
+	}
+	names := slices.Clip(old.names)
+	for _, name := range s.ahead() {
+		if !slices.Contains(names, name) {
+			names = append(names, name)
+		}
+	}
+	if len(names) > len(old.names) {
+		c.pushed.Store(&route{names: names})
+	}
+}
+
+// followPushes takes up what has been pushed since the last look.
+func (c *caller) followPushes() {
+	was := c.way
+	if c.way.pushed = c.call.pushed.Load(); c.way == was {
+		return
+	}
+	c.keyless = false
+	if all := &c.ex.stage.bus.callers; c.listed {
+		all.add(c.way, 1)
+		all.add(was, -1)
+	}
 }
 
 // list notes whether the handler waits.
@@ -109,7 +144,7 @@ func (cs *callers) ways() []callWay {
 // appendVisits appends the stages that the envelope, or a copy of it, is known to come to.
 func (w callWay) appendVisits(dst []*Stage) []*Stage {
 	dst = w.to.appendWithSubscribers(dst)
-	for _, name := range w.slip.ahead() {
+	for _, name := range slices.Concat(w.slip.ahead(), Slip{route: w.pushed}.ahead()) {
 		dst = w.to.bus.lookup(name).appendWithSubscribers(dst)
 	}
 	return dst

@@ -417,3 +417,91 @@ func TestCallOfASubscriberThatWaitsForItsOwnCopyEnds(t *testing.T) {
 		}
 	}
 }
+
+// Nobody knows when the Call is made that its envelope will come to a stage that waits for it.
+func TestCallsInARingThatAPushClosesEnd(t *testing.T) {
+	c := bus.StageConfig{Concurrency: 1, Blocking: true}
+	for name, ring := range map[string]func(t *testing.T, b *bus.Bus, s *bus.Stage, failed chan<- error){
+		"a handler": func(t *testing.T, b *bus.Bus, _ *bus.Stage, _ chan<- error) {
+			t.Helper()
+			bustest.Stage(t, b, "called", c, pushesTo("s"))
+		},
+		"late, at its second stage": func(t *testing.T, b *bus.Bus, _ *bus.Stage, _ chan<- error) {
+			t.Helper()
+			bustest.Stage(t, b, "called", c, pushesTo("second"))
+			bustest.Stage(t, b, "second", c, func(_ context.Context, e *bus.Envelope) error {
+				time.Sleep(11 * time.Second)
+				e.Push("s")
+				return nil
+			})
+		},
+		"a consumer": func(t *testing.T, b *bus.Bus, _ *bus.Stage, _ chan<- error) {
+			t.Helper()
+			called := bustest.Stage(t, b, "called", bus.StageConfig{Pull: true}, nil)
+			go func() {
+				l := must(called.Receive(t.Context()))
+				l.Envelope().Push("s")
+				_ = l.Ack()
+			}()
+		},
+		"to one that pushes on and calls back": func(t *testing.T, b *bus.Bus, s *bus.Stage, failed chan<- error) {
+			t.Helper()
+			bustest.Stage(t, b, "called", c, pushesTo("second"))
+			bustest.Stage(t, b, "third", c, ack)
+			bustest.Stage(t, b, "second", c, func(ctx context.Context, e *bus.Envelope) error {
+				e.Push("third")
+				if _, err := s.Call(ctx, &bus.Envelope{}); err != nil {
+					failed <- err
+				}
+				return nil
+			})
+		},
+	} {
+		for _, shards := range []int{0, 4} {
+			onShards(t, fmt.Sprint(name, "/", shards), shards, func(t *testing.T, b *bus.Bus) {
+				failed := make(chan error, 2)
+				s := bustest.Stage(t, b, "s", c, callsOnce(b, failed))
+				ring(t, b, s, failed)
+				require.NoError(t, s.TryPublish(&bus.Envelope{Payload: "call"}))
+				time.Sleep(21 * time.Second)
+				require.Len(t, failed, 1)
+				require.ErrorIs(t, <-failed, context.DeadlineExceeded)
+				require.Zero(t, bustest.RequireBalanced(t, b).Pending)
+			})
+		}
+	}
+}
+
+// callsOnce is a handler that calls the stage "called" for an envelope with a payload.
+func callsOnce(b *bus.Bus, failed chan<- error) bus.Handler {
+	return func(ctx context.Context, e *bus.Envelope) error {
+		if to, _ := b.Lookup("called"); e.Payload != nil {
+			if _, err := to.Call(ctx, &bus.Envelope{}); err != nil {
+				failed <- err
+			}
+		}
+		return nil
+	}
+}
+
+func TestCallThatIsPushedElsewhereWaits(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		c, failed := bus.StageConfig{Concurrency: 1, Blocking: true}, make(chan error, 2)
+		s := bustest.Stage(t, b, "s", c, callsOnce(b, failed))
+		bustest.Stage(t, b, "called", c, pushesTo("slow"))
+		bustest.Stage(t, b, "slow", c, ack).Suspend(bus.Hold{For: time.Minute})
+		for range 2 {
+			require.NoError(t, s.TryPublish(&bus.Envelope{Payload: "call"}))
+		}
+		time.Sleep(time.Hour)
+		require.Empty(t, failed)
+		require.EqualValues(t, 4, bustest.RequireBalanced(t, b).Completed)
+	})
+}
+
+func pushesTo(stages ...string) bus.Handler {
+	return func(_ context.Context, e *bus.Envelope) error {
+		e.Push(stages...)
+		return nil
+	}
+}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/sedabus/seda/internal/clock"
@@ -125,6 +126,7 @@ type call struct {
 	parent parent
 	reply  any // written by the handler that has the envelope
 	done   chan Result
+	pushed atomic.Pointer[route] // all stages that handlers have added to its way; written like reply, read by the caller
 }
 
 func newCall() *call {
@@ -168,7 +170,8 @@ func (c *call) finish(r Result) {
 //   - if work waits for MaxHandlers while all handlers that run have been in a Call for as long;
 //   - if the handler has stalled a shard for which another stage waits: mark its stage Blocking.
 //
-// A ring that only a handler's Push closes is not found out: give ctx a deadline.
+// The stages that it is to visit are those of its Slip and those that handlers Push. A ring that is closed only
+// by a handler's assignment to Slip is not found out: give ctx a deadline.
 // A Call that the handler does not wait for is best made with another context.
 func (s *Stage) Call(ctx context.Context, e *Envelope) (Result, error) {
 	if ctx == nil || e == nil {
@@ -192,7 +195,7 @@ func (s *Stage) Call(ctx context.Context, e *Envelope) (Result, error) {
 		s.bus.results.Put(c)
 		return Result{}, err
 	}
-	return s.awaitResult(ctx, c.done, s.callerOf(ctx, e))
+	return s.awaitResult(ctx, c.done, s.callerOf(ctx, e, c))
 }
 
 // awaitResult is the wait of a Call.
