@@ -42,6 +42,7 @@ type executor struct {
 	permit   permitSet
 	away     *runLoop  // of a thief: where it runs; else nil
 	along    *executor // of a next stage, to run in this one's turn; see goAlong
+	further  *executor // the one after along, while that ends
 	onward   *executor // of a next stage, started and still without a goroutine; see unlockAndFollow
 	guest    int       // runs in another one's turn: the hops since that began
 	clock    int64     // a look at it after the end of the claim; 0 is none
@@ -138,11 +139,11 @@ func (ex *executor) next() (then *executor, ok bool) {
 	if ex.mayLeaveLocked() {
 		return s.leaveLocked(ex), false
 	}
+	if ex.fed.N > 0 {
+		ex.tellShedderLocked() // first: the policy may end the goroutine
+	}
 	past := ex.pass
 	ex.pass = nil
-	if ex.fed.N > 0 {
-		ex.tellShedderLocked()
-	}
 	since := time.Duration(now - ex.start)
 	ok = !s.mustYieldLocked(ex) && s.claimLocked(ex, now, false)
 	ex.chases = ok && s.chasesLocked(ex, since)

@@ -79,13 +79,14 @@ func (ex *executor) goAlong() {
 		g.stage.label()
 		g.stage.home.watch.at.Store(g)
 		g.workOff()
-		onward := g.along
-		g.along = nil
+		if g.along != nil { // else it may be kept from before a Goexit of g's shedder
+			ex.further, g.along = g.along, nil
+		}
 		then, _ := g.next() // it makes no further claim
 		if then != nil {
 			then.launch()
 		}
-		ex.along = onward
+		ex.along, ex.further = ex.further, nil
 	}
 	ex.stage.label()
 	ex.shard().watch.at.Store(ex)
@@ -126,11 +127,11 @@ func (ex *executor) handIn() {
 	now := ex.lookUp()
 	ex.lock()
 	s.finishLocked(ex, now)
+	if ex.fed.N > 0 {
+		ex.tellShedderLocked() // first: the policy may end the goroutine
+	}
 	past := ex.pass
 	ex.pass = nil
-	if ex.fed.N > 0 {
-		ex.tellShedderLocked()
-	}
 	s.unlockAndStart()
 	if past != nil {
 		past.end()

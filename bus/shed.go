@@ -227,22 +227,44 @@ func (a *asking) settle(b *Bus, admitted bool) {
 		a.at.door.asking.Add(-1)
 		a.at = nil
 	}
+	if !admitted {
+		undo(a.asked[:a.n])
+		b.askings.Put(a)
+		return
+	}
 	for i := range a.asked[:a.n] {
 		q := &a.asked[i]
 		switch {
-		case !admitted:
-			q.stage.shed.Undo(&q.req)
 		case q.aside:
 			q.stage.door.coming.add(time.Duration(b.clock.Tick()), q.req.Transit)
 		case q.req.Later:
 			q.stage.door.coming.add(q.req.Now, q.req.Transit)
 		}
-		if !q.aside {
-			q.stage.door.asking.Add(-1)
-		}
-		*q = question{}
+		q.leave()
 	}
 	b.askings.Put(a)
+}
+
+// undo takes admissions back, all of them also if a policy calls runtime.Goexit.
+func undo(qs []question) {
+	defer func() {
+		if len(qs) > 0 {
+			qs[0].leave()
+			undo(qs[1:])
+		}
+	}()
+	for ; len(qs) > 0; qs = qs[1:] {
+		qs[0].stage.shed.Undo(&qs[0].req)
+		qs[0].leave()
+	}
+}
+
+// leave takes q from its door, and forgets it.
+func (q *question) leave() {
+	if !q.aside {
+		q.stage.door.asking.Add(-1)
+	}
+	*q = question{}
 }
 
 // describeLoad fills in what s's shedder is asked. e is at the door own times

@@ -92,18 +92,17 @@ func (ts *timers) armLocked() {
 // that, and everything else, may call a user's hook, and does not hold up others
 // meanwhile.
 func (ts *timers) run() {
-	ts.mu.Lock()
-	defer ts.mu.Unlock()
+	ts.mu.Lock() // no defer: a task may end the goroutine, which has no lock then
 	ts.mu.armed = 0
 	for !ts.mu.running {
 		now := ts.clock.Tick()
 		if ts.mu.stop {
-			return // what is left is taken by who gives it up
+			break // what is left is taken by who gives it up
 		}
 		t, ok := ts.mu.heap.PopDue(now)
 		if !ok {
 			ts.armLocked()
-			return
+			break
 		}
 		ts.mu.byID.forget(t)
 		_, ts.mu.running = t.(*delayedEnvelope)
@@ -112,6 +111,7 @@ func (ts *timers) run() {
 		t.fire(now)
 		ts.mu.Lock()
 	}
+	ts.mu.Unlock()
 }
 
 // entered lets the next envelope enter. Who has fired one calls it.
