@@ -20,7 +20,7 @@ type keyWindow struct {
 	mu       spin.Mutex // a leaf
 	entering atomic.Int32
 	accepted *dedup.Window
-	busy     map[string]chan struct{} // being published; closed at the end, nil while nobody waits
+	busy     map[string]chan struct{} // being published; closed at the end or by wake, nil while nobody waits
 	peak     shrink.Peak              // of busy
 	refusal  variant                  // for a busy key
 }
@@ -33,7 +33,8 @@ func nothing() {}
 
 // takeKey looks the idempotency key of e up. Without an error the publish has it to
 // itself until keyWindow.end, and goes on with rest, which knows how long it has waited.
-func (s *Stage) takeKey(ctx context.Context, e *Envelope) (rest context.Context, err error) {
+// at is where it is to enter: s, or a part of it.
+func (s *Stage) takeKey(ctx context.Context, e *Envelope, at *Stage) (rest context.Context, err error) {
 	for rest = ctx; ; {
 		other, duplicate := s.mu.keys.take(e.Meta.Idempotency) // keys is immutable
 		if duplicate {
@@ -41,6 +42,9 @@ func (s *Stage) takeKey(ctx context.Context, e *Envelope) (rest context.Context,
 		}
 		if other == nil {
 			return rest, nil
+		}
+		if err := at.checkBus(ctx, e); err != nil { // after take: who shuts the bus later wakes it
+			return nil, err
 		}
 		s.mu.Lock()
 		full, limit := s.fullLocked(), s.mu.cfg.HopTimeout
@@ -56,6 +60,26 @@ func (s *Stage) takeKey(ctx context.Context, e *Envelope) (rest context.Context,
 			return nil, s.refuseBusyKey(why, cause)
 		}
 		rest = s.bus.waitedSince(rest, began) //nolint:fatcontext // once for each publish that was before it
+	}
+}
+
+// checkBus refuses e if the bus has been paused or shut since e was checked.
+func (s *Stage) checkBus(ctx context.Context, e *Envelope) error {
+	if g := gates(s.gates.Load()) & gatesOfBus; g != 0 {
+		if why, cause := s.check(ctx, e, g, ctx != nil && s.bus.isInside(ctx)); why != reason.None {
+			return s.refuse(why, cause)
+		}
+	}
+	return nil
+}
+
+// wakeKeyWaiters lets all who wait for the other publish of their key see that the bus is paused
+// or shut: that one may be from inside, or with the journal, and go on.
+func (b *Bus) wakeKeyWaiters() {
+	for _, s := range b.named() {
+		if w := s.mu.keys; w != nil { // immutable
+			w.wake()
+		}
 	}
 }
 
@@ -101,6 +125,18 @@ func (w *keyWindow) take(key string) (other chan struct{}, duplicate bool) {
 	}
 	w.busy[key] = other
 	return other, false
+}
+
+// wake lets all who wait look again.
+func (w *keyWindow) wake() {
+	w.mu.LockAmong(&w.entering)
+	defer w.mu.Unlock()
+	for key, others := range w.busy {
+		if others != nil {
+			close(others)
+			w.busy[key] = nil
+		}
+	}
 }
 
 // end ends the publish that has the key.

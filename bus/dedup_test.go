@@ -344,3 +344,76 @@ func TestABatchFromInsideWaitsOnceForKeysThatAreBeingPublished(t *testing.T) {
 		})
 	}
 }
+
+// slowPublisher is a tracer that holds each publish up for a minute.
+type slowPublisher struct{}
+
+func (slowPublisher) Publish(context.Context, string, *bus.Envelope) { time.Sleep(time.Minute) }
+
+func (slowPublisher) Handle(ctx context.Context, _ string, _ *bus.Envelope, _ time.Duration) (context.Context, func(error)) {
+	return ctx, nil
+}
+
+// The other publish is not one that they end.
+func TestWhoWaitsForItsKeyIsAnsweredByPauseAndShutdown(t *testing.T) {
+	for name, c := range map[string]struct {
+		do   func(*bus.Bus)
+		want reason.Reason
+	}{
+		"pause":    {func(b *bus.Bus) { b.Pause(bus.Hold{}) }, reason.Paused},
+		"shutdown": {func(b *bus.Bus) { _, _ = b.Shutdown(context.Background()) }, reason.Closed},
+		"close":    {func(b *bus.Bus) { _ = b.Close() }, reason.Closed},
+	} {
+		eachMode(t, func(t *testing.T, shards int) {
+			bustest.Run(t, bus.Config{Shards: shards, Tracer: slowPublisher{}}, func(t *testing.T, b *bus.Bus) {
+				defer time.Sleep(time.Hour)
+				s := bustest.Stage(t, b, "s", bus.StageConfig{DedupWindow: 10}, acknowledge)
+				bustest.Start(t, b)
+				answers := make(chan error, 3)
+				for range 3 {
+					go func() { answers <- s.Publish(t.Context(), keyed("a")) }()
+				}
+				synctest.Wait()
+				c.do(b)
+				synctest.Wait()
+				require.Len(t, answers, 2, name)
+				require.EqualValues(t, 2, bustest.RequireBalanced(t, b).Refused[c.want], name)
+			})
+		})
+	}
+}
+
+// A pause and a drain are not for it, and do not prolong its wait. The end of the bus is.
+func TestWhoWaitsForItsKeyFromInsideOutlastsPauseAndDrain(t *testing.T) {
+	for grace, want := range map[time.Duration]error{time.Second: bus.ErrClosed, time.Hour: bus.ErrFull} {
+		eachMode(t, func(t *testing.T, shards int) {
+			bustest.Run(t, bus.Config{Shards: shards, Tracer: slowPublisher{}}, func(t *testing.T, b *bus.Bus) {
+				defer time.Sleep(time.Hour)
+				s := bustest.Stage(t, b, "s", bus.StageConfig{DedupWindow: 10}, acknowledge)
+				var took time.Duration
+				answer := make(chan error)
+				from := bustest.Stage(t, b, "from", bus.StageConfig{Blocking: true}, func(ctx context.Context, _ *bus.Envelope) error {
+					go func() { _ = s.Publish(t.Context(), keyed("a")) }()
+					time.Sleep(time.Second)
+					began := time.Now()
+					err := s.Publish(context.WithoutCancel(ctx), keyed("a"))
+					took = time.Since(began)
+					answer <- err
+					return nil
+				})
+				bustest.Start(t, b)
+				require.NoError(t, from.TryPublish(&bus.Envelope{}))
+				time.Sleep(2 * time.Second)
+				b.Pause(bus.Hold{})
+				time.Sleep(time.Second)
+				ctx, cancel := context.WithTimeout(t.Context(), grace)
+				defer cancel()
+				go func() { _, _ = b.Shutdown(ctx) }()
+				require.ErrorIs(t, <-answer, want)
+				require.Equal(t, min(2*time.Second+grace, 5*time.Second), took)
+				time.Sleep(time.Hour)
+				bustest.RequireBalanced(t, b)
+			})
+		})
+	}
+}

@@ -121,12 +121,14 @@ func holderOf(by string) string {
 }
 
 // Pause stops admission: publishes from outside are refused with ErrPaused,
-// and those that wait for room as well; what was accepted goes on.
+// and those that wait for room, or for another publish of their idempotency key,
+// as well; what was accepted goes on.
 func (b *Bus) Pause(h Hold) {
 	b.mu.Lock()
 	told := b.mu.holds.set(b, h, b.endHold)
 	b.setGates(gatePaused, true)
 	b.mu.Unlock()
+	b.wakeKeyWaiters()
 	for _, s := range b.stagesNow() {
 		s.mu.Lock()
 		s.answerOutsideLocked(reason.Paused)

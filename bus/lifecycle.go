@@ -172,6 +172,7 @@ func (b *Bus) lastReport() (Report, error) {
 
 // refuseWaiters answers everyone outside who waits to publish.
 func (b *Bus) refuseWaiters() {
+	b.wakeKeyWaiters()
 	for _, s := range b.stagesNow() {
 		s.mu.Lock()
 		s.mu.draining = true
@@ -259,6 +260,7 @@ func (b *Bus) pendingNow(ctx context.Context) (pending int, hopeless bool) {
 func (b *Bus) conclude(ctx context.Context, began int64) *Report {
 	r := &Report{}
 	b.phase.Store(stateClosed)
+	b.wakeKeyWaiters()
 	for _, s := range b.stagesNow() {
 		s.close()
 	}

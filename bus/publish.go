@@ -299,16 +299,14 @@ func (s *Stage) publishOnce(ctx context.Context, v *Envelope, par *parent, g gat
 	if s.whole != nil {
 		of = s.whole // one window for all parts; the refusal is the whole's
 	}
-	ctx, err := of.takeKey(ctx, v)
+	ctx, err := of.takeKey(ctx, v, s)
 	if err != nil {
 		return err
 	}
 	key, accepted := v.Meta.Idempotency, false
-	defer func() { of.mu.keys.end(key, accepted) }()         // also after a Goexit of the tracer
-	if now := gates(s.gates.Load()) & gatesOfBus; now != 0 { // it may have waited for another one
-		if why, cause := s.check(ctx, v, now, ctx != nil && s.bus.isInside(ctx)); why != reason.None {
-			return s.refuse(why, cause)
-		}
+	defer func() { of.mu.keys.end(key, accepted) }() // also after a Goexit of the tracer
+	if err := s.checkBus(ctx, v); err != nil {       // it may have waited for another one
+		return err
 	}
 	err = s.publishChecked(ctx, v, par, g)
 	accepted = err == nil
