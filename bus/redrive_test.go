@@ -204,6 +204,7 @@ func TestRedriveIntoAFullStage(t *testing.T) {
 		require.Equal(t, 3, rep.Redriven)
 		require.Equal(t, 2, rep.Refused)
 		require.ErrorIs(t, rep.Err, bus.ErrFull)
+		require.Zero(t, bustest.RequireBalanced(t, b).Refused, "the bus still has them, and nobody has published")
 		left := b.Letters().List(bus.LetterFilter{})
 		require.Equal(t, ids[3:], idsOf(left), "in the same order")
 		require.Zero(t, left[0].Redrives)

@@ -28,7 +28,8 @@ type Stats struct {
 	Pending      uint64
 
 	// Refused counts publishes that were not accepted, over all stages, with
-	// those to unknown stages.
+	// those to unknown stages. Redrives and dead letters that a stage does not take are none: the
+	// bus keeps them in its store, and nobody has lost anything. See [RedriveReport].
 	Refused [reason.Count]uint64
 	// Copies is the account of the copies that pub/sub stages made.
 	Copies CopyStats
@@ -69,8 +70,8 @@ type StageStats struct {
 	DeadLettered uint64
 	Abandoned    uint64
 	Dropped      [reason.Count]uint64
-	Refused      [reason.Count]uint64
-	Copies       CopyStats // of the ends above: those of copies
+	Refused      [reason.Count]uint64 // publishes alone; see [Stats].Refused
+	Copies       CopyStats            // of the ends above: those of copies
 
 	Delivered uint64 // handler calls, when their claim has ended; deliveries handed out; publishes that a topic has copied
 	Nacked    uint64
