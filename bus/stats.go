@@ -89,6 +89,7 @@ type StageStats struct {
 	Waiters   int // publishers that wait for room
 	Stuck     int // of InFlight: over their limit and not returned
 	Executors int
+	moved     int // of a part: what it has got from its siblings, less what it has given them
 
 	// High-water marks since the last reading with ResetMarks. With Full Credit
 	// MaxDepth is what was out at most: credits in hand, what waited and what was
@@ -234,7 +235,7 @@ func (s *Stats) add(st *StageStats) {
 // ReadStats writes a reading of the stage to dst, without allocating. In sharded mode
 // it takes one shard after the other. A place that is lent from one to the next meanwhile
 // does not bring Depth above the Capacity: what had it is then in no figure but Entered, as work
-// that moves may be in any reading. Only what a change of shards moves can count twice.
+// that moves may be in any reading. What a change of shards moves meanwhile counts once.
 //
 // It writes each field anew instead of clearing dst first: most of its 19 KB are
 // buckets that no duration falls into.
@@ -329,7 +330,7 @@ func (s *Stage) readCountsLocked(dst *StageStats) {
 func (s *Stage) readGaugesLocked(dst *StageStats, now int64) {
 	m := &s.mu
 	dst.Depth, dst.Delayed, dst.Parked = max(0, s.depthLocked()), m.delayed, max(0, m.parked) // a hop may be quicker than its booking
-	dst.Waiters, dst.Executors = m.waiters.n, m.active
+	dst.Waiters, dst.Executors, dst.moved = m.waiters.n, m.active, int(m.count.moved)
 	dst.Capacity, dst.Concurrency, dst.Full, dst.Batch = m.cfg.Capacity, m.cfg.Concurrency, m.cfg.Full, m.batch
 	s.noteDepthLocked(0)
 	m.maxDepth = max(m.maxDepth, dst.Depth)

@@ -70,6 +70,7 @@ func (s *Stage) readParts(dst *StageStats) {
 	for i := range dst.Refused {
 		dst.Refused[i] += s.refused[i].Load()
 	}
+	dst.discountMoved()
 	s.discountEnded(dst)
 	s.discountStarted(dst)
 	s.mu.Lock()
@@ -123,9 +124,23 @@ func (s *Stage) discountStarted(dst *StageStats) {
 		p.unlockAndStart()
 	}
 	stayed := depth - int(min(entered-dst.Entered, uint64(depth)))
-	dst.Depth = min(dst.Depth, max(capacity, stayed))
-	dst.Delayed = min(dst.Delayed, dst.Depth)
-	dst.Parked = min(dst.Parked, dst.Depth-dst.Delayed)
+	dst.setDepth(min(dst.Depth, max(capacity, stayed)))
+}
+
+// discountMoved makes up for what has gone from one part to another while they were read. At any
+// one time they have got what they have given: more was seen twice, less was missed.
+func (s *StageStats) discountMoved() {
+	if s.moved != 0 {
+		s.setDepth(max(0, s.Depth-s.moved))
+		s.moved = 0
+	}
+}
+
+// setDepth corrects Depth, and keeps its shares within it.
+func (s *StageStats) setDepth(n int) {
+	s.Depth = n
+	s.Delayed = min(s.Delayed, n)
+	s.Parked = min(s.Parked, n-s.Delayed)
 }
 
 // add adds another part's reading.
@@ -166,6 +181,7 @@ func (s *StageStats) add(o *StageStats) {
 	s.Waiters += o.Waiters
 	s.Stuck += o.Stuck
 	s.Executors += o.Executors
+	s.moved += o.moved
 	s.MaxDepth += o.MaxDepth
 	s.MaxInFlight += o.MaxInFlight
 	s.OldestWaiting = max(s.OldestWaiting, o.OldestWaiting)
