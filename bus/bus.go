@@ -349,7 +349,7 @@ func (b *Bus) setGates(g gates, on bool) {
 	}
 }
 
-// Lookup returns the stage of that name.
+// Lookup returns the stage of that name, or nil and false.
 func (b *Bus) Lookup(name string) (*Stage, bool) {
 	s := b.lookup(name)
 	return s, s != nil

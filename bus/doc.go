@@ -52,5 +52,6 @@
 //
 // A Bus, Stage, Producer, Lease or Letters comes from [New] or from a method, and is
 // used by that pointer. Their zero values are of no use, nor is the nil that comes
-// with an error or from a failed [Bus.Lookup].
+// with an error or from a failed [Bus.Lookup]: their methods panic. [Bus.Publish]
+// takes a name, and answers an unknown one with ErrNoStage.
 package bus
