@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/sedabus/seda/internal/invalid"
 	"github.com/sedabus/seda/reason"
 	"github.com/sedabus/seda/shedder"
 )
@@ -390,5 +391,5 @@ func (s *Stage) textOf(err error) string {
 
 // fault describes one bad setting.
 func fault(where, field string, value any, bound string) error {
-	return fmt.Errorf("%w: %s: %s is %v: %s", ErrInvalid, where, field, value, bound)
+	return invalid.Mark(fmt.Errorf("%w: %s: %s is %v: %s", ErrInvalid, where, field, value, bound), field, value, bound)
 }

@@ -13,6 +13,8 @@ import (
 	"math"
 	"math/bits"
 	"time"
+
+	"github.com/sedabus/seda/internal/invalid"
 )
 
 // Defaults of a Policy, in force where its field is zero.
@@ -106,7 +108,7 @@ func (p Policy) Validate() error {
 	var faults []error
 	refuse := func(bad bool, field string, value any, bound string) {
 		if bad {
-			faults = append(faults, fmt.Errorf("retry: %s %v: %s", field, value, bound))
+			faults = append(faults, invalid.Mark(fmt.Errorf("retry: %s %v: %s", field, value, bound), field, value, bound))
 		}
 	}
 	refuse(p.MaxAttempts < 0, "MaxAttempts", p.MaxAttempts, "must be 0 (one attempt) or more")

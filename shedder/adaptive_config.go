@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/sedabus/seda/internal/drain"
+	"github.com/sedabus/seda/internal/invalid"
 )
 
 // AdaptiveConfig configures [Adaptive]. The zero value is valid and needs no
@@ -147,9 +148,13 @@ func def[T comparable](v *T, d T) {
 // validate returns all faults of c at once.
 func (c AdaptiveConfig) validate() error {
 	var errs []error
+	fault := func(field string, value any, is string) {
+		err := fmt.Errorf("%w: AdaptiveConfig.%s: %v is %s", ErrInvalid, field, value, is)
+		errs = append(errs, invalid.Mark(err, field, value, is))
+	}
 	ranges := func(field string, v, lo, hi float64) {
 		if v != 0 && !(v >= lo && v <= hi) {
-			errs = append(errs, fmt.Errorf("%w: AdaptiveConfig.%s: %v is not within %v and %v", ErrInvalid, field, v, lo, hi))
+			fault(field, v, fmt.Sprintf("not within %v and %v", lo, hi))
 		}
 	}
 	const many = 1e6
@@ -162,10 +167,10 @@ func (c AdaptiveConfig) validate() error {
 	ranges("Warm", float64(c.Warm), 1, many)
 	ranges("Senders", float64(c.Senders), 1, many)
 	if c.MinTarget < 0 || c.MinTarget > time.Hour {
-		errs = append(errs, fmt.Errorf("%w: AdaptiveConfig.MinTarget: %v is not within 1ns and 1h", ErrInvalid, c.MinTarget))
+		fault("MinTarget", c.MinTarget, "not within 1ns and 1h")
 	}
 	if c.Budget < 0 {
-		errs = append(errs, fmt.Errorf("%w: AdaptiveConfig.Budget: %v is negative", ErrInvalid, c.Budget))
+		fault("Budget", c.Budget, "negative")
 	}
 	return errors.Join(errs...)
 }

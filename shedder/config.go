@@ -6,6 +6,7 @@ import (
 	"math"
 	"slices"
 
+	"github.com/sedabus/seda/internal/invalid"
 	"github.com/sedabus/seda/internal/names"
 )
 
@@ -41,7 +42,8 @@ func (c *Config) validate() error {
 	var faults []error
 	fault := func(bad bool, field string, value any, bound string) {
 		if bad {
-			faults = append(faults, fmt.Errorf("%w: Config.%s is %v: %s", ErrInvalid, field, value, bound))
+			err := fmt.Errorf("%w: Config.%s is %v: %s", ErrInvalid, field, value, bound)
+			faults = append(faults, invalid.Mark(err, field, value, bound))
 		}
 	}
 	if c.Name != "" {

@@ -130,7 +130,7 @@ func (a *API) redrive(c *call) (any, *api.Problem) {
 		a.record(api.Entry{Actor: q.Actor, Identity: c.id.name, Action: "redrive", Resource: lettersLabel(&q), Reason: q.Reason})
 	}
 	if err != nil {
-		return nil, refusal(err)
+		return nil, redriveNames().refusal(err)
 	}
 	out := api.LettersDone{Redriven: rep.Redriven, Refused: rep.Refused, Skipped: rep.Skipped}
 	if rep.Err != nil {

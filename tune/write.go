@@ -1,7 +1,6 @@
 package tune
 
 import (
-	"errors"
 	"fmt"
 	"math"
 	"net/http"
@@ -10,8 +9,6 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/sedabus/seda/bus"
-	"github.com/sedabus/seda/shedder"
 	"github.com/sedabus/seda/tune/api"
 )
 
@@ -162,7 +159,7 @@ func (a *API) writeLocked(st *state, w *api.Write, ifMatch []string, id identity
 	}
 	next, err := a.checkLocked(st, asks, waits)
 	if err != nil {
-		return nil, refusal(err)
+		return nil, st.names().refusal(err)
 	}
 	if p := overtaken(); p != nil { // while the bus waited
 		a.contestLocked(st, w, id, p)
@@ -178,7 +175,7 @@ func (a *API) writeLocked(st *state, w *api.Write, ifMatch []string, id identity
 	}
 	renewal, err := a.enforceLocked(st, asks, next, &t, w, id)
 	if err != nil {
-		return nil, refusal(err)
+		return nil, st.names().refusal(err)
 	}
 	a.armLocked(true)
 	out.Version = st.version
@@ -323,20 +320,6 @@ func (a *API) withinBounds(st *state, asks []ask, next []value, now int64) *api.
 		return p
 	}
 	return nil
-}
-
-// refusal turns an error of the bus into a problem.
-func refusal(err error) *api.Problem {
-	var f fieldError
-	switch {
-	case errors.As(err, &f):
-		return withFaults(http.StatusUnprocessableEntity, api.Invalid, f.Error(), []api.Fault{{Field: "settings." + f.field, Value: clip(f.value), Bound: f.err.Error()}})
-	case errors.Is(err, bus.ErrClosed):
-		return problem(http.StatusServiceUnavailable, api.Closed, err.Error())
-	case errors.Is(err, bus.ErrInvalid), errors.Is(err, shedder.ErrInvalid):
-		return problem(http.StatusUnprocessableEntity, api.Invalid, err.Error())
-	}
-	return problem(http.StatusConflict, api.Conflict, err.Error())
 }
 
 func (a *API) describeLocked(st *state) api.Resource {
