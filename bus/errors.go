@@ -331,7 +331,7 @@ func (s *Stage) outcomeOf(e *Envelope, err error) (o outcome) {
 		}
 	}
 	if gates(s.gates.Load())&gateShedInside != 0 && s.wouldRetry(e, o.kind) {
-		o.shed = s.shedInside(e, e.Slip) != reason.None
+		o.shed = s.shedInside(e, e.Slip, false) != reason.None
 	}
 	return o
 }

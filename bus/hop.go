@@ -96,7 +96,7 @@ func (s *Stage) refusesHop(e *Envelope) reason.Reason {
 		if onward.Len() > 0 {
 			onward = onward.rest()
 		}
-		return s.shedInside(e, onward)
+		return s.shedInside(e, onward, true)
 	}
 	return reason.None
 }

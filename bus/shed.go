@@ -47,6 +47,7 @@ type asking struct {
 	late      bool            // a stage before waits for the loop of its shard, which no forecast knows
 	clear     bool            // no hops are parked where it goes after the stage that is asked
 	inside    bool            // the work was accepted before: fairness by sender is over
+	hop       bool            // and it comes from another stage
 	pushOut   int             // take the place of the newest below this class; -1 is no
 	noted     bool            // changes of the first stage's load are, since before it was asked; see standing
 	waiting   int             // at the stage that was asked last, or notAlike
@@ -113,7 +114,7 @@ func (a *asking) begin(s *Stage) {
 		a.now = time.Duration(s.bus.clock.Tick()) // no executor has looked at it of late
 	}
 	a.transit, a.before, a.later, a.late, a.n, a.pushOut = 0, 0, false, false, 0, -1
-	a.clear, a.inside, a.tail, a.guessed = false, false, 0, 0
+	a.clear, a.inside, a.hop, a.tail, a.guessed = false, false, false, 0, 0
 }
 
 // lookAhead notes what the shedders of st have to know of slip, e's way after it. The queues
@@ -270,15 +271,15 @@ func (q *question) leave() {
 // describeLoad fills in what s's shedder is asked. e is at the door own times
 // already.
 func (s *Stage) describeLoad(a *asking, e *Envelope, own int32, r *shedder.Request) {
-	m := &s.mu
+	m, key := &s.mu, a.keyOf(e)
 	s.mu.Lock()
-	behind := s.behindStuckLocked(e.Key, int64(a.now))
-	*r = shedder.Request{Now: a.now, Transit: a.transit, Later: a.later, Key: e.Key, Load: s.loadLocked()}
+	behind := s.behindStuckLocked(key, int64(a.now))
+	*r = shedder.Request{Now: a.now, Transit: a.transit, Later: a.later, Hop: a.hop, Key: key, Load: s.loadLocked()}
 	if a.waiting = notAlike; a.noted && !a.later {
 		a.waiting = s.waitingForAnyLocked(&r.Load)
 	}
 	if e.deadline != 0 { // else it changes no answer, and would keep a flood from the short way
-		r.Behind = m.keyed.followersOf(e.Key)
+		r.Behind = m.keyed.followersOf(key)
 	}
 	if m.classes != nil {
 		m.classes.describe(s, r, e)
@@ -288,7 +289,7 @@ func (s *Stage) describeLoad(a *asking, e *Envelope, own int32, r *shedder.Reque
 	}
 	free := 0
 	if r.Waiting > 0 && (!a.later || !s.crowded()) { // hops that are parked may have got other keys on their way
-		free = s.freeForLocked(e.Key, &r.Load)
+		free = s.freeForLocked(key, &r.Load)
 	}
 	if free > 0 {
 		a.waiting = notAlike // it is refused for those at the door with it
@@ -308,6 +309,14 @@ func (s *Stage) describeLoad(a *asking, e *Envelope, own int32, r *shedder.Reque
 	if e.Meta != nil && !a.inside {
 		r.Sender = e.Meta.Sender
 	}
+}
+
+// keyOf is the key that e has in the stage that is asked, as far as that is known.
+func (a *asking) keyOf(e *Envelope) string {
+	if a.hop {
+		return e.nextKey()
+	}
+	return e.Key
 }
 
 // inbound is how many of those in the stages before will be at s sooner than the publish.
@@ -396,8 +405,8 @@ func (l *lanes) describe(s *Stage, r *shedder.Request, e *Envelope) {
 }
 
 // shedInside asks the stage's own shedder about work under way and returns why
-// it refuses, or None. onward is e's way after s.
-func (s *Stage) shedInside(e *Envelope, onward Slip) reason.Reason {
+// it refuses, or None. onward is e's way after s. Without hop it is a retry.
+func (s *Stage) shedInside(e *Envelope, onward Slip, hop bool) reason.Reason {
 	if s.shed == nil {
 		return reason.None
 	}
@@ -406,7 +415,7 @@ func (s *Stage) shedInside(e *Envelope, onward Slip) reason.Reason {
 	admitted := false
 	defer func() { a.settle(s.bus, admitted) }() // also if the policy calls runtime.Goexit
 	a.clear = onward.clear(s.bus)
-	a.inside = true
+	a.inside, a.hop = true, hop
 	v, at := a.visit(s, e, false)
 	admitted = at == nil && (a.pushOut < 0 || s.pushOut(a.pushOut))
 	if admitted {

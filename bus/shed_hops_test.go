@@ -2,8 +2,10 @@ package bus_test
 
 import (
 	"context"
+	"fmt"
 	"math/rand/v2"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -104,4 +106,51 @@ func TestAnAdmittedPublishPassesHopsAtTheBoundForHalfOfTheirTime(t *testing.T) {
 			require.EqualValues(t, 10, bustest.Drain(t, b).Stats.Completed)
 		})
 	}
+}
+
+func TestShedInsideLeavesToTheDoorWhatThatCanForesee(t *testing.T) {
+	for _, before := range []time.Duration{time.Millisecond, 3 * storeTakes} {
+		sheddingEverywhere(t, before.String(), func(t *testing.T, b *bus.Bus) {
+			bustest.Stage(t, b, "store", bus.StageConfig{Concurrency: 8, Blocking: true, ShedInside: true}, aboutAsLong(storeTakes))
+			entry := bustest.Stage(t, b, "entry", bus.StageConfig{Concurrency: 128, Blocking: true}, aboutAsLong(before))
+			e := &bus.Envelope{Slip: bus.Via("store")}
+			for range 4_000 {
+				_ = entry.TryPublish(e)
+				time.Sleep(storeTakes / 16)
+			}
+			st := bustest.Drain(t, b).Stats
+			require.Greater(t, st.Completed, uint64(1_900))
+			require.Greater(t, st.Refused[reason.Shed], uint64(1_500))
+			require.Less(t, st.DeadLettered, uint64(100))
+		})
+	}
+}
+
+// A third of the work gets one key, which can do a tenth of it.
+func TestShedInsideLetsOtherKeysPassOneThatAHandlerMadeHot(t *testing.T) {
+	sheddingEverywhere(t, "", func(t *testing.T, b *bus.Bus) {
+		bustest.Stage(t, b, "store", bus.StageConfig{Concurrency: 16, Order: bus.ByKey, Blocking: true, ShedInside: true}, aboutAsLong(storeTakes))
+		var n atomic.Int64
+		entry := bustest.Stage(t, b, "entry", bus.StageConfig{Concurrency: 16, Blocking: true}, func(_ context.Context, e *bus.Envelope) error {
+			time.Sleep(time.Millisecond)
+			if n.Add(1)%3 == 0 {
+				e.Rekey("hot")
+			}
+			return nil
+		})
+		const all = 6_000
+		inTime := 0
+		for i := range all {
+			began := time.Now()
+			_ = entry.TryPublish(&bus.Envelope{Key: fmt.Sprint(i), Slip: bus.Via("store"), OnDone: func(r bus.Result) {
+				if r.End == bus.Completed && time.Since(began) < 25*storeTakes {
+					inTime++
+				}
+			}})
+			time.Sleep(storeTakes / 10)
+		}
+		st := bustest.Drain(t, b).Stats
+		require.Positive(t, st.DeadLettered)
+		require.Greater(t, inTime, all*2/3*95/100)
+	})
 }

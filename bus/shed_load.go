@@ -88,12 +88,12 @@ func (ex *executor) tellShedderLocked() {
 func (s *Stage) hopRoom() int64 { return s.free.Load() - s.slack.Load() }
 
 // boundHopsLocked takes the shedder's bound over for hops, unless nothing starts
-// because somebody wants it so. What is delayed or
+// because somebody wants it so, or each is asked about. What is delayed or
 // parked here is not in the queue that the bound is for.
 func (s *Stage) boundHopsLocked() {
 	m := &s.mu
 	var slack int64
-	if bound := s.shed.Bound(); bound > 0 && s.runnableLocked() {
+	if bound := s.shed.Bound(); bound > 0 && s.runnableLocked() && !m.cfg.ShedInside {
 		if s.door.forks.Load() {
 			bound += min(bound, s.asideOfAllLocked()) // room for those that go to other branches
 		}

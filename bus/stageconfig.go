@@ -127,8 +127,10 @@ type StageConfig struct {
 	Shedder *shedder.Shedder
 	// ShedInside asks the Shedder about arriving hops and about retries, too:
 	// those that it refuses become dead letters with the reason shed. It is not
-	// told their Sender: fairness acts at the door alone. Default off: work under
-	// way finishes. Needs a shedder, this one or that of Config.NewShedder.
+	// told their Sender: fairness acts at the door alone. Hops do not wait at its
+	// bound then. The default law still refuses at the door what it can foresee there,
+	// and inside what it could not: work for a small branch or a hot key that handlers choose.
+	// Default off: work under way finishes. Needs a shedder, this one or that of Config.NewShedder.
 	ShedInside bool
 }
 

@@ -28,6 +28,8 @@ import (
 //     after an outage, the service time is learnt anew.
 //   - Once the bound was reached, low classes are refused first, and may be
 //     pushed out. Before that there is room for every class.
+//   - A hop that was admitted at the door of its itinerary counts once, and has over
+//     twice the room when it comes: what is too much is refused at the door.
 //   - While work is refused, senders get equal shares of what is done, and none
 //     more than it asks for.
 //
@@ -52,6 +54,7 @@ type Adaptive struct {
 	demand  demand
 	habit   habit
 	spares  spares
+	coming  announced
 	doubt   doubt
 	hangs   float64       // calls that were taken for such of late
 	spareAt time.Duration // when a request found an idle worker last
@@ -156,6 +159,7 @@ func (a *Adaptive) admit(r *Request, v *Verdict) {
 		v.Service = a.service0
 		return
 	}
+	a.coming.take(r)
 	c := a.ask(r, l)
 	if !a.warm {
 		a.cold(r, v)
@@ -166,7 +170,17 @@ func (a *Adaptive) admit(r *Request, v *Verdict) {
 		a.doubt.tried, a.doubt.within = a.now, r.Deadline-a.now
 		v.Service = 0 // or a later stage would refuse it for that
 	}
-	if c != nil && v.Action != Refuse {
+	if v.Action != Refuse {
+		a.admitted(r, c)
+	}
+}
+
+// admitted notes that r, of class c, was let in.
+func (a *Adaptive) admitted(r *Request, c *class) {
+	if r.Later {
+		a.coming.add(r)
+	}
+	if c != nil && !a.coming.here {
 		c.tokens = max(c.tokens-1, -mostDebt)
 	}
 }
@@ -190,7 +204,7 @@ func (a *Adaptive) judge(r *Request, l *Load, c *class, v *Verdict) {
 	if r.Deadline != 0 && a.late(r, l, v, wait, ahead) {
 		return
 	}
-	if !idle {
+	if !idle && !a.coming.fits(queue, a.bound(), a.cap) {
 		a.decide(r, l, c, v, queue, ahead)
 	}
 }
@@ -339,6 +353,9 @@ func (a *Adaptive) cold(r *Request, v *Verdict) {
 func (a *Adaptive) Undo(r *Request) {
 	if r.Deadline != 0 && spare(&a.load) {
 		a.doubt.undo(r)
+	}
+	if r.Later {
+		a.coming.undo()
 	}
 	if r.Sender != "" {
 		a.fair.undo(r.Sender)

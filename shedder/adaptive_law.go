@@ -179,7 +179,9 @@ type class struct {
 
 // ask counts a request and returns its class, or nil without classes.
 func (a *Adaptive) ask(r *Request, l *Load) *class {
-	a.count()
+	if !a.coming.here {
+		a.count()
+	}
 	if l.Waiting == 0 && l.Busy < l.Concurrency {
 		a.spare(l)
 	}
@@ -192,7 +194,9 @@ func (a *Adaptive) ask(r *Request, l *Load) *class {
 		return nil
 	}
 	c := &a.classes[min(max(r.Class, 0), classSlots-1)]
-	c.asked.add(a.epoch)
+	if !a.coming.here {
+		c.asked.add(a.epoch)
+	}
 	c.share = clampTo(r.Share, 0, 1)
 	a.fill(c)
 	return c

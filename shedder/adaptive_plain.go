@@ -43,7 +43,7 @@ func (a *Adaptive) byQueue(r *Request) bool {
 
 // special says that the law has to look at more of r than the queue and its deadline.
 func (r *Request) special() bool {
-	return r.Classes > 1 || r.Sender != "" || r.Later || r.Passes || r.Behind > 0 || r.Evictable > 0 || r.Held
+	return r.Classes > 1 || r.Sender != "" || r.Later || r.Hop || r.Passes || r.Behind > 0 || r.Evictable > 0 || r.Held
 }
 
 // take sets l to what was given, made counts. Field by field: a copy in larger

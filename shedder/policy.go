@@ -65,6 +65,9 @@ type Request struct {
 	// Later says that this is not the first stage of the itinerary: the work
 	// does not arrive now, it is asked whether it will find room.
 	Later bool
+	// Hop says that the work was accepted before and comes from another stage now. The
+	// bus asks about it only with ShedInside, and may have asked with Later before.
+	Hop bool
 	// Passes says that the work would start at once although other work waits: that
 	// waits for its key or its shard, while a worker is free for this. With Later,
 	// Inbound may still take that.
