@@ -44,6 +44,31 @@ func (l *waitList) unequal() bool {
 	return false
 }
 
+// mayLineUpLocked says whether MaxWaiters allows one more, who has to line up then: in sharded
+// mode that one is counted already, since others line up at other parts at the same time.
+func (s *Stage) mayLineUpLocked() bool {
+	if s.whole == nil {
+		return s.mu.waiters.n < s.mu.cfg.MaxWaiters
+	}
+	for waiting := &s.whole.waiting; ; {
+		n := waiting.Load()
+		if int(n) >= s.mu.cfg.MaxWaiters {
+			return false
+		}
+		if waiting.CompareAndSwap(n, n+1) {
+			return true
+		}
+	}
+}
+
+// unlistLocked takes w off the list of waiters, so that another one may wait.
+func (s *Stage) unlistLocked(w *waiter) {
+	s.mu.waiters.remove(w)
+	if s.whole != nil {
+		s.whole.waiting.Add(-1)
+	}
+}
+
 // lineUpLocked lets w wait for room, or for its producer's turn.
 func (s *Stage) lineUpLocked(w *waiter) {
 	s.mu.waiters.push(w)
@@ -80,7 +105,7 @@ func (s *Stage) takeTurnLocked(w *waiter) {
 
 // leaveLineLocked takes w out of the line: it was served or gives up.
 func (s *Stage) leaveLineLocked(w *waiter) {
-	s.mu.waiters.remove(w)
+	s.unlistLocked(w)
 	a := w.acct
 	if a == nil {
 		return

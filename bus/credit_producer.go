@@ -99,7 +99,7 @@ func (p *Producer) Acquire(ctx context.Context, n int) error {
 		s.unlockAndStart()
 		return nil
 	}
-	if s.mu.waiters.n >= s.mu.cfg.MaxWaiters {
+	if !s.mayLineUpLocked() {
 		return s.refuseWaiter()
 	}
 	w, _ := s.bus.waiters.Get().(*waiter)

@@ -164,7 +164,7 @@ func (s *Stage) wait(ctx context.Context, e *Envelope, par *parent, reserve bool
 		s.unlockAndStart()
 		return s.refuse(reason.Closed, nil)
 	}
-	if s.mu.waiters.n >= s.mu.cfg.MaxWaiters {
+	if !s.mayLineUpLocked() {
 		return s.refuseWaiter()
 	}
 	w, _ := s.bus.waiters.Get().(*waiter)
@@ -331,7 +331,7 @@ func (s *Stage) admitWaitersLocked() (served *waiter) {
 		if w.batch != nil && !w.batch.feedLocked(1+s.takePlaces(w.batch.c.Size()-1)) {
 			return served // it has taken all there was, and waits on
 		}
-		s.mu.waiters.remove(w)
+		s.unlistLocked(w)
 		switch {
 		case w.reserve || (w.batch == nil && s.leavesLocked(w)):
 			s.mu.journaled++

@@ -210,6 +210,62 @@ func TestMaxWaiters(t *testing.T) {
 	})
 }
 
+// The bound is one for all shards, and a place in the line is free again however a wait ends.
+func TestMaxWaitersIsThatOfTheWholeStage(t *testing.T) {
+	const capacity, most, publishers = 8, 5, 40
+	for _, full := range []bus.FullPolicy{bus.Block, bus.Credit} {
+		t.Run(full.String(), func(t *testing.T) {
+			runInBothModes(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+				c := bus.StageConfig{Capacity: capacity, Concurrency: 4, Full: full, MaxWaiters: most}
+				if full == bus.Credit {
+					c.Credit.Window = capacity
+				}
+				s := bustest.Stage(t, b, "s", c, ack)
+				bustest.Start(t, b)
+				ways := []func(context.Context, string) error{
+					func(ctx context.Context, key string) error { return s.Publish(ctx, &bus.Envelope{Key: key}) },
+					func(ctx context.Context, _ string) error { return s.Publish(ctx, &bus.Envelope{}) },
+					func(ctx context.Context, key string) error {
+						p := s.Producer()
+						defer p.Close()
+						if full == bus.Credit {
+							return p.Acquire(ctx, 1)
+						}
+						return p.Publish(ctx, &bus.Envelope{Key: key})
+					},
+				}
+				crowd := func(when string, end func(cancel func())) {
+					for i := 0; s.TryPublish(&bus.Envelope{Key: fmt.Sprint(i)}) == nil; i++ {
+						require.Less(t, i, capacity, when)
+					}
+					ctx, cancel := context.WithCancel(t.Context())
+					defer cancel()
+					verdicts := make(chan error, publishers)
+					for i := range publishers {
+						go func() { verdicts <- ways[i%len(ways)](ctx, fmt.Sprint(i)) }()
+					}
+					synctest.Wait()
+					require.Equal(t, most, readStage(s).Waiters, when)
+					require.Len(t, verdicts, publishers-most, when)
+					for range publishers - most {
+						require.ErrorContains(t, <-verdicts, "MaxWaiters of 5", when)
+					}
+					end(cancel)
+					synctest.Wait()
+					require.Len(t, verdicts, most, when)
+				}
+				s.Suspend(bus.Hold{})
+				crowd("at first", func(cancel func()) { cancel() })
+				crowd("after they gave up", func(func()) { b.Pause(bus.Hold{}) })
+				b.Resume("")
+				crowd("after a pause", func(func()) { s.Resume("") })
+				s.Suspend(bus.Hold{})
+				crowd("after they were served", func(func()) { s.Resume("") })
+			})
+		})
+	}
+}
+
 func TestDropOldestVictims(t *testing.T) {
 	for _, order := range []bus.Order{bus.Unordered, bus.ByKey, bus.InOrder} {
 		t.Run(order.String(), func(t *testing.T) {

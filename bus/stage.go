@@ -148,6 +148,8 @@ type Stage struct {
 	atWork atomic.Bool
 	// entering counts publishers that try to get the lock.
 	entering atomic.Int32
+	// waiting counts, for a whole, the publishers that wait for room in its parts.
+	waiting atomic.Int32
 
 	// feed is until when, by the bus's clock, a processor has its run of publishes here.
 	feed atomic.Int64

@@ -88,8 +88,8 @@ type StageConfig struct {
 	// and a TryPublish is refused as full even if there is room. Only publishes count: hops, a topic's
 	// copies, dead letters and redrives are neither refused nor remembered. Default 0 is off; at most 1<<24.
 	DedupWindow int
-	// MaxWaiters bounds the publishers that wait in a full stage with Block; the
-	// next one is refused as full. In sharded mode it bounds those of each shard.
+	// MaxWaiters bounds the publishers that wait in a full stage with Block or Credit,
+	// over all shards; the next one is refused as if it could not wait.
 	// Default 10,000, at most 1<<24. Live.
 	MaxWaiters int
 	// Blocking says that handlers wait for something: in sharded mode they run
