@@ -105,6 +105,9 @@ func (c *callbacks) callAll() {
 	defer func() {
 		if cb != nil {
 			c.bus.reportPanic(PanicInfo{Stage: cb.r.Stage, Where: "callback", ID: cb.r.ID, Err: c.bus.caught(recover())})
+			if faults.On(faults.CallbackDies) {
+				runtime.Goexit()
+			}
 		}
 	}()
 	for c.cur.Rd < c.cur.N {

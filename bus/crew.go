@@ -53,7 +53,7 @@ func (ex *executor) run() {
 	var wake chan *executor
 	retired := false // by then ex may be at work on another goroutine
 	defer func() {
-		if !retired && !faults.On(faults.GoexitLosesWorker) { // a handler called Goexit
+		if !retired && !faults.On(faults.GoexitLosesWorker) && !faults.On(faults.HookInline) { // a handler called Goexit
 			ex.launch()
 		}
 	}()

@@ -265,7 +265,7 @@ func (s *Stage) wantLocked() *executor {
 
 func (s *Stage) wantOwnLocked() *executor {
 	own := s.ownLocked()
-	if own >= s.mu.cfg.Concurrency {
+	if own >= s.mu.cfg.Concurrency || (faults.On(faults.NoSecondHandler) && own > 0) {
 		return nil
 	}
 	if s.mu.pull != nil {

@@ -49,6 +49,9 @@ var groupPool = sync.Pool{New: func() any { //nolint:gochecknoglobals // groups 
 func (s *Stage) topicStopsLocked() bool {
 	t := s.mu.topic
 	stops := t.overdrawn || len(t.unrecorded) >= mostUnrecorded || cmp.Or(s.whole, s).mu.topic.waiting.Load() >= mostEndings
+	if faults.On(faults.LaggardStopsAll) && t.lagging > 0 {
+		stops = true
+	}
 	t.held = t.held || stops
 	return stops
 }

@@ -147,6 +147,9 @@ func (g *group) mark(s *Stage, mask members) members {
 	if i < 0 {
 		return members{}
 	}
+	if faults.On(faults.FirstCopyEnds) {
+		return g.ended.add(mask)
+	}
 	g.done[i].bits.add(mask)
 	for range len(g.done) - 1 { // from the next on, which got its copies later and is seldom done
 		if i++; i == len(g.done) {

@@ -104,6 +104,9 @@ func (s *Stage) enterFull(ctx context.Context, e *Envelope, par *parent, now int
 			return s.wait(ctx, e, par, false, nil)
 		}
 	case Reject:
+		if faults.On(faults.RejectWaits) && ctx != nil {
+			return s.wait(ctx, e, par, false, nil)
+		}
 	}
 	why := s.fullLocked()
 	s.unlockAndStart()
@@ -127,7 +130,7 @@ func (s *Stage) refusesLocked(ctx context.Context) reason.Reason {
 	switch m := &s.mu; {
 	case s.free.Load() > 0 || m.leased || m.claimed > 0 || m.draining || m.closed:
 	case s.whole != nil && !s.siblingsFull():
-	case m.cfg.Full == Reject, m.cfg.Full == Block && ctx == nil:
+	case m.cfg.Full == Reject && !faults.On(faults.RejectWaits), m.cfg.Full == Block && ctx == nil:
 		return reason.Full
 	case m.cfg.Full == DropNewest && !faults.On(faults.NewestAccepted):
 		return reason.Newest

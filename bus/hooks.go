@@ -152,7 +152,7 @@ func aside(f func()) {
 func (b *Bus) survive(f func()) {
 	aside(func() {
 		defer func() {
-			if v := recover(); v != nil {
+			if v := recover(); v != nil && (!faults.Enabled || !faults.On(faults.PanicUncounted)) {
 				b.panics.Add(1)
 			}
 		}()

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 
+	faults "github.com/sedabus/seda/internal/fault"
 	"github.com/sedabus/seda/reason"
 )
 
@@ -31,6 +32,9 @@ func (s *Stage) Publish(ctx context.Context, e *Envelope) error {
 	if ctx.Err() != nil {
 		return to.refuse(reason.Canceled, overBecause(ctx))
 	}
+	if faults.On(faults.InsideRefused) && s.bus.isInside(ctx) {
+		return to.refuse(reason.Full, nil)
+	}
 	return to.enter(ctx, e, nil)
 }
 
@@ -38,6 +42,9 @@ func (s *Stage) Publish(ctx context.Context, e *Envelope) error {
 // refused at once.
 func (s *Stage) TryPublish(e *Envelope) error {
 	if e == nil {
+		if faults.On(faults.NilAccepted) {
+			return nil
+		}
 		return s.refuse(reason.Invalid, errNilEnvelope)
 	}
 	e.checkValid()

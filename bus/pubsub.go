@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync/atomic"
 
+	faults "github.com/sedabus/seda/internal/fault"
 	"github.com/sedabus/seda/reason"
 )
 
@@ -223,6 +224,10 @@ func (s *Stage) subscribe(sub *subscription) error {
 	s.mu.topic.setSubs(next)
 	s.setGateLocked(gateNoHandler, false)
 	s.recountLaggingLocked()
+	if faults.On(faults.HeldForgotten) {
+		s.mu.Unlock()
+		return nil
+	}
 	s.unlockAndStart() // it may have held what was published
 	s.aimParts()
 	return nil

@@ -50,6 +50,9 @@ const againYield = 16
 // counted up, is to be handled once more at once.
 func (s *Stage) refuseLocked(ex *executor, e *Envelope, err error, o outcome, canceled bool) (again bool) {
 	v := s.judgeLocked(e, err, o, canceled)
+	if faults.On(faults.DelayIgnored) && v.do == judgeLater {
+		v.do = judgeAgain
+	}
 	if v.do == judgeLater && s.bus.cfg.Journal != nil {
 		v.delay = s.journalDelayLocked(e, v.delay)
 		if ex.claim.Load()&claimLost != 0 {

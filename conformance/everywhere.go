@@ -187,7 +187,7 @@ func copiesOnAllShards(d *bed) {
 	c := bus.StageConfig{Concurrency: d.allShards(), Retry: retry.Policy{MaxAttempts: 2}}
 	writes := d.subscribe(topic, "writes", c, func(_ context.Context, e *bus.Envelope) error {
 		e.Payload = -1
-		e.SetHeader("h", "written over")
+		e.Headers[0].Value = "written over" // SetHeader would make an array of its own
 		if e.Attempt() == 1 {
 			return errWanted
 		}

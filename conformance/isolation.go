@@ -12,14 +12,14 @@ import (
 )
 
 func isolation() []check {
-	var fired atomic.Int64
+	var fired atomic.Uint64
 	hook := func(kind explosion) { fired.Add(1); kind.explode() }
 	return []check{
 		{name: "HandlerPanics", run: func(d *bed) { handlersExplode(d, panicsText, panicsNil, panicsError) }},
 		{name: "HandlerGoexits", run: func(d *bed) { handlersExplode(d, goexits) }},
 		{name: "CallbackPanics", run: func(d *bed) { callbacksExplode(d, panicsText) }},
 		{name: "CallbackGoexits", run: func(d *bed) { callbacksExplode(d, goexits) }},
-		{name: "HooksPanic", run: hooksExplode, cfg: bus.Config{Hooks: bus.Hooks{
+		{name: "HooksPanic", run: func(d *bed) { hooksExplode(d, &fired) }, cfg: bus.Config{Hooks: bus.Hooks{
 			Drop:       func([]bus.DropInfo) { hook(panicsText) },
 			DeadLetter: func(bus.LetterInfo) { hook(panicsNil) },
 			Panic:      func(bus.PanicInfo) { hook(panicsError) },
@@ -124,7 +124,8 @@ func callbacksExplode(d *bed, kind explosion) {
 	d.mustDrain()
 }
 
-func hooksExplode(d *bed) {
+func hooksExplode(d *bed, fired *atomic.Uint64) {
+	fired.Store(0)
 	s := d.stage("work", bus.StageConfig{Capacity: 2, Full: bus.DropOldest}, d.noting(func(_ context.Context, e *bus.Envelope) error {
 		switch number(e) % 3 {
 		case 0:
@@ -147,7 +148,9 @@ func hooksExplode(d *bed) {
 	d.wantEnd(4, bus.DeadLettered, reason.Attempts)
 	d.mustPublish(s, 5, 6)
 	d.wantEnd(5, bus.Completed, reason.None)
-	d.want(d.stats().Panics >= 5, "hooks that panicked are not counted: %d", d.stats().Panics)
+	counted := d.stats().Panics
+	d.want(fired.Load() >= 5, "calls of hooks that panic: got %d, want at least 5", fired.Load())
+	equal(d, "panics of hooks that are counted", counted, fired.Load())
 	d.mustDrain()
 }
 

@@ -298,8 +298,12 @@ func ownStageRejects(d *bed) {
 	gate := d.gate()
 	s = d.stage("work", bus.StageConfig{Capacity: 2, Full: bus.Reject}, gate.Handler(d.noting(func(ctx context.Context, e *bus.Envelope) error {
 		if number(e) == 0 {
+			before := time.Now()
 			if err := s.Publish(ctx, d.env(100)); !errors.Is(err, bus.ErrFull) {
 				d.Errorf("a publish from inside into its own full stage: got %v, want full", err)
+			}
+			if waited := time.Since(before); waited > 0 { // the hop timeout ends a wait with the same error
+				d.Errorf("a publish from inside waited for %v at a stage that rejects", waited)
 			}
 		}
 		return nil

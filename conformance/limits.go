@@ -264,7 +264,9 @@ func wedgedSubscriber(d *bed) {
 	d.subscribe(topic, "wedged", bus.StageConfig{Capacity: 4, Blocking: true}, gate.Handler(nil))
 	d.subscribe(topic, "other", bus.StageConfig{}, d.note)
 	d.start()
-	d.mustPublish(topic, 0, 40)
+	d.mustPublish(topic, 0, 20)
+	synctest.Wait() // the rest comes when the wedged one lags
+	d.mustPublish(topic, 20, 40)
 	synctest.Wait()
 	sameOrder(d, "copies handled beside a wedged subscriber", d.seen(), upTo(0, 40))
 	gate.Open()

@@ -311,9 +311,15 @@ func keyedNotEvicted(d *bed) {
 	d.mustPublish(s, 0, 1)
 	synctest.Wait()
 	d.mustPublish(s, 1, 10)
-	synctest.Wait()
-	time.Sleep(2 * time.Minute)
+	d.wantEnd(7, bus.Dropped, reason.Evicted)
+	equal(d, "the retry and what waits behind it", d.stageStats(s).Depth, 3)
+	d.queued(s, func() {
+		time.Sleep(2 * time.Minute) // the retry is due, and the oldest in the queue
+		d.mustPublish(s, 10, 20)
+	})
+	rest()
+	r, _ := d.result(0)
+	d.want(r.End == bus.Completed, "a retry was evicted: it ended %v (%v)", r.End, r.Reason)
 	d.mustDrain()
-	d.wantEnd(0, bus.Completed, reason.None)
-	sameOrder(d, "handled", d.seen(), []int{0, 0, 8, 9})
+	sameOrder(d, "handled", d.seen(), []int{0, 0, 18, 19})
 }

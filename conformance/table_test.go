@@ -35,6 +35,16 @@ func TestEveryRowIsSeenRed(t *testing.T) {
 	}
 }
 
+func TestEveryCaseIsSeenRed(t *testing.T) {
+	for _, r := range conformance.Rows() {
+		for _, name := range r.Cases() {
+			if !slices.ContainsFunc(reds, func(x red) bool { return x.row == r.Test() && x.name == name }) {
+				t.Errorf("%s/%s is not seen red by any fault", r.Test(), name)
+			}
+		}
+	}
+}
+
 // TestRowsAreNumbered: a row's number never changes, so rows are in order and
 // unique.
 func TestRowsAreNumbered(t *testing.T) {

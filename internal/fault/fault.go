@@ -13,6 +13,7 @@ type Name string
 // Faults, each with what the bus does wrong while it is on.
 const (
 	BlockRefuses      Name = "block-refuses"       // a full stage with Block refuses at once
+	RejectWaits       Name = "reject-waits"        // a full stage with Reject lets publishers wait
 	LateWaiter        Name = "late-waiter"         // a publish that gave up is entered all the same
 	LastComeFirst     Name = "last-come-first"     // of the publishers that wait, the last one gets the first place
 	RefusalUncounted  Name = "refusal-uncounted"   // refusals are not counted
@@ -24,14 +25,16 @@ const (
 	UnhandledWaits    Name = "unhandled-waits"     // without a handler nothing is dead-lettered at publish
 	PanicLosesRest    Name = "panic-loses-rest"    // a panic takes the rest of the claim along
 	GoexitLosesWorker Name = "goexit-loses-worker" // no goroutine goes on after a Goexit
-	CallbackDies      Name = "callback-dies"       // no goroutine goes on after a callback's Goexit
+	CallbackDies      Name = "callback-dies"       // no goroutine goes on after a callback's panic or Goexit
 	HookDies          Name = "hook-dies"           // no goroutine goes on after a drop hook's Goexit
 	HookInline        Name = "hook-inline"         // a hook's Goexit ends the bus's own goroutine
+	PanicUncounted    Name = "panic-uncounted"     // a panic of the panic hook is not counted
 	DrainGivesUp      Name = "drain-gives-up"      // a shutdown does not wait
 	WaitsForLate      Name = "waits-for-late"      // a shutdown waits for what is due after its deadline
 	AbandonUncounted  Name = "abandon-uncounted"   // what a shutdown gives up is not counted
 	LateHops          Name = "late-hops"           // a handler that returns after the end settles its envelope
 	ConfigUnchecked   Name = "config-unchecked"    // settings are not validated
+	NilAccepted       Name = "nil-accepted"        // TryPublish says that it has accepted a nil envelope
 	ConflictIgnored   Name = "conflict-ignored"    // a second registration with other settings does nothing
 	ExecutorStays     Name = "executor-stays"      // an executor's goroutine does not end
 	ReportAgain       Name = "report-again"        // a second shutdown gets no report
@@ -43,18 +46,24 @@ const (
 	VictimSilent      Name = "victim-silent"       // a dropped envelope gets no Result
 	ResultTwice       Name = "result-twice"        // a dead letter gets two Results
 	RetryToTail       Name = "retry-to-tail"       // an immediate retry goes to the end of the queue
+	DelayIgnored      Name = "delay-ignored"       // a retry that is to wait is made at once
 	FollowersPass     Name = "followers-pass"      // a retry does not hold its key
 	EvictsRetries     Name = "evicts-retries"      // DropOldest takes retries first
 	WatchdogBlind     Name = "watchdog-blind"      // a held-up handler keeps the rest of its claim
+	NoSecondHandler   Name = "no-second-handler"   // no handler is started beside one that is at work
 	WaitersForgotten  Name = "waiters-forgotten"   // blocked publishers are not woken at the end
 	ReceiversAsleep   Name = "receivers-asleep"    // blocked receivers are not woken at the end
 	InsideWaits       Name = "inside-waits"        // a publish from inside waits without a limit
+	InsideRefused     Name = "inside-refused"      // a publish from inside is refused although there is room
 	PermitLost        Name = "permit-lost"         // a permit given back wakes no stage
 	NoShare           Name = "no-share"            // stages keep no reserved share of the permits
 	RingStands        Name = "ring-stands"         // a hop enters a free place only, also in a ring
 	NoDefault         Name = "no-default"          // the capacity has no default
 	HeadersShared     Name = "headers-shared"      // subscribers share one array of headers
 	CopyFailureLost   Name = "copy-failure-lost"   // a publish completes although a copy failed
+	FirstCopyEnds     Name = "first-copy-ends"     // a publish ends with the first of its copies
+	LaggardStopsAll   Name = "laggard-stops-all"   // a topic makes no copies while one subscriber lags
+	HeldForgotten     Name = "held-forgotten"      // a first subscriber does not start what the topic has held
 	DeadlineIgnored   Name = "deadline-ignored"    // no deadline ever passes
 	ResizeIgnored     Name = "resize-ignored"      // a lower concurrency does not take effect
 	ShrinkDrops       Name = "shrink-drops"        // a lower capacity throws the surplus away
