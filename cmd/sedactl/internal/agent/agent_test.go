@@ -3,7 +3,6 @@ package agent
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"math"
 	"math/rand/v2"
 	"net/http"
@@ -43,9 +42,15 @@ type plant struct {
 // program has set itself.
 func newPlant(t *testing.T, concurrency int, work func(context.Context) error) *plant {
 	t.Helper()
-	b, err := bus.New(bus.Config{Name: "shop"})
+	return newPlantOn(t, 0, concurrency, work)
+}
+
+// newPlantOn is newPlant on a bus with that many shards.
+func newPlantOn(t *testing.T, shards, concurrency int, work func(context.Context) error) *plant {
+	t.Helper()
+	b, err := bus.New(bus.Config{Name: "shop", Shards: shards})
 	require.NoError(t, err)
-	s, err := b.Stage("work", bus.StageConfig{Capacity: 10_000, Concurrency: concurrency, Full: bus.Reject})
+	s, err := b.Stage("work", bus.StageConfig{Capacity: 10_000, Concurrency: concurrency, Full: bus.Reject, Blocking: shards > 0})
 	require.NoError(t, err)
 	require.NoError(t, s.Handle(func(ctx context.Context, _ *bus.Envelope) error { return work(ctx) }))
 	require.NoError(t, b.Start())
@@ -268,55 +273,6 @@ func TestMoreHandlersThanHelpAreTakenBack(t *testing.T) {
 			assert.LessOrEqual(t, c, 80, "no climb without end")
 		}
 		assert.Equal(t, 10, p.stage.Config().Concurrency)
-	})
-}
-
-func TestFailingCallsAreNoReasonForMoreHandlers(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		begin := time.Now()
-		p := newPlant(t, 8, func(ctx context.Context) error {
-			if d := time.Since(begin); d > 5*time.Minute && d < 10*time.Minute {
-				time.Sleep(4 * service)
-				return errors.New("the database is down")
-			}
-			return busyFor(service)(ctx)
-		})
-		p.run(p.agent("agent", Stage{OfferedLoad: 0.8, Max: 1000}), 15*time.Minute, constant(5))
-		for _, e := range p.events {
-			t.Log(e.At.Sub(begin), e)
-			assert.LessOrEqual(t, e.To, 16)
-		}
-	})
-}
-
-func TestReadingsThatFailChangeNothing(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		p, begin := newPlant(t, 7, busyFor(service)), time.Now()
-		var odd atomic.Int64
-		p.handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			// Every other request, then none, then all.
-			if d := time.Since(begin); d < 5*time.Minute && odd.Add(1)%2 == 0 || d > 5*time.Minute && d < 10*time.Minute {
-				panic(http.ErrAbortHandler)
-			}
-			p.api.ServeHTTP(w, r)
-		})
-		a := p.agent("agent", Stage{OfferedLoad: 0.8, Max: 100})
-		a.Policy.OnExpiry = "keep"
-		p.run(a, 15*time.Minute, constant(5))
-		assert.LessOrEqual(t, len(p.changes()), 2, "7 are one or two more than needed")
-		begun, over := 0, 0
-		for _, e := range p.events {
-			switch {
-			case e.Text == "goes on":
-				over++
-			case e.To == 0:
-				begun++
-			}
-		}
-		assert.Positive(t, begun)
-		assert.Equal(t, begun, over, "a line when it begins and one when it is over")
 	})
 }
 

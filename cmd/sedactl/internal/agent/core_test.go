@@ -12,7 +12,13 @@ import (
 
 // drive gives a core a reading every five seconds for an hour, and returns what
 // it set.
-func drive(t *testing.T, s Stage, from int, offeredLoad func(n int) float64) (set []int) {
+func drive(t *testing.T, s Stage, from int, offeredLoad func(n int) float64) []int {
+	t.Helper()
+	return driveTelling(t, s, from, offeredLoad, func(int) {})
+}
+
+// driveTelling is drive that tells at which readings it set something.
+func driveTelling(t *testing.T, s Stage, from int, offeredLoad func(n int) float64, changed func(n int)) (set []int) {
 	t.Helper()
 	p := &Policy{Stages: map[string]Stage{"work": s}}
 	require.NoError(t, p.Complete())
@@ -28,6 +34,7 @@ func drive(t *testing.T, s Stage, from int, offeredLoad func(n int) float64) (se
 		if d.Concurrency != have {
 			have = d.Concurrency
 			set = append(set, have)
+			changed(n)
 		}
 	}
 	return set
@@ -49,18 +56,41 @@ func TestLoadsOnTheEdge(t *testing.T) {
 		stage Stage
 		from  int
 		load  func(int) float64
-		most  int // changes
+		set   []int
 	}{
-		"between two and three": {Stage{OfferedLoad: 0.8, Max: 20}, 2, alternating(1.99*0.8, 2.01*0.8), 0},
-		"one too many":          {Stage{OfferedLoad: 0.8, Max: 20}, 3, alternating(1.99*0.8, 2.01*0.8), 0},
-		"six and ten":           {Stage{OfferedLoad: 0.8, Max: 20}, 6, alternating(6*0.8, 10*0.8), 1},
-		"least is most":         {Stage{OfferedLoad: 0.8, Min: 5, Max: 5}, 5, alternating(1, 100), 0},
-		"outside the bounds":    {Stage{OfferedLoad: 0.8, Min: 5, Max: 5}, 50, alternating(1, 100), 1},
+		"between two and three": {Stage{OfferedLoad: 0.8, Max: 20}, 2, alternating(1.99*0.8, 2.01*0.8), nil},
+		"one too many":          {Stage{OfferedLoad: 0.8, Max: 20}, 3, alternating(1.99*0.8, 2.01*0.8), nil},
+		"six and ten":           {Stage{OfferedLoad: 0.8, Max: 20}, 6, alternating(6*0.8, 10*0.8), []int{10}},
+		"least is most":         {Stage{OfferedLoad: 0.8, Min: 5, Max: 5}, 5, alternating(1, 100), nil},
+		"outside the bounds":    {Stage{OfferedLoad: 0.8, Min: 5, Max: 5}, 50, alternating(1, 100), []int{5}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			assert.LessOrEqual(t, len(drive(t, c.stage, c.from, c.load)), c.most)
+			assert.Equal(t, c.set, drive(t, c.stage, c.from, c.load))
 		})
+	}
+}
+
+// However long each of two loads lasts, it goes each way once in a stabilisation window at most.
+func TestLoadsOnTheEdgeForLonger(t *testing.T) {
+	t.Parallel()
+	const window = 12 // readings
+	for _, loads := range [][2]float64{{1.99, 2.01}, {6, 10}} {
+		for lasts := 1; lasts <= 5*window; lasts++ {
+			var at []int
+			set := driveTelling(t, Stage{OfferedLoad: 0.8, Max: 20}, int(loads[0]+0.5), func(n int) float64 {
+				return 0.8 * loads[n/lasts%2]
+			}, func(n int) { at = append(at, n) })
+			for i := 2; i < len(set); i++ {
+				require.NotEqual(t, set[i] > set[i-1], set[i-1] > set[i-2], "%v for %d readings each: %v", loads, lasts, set)
+				require.GreaterOrEqual(t, at[i]-at[i-2], window, "%v for %d readings each: at %v", loads, lasts, at)
+			}
+			if loads[1] < 3 {
+				require.Empty(t, set, "for %d readings each", lasts)
+			} else if lasts <= window {
+				require.Equal(t, []int{10}, set, "for %d readings each", lasts)
+			}
+		}
 	}
 }
 

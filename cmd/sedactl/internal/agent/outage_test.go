@@ -1,0 +1,137 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+)
+
+// An outage lasts from the fifth to the tenth minute of fifteen.
+const outageFrom, outageTo, outageRun = 5 * time.Minute, 10 * time.Minute, 15 * time.Minute
+
+// inBothModes runs f in a bubble for a bus without shards, and for one with some.
+func inBothModes(t *testing.T, name string, f func(t *testing.T, shards int)) {
+	t.Helper()
+	for _, shards := range []int{0, 4} {
+		t.Run(fmt.Sprintf("%s on %d shards", name, shards), func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) { f(t, shards) })
+		})
+	}
+}
+
+// throughOutage runs the agent and returns the concurrencies that were in force, whoever had set them:
+// in the outage and after it, each beginning with the one from before.
+func (p *plant) throughOutage(a *Agent) (during, after []int) {
+	p.t.Helper()
+	var bySecond []int
+	done := make(chan struct{})
+	go func() { // ends with the run
+		defer close(done)
+		time.Sleep(time.Second / 2) // between two looks of the agent
+		for range outageRun / time.Second {
+			bySecond = append(bySecond, p.stage.Config().Concurrency)
+			time.Sleep(time.Second)
+		}
+	}()
+	p.run(a, outageRun, constant(5))
+	<-done
+	from, to := outageFrom/time.Second, outageTo/time.Second
+	return slices.Compact(slices.Clone(bySecond[from:to])), slices.Compact(bySecond[to-1:])
+}
+
+func inOutage(begin time.Time) bool {
+	d := time.Since(begin)
+	return d > outageFrom && d < outageTo
+}
+
+func TestFailingCallsAreNoReasonForMoreHandlers(t *testing.T) {
+	t.Parallel()
+	inBothModes(t, "all fail", func(t *testing.T, shards int) {
+		begin := time.Now()
+		p := newPlantOn(t, shards, 8, func(ctx context.Context) error {
+			if inOutage(begin) {
+				time.Sleep(4 * service)
+				return errors.New("the database is down")
+			}
+			return busyFor(service)(ctx)
+		})
+		during, after := p.throughOutage(p.agent("agent", Stage{OfferedLoad: 0.8, Max: 1000}))
+		assert.Equal(t, during[0], slices.Max(during), "raised while all calls failed")
+		assert.LessOrEqual(t, slices.Max(after), 16, "the backlog falls on what has just recovered")
+		for i := 1; i < len(after); i++ {
+			assert.LessOrEqual(t, after[i], 2*after[i-1], "it rises in steps")
+		}
+	})
+}
+
+// The program's own value is too low, so that it shows when the lease ends. Then that value is
+// the fallback: it must not take turns with the agent's.
+func TestReadingsThatFailChangeNothing(t *testing.T) {
+	t.Parallel()
+	const own = 4
+	breakOff := func(http.ResponseWriter) { panic(http.ErrAbortHandler) }
+	refuse := func(w http.ResponseWriter) { w.WriteHeader(http.StatusBadGateway) }
+	for name, c := range map[string]struct {
+		onExpiry  string
+		every     int64 // of so many reads, and of so many writes, one fails
+		fail      func(http.ResponseWriter)
+		fallsBack bool
+	}{
+		"all, kept":     {"keep", 1, breakOff, false},
+		"all, reverted": {"revert", 1, breakOff, true},
+		"every other":   {"revert", 2, refuse, false}, // what is broken off the transport may ask again
+	} {
+		inBothModes(t, name, func(t *testing.T, shards int) {
+			p, begin := newPlantOn(t, shards, own, busyFor(service)), time.Now()
+			var reads, writes atomic.Int64
+			p.handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				count := &writes
+				if r.Method == http.MethodGet {
+					count = &reads
+				}
+				if inOutage(begin) && count.Add(1)%c.every == 0 {
+					c.fail(w)
+					return
+				}
+				p.api.ServeHTTP(w, r)
+			})
+			a := p.agent("agent", Stage{OfferedLoad: 0.8, Max: 100})
+			a.Policy.OnExpiry = c.onExpiry
+			during, after := p.throughOutage(a)
+			require.Greater(t, during[0], own)
+			want := []int{during[0]}
+			if c.fallsBack {
+				want = append(want, own)
+			}
+			assert.Equal(t, want, during)
+			assert.LessOrEqual(t, slices.Max(after), 8, "5 are needed, and chance may ask for a few more")
+			assert.Greater(t, after[len(after)-1], own)
+			begun, over := p.troubles()
+			assert.Positive(t, begun)
+			assert.Equal(t, begun, over, "a line when it begins and one when it is over")
+		})
+	}
+}
+
+// troubles counts the lines that tell of one, and those that tell of its end.
+func (p *plant) troubles() (begun, over int) {
+	for _, e := range p.events {
+		switch {
+		case e.Text == "goes on":
+			over++
+		case e.To == 0:
+			begun++
+		}
+	}
+	return begun, over
+}
