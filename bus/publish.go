@@ -332,6 +332,7 @@ func (s *Stage) publishChecked(ctx context.Context, v *Envelope, par *parent, g 
 		*v = s.tracePublish(ctx, *v, asked)
 	}
 	err = s.enterSlow(ctx, v, par, g, asked)
+	asked.noteRefusal(err)
 	asked.settle(s.bus, err == nil)
 	return err
 }

@@ -219,6 +219,13 @@ func (a *asking) stepAside() {
 	}
 }
 
+// noteRefusal tells the first stage's shedder if its queue has refused the publish.
+func (a *asking) noteRefusal(err error) {
+	if r, ok := err.(*RejectedError); ok && a != nil && a.n > 0 && !a.asked[0].req.Later { //nolint:errorlint // the bus's own, never wrapped
+		a.asked[0].req.Full = r.Reason == reason.Full || r.Reason == reason.NoCredit || r.Reason == reason.Newest
+	}
+}
+
 // settle ends the asking: admitted or not.
 func (a *asking) settle(b *Bus, admitted bool) {
 	if a == nil {

@@ -28,6 +28,8 @@ import (
 //     after an outage, the service time is learnt anew.
 //   - Once the bound was reached, low classes are refused first, and may be
 //     pushed out. Before that there is room for every class.
+//   - If the queue itself refuses in an overload, because it is shorter than the bound,
+//     classes and senders are told apart below its length.
 //   - A hop that was admitted at the door of its itinerary counts once, and has over
 //     twice the room when it comes: what is too much is refused at the door.
 //   - While work is refused, senders get equal shares of what is done, and none
@@ -55,6 +57,7 @@ type Adaptive struct {
 	habit   habit
 	spares  spares
 	coming  announced
+	ceiling ceiling
 	doubt   doubt
 	hangs   float64       // calls that were taken for such of late
 	spareAt time.Duration // when a request found an idle worker last
@@ -216,7 +219,7 @@ func (a *Adaptive) decide(r *Request, l *Load, c *class, v *Verdict, queue, ahea
 	if queue >= a.still {
 		bound = a.room(queue, bound)
 	}
-	bound = min(bound, a.cap)
+	bound = min(a.belowCeiling(bound), a.cap)
 	room, own, served := bound, bound, false
 	if c != nil {
 		own, served = a.classBound(c, bound)
@@ -356,6 +359,9 @@ func (a *Adaptive) Undo(r *Request) {
 	}
 	if r.Later {
 		a.coming.undo()
+	}
+	if r.Full {
+		a.foundFull(r)
 	}
 	if r.Sender != "" {
 		a.fair.undo(r.Sender)

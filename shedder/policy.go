@@ -83,6 +83,8 @@ type Request struct {
 	Share float64
 	// Sender and Key are for policies that are fair to, or limit, each of them.
 	Sender, Key string
+	// Full is set for Undo if it was the queue that refused the work, for want of a place.
+	Full bool
 	// Guards are the guard rails in force; the shedder sets it.
 	Guards *Guards
 

@@ -1,0 +1,41 @@
+package shedder
+
+import (
+	"math"
+	"time"
+)
+
+// A queue may be full before the bound is reached: it is small, has few credits, or its handlers
+// are quick. It then refuses whoever comes, and the law, which refuses nobody, tells neither classes
+// nor senders apart. So it keeps these below where the queue was full, for as long as that recurs.
+
+// ceiling is how many waited when the queue itself last refused work of a class or a sender.
+type ceiling struct {
+	waiting float64
+	until   time.Duration
+}
+
+// ceilingEpochs is how long it is believed: each time it is found anew, one of any class is refused.
+const ceilingEpochs = 8
+
+// foundFull is told of r, which was admitted and got no place.
+func (a *Adaptive) foundFull(r *Request) {
+	if !a.warm || r.Later || r.Waiting < 1 || (r.Classes <= 1 && r.Sender == "") {
+		return
+	}
+	if a.demand.beyond() <= a.k.standingAt { // a small queue is full by chance now and then
+		return
+	}
+	a.ceiling = ceiling{float64(r.Waiting), a.now + toDuration(ceilingEpochs*a.span)}
+	a.refused, a.shed, a.shedAt = true, true, a.now
+}
+
+// belowCeiling returns a bound that leaves places for high classes and modest senders,
+// unless workers would idle for it.
+func (a *Adaptive) belowCeiling(bound float64) float64 {
+	c := &a.ceiling
+	if !a.shed || a.now >= c.until {
+		return bound
+	}
+	return min(bound, c.waiting, max(c.waiting/modestRoom, 1+math.Sqrt(a.workers)))
+}
