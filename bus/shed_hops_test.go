@@ -154,3 +154,24 @@ func TestShedInsideLetsOtherKeysPassOneThatAHandlerMadeHot(t *testing.T) {
 		require.Greater(t, inTime, all*2/3*95/100)
 	})
 }
+
+func TestAModestSenderIsNotRefusedForOneThatComesByALongerWay(t *testing.T) {
+	sheddingEverywhere(t, "", func(t *testing.T, b *bus.Bus) {
+		store := bustest.Stage(t, b, "store", bus.StageConfig{Concurrency: 8, Blocking: true}, aboutAsLong(storeTakes))
+		entry := bustest.Stage(t, b, "entry", bus.StageConfig{Concurrency: 128, Blocking: true}, aboutAsLong(3*storeTakes))
+		modest := &bus.Envelope{Meta: &bus.Meta{Sender: "modest"}}
+		greedy := &bus.Envelope{Meta: &bus.Meta{Sender: "greedy"}, Slip: bus.Via("store")}
+		const all = 4_000
+		refused := 0
+		for i := range all {
+			if i%6 != 0 {
+				_ = entry.TryPublish(greedy)
+			} else if store.TryPublish(modest) != nil {
+				refused++
+			}
+			time.Sleep(storeTakes / 16)
+		}
+		require.Less(t, refused, all/6/5)
+		require.Greater(t, bustest.Drain(t, b).Stats.Completed, uint64(all/2*95/100))
+	})
+}

@@ -259,7 +259,7 @@ func (a *Adaptive) share(r *Request, v *Verdict, bound, queue float64, served bo
 	case !ok:
 		a.refuse(v, RuleFair, a.fair.level*1e9, a.fair.asked*1e9)
 	case modest: // what is over falls on those who ask for more than the others
-		return min(bound*modestRoom, a.cap), true
+		return min(bound*modestRoom+a.coming.doubt, a.cap), true // these may come by a longer way, and overshoot
 	}
 	return bound, ok
 }
