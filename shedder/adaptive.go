@@ -207,9 +207,15 @@ func (a *Adaptive) judge(r *Request, l *Load, c *class, v *Verdict) {
 	if r.Deadline != 0 && a.late(r, l, v, wait, ahead) {
 		return
 	}
-	if !idle && !a.coming.fits(queue, a.bound(), a.cap) {
+	if (!idle || a.contested(r, l)) && !a.coming.fits(queue, a.bound(), a.cap) {
 		a.decide(r, l, c, v, queue, ahead)
 	}
+}
+
+// contested says that work for later has to stand up to other classes and senders although
+// all that waits will be done by then: these may come by a shorter way meanwhile.
+func (a *Adaptive) contested(r *Request, l *Load) bool {
+	return r.Later && a.shed && l.Waiting > 0 && !r.Passes && (r.Classes > 1 || r.Sender != "")
 }
 
 // decide applies the fairness, the classes and the bound to work that has to
@@ -239,7 +245,7 @@ func (a *Adaptive) decide(r *Request, l *Load, c *class, v *Verdict, queue, ahea
 	}
 	switch {
 	case queue < room:
-	case l.Evictable > 0 && !r.Later:
+	case a.mayPushOut(r, l, c):
 		a.pushOut(v, bound, queue)
 	case queue < own:
 	default:

@@ -171,6 +171,7 @@ type class struct {
 	asked  counter
 	tokens float64 // of the minimum share
 	held   float64 // admitted on it and, by the share, not started
+	late   float64 // the same, if each is a turn late
 	share  float64
 	filled time.Duration
 	shedAt time.Duration
@@ -275,10 +276,11 @@ func (a *Adaptive) leave(c *class, own, ahead float64) float64 {
 func (a *Adaptive) classFull(r *Request, l *Load, c *class, v *Verdict, own, ahead float64) {
 	if c.tokens >= 1 {
 		c.held++
+		c.late = c.held + 1
 		return
 	}
 	c.shed, c.shedAt = true, a.now
-	if !r.Later && ahead < a.high && float64(l.Evictable) > a.heldBelow(c) {
+	if ahead < a.high && a.mayPushOut(r, l, c) {
 		a.pushOut(v, own, ahead)
 		return
 	}
@@ -306,23 +308,30 @@ func (a *Adaptive) fill(c *class) {
 	if a.now > c.filled {
 		owed := c.share * a.drain * float64(a.now-c.filled)
 		c.tokens = min(c.tokens+shareMargin*owed, mostTokens)
-		c.held = max(c.held-owed, 0)
+		c.held, c.late = max(c.held-owed, 0), max(c.late-owed, 0)
 	}
 	c.filled = a.now
 }
 
-// heldBelow is how many of the classes below c may wait on their shares.
-func (a *Adaptive) heldBelow(c *class) float64 {
-	sum, below := 0.0, false
-	for i := range a.classes {
-		l := &a.classes[i]
-		if below && l.share > 0 {
-			a.fill(l)
-			sum += l.held
-		}
-		below = below || l == c
+// mayPushOut says whether some of the evictable ones below c wait on no share. One that does
+// has its turn about when held runs out. It is given a turn more, unless a class has had more
+// than its share: what waits may be of that one.
+func (a *Adaptive) mayPushOut(r *Request, l *Load, c *class) bool {
+	evictable := float64(l.Evictable)
+	if r.Later || evictable == 0 {
+		return false
 	}
-	return sum
+	held, late, ahead, below := 0.0, 0.0, false, false
+	for i := range a.classes {
+		o := &a.classes[i]
+		if below && o.share > 0 {
+			a.fill(o)
+			held, late = held+o.held, late+math.Ceil(o.late)
+		}
+		ahead = ahead || (below && o.tokens < 0)
+		below = below || o == c
+	}
+	return evictable > held && (ahead || evictable > late)
 }
 
 const (

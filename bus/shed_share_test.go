@@ -1,0 +1,51 @@
+package bus_test
+
+import (
+	"context"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+)
+
+// The high class alone asks for one and a half times what can be done, and the low one for as much again.
+func TestALowClassGetsItsShareOfAnOverloadAndLittleMore(t *testing.T) {
+	for name, before := range map[string]time.Duration{"published alike": 0, "by a longer way": 3 * storeTakes} {
+		sheddingEverywhere(t, name, func(t *testing.T, b *bus.Bus) {
+			var counts atomic.Bool
+			var all, low atomic.Int64
+			serve := aboutAsLong(storeTakes)
+			c := bus.StageConfig{Concurrency: 8, Blocking: true, Classes: highAndLow(5)}
+			store := bustest.Stage(t, b, "store", c, func(ctx context.Context, e *bus.Envelope) error {
+				if counts.Load() {
+					if all.Add(1); e.Meta.Class == "low" {
+						low.Add(1)
+					}
+				}
+				return serve(ctx, e)
+			})
+			lowAt, lowOne := store, ofClass("low")
+			if before > 0 {
+				lowAt = bustest.Stage(t, b, "entry", bus.StageConfig{Concurrency: 128, Blocking: true}, aboutAsLong(before))
+				lowOne = ofClass("low", "store")
+			}
+			for i := range 6_000 {
+				counts.Store(i >= 3_000) // the low class has had more at first
+				_ = store.TryPublish(ofClass("high"))
+				_ = lowAt.TryPublish(lowOne)
+				time.Sleep(storeTakes / 12)
+			}
+			synctest.Wait()
+			counts.Store(false)
+			percent := 100 * float64(low.Load()) / float64(all.Load())
+			require.Greater(t, percent, 4.0)
+			require.Less(t, percent, 15.0)
+			bustest.Drain(t, b)
+		})
+	}
+}
