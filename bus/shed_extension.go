@@ -32,7 +32,8 @@ const (
 	// mostGuessed is how many stages of extensions one publish visits: handlers may send work in circles.
 	mostGuessed = 8
 	// backlogFrom is the wait from which a queue is a backlog. Quick stages have shorter ones at any high rate.
-	backlogFrom = time.Millisecond
+	// It is well below the least target of the default law: hops stop at the bound, so no wait is much longer.
+	backlogFrom = 500 * time.Microsecond
 )
 
 // extensionOf is what a handler has added to the slip that was.
@@ -114,10 +115,12 @@ func (s *Stage) toBacklog() int32 {
 	return far
 }
 
-// noteBacklog is told of what has ended.
-func (d *door) noteBacklog(done *shedder.Done) {
-	if is := done.Waiting > 0 && done.Wait >= backlogFrom; is != d.backlog.Load() {
-		d.backlog.Store(is)
+// noteBacklogLocked is told of what has ended. Its own wait is not enough: that of a high class is short in any queue.
+func (s *Stage) noteBacklogLocked(done *shedder.Done) {
+	stay := done.Waiting - max(1, done.Concurrency-done.Busy) // the others start now
+	queue := float64(stay) * float64(s.mu.pace.mean) / float64(done.Concurrency)
+	if is := done.Waiting > 0 && max(float64(done.Wait), queue) >= float64(backlogFrom); is != s.door.backlog.Load() {
+		s.door.backlog.Store(is)
 	}
 }
 

@@ -183,3 +183,35 @@ func TestGuessingEndsWithTheBacklogInACircle(t *testing.T) {
 		})
 	}
 }
+
+// The waits of a quick stage are never far above the least target, and those of a high class are always short.
+func TestAQuickBottleneckWithClassesThatHandlersChooseIsShedAtTheDoor(t *testing.T) {
+	const takes, all = 200 * time.Microsecond, 12_000
+	sheddingEverywhere(t, "", func(t *testing.T, b *bus.Bus) {
+		bustest.Stage(t, b, "store", bus.StageConfig{Concurrency: 8, Blocking: true, Classes: highAndLow(0)}, aboutAsLong(takes))
+		entry := bustest.Stage(t, b, "entry", bus.StageConfig{Concurrency: 32, Blocking: true}, func(_ context.Context, e *bus.Envelope) error {
+			time.Sleep(takes / 10)
+			e.Push("store")
+			return nil
+		})
+		deepest := 0
+		var st bus.StageStats
+		for i := range all {
+			e := ofClass("low")
+			if i%5 == 0 {
+				e = ofClass("high")
+			}
+			err := entry.TryPublish(e)
+			if i >= all/2 && i%5 == 0 {
+				require.NoError(t, err)
+			}
+			if i >= all/2 && i%100 == 0 {
+				entry.ReadStats(&st)
+				deepest = max(deepest, st.Depth)
+			}
+			time.Sleep(takes / 16)
+		}
+		require.Less(t, deepest, 64)
+		require.Greater(t, bustest.Drain(t, b).Stats.Completed, uint64(all/2*95/100))
+	})
+}

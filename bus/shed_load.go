@@ -32,7 +32,7 @@ func (s *Stage) leaseDoneLocked(l *Lease, e *Envelope, now int64, err error) *sh
 	if err != nil {
 		d.Failed = 1
 	}
-	s.door.noteBacklog(d)
+	s.noteBacklogLocked(d)
 	s.sampleLocked(extensionOf(l.given.Slip, e.Slip))
 	s.mu.again = min(s.mu.again+s.mu.cfg.Retry.Budget, retriesAtMost)
 	return d
@@ -72,7 +72,7 @@ func (ex *executor) tellShedderLocked() {
 	s := ex.stage
 	s.tellLotsLocked(int64(ex.fed.Now))
 	ex.fed.Load = s.loadLocked()
-	s.door.noteBacklog(&ex.fed)
+	s.noteBacklogLocked(&ex.fed)
 	s.sampleLocked(ex.extension)
 	ex.extension = extension{}
 	s.mu.Unlock()
