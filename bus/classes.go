@@ -250,6 +250,15 @@ func (l *lanes) served(i, n int) {
 	}
 }
 
+// bookRetryLocked books the start of e, a retry. It waits for no class, but would
+// else use up starts of which the others are to have their shares.
+func (s *Stage) bookRetryLocked(e *Envelope) {
+	if l := s.mu.classes; l != nil {
+		l.noteHeld(s)
+		l.served(l.classOf(e), 1)
+	}
+}
+
 // fresh says that e was published to its stage and never started: only such may be pushed out.
 func fresh(e *Envelope) bool {
 	return e.flags&(flagHopped|flagCopy|flagRequeued|flagLetter|flagRedriven) == 0

@@ -76,6 +76,7 @@ func (s *Stage) refuseLocked(ex *executor, e *Envelope, err error, o outcome, ca
 			s.prepareLocked(ex) // handler and timeout may be others by now
 			e.attempt = saturate(e.attempt)
 			ex.repeats++
+			s.bookRetryLocked(e)
 			ex.begun.Store(s.bus.clock.Now())
 			s.mu.Unlock()
 			return true
@@ -354,6 +355,7 @@ func (s *Stage) claimDueLocked(ex *executor) bool {
 			m.locks.deferRetry(s, e)
 		default:
 			s.rememberKey(ex)
+			s.bookRetryLocked(e)
 			return true
 		}
 		ex.c.Reset()

@@ -206,10 +206,10 @@ type Class struct {
 	Name string
 	// MinShare is the percentage of starts that the class gets at least while it
 	// has work, from 1 to 100; default 5. The shares of all classes must not
-	// exceed 100.
+	// exceed 100. Retries count as starts of their class, but do not wait for its turn.
 	MinShare int
 	// Strict gives the class no minimum share: it is served only when nothing
-	// waits in a higher one.
+	// waits in a higher one. Its retries start when they are due.
 	Strict bool
 }
 

@@ -1,0 +1,54 @@
+package bus_test
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+)
+
+// percentLow returns how many in a hundred of these calls were for the low class.
+func percentLow(classes []string) float64 {
+	low := 0
+	for _, class := range classes {
+		if class == "low" {
+			low++
+		}
+	}
+	return 100 * float64(low) / float64(len(classes))
+}
+
+func TestRetriesCountAsStartsOfTheirClass(t *testing.T) {
+	for _, shards := range []int{0, 4} {
+		for _, delay := range []time.Duration{0, 3 * time.Millisecond} {
+			onShards(t, fmt.Sprint(shards, " shards, after ", delay), shards, func(t *testing.T, b *bus.Bus) {
+				var v visits
+				s := bustest.Stage(t, b, "s", bus.StageConfig{Concurrency: 1, Classes: highAndLow(20)}, func(_ context.Context, e *bus.Envelope) error {
+					v.add(e.Meta.Class)
+					time.Sleep(time.Millisecond)
+					if e.Meta.Class == "high" && e.Attempt() < 4 {
+						return bus.RetryAfter(delay)
+					}
+					return nil
+				})
+				s.Suspend(bus.Hold{})
+				for range 100 {
+					for _, class := range []string{"high", "low"} {
+						require.NoError(t, s.TryPublish(&bus.Envelope{Meta: &bus.Meta{Class: class}}))
+					}
+				}
+				s.Resume("")
+				time.Sleep(time.Second)
+				synctest.Wait()
+				require.InDelta(t, 20, percentLow(v.all()[:400]), 2)
+				bustest.Drain(t, b)
+			})
+		}
+	}
+}
