@@ -52,3 +52,37 @@ func TestRetriesCountAsStartsOfTheirClass(t *testing.T) {
 		}
 	}
 }
+
+// What one class sends a quick way makes the other one seem owed for good, or never.
+func TestClassesShareASlowBranchWhateverGoesAnotherWay(t *testing.T) {
+	for _, shards := range []int{0, 4} {
+		for _, busy := range []string{"high", "low"} {
+			onShards(t, fmt.Sprint(shards, " shards, much of ", busy), shards, func(t *testing.T, b *bus.Bus) {
+				var v visits
+				bustest.Stage(t, b, "slow", bus.StageConfig{Concurrency: 1, Capacity: 1, Blocking: true}, func(_ context.Context, e *bus.Envelope) error {
+					v.add(e.Meta.Class)
+					time.Sleep(10 * time.Millisecond)
+					return nil
+				})
+				s := bustest.Stage(t, b, "s", bus.StageConfig{Concurrency: 1, Blocking: true, Classes: highAndLow(20)}, func(context.Context, *bus.Envelope) error {
+					time.Sleep(30 * time.Microsecond)
+					return nil
+				})
+				s.Suspend(bus.Hold{})
+				for range 60 {
+					for _, class := range []string{"high", "low"} {
+						require.NoError(t, s.TryPublish(&bus.Envelope{Slip: bus.Via("slow"), Meta: &bus.Meta{Class: class}}))
+					}
+				}
+				s.Resume("")
+				for range 600 {
+					time.Sleep(time.Millisecond)
+					require.NoError(t, s.TryPublish(&bus.Envelope{Meta: &bus.Meta{Class: busy}}))
+				}
+				synctest.Wait()
+				require.InDelta(t, 20, percentLow(v.all()[5:55]), 4)
+				bustest.Drain(t, b)
+			})
+		}
+	}
+}

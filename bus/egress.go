@@ -12,6 +12,7 @@ type edge struct {
 	starting int         // claims of one that may park there
 	parked   int         // own envelopes that wait for room there
 	held     held        // envelopes set aside until there is room
+	shares   *lanes      // whose turn it is among those; nil without classes
 	due      fifo        // retries likewise: they are not evicted, and come first
 	gone     int         // parked ones that have left while some waited for their start, since the last of these
 	again    int64       // bus clock before which they are not sorted anew, see watchHeldLocked
@@ -146,6 +147,10 @@ func (s *Stage) edgeLocked(to *Stage) *edge {
 		return e
 	}
 	e := &edge{from: s, to: to, held: make(held, max(1, len(s.mu.cfg.Classes)))}
+	if l := s.mu.classes; l != nil {
+		e.shares = newLanes(l.classes)
+		e.shares.q = e.held
+	}
 	s.mu.edges = append(s.mu.edges, e)
 	to.upstream.add(e)
 	s.bus.edgesMade.Add(1)

@@ -160,16 +160,39 @@ func (s *Stage) heldReadyLocked() bool {
 	return false
 }
 
-// claimHeldLocked makes ex's claim of at most so many of a class from what was set aside,
-// if there is room.
+// nextClassLocked returns the class that gets the edge's room when it is the turn of one that
+// waits there, and how many of it at most. The stage's own shares cannot tell: by what goes other
+// ways a class is owed for good, and would take all room, or never, and would get none.
+func (e *edge) nextClassLocked(class, most int) (next, n int) {
+	l, m := e.shares, &e.from.mu
+	if l == nil {
+		return class, most
+	}
+	var skip uint32
+	for i := range e.held {
+		if i != class && m.keyBusy(e.held[i]) {
+			skip |= 1 << i
+		}
+	}
+	l.most = m.classes.most
+	if next = l.choose(skip); l.owed[next] >= wholeOne {
+		most = min(most, l.owed[next]/wholeOne)
+	}
+	return next, most
+}
+
+// claimHeldLocked makes ex's claim of at most so many from what was set aside, if there is
+// room where some of that class wait.
 func (s *Stage) claimHeldLocked(ex *executor, class, most int, force bool) bool {
 	for _, e := range s.mu.edges {
 		k, q := s.mu.keyed, &e.held[class]
 		if q.Len() == 0 || (!force && !e.readyLocked()) || !e.turnLocked() || s.mu.locks.busy(q.Front().Key) {
 			continue
 		}
+		next, limit := e.nextClassLocked(class, most)
+		q = &e.held[next]
 		head := q.Head()
-		limit := ex.mayClaimLocked(head, min(most, head.Size()))
+		limit = ex.mayClaimLocked(head, min(limit, head.Size()))
 		if limit == 0 {
 			return false
 		}
@@ -180,13 +203,21 @@ func (s *Stage) claimHeldLocked(ex *executor, class, most int, force bool) bool 
 		n := s.allowedLocked(ex, head, limit, force)
 		ex.fromHeld = false
 		if n > 0 {
-			s.claimHead(ex, q, n)
-			if k != nil {
-				k.take(ex, k.slotOf(ex.c.Items[0].Key), ex.c.Items[0].Key)
-			}
-			e.feelLocked()
+			e.claimLocked(ex, next, n)
 			return true
 		}
 	}
 	return false
+}
+
+// claimLocked claims the first n of a class that e holds.
+func (e *edge) claimLocked(ex *executor, class, n int) {
+	e.from.claimHead(ex, &e.held[class], n)
+	if k := e.from.mu.keyed; k != nil {
+		k.take(ex, k.slotOf(ex.c.Items[0].Key), ex.c.Items[0].Key)
+	}
+	if e.shares != nil {
+		e.shares.served(class, n)
+	}
+	e.feelLocked()
 }
