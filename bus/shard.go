@@ -64,6 +64,11 @@ func (b *Bus) split(s *Stage, c StageConfig) error {
 		place.parts = append(place.parts, part)
 	}
 	s.place.Store(place)
+	for _, part := range place.parts {
+		if part.mu.desk != nil { // now it knows with whom it shares the window; nobody else knows it yet
+			part.setWindowLocked()
+		}
+	}
 	s.limitParts(&c)
 	s.setGateLocked(gateSharded, true)
 	return nil
