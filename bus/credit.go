@@ -32,8 +32,7 @@ type desk struct {
 	blocked   time.Duration     // for how long publishes have waited, added up
 	ring      []*Stage          // the rings that the stage is part of
 	edgesMade uint32            // Bus.edgesMade when that was found out
-	next      *Stage            // where its work goes next
-	forks     bool              // there is more than one such stage
+	next      *Stage            // where its work went last
 }
 
 // newDesk returns the desk of a stage that becomes one with Credit.

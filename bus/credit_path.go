@@ -1,7 +1,9 @@
 package bus
 
 import (
+	"cmp"
 	"context"
+	"sync/atomic"
 	"time"
 
 	"github.com/sedabus/seda/reason"
@@ -92,18 +94,34 @@ func (e *edge) feelLocked() {
 // branchesLocked says whether the stage has work that does not go where its other
 // work goes: only then has anybody to be kept out of a clogged edge's way.
 func (s *Stage) branchesLocked() bool {
-	end := &s.mu.count.end
-	return s.mu.desk.forks || end[0].completed+end[1].completed > 0
+	s.noteEndsLocked()
+	return s.waysOfAll().fork.Load()
+}
+
+// ways is where the work of a stage goes. The parts of a stage have one together: each may see
+// only one way, but they lend each other their credits.
+type ways struct {
+	next atomic.Pointer[Stage] // where it went first
+	fork atomic.Bool           // some has gone elsewhere, or has ended here
+}
+
+func (s *Stage) waysOfAll() *ways { return &cmp.Or(s.whole, s).ways }
+
+// noteEndsLocked notes whether itineraries have ended here.
+func (s *Stage) noteEndsLocked() {
+	if w, end := s.waysOfAll(), &s.mu.count.end; !w.fork.Load() && end[0].completed+end[1].completed > 0 {
+		w.fork.Store(true)
+	}
 }
 
 // goesTo notes that some of the stage's work goes to a next stage.
 func (d *desk) goesTo(to *Stage) {
-	switch {
-	case d == nil || d.next == to:
-	case d.next == nil:
-		d.next = to
-	default:
-		d.forks = true
+	if d == nil || d.next == to {
+		return
+	}
+	d.next = to
+	if w := d.stage.waysOfAll(); to != nil && !w.fork.Load() && !w.next.CompareAndSwap(nil, to) && w.next.Load() != to {
+		w.fork.Store(true)
 	}
 }
 

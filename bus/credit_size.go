@@ -163,6 +163,7 @@ func (s *Stage) tellSizerLocked(t *credit.Sample) {
 	}
 	if s.whole != nil {
 		s.repayLocked()
+		s.noteEndsLocked()
 	}
 }
 

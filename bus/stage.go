@@ -157,6 +157,7 @@ type Stage struct {
 	sizer     *sizer                                            // of a whole: what its parts know together of their windows
 	turns     struct{ publish, producer, receive, await turns } // of a whole
 	gathering gathering                                         // of a whole
+	ways      ways                                              // with Credit; not of a part
 
 	_ [64]byte
 
