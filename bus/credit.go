@@ -40,10 +40,7 @@ func newDesk(s *Stage) *desk {
 	c := &s.mu.cfg
 	d := &desk{stage: s, window: -1, edgesMade: s.bus.edgesMade.Load() - 1}
 	s.mu.passed = 0
-	var classes []credit.Class
-	for i := range c.Classes {
-		classes = append(classes, credit.Class{MinShare: c.Classes[i].MinShare})
-	}
+	classes := ledgerClasses(c.Classes)
 	d.ledger = made(credit.NewLedger(credit.Config{
 		Exclusive: c.Credit.Exclusive, Lease: c.Credit.Lease, Classes: classes,
 	}))
@@ -55,6 +52,13 @@ func newDesk(s *Stage) *desk {
 		d.plain = append(d.plain, a)
 	}
 	return d
+}
+
+func ledgerClasses(of []Class) (classes []credit.Class) {
+	for i := range of {
+		classes = append(classes, credit.Class{MinShare: of[i].MinShare})
+	}
+	return classes
 }
 
 // made returns what was made of settings that have been validated.

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/sedabus/seda/credit"
 	"github.com/sedabus/seda/reason"
 )
 
@@ -19,40 +20,76 @@ import (
 // clog is what an edge keeps for those who wait for it; guarded by the lock of
 // the stage that it leads from.
 type clog struct {
+	turns   *credit.Ledger // whose turn it is; nil until somebody waits
+	classes []pathLine
+	waiting int
+	coming  int // were let through, and have not entered yet
+}
+
+// pathLine is the FIFO of those of one class.
+type pathLine struct {
+	acct       *credit.Account
 	head, tail *pathWaiter
-	coming     int // were let through, and have not entered yet
 }
 
 // pathWaiter is a publish that waits for a clogged edge.
 type pathWaiter struct {
 	ready      chan reason.Reason
+	line       *pathLine // nil unless it is in one
 	inside     bool
-	queued     bool
 	next, prev *pathWaiter
 }
 
-func (c *clog) push(w *pathWaiter) {
-	w.prev, w.next, w.queued = c.tail, nil, true
-	if c.tail == nil {
-		c.head = w
-	} else {
-		c.tail.next = w
+// open makes a line for each of the classes, which take turns as they do for credits.
+func (c *clog) open(classes []Class) {
+	c.turns = made(credit.NewLedger(credit.Config{Classes: ledgerClasses(classes)}))
+	c.classes = make([]pathLine, max(1, len(classes)))
+	for i := range c.classes {
+		l := &c.classes[i]
+		l.acct = made(c.turns.Open(credit.AccountConfig{Class: i}))
+		l.acct.Tag = l
 	}
-	c.tail = w
+}
+
+func (c *clog) push(w *pathWaiter, class int) {
+	l := &c.classes[class]
+	w.prev, w.next, w.line = l.tail, nil, l
+	if l.tail == nil {
+		l.head = w
+		c.turns.Want(l.acct, 1)
+	} else {
+		l.tail.next = w
+	}
+	l.tail = w
+	c.waiting++
 }
 
 func (c *clog) remove(w *pathWaiter) {
+	l := w.line
 	if w.prev == nil {
-		c.head = w.next
+		l.head = w.next
 	} else {
 		w.prev.next = w.next
 	}
 	if w.next == nil {
-		c.tail = w.prev
+		l.tail = w.prev
 	} else {
 		w.next.prev = w.prev
 	}
-	w.next, w.prev, w.queued = nil, nil, false
+	if l.head == nil {
+		c.turns.Want(l.acct, 0)
+	}
+	w.next, w.prev, w.line = nil, nil, nil
+	c.waiting--
+}
+
+// pop takes out the one whose turn it is. Somebody must wait.
+func (c *clog) pop() *pathWaiter {
+	l, _ := c.turns.Next().Tag.(*pathLine)
+	w := l.head
+	c.turns.Pass(l.acct, 1)
+	c.remove(w)
+	return w
 }
 
 // edgeShare is the part of the window that may wait for one next stage before
@@ -75,9 +112,8 @@ func (e *edge) feelLocked() {
 		return
 	}
 	backlog, share := e.backlogLocked(), e.shareLocked()
-	for c := &e.line; c.head != nil && backlog+c.coming < share; {
-		w := c.head
-		c.remove(w)
+	for c := &e.line; c.waiting > 0 && backlog+c.coming < share; {
+		w := c.pop()
 		c.coming++
 		w.ready <- reason.None
 	}
@@ -85,7 +121,7 @@ func (e *edge) feelLocked() {
 	case !clogged && backlog >= share && e.from.branchesLocked():
 		e.clogged.Store(true)
 		e.from.bus.clogs.Add(1)
-	case clogged && e.line.head == nil && e.line.coming == 0 && backlog <= share/2:
+	case clogged && e.line.waiting == 0 && e.line.coming == 0 && backlog <= share/2:
 		e.clogged.Store(false)
 		e.from.bus.clogs.Add(-1)
 	}
@@ -127,9 +163,8 @@ func (d *desk) goesTo(to *Stage) {
 
 // letAllLocked answers all who wait for the edge, and unmarks it.
 func (e *edge) letAllLocked(why reason.Reason) {
-	for c := &e.line; c.head != nil; {
-		w := c.head
-		c.remove(w)
+	for c := &e.line; c.waiting > 0; {
+		w := c.pop()
 		if why == reason.None {
 			c.coming++
 		}
@@ -144,13 +179,15 @@ func (e *edge) letAllLocked(why reason.Reason) {
 // those who do not publish from inside a handler.
 func (s *Stage) answerPathsLocked(why reason.Reason, outside bool) {
 	for _, e := range s.mu.edges {
-		for w := e.line.head; w != nil; {
-			next := w.next
-			if !outside || !w.inside {
-				e.line.remove(w)
-				w.ready <- why
+		for i := range e.line.classes {
+			for w := e.line.classes[i].head; w != nil; {
+				next := w.next
+				if !outside || !w.inside {
+					e.line.remove(w)
+					w.ready <- why
+				}
+				w = next
 			}
-			w = next
 		}
 		e.feelLocked()
 	}
@@ -205,7 +242,7 @@ func (s *Stage) awaitPath(ctx context.Context, e *Envelope, asked *asking) (rest
 	from := way.from
 	w := &pathWaiter{ready: make(chan reason.Reason, 1), inside: ctx != nil && s.bus.isInside(ctx)}
 	from.mu.Lock()
-	if way.line.head == nil && (!way.clogged.Load() || way.backlogLocked()+way.line.coming < way.shareLocked()) {
+	if way.line.waiting == 0 && (!way.clogged.Load() || way.backlogLocked()+way.line.coming < way.shareLocked()) {
 		way.line.coming++
 		from.unlockAndStart()
 		return ctx, way, nil
@@ -214,7 +251,10 @@ func (s *Stage) awaitPath(ctx context.Context, e *Envelope, asked *asking) (rest
 		from.unlockAndStart()
 		return ctx, nil, s.refuseAt(way, nil)
 	}
-	way.line.push(w)
+	if way.line.turns == nil {
+		way.line.open(from.mu.cfg.Classes)
+	}
+	way.line.push(w, from.classOf(e))
 	from.unlockAndStart()
 	asked.stepAside()
 	if !w.inside {
@@ -257,7 +297,7 @@ func (s *Stage) waitForPath(ctx context.Context, e *Envelope, way *edge, w *path
 // giveUp takes w out of the line; if it was answered meanwhile, that stands.
 func (e *edge) giveUp(w *pathWaiter) reason.Reason {
 	e.from.mu.Lock()
-	queued := w.queued
+	queued := w.line != nil
 	if queued {
 		e.line.remove(w)
 		e.feelLocked()

@@ -1,8 +1,12 @@
 package bus_test
 
 import (
+	"context"
+	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -42,6 +46,57 @@ func TestASlowBranchDoesNotTakeTheCreditsOfOtherShards(t *testing.T) {
 			require.ErrorAs(t, err, &refusal)
 			require.Equal(t, "stuck", refusal.At)
 			require.LessOrEqual(t, checkCredit(t, s).Used, 32/4)
+		})
+	}
+}
+
+func TestClassesTakeTheirTurnsAtACloggedEdge(t *testing.T) {
+	for low, want := range map[bus.Class]string{
+		{Name: "low", Strict: true}: "hhhhhhhhllllllll",
+		{Name: "low", MinShare: 25}: "hhhhlhhhlhllllll",
+	} {
+		bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+			gate := bustest.NewGate()
+			c := credit(4)
+			c.Classes = []bus.Class{{Name: "high"}, low}
+			var order strings.Builder
+			var mu sync.Mutex
+			s := bustest.Stage(t, b, "s", c, func(_ context.Context, e *bus.Envelope) error {
+				if e.Meta != nil {
+					time.Sleep(time.Millisecond)
+					mu.Lock()
+					defer mu.Unlock()
+					order.WriteByte(e.Meta.Class[0])
+				}
+				return nil
+			})
+			bustest.Stage(t, b, "slow", bus.StageConfig{Capacity: 1}, gate.Handler(nil))
+			bustest.Start(t, b)
+			defer gate.Open()
+			require.NoError(t, s.TryPublish(&bus.Envelope{}))
+			for synctest.Wait(); s.TryPublish(&bus.Envelope{Slip: bus.Via("slow")}) == nil; {
+				synctest.Wait()
+			}
+			// With no credits, who is let through waits for one and keeps the rest at the edge.
+			window := func(n int) {
+				require.NoError(t, s.Tune(func(c *bus.StageConfig) { c.Credit.Window = n }))
+				synctest.Wait()
+			}
+			window(bus.CreditNone)
+			for _, class := range []string{"low", "high"} {
+				for range 8 {
+					go func() {
+						_ = s.Publish(t.Context(), &bus.Envelope{Meta: &bus.Meta{Class: class}, Slip: bus.Via("slow")})
+					}()
+					synctest.Wait()
+				}
+			}
+			window(1)
+			gate.Open()
+			time.Sleep(time.Second)
+			mu.Lock()
+			defer mu.Unlock()
+			require.Equal(t, want, order.String())
 		})
 	}
 }
