@@ -30,6 +30,7 @@ type desk struct {
 	late      []*account        // of which the ledger has not heard all
 	ahead     []*account        // that may have credits in hand that can be called back
 	blocked   time.Duration     // for how long publishes have waited, added up
+	overtaken int               // so many waited here when a credit was last brought from another part
 	ring      []*Stage          // the rings that the stage is part of
 	edgesMade uint32            // Bus.edgesMade when that was found out
 	next      *Stage            // where its work went last

@@ -2,8 +2,11 @@ package bus_test
 
 import (
 	"context"
+	"slices"
+	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -99,4 +102,33 @@ func TestClassesTakeTheirTurnsAtACloggedEdge(t *testing.T) {
 			require.Equal(t, want, order.String())
 		})
 	}
+}
+
+// What it acquires on its shard it spends on others, so that its own always seems to have too little.
+func TestAProducerThatAcquiresForKeysLeavesCreditsToOtherShards(t *testing.T) {
+	bustest.Run(t, bus.Config{Shards: 4}, func(t *testing.T, b *bus.Bus) {
+		c := credit(28)
+		c.Concurrency = 8
+		var calls atomic.Int64
+		s := bustest.Stage(t, b, "s", c, func(context.Context, *bus.Envelope) error {
+			time.Sleep(5*time.Millisecond + time.Duration(calls.Add(1)*7919%10000)*time.Microsecond)
+			return nil
+		})
+		bustest.Start(t, b)
+		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+		defer cancel()
+		var got [8]int
+		var all sync.WaitGroup
+		for i := range got {
+			p := s.Producer()
+			all.Go(func() {
+				defer p.Close()
+				for (i >= 4 || p.Acquire(ctx, 1) == nil) && p.Publish(ctx, &bus.Envelope{Key: strconv.Itoa(got[i]*len(got) + i)}) == nil {
+					got[i]++
+				}
+			})
+		}
+		all.Wait()
+		require.Less(t, slices.Max(got[:4]), 4*slices.Min(got[4:]), "%v", got)
+	})
 }

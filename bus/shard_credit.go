@@ -115,10 +115,22 @@ func (a *account) takeOver() {
 		return
 	}
 	a.held++
+	d.overtaken = s.mu.waiters.n
 	d.ledger.Hold(a.led, 1) // it was acquired, or is as good as spent
 	a.toldLocked()
 	d.noteAheadLocked(a)
 	d.awaitLapseLocked() // the publish may be refused
+}
+
+// owesTurnLocked says whether a place that has come back stays here, for those who were passed by
+// a credit that came along with its publish. The part that it came from seems poor for ever
+// by giving them away, and would get all places.
+func (d *desk) owesTurnLocked() bool {
+	if d.overtaken = min(d.overtaken, d.stage.mu.waiters.n); d.overtaken == 0 {
+		return false
+	}
+	d.overtaken--
+	return true
 }
 
 func (p *Producer) returnOfParts(n int) (returned int) {

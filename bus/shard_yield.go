@@ -47,6 +47,9 @@ func (s *Stage) yieldLocked() {
 	if s.mu.desk != nil {
 		s.whole.gathering.cameBack()
 		s.contributeLocked()
+		if s.mu.desk.owesTurnLocked() {
+			return
+		}
 	}
 	if to, n := s.poorer(); to != nil {
 		s.sendLocked(to, s.takeLeaving(s.mu.shut, 1, s.spare(n)))
