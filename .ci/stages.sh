@@ -73,12 +73,8 @@ has_packages() { # directory of a module
   [[ -n $(go -C "$1" list ./... 2>/dev/null) ]]
 }
 
-# each_module makes a step of a command for every module with packages, and
-# each_plain_module for those that need no further programs.
-each_module() { # title command ...; {} becomes the directory
-  step_in "$(modules)" "$@"
-}
-
+# each_plain_module makes a step of a command for every module with packages
+# that needs no further programs.
 each_plain_module() { # title command ...; {} becomes the directory
   step_in "$(plain_modules)" "$@"
 }
@@ -124,20 +120,27 @@ need_tools() { # name ...
 
 # ---- lint
 
+# check_modules makes the static checks. On empty caches they are mostly compiling, so the stages
+# bench and web make them for their own modules.
+check_modules() { # directories
+  export GOGC=400 # and much of compiling is collecting
+  need_tools golangci-lint
+  local dir
+  for dir in $1; do
+    step "go mod tidy in $dir" empty go -C "$dir" mod tidy -diff
+  done
+  step_in "$1" 'go vet' go -C {} vet ./...
+  step_in "$1" 'go fix' empty go -C {} fix -diff ./...
+  step_in "$1" 'golangci-lint' lint_module {}
+}
+
 stage_lint() {
-  export GOGC=400 # on empty caches this stage is compiling, and much of that is collecting
-  need_tools golangci-lint deadcode
+  check_modules "$(plain_modules | grep -v '^bench')"
+  need_tools deadcode
   local lint=("$TOOLS/golangci-lint")
   step 'no workspace file' empty git ls-files -- go.work '*/go.work'
   step 'lint configuration' "${lint[@]}" config verify
   step 'format' empty "${lint[@]}" fmt -d
-  local dir
-  for dir in $(modules); do
-    step "go mod tidy in $dir" empty go -C "$dir" mod tidy -diff
-  done
-  each_module 'go vet' go -C {} vet ./...
-  each_module 'go fix' empty go -C {} fix -diff ./...
-  step_in "$(modules | grep -v '^bench')" 'golangci-lint' lint_module {} # the rest in the stage bench
   step 'go generate is clean' generate_clean
   step 'dead code' empty "$TOOLS/deadcode" -test -filter "^$(go list -m)/internal" ./...
   step 'house rules' go test -count=1 ./internal/archtest
@@ -197,9 +200,17 @@ readme_test() {
 race_root() {
   local packages long='TestCreditSlowBranch|TestOverloadIsShedAtTheDoor|TestABottleneckShedsAtTheFirstStage'
   [[ -n ${SEDA_LONG:-} ]] || long+='|TestScripts'
-  packages=$(go list ./... | grep -v /internal/archtest)
+  local skip="^(TestAdaptive.*|$long)\$" half='^Test[A-H]' first rc=0
+  packages=$(go list ./... | grep -v -e /internal/archtest -e '/bus$')
+  # The bus takes longer than all others together: in one piece it would leave a processor idle.
+  go build -race ./bus # once for both halves
+  go test -race -shuffle=on -skip "$skip" -run "$half" ./bus &
+  first=$!
+  go test -race -shuffle=on -skip "$skip|$half" ./bus || rc=$?
   # shellcheck disable=SC2086 # one word a package
-  go test -race -shuffle=on -skip "^(TestAdaptive.*|$long)\$" $packages
+  go test -race -shuffle=on -skip "$skip" $packages || rc=$?
+  wait "$first" || rc=$?
+  return "$rc"
 }
 
 stage_test() {
@@ -213,8 +224,6 @@ stage_test() {
     # With the counts of the short form: this is about the number of processors.
     step 'go test on 1, 2 and 8 processors' env -u SEDA_LONG go test -cpu 1,2,8 ./shard ./internal/queue ./internal/spin
   fi
-  step 'go vet with invariants' go vet -tags invariants ./...
-  step 'go vet with faults' go vet -tags faults ./...
   # Others do not look at the tag, or ran with the same checks above.
   step 'go test -tags invariants' go test -tags invariants ./bus ./conformance ./credit ./shard ./internal/invariant
   step 'every fault turns its cases red' go test -tags faults ./conformance ./credit ./internal/fault
@@ -237,6 +246,10 @@ stage_web() {
   for dir in $(e2e_modules); do
     step "go test in $dir" go -C "$dir" test -count=1 ./...
   done
+  check_modules "$(e2e_modules)"
+  # The stage test has compiled most of what these need, and has no time to spare.
+  step 'go vet with invariants' go vet -tags invariants ./...
+  step 'go vet with faults' go vet -tags faults ./...
 }
 
 # ---- fuzz
@@ -297,9 +310,7 @@ stage_fuzz() {
 # platforms. These, and the lint of the benchmarks, would not fit into the stage lint on empty caches.
 stage_bench() {
   each_plain_module 'every benchmark once' go -C {} test -run '^$' -bench . -benchtime=1x ./...
-  export GOGC=400
-  need_tools golangci-lint
-  step_in "$(modules | grep '^bench')" 'golangci-lint' lint_module {}
+  check_modules "$(modules | grep '^bench')"
   step 'vet for 32 bits' env GOARCH=386 CGO_ENABLED=0 go vet ./...
   step 'build for darwin' env GOOS=darwin go build ./...
   step 'build for windows' env GOOS=windows go build ./...
@@ -388,5 +399,5 @@ vuln_module() { # directory
 stage_vuln() {
   need_tools govulncheck
   step 'fetch the vulnerability database' vuln_database
-  each_module 'govulncheck' vuln_module {}
+  step_in "$(modules)" 'govulncheck' vuln_module {}
 }
