@@ -131,6 +131,8 @@ type StageConfig struct {
 	// told their Sender: fairness acts at the door alone. Hops do not wait at its
 	// bound then. The default law still refuses at the door what it can foresee there,
 	// and inside what it could not: work for a small branch or a hot key that handlers choose.
+	// The policy is asked with accepted work in hand: if it calls runtime.Goexit, which
+	// it must not, that work is lost. A panic admits.
 	// Default off: work under way finishes. Needs a shedder, this one or that of Config.NewShedder.
 	ShedInside bool
 }
