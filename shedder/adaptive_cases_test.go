@@ -279,7 +279,8 @@ func FuzzAdaptive(f *testing.F) {
 				Now: time.Duration(num()), Deadline: time.Duration(num()), Transit: time.Duration(num()), Later: num()&1 == 1,
 				Class: int(num()), Classes: int(num()), Share: math.Float64frombits(uint64(num())), Load: l,
 			}
-			if n := num(); n&1 == 1 {
+			n := num()
+			if r.Hop = n&2 != 0; n&1 == 1 {
 				r.Sender = string(rune(n))
 			}
 			if num()&1 == 1 {
@@ -292,7 +293,8 @@ func FuzzAdaptive(f *testing.F) {
 			if v.Wait < 0 || v.Service < 0 || v.RetryAfter < 0 || math.IsNaN(v.Limit) || math.IsNaN(v.Value) {
 				t.Fatalf("verdict %+v", v)
 			}
-			if num()&1 == 1 {
+			if undo := num(); undo&1 == 1 {
+				r.Full = undo&2 != 0
 				a.Undo(r)
 			}
 			a.Done(&shedder.Done{
