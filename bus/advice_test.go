@@ -57,6 +57,26 @@ func TestAFullStageSaysWhatKeepsItFull(t *testing.T) {
 	}
 }
 
+// One key has borrowed all places, so the shards that refuse the others have nothing that waits.
+func TestEveryShardOfAFullStageNamesTheStageInTheWay(t *testing.T) {
+	onShards(t, "4", 4, func(t *testing.T, b *bus.Bus) {
+		gate := bustest.NewGate()
+		defer gate.Open()
+		c := bus.StageConfig{Capacity: 4, Concurrency: 4, Blocking: true, Order: bus.ByKey, HopTimeout: time.Hour}
+		bustest.Stage(t, b, "s", c, gate.Handler(nil))
+		before := bustest.Stage(t, b, "before", c, ack)
+		for range 100 {
+			_ = before.TryPublish(&bus.Envelope{Key: "hot", Slip: bus.Via("s")})
+			synctest.Wait()
+		}
+		for key := range 16 {
+			time.Sleep(20 * time.Millisecond)
+			err := before.TryPublish(&bus.Envelope{Key: fmt.Sprint(key), Slip: bus.Via("s")})
+			require.ErrorContains(t, err, `waits for room in stage "s"`, "key %d", key)
+		}
+	})
+}
+
 func TestAStageFullOfWorkForLaterSaysSo(t *testing.T) {
 	inBothModes(t, func(t *testing.T, b *bus.Bus) {
 		s := bustest.Stage(t, b, "s", bus.StageConfig{Capacity: 8}, func(_ context.Context, e *bus.Envelope) error {

@@ -419,6 +419,21 @@ func (s *Stage) markBlockedLocked() {
 	}
 }
 
+// inTheWay is a next stage for whose room work here waits, or nil. A part may have lent its
+// places to the sibling whose work does. What a sibling has noted stays until its next claim,
+// so it counts only while there is no room. No lock is needed.
+func (s *Stage) inTheWay() *Stage {
+	if to := s.blockedOn.Load(); to != nil || s.whole == nil {
+		return to
+	}
+	for _, p := range s.whole.parts() {
+		if to := p.blockedOn.Load(); to != nil && (to.crowded() || to.hopRoom() <= 0) {
+			return to
+		}
+	}
+	return nil
+}
+
 // capForLocked is the egress cap towards to. Parts share it, but not towards a
 // ring, where a way in would get too little.
 func (s *Stage) capForLocked(to *Stage) int {

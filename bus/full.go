@@ -569,7 +569,7 @@ func (s *Stage) describe(why reason.Reason) *RejectedError {
 	}
 	e := &RejectedError{Stage: s.name, Reason: why, Policy: info.Full, Capacity: info.Capacity, topic: info.Delivery == PubSub}
 	e.Depth, e.stoppage, e.delayed = max(0, info.Capacity-int(free)), stoppage(s.stopped.Load()), int(delayed)
-	if next := s.blockedOn.Load(); next != nil {
+	if next := s.inTheWay(); next != nil {
 		e.waitsOn = next.name
 	}
 	if why == reason.NoCredit {
