@@ -214,7 +214,7 @@ func (s *Stage) refuseLeaseLocked(l *Lease, e *Envelope, err error, o outcome, n
 		e.attempt = saturate(e.attempt)
 		e.flags |= flagRequeued
 		if !l.keeps {
-			s.free.Add(-1)
+			s.overdrawLocked()
 		}
 		if v.do == judgeAgain {
 			m.due.Push(&m.pool, e) // its key stays held

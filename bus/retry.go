@@ -271,7 +271,7 @@ func (s *Stage) keepPlaceLocked(ex *executor) {
 		ex.released++
 		return
 	}
-	s.free.Add(-1)
+	s.overdrawLocked()
 }
 
 // holdKeyLocked leaves e's key held while e waits for its retry, and gives the

@@ -2,6 +2,7 @@ package bus_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync/atomic"
 	"testing"
@@ -110,5 +111,43 @@ func TestJitterFollowsItsSeed(t *testing.T) {
 		require.Equal(t, seeded, times(jitter, 7), jitter)
 		require.NotEqual(t, seeded, times(jitter, 8), jitter)
 		require.NotEqual(t, unseeded, times(jitter, 0), jitter)
+	}
+}
+
+// Retries come back to a full stage, in shards where nothing else starts. The places that they
+// take beyond its capacity are paid for by the work that does, before more is let in.
+func TestRetriesBeyondTheCapacityArePaidForInAnyShard(t *testing.T) {
+	const shards, capacity = 4, 16
+	for _, n := range []int{0, shards} {
+		onShards(t, fmt.Sprint(n), n, func(t *testing.T, b *bus.Bus) {
+			gate := bustest.NewGate()
+			c := bus.StageConfig{Capacity: capacity, Concurrency: shards, Order: bus.ByKey, Blocking: true}
+			s := bustest.Stage(t, b, "s", c, func(ctx context.Context, e *bus.Envelope) error {
+				if e.Payload != nil && e.Attempt() == 1 {
+					return errors.Join(gate.Wait(ctx), bus.RetryAfter(time.Hour))
+				}
+				time.Sleep(time.Second)
+				return nil
+			})
+			for i := 1; i < shards; i++ {
+				require.NoError(t, s.TryPublish(&bus.Envelope{Key: keyOnShard(i, shards), Payload: "fails"}))
+			}
+			topUp := func() {
+				for synctest.Wait(); s.TryPublish(&bus.Envelope{Key: keyOnShard(0, shards)}) == nil; {
+					synctest.Wait()
+				}
+			}
+			topUp()
+			gate.Open()
+			synctest.Wait()
+			require.Equal(t, capacity+shards-1, caseStats(s).Depth)
+
+			for range shards {
+				time.Sleep(time.Second)
+				topUp()
+			}
+			require.Equal(t, capacity, caseStats(s).Depth)
+			time.Sleep(2 * time.Hour)
+		})
 	}
 }

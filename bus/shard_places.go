@@ -110,6 +110,16 @@ func (s *Stage) oweEscapeLocked() {
 	}
 }
 
+// overdrawLocked takes a place for a retry, even if none is free. In sharded mode it is the whole
+// that owes it then: nothing more may start in this part, while its siblings go on letting work in.
+func (s *Stage) overdrawLocked() {
+	if s.free.Add(-1) < 0 && s.whole != nil {
+		s.lent.Add(1)
+		s.free.Add(1)
+		s.whole.owed.Add(1)
+	}
+}
+
 // passDebtOnLocked makes it the whole's debt that an empty part has fewer places than none.
 // Its siblings have as many too many, and none comes back here any more.
 func (s *Stage) passDebtOnLocked() {
