@@ -174,7 +174,7 @@ that the program serves. "sedactl demo --serve 127.0.0.1:7030" runs one to try.`
 	root.SetVersionTemplate("{{.Version}}\n")
 	root.SetUsageTemplate(usageTemplate)
 	root.CompletionOptions.DisableDefaultCmd = true
-	root.SetArgs(env.Args)
+	root.SetArgs(append([]string{}, env.Args...)) // for nil cobra would read os.Args
 	root.SetOut(env.Stdout)
 	root.SetErr(env.Stderr)
 	root.PersistentPreRunE = onlyRemote
