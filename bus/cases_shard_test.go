@@ -40,14 +40,22 @@ func TestB008_ReshardWhileBlocked(t *testing.T) {
 }
 
 func reshardWhileBlocked(t *testing.T, b *bus.Bus, c bus.StageConfig) {
-	const timeout = time.Second
+	const timeout, shards = time.Second, 8
 	gate, w := bustest.NewGate(), watchKeys(t, 20)
 	c.Capacity = 64
-	s := addStage(t, b, "s", c, gate.Handler(w.handle))
+	s := addStage(t, b, "s", c, gate.Handler(func(ctx context.Context, e *bus.Envelope) error {
+		if e.Payload == nil {
+			return nil
+		}
+		return w.handle(ctx, e)
+	}))
 	require.NoError(t, b.Start())
+	for i := range shards { // one that was left idle would get work by a change, and so make room
+		require.NoError(t, s.TryPublish(&bus.Envelope{Key: keyOnShard(i, shards)}))
+	}
 	wait := publishKeys(t, s, 20, 30, bus.Slip{})
 	time.Sleep(time.Minute)
-	require.Positive(t, gate.Waiting())
+	require.GreaterOrEqual(t, gate.Waiting(), shards)
 	for i, n := range []int{2, 8, 1, 5} {
 		ctx, cancel := context.WithTimeout(t.Context(), timeout)
 		began, refused := time.Now(), make(chan error, 1)
@@ -63,7 +71,7 @@ func reshardWhileBlocked(t *testing.T, b *bus.Bus, c bus.StageConfig) {
 	}
 	gate.Open()
 	wait()
-	require.EqualValues(t, 20*30, finish(t, b).Stats.Completed)
+	require.EqualValues(t, shards+20*30, finish(t, b).Stats.Completed)
 }
 
 // B020: retries that wait for their time while the number of shards changes are each
