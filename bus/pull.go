@@ -261,7 +261,8 @@ func (s *Stage) wakeReceiversLocked() {
 	if s.mu.ready.n > 0 {
 		s.gatherLanesLocked() // what producers have published counts as well
 	}
-	for n := s.mu.due.Len() + s.queuedLocked() + s.heldLocked(); n > 0 && p.waiting.n > 0; n-- {
+	// At least one: a lane may be listed with nothing in it, and is not offered again before somebody has looked.
+	for n := max(1, s.mu.due.Len()+s.queuedLocked()+s.heldLocked()); n > 0 && p.waiting.n > 0; n-- {
 		r := p.waiting.head
 		p.waiting.remove(r)
 		r.ready <- struct{}{}
