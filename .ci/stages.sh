@@ -343,6 +343,29 @@ stage_stress() {
   done
 }
 
+# ---- preempt (long)
+
+# preempting_overlay writes a build overlay in which the methods of the types of
+# sync/atomic let other goroutines run now and then, and prints its path.
+preempting_overlay() {
+  local dir=$ROOT/.ci/cache/preempt src
+  src=$(go env GOROOT)/src
+  mkdir -p "$dir"
+  sed -E -e 's/^package atomic$/&; import "runtime"/' \
+    -e 's/^func \(x \*[^)]*\) (Load|Store|Swap|CompareAndSwap|Add|And|Or)\([^{]*\{/& runtime.HoldUp();/' \
+    "$src/sync/atomic/type.go" >"$dir/type.go.txt"
+  printf '{"Replace": {"%s": "%s", "%s": "%s"}}\n' \
+    "$src/sync/atomic/type.go" "$dir/type.go.txt" \
+    "$src/runtime/holdup.go" "$ROOT/.ci/holdup.go.txt" >"$dir/overlay.json"
+  echo "$dir/overlay.json"
+}
+
+stage_preempt() {
+  # With the counts of the short form, which take several times as long here.
+  step 'go test with goroutines held up' env -u SEDA_LONG go test -overlay "$(preempting_overlay)" -vet=off \
+    -tags invariants -count=3 -shuffle=on ./bus ./conformance ./credit ./shard ./shedder ./internal/spin
+}
+
 # ---- api (long)
 
 stage_api() {
