@@ -161,14 +161,16 @@ func nothingLeft(t *testing.T, d *bed) {
 	if now := openFiles(); now > files {
 		t.Errorf("files left open by buses that have ended: %d, at the start %d", now, files)
 	}
-	// Goroutines on their way out need the processor, nothing else.
-	for range 100_000 {
+	// Goroutines on their way out need the processor, nothing else. To yield would not
+	// give it to one whose thread the system has put aside.
+	for range 2000 {
 		if runtime.NumGoroutine() <= before {
 			return
 		}
-		runtime.Gosched()
+		time.Sleep(time.Millisecond)
 	}
-	t.Fatalf("goroutines left by buses that have ended: %d, at the start %d", runtime.NumGoroutine(), before)
+	stacks := make([]byte, 16<<10)
+	t.Fatalf("goroutines left by buses that have ended: %d, at the start %d\n%s", runtime.NumGoroutine(), before, stacks[:runtime.Stack(stacks, true)])
 }
 
 // openFiles counts those of the process; 0 where the system does not list them.
