@@ -226,8 +226,6 @@ stage_test() {
   fi
   # Others do not look at the tag, or ran with the same checks above.
   step 'go test -tags invariants' go test -tags invariants ./bus ./conformance ./credit ./shard ./internal/invariant
-  step 'every fault turns its cases red' go test -tags faults ./conformance ./credit ./internal/fault
-  step 'faults of credits turn the tests of the bus red' go test -tags faults -run TestCreditPromisesTurnRed ./bus
 }
 
 # ---- web
@@ -314,6 +312,8 @@ stage_bench() {
   step 'vet for 32 bits' env GOARCH=386 CGO_ENABLED=0 go vet ./...
   step 'build for darwin' env GOOS=darwin go build ./...
   step 'build for windows' env GOOS=windows go build ./...
+  step 'every fault turns its cases red' go test -tags faults ./conformance ./credit ./internal/fault
+  step 'faults of credits turn the tests of the bus red' go test -tags faults -run TestCreditPromisesTurnRed ./bus
 }
 
 # ---- stress (long)
