@@ -42,5 +42,6 @@ func TestALaneThatIsOfferedEmptyStillWakesConsumers(t *testing.T) {
 		report, err := b.Shutdown(context.Background())
 		require.NoError(t, err)
 		require.EqualValues(t, cap(got), report.Stats.Completed)
+		require.NoError(t, report.Stats.Check())
 	})
 }
