@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os"
 	"runtime"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -161,16 +162,32 @@ func nothingLeft(t *testing.T, d *bed) {
 	if now := openFiles(); now > files {
 		t.Errorf("files left open by buses that have ended: %d, at the start %d", now, files)
 	}
-	// Goroutines on their way out need the processor, nothing else. To yield would not
-	// give it to one whose thread the system has put aside.
-	for range 2000 {
-		if runtime.NumGoroutine() <= before {
-			return
-		}
-		time.Sleep(time.Millisecond)
+	if stacks := goroutinesAbove(before); stacks != "" {
+		t.Fatalf("goroutines left by buses that have ended: %d, at the start %d\n%s", runtime.NumGoroutine(), before, stacks)
 	}
-	stacks := make([]byte, 16<<10)
-	t.Fatalf("goroutines left by buses that have ended: %d, at the start %d\n%s", runtime.NumGoroutine(), before, stacks[:runtime.Stack(stacks, true)])
+}
+
+// goroutinesAbove returns all stacks if more than n goroutines stay. Those on their way out need the
+// processor, nothing else. A yield does not give it to one whose thread the system has put aside,
+// so there are further rounds, but only while one can run: none is waited for that waits itself.
+func goroutinesAbove(n int) (stacks string) {
+	buf := make([]byte, 1<<20)
+	for range 20 {
+		for range 100_000 {
+			if runtime.NumGoroutine() <= n {
+				return ""
+			}
+			runtime.Gosched()
+		}
+		stacks = string(buf[:runtime.Stack(buf, true)])
+		if !strings.Contains(stacks, " [runnable") {
+			break
+		}
+	}
+	if runtime.NumGoroutine() <= n {
+		return ""
+	}
+	return stacks
 }
 
 // openFiles counts those of the process; 0 where the system does not list them.
