@@ -77,6 +77,49 @@ func TestEveryShardOfAFullStageNamesTheStageInTheWay(t *testing.T) {
 	})
 }
 
+// Each refusal advises what helps the stage that holds all up, which need not be the next one.
+func TestARefusalAdvisesWhatHelpsAtTheHeadOfTheJam(t *testing.T) {
+	type prepare func(*bus.Stage, bus.Handler) error
+	handled := func(s *bus.Stage, h bus.Handler) error { return s.Handle(h) }
+	untouched := func(*bus.Stage, bus.Handler) error { return nil }
+	for _, c := range []struct {
+		config      bus.StageConfig
+		prepare     prepare
+		own, behind string
+	}{
+		{bus.StageConfig{}, handled, "raise Capacity or Concurrency", "raise Concurrency"},
+		{bus.StageConfig{Pull: true}, untouched, "add consumers", "add consumers"},
+		{bus.StageConfig{Order: bus.InOrder}, handled, "order ByKey", "order ByKey"},
+		{bus.StageConfig{NoHandler: bus.NoHandlerHold}, untouched, "it has no handler", "set a handler"},
+		{bus.StageConfig{}, func(s *bus.Stage, h bus.Handler) error {
+			s.Suspend(bus.Hold{})
+			return s.Handle(h)
+		}, "it is suspended", "end the suspension"},
+		{bus.StageConfig{Delivery: bus.PubSub}, func(s *bus.Stage, h bus.Handler) error {
+			_, err := s.Subscribe("slow", bus.StageConfig{Capacity: 2, Blocking: true, HopTimeout: time.Hour}, bus.LagWait, h)
+			return err
+		}, "slow subscriber", "look for a slow subscriber"},
+	} {
+		for _, shards := range []int{0, 2} {
+			onShards(t, fmt.Sprint(c.behind, shards), shards, func(t *testing.T, b *bus.Bus) {
+				gate := bustest.NewGate()
+				defer gate.Open()
+				c.config.Capacity, c.config.HopTimeout, c.config.Blocking = 4, time.Hour, !c.config.Pull
+				last := must(b.Stage("last", c.config))
+				require.NoError(t, c.prepare(last, gate.Handler(nil)))
+				small := bus.StageConfig{Capacity: 4, EgressCap: 2, HopTimeout: time.Hour}
+				first := bustest.Stage(t, b, "first", small, ack)
+				bustest.Stage(t, b, "middle", small, ack)
+
+				require.Contains(t, fillUp(t, first, bus.Via("middle", "last")),
+					`waits for room in stage "middle", and that in the end for stage "last": there `+c.behind)
+				require.Contains(t, fillUp(t, last, bus.Slip{}), c.own)
+				require.ErrorIs(t, b.Close(), bus.ErrNotDrained)
+			})
+		}
+	}
+}
+
 func TestAStageFullOfWorkForLaterSaysSo(t *testing.T) {
 	inBothModes(t, func(t *testing.T, b *bus.Bus) {
 		s := bustest.Stage(t, b, "s", bus.StageConfig{Capacity: 8}, func(_ context.Context, e *bus.Envelope) error {

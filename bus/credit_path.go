@@ -324,7 +324,7 @@ func (e *edge) passed() {
 func (s *Stage) refuseAt(way *edge, cause error) error {
 	s.refused[reason.NoCredit].Add(1)
 	e := s.describe(reason.NoCredit)
-	e.At, e.Cause = way.to.name, cause
+	e.At, e.Cause, e.remedy = way.to.name, cause, way.to.remedy()
 	return e
 }
 

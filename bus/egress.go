@@ -427,12 +427,14 @@ func (s *Stage) inTheWay() *Stage {
 		return to
 	}
 	for _, p := range s.whole.parts() {
-		if to := p.blockedOn.Load(); to != nil && (to.crowded() || to.hopRoom() <= 0) {
+		if to := p.blockedOn.Load(); to != nil && to.shutsHopsOut() {
 			return to
 		}
 	}
 	return nil
 }
+
+func (s *Stage) shutsHopsOut() bool { return s.crowded() || s.hopRoom() <= 0 }
 
 // capForLocked is the egress cap towards to. Parts share it, but not towards a
 // ring, where a way in would get too little.

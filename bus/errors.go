@@ -86,12 +86,11 @@ type RejectedError struct {
 	RetryAfter      time.Duration // a hint: when to try again; 0 is unknown
 	Cause           error         // a further error that errors.Is matches, such as the context's; may be nil
 
-	topic   bool // the stage is pub/sub
 	keyBusy bool // it is not room that was missing, but the outcome of another publish of the idempotency key
 
-	stoppage stoppage // why nothing starts there, if that is so
-	waitsOn  string   // the next stage for whose room its work waits, or ""
-	delayed  int      // of Depth: retries and later publishes
+	remedy  remedy // of the stage that refused
+	jam     jam    // in which the work of Stage stands
+	delayed int    // of Depth: retries and later publishes
 
 	maxWaiters int           // it could not wait, because so many do; else 0
 	hopTimeout time.Duration // it came from inside and has waited so long; else 0
@@ -157,26 +156,34 @@ func (e *RejectedError) describeReason(b *strings.Builder) {
 
 // describeFull says what has the places and what to do.
 func (e *RejectedError) describeFull(b *strings.Builder) {
-	if e.topic && e.stoppage != stoppedByHold {
+	if e.remedy == quickerSubscribers {
 		fmt.Fprintf(b, ": %d of %d places are taken by its queue and by copies that wait for a slow subscriber, full policy %s; "+
 			"see StageStats.Lagging and the subscribers, raise Capacity, or publish less", e.Depth, e.Capacity, e.Policy)
 		return
 	}
 	fmt.Fprintf(b, ": depth %d of capacity %d, full policy %s", e.Depth, e.Capacity, e.Policy)
-	if !e.describeStoppage(b) {
+	switch {
+	case e.describeStoppage(b):
+	case e.remedy == moreHandlers:
 		b.WriteString("; raise Capacity or Concurrency, or publish less")
+	default:
+		fmt.Fprintf(b, "; raise Capacity, %s, or publish less", e.remedy)
 	}
 }
 
 // describeStoppage says why more handlers would not help, and reports whether there is such a cause.
 func (e *RejectedError) describeStoppage(b *strings.Builder) bool {
 	switch {
-	case e.stoppage == stoppedByHold:
+	case e.remedy == noHold:
 		b.WriteString("; it is suspended, see Stage.Holds and Resume")
-	case e.stoppage == stoppedUnhandled:
+	case e.remedy == anyHandler:
 		b.WriteString("; it has no handler, see Handle")
-	case e.waitsOn != "":
-		fmt.Fprintf(b, "; its work waits for room in stage %q: raise the Concurrency there, or publish less", e.waitsOn)
+	case e.jam.next != "":
+		fmt.Fprintf(b, "; its work waits for room in stage %q", e.jam.next)
+		if e.jam.head != e.jam.next {
+			fmt.Fprintf(b, ", and that in the end for stage %q", e.jam.head)
+		}
+		fmt.Fprintf(b, ": there %s, or publish less", e.jam.remedy)
 	case e.delayed > e.Depth/2:
 		fmt.Fprintf(b, "; %d wait for their time, as retries or later publishes: see Stage.Delayed, or raise Capacity", e.delayed)
 	default:
@@ -195,7 +202,7 @@ func (e *RejectedError) describeCredit(b *strings.Builder) {
 			return
 		}
 	}
-	b.WriteString("; wait with Publish or Producer.Acquire, or raise Concurrency, see Stage.ReadCredit")
+	fmt.Fprintf(b, "; wait with Publish or Producer.Acquire, or %s, see Stage.ReadCredit", e.remedy)
 }
 
 // describeShed says which rule of which stage decided, against what, and what
@@ -218,9 +225,9 @@ func (e *RejectedError) describeShed(b *strings.Builder) {
 	}
 	switch e.Reason {
 	case reason.ShedDeadline:
-		b.WriteString("; allow more time, publish less or raise Concurrency")
+		fmt.Fprintf(b, "; allow more time, publish less or %s", e.remedy)
 	case reason.Shed:
-		b.WriteString("; publish less or raise Concurrency")
+		fmt.Fprintf(b, "; publish less or %s", e.remedy)
 	default:
 		b.WriteString("; publish less")
 	}

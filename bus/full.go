@@ -567,11 +567,9 @@ func (s *Stage) describe(why reason.Reason) *RejectedError {
 			delayed += p.mu.delayedNow.Load()
 		}
 	}
-	e := &RejectedError{Stage: s.name, Reason: why, Policy: info.Full, Capacity: info.Capacity, topic: info.Delivery == PubSub}
-	e.Depth, e.stoppage, e.delayed = max(0, info.Capacity-int(free)), stoppage(s.stopped.Load()), int(delayed)
-	if next := s.inTheWay(); next != nil {
-		e.waitsOn = next.name
-	}
+	e := &RejectedError{Stage: s.name, Reason: why, Policy: info.Full, Capacity: info.Capacity}
+	e.Depth, e.delayed = max(0, info.Capacity-int(free)), int(delayed)
+	e.remedy, e.jam = s.remedy(), s.jam()
 	if why == reason.NoCredit {
 		e.At, e.Value = s.name, float64(e.Depth)
 		e.Limit = float64(int64(info.Capacity) - beyond)

@@ -483,6 +483,7 @@ func (s *Stage) refuseShed(v *shedder.Verdict, at *Stage) *RejectedError {
 	}
 	e = s.describe(why)
 	e.At, e.Rule, e.Limit, e.Value, e.RetryAfter = at.name, v.Rule, v.Limit, v.Value, v.RetryAfter
+	e.remedy = at.remedy()
 	snap.at.Store(now)
 	snap.err.Store(e)
 	return e

@@ -1,0 +1,69 @@
+package bus
+
+import (
+	"cmp"
+	"slices"
+)
+
+// remedy is what makes a stage get on, for the texts of refusals.
+type remedy uint8
+
+const (
+	moreHandlers remedy = iota
+	moreConsumers
+	lessOrder
+	quickerSubscribers
+	noHold
+	anyHandler
+)
+
+var remedies = [...]string{
+	moreHandlers:       "raise Concurrency",
+	moreConsumers:      "add consumers or raise MaxOutstanding",
+	lessOrder:          "order ByKey instead of InOrder",
+	quickerSubscribers: "look for a slow subscriber (StageStats.Lagging)",
+	noHold:             "end the suspension (Stage.Holds, Resume)",
+	anyHandler:         "set a handler (Handle)",
+}
+
+func (r remedy) String() string { return remedies[r] }
+
+// remedy needs no lock.
+func (s *Stage) remedy() remedy {
+	switch stopped, info := stoppage(s.stopped.Load()), cmp.Or(s.whole, s).info.Load(); {
+	case stopped == stoppedByHold:
+		return noHold
+	case stopped == stoppedUnhandled:
+		return anyHandler
+	case info.Delivery == PubSub:
+		return quickerSubscribers
+	case info.Order == InOrder:
+		return lessOrder
+	case info.Pull:
+		return moreConsumers
+	}
+	return moreHandlers
+}
+
+// jam is the line of full stages in which a stage's work stands. Only its head can help.
+type jam struct {
+	next, head string // "" if there is none
+	remedy     remedy // of the head
+}
+
+// jam follows the stages that wait for each other, until one does not or a ring closes. No lock is needed.
+func (s *Stage) jam() jam {
+	head := s.inTheWay()
+	if head == nil {
+		return jam{}
+	}
+	passed := []string{s.name, head.name}
+	for head.stopped.Load() == uint32(notStopped) {
+		to := head.inTheWay()
+		if to == nil || !to.shutsHopsOut() || slices.Contains(passed, to.name) {
+			break
+		}
+		head, passed = to, append(passed, to.name)
+	}
+	return jam{next: passed[1], head: head.name, remedy: head.remedy()}
+}
