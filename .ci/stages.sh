@@ -323,10 +323,15 @@ last_tag() {
   git describe --tags --abbrev=0 --match 'v*' 2>/dev/null || true
 }
 
+# base_commit prints what a change is compared with: SEDA_BASE, the last release, the commit before, or nothing.
+base_commit() {
+  local base=${SEDA_BASE:-$(last_tag)}
+  echo "${base:-$(git rev-parse -q --verify HEAD~1 || true)}"
+}
+
 stage_stress() {
-  local base=${SEDA_BASE:-} changed file dir names began
-  [[ -n $base ]] || base=$(last_tag)
-  [[ -n $base ]] || base=$(git rev-parse -q --verify HEAD~1 || true)
+  local base changed file dir names
+  base=$(base_commit)
   if [[ -z $base ]]; then
     skip stress 'no commit to compare with'
     return
@@ -364,6 +369,76 @@ stage_preempt() {
   # With the counts of the short form, which take several times as long here.
   step 'go test with goroutines held up' env -u SEDA_LONG go test -overlay "$(preempting_overlay)" -vet=off \
     -tags invariants -count=3 -shuffle=on ./bus ./conformance ./credit ./shard ./shedder ./internal/spin
+}
+
+# ---- compare (long)
+
+stage_compare() {
+  local base dir WORK
+  base=$(base_commit)
+  if [[ -z $base ]]; then
+    skip compare 'no commit to compare with'
+    return
+  fi
+  need_tools benchstat
+  WORK=$(mktemp -d)
+  mkdir "$WORK/tree"
+  git archive "$base" | tar -x -C "$WORK/tree"
+  for dir in ${SEDA_COMPARE:-bus shard shedder credit}; do
+    step "benchmarks of $dir against $base" compare_package "$dir"
+  done
+  rm -rf "$WORK"
+}
+
+# compare_package runs each benchmark six times as it was and as it is, by turns. Both get the same
+# number of iterations, over which what is allocated at the start is spread.
+compare_package() { # directory
+  local name n round side
+  go -C "$WORK/tree/$1" test -c -o "$WORK/base.test" .
+  go -C "$1" test -c -o "$WORK/head.test" .
+  cd "$1"
+  "$WORK/head.test" -test.run '^$' -test.bench . -test.benchtime 100ms >"$WORK/sizes" || {
+    cat "$WORK/sizes"
+    return 1
+  }
+  : >"$WORK/base" >"$WORK/head"
+  awk '/^Benchmark.* ns\/op/ {print $1, $2}' "$WORK/sizes" | while read -r name n; do
+    for round in 'base head' 'head base' 'base head' 'head base' 'base head' 'head base'; do
+      for side in $round; do
+        "$WORK/$side.test" -test.run '^$' -test.bench "$(only_benchmark "$name")" -test.benchtime "${n}x" -test.benchmem \
+          </dev/null >>"$WORK/$side" || {
+          tail -n 20 "$WORK/$side"
+          return 1
+        }
+      done
+    done
+  done
+  cd "$WORK"
+  if (($(grep -c ns/op head) != 6 * $(grep -c ns/op sizes))); then
+    echo 'not every benchmark was found by its name'
+    return 1
+  fi
+  "$TOOLS/benchstat" -alpha 0.01 base head
+  "$TOOLS/benchstat" -format csv base head 2>/dev/null | judge_comparison
+}
+
+# only_benchmark prints the pattern that selects a benchmark by the name in its result.
+only_benchmark() { # name
+  sed -E -e 's/-[0-9]+$//' -e 's/[]*.+?(){}|^$\\[]/\\&/g' -e 's,[^/]+,^&$,g' <<<"$1"
+}
+
+# judge_comparison reads benchstat's table. More allocations fail, and more bytes beyond what the
+# schedule adds; time is too noisy on shared machines for more than a note.
+judge_comparison() {
+  awk -F, '
+    $1 == "" && $3 == "CI" { unit = $2 }
+    $7 !~ /^p=/ || substr($7, 3) + 0 >= 0.01 { next }
+    unit == "sec/op" && $4 > 1.3 * $2 { printf "note: %s takes %.2f times as long\n", $1, $4 / $2 }
+    (unit == "allocs/op" && $4 > $2) || (unit == "B/op" && $4 > 1.3 * $2 + 2) {
+      print $1 ": " $4 " " unit ", was " $2
+      worse = 1
+    }
+    END { exit worse }'
 }
 
 # ---- api (long)
