@@ -151,3 +151,38 @@ func TestRetriesBeyondTheCapacityArePaidForInAnyShard(t *testing.T) {
 		})
 	}
 }
+
+// So are those of deliveries that pull consumers give back.
+func TestReturnedLeasesBeyondTheCapacityArePaidForInAnyShard(t *testing.T) {
+	const shards, capacity = 4, 16
+	for _, n := range []int{0, shards} {
+		onShards(t, fmt.Sprint(n), n, func(t *testing.T, b *bus.Bus) {
+			s := must(b.Stage("s", bus.StageConfig{Capacity: capacity, Pull: true}))
+			var leases []*bus.Lease
+			for i := 1; i < shards; i++ {
+				require.NoError(t, s.TryPublish(&bus.Envelope{Key: keyOnShard(i, shards)}))
+				leases = append(leases, must(s.TryReceive()))
+			}
+			topUp := func() {
+				for s.TryPublish(&bus.Envelope{Key: keyOnShard(0, shards)}) == nil {
+					synctest.Wait()
+				}
+			}
+			topUp()
+			for _, l := range leases {
+				require.NoError(t, l.RetryAfter(time.Hour))
+			}
+			require.Equal(t, capacity+shards-1, caseStats(s).Depth)
+
+			for range shards {
+				require.NoError(t, must(s.TryReceive()).Ack())
+				topUp()
+			}
+			require.Equal(t, capacity, caseStats(s).Depth)
+			time.Sleep(2 * time.Hour)
+			for range capacity {
+				require.NoError(t, must(s.TryReceive()).Ack())
+			}
+		})
+	}
+}
