@@ -3,7 +3,9 @@ package bus_test
 import (
 	"context"
 	"fmt"
+	"math/rand/v2"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -179,6 +181,41 @@ func TestRingsThatNoEgressCapHoldsBackStayBounded(t *testing.T) {
 				assert.Greater(t, slow.busy(2*time.Millisecond), 0.9)
 			})
 		}
+	}
+}
+
+// A Producer's work is all in one shard, which has to do more than its share for a ring that it keeps full.
+func TestARingThatOneProducerFloodsKeepsAllItsHandlersAtWork(t *testing.T) {
+	const handlers, service = 8, time.Millisecond
+	const warm, span = 300 * service, 150 * service
+	for name, c := range map[string]struct {
+		capacity int
+		blocking bool
+		via      []string
+	}{
+		"to itself":           {16, true, []string{"s"}},
+		"to itself, in loops": {16, false, []string{"s"}},
+		"over another":        {1024, true, []string{"other", "s"}},
+	} {
+		onShards(t, name, handlers, func(t *testing.T, b *bus.Bus) {
+			var calls atomic.Uint64
+			work := func(mean time.Duration, busy *atomic.Int64) bus.Handler {
+				return func(context.Context, *bus.Envelope) error { // calls that end together would hide it
+					d := time.Duration(float64(mean) * rand.New(rand.NewPCG(calls.Add(1), 1)).ExpFloat64())
+					time.Sleep(d)
+					busy.Add(int64(d))
+					return nil
+				}
+			}
+			var busy atomic.Int64
+			config := bus.StageConfig{Capacity: c.capacity, Concurrency: handlers, Blocking: c.blocking}
+			bustest.Stage(t, b, "other", config, work(2*service, new(atomic.Int64)))
+			saturate(bustest.Stage(t, b, "s", config, work(service, &busy)).Producer().Publish, 0, c.via...)
+			time.Sleep(warm)
+			before := busy.Load()
+			time.Sleep(span)
+			assert.Greater(t, float64(busy.Load()-before)/float64(span)/handlers, 0.9)
+		})
 	}
 }
 

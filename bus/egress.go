@@ -154,7 +154,22 @@ func (s *Stage) edgeLocked(to *Stage) *edge {
 	s.mu.edges = append(s.mu.edges, e)
 	to.upstream.add(e)
 	s.bus.edgesMade.Add(1)
+	if s.whole != nil && to.whole != nil {
+		s.whole.leadTo(to.whole)
+	}
 	return e
+}
+
+// leadTo notes that a part of s has an edge to one of next, and marks the stages of the rings that
+// this closes. Of two who close one at the same time, one sees the edge of the other.
+func (s *Stage) leadTo(next *Stage) {
+	if next.follows(map[*Stage]bool{s: true}) {
+		return
+	}
+	next.upstream.add(&edge{from: s, to: next})
+	for _, at := range s.ringOf() {
+		at.circles.Store(true)
+	}
 }
 
 // upstreams are the edges into a stage: replaced, never changed.
@@ -437,10 +452,15 @@ func (s *Stage) inTheWay() *Stage {
 func (s *Stage) shutsHopsOut() bool { return s.crowded() || s.hopRoom() <= 0 }
 
 // capForLocked is the egress cap towards to. Parts share it, but not towards a
-// ring, where a way in would get too little.
+// ring: a way in would get too little, and so would a part that has more work than its siblings, since
+// publishers leave no room in a ring, and each of its handlers runs on the cap.
 func (s *Stage) capForLocked(to *Stage) int {
-	if n := s.mu.cfg.egressShare; n > 0 && !to.circles.Load() {
-		return n
+	switch share := s.mu.cfg.egressShare; {
+	case share == 0:
+		return s.mu.cfg.egressCap()
+	case to.whole.circles.Load():
+		return s.whole.info.Load().egressCap()
+	default:
+		return share
 	}
-	return s.mu.cfg.egressCap()
 }

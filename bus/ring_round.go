@@ -45,7 +45,7 @@ func (s *Stage) joinRoundaboutLocked(ring []*Stage) {
 	if s.whole != nil && m.arrivals.Len() > 0 { // what the parts have too much is in use here from now on
 		s.free.Add(-int64(s.payLocked(math.MaxInt)))
 	}
-	s.circles.Store(true)
+	cmp.Or(s.whole, s).circles.Store(true)
 	m.round.ring, m.round.left = ring, roundaboutHops
 	if has := s.inLineLocked() - m.due.Len(); has > s.ringLevelLocked() {
 		w := cmp.Or(s.whole, s)

@@ -110,7 +110,7 @@ type Stage struct {
 	upstream   upstreams
 	lent       atomic.Int64 // of a part: places that it has beyond its Capacity
 	lastHop    atomic.Int32 // the place of the last hop among the arrivals, from 1; 0 is none
-	circles    atomic.Bool  // it has been in a roundabout
+	circles    atomic.Bool  // not of a part: hops have waited all round a ring with it, or it has been in a roundabout
 	wedged     atomic.Bool  // see wedgedLocked
 	toWatch    atomic.Bool  // the watchdog is to look here next time
 	tight      atomic.Bool  // no lease or claim has a place that it could give back
