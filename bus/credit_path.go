@@ -106,9 +106,6 @@ func (e *edge) shareLocked() int { return max(1, e.from.mu.desk.windowNow()/edge
 // whom there is a share.
 func (e *edge) feelLocked() {
 	if e.from.mu.desk == nil {
-		if e.clogged.Load() {
-			e.letAllLocked(reason.None)
-		}
 		return
 	}
 	backlog, share := e.backlogLocked(), e.shareLocked()
@@ -161,14 +158,12 @@ func (d *desk) goesTo(to *Stage) {
 	}
 }
 
-// letAllLocked answers all who wait for the edge, and unmarks it.
-func (e *edge) letAllLocked(why reason.Reason) {
+// letAllLocked lets all through who wait for the edge, and unmarks it.
+func (e *edge) letAllLocked() {
 	for c := &e.line; c.waiting > 0; {
 		w := c.pop()
-		if why == reason.None {
-			c.coming++
-		}
-		w.ready <- why
+		c.coming++
+		w.ready <- reason.None
 	}
 	if e.clogged.Swap(false) {
 		e.from.bus.clogs.Add(-1)
@@ -247,7 +242,11 @@ func (s *Stage) awaitPath(ctx context.Context, e *Envelope, asked *asking) (rest
 		from.unlockAndStart()
 		return ctx, way, nil
 	}
-	if ctx == nil || from.mu.closed {
+	if from.shutToLocked(ctx) { // since the first look: those in line have had their answer
+		from.unlockAndStart()
+		return ctx, nil, s.refuse(reason.Closed, nil)
+	}
+	if ctx == nil {
 		from.unlockAndStart()
 		return ctx, nil, s.refuseAt(way, nil)
 	}

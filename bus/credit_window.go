@@ -135,7 +135,7 @@ func (s *Stage) closeDeskLocked() {
 		w = next
 	}
 	for _, e := range m.edges {
-		e.letAllLocked(reason.None)
+		e.letAllLocked()
 	}
 	for len(d.accounts) > 0 {
 		d.drop(d.accounts[len(d.accounts)-1])
@@ -193,6 +193,9 @@ func (s *Stage) setWindowLocked() {
 		}
 		d.recallLocked()
 		return
+	}
+	for _, e := range m.edges { // their shares have grown, and where a next stage stands nothing else tells them
+		e.feelLocked()
 	}
 	s.feedArrivalsLocked()
 	s.tellRoomLocked()

@@ -1,0 +1,95 @@
+package bus_test
+
+import (
+	"context"
+	"strconv"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+)
+
+// toSlow is an envelope whose way leads over the edge that clogged has clogged.
+func toSlow() *bus.Envelope { return &bus.Envelope{Key: "k", Slip: bus.Via("slow")} }
+
+// clogged runs f with a stage with Credit whose next stage "slow" stands still, with and without shards.
+func clogged(t *testing.T, f func(t *testing.T, b *bus.Bus, s *bus.Stage)) {
+	t.Helper()
+	for _, shards := range []int{0, 4} {
+		t.Run(strconv.Itoa(shards), func(t *testing.T) {
+			bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+				gate := bustest.NewGate()
+				defer gate.Open()
+				s := bustest.Stage(t, b, "s", credit(32), ack)
+				bustest.Stage(t, b, "slow", bus.StageConfig{Capacity: 1, Concurrency: 1, Blocking: true}, gate.Handler(nil))
+				bustest.Start(t, b)
+				err := s.TryPublish(&bus.Envelope{Key: "k"})
+				for synctest.Wait(); err == nil; synctest.Wait() {
+					err = s.TryPublish(toSlow())
+				}
+				var refused *bus.RejectedError
+				require.ErrorAs(t, err, &refused)
+				require.Equal(t, "slow", refused.At)
+				f(t, b, s)
+			})
+		})
+	}
+}
+
+func TestWhoWaitsForASlowBranchGoesOnWhenTheSettingsAllowIt(t *testing.T) {
+	for name, change := range map[string]func(*bus.StageConfig){
+		"a larger window": func(c *bus.StageConfig) { c.Credit.Window = 512 },
+		"another policy":  func(c *bus.StageConfig) { c.Full, c.Credit = bus.Block, bus.CreditConfig{} },
+	} {
+		t.Run(name, func(t *testing.T) {
+			clogged(t, func(t *testing.T, _ *bus.Bus, s *bus.Stage) {
+				said := make(chan error, 1)
+				go func() { said <- s.Publish(t.Context(), toSlow()) }()
+				synctest.Wait()
+				require.Empty(t, said)
+				began := time.Now()
+				require.NoError(t, s.Tune(change))
+				require.NoError(t, <-said)
+				require.Zero(t, time.Since(began))
+			})
+		})
+	}
+}
+
+func TestTheWaitForASlowBranchEndsWithTheDeadline(t *testing.T) {
+	clogged(t, func(t *testing.T, _ *bus.Bus, s *bus.Stage) {
+		e, began := toSlow(), time.Now()
+		e.SetDeadline(began.Add(time.Second))
+		require.ErrorIs(t, s.Publish(t.Context(), e), bus.ErrExpired)
+		require.Equal(t, time.Second, time.Since(began))
+	})
+}
+
+// lookedInto is a context with which something happens when a value is asked of it.
+type lookedInto struct {
+	context.Context
+	by func()
+}
+
+func (c lookedInto) Value(key any) any {
+	c.by()
+	return c.Context.Value(key)
+}
+
+// The shutdown begins when the publish has passed its checks and is not in line yet.
+func TestNobodyBeginsToWaitForASlowBranchBehindTheBackOfAShutdown(t *testing.T) {
+	clogged(t, func(t *testing.T, b *bus.Bus, s *bus.Stage) {
+		ctx := lookedInto{t.Context(), sync.OnceFunc(func() {
+			go func() { _, _ = b.Shutdown(t.Context()) }()
+			synctest.Wait()
+		})}
+		began := time.Now()
+		require.ErrorIs(t, s.Publish(ctx, toSlow()), bus.ErrClosed)
+		require.Zero(t, time.Since(began))
+	})
+}
