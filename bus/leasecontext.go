@@ -80,14 +80,14 @@ func (l *Lease) beginSpan() {
 	aside(func() { ctx, sp.done = s.beginSpan(ctx, &sp.env, time.Duration(max(0, l.start-l.given.entered))) }) //nolint:fatcontext // once
 	s.mu.Lock()
 	l.ctx, l.env.Headers, l.given.Headers = ctx, slices.Clip(sp.env.Headers), sp.env.Headers
-	held := s.mu.pull.out[l.given.id] == l
-	if held {
+	if s.mu.pull.out[l.given.id] == l {
 		l.span = sp
+		s.mu.Unlock()
+		return
 	}
+	why := l.takenBecauseLocked()
 	s.mu.Unlock()
-	if !held {
-		sp.end(errLeaseLapsed)
-	}
+	sp.end(why)
 }
 
 // endSpanLocked tells the tracer how the lease ended, without the lock, and gives e the

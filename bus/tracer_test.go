@@ -187,6 +187,35 @@ func TestLeasesThatEndWhileTheTracerIsTold(t *testing.T) {
 }
 
 // A tracer that ends its goroutine takes neither the consumer nor the delivery along.
+func TestTheTracerHearsWhyALeaseHasEndedWhileItsSpanBegan(t *testing.T) {
+	for other, want := range map[string]error{"cancel": context.Canceled, "close": bus.ErrClosed, "lapse": bus.ErrLeaseExpired} {
+		t.Run(other, func(t *testing.T) {
+			tr := &spans{misdeed: func(at string) {
+				if at == "handle" {
+					time.Sleep(time.Minute)
+				}
+			}}
+			bustest.Run(t, bus.Config{Tracer: tr}, func(t *testing.T, b *bus.Bus) {
+				s := bustest.Stage(t, b, "s", bus.StageConfig{Pull: true, Lease: time.Second}, nil)
+				bustest.Start(t, b)
+				require.NoError(t, s.TryPublish(&bus.Envelope{}))
+				var consumer sync.WaitGroup
+				consumer.Go(func() { _, _ = s.Receive(t.Context()) })
+				synctest.Wait()
+				switch other {
+				case "cancel":
+					require.True(t, s.Cancel(s.InFlight()[0].ID))
+				case "close":
+					require.ErrorContains(t, b.Close(), "1 abandoned")
+				}
+				consumer.Wait()
+				require.Len(t, tr.errs, 1)
+				require.ErrorIs(t, tr.errs[0], want)
+			})
+		})
+	}
+}
+
 func TestGoexitInTheTracerOfALease(t *testing.T) {
 	for _, where := range []string{"handle", "done"} {
 		t.Run(where, func(t *testing.T) {
