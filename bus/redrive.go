@@ -173,7 +173,11 @@ func (s *Stage) enterRedrive(e *Envelope, delay time.Duration) error {
 	}
 	defer s.bus.settled() // a shutdown waits for the journal's answer
 	if err := s.recordAcceptLocked(e, delay); err != nil {
+		closed := s.mu.closed
 		s.unlockAndStart()
+		if closed {
+			return s.refusal(reason.Closed, nil)
+		}
 		return s.refusal(reason.Store, err)
 	}
 	s.mu.count.redriven++

@@ -339,6 +339,28 @@ func (c interrupted) Err() error {
 	return nil
 }
 
+func TestARedriveThatTheJournalAnswersAfterTheEndIsRefusedAsClosed(t *testing.T) {
+	l := &tardyJournal{op: bus.OpAccept}
+	bustest.Run(t, bus.Config{Journal: l}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{}, fails)
+		bustest.Start(t, b)
+		letter(t, s, bus.Envelope{Payload: 1})
+		l.said()
+		said := make(chan error, 1)
+		go func() {
+			rep, _ := b.Letters().Redrive(t.Context(), bus.RedriveOptions{})
+			said <- rep.Err
+		}()
+		synctest.Wait()
+		require.ErrorIs(t, b.Close(), bus.ErrNotDrained)
+		err := <-said
+		require.ErrorIs(t, err, bus.ErrClosed)
+		require.NotErrorIs(t, err, bus.ErrStore, "the journal has not failed")
+		require.Equal(t, []string{"accept s 1", "refuse s 1"}, l.said())
+		require.Len(t, b.Letters().List(bus.LetterFilter{}), 1)
+	})
+}
+
 func TestTwoRedrivesRepeatNoStage(t *testing.T) {
 	broken(t, bus.StageConfig{}, func(t *testing.T, b *bus.Bus, m *brokenStage) {
 		bustest.Stage(t, b, "last", bus.StageConfig{}, fails)
