@@ -268,7 +268,7 @@ func (s *Stage) publishSlow(ctx context.Context, e *Envelope, par *parent) error
 	}
 	g := gates(s.gates.Load())
 	if g&gateSharded != 0 {
-		return s.publishPart(ctx, e, par)
+		return s.partFor(e).publishSlow(ctx, e, par)
 	}
 	if err := s.shedAgain(ctx, e, par); err != nil {
 		return err

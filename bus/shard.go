@@ -1,7 +1,6 @@
 package bus
 
 import (
-	"context"
 	"slices"
 
 	"github.com/sedabus/seda/internal/layout"
@@ -246,17 +245,6 @@ func (s *Stage) sibling(to *Stage) *Stage {
 
 // leads says whether s speaks for its stage: it is no part, or the first one.
 func (s *Stage) leads() bool { return s.home == nil || s.home.index == 0 }
-
-func (s *Stage) publishPart(ctx context.Context, e *Envelope, par *parent) error {
-	part := s.partFor(e)
-	if !part.needsOnlyAPlace(e) || par != nil {
-		return part.publishSlow(ctx, e, par)
-	}
-	if ctx != nil && ctx.Err() != nil {
-		return part.Publish(ctx, e)
-	}
-	return part.enter(ctx, e, nil)
-}
 
 // shareOf is the i-th of n parts of what there is.
 func shareOf(whole, i, n int) int {
