@@ -394,3 +394,21 @@ func TestAHandlerOfALocalThatTunesGetsAChangeOfShardsRefused(t *testing.T) {
 		require.EqualValues(t, 1, bustest.Drain(t, b).Stats.Completed)
 	})
 }
+
+func TestAStageWhoseStateCannotMoveKeepsItsSettingsAndGoesOn(t *testing.T) {
+	bustest.Run(t, bus.Config{Shards: 4}, func(t *testing.T, b *bus.Bus) {
+		gate := bustest.NewGate()
+		s := bustest.Stage(t, b, "s", bus.StageConfig{HopTimeout: 10 * time.Millisecond}, gate.Handler(nil))
+		require.NoError(t, keyCounts().Attach(s))
+		bustest.Start(t, b)
+		for range 8 {
+			require.NoError(t, s.TryPublish(&bus.Envelope{Key: "k"}))
+		}
+		synctest.Wait()
+		was := s.Config()
+		require.ErrorIs(t, s.Tune(func(c *bus.StageConfig) { c.Concurrency, c.Capacity = 2, 16 }), bus.ErrConflict)
+		require.Equal(t, was, s.Config())
+		gate.Open()
+		require.EqualValues(t, 8, bustest.Drain(t, b).Stats.Completed)
+	})
+}
