@@ -1,5 +1,7 @@
 package bus
 
+import "github.com/sedabus/seda/reason"
+
 // With Full Credit each part of a stage in sharded mode has a desk, with its part
 // of the window; credits are places, and so they are lent like these. A producer
 // acquires on one shard, and what it then publishes elsewhere takes a credit along.
@@ -34,14 +36,15 @@ func (p *Producer) setCredit(weight, class int) {
 }
 
 // moveCredit takes one credit along to the shard where it is to be spent: from the
-// home shard, where the producer acquires them, or from one that was that before the
-// stage moved.
+// home shard, where the producer acquires them, from one that was that before the
+// stage moved, or from one where it was not spent after all.
 func (p *Producer) moveCredit(to *Producer) {
 	if to.acct.secure() {
 		return
 	}
 	if from := p.atHome(); from != to && from.acct.giveUp() {
 		to.acct.takeOver()
+		p.parts.away = true // the publish may be refused
 		return
 	}
 	if !p.parts.away {
@@ -164,6 +167,9 @@ func (p *Producer) blockedOfParts() Blocked {
 		if o.Waits && !b.Waits {
 			b.Waits, b.Since = true, o.Since
 		}
+	}
+	if b.Reason == reason.NoCredit && p.creditsOfParts() > 0 { // a publish takes one along
+		b.Reason, b.Why = reason.None, ""
 	}
 	return b
 }

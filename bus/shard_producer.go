@@ -24,7 +24,7 @@ type siblings struct {
 	closed atomic.Bool // and so are those that are made from now on
 	// The producer's goroutine alone uses these.
 	near *Producer // the one for what has no key, as long as the stage has not moved; nil until there is some
-	away bool      // credits may have stayed where that was before
+	away bool      // credits may have stayed where that was before, or where a publish took them
 }
 
 // of returns the handle of the i-th shard, or nil.

@@ -1,0 +1,55 @@
+package bus_test
+
+import (
+	"strconv"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/reason"
+)
+
+// A publish takes the credit to the shard of its key before it is refused.
+func TestTheCreditOfARefusedPublishServesAnyKey(t *testing.T) {
+	for _, shards := range []int{0, 2, 8} {
+		onShards(t, strconv.Itoa(shards), shards, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "s", credit(1), ack)
+			p := s.Producer()
+			defer p.Close()
+			for i := range 16 {
+				require.NoError(t, p.TryAcquire(1))
+				late := bus.Envelope{Key: "late" + strconv.Itoa(i)}
+				late.SetDeadline(time.Now().Add(-time.Second))
+				require.ErrorIs(t, p.TryPublish(&late), bus.ErrExpired)
+				require.Equal(t, 1, p.Credits())
+				require.NoError(t, p.TryPublish(&bus.Envelope{Key: "next" + strconv.Itoa(i)}), "round %d", i)
+				synctest.Wait()
+				require.NoError(t, p.TryPublish(&bus.Envelope{})) // finds none in hand anywhere
+				synctest.Wait()
+			}
+			checkCredit(t, s)
+			bustest.Drain(t, b)
+		})
+	}
+}
+
+func TestAProducerWithCreditsOnAnotherShardIsNotBlocked(t *testing.T) {
+	onShards(t, "reshard", 1, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", credit(2), ack)
+		p, other := s.Producer(), s.Producer()
+		require.NoError(t, p.TryAcquire(2))
+		for _, n := range []int{2, 3, 8} {
+			setShards(t, b, n)
+			require.Equal(t, bus.Blocked{}, p.Blocked(), "%d shards", n)
+			require.Equal(t, reason.NoCredit, other.Blocked().Reason, "%d shards", n)
+		}
+		for range 2 {
+			require.NoError(t, p.TryPublish(&bus.Envelope{}))
+		}
+		bustest.Drain(t, b)
+	})
+}
