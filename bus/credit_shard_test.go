@@ -10,6 +10,7 @@ import (
 
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/internal/invariant"
 	"github.com/sedabus/seda/reason"
 )
 
@@ -52,4 +53,32 @@ func TestAProducerWithCreditsOnAnotherShardIsNotBlocked(t *testing.T) {
 		}
 		bustest.Drain(t, b)
 	})
+}
+
+func TestReadCreditReusesItsMemory(t *testing.T) {
+	for _, shards := range []int{0, 4} {
+		onShards(t, strconv.Itoa(shards), shards, func(t *testing.T, b *bus.Bus) {
+			c := credit(16)
+			c.Classes = []bus.Class{{Name: "high"}, {Name: "low"}}
+			s := bustest.Stage(t, b, "s", c, ack)
+			p := s.Producer()
+			defer p.Close()
+			for i := range 8 {
+				require.NoError(t, p.Publish(t.Context(), &bus.Envelope{Key: strconv.Itoa(i)}))
+			}
+			synctest.Wait()
+			got := checkCredit(t, s)
+			listed := len(got.Producers)
+			if allocs := testing.AllocsPerRun(10, func() { s.ReadCredit(&got) }); !invariant.Enabled { // assertions allocate
+				require.Zero(t, allocs)
+			}
+			require.Len(t, got.Producers, listed)
+			require.EqualValues(t, 8, got.Spent)
+
+			require.NoError(t, s.Tune(func(c *bus.StageConfig) { c.Full = bus.Block }))
+			s.ReadCredit(&got)
+			require.Equal(t, bus.CreditState{Producers: []bus.ProducerCredit{}}, got)
+			bustest.Drain(t, b)
+		})
+	}
 }

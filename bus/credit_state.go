@@ -53,12 +53,16 @@ func (s *Stage) ReadCredit(dst *CreditState) {
 	if dst == nil {
 		return
 	}
-	list := dst.Producers[:0]
-	*dst = CreditState{Producers: list}
+	*dst = CreditState{Producers: dst.Producers[:0]}
 	if s.parts() != nil {
 		s.readCreditOfParts(dst)
 		return
 	}
+	s.readOwnCredit(dst)
+}
+
+// readOwnCredit is ReadCredit of a stage without parts, which appends to dst.Producers.
+func (s *Stage) readOwnCredit(dst *CreditState) {
 	s.mu.Lock()
 	defer s.unlockAndStart()
 	m := &s.mu

@@ -176,17 +176,21 @@ func (p *Producer) blockedOfParts() Blocked {
 
 // readCreditOfParts adds up the readings of the parts.
 func (s *Stage) readCreditOfParts(dst *CreditState) {
-	c := s.Config()
+	c := s.info.Load()
 	s.fetchShut()
 	for i, p := range s.parts() {
-		var one CreditState
-		p.ReadCredit(&one)
+		one := CreditState{Producers: dst.Producers}
+		p.readOwnCredit(&one)
 		if i == 0 {
-			one.Producers = append(dst.Producers, one.Producers...)
 			*dst = one
 			continue
 		}
 		dst.add(&one)
+		dst.Producers = one.Producers
+	}
+	if !dst.On {
+		*dst = CreditState{Producers: dst.Producers[:0]} // a change of the policy may be under way
+		return
 	}
 	// Each has told of its own part of the window: what is lent between two readings would be
 	// in both, or in none. The capacity may change meanwhile.
@@ -208,7 +212,6 @@ func (c *CreditState) add(o *CreditState) {
 	c.Blocked += o.Blocked
 	c.Target = max(c.Target, o.Target)
 	c.Drain += o.Drain
-	c.Producers = append(c.Producers, o.Producers...)
 }
 
 // clampNote says why the window is smaller than what was asked for.
