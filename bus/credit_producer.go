@@ -3,6 +3,7 @@ package bus
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"runtime"
 	"time"
@@ -27,8 +28,8 @@ const maxWeight = 1000
 // NewProducer is [Stage.Producer] with settings. The error names all that are
 // out of their bounds.
 func (s *Stage) NewProducer(c ProducerConfig) (*Producer, error) {
-	class, err := s.checkProducer(&c)
-	if err != nil {
+	class, unknown := s.producerClass(c.Class)
+	if err := errors.Join(checkInt(s.where(), "Weight", c.Weight, maxWeight), unknown); err != nil {
 		return nil, err
 	}
 	p := s.Producer()
@@ -36,26 +37,22 @@ func (s *Stage) NewProducer(c ProducerConfig) (*Producer, error) {
 	return p, nil
 }
 
-func (s *Stage) checkProducer(c *ProducerConfig) (class int, err error) {
+func (s *Stage) producerClass(name string) (int, error) {
 	s.mu.Lock()
 	classes := s.mu.cfg.Classes
 	s.mu.Unlock()
-	if err = checkInt(s.where(), "Weight", c.Weight, maxWeight); err != nil {
-		return 0, err
+	if name == "" {
+		return max(0, len(classes)-1), nil
 	}
-	class = max(0, len(classes)-1)
-	if c.Class == "" {
-		return class, nil
-	}
-	if err := names.Check(c.Class); err != nil {
-		return 0, fault(s.where(), "Class", fmt.Sprintf("%q", c.Class), err.Error())
+	if err := names.Check(name); err != nil {
+		return 0, fault(s.where(), "Class", fmt.Sprintf("%q", name), err.Error())
 	}
 	for i := range classes {
-		if classes[i].Name == c.Class {
+		if classes[i].Name == name {
 			return i, nil
 		}
 	}
-	return 0, fault(s.where(), "Class", c.Class, "must be one of the stage's Classes")
+	return 0, fault(s.where(), "Class", name, "must be one of the stage's Classes")
 }
 
 // Acquire waits until the producer has n further credits in hand, all at once:

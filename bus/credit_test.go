@@ -378,3 +378,14 @@ func TestACreditThatHasGoneToAnotherShardLapsesThere(t *testing.T) {
 		})
 	}
 }
+
+func TestNewProducerNamesAllFaults(t *testing.T) {
+	onShards(t, "two", 0, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", credit(4), ack)
+		p, err := s.NewProducer(bus.ProducerConfig{Weight: -1, Class: "unknown"})
+		require.Nil(t, p)
+		require.ErrorIs(t, err, bus.ErrInvalid)
+		require.ErrorContains(t, err, "Weight is -1")
+		require.ErrorContains(t, err, "Class is unknown")
+	})
+}
