@@ -18,6 +18,9 @@ type arrival struct {
 	until int64 // and at which it is given up, unless the hop timeout has been raised
 }
 
+// limit is when a is given up, under that hop timeout.
+func (a *arrival) limit(timeout time.Duration) int64 { return max(a.until, a.since+int64(timeout)) }
+
 // forever is no limit.
 const forever = math.MaxInt64
 
@@ -333,6 +336,13 @@ func (s *Stage) parkLocked(from *Stage, e *Envelope, now int64) {
 	}
 }
 
+// keepLimitsLocked lets what is parked keep the time that the hop timeout in force gives it.
+func (s *Stage) keepLimitsLocked() {
+	for a := range s.mu.arrivals.All {
+		a.until = a.limit(s.mu.cfg.HopTimeout)
+	}
+}
+
 // armParkedLocked looks at what is parked at until, if nobody does by then.
 func (s *Stage) armParkedLocked(until int64) {
 	m := &s.mu
@@ -489,7 +499,7 @@ func (t *parkTimeout) fire(now int64) {
 	s.displaceApart() // there may be something to evict by now, such as a publish that was for later
 	s.mu.Lock()
 	s.mu.arrivals.RemoveIf(&s.mu.arrPool, func(a *arrival) bool {
-		if until := max(a.until, a.since+int64(s.mu.cfg.HopTimeout)); until > now {
+		if until := a.limit(s.mu.cfg.HopTimeout); until > now {
 			next = min(next, until)
 			return false
 		}

@@ -100,6 +100,7 @@ func (mv *move) empty(p *Stage) {
 	}
 	p.oweEscapeLocked()
 	mv.takeQueues(p)
+	p.keepLimitsLocked() // the hop timeout may be lowered while they are on their way
 	m.arrivals.RemoveIf(&m.arrPool, func(a *arrival) bool {
 		to := mv.to.of(&a.env, p)
 		if to == p {

@@ -102,6 +102,9 @@ func (s *Stage) tune(change func(*StageConfig)) (changed []string, err error) {
 func (s *Stage) apply(old, next *StageConfig) {
 	s.mu.Lock()
 	m := &s.mu
+	if next.HopTimeout < old.HopTimeout {
+		s.keepLimitsLocked()
+	}
 	m.cfg = *next
 	if next.Full == DropOldest || (next.Full == Credit && s.sortsLanes()) {
 		s.closeLanesLocked()

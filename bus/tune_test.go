@@ -330,3 +330,31 @@ func TestRaisedHopTimeoutCountsForWhatIsParked(t *testing.T) {
 		})
 	}
 }
+
+func TestLoweredHopTimeoutLeavesWhatARaisedOneGave(t *testing.T) {
+	for _, tc := range []struct{ shards, concurrency int }{{0, 1}, {4, 1}, {4, 2}, {4, 3}, {4, 4}} {
+		onShards(t, fmt.Sprintf("%+v", tc), tc.shards, func(t *testing.T, b *bus.Bus) {
+			from := bustest.Stage(t, b, "from", bus.StageConfig{Concurrency: 1}, func(_ context.Context, e *bus.Envelope) error {
+				e.Push("to")
+				return nil
+			})
+			to := bustest.Stage(t, b, "to", bus.StageConfig{Concurrency: 1, Capacity: 1}, ack)
+			to.Suspend(bus.Hold{})
+			for range 6 { // some stay parked however many may be above the capacity
+				require.NoError(t, from.Publish(t.Context(), &bus.Envelope{Key: "key"}))
+			}
+			time.Sleep(time.Second)
+			require.NoError(t, to.Tune(func(c *bus.StageConfig) { c.HopTimeout = time.Minute }))
+			require.NoError(t, to.Tune(func(c *bus.StageConfig) {
+				c.HopTimeout, c.Concurrency = time.Second, tc.concurrency // another one moves what is parked
+			}))
+			time.Sleep(time.Minute - 2*time.Second)
+			st := readStage(from)
+			require.Zero(t, st.DeadLettered)
+			require.Positive(t, st.Parked)
+			time.Sleep(2 * time.Second)
+			require.EqualValues(t, st.Parked, readStage(from).DeadLettered)
+			to.Resume("")
+		})
+	}
+}
