@@ -358,3 +358,21 @@ func TestLoweredHopTimeoutLeavesWhatARaisedOneGave(t *testing.T) {
 		})
 	}
 }
+
+func TestCheckTuneKnowsThatShardsStayDuringAShutdown(t *testing.T) {
+	onShards(t, "draining", 2, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{}, ack)
+		s.Suspend(bus.Hold{})
+		require.NoError(t, s.TryPublish(&bus.Envelope{}))
+		go func() { _, _ = b.Shutdown(t.Context()) }()
+		synctest.Wait()
+		more := func(c *bus.Config) { c.Shards = 3 }
+		_, err := b.CheckTune(more)
+		require.ErrorIs(t, err, bus.ErrClosed)
+		require.EqualError(t, b.Tune(more), err.Error())
+		_, err = b.CheckTune(func(c *bus.Config) { c.MaxHandlers = 4 })
+		require.NoError(t, err)
+		s.Resume("")
+		bustest.Drain(t, b)
+	})
+}

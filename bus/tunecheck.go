@@ -83,7 +83,12 @@ func (b *Bus) planTune(change func(*Config)) (Config, error) {
 	if next.Shards == old.Shards {
 		return next, nil
 	}
-	_, _, err := planMoves(b.named(), layout.NewLayout(next.Shards))
+	b.mu.Lock()
+	err := b.endedLocked()
+	b.mu.Unlock()
+	if err == nil {
+		_, _, err = planMoves(b.named(), layout.NewLayout(next.Shards))
+	}
 	return next, err
 }
 
