@@ -2,6 +2,7 @@ package bus_test
 
 import (
 	"context"
+	"fmt"
 	"runtime"
 	"sync"
 	"testing"
@@ -72,4 +73,28 @@ func TestShardedTopicTakesSubscribersAfterItsCapacityWasLowered(t *testing.T) {
 		_, err := topic.Subscribe("s", bus.StageConfig{}, bus.LagWait, ack)
 		require.NoError(t, err)
 	})
+}
+
+// The shard of the retry has no place left, but another one has.
+func TestARetryTakesTheLastPlaceOfAnyShard(t *testing.T) {
+	for _, shards := range []int{0, 2, 8} {
+		for _, key := range []string{"a", "b", "c", "d"} {
+			onShards(t, fmt.Sprint(shards, key), shards, func(t *testing.T, b *bus.Bus) {
+				s := bustest.Stage(t, b, "s", bus.StageConfig{Pull: true, Capacity: 2}, nil)
+				require.NoError(t, s.TryPublish(&bus.Envelope{Key: "a"}))
+				l, err := s.TryReceive()
+				require.NoError(t, err)
+				require.NoError(t, s.TryPublish(&bus.Envelope{Key: "a"}))
+				require.NoError(t, l.RetryAfter(time.Second))
+				require.Equal(t, 2, readStage(s).Depth)
+				require.ErrorIs(t, s.TryPublish(&bus.Envelope{Key: key}), bus.ErrFull)
+				for range 2 {
+					l, err = s.Receive(t.Context())
+					require.NoError(t, err)
+					require.NoError(t, l.Ack())
+				}
+				bustest.Drain(t, b)
+			})
+		}
+	}
 }

@@ -110,10 +110,10 @@ func (s *Stage) oweEscapeLocked() {
 	}
 }
 
-// overdrawLocked takes a place for a retry, even if none is free. In sharded mode it is the whole
+// overdrawLocked takes a place for a retry, even if none is free on any shard. It is the whole
 // that owes it then: nothing more may start in this part, while its siblings go on letting work in.
 func (s *Stage) overdrawLocked() {
-	if s.free.Add(-1) < 0 && s.whole != nil {
+	if s.free.Add(-1) < 0 && s.whole != nil && s.borrow(1) == 0 {
 		s.lent.Add(1)
 		s.free.Add(1)
 		s.whole.owed.Add(1)
