@@ -25,13 +25,14 @@ type CreditState struct {
 	Granted, Spent, Returned, Expired uint64
 
 	// Blocked is for how long producers have waited, added up over all of them.
-	// A wait that goes on is not in it before it ends, but for the longest.
+	// A wait that goes on is not in it before it ends; that of its producer has it.
 	Blocked time.Duration
 	// Target is the wait in the stage that the window aims at, and Drain how many
 	// envelopes a second it takes the stage for; 0 is not known.
 	Target time.Duration
 	Drain  float64
 
+	// Producers has, in sharded mode, one reading for each shard on which a producer has asked for credits.
 	Producers []ProducerCredit
 }
 

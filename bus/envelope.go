@@ -88,14 +88,13 @@ type Envelope struct {
 type flags uint8
 
 const (
-	flagCopy      flags = 1 << iota // a subscriber's copy: not part of the bus's own account
-	flagTimed                       // start and end need the clock: a deadline or a handler timeout
-	flagRequeued                    // was started once: not evictable, not refused
-	flagRedelive                    // redelivered after a lapsed lease
-	flagRedriven                    // came back from the dead-letter store
-	flagLetter                      // is a dead letter in a dead-letter stage
-	flagRecovered                   // replayed from a journal
-	flagHopped                      // came from another stage
+	flagCopy     flags = 1 << iota // a subscriber's copy: not part of the bus's own account
+	flagTimed                      // start and end need the clock: a deadline or a handler timeout
+	flagRequeued                   // was started once: not evictable, not refused
+	flagRedelive                   // redelivered after a lapsed lease
+	flagRedriven                   // came back from the dead-letter store
+	flagLetter                     // is a dead letter in a dead-letter stage
+	flagHopped                     // came from another stage
 )
 
 type disp uint8
@@ -107,7 +106,7 @@ const (
 )
 
 // keepFlags are the flags that survive a hop.
-const keepFlags = flagCopy | flagRedriven | flagLetter | flagRecovered
+const keepFlags = flagCopy | flagRedriven | flagLetter
 
 // ID returns the number that the bus gave to the envelope at publish: unique
 // in the life of a bus and never 0. It is 0 before.
@@ -140,11 +139,12 @@ func (e *Envelope) notDelivered() {
 }
 
 // Redelivered reports whether the envelope may have been handled before
-// without a settlement: a lease lapsed, it came from the dead-letter store, or
-// from a journal.
+// without a settlement: a lease has lapsed at this stage, or it was redriven from the
+// dead-letter store, to this stage or an earlier one. A subscriber's copy starts anew, and
+// so does what a program publishes again from its Journal.
 func (e *Envelope) Redelivered() bool {
 	e.checkValid()
-	return e.flags&(flagRedelive|flagRedriven|flagRecovered) != 0
+	return e.flags&(flagRedelive|flagRedriven) != 0
 }
 
 // SetDeadline sets the time after which the envelope need not be handled any

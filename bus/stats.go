@@ -27,8 +27,8 @@ type Stats struct {
 	Abandoned    uint64
 	Pending      uint64
 
-	// Refused counts publishes that were not accepted, over all stages, with
-	// those to unknown stages. Redrives and dead letters that a stage does not take are none: the
+	// Refused counts publishes that were not accepted, over all stages, with those to unknown
+	// stages, and refusals of Acquire and TryAcquire, which stand for a publish. Redrives and dead letters that a stage does not take are none: the
 	// bus keeps them in its store, and nobody has lost anything. See [RedriveReport].
 	Refused [reason.Count]uint64
 	// Copies is the account of the copies that pub/sub stages made.
@@ -70,7 +70,7 @@ type StageStats struct {
 	DeadLettered uint64
 	Abandoned    uint64
 	Dropped      [reason.Count]uint64
-	Refused      [reason.Count]uint64 // publishes alone; see [Stats].Refused
+	Refused      [reason.Count]uint64 // publishes and acquires alone; see [Stats].Refused
 	Copies       CopyStats            // of the ends above: those of copies
 
 	Delivered uint64 // handler calls, when their claim has ended; deliveries handed out; publishes that a topic has copied
@@ -91,7 +91,7 @@ type StageStats struct {
 	Executors int
 	moved     int // of a part: what it has got from its siblings, less what it has given them
 
-	// High-water marks since the last reading with ResetMarks. With Full Credit
+	// High-water marks since the last call of Stage.ResetMarks. With Full Credit
 	// MaxDepth is what was out at most: credits in hand, what waited and what was
 	// in handlers. Of what waits in the lanes of many Producers it may miss a part. In
 	// sharded mode both are upper bounds: the sums of the shards' own marks.

@@ -49,7 +49,7 @@ type Policy struct {
 	// Kind is how waits develop. The default, Immediate, does not wait.
 	Kind Kind
 	// Base is the wait after the first failure. 0 means DefaultBase, or Cap
-	// where that is smaller. Immediate has no use for it.
+	// where that is smaller. With Immediate it must be 0.
 	Base time.Duration
 	// Cap bounds every wait, jitter included. 0 means DefaultCap, or Base
 	// where that is greater. A set Cap must be at least a set Base.

@@ -58,7 +58,8 @@ type Config[T any] struct {
 	// [Shard.Send] refuses.
 	Transit int
 	// Spread is how many items without a key go to one shard before the next one
-	// has its turn: up to 1048576; 0 is 16.
+	// has its turn: up to 1048576; 0 is 16. It is for a [Producer] and for [Shard.Send];
+	// [Runtime.Push] draws a shard for each item.
 	Spread int
 
 	// Idle is what a loop without work does.

@@ -83,7 +83,7 @@ func (rt *Runtime[T]) stop(w *world[T], patience time.Duration, done, closing <-
 // Resize changes the number of shards to n, 1 to [MaxShards]. All shards stop at
 // the end of the item in hand, what waits moves to the shards of its keys, and they
 // go on: nothing is lost, doubled, or handled out of its key's order. That takes
-// about as long as the slowest handler; pushes wait meanwhile, and those that never
+// about as long as the slowest handler; while the items move pushes wait, and those that never
 // wait return [ErrFull]. What was moved holds no places of mailboxes and lanes any
 // more, and counts in [Stats.Inside]; the next Resize begins when it is handled.
 //

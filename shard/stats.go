@@ -35,7 +35,7 @@ type Snapshot struct {
 
 // Stats is what [Runtime.ReadStats] fills in.
 type Stats struct {
-	Shards  []Snapshot // those of this moment; a number keeps its counters
+	Shards  []Snapshot // those of this moment; a number keeps its counters for as long as it is in use
 	Total   Counters   // of all, those that are no more included; Longest is the largest
 	Pending int        // accepted and not handled; exact when nothing moves
 	Inside  int        // of these, sent by handlers, or taken along by a resize
