@@ -120,6 +120,25 @@ func TestARefusalAdvisesWhatHelpsAtTheHeadOfTheJam(t *testing.T) {
 	}
 }
 
+func TestARefusalHasTheDepthOfTheWholeStage(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Capacity: 8, DedupWindow: 8}, ack)
+		s.Suspend(bus.Hold{})
+		defer s.Resume("")
+		once := &bus.Envelope{Meta: &bus.Meta{Idempotency: "once"}}
+		require.NoError(t, s.TryPublish(once))
+		for i := range 2 {
+			require.NoError(t, s.TryPublish(&bus.Envelope{Key: fmt.Sprint(i)}))
+		}
+		var refusal *bus.RejectedError
+		require.ErrorAs(t, s.TryPublish(once), &refusal)
+		require.Equal(t, 3, refusal.Depth)
+
+		require.NoError(t, s.Tune(func(c *bus.StageConfig) { c.Capacity = 1 }))
+		require.ErrorContains(t, s.TryPublish(&bus.Envelope{}), "depth 3 of capacity 1")
+	})
+}
+
 func TestAStageFullOfWorkForLaterSaysSo(t *testing.T) {
 	inBothModes(t, func(t *testing.T, b *bus.Bus) {
 		s := bustest.Stage(t, b, "s", bus.StageConfig{Capacity: 8}, func(_ context.Context, e *bus.Envelope) error {

@@ -1,6 +1,7 @@
 package bus
 
 import (
+	"cmp"
 	"context"
 	"reflect"
 	"sync"
@@ -557,11 +558,12 @@ func (s *Stage) snapshotOf(why reason.Reason, cause error, now int64) error {
 // describe builds a refusal without taking the stage's lock, which the caller
 // may hold.
 func (s *Stage) describe(why reason.Reason) *RejectedError {
-	info, free, beyond := s.info.Load(), s.free.Load(), s.beyond.Load()
+	whole := cmp.Or(s.whole, s)
+	info, free, beyond := whole.info.Load(), s.free.Load(), s.beyond.Load()
 	delayed := s.mu.delayedNow.Load()
-	if s.whole != nil {
-		info, free, beyond, delayed = s.whole.info.Load(), 0, 0, 0
-		for _, p := range s.whole.parts() {
+	if parts := whole.parts(); parts != nil {
+		free, beyond, delayed = -whole.owed.Load(), 0, 0
+		for _, p := range parts {
 			free += max(0, p.free.Load())
 			beyond += p.beyond.Load()
 			delayed += p.mu.delayedNow.Load()

@@ -30,6 +30,9 @@ func (r remedy) String() string { return remedies[r] }
 
 // remedy needs no lock.
 func (s *Stage) remedy() remedy {
+	if parts := s.parts(); parts != nil {
+		return parts[0].remedy() // holds and the handler are theirs
+	}
 	switch stopped, info := stoppage(s.stopped.Load()), cmp.Or(s.whole, s).info.Load(); {
 	case stopped == stoppedByHold:
 		return noHold
