@@ -256,18 +256,17 @@ func (s *Stage) awaitPath(ctx context.Context, e *Envelope, asked *asking) (rest
 	way.line.push(w, from.classOf(e))
 	from.unlockAndStart()
 	asked.stepAside()
-	if !w.inside {
-		timeout = 0
-	} else {
-		timeout = insideLimit(ctx, timeout)
-	}
 	began := s.bus.clock.Now()
 	way, err := s.waitForPath(ctx, e, way, w, timeout)
 	return s.bus.waitedSince(ctx, began), way, err
 }
 
-func (s *Stage) waitForPath(ctx context.Context, e *Envelope, way *edge, w *pathWaiter, d time.Duration) (*edge, error) {
-	stop, timeout := s.waitLimits(e, d)
+func (s *Stage) waitForPath(ctx context.Context, e *Envelope, way *edge, w *pathWaiter, hopTimeout time.Duration) (*edge, error) {
+	var limit, overdue time.Duration
+	if w.inside {
+		limit = insideLimit(ctx, hopTimeout)
+	}
+	stop, timeout := s.waitLimits(e, limit)
 	defer stop()
 	var why reason.Reason
 	var cause error
@@ -276,7 +275,7 @@ func (s *Stage) waitForPath(ctx context.Context, e *Envelope, way *edge, w *path
 	case <-ctx.Done():
 		why, cause = way.giveUp(w), overBecause(ctx)
 	case <-timeout:
-		why = way.giveUp(w)
+		why, overdue = way.giveUp(w), hopTimeout
 		if why == reason.NoCredit && e.deadline != 0 && s.bus.expired(e.deadline, s.bus.clock.Now()) {
 			why = reason.Expired
 		}
@@ -285,7 +284,9 @@ func (s *Stage) waitForPath(ctx context.Context, e *Envelope, way *edge, w *path
 		return way, nil
 	}
 	if why == reason.NoCredit {
-		return nil, s.refuseAt(way, cause)
+		err := s.refuseAt(way, cause)
+		err.hopTimeout = overdue
+		return nil, err
 	}
 	if why == reason.Closed {
 		cause = nil
@@ -320,7 +321,7 @@ func (e *edge) passed() {
 }
 
 // refuseAt is refuse for want of credits of a later stage.
-func (s *Stage) refuseAt(way *edge, cause error) error {
+func (s *Stage) refuseAt(way *edge, cause error) *RejectedError {
 	s.refused[reason.NoCredit].Add(1)
 	e := s.describe(reason.NoCredit)
 	e.At, e.Cause, e.remedy = way.to.name, cause, way.to.remedy()

@@ -70,6 +70,23 @@ func TestTheWaitForASlowBranchEndsWithTheDeadline(t *testing.T) {
 	})
 }
 
+func TestAHandlerThatHasWaitedForASlowBranchIsToldOfTheHopTimeout(t *testing.T) {
+	clogged(t, func(t *testing.T, b *bus.Bus, s *bus.Stage) {
+		require.NoError(t, s.Tune(func(c *bus.StageConfig) { c.HopTimeout = time.Second }))
+		said := make(chan error, 1)
+		inside := bustest.Stage(t, b, "inside", bus.StageConfig{Blocking: true}, func(ctx context.Context, _ *bus.Envelope) error {
+			said <- s.Publish(ctx, toSlow())
+			return nil
+		})
+		require.NoError(t, inside.TryPublish(&bus.Envelope{}))
+		err := <-said
+		require.ErrorIs(t, err, bus.ErrNoCredit)
+		require.ErrorContains(t, err, "HopTimeout of 1s")
+		require.NotContains(t, err.Error(), "wait with Publish")
+		require.ErrorContains(t, s.TryPublish(toSlow()), "wait with Publish")
+	})
+}
+
 // lookedInto is a context with which something happens when a value is asked of it.
 type lookedInto struct {
 	context.Context

@@ -202,7 +202,11 @@ func (e *RejectedError) describeCredit(b *strings.Builder) {
 			return
 		}
 	}
-	fmt.Fprintf(b, "; wait with Publish or Producer.Acquire, or %s, see Stage.ReadCredit", e.remedy)
+	b.WriteString("; ")
+	if e.hopTimeout == 0 && e.maxWaiters == 0 && e.Cause == nil { // else it has waited, or has tried to
+		b.WriteString("wait with Publish or Producer.Acquire, or ")
+	}
+	fmt.Fprintf(b, "%s, see Stage.ReadCredit", e.remedy)
 }
 
 // describeShed says which rule of which stage decided, against what, and what
