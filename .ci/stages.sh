@@ -367,8 +367,10 @@ preempting_overlay() {
 
 stage_preempt() {
   # With the counts of the short form, which take several times as long here.
-  step 'go test with goroutines held up' env -u SEDA_LONG go test -overlay "$(preempting_overlay)" -vet=off \
-    -tags invariants -count=3 -shuffle=on ./bus ./conformance ./credit ./shard ./shedder ./internal/spin
+  local held=(env -u SEDA_LONG go test -overlay "$(preempting_overlay)" -vet=off -shuffle=on)
+  step 'go test with goroutines held up' "${held[@]}" -tags invariants -count=3 ./bus ./conformance ./credit ./shard ./shedder ./internal/spin
+  # The assertion build leaves the short ways out.
+  step 'and without assertions' "${held[@]}" -count=2 ./bus ./conformance
 }
 
 # ---- compare (long)
