@@ -208,7 +208,7 @@ func (s *Stage) keptByCallers(d time.Duration, keyless bool) bool {
 		return false
 	case byKey:
 		return true
-	case s.whole != nil && (s.blocking || s.whole.limits.beside.Load()): // the parts take turns with the handlers
+	case s.whole != nil && !s.needsLoop(): // the parts take turns with the handlers
 		return allCall && s.whole.allPartsCall()
 	}
 	return allCall

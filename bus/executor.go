@@ -220,7 +220,7 @@ func (s *Stage) retireLocked(ex *executor) {
 		}
 	}
 	if ex.away != nil {
-		s.mu.thieves--
+		s.thieves.Add(-1)
 	}
 	ex.handler, ex.guest, ex.key = nil, 0, ""
 	if n := len(s.mu.idle); (n == 0 || n < min(idleExecutors, s.widthLocked())) && ex.canceled.Load() == 0 {
@@ -302,7 +302,7 @@ func (s *Stage) startLocked(p permitSet) *executor {
 			m.looping = true
 		} else {
 			ex.away = p.shard.loop
-			m.thieves++
+			s.thieves.Add(1)
 		}
 		p.shard.loop.watch.at.Store(ex)
 	}
@@ -355,7 +355,7 @@ func (s *Stage) worthAnotherLocked() bool {
 // work for one only.
 func (s *Stage) oneTooManyLocked() bool {
 	m := &s.mu
-	rest := m.active - m.thieves - m.heldUp - 1
+	rest := m.active - int(s.thieves.Load()) - m.heldUp - 1
 	if rest < 1 || s.slow.Load() || m.batch <= 1 || m.due.Len() > 0 {
 		return false // worthAnotherLocked would start it again at once
 	}
@@ -400,9 +400,8 @@ func (s *Stage) mustYieldLocked(ex *executor) bool {
 		return true
 	}
 	ex.permitRun++
-	if s.home != nil && ((ex.permit.bus == nil && s.bus.permits.limited.Load()) ||
-		(ex.permit.whole == nil && s.whole.limits.limited.Load())) {
-		return true // it was started without one
+	if s.home != nil && s.lacksPermit(&ex.permit) {
+		return true
 	}
 	return ex.permitRun > ex.claimsATurnLocked() && ex.permit.wanted(ex.seq%uint64(1+s.mu.active/wholeTurns) == 0)
 }

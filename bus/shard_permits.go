@@ -51,8 +51,7 @@ func (s *Stage) takeOfBusLocked(set *permitSet) bool {
 // asks for that first: a thief that has it must see that it is wanted.
 func (s *Stage) takeOwnLocked(set *permitSet) bool {
 	l, loop := &s.whole.limits, &s.home.permits
-	beside := s.blocking || l.beside.Load()
-	if !beside && set.shard == nil && (s.mu.looping || !s.permitLocked(set, loop)) {
+	if s.needsLoop() && set.shard == nil && (s.mu.looping || !s.permitLocked(set, loop)) {
 		return false
 	}
 	if set.whole == nil && l.limited.Load() && !s.permitLocked(set, &l.permits) {
@@ -62,6 +61,15 @@ func (s *Stage) takeOwnLocked(set *permitSet) bool {
 		set.shard = loop
 	}
 	return true
+}
+
+// needsLoop says whether the part's handlers may run in a shard's loop only.
+func (s *Stage) needsLoop() bool { return !s.blocking && !s.whole.limits.beside.Load() }
+
+// lacksPermit says whether an executor of the part was started without one that it needs since a change.
+func (s *Stage) lacksPermit(set *permitSet) bool {
+	return (set.bus == nil && s.bus.permits.limited.Load()) || (set.whole == nil && s.whole.limits.limited.Load()) ||
+		(set.shard == nil && s.needsLoop())
 }
 
 // permitLocked adds a permit to the set, or lines s up for it.

@@ -12,7 +12,7 @@ import (
 // idle. It is not moved for that: its part gets one more executor, a thief, which runs in
 // the idle shard's loop. So places, counts and the order of starts stay what they are. A
 // thief claims nothing that has a key, unless the stage has Spread, and
-// leaves as soon as that shard has work of its own.
+// leaves as soon as that shard has work of its own. Parts that want more thieves than there are loops share them evenly.
 
 // backlogs are the parts that have work for a thief and found no idle loop, in the order
 // of their asking. Some may have none any more.
@@ -50,6 +50,13 @@ func (l *backlogs) takeFor(loop *runLoop) *Stage {
 	return nil
 }
 
+// hasPoorer says whether one of them could use the loop, and would have fewer thieves than that even with it.
+func (l *backlogs) hasPoorer(loop *runLoop, thieves int32) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.ContainsFunc(l.mu.list, func(s *Stage) bool { return s.thieves.Load()+1 < thieves && s.mayUse(loop) })
+}
+
 // mayUse says whether the loop is another home of the part's stage.
 func (s *Stage) mayUse(loop *runLoop) bool {
 	p := s.whole.place.Load()
@@ -83,10 +90,11 @@ func (s *Stage) noteProduced() {
 
 // ownLocked is how many executors count against the Concurrency of the stage, or part.
 func (s *Stage) ownLocked() int {
-	if s.mu.thieves == 0 || s.inTurnLocked() {
+	thieves := int(s.thieves.Load())
+	if thieves == 0 || s.inTurnLocked() {
 		return s.mu.active
 	}
-	return s.mu.active - s.mu.thieves
+	return s.mu.active - thieves
 }
 
 // hasRoomForThiefLocked says that one would not have to leave at once. After a change a part may have
@@ -164,7 +172,21 @@ func (s *Stage) startThief(p *permits) (ex *executor, more []grant) {
 // thiefLeavesLocked says whether ex, a thief, has no business here any more.
 func (s *Stage) thiefLeavesLocked(ex *executor) bool {
 	m := &s.mu
-	return !s.stealableLocked() || !s.mayUse(ex.away) || (m.looping && m.heldUp == 0 && m.tooBriefToSteal() && !s.slow.Load())
+	return !s.stealableLocked() || !s.mayUse(ex.away) || (m.looping && m.heldUp == 0 && m.tooBriefToSteal() && !s.slow.Load()) ||
+		(ex.permitRun%thiefTurn == thiefTurn-1 && s.hoardsLocked(ex.away))
+}
+
+// thiefTurn is after how many claims a thief looks for a part that needs its loop more: the list has one lock for all shards.
+const thiefTurn = 4
+
+// hoardsLocked says whether the part should leave the loop to another one. Else who came first would keep all
+// idle loops for as long as it has work.
+func (s *Stage) hoardsLocked(loop *runLoop) bool {
+	others := s.bus.backlogs.n.Load()
+	if s.backlogged.Load() {
+		others--
+	}
+	return others > 0 && s.bus.backlogs.hasPoorer(loop, s.thieves.Load())
 }
 
 // mayClaimLocked returns how many of the first n of c are for ex: for a thief those before the first

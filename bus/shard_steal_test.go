@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/assert"
@@ -86,6 +87,38 @@ func TestAProducerHasOneHandlerUnlessConcurrencyIsSet(t *testing.T) {
 }
 
 // One Producer brings all that has no key to one shard, so that the others steal all the time.
+// The second producer comes when all idle shards work for the first.
+func TestProducersShareIdleShardsEvenly(t *testing.T) {
+	const shards, service = 8, time.Millisecond
+	for name, first := range map[string]int{"from the start": shards, "after a change": 4 * shards} {
+		onShards(t, name, shards, func(t *testing.T, b *bus.Bus) {
+			var calls [2]atomic.Int64
+			s := bustest.Stage(t, b, "s", bus.StageConfig{Capacity: 128, Concurrency: first}, func(_ context.Context, e *bus.Envelope) error {
+				time.Sleep(service + time.Duration(calls[e.Payload.(int)].Add(1)%7)*service/10)
+				return nil
+			})
+			for i := range calls {
+				p := s.Producer()
+				go func() {
+					for p.Publish(context.Background(), &bus.Envelope{Payload: i}) == nil { // until the bus ends
+						continue
+					}
+				}()
+				time.Sleep(5 * service)
+			}
+			require.NoError(t, s.Tune(func(c *bus.StageConfig) { c.Concurrency = shards }))
+			time.Sleep(40 * service)
+			before := [2]int64{calls[0].Load(), calls[1].Load()}
+			time.Sleep(40 * service)
+			assert.InEpsilon(t, calls[0].Load()-before[0], calls[1].Load()-before[1], 0.1)
+			synctest.Wait()
+			for _, sh := range b.AppendShards(nil) {
+				assert.Equal(t, "s", sh.Stage, "a handler still runs beside the loops, not on shard %d", sh.Shard)
+			}
+		})
+	}
+}
+
 func TestThievesLeaveKeysAndLocalStateAlone(t *testing.T) {
 	for _, service := range []time.Duration{3 * time.Microsecond, time.Millisecond} {
 		onShards(t, service.String(), 4, func(t *testing.T, b *bus.Bus) {

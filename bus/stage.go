@@ -119,6 +119,7 @@ type Stage struct {
 	starves    atomic.Bool  // of a part: somebody waits for room there
 	hungry     atomic.Int32 // of a whole: how many starve
 	wanting    atomic.Int32 // of a whole: edges whose stages wait for room in some part
+	thieves    atomic.Int32 // of a part: its executors that run in the loops of other shards; written under mu
 	// slack is by how many places hops stop short of the capacity, and beyond
 	// how many of them are outside the window of a stage with Credit.
 	slack  atomic.Int64
@@ -256,7 +257,6 @@ type stageMu struct {
 	execs      []*executor   // at work
 	claimsSeen uint64        // claims at the watchdog's last look, see watchQueueLocked
 	pacedUntil int64         // see stillPacedLocked
-	thieves    int           // of them: run in the loops of other shards
 	heldUp     int           // of them: those that the watchdog found held up in a handler
 	idle       []*executor   // kept for the next burst
 	per        time.Duration // service time of the last claim's envelopes
