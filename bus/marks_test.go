@@ -6,6 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -141,6 +142,27 @@ func TestMarksOutlastLoweredSettings(t *testing.T) {
 			require.Zero(t, s.read().MaxDepth+s.read().MaxInFlight)
 		})
 	}
+}
+
+func TestAMarkAboveTheCapacityDoesNotFall(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		gate := bustest.NewGate()
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Capacity: 2, Concurrency: 1}, gate.Handler(func(_ context.Context, e *bus.Envelope) error {
+			if e.Attempt() == 1 {
+				return bus.RetryAfter(time.Second)
+			}
+			return nil
+		}))
+		for range 3 {
+			require.NoError(t, s.TryPublish(&bus.Envelope{}))
+			synctest.Wait()
+		}
+		gate.Open()
+		synctest.Wait()
+		require.Equal(t, 3, caseStats(s).MaxDepth)
+		time.Sleep(time.Minute)
+		require.Equal(t, 3, caseStats(s).MaxDepth)
+	})
 }
 
 func TestMaxInFlightOfATopic(t *testing.T) {

@@ -76,14 +76,14 @@ func (s *Stage) readParts(dst *StageStats) {
 	s.mu.Lock()
 	dst.Capacity, dst.Concurrency = s.mu.cfg.Capacity, s.mu.cfg.Concurrency
 	most = max(most, dst.InFlight, s.mu.maxInFlight, cmp.Or(s.mu.cfg.MaxOutstanding, dst.Concurrency))
-	deepest := max(dst.Capacity, dst.Depth, s.mu.maxDepth)
+	dst.MaxDepth = min(dst.MaxDepth, max(dst.Capacity, dst.Depth, s.mu.maxDepth)) // the parts were not all at their highest at once
+	s.mu.maxDepth = max(s.mu.maxDepth, dst.MaxDepth)                              // a mark that was read does not fall
 	turn := s.mu.heat.isOver(s.bus.clock.Now(), dst.Delivered)
 	s.mu.Unlock()
 	if turn {
 		s.coolParts()
 	}
-	dst.MaxDepth = min(dst.MaxDepth, deepest) // the parts were not all at their highest at once
-	if s.mu.topic == nil {                    // no setting bounds what a topic has out
+	if s.mu.topic == nil { // no setting bounds what a topic has out
 		dst.MaxInFlight = min(dst.MaxInFlight, most)
 	}
 	dst.shareHeat()
