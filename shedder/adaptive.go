@@ -32,6 +32,8 @@ import (
 //     classes and senders are told apart below its length.
 //   - A hop that was admitted at the door of its itinerary counts once, and has over
 //     twice the room when it comes: what is too much is refused at the door.
+//   - Where each worker has a queue of its own ([Request.Place]), the wait is predicted from
+//     that, and it may have its part of the bound, or what keeps the worker busy for 95 % of the time.
 //   - While work is refused, senders get equal shares of what is done, and none
 //     more than it asks for.
 //
@@ -68,6 +70,7 @@ type Adaptive struct {
 	warm    bool
 	ended   time.Duration // when work ended last, or could not because the stage was held
 	frozen  bool          // mean is Guards.Baseline
+	apart   bool          // workers have been seen to have queues of their own
 	guarded bool          // a guard rail changed something
 
 	// what follows from them
@@ -84,6 +87,7 @@ type Adaptive struct {
 	service0  time.Duration
 
 	low, high float64 // bound on what waits: standing, and in a burst
+	own       float64 // least bound on what waits for a worker with a queue of its own
 	firm      float64 // bound in a burst that is overload for sure
 	atOnce    float64 // least bound in a burst that comes while a worker has just been idle
 	grace     float64 // ns that this is
@@ -196,17 +200,23 @@ func (a *Adaptive) judge(r *Request, l *Load, c *class, v *Verdict) {
 		queue, ahead, idle = a.later(r, l)
 	}
 	v.Service = a.service0
-	wait := 0.0
-	if !idle {
-		wait = (ahead + 1) * a.each
+	w := wait{fill: ahead / a.low}
+	switch {
+	case idle:
+	case r.Place > 0:
+		w = a.ownWait(r, queue, ahead)
+	default:
+		w.mean, w.services = (ahead+1)*a.each, (ahead+1)/(a.workers*a.workers)
 	}
 	if r.Behind > 0 { // and one in service
-		wait = max(wait, float64(r.Behind+1)*a.mean-float64(max(r.Transit, 0)))
+		w.mean = max(w.mean, float64(r.Behind+1)*a.mean-float64(max(r.Transit, 0)))
+		w.services = max(w.services, (ahead+1)/(a.workers*a.workers))
 	}
-	v.Wait = toDuration(wait)
-	if r.Deadline != 0 && a.late(r, l, v, wait, ahead) {
+	v.Wait = toDuration(w.mean)
+	if r.Deadline != 0 && a.late(r, l, v, w) {
 		return
 	}
+	queue, ahead = a.byOwnQueue(r, queue, ahead)
 	if (!idle || a.contested(r, l)) && !a.coming.fits(queue, a.bound(), a.cap) {
 		a.decide(r, l, c, v, queue, ahead)
 	}
@@ -312,15 +322,18 @@ func (a *Adaptive) refuse(v *Verdict, rule Rule, limit, value float64) {
 	v.RetryAfter = quantise(v.Wait)
 }
 
+// wait is what is predicted of the time until work starts.
+type wait struct {
+	mean     float64 // in ns
+	services float64 // its variance, in that of a service
+	fill     float64 // how many are ahead, in standing bounds
+}
+
 // late says whether the work would miss its deadline, and completes v if so.
-func (a *Adaptive) late(r *Request, l *Load, v *Verdict, wait, ahead float64) bool {
+func (a *Adaptive) late(r *Request, l *Load, v *Verdict, w wait) bool {
 	start := float64(max(r.Now, 0)) + float64(max(r.Transit, 0))
-	spread := 1.0
-	if wait > 0 {
-		spread += (ahead + 1) / (a.workers * a.workers)
-	}
-	margin := a.cfg.Deviations * (1 + 2*min(ahead/a.low, 1)) / 3
-	done := start + wait + a.mean + margin*a.deviation*math.Sqrt(spread)
+	margin := a.cfg.Deviations * (1 + 2*min(w.fill, 1)) / 3
+	done := start + w.mean + a.mean + margin*a.deviation*math.Sqrt(1+w.services)
 	if done <= float64(r.Deadline) {
 		return false
 	}
@@ -330,7 +343,7 @@ func (a *Adaptive) late(r *Request, l *Load, v *Verdict, wait, ahead float64) bo
 		}
 	}
 	a.refused = true
-	if ahead >= a.low { // or a deadline below the bound for bursts would keep the queue at its edge for good
+	if w.fill >= 1 { // or a deadline below the bound for bursts would keep the queue at its edge for good
 		a.spend(1)
 	}
 	v.Action, v.Rule, v.Reason = Refuse, RuleDeadline, reason.ShedDeadline

@@ -16,9 +16,7 @@ func (a *Adaptive) bounds(mean, rate float64) (low, high, timed float64) {
 		chance := a.noise(a.window())
 		usual, sure = a.service.Usual(mean, chance), a.service.Usual(mean, 1.5*chance)
 	}
-	arrivals := max(a.demand.dispersion()-a.k.evenly, 1)
-	spread := clampTo((arrivals+a.variation)/2, a.k.floorLeast, a.k.floorMost)
-	floor := float64(a.cfg.FloorJobs) * spread * a.idleShape()
+	floor := float64(a.cfg.FloorJobs) * a.spread() * a.idleShape()
 	if a.workers > 1 && float64(a.service.Seen) < a.k.newcomer { // load and mean are of few, and places make up for that
 		floor *= a.k.unsure
 	}
@@ -34,6 +32,12 @@ func (a *Adaptive) bounds(mean, rate float64) (low, high, timed float64) {
 		high = max(min(high, rate*b/2), low)
 	}
 	return low, high, timed
+}
+
+// spread is by how much more has to wait than with exponential times between arrivals and of service.
+func (a *Adaptive) spread() float64 {
+	arrivals := max(a.demand.dispersion()-a.k.evenly, 1)
+	return clampTo((arrivals+a.variation)/2, a.k.floorLeast, a.k.floorMost)
 }
 
 // batched is 1 where work keeps coming in batches and 0 where it comes one by one.

@@ -123,6 +123,9 @@ func (a *Adaptive) derive() {
 	a.each = 1 / a.drain
 	var timed float64
 	a.low, a.high, timed = a.bounds(a.mean, a.drain)
+	if a.apart {
+		a.own = a.ownFloor()
+	}
 	a.deriveBurst(timed)
 	a.whole = max(a.k.epochJobs, a.k.epochTargets*a.low)
 	a.span = a.whole * a.each

@@ -27,6 +27,10 @@ func (a *Adaptive) plain(r *Request, v *Verdict) bool {
 	a.count()
 	v.Wait = toDuration(float64(l.Ahead+1) * a.each)
 	queue, bound := float64(l.Waiting), a.bound()
+	if r.Place > 0 {
+		v.Wait = toDuration(a.ownWait(r, queue, float64(l.Ahead)).mean)
+		queue, _ = a.byOwnQueue(r, queue, queue)
+	}
 	if queue >= a.still {
 		bound = a.room(queue, bound)
 	}

@@ -86,5 +86,7 @@ func odd(rnd *rand.Rand, r *shedder.Request) {
 		r.Busy = -1
 	case 12:
 		r.Now += time.Duration(rnd.IntN(1e9))
+	case 13, 14:
+		r.Place = rnd.IntN(12) - 1
 	}
 }

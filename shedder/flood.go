@@ -22,6 +22,7 @@ const (
 type flood struct {
 	until   atomic.Int64  // time up to which it refuses
 	limit   atomic.Uint64 // bits of a float64: from how many waiting on; +Inf is never
+	own     atomic.Uint64 // the same in the queue of one worker
 	each    atomic.Uint64 // the same: ns that one that waits takes
 	service atomic.Int64
 	// Bits as well: see [Adaptive.enough].
@@ -53,7 +54,7 @@ func (f *flood) refuses(r *Request, v *Verdict) bool {
 		return false
 	}
 	waiting, limit := float64(r.Waiting), math.Float64frombits(f.limit.Load())
-	if waiting < limit {
+	if waiting < limit || (r.Place > 0 && float64(r.Place-1) < math.Float64frombits(f.own.Load())) {
 		return false
 	}
 	f.refused.Add(1)
@@ -104,6 +105,7 @@ func (s *Shedder) floodLocked(r *Request, v *Verdict) {
 	changeBits(&f.enough, enough)
 	changeBits(&f.enoughEach, each)
 	change(&f.service, int64(v.Service))
+	changeBits(&f.own, m.adaptive.ownBound(v.Limit))
 	changeBits(&f.limit, v.Limit)
 	f.until.Store(int64(r.Now + floodFor))
 }

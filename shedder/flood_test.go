@@ -90,9 +90,10 @@ func TestFloodEndsAtOnce(t *testing.T) {
 		"another policy": func(s *shedder.Shedder, _ *shedder.Request) {
 			require.NoError(t, s.Tune(func(c *shedder.Config) { c.Policy = &script{} }))
 		},
-		"held":             func(_ *shedder.Shedder, r *shedder.Request) { r.Held = true },
-		"a higher class":   func(_ *shedder.Shedder, r *shedder.Request) { r.Classes, r.Ahead, r.Evictable = 2, 0, 500 },
-		"a clock set back": func(_ *shedder.Shedder, r *shedder.Request) { r.Now, r.Waiting, r.Ahead = 5, 0, 0 },
+		"held":                     func(_ *shedder.Shedder, r *shedder.Request) { r.Held = true },
+		"a higher class":           func(_ *shedder.Shedder, r *shedder.Request) { r.Classes, r.Ahead, r.Evictable = 2, 0, 500 },
+		"a short queue of its own": func(_ *shedder.Shedder, r *shedder.Request) { r.Place = 1 },
+		"a clock set back":         func(_ *shedder.Shedder, r *shedder.Request) { r.Now, r.Waiting, r.Ahead = 5, 0, 0 },
 	} {
 		s, r := flooded(t)
 		end(s, r)

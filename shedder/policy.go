@@ -76,6 +76,9 @@ type Request struct {
 	// time, however many workers are free; 0 where that is not known. The bus
 	// sets it for work with a Deadline.
 	Behind int
+	// Place is the work's place, from 1, in the queue of the one worker that can serve it, where each
+	// has a queue of its own, as shards have for keys. 0 is that any worker can.
+	Place int
 	// Class is the priority class, 0 the highest, of Classes.
 	Class, Classes int
 	// Share is the part of the starts, 0 to 1, that the class gets at least; 0
