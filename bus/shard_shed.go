@@ -11,7 +11,7 @@ import (
 // it without its lock.
 
 // partLoad is what a part has in hand, as of the last time its lock was released.
-type partLoad struct{ waiting, busy, aside atomic.Int32 }
+type partLoad struct{ waiting, busy, aside, outOfLine atomic.Int32 }
 
 // shareShedder lets a part use the shedder of its whole.
 func (s *Stage) shareShedder(whole *Stage) {
@@ -33,6 +33,7 @@ func (s *Stage) noteLoadLocked() {
 	s.load.waiting.Store(int32(s.startableLocked()))
 	s.load.aside.Store(int32(s.asideLocked()))
 	s.load.busy.Store(int32(s.mu.executed))
+	s.load.outOfLine.Store(int32(s.outOfLineLocked()))
 }
 
 // addSiblings makes the load of a part that of its stage.
@@ -46,6 +47,33 @@ func (s *Stage) addSiblings(l *shedder.Load) {
 			l.Busy += int(p.load.busy.Load())
 		}
 	}
+}
+
+// inSiblingsLocked is how many the other parts have beyond the Load of s, which has own. Without a shedder they
+// leave nothing to read: they are taken to have as many each, as far as their places are taken.
+func (s *Stage) inSiblingsLocked(own int) (n int) {
+	switch {
+	case s.whole == nil || (s.shed == nil && own == 0):
+		return 0
+	case s.shed == nil:
+		taken := s.whole.placesTaken() - s.capacityNow() + int(s.free.Load())
+		return max(0, min(taken, own*(s.whole.place.Load().homes-1)))
+	}
+	for _, p := range s.whole.parts() {
+		if p != s {
+			n += int(p.load.outOfLine.Load())
+		}
+	}
+	return n
+}
+
+// placeLocked is Request.Place for work with that key.
+func (s *Stage) placeLocked(key string, l *shedder.Load) int {
+	c := &s.mu.cfg
+	if s.whole == nil || key == "" || c.Concurrency > 1 || c.Spread || c.Pull || l.Concurrency < max(2, s.whole.place.Load().homes) {
+		return 0
+	}
+	return 1 + s.startableLocked() + max(0, int(s.lastHop.Load()))
 }
 
 // partAsked is the part whose shedder is asked about e, which comes from s.

@@ -288,6 +288,7 @@ func (s *Stage) describeLoad(a *asking, e *Envelope, own int32, r *shedder.Reque
 	if e.deadline != 0 { // else it changes no answer, and would keep a flood from the short way
 		r.Behind = m.keyed.followersOf(key)
 	}
+	r.Place = s.placeLocked(key, &r.Load)
 	if m.classes != nil {
 		m.classes.describe(s, r, e)
 	}
@@ -339,9 +340,13 @@ func (s *Stage) inbound(a *asking, before int, late bool) int {
 
 // leaveLocked notes how much may still go on from s, with l in hand.
 func (a *asking) leaveLocked(s *Stage, l *shedder.Load) {
-	a.before += l.Waiting + l.Busy + s.mu.delayed + max(0, s.mu.parked)
+	own := l.Waiting + l.Busy + s.outOfLineLocked()
+	a.before += own + s.inSiblingsLocked(own)
 	a.late = a.late || s.behindSlowLocked()
 }
+
+// outOfLineLocked is how many are still to go on from s that are not in its Load.
+func (s *Stage) outOfLineLocked() int { return s.mu.delayed + max(0, s.mu.parked) }
 
 // loadLocked is what the stage has in hand.
 func (s *Stage) loadLocked() shedder.Load {

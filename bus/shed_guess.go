@@ -68,6 +68,9 @@ func (s *Stage) stayOf(e *Envelope, now time.Duration) (all stay) {
 func (a *asking) guess(s *Stage, e *Envelope) {
 	s.mu.Lock()
 	st, l := s.guessLocked(e, a.now)
+	if s.crowded() { // all in the stages before get on as s does, however quick they are otherwise
+		a.pass(time.Duration(min(float64(s.mu.pace.mean)*float64(a.before)/float64(l.Concurrency), float64(maxDuration))) - a.transit)
+	}
 	a.leaveLocked(s, &l)
 	s.mu.Unlock()
 	a.pass(st.took)

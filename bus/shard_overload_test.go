@@ -1,0 +1,101 @@
+package bus_test
+
+import (
+	"context"
+	"math/rand/v2"
+	"strconv"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/reason"
+	"github.com/sedabus/seda/shedder"
+)
+
+// byChance is a handler whose times are exponential, and the same in each run.
+func byChance(mean time.Duration) bus.Handler {
+	var calls atomic.Uint64
+	return func(context.Context, *bus.Envelope) error {
+		time.Sleep(time.Duration(float64(mean) * rand.New(rand.NewPCG(calls.Add(1), 1)).ExpFloat64()))
+		return nil
+	}
+}
+
+// twiceTooMuch offers s twice what eight stores can do, each to be done within 25 of their services. It
+// returns which part of what they can do was.
+func twiceTooMuch(s *bus.Stage, slip bus.Slip, key func(*rand.Rand) string) float64 {
+	const workers, patience, warm, span = 8, 25 * storeTakes, time.Second, time.Second
+	var inTime atomic.Int64
+	rnd := rand.New(rand.NewPCG(1, 2))
+	for start := time.Now(); time.Since(start) < warm+span; {
+		e, began := dueIn(patience, slip), time.Now()
+		e.Key = key(rnd)
+		e.OnDone = func(r bus.Result) {
+			if r.End == bus.Completed && began.Sub(start) > warm && time.Since(began) <= patience {
+				inTime.Add(1)
+			}
+		}
+		_ = s.TryPublish(e) // half of them are shed
+		time.Sleep(time.Duration(rnd.ExpFloat64() * float64(storeTakes) / 2 / workers))
+	}
+	time.Sleep(patience)
+	synctest.Wait()
+	return float64(inTime.Load()) / float64(workers*span/storeTakes)
+}
+
+func noKey(*rand.Rand) string { return "" }
+
+// What waits for a small stage does so in all parts of the one before it.
+func TestAShedderCountsWhatWaitsForItOnAllShards(t *testing.T) {
+	for _, pushes := range firstUnderRace([]bool{false, true}) {
+		onShards(t, "pushed "+strconv.FormatBool(pushes), 8, func(t *testing.T, b *bus.Bus) {
+			entry, slip, first := bus.StageConfig{Concurrency: 16}, bus.Via("store"), byChance(storeTakes/10)
+			handler := first
+			if pushes {
+				entry.Shedder, slip = must(shedder.New(shedder.Config{})), bus.Slip{}
+				handler = func(ctx context.Context, e *bus.Envelope) error {
+					e.Push("store")
+					return first(ctx, e)
+				}
+			}
+			bustest.Stage(t, b, "store", bus.StageConfig{Concurrency: 8, Capacity: 16, Shedder: must(shedder.New(shedder.Config{}))}, byChance(storeTakes))
+			assert.Greater(t, twiceTooMuch(bustest.Stage(t, b, "entry", entry, handler), slip, noKey), 0.85)
+		})
+	}
+}
+
+// The only shedder is behind the bottleneck, whose own queue is short: the wait is in the stage before.
+func TestTheWaitBeforeAFullStageWithoutAShedderCounts(t *testing.T) {
+	onShards(t, "0", 0, func(t *testing.T, b *bus.Bus) {
+		entry := bustest.Stage(t, b, "entry", bus.StageConfig{Concurrency: 16}, byChance(storeTakes/10))
+		bustest.Stage(t, b, "store", bus.StageConfig{Concurrency: 8, Capacity: 16}, byChance(storeTakes))
+		bustest.Stage(t, b, "last", bus.StageConfig{Concurrency: 256, Shedder: must(shedder.New(shedder.Config{}))}, byChance(storeTakes))
+		assert.Greater(t, twiceTooMuch(entry, bus.Via("store", "last"), noKey), 0.5)
+	})
+}
+
+func TestShardsWithKeysStayBusyUnderOverload(t *testing.T) {
+	for name, c := range map[string]struct {
+		hot   float64
+		least float64
+	}{"even": {0, 0.9}, "half on one key": {0.5, 0.7}} {
+		onShards(t, name, 8, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "store", bus.StageConfig{Shedder: must(shedder.New(shedder.Config{}))}, byChance(storeTakes))
+			good := twiceTooMuch(s, bus.Slip{}, func(rnd *rand.Rand) string {
+				if rnd.Float64() < c.hot {
+					return "hot"
+				}
+				return strconv.Itoa(rnd.IntN(1000))
+			})
+			t.Logf("in time: %.0f %% of what eight handlers can do", 100*good)
+			assert.Greater(t, good, c.least)
+			st := caseStats(s)
+			assert.Less(t, st.Dropped[reason.Expired]+st.Dropped[reason.Doomed], uint64(10), "the wait is that of the key's shard")
+		})
+	}
+}
