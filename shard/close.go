@@ -14,7 +14,8 @@ const lastPatience = 100 * time.Millisecond
 
 // Report is what [Runtime.Close] left.
 type Report struct {
-	// Left is how many accepted items were not handled. If shards were stuck, what
+	// Left is how many accepted items were not handled, those of [Shard.After] that
+	// were due included. If shards were stuck, what
 	// they handled since their last turn, at most, counts too, and what the
 	// run of calls in which they are stuck has sent may be missing.
 	Left int
@@ -81,7 +82,8 @@ func (rt *Runtime[T]) drain() {
 	for {
 		select {
 		case <-rt.cut:
-			rt.finish(w, rt.cutOff(w))
+			f := rt.cutOff(w)
+			rt.finish(w, f, rt.clk.Now())
 			return
 		case <-rt.quiet:
 		}
@@ -94,7 +96,7 @@ func (rt *Runtime[T]) drain() {
 			continue
 		}
 		if rt.pending(0) == 0 {
-			rt.finish(w, f)
+			rt.finish(w, f, 0)
 			return
 		}
 		rt.lower(f, false)
@@ -127,14 +129,17 @@ func (rt *Runtime[T]) cutOff(w *world[T]) *fence {
 }
 
 // finish writes the report and ends the loops, those that are still to arrive
-// included.
-func (rt *Runtime[T]) finish(w *world[T], f *fence) {
+// included. What is delayed until cutAt at most counts as left; 0 is no cut.
+func (rt *Runtime[T]) finish(w *world[T], f *fence, cutAt int64) {
 	var added int64
 	for _, s := range w.shards {
 		if s.here.Load() != f {
 			rt.report.Stuck = append(rt.report.Stuck, s.index)
 			added += s.added.Load()
 			continue
+		}
+		for _, due := s.delayed.PopDue(cutAt); due; _, due = s.delayed.PopDue(cutAt) {
+			added++
 		}
 		rt.report.Delayed += s.delayed.Len()
 		if s.alarm != nil {

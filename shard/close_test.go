@@ -45,3 +45,20 @@ func TestCloseReportsWhatAStuckShardHasSent(t *testing.T) {
 		require.EqualValues(t, 100+1, int64(r.Left)+handled.Load())
 	})
 }
+
+// What is due when the time of Close is over was to be handled: it is left, and not just delayed.
+func TestACutLeavesWhatIsDue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		rt := start(t, shard.Config[int]{Shards: 1, Handle: func(s *shard.Shard[int], _ *int) {
+			s.After(time.Millisecond, 0, 1)
+			s.After(time.Hour, 0, 2)
+			time.Sleep(time.Second + time.Millisecond)
+		}})
+		require.NoError(t, rt.TryPush(0, 0))
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		r, err := rt.Close(ctx)
+		require.Equal(t, shard.Report{Left: 1, Delayed: 1}, r)
+		require.ErrorIs(t, err, shard.ErrCut)
+	})
+}
