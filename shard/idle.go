@@ -17,18 +17,8 @@ func (s *Shard[T]) rest() {
 	s.busy.Store(0)
 	s.intake(true)
 	s.dropLanes(0)
-	if s.wanted() {
+	if s.wanted() || s.look() {
 		return
-	}
-	for range s.rt.cfg.Idle.Spin {
-		if s.wanted() {
-			return
-		}
-	}
-	for range s.rt.cfg.Idle.Yield {
-		if runtime.Gosched(); s.wanted() {
-			return
-		}
 	}
 	s.count.Parks++
 	s.publish()
@@ -44,6 +34,25 @@ func (s *Shard[T]) rest() {
 		}
 	}
 	<-s.wake
+}
+
+// look looks for work as often as configured and tells whether it found any. Yields may
+// take seconds where processors are busy: so it minds what falls due, for which no alarm
+// is set yet, and gives up for a Close, which waits for all loops to park.
+func (s *Shard[T]) look() bool {
+	idle := s.rt.cfg.Idle
+	for i := 0; i < idle.Spin+idle.Yield && !s.rt.closed.Load(); i++ {
+		if i >= idle.Spin {
+			runtime.Gosched()
+		}
+		if s.wanted() {
+			return true
+		}
+		if when, ok := s.delayed.Peek(); ok && when <= s.rt.clk.Now() {
+			return true
+		}
+	}
+	return false
 }
 
 // wanted tells whether there is something for the loop. Work that it must not

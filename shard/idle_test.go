@@ -221,3 +221,31 @@ func TestNoWakeUpIsLost(t *testing.T) {
 		closeAll(t, rt)
 	}
 }
+
+// A loop that looks for work finds what has fallen due. Its alarm is set only when it
+// parks, and on a busy machine its yields take seconds.
+func TestALoopThatLooksFindsWhatIsDue(t *testing.T) {
+	for _, idle := range []shard.Idle{{Spin: 4}, {Yield: 4}} {
+		synctest.Test(t, func(t *testing.T) {
+			var self atomic.Pointer[shard.Runtime[int]] // the loop runs before New has returned
+			var st shard.Stats
+			turns := 0
+			rt := start(t, shard.Config[int]{
+				Shards: 1, Idle: idle,
+				Turn: func(s *shard.Shard[int]) bool {
+					if turns++; turns == 1 {
+						s.After(time.Millisecond, 0, 0)
+						time.Sleep(time.Second)
+					}
+					return false
+				},
+				Handle: func(*shard.Shard[int], *int) { self.Load().ReadStats(&st) },
+			})
+			self.Store(rt)
+			time.Sleep(time.Minute)
+			closeAll(t, rt)
+			require.Len(t, st.Shards, 1)
+			require.Zero(t, st.Total.Parks)
+		})
+	}
+}
