@@ -200,7 +200,8 @@ func (p *Producer[T]) Push(ctx context.Context, hash uint64, v T) error {
 // ends. It returns how many were accepted, from the first on, and why not more,
 // as [Producer.Push] does. What is accepted is published in as few steps as there
 // are free stretches of the lane. Without a key each step, and each wait, counts as one item for
-// [Config.Spread], so that a long batch may go to several shards.
+// [Config.Spread], so that a long batch may go to several shards. In a handler the millisecond
+// bounds each wait, not their sum.
 func (p *Producer[T]) PushBatch(ctx context.Context, hash uint64, items []T) (n int, err error) {
 	if ctx == nil || ctx.Err() != nil {
 		return 0, refusedBy(ctx)

@@ -83,7 +83,8 @@ func (rt *Runtime[T]) stop(w *world[T], patience time.Duration, done, closing <-
 // Resize changes the number of shards to n, 1 to [MaxShards]. All shards stop at
 // the end of the item in hand, what waits moves to the shards of its keys, and they
 // go on: nothing is lost, doubled, or handled out of its key's order. That takes
-// about as long as the slowest handler; while the items move pushes wait, and those that never
+// about as long as the slowest handler, and several times that while more than one shard goes
+// from one slow call to the next; while the items move pushes wait, and those that never
 // wait return [ErrFull]. What was moved holds no places of mailboxes and lanes any
 // more, and counts in [Stats.Inside]; the next Resize begins when it is handled.
 //
@@ -138,10 +139,14 @@ func (rt *Runtime[T]) straggler(ctx context.Context, w *world[T]) error {
 	last, since := rt.longestBusy(w)
 	for pause := lookAgain; ; pause = min(2*pause, lookRarely) {
 		if ctx.Err() != nil {
-			if last, since = rt.longestBusy(w); last == nil { // it may be another one by now
-				return fmt.Errorf("shard: the number of shards stays: %w", context.Cause(ctx))
+			cause := context.Cause(ctx)
+			if w.unsettled.Load() > 0 {
+				cause = fmt.Errorf("what the previous change moved is not yet handled: %w", cause)
 			}
-			return &StalledError{Shard: last.index, For: time.Duration(rt.clk.Now() - since), Cause: context.Cause(ctx)}
+			if last, since = rt.longestBusy(w); last == nil { // it may be another one by now
+				return fmt.Errorf("shard: the number of shards stays: %w", cause)
+			}
+			return &StalledError{Shard: last.index, For: time.Duration(rt.clk.Now() - since), Cause: cause}
 		}
 		t := clock.NewTimer(pause)
 		select {

@@ -262,3 +262,20 @@ func TestResizeTakesDelayedItemsToTheShardOfTheirKey(t *testing.T) {
 		require.Equal(t, []int{1, 2}, got)
 	})
 }
+
+// Who has waited for what the last change moved is told so, and not just of a handler that is quick.
+func TestAResizeThatWaitsForThePreviousOneSaysSo(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		rt := start(t, shard.Config[int]{Shards: 1, Handle: func(*shard.Shard[int], *int) { time.Sleep(10 * time.Millisecond) }})
+		for range 200 {
+			require.NoError(t, rt.TryPush(hashOf(1), 0))
+		}
+		require.NoError(t, rt.Resize(t.Context(), 2))
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second+3*time.Millisecond)
+		defer cancel()
+		err := rt.Resize(ctx, 3)
+		closeAll(t, rt)
+		require.ErrorIs(t, err, context.DeadlineExceeded)
+		require.ErrorContains(t, err, "what the previous change moved is not yet handled")
+	})
+}
