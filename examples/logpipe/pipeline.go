@@ -41,9 +41,12 @@ type pipeline struct {
 	read    *bus.Stage
 	parse   *bus.Stage
 
-	// tally belongs to the handler of count, which runs once at a time, and to
-	// report after the drain.
-	tally map[record]uint64
+	// The handler of count runs once at a time, but a drain that runs out of time
+	// does not wait for it: so report may come by while it counts.
+	mu struct {
+		sync.Mutex
+		tally map[record]uint64
+	}
 }
 
 // newPipeline builds the bus without starting it. When ctx ends, reading stops.
@@ -55,7 +58,8 @@ func newPipeline(ctx context.Context, o options, list []*source, stdin io.Reader
 	if err != nil {
 		return nil, err
 	}
-	p := &pipeline{o: o, sources: list, bus: b, tally: map[record]uint64{}}
+	p := &pipeline{o: o, sources: list, bus: b}
+	p.mu.tally = map[record]uint64{}
 	var errs []error
 	stage := func(name string, concurrency int, h bus.Handler) *bus.Stage {
 		s, err := b.Stage(name, bus.StageConfig{Capacity: capacity, Concurrency: concurrency, HopTimeout: patience})
@@ -65,7 +69,7 @@ func newPipeline(ctx context.Context, o options, list []*source, stdin io.Reader
 		errs = append(errs, err)
 		return s
 	}
-	// One file at a time, in the order given; one counter, which needs no lock.
+	// One file at a time, in the order given; one counter, so that none waits for another.
 	p.read = stage(stageRead, 1, bus.Typed(p.reader(ctx, stdin)))
 	p.parse = stage(stageParse, o.workers, bus.Typed(p.parseLine))
 	stage(stageCount, 1, bus.Typed(p.countLine))
@@ -139,10 +143,12 @@ func (p *pipeline) parseLine(_ context.Context, l *line, _ *bus.Envelope) error 
 
 // countLine is the handler of count.
 func (p *pipeline) countLine(_ context.Context, l *line, _ *bus.Envelope) error {
-	if _, seen := p.tally[l.rec]; !seen {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if _, seen := p.mu.tally[l.rec]; !seen {
 		// The first key of its kind would keep its whole line in memory.
 		l.rec.level, l.rec.component = strings.Clone(l.rec.level), strings.Clone(l.rec.component)
 	}
-	p.tally[l.rec]++
+	p.mu.tally[l.rec]++
 	return nil
 }

@@ -14,7 +14,8 @@ import (
 )
 
 // report is the result of a run. Its lists are sorted, so that the same input
-// gives the same report whatever the number of workers.
+// gives the same report whatever the number of workers, unless dead letters
+// were evicted: which ones depends on the order in which they came.
 type report struct {
 	Files       []fileRow      `json:"files"`      // in the order they were read
 	Levels      []countRow     `json:"levels"`     // by form, then the most frequent first, then by name
@@ -88,11 +89,13 @@ func (p *pipeline) report() report {
 		r.Interrupted = r.Interrupted || s.interrupted
 	}
 	levels, components := map[countRow]uint64{}, map[countRow]uint64{}
-	for rec, n := range p.tally {
+	p.mu.Lock()
+	for rec, n := range p.mu.tally {
 		levels[countRow{Form: rec.form, Name: rec.level}] += n
 		components[countRow{Form: rec.form, Name: rec.component}] += n
 		r.Account.Counted += n
 	}
+	p.mu.Unlock()
 	r.Levels, r.Components = ranked(levels), ranked(components)
 	p.reportBus(&r)
 	return r

@@ -9,7 +9,9 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -363,4 +365,23 @@ func TestRunInterrupted(t *testing.T) {
 	assert.True(t, got.Files[0].Interrupted)
 	assert.True(t, got.Files[1].Interrupted)
 	assert.LessOrEqual(t, got.Account.Read, uint64(3*1001))
+}
+
+// When --grace is over the bus does not wait for the handler of count, which may
+// be at work while the report is made. The race detector sees it every time.
+func TestReportWhileALineIsStillCounted(t *testing.T) {
+	p, err := newPipeline(t.Context(), options{workers: 1}, nil, nil)
+	require.NoError(t, err)
+	require.NoError(t, p.bus.Close())
+	const lines = 200
+	var late sync.WaitGroup
+	late.Go(func() {
+		for i := range lines {
+			assert.NoError(t, p.countLine(t.Context(), &line{rec: record{component: strconv.Itoa(i)}}, nil))
+		}
+	})
+	during := p.report()
+	late.Wait()
+	require.Len(t, during.Components, int(during.Account.Counted))
+	require.Len(t, p.report().Components, lines)
 }
