@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -81,8 +82,9 @@ type resourceWrite struct {
 	resource string
 	settings map[string]json.RawMessage
 	version  uint64
-	done     *api.Written  // the dry run's answer until it is done
-	answer   client.Answer // the same as it came
+	was      map[string]api.Setting // at that version
+	done     *api.Written           // the dry run's answer until it is done
+	answer   client.Answer          // the same as it came
 }
 
 func readDeclaration(env *Env, file string) ([]*resourceWrite, error) {
@@ -177,7 +179,7 @@ func (w *resourceWrite) check(ctx context.Context, s *session, t *terms) error {
 	}
 	dry := t.write(s, w.settings)
 	dry.DryRun = true
-	w.version = now.Version
+	w.version, w.was = now.Version, now.Settings
 	w.done, err = s.client.Write(client.Keep(ctx, &w.answer), w.resource, now.Version, dry)
 	return err
 }
@@ -185,17 +187,11 @@ func (w *resourceWrite) check(ctx context.Context, s *session, t *terms) error {
 // change writes one resource after the other, and takes back what it did when
 // one fails.
 func change(ctx context.Context, s *session, t *terms, writes []*resourceWrite) error {
+	resharded := false
 	for i, w := range writes {
-		if len(w.done.Changes) == 0 && t.hold == "" && t.lease == "" {
-			w.done.DryRun = false // there is nothing to write into the history
-			if err := replace(&w.answer, "dry_run", false); err != nil {
-				return err
-			}
-			continue
-		}
-		done, err := s.client.Write(client.Keep(ctx, &w.answer), w.resource, w.version, t.write(s, w.settings))
+		err := w.write(ctx, s, t, resharded)
 		if err == nil {
-			w.done = done
+			resharded = resharded || slices.ContainsFunc(w.done.Changes, func(c api.Change) bool { return c.Setting == "shards" })
 			continue
 		}
 		left := takeBack(context.WithoutCancel(ctx), s, writes[:i])
@@ -208,14 +204,36 @@ func change(ctx context.Context, s *session, t *terms, writes []*resourceWrite) 
 	return nil
 }
 
-// takeBack undoes writes, unless somebody has changed the same settings since.
-// It returns what could not be undone.
+// write puts w into force. After a change of the shards it is checked anew: a
+// concurrency that is not set has followed them, and the version with it.
+func (w *resourceWrite) write(ctx context.Context, s *session, t *terms, resharded bool) error {
+	if resharded {
+		if err := w.check(ctx, s, t); err != nil {
+			return err
+		}
+	}
+	if len(w.done.Changes) == 0 && t.hold == "" && t.lease == "" {
+		w.done.DryRun = false // there is nothing to write into the history
+		return replace(&w.answer, "dry_run", false)
+	}
+	done, err := s.client.Write(client.Keep(ctx, &w.answer), w.resource, w.version, t.write(s, w.settings))
+	if err == nil {
+		w.done = done
+	}
+	return err
+}
+
+// takeBack undoes writes, the last one first, unless somebody has changed the same
+// settings since. It returns what could not be undone.
 func takeBack(ctx context.Context, s *session, writes []*resourceWrite) error {
 	var errs []error
-	for _, w := range writes {
+	for _, w := range slices.Backward(writes) {
 		old := map[string]json.RawMessage{}
 		for _, c := range w.done.Changes {
 			old[c.Setting] = c.From
+			if bytes.Equal(c.From, w.was[c.Setting].Baseline) { // the program's own may be more than its number
+				old[c.Setting] = json.RawMessage("null")
+			}
 		}
 		if len(old) == 0 {
 			continue

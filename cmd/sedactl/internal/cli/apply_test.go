@@ -1,0 +1,68 @@
+package cli
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"runtime"
+	"strconv"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/tune"
+)
+
+// applyTo applies a file to a bus with the stages parse and store. With overtaken the
+// program changes store just before each write to it.
+func applyTo(t *testing.T, shards int, file string, overtaken bool) (b *bus.Bus, parse *bus.Stage, got result) {
+	t.Helper()
+	b = bustest.New(t, bus.Config{Shards: shards})
+	t.Cleanup(func() { bustest.Drain(t, b) })
+	parse = bustest.Stage(t, b, "parse", bus.StageConfig{Capacity: 100}, nil)
+	store := bustest.Stage(t, b, "store", bus.StageConfig{Capacity: 100}, nil)
+	bustest.Start(t, b)
+	a, err := tune.New(b, tune.Options{Open: true, WritesPerSecond: 1e6, Bounds: map[string]tune.Bound{"max_handlers": {Max: 64}}})
+	require.NoError(t, err)
+	defer a.Close()
+	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if overtaken && r.Method == http.MethodPatch && r.URL.Path == "/v1/stages/store" && parse.Config().Capacity != 100 {
+			_ = store.Tune(func(c *bus.StageConfig) { c.Capacity++ }) // the exit code shows it
+		}
+		a.ServeHTTP(w, r)
+	}))
+	defer srv.Close()
+	path := filepath.Join(t.TempDir(), "settings.yaml")
+	require.NoError(t, os.WriteFile(path, []byte(file), 0o600))
+	return b, parse, world{}.call("apply", "-f", path, "-m", "test", "--server", srv.URL)
+}
+
+// A concurrency that is not set follows the shards: that is not somebody else's change,
+// and what was in force before it is not any more.
+func TestApplyChangesShardsAndStagesTogether(t *testing.T) {
+	t.Parallel()
+	for settings, want := range map[string][2]int{"capacity: 9": {9, 5}, "concurrency: 3": {100, 3}} {
+		b, parse, got := applyTo(t, 3, "bus: {shards: 5}\nstages: {parse: {"+settings+"}}", false)
+		require.Zero(t, got.code, got.errors)
+		require.Equal(t, 5, b.Shards())
+		require.Equal(t, want, [2]int{parse.Config().Capacity, parse.Config().Concurrency})
+	}
+}
+
+// The program's own values come back as such: shards that follow the processors, and a
+// limit of none, which as a number is out of bounds.
+func TestApplyTakesBackToTheProgramsOwn(t *testing.T) {
+	t.Parallel()
+	shards := strconv.Itoa(runtime.GOMAXPROCS(0) + 1)
+	file := "bus: {shards: " + shards + ", max_handlers: 8}\nstages: {parse: {capacity: 9}, store: {capacity: 9}}"
+	b, parse, got := applyTo(t, bus.AutoShards, file, true)
+	require.Equal(t, ExitConflict, got.code, got.errors)
+	require.Contains(t, got.errors, "nothing was changed")
+	c := b.Config()
+	require.True(t, c.ShardsFollow())
+	require.Zero(t, c.MaxHandlers)
+	require.Equal(t, 100, parse.Config().Capacity)
+}
