@@ -72,6 +72,8 @@ func TestUsage(t *testing.T) {
 		"load without trace":    {[]string{"demo", "--load", "2"}, 2, "", "--speed and --load need --trace"},
 		"for and duration":      {[]string{"demo", "--for", "2s", "--duration", "2s"}, 2, "", "--for excludes --duration and --trace"},
 		"for below 0":           {[]string{"demo", "--for", "-2s"}, 2, "", "--for is -2s, must be above 0"},
+		"for too short":         {[]string{"demo", "--for", "1ms"}, 2, "", "--for is 1ms, must be from 35ms to 84h0m0s"},
+		"socket without a path": {[]string{"demo", "--duration", "10ms", "--serve", "unix:"}, 2, "", "--serve unix: needs the path of the socket"},
 		"help":                  {[]string{"help"}, 0, "\n  demo        Shows a pipeline", ""},
 		"help flag":             {[]string{"--help"}, 0, "\n  demo        Shows a pipeline", ""},
 		"help of demo":          {[]string{"help", "demo"}, 0, "--no-color", ""},

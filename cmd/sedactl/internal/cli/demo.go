@@ -179,11 +179,16 @@ const servedFor = 10 * time.Minute
 
 // checkServed settles what --serve and --for change.
 func (f *demoFlags) checkServed() error {
+	least, most := demo.Whole(demo.MinDuration), demo.Whole(demo.MaxDuration)
 	switch {
 	case f.whole != 0 && (f.hasLength || f.trace != ""):
 		return errors.New("--for excludes --duration and --trace")
 	case f.whole < 0:
 		return fmt.Errorf("--for is %v, must be above 0", f.whole)
+	case f.whole != 0 && (f.whole < least || f.whole > most):
+		return fmt.Errorf("--for is %v, must be from %v to %v", f.whole, least, most)
+	case f.serve == "unix:":
+		return errors.New("--serve unix: needs the path of the socket")
 	case f.whole == 0 && f.serve != "" && !f.hasLength && f.trace == "":
 		f.whole = servedFor
 	}

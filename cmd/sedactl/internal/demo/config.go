@@ -120,12 +120,16 @@ func ParsePolicy(name string) (bus.FullPolicy, error) {
 }
 
 // Stretch makes the load phases as long as it takes for all of them to last d.
-func (c *Config) Stretch(d time.Duration) {
-	parts := 0.0
+func (c *Config) Stretch(d time.Duration) { c.Duration = time.Duration(float64(d) / parts()) }
+
+// Whole returns how long all load phases last with a Duration of d.
+func Whole(d time.Duration) time.Duration { return time.Duration(float64(d) * parts()) }
+
+func parts() (sum float64) {
 	for _, l := range loads {
-		parts += l.part
+		sum += l.part
 	}
-	c.Duration = time.Duration(float64(d) / parts)
+	return sum
 }
 
 // Shedding says which pipelines run.
