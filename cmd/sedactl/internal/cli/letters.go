@@ -44,7 +44,7 @@ func newLettersList(env *Env) *cobra.Command {
 		Args:    atMost(0),
 	}
 	addFilter(cmd, &f.Stage, &f.Reason, &f.Text)
-	cmd.Flags().StringVar(&f.After, "after", "", "go on behind the letter with this id")
+	cmd.Flags().StringVar(&f.After, "after", "", "go on where the last line of a list says; not an ID")
 	cmd.Flags().IntVar(&f.Limit, "limit", 100, "how many at most, 1 to 1000")
 	return remote(env, cmd, func(ctx context.Context, s *session, _ []string) error {
 		var a client.Answer
