@@ -332,3 +332,16 @@ func TestOutputThatFails(t *testing.T) {
 		})
 	}
 }
+
+// One time that is far off would let those of the whole trace overflow.
+func TestATraceOfCenturiesIsRefused(t *testing.T) {
+	t.Parallel()
+	path := filepath.Join(t.TempDir(), "trace.csv")
+	rows := "TIMESTAMP,GeneratedTokens\n0001-01-01 00:00:00.0000000,5\n2023-01-01 00:00:00.0000000,5\n"
+	require.NoError(t, os.WriteFile(path, []byte(rows), 0o600))
+	synctest.Test(t, func(t *testing.T) {
+		got := world{}.call("demo", "--trace", path, "--duration", "50ms")
+		require.Equal(t, ExitUsage, got.code)
+		require.Contains(t, got.errors, "more than a hundred years")
+	})
+}

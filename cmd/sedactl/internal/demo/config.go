@@ -78,9 +78,18 @@ func (c *Config) Check() error {
 		errs = append(errs, within("duration", c.Duration, MinDuration, MaxDuration))
 	}
 	if c.Trace != nil {
-		errs = append(errs, factor("speed", c.Speed, MinFactor, MaxFactor), factor("load", c.Load, MinFactor, MaxFactor))
+		errs = append(errs, factor("speed", c.Speed, MinFactor, MaxFactor), factor("load", c.Load, MinFactor, MaxFactor), c.checkSpan())
 	}
 	return errors.Join(errs...)
+}
+
+// checkSpan refuses a trace whose times would not fit into a Duration.
+func (c *Config) checkSpan() error {
+	const century = 100 * 365 * 24 * time.Hour
+	if c.Speed >= MinFactor && float64(c.Trace.Span())/c.Speed > float64(century) {
+		return fmt.Errorf("at --speed %v the trace lasts more than a hundred years: is one of its times wrong?", c.Speed)
+	}
+	return nil
 }
 
 func within[T int | time.Duration](name string, v, least, most T) error {
