@@ -39,7 +39,8 @@ import (
 // Run runs f in a synctest bubble, where time is virtual, with a new bus that
 // is not started. When f has returned, the bus is drained unless f has shut it
 // down, and its account must balance; what is left after an hour is abandoned and logged, but
-// no failure: end f with [Drain] for that. When f
+// no failure: end f with [Drain] for that. A handler that is still at work then must mind
+// its context, or package synctest panics. When f
 // fails or skips the test, the bus is closed, so that gated handlers end.
 func Run(t *testing.T, c bus.Config, f func(t *testing.T, b *bus.Bus)) {
 	t.Helper()
