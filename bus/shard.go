@@ -119,6 +119,10 @@ func shardDefaults(c *StageConfig, n int) {
 	c.anyShard, c.Concurrency = true, c.unsetConcurrency(n)
 }
 
+// ConcurrencyFollows says whether Concurrency follows the number of shards, as one
+// that is not set does.
+func (c *StageConfig) ConcurrencyFollows() bool { return c.anyShard }
+
 // unsetConcurrency is what a Concurrency that is not set comes to with n shards.
 func (c *StageConfig) unsetConcurrency(n int) int {
 	if c.Delivery == PubSub || c.Order == InOrder {

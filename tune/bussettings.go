@@ -64,23 +64,28 @@ func alone(change func(*busConfig)) func(*bus.Config) {
 	}
 }
 
-// follows marks a number of shards that follows GOMAXPROCS: it is shown as a number,
-// and goes back to bus.AutoShards.
+// follows marks a number that follows another, as the shards do GOMAXPROCS and a
+// concurrency the shards: it is shown as a number, and goes back to following.
 const follows = "follows"
 
 func shardsOf() setting[busConfig] {
 	s := intOf("shards", "shards", func(c *busConfig) *int { return &c.Shards }).zeroIs("off")
+	return s.following((*busConfig).ShardsFollow, bus.AutoShards)
+}
+
+// following is s for a number that may follow another; to write again makes it do so.
+func (s setting[C]) following(does func(*C) bool, again int64) setting[C] {
 	number, set := s.get, s.set
-	s.get = func(c *busConfig) value {
+	s.get = func(c *C) value {
 		v := number(c)
-		if c.ShardsFollow() {
+		if does(c) {
 			v.s = follows
 		}
 		return v
 	}
-	s.set = func(c *busConfig, v value) error {
+	s.set = func(c *C, v value) error {
 		if v.s == follows {
-			v.n = bus.AutoShards
+			v.n = again
 		}
 		return set(c, v)
 	}

@@ -15,7 +15,7 @@ func stageTable() []setting[bus.StageConfig] {
 	type c = bus.StageConfig
 	return []setting[c]{
 		intOf("capacity", "envelopes", func(c *c) *int { return &c.Capacity }),
-		intOf("concurrency", "handlers", func(c *c) *int { return &c.Concurrency }),
+		intOf("concurrency", "handlers", func(c *c) *int { return &c.Concurrency }).following((*c).ConcurrencyFollows, 0),
 		intOf("batch", "envelopes", func(c *c) *int { return &c.Batch }).zeroIs(adapts),
 		intOf("egress_cap", "envelopes", func(c *c) *int { return &c.EgressCap }).zeroIs(theConcurrency),
 		wordOf("full", func(c *c) *bus.FullPolicy { return &c.Full }, bus.Block, bus.Reject, bus.DropNewest, bus.DropOldest, bus.Credit),

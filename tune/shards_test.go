@@ -1,6 +1,7 @@
 package tune_test
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"strconv"
@@ -89,4 +90,34 @@ func TestAdviceKnowsAHotKey(t *testing.T) {
 		require.Contains(t, why(1), "one key makes ")
 		bustest.Drain(t, b)
 	})
+}
+
+// A concurrency that the program has not set is one a shard, and is so again when it comes back.
+func TestAConcurrencyFollowsTheShardsAgain(t *testing.T) {
+	for _, own := range []int{0, 6} {
+		bustest.Run(t, bus.Config{Shards: 4}, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "parse", bus.StageConfig{Concurrency: own}, nil)
+			bustest.Start(t, b)
+			a := newAPI(t, b, tune.Options{})
+			defer a.Close()
+			set := func(to, more string) {
+				t.Helper()
+				require.Equal(t, 200, do(a, "PATCH", "/v1/stages/parse", write("ann", `{"concurrency":`+to+`}`, more)).Code)
+			}
+			with := func(shards int) int {
+				t.Helper()
+				require.Equal(t, 200, patchBus(a, `{"shards":`+strconv.Itoa(shards)+`}`, "").Code)
+				return s.Config().Concurrency
+			}
+			set("9", `,"lease":"1s","on_expiry":"revert"`)
+			time.Sleep(2 * time.Second)
+			require.Equal(t, cmp.Or(own, 8), with(8), "after a lease")
+			set("3", "")
+			set("8", "")
+			set("0", "")
+			require.Equal(t, 2, with(2), "0 is not set, also where the number stays")
+			set("null", "")
+			require.Equal(t, cmp.Or(own, 5), with(5), "to follow is not the program's doing")
+		})
+	}
 }

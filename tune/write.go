@@ -70,7 +70,8 @@ func (st *state) follow() {
 		return
 	}
 	for i := range now {
-		if now[i] != st.seen[i] {
+		// A number that was told here to follow another moves by itself.
+		if told := now[i].s == follows && st.seen[i].s == follows && st.baseline[i].s != follows; now[i] != st.seen[i] && !told {
 			st.baseline[i] = now[i]
 		}
 	}
