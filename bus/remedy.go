@@ -17,16 +17,16 @@ const (
 	anyHandler
 )
 
-var remedies = [...]string{
-	moreHandlers:       "raise Concurrency",
-	moreConsumers:      "add consumers or raise MaxOutstanding",
-	lessOrder:          "order ByKey instead of InOrder",
-	quickerSubscribers: "look for a slow subscriber (StageStats.Lagging)",
-	noHold:             "end the suspension (Stage.Holds, Resume)",
-	anyHandler:         "set a handler (Handle)",
+func (r remedy) String() string {
+	return [...]string{
+		moreHandlers:       "raise Concurrency",
+		moreConsumers:      "add consumers or raise MaxOutstanding",
+		lessOrder:          "order ByKey instead of InOrder",
+		quickerSubscribers: "look for a slow subscriber (StageStats.Lagging)",
+		noHold:             "end the suspension (Stage.Holds, Resume)",
+		anyHandler:         "set a handler (Handle)",
+	}[r]
 }
-
-func (r remedy) String() string { return remedies[r] }
 
 // remedy needs no lock.
 func (s *Stage) remedy() remedy {
