@@ -51,7 +51,7 @@ func (s *Stage) recordLocked(ex *executor, now int64) {
 	}
 	if started := n - unstarted; started > 0 { // the others say nothing of the handler
 		per := time.Duration(took / int64(started))
-		s.mu.pace.add(per, now)
+		s.notePaceLocked(per, now)
 		s.adaptLocked(per, n)
 	}
 }

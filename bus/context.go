@@ -138,7 +138,7 @@ func (s *Stage) recordCall(entered, start int64) {
 	s.mu.wait.Add(start-entered, 1)
 	s.mu.svc.Add(end-start, 1)
 	s.mu.total.Add(end-entered, 1)
-	s.mu.pace.add(time.Duration(end-start), end)
+	s.notePaceLocked(time.Duration(end-start), end)
 	s.adaptLocked(time.Duration(end-start), s.mu.batch)
 }
 

@@ -181,7 +181,7 @@ func (s *Stage) settleLeaseLocked(l *Lease, e Envelope, err error, o outcome) bo
 	shrink.Delete(&m.pull.out, l.given.id, &m.pull.peak)
 	s.heldLessLocked()
 	m.svc.Add(now-l.start, 1)
-	m.pace.add(time.Duration(now-l.start), now)
+	s.notePaceLocked(time.Duration(now-l.start), now)
 	m.total.Add(now-l.given.entered, 1)
 	if m.desk != nil {
 		s.sizeByLeaseLocked(l, now, err)

@@ -79,6 +79,24 @@ func TestTheWaitBeforeAFullStageWithoutAShedderCounts(t *testing.T) {
 	})
 }
 
+// Some calls of such handlers are quick, after which a stage seems to be of quick ones.
+func TestWorkWithoutAKeyWaitsAlikeOnAllShards(t *testing.T) {
+	const shards, service = 8, 100 * time.Microsecond
+	onShards(t, "8", shards, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Capacity: 10 * shards, Full: bus.Reject}, byChance(service))
+		rnd := rand.New(rand.NewPCG(1, 2))
+		var st bus.StageStats
+		for i := range 4000 {
+			_ = s.TryPublish(&bus.Envelope{}) // half of them find no room
+			time.Sleep(time.Duration(rnd.ExpFloat64() * float64(service) / 2 / shards))
+			if i > 1000 && i%100 == 0 {
+				s.ReadShard(i/100%shards, &st)
+				assert.InDelta(t, 10, st.Depth, 6, "after %d", i)
+			}
+		}
+	})
+}
+
 func TestShardsWithKeysStayBusyUnderOverload(t *testing.T) {
 	for name, c := range map[string]struct {
 		hot   float64

@@ -18,6 +18,9 @@ const lendLot = 16
 // capacityNow is how many places the part has now.
 func (s *Stage) capacityNow() int { return s.mu.cfg.Capacity + int(s.lent.Load()) }
 
+// taken is how many places of the part are not free. It needs no lock.
+func (s *Stage) taken() int { return s.info.Load().Capacity + int(s.lent.Load()-s.free.Load()) }
+
 // borrow takes up to n free places from the siblings and returns how many there
 // were. It needs no lock: whoever has a place to spare has it in its free. Those that
 // have borrowed some themselves are asked last, so that places gather where work is.
@@ -78,7 +81,7 @@ func (s *Stage) sated() bool {
 	if enough < queue.Len && !s.ordered { // keys give work to all parts, so that none has places to spare
 		enough = max(enough, int64(min(queue.Len, s.whole.info.Load().Capacity/8)))
 	}
-	return share+s.lent.Load()-s.free.Load() >= enough
+	return int64(s.taken()) >= enough
 }
 
 // payLocked gives up to n places that come back here to a capacity that was

@@ -56,7 +56,7 @@ func (s *Stage) inSiblingsLocked(own int) (n int) {
 	case s.whole == nil || (s.shed == nil && own == 0):
 		return 0
 	case s.shed == nil:
-		taken := s.whole.placesTaken() - s.capacityNow() + int(s.free.Load())
+		taken := s.whole.placesTaken() - s.taken()
 		return max(0, min(taken, own*(s.whole.place.Load().homes-1)))
 	}
 	for _, p := range s.whole.parts() {

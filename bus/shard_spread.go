@@ -33,8 +33,8 @@ func (p *placement) spreadOut(over *spread) *Stage {
 	if p.homes == 1 {
 		return p.parts[p.first]
 	}
-	if first := p.parts[p.first]; first.slow.Load() {
-		return p.at(first.whole.turns.publish.take()) // each handler is to have some
+	if first := p.parts[p.first]; first.slow.Load() || first.slowOnAverage.Load() {
+		return p.inTurn(first.whole.turns.publish.take()) // each handler is to have some
 	}
 	r, _ := over.pool.Get().(*spreadState)
 	to := p.at(r.to)
@@ -43,6 +43,17 @@ func (p *placement) spreadOut(over *spread) *Stage {
 		to = p.at(r.to)
 	}
 	over.pool.Put(r)
+	return to
+}
+
+// inTurn is the part whose turn it is, or another one if that has less. Turns alone let the lengths
+// of the queues wander apart as long as all handlers are busy; a second choice keeps them together
+// (Mitzenmacher, "The Power of Two Choices in Randomized Load Balancing", 2001).
+func (p *placement) inTurn(turn int) *Stage {
+	to := p.at(turn)
+	if other := p.at(turn%p.homes + 1 + turn/p.homes%(p.homes-1)); other.taken() < to.taken() {
+		return other
+	}
 	return to
 }
 

@@ -160,6 +160,14 @@ func (p *pace) add(per time.Duration, now int64) {
 	}
 }
 
+// notePaceLocked takes a service time into the stage's pace.
+func (s *Stage) notePaceLocked(per time.Duration, now int64) {
+	s.mu.pace.add(per, now)
+	if slow := s.mu.pace.mean >= slowHandler; slow != s.slowOnAverage.Load() { // publishers read its line
+		s.slowOnAverage.Store(slow)
+	}
+}
+
 // stuckAfter is how long a handler has had its key at least when that is taken for stuck.
 const stuckAfter = time.Second
 

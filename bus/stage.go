@@ -72,6 +72,8 @@ type Stage struct {
 	laneless atomic.Bool
 	// slow says that handlers take long: times are exact, claims are single.
 	slow atomic.Bool
+	// slowOnAverage says that they do in the mean, whatever the last call took.
+	slowOnAverage atomic.Bool
 	// flowing says that they are so many that places come back as often as with fast ones.
 	flowing atomic.Bool
 	// seat is where it was last found among the subscribers of a topic: a hint.
