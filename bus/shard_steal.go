@@ -173,15 +173,15 @@ func (s *Stage) startThief(p *permits) (ex *executor, more []grant) {
 func (s *Stage) thiefLeavesLocked(ex *executor) bool {
 	m := &s.mu
 	return !s.stealableLocked() || !s.mayUse(ex.away) || (m.looping && m.heldUp == 0 && m.tooBriefToSteal() && !s.slow.Load()) ||
-		(ex.permitRun%thiefTurn == thiefTurn-1 && s.hoardsLocked(ex.away))
+		(ex.permitRun%thiefTurn == thiefTurn-1 && s.hogsLocked(ex.away))
 }
 
 // thiefTurn is after how many claims a thief looks for a part that needs its loop more: the list has one lock for all shards.
 const thiefTurn = 4
 
-// hoardsLocked says whether the part should leave the loop to another one. Else who came first would keep all
+// hogsLocked says whether the part should leave the loop to another one. Else who came first would keep all
 // idle loops for as long as it has work.
-func (s *Stage) hoardsLocked(loop *runLoop) bool {
+func (s *Stage) hogsLocked(loop *runLoop) bool {
 	others := s.bus.backlogs.n.Load()
 	if s.backlogged.Load() {
 		others--
