@@ -170,7 +170,9 @@ func (s *Stage) unlockWithClaim(now int64) *executor {
 	default:
 		ex.resv.n = 0 // a failed claim holds no place
 	}
-	if len(s.mu.notes) > 0 { // somebody has just come to want the place that the claim gave back
+	// Somebody may just have come to want the place that the claim gave back; and what
+	// it has left must not wait for its handler while others are free.
+	if len(s.mu.notes) > 0 || (ex != nil && s.queuedLocked() > 0) {
 		s.unlockAndStart()
 	} else {
 		s.unlockAndGrant()
