@@ -123,7 +123,7 @@ func (s *Stage) becomeFastLocked() {
 		return // or its topic would wait for it again
 	}
 	s.slow.Store(false)
-	if s.mu.executed > 0 {
+	if s.mu.executed > 0 || s.home != nil { // in a part the executor may go along next
 		s.watch()
 	}
 }

@@ -2,6 +2,7 @@ package bus_test
 
 import (
 	"strconv"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -19,6 +20,15 @@ import (
 func comeToRest() {
 	time.Sleep(20 * time.Millisecond)
 	synctest.Wait()
+}
+
+// publishApart publishes on a goroutine of its own, and says when that was accepted.
+func publishApart(t *testing.T, s *bus.Stage, e bus.Envelope) *atomic.Bool {
+	t.Helper()
+	var in atomic.Bool
+	go func() { in.Store(s.Publish(t.Context(), &e) == nil) }()
+	comeToRest()
+	return &in
 }
 
 // makeQuick lets a stage find out that its handler takes no time.
@@ -54,6 +64,32 @@ func TestAFewHopsThatComeTogetherGetAHandlerEach(t *testing.T) {
 			publishAtOnce(t, front.Producer(), 5, bus.Envelope{Slip: bus.Via("s")})
 			comeToRest()
 			require.Equal(t, 5, gate.Waiting())
+			gate.Open()
+			bustest.Drain(t, b)
+		})
+	}
+}
+
+// The executor of a quick stage runs the handler of the next one, and so makes no more room.
+func TestAStageWhoseExecutorIsHeldUpInTheNextOneFillsUp(t *testing.T) {
+	for _, shards := range []int{1, 2} {
+		onShards(t, strconv.Itoa(shards), shards, func(t *testing.T, b *bus.Bus) {
+			const capacity = 32
+			gate := bustest.NewGate()
+			front := bustest.Stage(t, b, "front", bus.StageConfig{Capacity: capacity}, ack)
+			bustest.Stage(t, b, "s", bus.StageConfig{}, gate.Handler(ack))
+			e := bus.Envelope{Key: "k"}
+			p := front.Producer()
+			for range 20 {
+				publishAtOnce(t, p, 8, e)
+				synctest.Wait()
+			}
+			p.Close()
+			publishApart(t, front, bus.Envelope{Key: e.Key, Slip: bus.Via("s")})
+			require.Equal(t, 1, gate.Waiting())
+			for i := range capacity {
+				require.True(t, publishApart(t, front, e).Load(), "publish %d", i)
+			}
 			gate.Open()
 			bustest.Drain(t, b)
 		})

@@ -92,6 +92,21 @@ func (ex *executor) goAlong() {
 	ex.shard().watch.at.Store(ex)
 }
 
+// watchAlongLocked is a look of the watchdog at ex, which is in no handler of its stage. If it has gone along
+// and is not back by the next look, its part stands still, however quick that is by itself. It says whether
+// to look again.
+func (ex *executor) watchAlongLocked() (again bool) {
+	if !ex.permit.loops() || ex.shard().watch.at.Load() == ex {
+		return false
+	}
+	if ex.seenAt != ex.start {
+		ex.seenAt = ex.start
+		return true
+	}
+	ex.stage.becomeSlowLocked()
+	return false
+}
+
 // host returns the executor in whose turn ex runs, or nil: the one that has the permit of its shard.
 func (ex *executor) host() *executor {
 	s := ex.stage

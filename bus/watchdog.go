@@ -60,6 +60,7 @@ func (s *Stage) watchClaims(now int64) (again bool) {
 	again = s.watchHeldLocked(now) || again
 	for _, ex := range s.toWatchLocked() {
 		if !ex.working || s.mu.topic != nil {
+			again = ex.watchAlongLocked() || again
 			continue
 		}
 		cut, more := ex.judgeLocked(now)
