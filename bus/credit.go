@@ -91,6 +91,9 @@ func (d *desk) open(a *account) {
 	}
 	a.index = len(d.accounts)
 	d.accounts = append(d.accounts, a)
+	if m := &d.stage.mu; m.waiters.n > 0 || m.arrivals.Len() > 0 {
+		d.recallLocked() // with one more each may keep fewer
+	}
 }
 
 // drop takes a's entry out of the ledger; its credits go back.

@@ -23,6 +23,8 @@ type account struct {
 	plain  bool  // of publishes without a Producer
 	tag    uint8 // in sharded mode, of the Producer's envelopes without a key, see placement.of
 
+	siblings weak.Pointer[siblings] // in sharded mode, of its Producer, which must remain collectable
+
 	untold int           // credits spent that the ledger has not heard of
 	fresh  int           // credits in hand that it has not heard of
 	since  time.Duration // when the last of them was granted
@@ -143,10 +145,13 @@ func (a *account) returnLocked(n int) {
 	a.stage.handInLocked(n)
 }
 
-// handInLocked takes n places back that were held for nothing.
+// handInLocked takes n places back that were held for nothing. Parked hops get them at once:
+// the next one that a handler gives back may be far off.
 func (s *Stage) handInLocked(n int) {
-	n = s.lessOwed(n)
-	s.free.Add(int64(n))
+	if n = s.lessOwed(n); n > 0 {
+		s.free.Add(int64(n))
+		s.feedArrivalsLocked()
+	}
 }
 
 // payLocked spends one that was granted.

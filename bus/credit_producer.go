@@ -233,7 +233,9 @@ type Blocked struct {
 }
 
 // Blocked says whether a publish with the producer would wait now, and why. It
-// may be called from any goroutine.
+// may be called from any goroutine. It is a forecast: a first publish may get a credit that
+// another producer could keep until then, and in sharded mode a publish waits behind
+// those on the shard that it goes to, which need not be the producer's own.
 func (p *Producer) Blocked() Blocked {
 	if p.parts != nil {
 		return p.blockedOfParts()

@@ -82,3 +82,37 @@ func TestReadCreditReusesItsMemory(t *testing.T) {
 		})
 	}
 }
+
+func TestACreditThatWasGrantedAheadServesAnyKey(t *testing.T) {
+	onShards(t, "2", 2, func(t *testing.T, b *bus.Bus) {
+		gate, keys := bustest.NewGate(), keysApart(2)
+		s := bustest.Stage(t, b, "s", lasting(32), gate.Handler(ack))
+		p := s.Producer()
+		defer p.Close()
+		require.NoError(t, p.TryPublish(&bus.Envelope{Key: keys[0]}))
+		for s.TryPublish(&bus.Envelope{Key: keys[1]}) == nil {
+			synctest.Wait()
+		}
+		inHand := p.Credits()
+		require.Positive(t, inHand)
+		require.NoError(t, p.TryPublish(&bus.Envelope{Key: keys[1]}))
+		require.Less(t, p.Credits(), inHand)
+		gate.Open()
+		bustest.Drain(t, b)
+	})
+}
+
+func TestFreeCreditsAreReadOnceWhileShardsWaitInVain(t *testing.T) {
+	onShards(t, "2", 2, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", credit(1), ack)
+		s.Suspend(bus.Hold{})
+		for _, key := range keysApart(2) {
+			publishApart(t, s, bus.Envelope{Key: key})
+		}
+		for range 3 {
+			require.Equal(t, 1, checkCredit(t, s).Free)
+		}
+		s.Resume("")
+		bustest.Drain(t, b)
+	})
+}

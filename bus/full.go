@@ -82,7 +82,7 @@ func (s *Stage) enterFull(ctx context.Context, e *Envelope, par *parent, now int
 		return s.enterAgain(ctx, e, par)
 	}
 	s.helpFullLocked()
-	if s.whole != nil && !s.searchLocked(ctx) {
+	if s.whole != nil && !s.searchLocked(ctx, par) {
 		s.unlockAndStart()
 		return s.refuse(reason.Closed, nil)
 	}

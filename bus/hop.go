@@ -33,6 +33,7 @@ type note struct {
 	copies bool // they are copies of a pub/sub stage, not its own hops
 	lend   bool // up is a sibling of to, which has places to lend
 	fit    bool // no up: the windows of to and its siblings are to be fitted, see fitWindows
+	recall bool // no up: the siblings of to are to give back what they hold and do not use
 }
 
 // arrive moves c.Items[a:b], which from has acknowledged, into s; up to
@@ -429,11 +430,14 @@ func tell(notes []note) {
 	for len(notes) > 0 {
 		n := notes[0]
 		notes = notes[1:]
-		if n.fit {
+		switch {
+		case n.fit:
 			n.to.whole.refuseTooMany()
-			continue
+		case n.recall:
+			n.to.callBack()
+		default:
+			notes = append(notes, n.up.unparked(n)...)
 		}
-		notes = append(notes, n.up.unparked(n)...)
 	}
 }
 

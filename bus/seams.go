@@ -167,7 +167,7 @@ func (s *Stage) reserve(ctx context.Context, e *Envelope, par *parent, asked *as
 		return s.reserve(ctx, e, par, asked)
 	}
 	s.helpLocked()
-	if s.whole != nil && !s.searchLocked(ctx) {
+	if s.whole != nil && !s.searchLocked(ctx, par) {
 		s.unlockAndStart()
 		return s.refuse(reason.Closed, nil)
 	}

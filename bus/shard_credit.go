@@ -47,16 +47,30 @@ func (p *Producer) moveCredit(to *Producer) {
 		p.parts.away = true // the publish may be refused
 		return
 	}
-	if !p.parts.away {
-		return
-	}
-	for _, from := range p.parts.all() {
-		if from != nil && from != to && from.acct.giveUp() {
-			to.acct.takeOver()
-			return
+	p.parts.away = p.parts.away && p.parts.bringTo(to.acct)
+}
+
+// bringTo takes a credit from any other shard to a's, and reports whether there was one.
+func (l *siblings) bringTo(a *account) bool {
+	for _, from := range l.all() {
+		if from != nil && from.acct != a && from.acct.giveUp() {
+			a.takeOver()
+			return true
 		}
 	}
-	p.parts.away = false
+	return false
+}
+
+// fetchLocked is moveCredit for a publish that finds no credit: its producer may have been granted
+// some ahead on other shards, which nobody can call back. It may release Stage.mu meanwhile.
+func (a *account) fetchLocked() bool {
+	l := a.siblings.Value()
+	if l == nil || !a.lacksLocked() {
+		return false
+	}
+	a.stage.mu.Unlock()
+	defer a.stage.mu.Lock()
+	return l.bringTo(a)
 }
 
 // secure sees to it that one of a's credits is not called back before it is spent, as
@@ -194,15 +208,24 @@ func (s *Stage) readCreditOfParts(dst *CreditState) {
 	}
 	// Each has told of its own part of the window: what is lent between two readings would be
 	// in both, or in none. The capacity may change meanwhile.
-	dst.Window = min(dst.Window, c.Capacity)
+	dst.Window, dst.Free = min(dst.Window, c.Capacity), s.freeOfParts()
 	dst.Asked, dst.Note = c.Credit.Window, s.clampNote()
+}
+
+// freeOfParts is how many credits are free. It takes no lock: a part at which somebody waits in vain
+// borrows them whenever its own is released, so that readings one by one would miss them.
+func (s *Stage) freeOfParts() int {
+	var free int64
+	for _, p := range s.parts() {
+		free += p.free.Load() - p.beyond.Load()
+	}
+	return int(max(0, free))
 }
 
 func (c *CreditState) add(o *CreditState) {
 	c.Window += o.Window
 	c.InHand += o.InHand
 	c.Used += o.Used
-	c.Free += o.Free
 	c.Reserve += o.Reserve
 	c.Waiting += o.Waiting
 	c.Granted += o.Granted

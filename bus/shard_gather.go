@@ -63,6 +63,12 @@ func (s *Stage) spare(n int) int {
 	return n
 }
 
+// hoardsLocked says that free places lie here which other parts may have, and which are of no use to
+// those who wait: they are too few for an Acquire, or the stage is suspended.
+func (s *Stage) hoardsLocked() bool {
+	return (s.acquires.Load() > 1 || s.mu.holds.any()) && s.free.Load() > s.mu.shut && s.spare(1) > 0
+}
+
 // borrowFirst is borrow for hops and copies, which come before an Acquire.
 func (s *Stage) borrowFirst(n int) int {
 	got := s.borrow(n)

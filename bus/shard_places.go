@@ -157,28 +157,45 @@ func (s *Stage) shareRoomLocked() {
 	told := m.told // by a sibling: it does not tell others in turn, or that would have no end
 	m.told = false
 	s.passDebtOnLocked()
-	hungry := s.wantsRoomLocked() && !s.sated()
-	if hungry != s.starves.Load() {
-		s.starves.Store(hungry)
-		if hungry {
-			s.whole.hungry.Add(1)
-		} else {
-			s.whole.hungry.Add(-1)
-		}
-	}
+	hungry := s.noteHungerLocked()
 	switch {
 	case s.whole.hungry.Load() == 0 && s.whole.wanting.Load() == 0:
 	case hungry:
-		borrowed := s.free.Load() <= m.shut && s.borrow(1) > 0
+		short := max(1, m.arrivals.Len()) - int(max(0, s.free.Load()-m.shut))
+		borrowed := short > 0 && s.borrow(short) > 0
 		s.feedArrivalsLocked() // also into the escape place, which copies do not ask for
 		s.serveWaitingLocked()
 		s.contributeLocked()
 		if borrowed { // else who wants room has been told, and may be who brings this about
 			s.tellRoomLocked()
 		}
+		if !told && s.hoardsLocked() {
+			s.offerLocked()
+		}
 	case !told && s.free.Load() > m.shut:
 		s.offerLocked()
 	}
+}
+
+// noteHungerLocked says, also to the siblings, whether the part needs their places. Those that they hold
+// and do not use are called back, unless a publisher has done that, or its own may come back soon.
+func (s *Stage) noteHungerLocked() (hungry bool) {
+	m := &s.mu
+	hungry = s.wantsRoomLocked() && !s.sated()
+	if hungry != s.starves.Load() {
+		s.starves.Store(hungry)
+		if hungry {
+			s.whole.hungry.Add(1)
+			m.unasked = m.unasked || m.waiters.n == 0
+		} else {
+			s.whole.hungry.Add(-1)
+		}
+	}
+	if hungry && m.unasked && (s.slow.Load() || (m.active == 0 && m.waiters.n > 0)) {
+		m.unasked = false
+		m.notes = append(m.notes, note{to: s, recall: true})
+	}
+	return hungry
 }
 
 // evenLocked says whether nobody waits for room in any part, or for envelopes that
@@ -207,11 +224,15 @@ func (s *Stage) offerLocked() {
 // searchLocked looks for free places in the other parts before a publish is taken
 // for one that finds none: only who waits at a part that is sated need not know.
 // It releases s.mu meanwhile, and reports whether the publish may still enter.
-func (s *Stage) searchLocked(ctx context.Context) bool {
-	if s.free.Load() > s.mu.shut || (ctx != nil && s.mu.cfg.Full == Block && s.sated()) {
-		return true
+func (s *Stage) searchLocked(ctx context.Context, par *parent) bool {
+	switch {
+	case s.mu.desk != nil && par != nil && par.acct != nil && par.acct.fetchLocked():
+	case s.free.Load() > s.mu.shut:
+	case ctx != nil && s.mu.cfg.Full == Block && s.sated():
+		s.mu.unasked = true
+	default:
+		s.askSiblingsLocked()
 	}
-	s.askSiblingsLocked()
 	return !s.shutToLocked(ctx)
 }
 

@@ -3,6 +3,7 @@ package bus
 import (
 	"math"
 	"sync/atomic"
+	"weak"
 
 	"github.com/sedabus/seda/internal/layout"
 )
@@ -112,7 +113,7 @@ func (p *Producer) part(i int) *Producer {
 	part := p.stage.parts()[i].Producer()
 	part.batch.owner = p
 	part.acct.weight, part.acct.class = p.weight, p.class
-	part.acct.tag = uint8(p.home)
+	part.acct.tag, part.acct.siblings = uint8(p.home), weak.Make(p.parts)
 	if part.lane != nil {
 		part.lane.tag = part.acct.tag
 	}

@@ -185,6 +185,7 @@ type stageMu struct {
 	lined       bool  // waits for a permit for one more
 	told        bool  // of a part: a sibling has places to lend
 	given       bool  // the places that are being released come from a sibling
+	unasked     bool  // somebody has come to want room, and the siblings have not been called back for that
 	keyAhead    bool  // of a part: what is next to be started is taken to have a key
 	watched     int32 // of those at work: whose claim keeps more than the envelope in the handler
 	executed    int   // executors inside a claim
