@@ -116,3 +116,38 @@ func TestFreeCreditsAreReadOnceWhileShardsWaitInVain(t *testing.T) {
 		bustest.Drain(t, b)
 	})
 }
+
+func TestNoShardGrantsUntilASmallerWindowHasRoom(t *testing.T) {
+	for _, shards := range []int{0, 2, 8} {
+		onShards(t, strconv.Itoa(shards), shards, func(t *testing.T, b *bus.Bus) {
+			gate, keys, c := bustest.NewGate(), keysApart(max(1, shards)), lasting(64)
+			c.Capacity = 64
+			s := bustest.Stage(t, b, "s", c, gate.Handler(ack))
+			fill := func() (n int) {
+				synctest.Wait()
+				for s.TryPublish(&bus.Envelope{Key: keys[len(keys)-1]}) == nil {
+					n++
+				}
+				return n
+			}
+			window := func(n int) { require.NoError(t, s.Tune(func(c *bus.StageConfig) { c.Credit.Window = n })) }
+			for range 12 {
+				require.NoError(t, s.TryPublish(&bus.Envelope{Key: keys[0]}))
+			}
+			window(8)
+			require.Zero(t, fill())
+			window(10)
+			require.Zero(t, fill())
+			gate.Pass(2)
+			require.Zero(t, fill())
+			gate.Pass(1)
+			require.Equal(t, 1, fill())
+			window(2)
+			require.Zero(t, fill())
+			window(64)
+			require.Equal(t, 54, fill(), "no place was lost, and none made")
+			gate.Open()
+			bustest.Drain(t, b)
+		})
+	}
+}

@@ -33,6 +33,62 @@ func (s *Stage) repayLocked() {
 	}
 }
 
+// setAside takes the free places out of a stage that owes some, and returns how many. None of them
+// is to be had: outside a window they stand for what is owed, and the next settings may open them.
+func (s *Stage) setAside() (n int) {
+	if s.owed.Load() <= 0 {
+		return 0
+	}
+	for _, p := range s.parts() {
+		k := p.takePlaces(maxCapacity)
+		p.lent.Add(-int64(k))
+		n += k
+	}
+	return n
+}
+
+// putBack ends a change of the settings, for which n places were set aside. Each part gets those that it has
+// to keep outside its window. What is out beyond a fixed one is owed by the whole: else a part that is
+// within its share would go on granting. An adaptive one may grow at any time, and open what is owed.
+func (s *Stage) putBack(n int, c *StageConfig) {
+	for _, p := range s.parts() {
+		most := maxCapacity
+		if c.Credit.Window == 0 {
+			most = max(0, n-int(s.owed.Load()))
+		}
+		n -= p.fillShut(most)
+	}
+	if n < 0 {
+		s.owed.Add(int64(-n))
+	} else if n > 0 { // they pay what is owed first
+		p := s.place.Load().at(0)
+		p.mu.Lock()
+		p.lent.Add(int64(n))
+		p.releaseAsideLocked(n)
+		p.unlockAndStart()
+	}
+}
+
+// fillShut gets the free places that the part lacks outside its window, before anybody who waits for
+// them. It adds up to most that its siblings do not have, and returns how many.
+func (s *Stage) fillShut(most int) int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	lacks, got := max(0, int(s.beyond.Load()-max(0, s.free.Load()))), 0
+	for _, o := range s.whole.parts() {
+		if got == lacks {
+			break
+		}
+		k := o.takeLeaving(o.beyond.Load(), 1, lacks-got)
+		o.lent.Add(-int64(k))
+		got += k
+	}
+	n := min(lacks-got, most)
+	s.lent.Add(int64(got + n))
+	s.free.Add(int64(got + n))
+	return n
+}
+
 // refuseTooMany answers those who wait, at any part, for more credits than all parts can
 // grant now that the settings have changed.
 func (s *Stage) refuseTooMany() {

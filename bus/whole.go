@@ -37,6 +37,7 @@ func (s *Stage) applyToParts(old, next *StageConfig) {
 	s.mu.Unlock()
 	shown := *next
 	s.info.Store(&shown)
+	aside := s.setAside()
 	for i, p := range s.parts() {
 		was, own := p.Config(), s.place.Load().config(next, i)
 		share := s.place.Load().config(old, i).Capacity
@@ -47,6 +48,7 @@ func (s *Stage) applyToParts(old, next *StageConfig) {
 	if next.Capacity != old.Capacity {
 		s.resize(old.Capacity, next.Capacity)
 	}
+	s.putBack(aside+s.setAside(), next) // some may have been on their way
 	if next.Full == Credit {
 		s.fetchShut()
 		s.refuseTooMany()
