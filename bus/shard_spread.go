@@ -50,8 +50,14 @@ func (p *placement) spreadOut(over *spread) *Stage {
 // of the queues wander apart as long as all handlers are busy; a second choice keeps them together
 // (Mitzenmacher, "The Power of Two Choices in Randomized Load Balancing", 2001).
 func (p *placement) inTurn(turn int) *Stage {
-	to := p.at(turn)
-	if other := p.at(turn%p.homes + 1 + turn/p.homes%(p.homes-1)); other.taken() < to.taken() {
+	homes := uint32(p.homes) // narrow divisions are quicker
+	round, i := uint32(turn)/homes, uint32(turn)%homes
+	j := i + 1 + round%(homes-1)
+	if j >= homes {
+		j -= homes
+	}
+	to := p.at(int(i))
+	if other := p.at(int(j)); other.taken() < to.taken() {
 		return other
 	}
 	return to

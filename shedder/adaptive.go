@@ -200,7 +200,7 @@ func (a *Adaptive) judge(r *Request, l *Load, c *class, v *Verdict) {
 		queue, ahead, idle = a.later(r, l)
 	}
 	v.Service = a.service0
-	w := wait{fill: ahead / a.low}
+	w := wait{ahead: ahead, of: a.low}
 	switch {
 	case idle:
 	case r.Place > 0:
@@ -216,7 +216,9 @@ func (a *Adaptive) judge(r *Request, l *Load, c *class, v *Verdict) {
 	if r.Deadline != 0 && a.late(r, l, v, w) {
 		return
 	}
-	queue, ahead = a.byOwnQueue(r, queue, ahead)
+	if r.Place > 0 {
+		queue, ahead = a.byOwnQueue(r, queue, ahead)
+	}
 	if (!idle || a.contested(r, l)) && !a.coming.fits(queue, a.bound(), a.cap) {
 		a.decide(r, l, c, v, queue, ahead)
 	}
@@ -324,15 +326,15 @@ func (a *Adaptive) refuse(v *Verdict, rule Rule, limit, value float64) {
 
 // wait is what is predicted of the time until work starts.
 type wait struct {
-	mean     float64 // in ns
-	services float64 // its variance, in that of a service
-	fill     float64 // how many are ahead, in standing bounds
+	mean      float64 // in ns
+	services  float64 // its variance, in that of a service
+	ahead, of float64 // how many are ahead, and the standing bound on these
 }
 
 // late says whether the work would miss its deadline, and completes v if so.
 func (a *Adaptive) late(r *Request, l *Load, v *Verdict, w wait) bool {
 	start := float64(max(r.Now, 0)) + float64(max(r.Transit, 0))
-	margin := a.cfg.Deviations * (1 + 2*min(w.fill, 1)) / 3
+	margin := a.cfg.Deviations * (1 + 2*min(w.ahead/w.of, 1)) / 3
 	done := start + w.mean + a.mean + margin*a.deviation*math.Sqrt(1+w.services)
 	if done <= float64(r.Deadline) {
 		return false
@@ -343,7 +345,7 @@ func (a *Adaptive) late(r *Request, l *Load, v *Verdict, w wait) bool {
 		}
 	}
 	a.refused = true
-	if w.fill >= 1 { // or a deadline below the bound for bursts would keep the queue at its edge for good
+	if w.ahead >= w.of { // or a deadline below the bound for bursts would keep the queue at its edge for good
 		a.spend(1)
 	}
 	v.Action, v.Rule, v.Reason = Refuse, RuleDeadline, reason.ShedDeadline

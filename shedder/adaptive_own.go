@@ -39,12 +39,12 @@ func (a *Adaptive) ownQueue(r *Request, queue, ahead float64) (own, before float
 // ownWait is the wait of r there.
 func (a *Adaptive) ownWait(r *Request, queue, ahead float64) wait {
 	_, before := a.ownQueue(r, queue, ahead)
-	return wait{mean: (before + 1) * a.mean, services: before + 1, fill: before / a.ownBound(a.low)}
+	return wait{mean: (before + 1) * a.mean, services: before + 1, ahead: before, of: a.ownBound(a.low)}
 }
 
 // byOwnQueue returns queue and ahead as they count for r against the bound.
 func (a *Adaptive) byOwnQueue(r *Request, queue, ahead float64) (_, _ float64) {
-	if r.Place <= 0 || queue >= a.belowCeiling(math.Inf(1)) { // the last places of the stage are kept for others
+	if queue >= a.belowCeiling(math.Inf(1)) { // the last places of the stage are kept for others
 		return queue, ahead
 	}
 	own, before := a.ownQueue(r, queue, ahead)

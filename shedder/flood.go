@@ -105,7 +105,9 @@ func (s *Shedder) floodLocked(r *Request, v *Verdict) {
 	changeBits(&f.enough, enough)
 	changeBits(&f.enoughEach, each)
 	change(&f.service, int64(v.Service))
-	changeBits(&f.own, m.adaptive.ownBound(v.Limit))
+	if m.adaptive.apart {
+		changeBits(&f.own, m.adaptive.ownBound(v.Limit))
+	}
 	changeBits(&f.limit, v.Limit)
 	f.until.Store(int64(r.Now + floodFor))
 }

@@ -80,6 +80,7 @@ func New(c Config) (*Shedder, error) {
 	s := &Shedder{clock: clock.New()}
 	s.shedAt.Store(never)
 	s.flood.limit.Store(floodOver)
+	s.flood.own.Store(floodOver) // until the law has seen a Place
 	s.unit.Store(int64(leastUnit))
 	s.mu.learned.reset()
 	s.mu.slots.init()
