@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/bustest"
@@ -76,6 +77,28 @@ func TestTheWaitBeforeAFullStageWithoutAShedderCounts(t *testing.T) {
 		bustest.Stage(t, b, "store", bus.StageConfig{Concurrency: 8, Capacity: 16}, byChance(storeTakes))
 		bustest.Stage(t, b, "last", bus.StageConfig{Concurrency: 256, Shedder: must(shedder.New(shedder.Config{}))}, byChance(storeTakes))
 		assert.Greater(t, twiceTooMuch(entry, bus.Via("store", "last"), noKey), 0.5)
+	})
+}
+
+// But not what a high class passes there, nor what is for later.
+func TestWhatIsNotInFrontBeforeAFullStageDoesNotCount(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		entry := bustest.Stage(t, b, "entry", bus.StageConfig{Concurrency: 1, Classes: highAndLow(5)}, ack)
+		bustest.Stage(t, b, "store", bus.StageConfig{Concurrency: 1, Capacity: 2, Blocking: true}, pause(storeTakes))
+		bustest.Stage(t, b, "last", bus.StageConfig{Shedder: must(shedder.New(shedder.Config{}))}, ack)
+		of := func(class string) *bus.Envelope {
+			e := dueIn(50*storeTakes, bus.Via("store", "last"))
+			e.Meta = &bus.Meta{Class: class}
+			return e
+		}
+		for range 200 {
+			require.NoError(t, entry.TryPublish(&bus.Envelope{Key: "k", Slip: bus.Via("store")}))
+			must(entry.PublishAfter(t.Context(), time.Minute, &bus.Envelope{Key: "k"}))
+		}
+		time.Sleep(10*storeTakes + storeTakes/2)
+		require.ErrorIs(t, entry.TryPublish(of("low")), bus.ErrShed)
+		require.NoError(t, entry.TryPublish(of("high")))
+		time.Sleep(time.Minute)
 	})
 }
 

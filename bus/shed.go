@@ -37,6 +37,7 @@ type asking struct {
 	transit   time.Duration // until it arrives at the stage that is asked next
 	tail      time.Duration // how long it takes after that stage, if no later shedder counts that
 	before    int           // how much is in the stages until there
+	inFront   int           // of that: neither delayed nor of a lower class
 	later     bool          // it does not arrive now: a delayed publish, or not the first stage
 	at        *Stage        // whose shedder is being asked: at its door, but not in asked yet
 	asked     []question
@@ -114,7 +115,7 @@ func (a *asking) begin(s *Stage) {
 		a.now = time.Duration(s.bus.clock.Tick()) // no executor has looked at it of late
 	}
 	a.transit, a.before, a.later, a.late, a.n, a.pushOut = 0, 0, false, false, 0, -1
-	a.clear, a.inside, a.hop, a.tail, a.guessed = false, false, false, 0, 0
+	a.clear, a.inside, a.hop, a.tail, a.guessed, a.inFront = false, false, false, 0, 0, 0
 }
 
 // lookAhead notes what the shedders of st have to know of slip, e's way after it. The queues
@@ -303,7 +304,7 @@ func (s *Stage) describeLoad(a *asking, e *Envelope, own int32, r *shedder.Reque
 		a.waiting = notAlike // it is refused for those at the door with it
 	}
 	before, late := a.before+m.delayed, a.late
-	a.leaveLocked(s, &r.Load)
+	a.leaveLocked(s, e, &r.Load)
 	a.extension = m.extensions.next()
 	s.mu.Unlock()
 	r.Inbound = s.inbound(a, before, late)
@@ -339,9 +340,13 @@ func (s *Stage) inbound(a *asking, before int, late bool) int {
 }
 
 // leaveLocked notes how much may still go on from s, with l in hand.
-func (a *asking) leaveLocked(s *Stage, l *shedder.Load) {
+func (a *asking) leaveLocked(s *Stage, e *Envelope, l *shedder.Load) {
 	own := l.Waiting + l.Busy + s.outOfLineLocked()
-	a.before += own + s.inSiblingsLocked(own)
+	all := own + s.inSiblingsLocked(own)
+	if a.before += all; own > 0 {
+		_, below := s.belowLocked(e)
+		a.inFront += int(int64(all) * int64(max(0, own-below-s.mu.delayed)) / int64(own)) // siblings are taken to be alike
+	}
 	a.late = a.late || s.behindSlowLocked()
 }
 

@@ -69,9 +69,9 @@ func (a *asking) guess(s *Stage, e *Envelope) {
 	s.mu.Lock()
 	st, l := s.guessLocked(e, a.now)
 	if s.crowded() { // all in the stages before get on as s does, however quick they are otherwise
-		a.pass(time.Duration(min(float64(s.mu.pace.mean)*float64(a.before)/float64(l.Concurrency), float64(maxDuration))) - a.transit)
+		a.pass(time.Duration(min(float64(s.mu.pace.mean)*float64(a.inFront)/float64(l.Concurrency), float64(maxDuration))) - a.transit)
 	}
-	a.leaveLocked(s, &l)
+	a.leaveLocked(s, e, &l)
 	s.mu.Unlock()
 	a.pass(st.took)
 }
@@ -115,12 +115,17 @@ func (s *Stage) placesTaken() int {
 
 // inFrontOfLocked is how many of those that wait are neither of a lower class than e nor set aside for a branch.
 func (s *Stage) inFrontOfLocked(e *Envelope, waiting int) int {
-	class := 0
+	class, below := s.belowLocked(e)
+	return max(0, waiting-below-s.asideLocked()+s.asideBelowLocked(class))
+}
+
+// belowLocked returns the class of e, and how many of lower ones wait.
+func (s *Stage) belowLocked(e *Envelope) (class, n int) {
 	if cl := s.mu.classes; cl != nil {
 		class = cl.classOf(e)
 		for i := class + 1; i < len(cl.q); i++ {
-			waiting -= cl.q[i].Len() + s.heldOfLocked(i)
+			n += cl.q[i].Len() + s.heldOfLocked(i)
 		}
 	}
-	return max(0, waiting-s.asideLocked()+s.asideBelowLocked(class))
+	return class, n
 }
