@@ -158,7 +158,7 @@ func (c *Config) validate() error {
 
 // AutoShards lets a bus have as many shards as GOMAXPROCS says, and follow when that
 // changes: within Config.Stall while the bus is at work. Setting another
-// number than the present one ends that. So does a change that is refused, as for a
+// number than the present one ends that, or [Config.FixShards]. So does a change that is refused, as for a
 // handler of a stage with a [Local] that does not return in time: the State hook is told
 // "shards fixed", and AutoShards has to be set again.
 // Go sets GOMAXPROCS from the CPU quota of a container, rounded up and to 2 at least.
@@ -167,6 +167,9 @@ const AutoShards = -1
 
 // ShardsFollow says whether Shards follows GOMAXPROCS, as [AutoShards] asks for.
 func (c *Config) ShardsFollow() bool { return c.autoShards }
+
+// FixShards ends that, also if Shards is left as it is: for use in [Bus.Tune].
+func (c *Config) FixShards() { c.autoShards = false }
 
 func (c *Config) checkShards(where string) error {
 	if c.Shards < AutoShards || c.Shards > maxShards {

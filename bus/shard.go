@@ -123,6 +123,9 @@ func shardDefaults(c *StageConfig, n int) {
 // that is not set does.
 func (c *StageConfig) ConcurrencyFollows() bool { return c.anyShard }
 
+// FixConcurrency ends that, as another number does: for use in [Stage.Tune].
+func (c *StageConfig) FixConcurrency() { c.anyShard = false }
+
 // unsetConcurrency is what a Concurrency that is not set comes to with n shards.
 func (c *StageConfig) unsetConcurrency(n int) int {
 	if c.Delivery == PubSub || c.Order == InOrder {

@@ -71,7 +71,7 @@ func (b *Bus) planTune(change func(*Config)) (Config, error) {
 	old := b.Config()
 	next := old
 	change(&next)
-	next.autoShards = b.auto.Load() && next.Shards == old.Shards
+	next.autoShards = next.autoShards && next.Shards == old.Shards
 	invalid := next.validate()
 	next.setDefaults()
 	if err := errors.Join(invalid, next.checkFrozen(&old)); err != nil {

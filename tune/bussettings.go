@@ -30,7 +30,8 @@ func (b busSettings) split(change func(*busConfig)) (next busConfig, turns, more
 	next = old
 	change(&next)
 	return next, next.shedding != old.shedding,
-		next.MaxHandlers != old.MaxHandlers || next.DeadLetters != old.DeadLetters || next.Shards != old.Shards
+		next.MaxHandlers != old.MaxHandlers || next.DeadLetters != old.DeadLetters ||
+			next.Shards != old.Shards || next.ShardsFollow() != old.ShardsFollow()
 }
 
 func (b busSettings) check(change func(*busConfig)) (busConfig, error) {
@@ -70,12 +71,25 @@ const follows = "follows"
 
 func shardsOf() setting[busConfig] {
 	s := intOf("shards", "shards", func(c *busConfig) *int { return &c.Shards }).zeroIs("off")
-	return s.following((*busConfig).ShardsFollow, bus.AutoShards)
+	return s.following("GOMAXPROCS", bus.AutoShards, (*busConfig).ShardsFollow, (*busConfig).FixShards)
 }
 
-// following is s for a number that may follow another; to write again makes it do so.
-func (s setting[C]) following(does func(*C) bool, again int64) setting[C] {
+func concurrencyOf() setting[bus.StageConfig] {
+	type c = bus.StageConfig
+	s := intOf("concurrency", "handlers", func(c *c) *int { return &c.Concurrency })
+	return s.following("the shards", 0, (*c).ConcurrencyFollows, (*c).FixConcurrency)
+}
+
+// following is s for a number that may follow another. To write again makes it do so, and any
+// other number stays, also the one in force.
+func (s setting[C]) following(what string, again int64, does func(*C) bool, fix func(*C)) setting[C] {
 	number, set := s.get, s.set
+	s.remark = func(c *C) string {
+		if does(c) {
+			return "it follows " + what
+		}
+		return ""
+	}
 	s.get = func(c *C) value {
 		v := number(c)
 		if does(c) {
@@ -87,7 +101,19 @@ func (s setting[C]) following(does func(*C) bool, again int64) setting[C] {
 		if v.s == follows {
 			v.n = again
 		}
+		fix(c)
 		return set(c, v)
 	}
 	return s
+}
+
+// sameNumber says what has changed if a change leaves the number as it is, else "".
+func sameNumber(from, to value) string {
+	switch {
+	case from.n != to.n || (from.s == follows) == (to.s == follows):
+		return ""
+	case to.s == follows:
+		return "it adapts again"
+	}
+	return "it adapts no longer"
 }

@@ -15,7 +15,7 @@ func stageTable() []setting[bus.StageConfig] {
 	type c = bus.StageConfig
 	return []setting[c]{
 		intOf("capacity", "envelopes", func(c *c) *int { return &c.Capacity }),
-		intOf("concurrency", "handlers", func(c *c) *int { return &c.Concurrency }).following((*c).ConcurrencyFollows, 0),
+		concurrencyOf(),
 		intOf("batch", "envelopes", func(c *c) *int { return &c.Batch }).zeroIs(adapts),
 		intOf("egress_cap", "envelopes", func(c *c) *int { return &c.EgressCap }).zeroIs(theConcurrency),
 		wordOf("full", func(c *c) *bus.FullPolicy { return &c.Full }, bus.Block, bus.Reject, bus.DropNewest, bus.DropOldest, bus.Credit),
@@ -135,8 +135,8 @@ type resource interface {
 	len() int
 	row(i int) (name, unit string, k kind)
 	// values says what they mean: all there are of an enum, else nil, and what 0 stands
-	// for, unless it is a number like others; and why another value is in force than
-	// was set, or would be after asks, else "".
+	// for, unless it is a number like others; and what the value alone does not
+	// tell, or would not after asks, else "".
 	values(i int, asks []ask) (words []string, zero, note string)
 	read() []value
 	// check returns all values as they would be in force.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"runtime"
 	"strconv"
 	"testing"
 	"testing/synctest"
@@ -118,6 +119,44 @@ func TestAConcurrencyFollowsTheShardsAgain(t *testing.T) {
 			require.Equal(t, 2, with(2), "0 is not set, also where the number stays")
 			set("null", "")
 			require.Equal(t, cmp.Or(own, 5), with(5), "to follow is not the program's doing")
+		})
+	}
+}
+
+// Else a hold would not hold it.
+func TestAWrittenNumberStaysAlsoIfItIsInForceAlready(t *testing.T) {
+	bustest.Run(t, bus.Config{Shards: 4}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "parse", bus.StageConfig{}, nil)
+		bustest.Start(t, b)
+		a := newAPI(t, b, tune.Options{})
+		defer a.Close()
+		note := func() string {
+			var r api.Resource
+			require.NoError(t, json.Unmarshal(do(a, "GET", "/v1/stages/parse", "").Body.Bytes(), &r))
+			return r.Settings["concurrency"].Note
+		}
+		require.Equal(t, "it follows the shards", note())
+		answer := do(a, "PATCH", "/v1/stages/parse", write("ann", `{"concurrency":4}`, `,"hold":"1m","on_expiry":"revert"`))
+		require.Contains(t, answer.Body.String(), "it adapts no longer")
+		require.Empty(t, note())
+		require.Equal(t, 200, patchBus(a, `{"shards":8}`, "").Code)
+		require.Equal(t, 4, s.Config().Concurrency)
+		time.Sleep(2 * time.Minute)
+		require.Equal(t, 8, s.Config().Concurrency)
+	})
+}
+
+func TestShardsStopFollowingAtTheSameNumber(t *testing.T) {
+	procs := runtime.GOMAXPROCS(0)
+	for _, back := range []string{"null", strconv.Itoa(procs)} {
+		bustest.Run(t, bus.Config{Shards: procs}, func(t *testing.T, b *bus.Bus) {
+			a := newAPI(t, b, tune.Options{})
+			defer a.Close()
+			for _, to := range []string{"-1", back} {
+				require.Equal(t, 200, patchBus(a, `{"shards":`+to+`}`, "").Code)
+				c := b.Config()
+				require.Equal(t, to == "-1", c.ShardsFollow(), "after %s", to)
+			}
 		})
 	}
 }

@@ -118,7 +118,7 @@ type setting[C any] struct {
 	words []string // all values of an enum
 	zero  string   // what 0 stands for, unless it is a number like others
 
-	remark func(*C) string // says why another value is in force than was set, or nothing; may be nil
+	remark func(*C) string // says what the value alone does not, or nothing; may be nil
 }
 
 func (s setting[C]) zeroIs(text string) setting[C] {

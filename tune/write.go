@@ -193,7 +193,7 @@ func (st *state) remark(changes []api.Change, asks []ask) {
 	for i := range st.r.len() {
 		name, _, _ := st.r.row(i)
 		for j := range changes {
-			if changes[j].Setting == name {
+			if changes[j].Setting == name && changes[j].Note == "" {
 				_, _, changes[j].Note = st.r.values(i, asks)
 			}
 		}
@@ -252,7 +252,7 @@ func (st *state) diff(next []value) []api.Change {
 	changes := []api.Change{}
 	for i := range next {
 		if name, _, _ := st.r.row(i); next[i] != st.seen[i] {
-			changes = append(changes, api.Change{Setting: name, From: st.seen[i].encode(), To: next[i].encode()})
+			changes = append(changes, api.Change{Setting: name, From: st.seen[i].encode(), To: next[i].encode(), Note: sameNumber(st.seen[i], next[i])})
 		}
 	}
 	return changes

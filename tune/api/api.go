@@ -84,7 +84,7 @@ type Setting struct {
 	Max      *float64        `json:"max,omitempty"`          // seconds for durations
 	MaxStep  *float64        `json:"max_step,omitempty"`     // seconds for durations
 	Interval string          `json:"min_interval,omitempty"` // duration between two changes
-	Note     string          `json:"note,omitempty"`         // why the value in force is another one
+	Note     string          `json:"note,omitempty"`         // what the value alone does not tell, as why another one is in force
 	Owner    *Owner          `json:"owner,omitempty"`
 }
 
@@ -125,7 +125,7 @@ type Change struct {
 	Setting string          `json:"setting"`
 	From    json.RawMessage `json:"from"`
 	To      json.RawMessage `json:"to"`
-	Note    string          `json:"note,omitempty"` // why the value in force is another one
+	Note    string          `json:"note,omitempty"` // what the value alone does not tell, as why another one is in force
 }
 
 // Entry is a line of the history.
