@@ -96,7 +96,7 @@ func (ex *executor) goAlong() {
 // and is not back by the next look, its part stands still, however quick that is by itself. It says whether
 // to look again.
 func (ex *executor) watchAlongLocked() (again bool) {
-	if !ex.permit.loops() || ex.shard().watch.at.Load() == ex {
+	if !ex.goneAlongLocked() {
 		return false
 	}
 	if ex.seenAt != ex.start {
@@ -105,6 +105,11 @@ func (ex *executor) watchAlongLocked() (again bool) {
 	}
 	ex.stage.becomeSlowLocked()
 	return false
+}
+
+// goneAlongLocked says whether another executor runs in ex's turn now.
+func (ex *executor) goneAlongLocked() bool {
+	return ex.permit.loops() && ex.shard().watch.at.Load() != ex
 }
 
 // host returns the executor in whose turn ex runs, or nil: the one that has the permit of its shard.

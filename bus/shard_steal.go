@@ -128,7 +128,21 @@ func (s *Stage) worthStealingLocked() bool {
 		return false // it would come in vain
 	}
 	waiting := s.backlogLocked()
-	return waiting > m.active-m.executed && (urgent || time.Duration(waiting)*m.per > slowHandler || s.wantsRoomLocked()) && s.mayStartLocked()
+	return s.outnumbersLocked(waiting) && (urgent || time.Duration(waiting)*m.per > slowHandler || s.wantsRoomLocked()) && s.mayStartLocked()
+}
+
+// outnumbersLocked says whether more wait than executors are about to claim. In a slow part one that
+// has gone along is not: that may be why the part is slow.
+func (s *Stage) outnumbersLocked(waiting int) bool {
+	coming := s.mu.active - s.mu.executed
+	if waiting > 0 && waiting <= coming && s.slow.Load() {
+		for _, ex := range s.mu.execs {
+			if !ex.working && ex.goneAlongLocked() {
+				coming--
+			}
+		}
+	}
+	return waiting > coming
 }
 
 // seekThiefLocked looks for an idle loop if the part has work for one. It gets it when the lock is

@@ -56,6 +56,36 @@ func TestOneLongCallStopsNothingWithoutAKey(t *testing.T) {
 	}
 }
 
+// The executor of the first stage has gone along with the long call, and does not come back for it.
+func TestOneMessageDoesNotWaitForALongCallOfTheNextStage(t *testing.T) {
+	for name, when := range map[string]struct {
+		before int
+		gap    time.Duration
+	}{
+		"at the start":         {0, 10 * time.Millisecond},
+		"in a quick stage":     {100, 10 * time.Millisecond},
+		"before that is known": {100, time.Microsecond},
+	} {
+		onShards(t, name, 2, func(t *testing.T, b *bus.Bus) {
+			c := bus.StageConfig{Concurrency: 2}
+			front, s := newSleeper(t, b, "front", c, 0), newSleeper(t, b, "s", c, 0)
+			p := front.Producer() // all that it publishes comes to one shard
+			send := func(e *bus.Envelope) {
+				e.Slip = bus.Via("s")
+				require.NoError(t, p.Publish(t.Context(), e))
+				time.Sleep(when.gap)
+			}
+			for range when.before {
+				send(&bus.Envelope{})
+			}
+			send(napOf(time.Minute))
+			send(napOf(0))
+			time.Sleep(time.Hour)
+			require.Less(t, s.waited(1), time.Second)
+		})
+	}
+}
+
 func TestNothingWaitsLongBesideIdleShards(t *testing.T) {
 	for _, service := range []time.Duration{16 * time.Microsecond, 100 * time.Microsecond} {
 		onShards(t, service.String(), 8, func(t *testing.T, b *bus.Bus) {
