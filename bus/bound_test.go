@@ -3,7 +3,6 @@ package bus_test
 import (
 	"context"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"sync/atomic"
 	"testing"
@@ -198,19 +197,15 @@ func TestARingThatOneProducerFloodsKeepsAllItsHandlersAtWork(t *testing.T) {
 		"over another":        {1024, true, []string{"other", "s"}},
 	} {
 		onShards(t, name, handlers, func(t *testing.T, b *bus.Bus) {
-			var calls atomic.Uint64
-			work := func(mean time.Duration, busy *atomic.Int64) bus.Handler {
-				return func(context.Context, *bus.Envelope) error { // calls that end together would hide it
-					d := time.Duration(float64(mean) * rand.New(rand.NewPCG(calls.Add(1), 1)).ExpFloat64())
-					time.Sleep(d)
-					busy.Add(int64(d))
-					return nil
-				}
-			}
 			var busy atomic.Int64
+			work := byChance(service) // calls that end together would hide it
+			timed := func(ctx context.Context, e *bus.Envelope) error {
+				defer func(began time.Time) { busy.Add(int64(time.Since(began))) }(time.Now())
+				return work(ctx, e)
+			}
 			config := bus.StageConfig{Capacity: c.capacity, Concurrency: handlers, Blocking: c.blocking}
-			bustest.Stage(t, b, "other", config, work(2*service, new(atomic.Int64)))
-			saturate(bustest.Stage(t, b, "s", config, work(service, &busy)).Producer().Publish, 0, c.via...)
+			bustest.Stage(t, b, "other", config, byChance(2*service))
+			saturate(bustest.Stage(t, b, "s", config, timed).Producer().Publish, 0, c.via...)
 			time.Sleep(warm)
 			before := busy.Load()
 			time.Sleep(span)

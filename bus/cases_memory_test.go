@@ -30,6 +30,14 @@ func scaled(n, long int) int {
 	return n
 }
 
+// repeats is n, or a quarter of it where each takes twenty times as long and the long tests are not asked for.
+func repeats(n int) int {
+	if underRace {
+		return scaled(n/4, n)
+	}
+	return n
+}
+
 func TestB053_WaitingPublishersAreBounded(t *testing.T) {
 	const waiters = 100
 	publishers := scaled(1000, 50_000)

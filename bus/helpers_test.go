@@ -50,6 +50,7 @@ func finish(t testing.TB, b *bus.Bus) bus.Report {
 }
 
 func TestPipelineHandlesEverything(t *testing.T) {
+	each := repeats(3_000)
 	for _, conc := range []int{1, 2, 8} {
 		b := newBus(t, bus.Config{})
 		var n [3]atomic.Int64
@@ -65,7 +66,7 @@ func TestPipelineHandlesEverything(t *testing.T) {
 		var wg sync.WaitGroup
 		for range 8 {
 			wg.Go(func() {
-				for range 3_000 {
+				for range each {
 					if err := a.Publish(t.Context(), &bus.Envelope{Slip: slip}); err != nil {
 						t.Error(err)
 						return
@@ -75,8 +76,8 @@ func TestPipelineHandlesEverything(t *testing.T) {
 		}
 		wg.Wait()
 		r := finish(t, b)
-		require.EqualValues(t, 24_000, n[2].Load())
-		require.EqualValues(t, 24_000, r.Stats.Completed)
+		require.EqualValues(t, 8*each, n[2].Load())
+		require.EqualValues(t, 8*each, r.Stats.Completed)
 	}
 }
 
@@ -93,12 +94,13 @@ func TestPubSubHandlesEverything(t *testing.T) {
 		require.NoError(t, err)
 	}
 	require.NoError(t, b.Start())
-	for range 50_000 {
+	sent := repeats(50_000)
+	for range sent {
 		require.NoError(t, topic.Publish(t.Context(), &bus.Envelope{}))
 	}
 	r := finish(t, b)
-	require.EqualValues(t, 200_000, n.Load())
-	require.EqualValues(t, 50_000, r.Stats.Completed)
+	require.EqualValues(t, 4*sent, n.Load())
+	require.EqualValues(t, sent, r.Stats.Completed)
 }
 
 func BenchmarkW1(b *testing.B) {

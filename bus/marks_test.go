@@ -204,7 +204,7 @@ func TestGaugesStayAboveZeroWhileWorkMoves(t *testing.T) {
 		})
 		var st bus.Stats
 		most, least := uint64(0), 0
-		for range 10_000 {
+		for range repeats(10_000) {
 			b.ReadStats(&st)
 			most, least = max(most, st.Pending), min(least, st.Stages[0].Depth, st.Stages[0].Lagging)
 		}

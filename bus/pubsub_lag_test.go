@@ -143,7 +143,7 @@ func TestAStageIsTakenForFastAlthoughItsClaimsAreNeverFull(t *testing.T) {
 // Parked copies take places of their part whether it has any or not, while its executor is at work.
 // That this meets a publish is left to chance.
 func TestATopicRefusesNothingWhileOtherShardsHaveRoom(t *testing.T) {
-	for range 100 {
+	for range repeats(100) {
 		bustest.Run(t, bus.Config{Shards: 4}, func(t *testing.T, b *bus.Bus) {
 			topic := topicOf(t, b, bus.StageConfig{Capacity: 1024})
 			stuck := subscribe(t, topic, "stuck", bus.StageConfig{Capacity: 4}, bus.LagWait, ack)

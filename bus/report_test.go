@@ -454,10 +454,10 @@ func TestShutdownWaitsForCopiesBesideWhatIsLate(t *testing.T) {
 func TestShutdownWaitsForHopsBesideWhatIsLate(t *testing.T) {
 	for _, shards := range []int{0, 2} {
 		bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
-			hops := 0
+			hops, most := 0, repeats(50_000)
 			to := func(next string) bus.Handler {
 				return func(_ context.Context, e *bus.Envelope) error {
-					if hops++; hops < 50_000 {
+					if hops++; hops < most {
 						e.Push(next)
 					}
 					return nil

@@ -453,7 +453,7 @@ func TestAStuckSubscriberThatKeepsComingBackBesideAPublisher(t *testing.T) {
 				_ = topic.TryPublish(&bus.Envelope{Key: fmt.Sprint(i % 64)})
 			}
 		})
-		for range 3000 {
+		for range repeats(3000) {
 			require.NoError(t, topic.Unsubscribe("s"))
 			subscribe(t, topic, "s", config, bus.LagWait, ack)
 		}

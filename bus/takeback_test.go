@@ -30,13 +30,14 @@ func TestARetryThatIsTakenBackKeepsNoKeyForGood(t *testing.T) {
 					if mended.Load() {
 						return nil
 					}
+					runtime.Gosched() // else the test gets a processor only when one is preempted
 					return bus.RetryNow()
 				})
 				const n = 12
 				for i := range n {
 					require.NoError(t, s.TryPublish(&bus.Envelope{Key: []string{"", "a", "b", "c"}[i%4]}))
 				}
-				for range 2000 {
+				for range repeats(2000) {
 					s.Suspend(bus.Hold{})
 					runtime.Gosched()
 					s.Resume("")
