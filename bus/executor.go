@@ -93,6 +93,7 @@ type executor struct {
 // tally is what an executor has done since it last held the lock.
 type tally struct {
 	delivered uint64
+	earned    uint64 // of delivered: those that have earned their retries
 	failed    uint64
 	hopped    uint64
 	completed [2]uint64

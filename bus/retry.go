@@ -31,6 +31,9 @@ func (ex *executor) refused(e *Envelope, err error) (again bool) {
 		return false // abandoned meanwhile
 	}
 	ex.tally.failed++
+	if s.shed != nil {
+		ex.earnLocked()
+	}
 	if e.deadline = 0; e.flags&flagTimed != 0 { // what the handler has set was for the next hop
 		e.deadline = ex.deadline
 	}

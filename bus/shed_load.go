@@ -11,7 +11,6 @@ import (
 // long it took is known of all its calls together. It also earns the stage its
 // retries.
 func (ex *executor) feedLocked(now int64) {
-	m := &ex.stage.mu
 	n := int(ex.tally.delivered)
 	took := time.Duration(max(0, now-ex.start))
 	each := took / time.Duration(n)
@@ -19,7 +18,15 @@ func (ex *executor) feedLocked(now int64) {
 		Now: time.Duration(now), N: n, Failed: min(int(ex.tally.failed), n), Service: took,
 		Squares: float64(took) * float64(each), Shortest: each, Longest: each, Wait: time.Duration(ex.least),
 	}
-	m.again = min(m.again+float64(n)*m.cfg.Retry.Budget, retriesAtMost)
+	ex.earnLocked()
+}
+
+// earnLocked earns the stage its retries for the calls of the claim so far. A failure cannot wait for the end
+// of the claim with that: there may be more in it than are saved up.
+func (ex *executor) earnLocked() {
+	m, t := &ex.stage.mu, &ex.tally
+	m.again = min(m.again+float64(t.delivered-t.earned)*m.cfg.Retry.Budget, retriesAtMost)
+	t.earned = t.delivered
 }
 
 // leaseDoneLocked is feedLocked for a pull consumer's delivery, which has made e of the envelope.

@@ -232,3 +232,30 @@ func TestDeadlinesDoNotKeepTheQueueAtTheirEdge(t *testing.T) {
 		require.Less(t, f.quantile(0.5), 4*meanService)
 	})
 }
+
+// Quick handlers make many calls in one claim, more than there are retries saved up.
+func TestRetriesAreEarnedWithinAClaim(t *testing.T) {
+	const n = 256
+	for budget, each := range map[float64]int{0.5: 3, 1000: 1} {
+		bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+			limit, err := shedder.NewFixed(2 * n)
+			require.NoError(t, err)
+			door, err := shedder.New(shedder.Config{Policy: limit})
+			require.NoError(t, err)
+			c := bus.StageConfig{Batch: 64, Shedder: door, Retry: retry.Policy{MaxAttempts: 2, Budget: budget}}
+			s := bustest.Stage(t, b, "s", c, bus.Typed(func(_ context.Context, i int, e *bus.Envelope) error {
+				if (i+1)%each == 0 && e.Attempt() == 1 {
+					return errFails
+				}
+				return nil
+			}))
+			bustest.Start(t, b)
+			s.Suspend(bus.Hold{})
+			for i := range n {
+				require.NoError(t, s.TryPublish(&bus.Envelope{Payload: i}))
+			}
+			s.Resume("")
+			require.EqualValues(t, n, bustest.Drain(t, b).Stats.Completed, "budget %v", budget)
+		})
+	}
+}
