@@ -239,11 +239,13 @@ func (g *group) recycle() {
 }
 
 // endFailed ends a publish of which copies failed: dead-lettered if one was,
-// else abandoned if one was, else dropped.
+// else abandoned if one was, else dropped. The first subscriber with that end
+// gives the reason, not the quickest.
 func (g *group) endFailed(e *Envelope, failed []Result) {
 	s := g.stage
-	worst := slices.MaxFunc(failed, func(a, b Result) int { return cmp.Compare(a.End.weight(), b.End.weight()) })
-	t, r := s.mu.topic, Result{End: worst.End, Reason: worst.Reason, Stage: s.name, Err: worst.Err, Copies: g.copyEnds(failed)}
+	copies := g.copyEnds(failed)
+	worst := slices.MaxFunc(copies, func(a, b Result) int { return cmp.Compare(a.End.weight(), b.End.weight()) })
+	t, r := s.mu.topic, Result{End: worst.End, Reason: worst.Reason, Stage: s.name, Err: worst.Err, Copies: copies}
 	s.mu.Lock()
 	s.endLocked(e, r.End, r.Reason)
 	t.out--

@@ -160,3 +160,25 @@ func TestATopicRefusesNothingWhileOtherShardsHaveRoom(t *testing.T) {
 		})
 	}
 }
+
+func TestFailedPublishIsToldByItsFirstSubscriberThatFailedSo(t *testing.T) {
+	for _, late := range []string{"a", "b"} {
+		inBothModes(t, func(t *testing.T, b *bus.Bus) {
+			topic := bustest.Stage(t, b, "t", bus.StageConfig{Delivery: bus.PubSub}, nil)
+			fails := map[string]error{"a": errFails, "b": bus.DeadLetter("of no use")}
+			for _, name := range []string{"a", "b"} {
+				_, err := topic.Subscribe(name, bus.StageConfig{Blocking: true}, bus.LagWait, func(context.Context, *bus.Envelope) error {
+					if name == late {
+						time.Sleep(time.Second)
+					}
+					return fails[name]
+				})
+				require.NoError(t, err)
+			}
+			r, err := topic.Call(t.Context(), &bus.Envelope{})
+			require.NoError(t, err)
+			require.Equal(t, reason.Attempts, r.Reason, "%s is late", late)
+			require.ErrorIs(t, r.Error(), errFails)
+		})
+	}
+}

@@ -29,7 +29,8 @@ func (e End) String() string {
 	return enumName(e, "completed", "dead-lettered", "dropped", "abandoned")
 }
 
-// Result is how an accepted envelope ended. Each one has exactly one.
+// Result is how an accepted envelope ended. Each one has exactly one. A publish that has failed
+// by its Copies has the Reason and Err of the first of them with the same End.
 type Result struct {
 	ID       uint64
 	TextID   string
