@@ -37,6 +37,7 @@ func (ex *executor) refused(e *Envelope, err error) (again bool) {
 	if e.deadline = 0; e.flags&flagTimed != 0 { // what the handler has set was for the next hop
 		e.deadline = ex.deadline
 	}
+	e.flags |= timedFlag(e)                           // it may have another Meta now
 	canceled = canceled || ex.canceled.Load() == e.id // it may have been meanwhile
 	again = s.refuseLocked(ex, e, err, o, canceled)   // unlocks
 	if again && e.attempt%againYield == 0 {

@@ -186,3 +186,24 @@ func TestReturnedLeasesBeyondTheCapacityArePaidForInAnyShard(t *testing.T) {
 		})
 	}
 }
+
+func TestRetryHasTheValuesThatItsHandlerHasSet(t *testing.T) {
+	later := retry.Policy{MaxAttempts: 2, Kind: retry.Constant, Base: time.Second}
+	for _, c := range []bus.StageConfig{
+		{Retry: retry.Policy{MaxAttempts: 2}}, {Retry: later}, {Retry: later, ExactTiming: true}, {Retry: later, HandlerTimeout: time.Hour},
+	} {
+		inBothModes(t, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "s", c, func(ctx context.Context, e *bus.Envelope) error {
+				if e.Attempt() == 1 {
+					e.Meta = &bus.Meta{Values: func(any) any { return "set" }}
+					return errFails
+				}
+				e.Reply(ctx.Value(t))
+				return nil
+			})
+			got, err := bus.CallAs[string](t.Context(), s, &bus.Envelope{})
+			require.NoError(t, err)
+			require.Equal(t, "set", got)
+		})
+	}
+}
