@@ -3,6 +3,7 @@ package bus_test
 import (
 	"context"
 	"fmt"
+	"runtime"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -38,5 +39,23 @@ func TestHandlerThatOverwritesItsEnvelopeMakesADeadLetter(t *testing.T) {
 				})
 			})
 		}
+	}
+}
+
+func TestHandlerThatOverwritesItsEnvelopeAndDoesNotReturnLosesNoResult(t *testing.T) {
+	for _, leave := range []func(){func() { panic("gone") }, runtime.Goexit} {
+		inBothModes(t, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "s", bus.StageConfig{}, func(_ context.Context, e *bus.Envelope) error {
+				*e = bus.Envelope{}
+				leave()
+				return nil
+			})
+			done := make(chan bus.Result, 1)
+			require.NoError(t, s.TryPublish(&bus.Envelope{Payload: "old", OnDone: func(r bus.Result) { done <- r }}))
+			synctest.Wait()
+			require.Len(t, done, 1)
+			require.ErrorAs(t, (<-done).Err, new(*bus.PanicError))
+			require.Equal(t, "old", b.Letters().List(bus.LetterFilter{})[0].Envelope.Payload)
+		})
 	}
 }

@@ -110,19 +110,7 @@ func (ex *executor) deliver(e *Envelope) {
 	}
 	for {
 		ex.tally.delivered++
-		var err error
-		was := *e
-		if ex.minds || e.flags&flagTimed != 0 {
-			err = ex.callTimed(e)
-		} else {
-			err = ex.handler(ex.ctx, e)
-		}
-		if e.replaces(&was) {
-			*e, err = was, errOverwritten
-		}
-		if ex.sampling {
-			ex.sampling, ex.extension = false, extensionOf(was.Slip, e.Slip)
-		}
+		err := ex.callGuarded(e)
 		if faults.On(faults.DeliverTwice) && e.id%64 == 0 {
 			err = ex.handler(ex.ctx, e)
 		}
@@ -130,6 +118,25 @@ func (ex *executor) deliver(e *Envelope) {
 			return
 		}
 	}
+}
+
+// callGuarded makes one call, and mends e if the handler has overwritten it, however that ends.
+func (ex *executor) callGuarded(e *Envelope) (err error) {
+	was := *e
+	defer func() {
+		if e.replaces(&was) {
+			*e, err = was, errOverwritten
+		}
+	}()
+	if ex.minds || e.flags&flagTimed != 0 {
+		err = ex.callTimed(e)
+	} else {
+		err = ex.handler(ex.ctx, e)
+	}
+	if ex.sampling {
+		ex.sampling, ex.extension = false, extensionOf(was.Slip, e.Slip)
+	}
+	return err
 }
 
 // replaces says whether e is another envelope than it was, or a Clone. The tight loops above do not
