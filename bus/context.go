@@ -148,7 +148,7 @@ func (ex *executor) farLimit(e *Envelope) int64 {
 	s := ex.stage
 	now := s.bus.clock.Coarse()
 	limit := ex.timeLimit(e, now)
-	if limit < soon || s.slow.Load() || (e.Meta != nil && e.Meta.Values != nil) || (e.deadline != 0 && s.shed != nil && s.doomed(e, now)) {
+	if limit < soon || s.slow.Load() || e.flags&flagApart != 0 || (e.deadline != 0 && s.shed != nil && s.doomed(e, now)) {
 		return 0
 	}
 	return now + int64(limit)

@@ -45,7 +45,8 @@ type Meta struct {
 // Payload, Headers and Slip travels on to the next stage, and stays for a retry.
 // Key must not be written by a handler: use Rekey. Nor must OnDone, or the envelope as a
 // whole (*e = ...): who waits for its Result may never get it. The latter makes a dead letter
-// that says so: always with the race detector, else unless the stage is at its quickest.
+// that says so: always for a Call, with a Journal and with the race detector, else unless the
+// stage is at its quickest.
 //
 // With the race detector or the build tag invariants, an envelope that was kept for too long, from a
 // handler, a [Batch], the [Journal] or the drop hook, is poisoned: its Payload says so, and
@@ -95,6 +96,7 @@ const (
 	flagRedriven                   // came back from the dead-letter store
 	flagLetter                     // is a dead letter in a dead-letter stage
 	flagHopped                     // came from another stage
+	flagApart                      // is not for the tight loops: it has Values, or a Call or the journal follows it
 )
 
 type disp uint8
@@ -106,7 +108,7 @@ const (
 )
 
 // keepFlags are the flags that survive a hop.
-const keepFlags = flagCopy | flagRedriven | flagLetter
+const keepFlags = flagCopy | flagRedriven | flagLetter | flagApart
 
 // ID returns the number that the bus gave to the envelope at publish: unique
 // in the life of a bus and never 0. It is 0 before.
@@ -293,7 +295,7 @@ func (e *Envelope) Clone() Envelope {
 	return Envelope{
 		Payload: e.Payload, Key: e.Key, Headers: slices.Clone(e.Headers),
 		Slip: e.Slip, Meta: e.Meta, id: e.id, deadline: e.deadline,
-		attempt: e.attempt, flags: e.flags &^ (flagCopy | flagRequeued | flagTimed),
+		attempt: e.attempt, flags: e.flags &^ (flagCopy | flagRequeued | flagTimed | flagApart),
 	}
 }
 
@@ -309,7 +311,10 @@ type Cloner interface {
 // timedFlag says whether e's calls need a look at the clock or a context of
 // their own.
 func timedFlag(e *Envelope) flags {
-	if e.deadline != 0 || (e.Meta != nil && e.Meta.Values != nil) {
+	if e.Meta != nil && e.Meta.Values != nil {
+		return flagTimed | flagApart
+	}
+	if e.deadline != 0 {
 		return flagTimed
 	}
 	return 0

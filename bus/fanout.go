@@ -219,7 +219,7 @@ func (g *group) makeCopies(c *chunk, now int64) (shares bool) {
 		e := &items[k]
 		e.par, e.OnDone, e.Slip, e.entered = &g.par, nil, Slip{}, now
 		e.attempt, e.failures, e.member, e.disp = 1, 0, uint8(k), dispAck
-		e.flags = flagCopy | e.flags&flagTimed
+		e.flags = flagCopy | e.flags&(flagTimed|flagApart)
 		if _, own := e.Payload.(Cloner); own || cap(e.Headers) > 0 {
 			shares = true
 		}

@@ -59,3 +59,65 @@ func TestHandlerThatOverwritesItsEnvelopeAndDoesNotReturnLosesNoResult(t *testin
 		})
 	}
 }
+
+// overwritingInClaims returns a stage whose work comes to a suspended one: that takes it in claims of
+// many when it is resumed, and overwrites each.
+func overwritingInClaims(t *testing.T, b *bus.Bus, delivery bus.Delivery, c bus.StageConfig) (first, last *bus.Stage, way bus.Slip) {
+	t.Helper()
+	c.Batch, c.Concurrency = 64, 1
+	last = bustest.Stage(t, b, "last", c, func(_ context.Context, e *bus.Envelope) error {
+		*e = bus.Envelope{}
+		return nil
+	})
+	last.Suspend(bus.Hold{})
+	if delivery == bus.PubSub {
+		first = bustest.Stage(t, b, "first", bus.StageConfig{Delivery: delivery}, nil)
+		require.NoError(t, first.SubscribeStage(last, bus.LagWait))
+		return first, last, bus.Slip{}
+	}
+	return bustest.Stage(t, b, "first", bus.StageConfig{}, func(context.Context, *bus.Envelope) error { return nil }), last, bus.Via("last")
+}
+
+func TestCallsThatAreOverwrittenInOneClaimGetTheirResults(t *testing.T) {
+	const n = 20
+	for _, delivery := range []bus.Delivery{bus.PointToPoint, bus.PubSub} {
+		for _, c := range []bus.StageConfig{{}, {HandlerTimeout: time.Hour}} {
+			inBothModes(t, func(t *testing.T, b *bus.Bus) {
+				first, last, way := overwritingInClaims(t, b, delivery, c)
+				ends := make(chan bus.End, n)
+				for range n {
+					go func() {
+						r, _ := first.Call(t.Context(), &bus.Envelope{Slip: way})
+						ends <- r.End
+					}()
+				}
+				synctest.Wait()
+				last.Resume("")
+				synctest.Wait()
+				require.Len(t, ends, n)
+				for range n {
+					require.Equal(t, bus.DeadLettered, <-ends)
+				}
+			})
+		}
+	}
+}
+
+func TestJournalHearsOfTheEndsOfThoseOverwrittenInOneClaim(t *testing.T) {
+	const n = 20
+	var book logbook
+	bustest.Run(t, bus.Config{Journal: &book}, func(t *testing.T, b *bus.Bus) {
+		first, last, way := overwritingInClaims(t, b, bus.PointToPoint, bus.StageConfig{})
+		bustest.Start(t, b)
+		for range n {
+			require.NoError(t, first.TryPublish(&bus.Envelope{Slip: way}))
+		}
+		synctest.Wait()
+		last.Resume("")
+		bustest.Drain(t, b)
+		require.Len(t, book.byID, n)
+		for _, ops := range book.byID {
+			require.Equal(t, []bus.Op{bus.OpAccept, bus.OpAdvance, bus.OpDeadLetter}, ops)
+		}
+	})
+}

@@ -259,6 +259,9 @@ func (s *Stage) initLocked(e *Envelope, par *parent, now int64) {
 		id = s.mu.ids.id(s.bus)
 	}
 	e.begin(id, par, now)
+	if par != nil || s.bus.cfg.Journal != nil { // beside what these cost, a look after each call is nothing
+		e.flags |= flagApart
+	}
 }
 
 // publishSlow makes the checks that most publishes do not need.

@@ -52,7 +52,7 @@ func (ex *executor) work() {
 // more, or nil.
 func (ex *executor) callPlain(e *Envelope) *Envelope {
 	handler, ctx, items := ex.handler, ex.ctx, ex.c.Items
-	for w := ex.claim.Load(); e.flags&flagTimed == 0 && ex.canceled.Load() == 0; w += claimStep {
+	for w := ex.claim.Load(); e.flags&(flagTimed|flagApart) == 0 && ex.canceled.Load() == 0; w += claimStep {
 		ex.tally.delivered++
 		if err := handler(ctx, e); err != nil || ex.canceled.Load() != 0 {
 			return ex.again(e, err)
