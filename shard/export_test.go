@@ -10,3 +10,11 @@ func OpenLanes[T any](rt *Runtime[T]) int {
 	}
 	return n
 }
+
+// FindsByLooking tells whether the first loop of rt, which has ended, would find an item that is pushed while it
+// spins or yields.
+func FindsByLooking[T any](rt *Runtime[T]) bool {
+	s := rt.cur.Load().shards[0]
+	s.in.pending.Store(true)
+	return s.look()
+}

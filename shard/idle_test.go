@@ -249,3 +249,15 @@ func TestALoopThatLooksFindsWhatIsDue(t *testing.T) {
 		})
 	}
 }
+
+// Close waits for all loops to park, so none spins or yields any more. Nothing but time would show it from outside.
+func TestALoopDoesNotLookForWorkAfterAClose(t *testing.T) {
+	for _, idle := range []shard.Idle{{Spin: 4}, {Yield: 4}} {
+		synctest.Test(t, func(t *testing.T) {
+			rt := start(t, shard.Config[int]{Shards: 1, Idle: idle, Handle: func(*shard.Shard[int], *int) {}})
+			closeAll(t, rt)
+			synctest.Wait()
+			require.False(t, shard.FindsByLooking(rt))
+		})
+	}
+}
