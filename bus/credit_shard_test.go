@@ -84,22 +84,28 @@ func TestReadCreditReusesItsMemory(t *testing.T) {
 }
 
 func TestACreditThatWasGrantedAheadServesAnyKey(t *testing.T) {
-	onShards(t, "2", 2, func(t *testing.T, b *bus.Bus) {
-		gate, keys := bustest.NewGate(), keysApart(2)
-		s := bustest.Stage(t, b, "s", lasting(32), gate.Handler(ack))
-		p := s.Producer()
-		defer p.Close()
-		require.NoError(t, p.TryPublish(&bus.Envelope{Key: keys[0]}))
-		for s.TryPublish(&bus.Envelope{Key: keys[1]}) == nil {
-			synctest.Wait()
-		}
-		inHand := p.Credits()
-		require.Positive(t, inHand)
-		require.NoError(t, p.TryPublish(&bus.Envelope{Key: keys[1]}))
-		require.Less(t, p.Credits(), inHand)
-		gate.Open()
-		bustest.Drain(t, b)
-	})
+	for _, journal := range []bus.Journal{nil, &logbook{}} { // with one a publish takes another way
+		bustest.Run(t, bus.Config{Shards: 2, Journal: journal}, func(t *testing.T, b *bus.Bus) {
+			bustest.Start(t, b)
+			gate, keys, c := bustest.NewGate(), keysApart(2), lasting(32)
+			if journal != nil { // and only a producer without a lane is granted some ahead
+				c.Classes = []bus.Class{{Name: "high"}, {Name: "low"}}
+			}
+			s := bustest.Stage(t, b, "s", c, gate.Handler(ack))
+			p := s.Producer()
+			defer p.Close()
+			require.NoError(t, p.TryPublish(&bus.Envelope{Key: keys[0]}))
+			for s.TryPublish(&bus.Envelope{Key: keys[1]}) == nil {
+				synctest.Wait()
+			}
+			inHand := p.Credits()
+			require.Positive(t, inHand)
+			require.NoError(t, p.TryPublish(&bus.Envelope{Key: keys[1]}))
+			require.Less(t, p.Credits(), inHand)
+			gate.Open()
+			bustest.Drain(t, b)
+		})
+	}
 }
 
 func TestFreeCreditsAreReadOnceWhileShardsWaitInVain(t *testing.T) {

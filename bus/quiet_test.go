@@ -124,16 +124,17 @@ func TestANewcomerToTheLineCallsBackWhatOthersMayNoLongerKeep(t *testing.T) {
 }
 
 // The executor of a quick stage runs the handler of the next one, and so makes no more room.
+// It may have found out that it is quick by that very envelope.
 func TestAStageWhoseExecutorIsHeldUpInTheNextOneFillsUp(t *testing.T) {
-	for _, shards := range []int{1, 2} {
-		onShards(t, strconv.Itoa(shards), shards, func(t *testing.T, b *bus.Bus) {
+	for i, c := range []struct{ shards, before int }{{1, 20}, {2, 20}, {1, 0}, {2, 0}} {
+		onShards(t, strconv.Itoa(i), c.shards, func(t *testing.T, b *bus.Bus) {
 			const capacity = 32
 			gate := bustest.NewGate()
 			front := bustest.Stage(t, b, "front", bus.StageConfig{Capacity: capacity}, ack)
 			bustest.Stage(t, b, "s", bus.StageConfig{}, gate.Handler(ack))
 			e := bus.Envelope{Key: "k"}
 			p := front.Producer()
-			for range 20 {
+			for range c.before {
 				publishAtOnce(t, p, 8, e)
 				synctest.Wait()
 			}
@@ -171,9 +172,7 @@ func TestParkedCopiesGetAllPlacesThatAnotherShardGivesBackAtOnce(t *testing.T) {
 			topic := parkCopies(t, b, s, key, 8)
 			require.Equal(t, 6, p.Return(6))
 			comeToRest()
-			var st bus.StageStats
-			topic.ReadStats(&st)
-			require.Zero(t, st.Lagging)
+			require.Zero(t, lagging(topic))
 			gate.Open()
 			bustest.Drain(t, b)
 		})
@@ -214,4 +213,102 @@ func TestACreditThatIsTooLittleForAnAcquireGoesToWhoWaitsOnAnotherShard(t *testi
 		gate.Open()
 		bustest.Drain(t, b)
 	})
+}
+
+// lagging is how many copies of the topic are parked. Its subscribers are not asked for that.
+func lagging(topic *bus.Stage) int {
+	var st bus.StageStats
+	topic.ReadStats(&st)
+	return st.Lagging
+}
+
+func TestANewcomerCallsBackForParkedCopiesWhatOthersMayNoLongerKeep(t *testing.T) {
+	for _, shards := range []int{0, 1} {
+		onShards(t, strconv.Itoa(shards), shards, func(t *testing.T, b *bus.Bus) {
+			gate := bustest.NewGate()
+			s := bustest.Stage(t, b, "s", lasting(8), gate.Handler(ack))
+			p := s.Producer()
+			defer p.Close()
+			require.NoError(t, p.TryPublish(&bus.Envelope{}))
+			topic := parkCopies(t, b, s, "", 8)
+			require.Positive(t, lagging(topic))
+			for range 3 { // half of the window is less than one for each then
+				other := s.Producer()
+				defer other.Close()
+				require.ErrorIs(t, other.TryAcquire(1), bus.ErrNoCredit)
+			}
+			comeToRest()
+			require.Zero(t, lagging(topic))
+			gate.Open()
+			bustest.Drain(t, b)
+		})
+	}
+}
+
+// A stage that is suspended grants no credit, but takes copies in.
+func TestACreditThatASuspendedStageCannotGrantGoesToACopyOnAnotherShard(t *testing.T) {
+	onShards(t, "2", 2, func(t *testing.T, b *bus.Bus) {
+		keys := keysApart(2)
+		gates := map[string]*bustest.Gate{keys[0]: bustest.NewGate(), keys[1]: bustest.NewGate()}
+		s := bustest.Stage(t, b, "s", lasting(4), func(ctx context.Context, e *bus.Envelope) error {
+			return gates[e.Key].Handler(ack)(ctx, e)
+		})
+		for _, key := range []string{keys[0], keys[0], keys[1], keys[1], keys[0]} { // the last one waits
+			publishApart(t, s, bus.Envelope{Key: key})
+		}
+		s.Suspend(bus.Hold{})
+		topic := parkCopies(t, b, s, keys[1], 2) // one gets the place above the window
+		require.Equal(t, 1, lagging(topic))
+		gates[keys[0]].Open()
+		comeToRest()
+		require.Zero(t, lagging(topic))
+		gates[keys[1]].Open()
+		s.Resume("")
+		bustest.Drain(t, b)
+	})
+}
+
+// Who finds a quick part full waits for its own places, and asks no other. Then they do not come.
+func TestWhoWaitsAtAQuickShardThatStopsGetsThePlacesLeasedOnAnother(t *testing.T) {
+	for _, how := range []string{"held up", "suspended"} {
+		onShards(t, how, 2, func(t *testing.T, b *bus.Bus) {
+			const capacity = 64
+			keys, gates := keysApart(2), []*bustest.Gate{bustest.NewGate(), bustest.NewGate()}
+			s := bustest.Stage(t, b, "s", bus.StageConfig{Capacity: capacity}, func(ctx context.Context, e *bus.Envelope) error {
+				if gate, ok := e.Payload.(*bustest.Gate); ok {
+					return gate.Handler(ack)(ctx, e)
+				}
+				return nil
+			})
+			for range 4 {
+				require.NoError(t, s.TryPublish(&bus.Envelope{Key: keys[1]}))
+				synctest.Wait()
+			}
+			p := s.Producer()
+			defer p.Close()
+			require.NoError(t, p.TryPublish(&bus.Envelope{Key: keys[0], Payload: gates[0]}))
+			require.NoError(t, s.TryPublish(&bus.Envelope{Key: keys[1], Payload: gates[1]}))
+			var in atomic.Int32
+			for range capacity {
+				synctest.Wait()
+				go func() {
+					if s.Publish(t.Context(), &bus.Envelope{Key: keys[1]}) == nil {
+						in.Add(1)
+					}
+				}()
+			}
+			synctest.Wait()
+			require.Less(t, int(in.Load()), capacity)
+			if how == "suspended" {
+				s.Suspend(bus.Hold{})
+				gates[1].Open()
+			}
+			comeToRest()
+			require.EqualValues(t, capacity, in.Load())
+			gates[0].Open()
+			gates[1].Open()
+			s.Resume("")
+			bustest.Drain(t, b)
+		})
+	}
 }
