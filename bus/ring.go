@@ -41,7 +41,7 @@ func (s *Stage) wedgedLocked() bool {
 	if m.arrivals.Len() == 0 || m.parked <= 0 {
 		return false
 	}
-	spare := m.active == m.executed && m.active < m.cfg.Concurrency
+	spare := m.active == m.executed && m.active < s.widthLocked()
 	if m.pull != nil {
 		spare = s.outstandingLocked() < m.cfg.MaxOutstanding
 	}

@@ -68,10 +68,14 @@ func (s *Stage) ringLevelLocked() int {
 	return max(s.mu.round.level, max(0, s.capacityNow()-int(s.slack.Load()))+s.ownWorkersLocked())
 }
 
-// ownWorkersLocked is workersLocked, or a part's share of them; 1 where credits are the limit.
+// ownWorkersLocked is workersLocked, or a part's share of them, or all that may come to it as thieves; 1 where
+// credits are the limit.
 func (s *Stage) ownWorkersLocked() int {
 	if s.windowBindsLocked() {
 		return 1
+	}
+	if s.stealableLocked() && !s.pooledLocked() {
+		return s.bus.handlersAtMost(s.widthLocked())
 	}
 	return s.shareOfLocked(s.workersLocked())
 }

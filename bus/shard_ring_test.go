@@ -1,11 +1,15 @@
 package bus_test
 
 import (
+	"context"
 	"fmt"
+	"math/rand/v2"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/sedabus/seda/bus"
@@ -67,4 +71,33 @@ func TestLoweredRingInGivenUpShards(t *testing.T) {
 		time.Sleep(time.Hour)
 		require.Equal(t, 16, ends.count(bus.Completed), "the ring stands still")
 	})
+}
+
+// A Producer's work is all in one part, which has one handler of its own, and the others as thieves.
+func TestARingAboveALoweredBoundKeepsTheLoopsOfOtherShardsAtWork(t *testing.T) {
+	const shards, service, span = 8, time.Millisecond, 40 * time.Millisecond
+	for _, full := range []bus.FullPolicy{bus.Block, bus.Credit} {
+		onShards(t, full.String(), shards, func(t *testing.T, b *bus.Bus) {
+			var calls atomic.Uint64
+			var busy atomic.Int64
+			c := bus.StageConfig{Full: full, Capacity: 512, Concurrency: shards, Credit: bus.CreditConfig{Window: 512}}
+			s := bustest.Stage(t, b, "s", c, func(context.Context, *bus.Envelope) error { // calls that end together would hide it
+				d := time.Duration(float64(service) * (0.5 + rand.New(rand.NewPCG(calls.Add(1), 1)).Float64()))
+				time.Sleep(d)
+				busy.Add(int64(d))
+				return nil
+			})
+			p := s.Producer()
+			for range 400 {
+				require.NoError(t, p.Publish(t.Context(), &bus.Envelope{Slip: bus.Via("s")}))
+			}
+			p.Close()
+			require.NoError(t, s.Tune(func(c *bus.StageConfig) { c.Capacity = 32 }))
+			time.Sleep(span / 4)
+			before := busy.Load()
+			time.Sleep(span)
+			assert.Greater(t, float64(busy.Load()-before)/float64(span)/shards, 0.9)
+			bustest.Drain(t, b)
+		})
+	}
 }
