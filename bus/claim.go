@@ -198,6 +198,9 @@ func (s *Stage) finishLocked(ex *executor, now int64) {
 	ex.c = nil
 	ex.claim.Store(0)
 	s.releaseLocked(left)
+	if m.desk != nil {
+		s.copiedLocked()
+	}
 }
 
 // releaseKeysLocked lets others have the keys of ex's claim.

@@ -27,6 +27,7 @@ type desk struct {
 	lapsing   *timer.Item[task] // looks for leases that are over, or nil
 	clamped   bool              // the window that was asked for is above the capacity
 	stretched bool              // the window is larger than usual for an Acquire that waits
+	keptUp    bool              // of a topic's part: its last copies went to fast subscribers only
 	late      []*account        // of which the ledger has not heard all
 	ahead     []*account        // that may have credits in hand that can be called back
 	blocked   time.Duration     // for how long publishes have waited, added up

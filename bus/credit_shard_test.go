@@ -1,6 +1,7 @@
 package bus_test
 
 import (
+	"context"
 	"strconv"
 	"testing"
 	"testing/synctest"
@@ -156,4 +157,29 @@ func TestNoShardGrantsUntilASmallerWindowHasRoom(t *testing.T) {
 			bustest.Drain(t, b)
 		})
 	}
+}
+
+func TestTheWindowOfATopicGrowsOnShardsWhoseSubscribersAreFast(t *testing.T) {
+	const shards, share, own = 8, 1 + 64/8, 1 + 64
+	onShards(t, "8", shards, func(t *testing.T, b *bus.Bus) {
+		keys := keysApart(shards)
+		topic := bustest.Stage(t, b, "topic", bus.StageConfig{Delivery: bus.PubSub, Full: bus.Credit}, nil)
+		subscribe(t, topic, "s", bus.StageConfig{}, bus.LagWait, func(_ context.Context, e *bus.Envelope) error {
+			time.Sleep(e.Payload.(time.Duration))
+			return nil
+		})
+		windowAfter := func(takes time.Duration, keys ...string) int {
+			for _, key := range keys {
+				for range 4 {
+					require.NoError(t, topic.Publish(t.Context(), &bus.Envelope{Key: key, Payload: takes}))
+					comeToRest()
+				}
+			}
+			return checkCredit(t, topic).Window
+		}
+		require.Equal(t, shards*share, windowAfter(time.Millisecond, keys...))
+		require.Equal(t, 2*own+(shards-2)*share, windowAfter(0, keys[:2]...))
+		require.Equal(t, shards*share, windowAfter(time.Millisecond, keys...))
+		bustest.Drain(t, b)
+	})
 }

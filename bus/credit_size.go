@@ -1,6 +1,7 @@
 package bus
 
 import (
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -80,12 +81,16 @@ func (s *Stage) adaptiveWindowLocked() int {
 }
 
 // likeSiblingsLocked lets a part that has had too little work to know its window go by one
-// that does: it would else lend its large first window to those that have work.
+// that does: it would else lend its large first window to those that have work. While none
+// knows, they share one such guess.
 func (s *Stage) likeSiblingsLocked(window int, warm bool) int {
 	usual := &s.whole.sizer.usual
 	known := int(usual.Load())
 	if !warm && known > 0 {
 		return min(window, known)
+	}
+	if !warm && !s.mu.desk.keptUp {
+		return 1 + shareOf(window-1, 0, s.whole.place.Load().homes) // its one handler is its own
 	}
 	if warm && (known == 0 || 2*window <= known) {
 		usual.Store(int64(window))
@@ -140,6 +145,23 @@ func (s *Stage) sizeWindowLocked(ex *executor, now int64) {
 	t.Now = time.Duration(now)
 	s.tellSizerLocked(t)
 	*t = credit.Sample{Now: t.Now}
+}
+
+// copiedLocked ends a claim, if s is a topic's part. That has no service time to find a window by: it has a first
+// guess of its own while its subscribers are fast, so that it makes whole claims, and else its share of one.
+func (s *Stage) copiedLocked() {
+	m := &s.mu
+	if m.topic == nil || s.whole == nil || m.emptied || m.cfg.Credit.Window != 0 {
+		return
+	}
+	slow := slices.ContainsFunc(*m.topic.subs.Load(), func(sub *subscription) bool { return sub.lag == LagWait && sub.to.slow.Load() })
+	if m.desk.keptUp == slow {
+		m.desk.keptUp = !slow
+		s.setWindowLocked()
+	}
+	if slow {
+		s.repayLocked()
+	}
 }
 
 // sizeByLeaseLocked is sizeWindowLocked for a pull consumer's delivery.

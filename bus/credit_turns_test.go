@@ -27,6 +27,16 @@ func TestTheFirstWindowIsForAllShardsThatShareTheHandlers(t *testing.T) {
 	}
 }
 
+func TestTheFirstWindowDoesNotGrowWithShardsThatHaveAHandlerEach(t *testing.T) {
+	for _, shards := range []int{0, 8, 16} {
+		onShards(t, strconv.Itoa(shards), shards, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "s", bus.StageConfig{Full: bus.Credit, Concurrency: 8}, ack)
+			require.Equal(t, 8+64, checkCredit(t, s).Window)
+			bustest.Drain(t, b)
+		})
+	}
+}
+
 // Each producer has a shard, which sees only one of the ways; the credits are those of all.
 func TestASlowBranchDoesNotTakeTheCreditsOfOtherShards(t *testing.T) {
 	for _, other := range []bus.Slip{{}, bus.Via("quick")} {
