@@ -183,3 +183,32 @@ func TestTheWindowOfATopicGrowsOnShardsWhoseSubscribersAreFast(t *testing.T) {
 		bustest.Drain(t, b)
 	})
 }
+
+// A publish leaves a copy parked at each of three subscribers, and so holds three credits.
+func TestNoShardGrantsWhileParkedCopiesFillTheWindowOfATopic(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		onShards(t, strconv.Itoa(shards), shards, func(t *testing.T, b *bus.Bus) {
+			gate, keys, c := bustest.NewGate(), keysApart(2), credit(3)
+			c.Delivery = bus.PubSub
+			topic := bustest.Stage(t, b, "topic", c, nil)
+			for _, name := range []string{"a", "b", "c"} {
+				subscribe(t, topic, name, bus.StageConfig{Capacity: 1, Concurrency: 1, Blocking: true}, bus.LagWait, gate.Handler(ack))
+			}
+			p := topic.Producer()
+			defer p.Close()
+			require.NoError(t, p.TryAcquire(1)) // it comes back when the window is full
+			for checkCredit(t, topic).Used == 0 {
+				require.True(t, publishApart(t, topic, bus.Envelope{Key: keys[1]}).Load())
+			}
+			require.Equal(t, 3, checkCredit(t, topic).Used)
+			require.Equal(t, 1, p.Return(1))
+			for _, key := range keys {
+				require.ErrorIs(t, topic.TryPublish(&bus.Envelope{Key: key}), bus.ErrNoCredit)
+			}
+			gate.Open()
+			comeToRest()
+			require.Equal(t, 3, checkCredit(t, topic).Free, "no credit was lost, and none made")
+			bustest.Drain(t, b)
+		})
+	}
+}

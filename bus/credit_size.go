@@ -151,7 +151,11 @@ func (s *Stage) sizeWindowLocked(ex *executor, now int64) {
 // guess of its own while its subscribers are fast, so that it makes whole claims, and else its share of one.
 func (s *Stage) copiedLocked() {
 	m := &s.mu
-	if m.topic == nil || s.whole == nil || m.emptied || m.cfg.Credit.Window != 0 {
+	if m.topic == nil || s.whole == nil || m.emptied {
+		return
+	}
+	if m.cfg.Credit.Window != 0 {
+		s.oweCopiesLocked()
 		return
 	}
 	slow := slices.ContainsFunc(*m.topic.subs.Load(), func(sub *subscription) bool { return sub.lag == LagWait && sub.to.slow.Load() })

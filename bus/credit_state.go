@@ -8,7 +8,7 @@ import (
 // CreditState is a reading of a stage's credits. Granted = Spent + Returned +
 // Expired + InHand holds at every instant, for all producers together and for
 // each; and InHand + Used exceeds Window only after that was lowered, or by
-// retries and hops that must not wait. Shards are read one after the other: a credit that
+// retries, hops and copies that must not wait. Shards are read one after the other: a credit that
 // one lends to another meanwhile may be missing from InHand, Used and Free, or be there twice.
 type CreditState struct {
 	On     bool   // the stage has Full Credit

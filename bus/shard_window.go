@@ -33,6 +33,19 @@ func (s *Stage) repayLocked() {
 	}
 }
 
+// oweCopiesLocked lets the whole owe what parked copies hold beyond the part's share of a fixed window:
+// else its siblings would go on granting.
+func (s *Stage) oweCopiesLocked() {
+	short := int(s.beyond.Load() - s.free.Load())
+	if short <= 0 || s.overdrawnLocked() { // that one stands until it has places for them
+		return
+	}
+	rest := int64(short - s.borrowFirst(short))
+	s.lent.Add(rest)
+	s.free.Add(rest)
+	s.whole.owed.Add(rest)
+}
+
 // setAside takes the free places out of a stage that owes some, and returns how many. None of them
 // is to be had: outside a window they stand for what is owed, and the next settings may open them.
 func (s *Stage) setAside() (n int) {
