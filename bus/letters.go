@@ -22,8 +22,8 @@ type Letter struct {
 	Stage    string // where a redrive resumes
 	From     string // the stage that it came from, if a hop failed
 	Reason   reason.Reason
-	Error    string // the handler's last error
-	Attempts int
+	Error    string    // the handler's last error
+	Attempts int       // deliveries at the stage that gave it up; not known after a hop timeout, and 1 then
 	First    time.Time // when it entered the stage
 	Last     time.Time // when it was given up
 	Slip     []string  // the stages after Stage
