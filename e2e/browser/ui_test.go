@@ -115,6 +115,23 @@ func TestAChangeActs(t *testing.T) {
 	p.shows("All shedding is off.")
 }
 
+// The program's own value may be more than its number, as one that follows the shards.
+func TestUndoGoesBackToTheProgramsOwn(t *testing.T) {
+	s := newShopOf(t, 2)
+	p := openPage(t, serveUI(t, s.bus, tune.Options{Open: true}))
+	p.press("pay")
+	p.shows("It follows the shards.")
+	p.fill("#stages-concurrency", "3")
+	p.press("Change…")
+	p.confirm("ann")
+	p.shows("In force: Handlers at once 3.")
+	p.press("Undo")
+	p.confirm("")
+	p.shows("In force: Handlers at once 2.")
+	c := s.pay.Config()
+	require.True(t, c.ConcurrencyFollows())
+}
+
 func TestNothingIsShownBeforeSignIn(t *testing.T) {
 	const token = "a-token-of-enough-length"
 	s := newShop(t)

@@ -55,6 +55,9 @@ const changesOf = (kind, r, draft) => Object.entries(draft).filter(([n]) => r.se
   name: n, label: words[kind][n]?.[0] ?? n, from: r.settings[n].value, to: to === null ? r.settings[n].baseline : to,
 }));
 
+// The program's own value is sent as null: as a number it would follow no other, and bounds would refuse "no limit".
+const settingsOf = (r, draft) => Object.fromEntries(Object.entries(draft).map(([n, to]) => [n, same(to, r.settings[n]?.baseline) ? null : to]));
+
 // change asks for new values of settings of one resource, all or nothing.
 export function change({ name, part = '', of, draft, after }) {
   const kind = kindOf(name, part), path = pathOf(name, part);
@@ -63,7 +66,7 @@ export function change({ name, part = '', of, draft, after }) {
   const anew = async () => get(path);
   ask({
     title: `Change ${where}`, verb: 'Change', method: 'PATCH', path, length: 'hold',
-    body: { settings: draft }, version: of.version, changes: changesOf(kind, of, draft), after,
+    body: { settings: settingsOf(of, draft) }, version: of.version, changes: changesOf(kind, of, draft), after,
     fresh: async () => { const r = await anew(); return { version: r.version, changes: changesOf(kind, r, draft) }; },
     done: (answer) => (answer.changes.length ? `In force: ${answer.changes.map((c) => `${words[kind][c.setting]?.[0] ?? c.setting} ${show(c.to)}`).join(', ')}.` : 'It was so already.'),
     undo: async () => change({ name, part, of: await anew(), draft: undo }),
@@ -87,7 +90,7 @@ function Knob({ id, kind, name, of, at, value, set }) {
   return html`<div class=${'knob' + (changed ? ' changed' : '')}>
     <label for=${id}>${label} <code>${name}</code></label>
     ${canWrite() ? html`<${Control} id=${id} label=${label} of=${of} least=${least} value=${now} set=${set} />` : html`<output id=${id}>${show(of.value)}${!of.options && of.unit && of.unit !== 'duration' && ' ' + of.unit}</output>`}
-    <p class="quiet" id=${id + '-help'}>${help} ${text}
+    <p class="quiet" id=${id + '-help'}>${help} ${text}${of.note && ` ${of.note[0].toUpperCase()}${of.note.slice(1)}.`}
       ${!same(of.value, of.baseline) && html` The program set ${show(of.baseline)}.${canWrite() && html` <button class="plain" onClick=${() => set(of.baseline)}>Back to it</button>`}`}</p>
     ${of.owner && html`<${Owner} owner=${of.owner} at=${at} />`}
   </div>`;
