@@ -107,13 +107,18 @@ func (s setting[C]) following(what string, again int64, does func(*C) bool, fix 
 	return s
 }
 
+// moves says whether v is shown as another value than from.
+func (v value) moves(from value) bool {
+	return v != from && sameNumber(from, v) == ""
+}
+
 // sameNumber says what has changed if a change leaves the number as it is, else "".
 func sameNumber(from, to value) string {
 	switch {
-	case from.n != to.n || (from.s == follows) == (to.s == follows):
+	case from.kind != integer || from.n != to.n || from.s == to.s:
 		return ""
 	case to.s == follows:
-		return "it adapts again"
+		return "it follows again"
 	}
-	return "it adapts no longer"
+	return "it stays at this number now"
 }

@@ -137,12 +137,24 @@ func TestAWrittenNumberStaysAlsoIfItIsInForceAlready(t *testing.T) {
 		}
 		require.Equal(t, "it follows the shards", note())
 		answer := do(a, "PATCH", "/v1/stages/parse", write("ann", `{"concurrency":4}`, `,"hold":"1m","on_expiry":"revert"`))
-		require.Contains(t, answer.Body.String(), "it adapts no longer")
+		require.Contains(t, answer.Body.String(), "it stays at this number now")
 		require.Empty(t, note())
 		require.Equal(t, 200, patchBus(a, `{"shards":8}`, "").Code)
 		require.Equal(t, 4, s.Config().Concurrency)
 		time.Sleep(2 * time.Minute)
 		require.Equal(t, 8, s.Config().Concurrency)
+	})
+}
+
+// A controller begins by taking the number that it finds.
+func TestANumberThatStaysStartsNoInterval(t *testing.T) {
+	bustest.Run(t, bus.Config{Shards: 4}, func(t *testing.T, b *bus.Bus) {
+		bustest.Stage(t, b, "parse", bus.StageConfig{}, nil)
+		a := newAPI(t, b, tune.Options{Bounds: map[string]tune.Bound{"concurrency": {Min: 5, Interval: time.Minute}}})
+		defer a.Close()
+		for _, to := range []string{"4", "5"} {
+			require.Equal(t, 200, do(a, "PATCH", "/v1/stages/parse", write("ann", `{"concurrency":`+to+`}`, "")).Code, to)
+		}
 	})
 }
 

@@ -139,7 +139,10 @@ func (a *API) applyLocked(st *state, asks []ask, next []value, waits bool) error
 	now := a.clock.Now()
 	for i := range next {
 		if next[i] != was[i] {
-			st.seen[i], st.changed[i] = next[i], now
+			st.seen[i] = next[i]
+		}
+		if next[i].moves(was[i]) {
+			st.changed[i] = now
 		}
 	}
 	st.version++

@@ -297,7 +297,7 @@ func (a *API) withinBounds(st *state, asks []ask, next []value, now int64) *api.
 	for i := range next {
 		name, _, _ := st.r.row(i)
 		b := a.bound(st, name)
-		if next[i] == st.seen[i] || b == (Bound{}) {
+		if !next[i].moves(st.seen[i]) || b == (Bound{}) {
 			continue
 		}
 		if since := now - st.changed[i]; st.changed[i] != 0 && since < int64(b.Interval) {

@@ -89,6 +89,9 @@ func entryLine(e *api.Entry) table.Line {
 	}
 	for _, c := range e.Changes {
 		fmt.Fprintf(&text, " %s %s -> %s", c.Setting, plain(c.From), plain(c.To))
+		if c.Note != "" {
+			fmt.Fprintf(&text, " (%s)", c.Note)
+		}
 	}
 	return table.Line{
 		{Text: stamp(e.At) + "  ", Style: table.Dim},
