@@ -2,6 +2,7 @@ package bus
 
 import (
 	"cmp"
+	"math"
 	"slices"
 	"time"
 
@@ -192,22 +193,26 @@ func (d *desk) tellLaterLocked(a *account) {
 // tellSpentLocked tells the ledger of the credits that were spent without it: whose
 // turn it is depends on that.
 func (d *desk) tellSpentLocked() {
-	if m := &d.stage.mu; m.passed > 0 {
-		d.ledger.Pass(d.plain[0].led, m.passed)
-		m.passed = 0
-	}
+	d.tellOfLocked(d.plain[0], &d.stage.mu.passed)
 	rest := d.late[:0]
 	for _, a := range d.late {
-		if a.untold > 0 {
-			d.ledger.Pass(a.led, a.untold)
-			a.untold = 0
-		}
+		d.tellOfLocked(a, &a.untold)
 		if a.late = a.fresh > 0; a.late {
 			rest = append(rest, a)
 		}
 	}
 	clear(d.late[len(rest):])
 	d.late = rest
+}
+
+// tellOfLocked tells the ledger that a has spent so many. While nobody waits or reads they
+// add up, to more than an int may hold.
+func (d *desk) tellOfLocked(a *account, spent *int64) {
+	for *spent > 0 {
+		n := min(*spent, math.MaxInt)
+		d.ledger.Pass(a.led, int(n))
+		*spent -= n
+	}
 }
 
 // tellLocked tells the ledger all that was done without it: before credits that it
@@ -293,7 +298,7 @@ func (s *Stage) passManyLocked(a *account, least, n int) int {
 		return 0
 	}
 	n = s.takeLeaving(s.mu.shut, least, n)
-	a.untold += n
+	a.untold += int64(n)
 	s.mu.desk.tellLaterLocked(a)
 	return n
 }

@@ -25,7 +25,7 @@ type account struct {
 
 	siblings weak.Pointer[siblings] // in sharded mode, of its Producer, which must remain collectable
 
-	untold int           // credits spent that the ledger has not heard of
+	untold int64         // credits spent that the ledger has not heard of
 	fresh  int           // credits in hand that it has not heard of
 	since  time.Duration // when the last of them was granted
 	late   bool          // in desk.late
@@ -101,7 +101,7 @@ func (a *account) spentLocked(n int) {
 		n -= known
 	}
 	a.fresh -= n
-	a.untold += n
+	a.untold += int64(n)
 }
 
 // holdLocked marks n of the credits in hand as acquired on purpose. What the lane

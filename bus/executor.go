@@ -83,7 +83,7 @@ type executor struct {
 	least     int64         // how long the claim's last envelope had waited
 	tally     tally
 	ids       idBlock // for the copies that a pub/sub stage makes
-	permitRun int     // claims since the permit was taken
+	permitRun int64   // claims since the permit was taken
 	chases    bool    // it has caught up with a lone publisher
 
 	longCalls atomic.Int32 // Calls in which its handler, or that of a guest, has waited for a HopTimeout
@@ -410,7 +410,7 @@ func (s *Stage) mustYieldLocked(ex *executor) bool {
 // claimsATurnLocked is how many claims ex makes before it lets another stage have its
 // permit. On a shard quick handlers get several, so that what they send different ways
 // comes together in whole chunks there.
-func (ex *executor) claimsATurnLocked() int {
+func (ex *executor) claimsATurnLocked() int64 {
 	if ex.permit.bus == nil && (ex.permit.whole == nil || !ex.permit.whole.wanted()) && ex.stage.mu.quick() {
 		return quickTurn
 	}

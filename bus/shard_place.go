@@ -27,15 +27,17 @@ func (s *Stage) parts() []*Stage {
 	return nil
 }
 
-// at is the part for what belongs to the i-th shard.
+// at is the part for what belongs to the i-th shard. i is taken without its sign: it may be
+// an envelope's id, which outgrows an int of 32 bits.
 func (p *placement) at(i int) *Stage {
+	k := uint(i)
 	if p.homes < p.n {
-		return p.parts[(p.first+i%p.homes)%p.n]
+		return p.parts[(p.first+int(k%uint(p.homes)))%p.n]
 	}
-	if i >= p.n {
-		i %= p.n
+	if k >= uint(p.n) {
+		k %= uint(p.n)
 	}
-	return p.parts[i]
+	return p.parts[k]
 }
 
 // ofKey is the part of those with that key.

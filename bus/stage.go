@@ -195,7 +195,7 @@ type stageMu struct {
 	maxInFlight int
 	maxDepth    int
 	unsampled   int64    // claims, see sampleLanesLocked
-	passed      int      // publishes without a Producer or a class that the ledger of credits has not heard of
+	passed      int64    // publishes without a Producer or a class that the ledger of credits has not heard of
 	shut        int64    // places that publishes must leave free: beyond the window of a stage with Credit
 	q           fifo     // plain stages
 	ready       laneList // lanes with something to claim

@@ -1,0 +1,104 @@
+package bus
+
+import (
+	"context"
+	"math"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+// These tests set counters to what they are after minutes of full load: where an int has
+// 32 bits, that is its end.
+
+func startedBus(t *testing.T, c Config) *Bus {
+	t.Helper()
+	b, err := New(c)
+	require.NoError(t, err)
+	require.NoError(t, b.Start())
+	return b
+}
+
+func handledStage(t *testing.T, b *Bus, name string, c StageConfig, h Handler) *Stage {
+	t.Helper()
+	s, err := b.Stage(name, c)
+	require.NoError(t, err)
+	require.NoError(t, s.Handle(h))
+	return s
+}
+
+func acknowledge(context.Context, *Envelope) error { return nil }
+
+func requireCompleted(t *testing.T, b *Bus, n uint64) {
+	t.Helper()
+	r, err := b.Shutdown(t.Context())
+	require.NoError(t, err)
+	require.NoError(t, r.Stats.Check())
+	require.Equal(t, n, r.Stats.Completed)
+}
+
+func TestUptimeIDsBeyondAnIntFindTheirShard(t *testing.T) {
+	for _, first := range []uint64{1 << 31, 1 << 63} {
+		synctest.Test(t, func(t *testing.T) {
+			b := startedBus(t, Config{Shards: 3})
+			b.ids.Store(first)
+			s := handledStage(t, b, "s", StageConfig{}, acknowledge)
+			handledStage(t, b, "all", StageConfig{Spread: true}, acknowledge)
+			handledStage(t, b, "some", StageConfig{Spread: true, Concurrency: 2}, acknowledge)
+			s.Suspend(Hold{})
+			for range 20 {
+				require.NoError(t, s.Publish(t.Context(), &Envelope{Slip: Via("all", "some")}))
+			}
+			require.NoError(t, b.Tune(func(c *Config) { c.Shards = 5 }))
+			s.Resume("")
+			requireCompleted(t, b, 20)
+		})
+	}
+}
+
+func TestUptimeCreditsThatNobodyHasReadAreCounted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := startedBus(t, Config{})
+		s := handledStage(t, b, "s", StageConfig{Full: Credit}, acknowledge)
+		p := s.Producer()
+		defer p.Close()
+		require.NoError(t, p.Publish(t.Context(), &Envelope{}))
+		synctest.Wait()
+		s.mu.Lock()
+		for range 3 {
+			s.mu.passed += math.MaxInt32
+			p.acct.untold += math.MaxInt32
+		}
+		s.mu.Unlock()
+		var c CreditState
+		s.ReadCredit(&c)
+		require.Equal(t, uint64(1+6*math.MaxInt32), c.Spent)
+		requireCompleted(t, b, 1)
+	})
+}
+
+func TestUptimeAnExecutorThatNeverRestedGivesItsPermitAway(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := startedBus(t, Config{Shards: 1})
+		busy := handledStage(t, b, "busy", StageConfig{}, func(context.Context, *Envelope) error {
+			time.Sleep(time.Millisecond)
+			return nil
+		})
+		other := handledStage(t, b, "other", StageConfig{}, acknowledge)
+		for range 20 {
+			require.NoError(t, busy.Publish(t.Context(), &Envelope{}))
+		}
+		synctest.Wait()
+		part := busy.parts()[0]
+		part.mu.Lock()
+		part.mu.execs[0].permitRun = math.MaxInt32
+		part.mu.Unlock()
+		began := time.Now()
+		_, err := other.Call(t.Context(), &Envelope{})
+		require.NoError(t, err)
+		require.LessOrEqual(t, time.Since(began), 2*time.Millisecond)
+		requireCompleted(t, b, 21)
+	})
+}
