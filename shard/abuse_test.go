@@ -6,6 +6,7 @@ import (
 	"math"
 	"runtime"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -25,8 +26,8 @@ func TestConfigNamesAllFaults(t *testing.T) {
 	})
 	require.ErrorIs(t, err, shard.ErrInvalid)
 	for _, field := range []string{
-		"Handle is nil", "Shards is -1: 0 to 1024", "Mailbox is 9223372036854775807: 0 to 1048576", "Lane is 3: a power of two",
-		"Transit is -5", "Spread is -9223372036854775808", "Stall is 1ns", "Idle.Spin is -1", "Idle.Yield is 1048576", "Pin.CPUs[1] is -1",
+		"Handle is nil", "Shards is -1: 0 to 1024", "Mailbox is " + strconv.Itoa(math.MaxInt) + ": 0 to 1048576", "Lane is 3: a power of two",
+		"Transit is -5", "Spread is " + strconv.Itoa(math.MinInt), "Stall is 1ns", "Idle.Spin is -1", "Idle.Yield is 1048576", "Pin.CPUs[1] is -1",
 	} {
 		require.ErrorContains(t, err, field)
 	}
