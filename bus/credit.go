@@ -31,7 +31,7 @@ type desk struct {
 	keptUp    bool              // of a topic's part: its last copies went to fast subscribers only
 	late      []*account        // of which the ledger has not heard all
 	ahead     []*account        // that may have credits in hand that can be called back
-	blocked   time.Duration     // for how long publishes have waited, added up
+	blocked   float64           // ns for which publishes have waited, added up: more than a Duration holds
 	overtaken int               // so many waited here when a credit was last brought from another part
 	ring      []*Stage          // the rings that the stage is part of
 	edgesMade uint32            // Bus.edgesMade when that was found out

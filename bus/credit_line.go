@@ -1,7 +1,5 @@
 package bus
 
-import "time"
-
 // turnLink links a waiter into its account's line.
 type turnLink struct{ next, prev *waiter }
 
@@ -116,7 +114,7 @@ func (s *Stage) leaveLineLocked(w *waiter) {
 	}
 	now := int64(s.mu.desk.now())
 	a.waits.end(now)
-	s.mu.desk.blocked += time.Duration(max(0, now-w.since))
+	s.mu.desk.blocked += float64(max(0, now-w.since))
 	w.acct = nil
 }
 

@@ -2,6 +2,7 @@ package bus
 
 import (
 	"fmt"
+	"math"
 	"time"
 )
 
@@ -26,7 +27,9 @@ type CreditState struct {
 
 	// Blocked is for how long producers have waited, added up over all of them.
 	// A wait that goes on is not in it before it ends; that of its producer has it.
-	Blocked time.Duration
+	// It stays at the greatest Duration, 292 years; BlockedSeconds is the same without an end.
+	Blocked        time.Duration
+	BlockedSeconds float64
 	// Target is the wait in the stage that the window aims at, and Drain how many
 	// envelopes a second it takes the stage for; 0 is not known.
 	Target time.Duration
@@ -84,7 +87,10 @@ func (s *Stage) readOwnCredit(dst *CreditState) {
 	dst.Used = max(0, s.capacityNow()-free-c.Outstanding) // a sibling may be borrowing at this moment
 	dst.Free = max(0, free-int(s.beyond.Load()))
 	dst.Waiting = m.waiters.n
-	dst.Blocked = d.blocked
+	dst.Blocked, dst.BlockedSeconds = math.MaxInt64, d.blocked/float64(time.Second)
+	if d.blocked < math.MaxInt64 {
+		dst.Blocked = time.Duration(d.blocked)
+	}
 	if !s.pooledLocked() || s.leads() {
 		state := s.sizerLocked().state()
 		dst.Target, dst.Drain = state.Target, state.Rate

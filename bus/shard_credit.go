@@ -1,6 +1,10 @@
 package bus
 
-import "github.com/sedabus/seda/reason"
+import (
+	"math"
+
+	"github.com/sedabus/seda/reason"
+)
 
 // With Full Credit each part of a stage in sharded mode has a desk, with its part
 // of the window; credits are places, and so they are lent like these. A producer
@@ -232,7 +236,8 @@ func (c *CreditState) add(o *CreditState) {
 	c.Spent += o.Spent
 	c.Returned += o.Returned
 	c.Expired += o.Expired
-	c.Blocked += o.Blocked
+	c.Blocked += min(o.Blocked, math.MaxInt64-c.Blocked)
+	c.BlockedSeconds += o.BlockedSeconds
 	c.Target = max(c.Target, o.Target)
 	c.Drain += o.Drain
 }

@@ -494,8 +494,12 @@ func (t *Timing) Mean() time.Duration { return t.h.Mean() }
 // Max is the longest duration.
 func (t *Timing) Max() time.Duration { return t.h.Max() }
 
-// Sum is the total.
+// Sum is the total. It stays at the greatest Duration, 292 years, which a thousand
+// envelopes that wait all the time reach in 107 days: use Seconds, or Since first.
 func (t *Timing) Sum() time.Duration { return t.h.Sum() }
+
+// Seconds is the total in seconds, which has no such end.
+func (t *Timing) Seconds() float64 { return t.h.Seconds() }
 
 // Since returns what was added after old, an earlier reading of the same
 // stage; all of it if that is nil.

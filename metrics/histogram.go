@@ -49,7 +49,7 @@ func (h *histogram) Write(out *dto.Metric) error {
 // fill takes the buckets of the bus, which are at most 1/16 wide, over into
 // ours: one that straddles a bound counts above it.
 func (h *histogram) fill(t *bus.Timing, classic bool) {
-	h.count, h.sum = t.Count(), t.Sum().Seconds()
+	h.count, h.sum = t.Count(), t.Seconds()
 	d := &h.dto
 	d.SampleCount, d.SampleSum = &h.count, &h.sum
 	d.Schema, d.ZeroThreshold, d.ZeroCount = &schema, &threshold, &h.zero

@@ -101,7 +101,7 @@ var shardFigures = []figure[stageReading]{
 var creditFigures = []figure[stageReading]{
 	{"credit_granted_total", "Credits granted to producers.", func(s *stageReading) float64 { return number(s.credit.Granted) }},
 	{"credit_expired_total", "Credits taken back because they were not used in time.", func(s *stageReading) float64 { return number(s.credit.Expired) }},
-	{"credit_blocked_seconds_total", "Time that producers have waited for credits, added up.", func(s *stageReading) float64 { return seconds(s.credit.Blocked) }},
+	{"credit_blocked_seconds_total", "Time that producers have waited for credits, added up.", func(s *stageReading) float64 { return s.credit.BlockedSeconds }},
 	{"credit_window", "Credits in all, in force.", func(s *stageReading) float64 { return number(s.credit.Window) }},
 	{"credit_in_hand", "Credits granted and not spent.", func(s *stageReading) float64 { return number(s.credit.InHand) }},
 	{"credit_free", "Credits that could be granted now.", func(s *stageReading) float64 { return number(s.credit.Free) }},

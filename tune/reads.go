@@ -112,7 +112,7 @@ func (a *API) wireStage(s *bus.StageStats) api.Stage {
 
 func wireTiming(t *bus.Timing) api.Timing {
 	return api.Timing{
-		Count: t.Count(), Sum: t.Sum().String(), Mean: t.Mean().String(), P50: t.Quantile(.5).String(),
+		Count: t.Count(), Sum: t.Sum().String(), Seconds: t.Seconds(), Mean: t.Mean().String(), P50: t.Quantile(.5).String(),
 		P99: t.Quantile(.99).String(), Max: t.Max().String(),
 	}
 }

@@ -12,14 +12,14 @@ import (
 // Mark is what a reading of a stage says at one moment; all counts only rise.
 type Mark struct {
 	At       time.Time
-	Arrivals uint64        // what came to the door, let in or not, and retries
-	Calls    uint64        // handler calls that have begun
-	Ended    uint64        // handler calls that have ended
-	Busy     time.Duration // and their time
-	InFlight int           // in handlers now
-	Stuck    int           // of InFlight: over their time limit
-	Waiting  int           // for a handler now
-	Workers  int           // that may be at work
+	Arrivals uint64  // what came to the door, let in or not, and retries
+	Calls    uint64  // handler calls that have begun
+	Ended    uint64  // handler calls that have ended
+	Busy     float64 // and their time in seconds: many workers outgrow a Duration in weeks
+	InFlight int     // in handlers now
+	Stuck    int     // of InFlight: over their time limit
+	Waiting  int     // for a handler now
+	Workers  int     // that may be at work
 }
 
 // Load is what two marks say of the time between them. No field is ever
@@ -56,15 +56,15 @@ func Between(old, now Mark) Load {
 		return l
 	}
 	l.Known = true
-	l.Service = mean(now.Busy, now.Ended)
+	l.Service = Mean(now.Busy, now.Ended)
 	ended, busy := rise(old.Ended, now.Ended), max(0, now.Busy-old.Busy)
-	if now.Stuck < old.Stuck && mean(old.Busy, max(old.Ended, 1)) < l.Span/shortCall {
+	if now.Stuck < old.Stuck && Mean(old.Busy, old.Ended) < l.Span/shortCall {
 		// Calls that hung for long have come back. Their time is no measure of what
 		// arrives; more than all workers had since then it cannot have been.
-		busy = min(busy, time.Duration(max(now.Workers, now.InFlight, old.InFlight))*l.Span)
+		busy = min(busy, float64(max(now.Workers, now.InFlight, old.InFlight))*secs)
 	}
 	if ended > 0 {
-		l.Service = mean(busy, ended)
+		l.Service = Mean(busy, ended)
 	}
 	short := l.Service < l.Span/shortCall
 	held := max(0, min(now.Stuck, now.InFlight))
@@ -73,7 +73,7 @@ func Between(old, now Mark) Load {
 	}
 	l.Held = float64(held)
 	if short && ended > 0 {
-		l.Busy = busy.Seconds()/secs + l.Held
+		l.Busy = busy/secs + l.Held
 	}
 	l.Offered = l.Arrivals * l.Service.Seconds()
 	if l.Arrivals == 0 {
@@ -101,8 +101,12 @@ func rise(old, now uint64) uint64 {
 	return now - old
 }
 
-func mean(busy time.Duration, n uint64) time.Duration {
-	return max(0, busy) / time.Duration(min(n, math.MaxInt64))
+// Mean returns the mean of n durations that add up to so many seconds; 0 if there are none.
+func Mean(seconds float64, n uint64) time.Duration {
+	if n == 0 || seconds <= 0 {
+		return 0
+	}
+	return time.Duration(min(math.Round(seconds*float64(time.Second)/float64(n)), 1<<62))
 }
 
 // Window remembers two marks, so that many readers do not shorten the time that

@@ -14,8 +14,8 @@ func at(secs int, m Mark) Mark {
 }
 
 func TestLoadIsArrivalsTimesServiceTime(t *testing.T) {
-	old := at(0, Mark{Arrivals: 100, Calls: 50, Ended: 50, Busy: time.Minute})
-	now := at(10, Mark{Arrivals: 500, Calls: 150, Ended: 150, Busy: time.Minute + 20*time.Second, InFlight: 2})
+	old := at(0, Mark{Arrivals: 100, Calls: 50, Ended: 50, Busy: 60})
+	now := at(10, Mark{Arrivals: 500, Calls: 150, Ended: 150, Busy: 80, InFlight: 2})
 	require.Equal(t, Load{
 		Span: 10 * time.Second, Known: true, Arrivals: 40, Calls: 10, Service: 200 * time.Millisecond, Offered: 8, Busy: 2,
 	}, Between(old, now))
@@ -30,8 +30,8 @@ func TestLoadWithoutAnEndedCall(t *testing.T) {
 	require.Zero(t, l.Workers(.8))
 
 	// Handlers that take longer than the window: the mean of all calls counts.
-	old = at(0, Mark{Arrivals: 10, Calls: 10, Ended: 10, Busy: 10 * time.Minute})
-	l = Between(old, at(10, Mark{Arrivals: 11, Calls: 11, Ended: 10, Busy: 10 * time.Minute, InFlight: 1}))
+	old = at(0, Mark{Arrivals: 10, Calls: 10, Ended: 10, Busy: 600})
+	l = Between(old, at(10, Mark{Arrivals: 11, Calls: 11, Ended: 10, Busy: 600, InFlight: 1}))
 	require.Equal(t, time.Minute, l.Service)
 	require.InDelta(t, 6, l.Offered, 1e-9)
 	require.InDelta(t, 1, l.Busy, 0)
@@ -41,12 +41,12 @@ func TestLoadWithoutAnEndedCall(t *testing.T) {
 // suspended, and one whose publishers all wait for room.
 func TestLoadIsNotZeroWhileWorkIsThere(t *testing.T) {
 	require.InDelta(t, 1, Between(at(0, Mark{}), at(10, Mark{Arrivals: 50, Waiting: 50})).Offered, 0, "how long it takes is not known")
-	worked := Mark{Arrivals: 100, Calls: 50, Ended: 50, Busy: 50 * time.Second, Waiting: 50}
+	worked := Mark{Arrivals: 100, Calls: 50, Ended: 50, Busy: 50, Waiting: 50}
 	l := Between(at(0, worked), at(10, worked))
 	require.True(t, l.Known)
 	require.InDelta(t, 5, l.Offered, 1e-9, "50 calls of a second, in ten seconds")
 	require.InDelta(t, 5, Between(at(9, worked), at(10, worked)).Offered, 1e-9, "a short look sees no more")
-	worked = Mark{Arrivals: 2, Calls: 2, Ended: 1, Busy: time.Hour, InFlight: 1}
+	worked = Mark{Arrivals: 2, Calls: 2, Ended: 1, Busy: 3600, InFlight: 1}
 	require.InDelta(t, 1, Between(at(0, worked), at(10, worked)).Offered, 0, "a call needs no more than one")
 	worked.InFlight = 0
 	require.Zero(t, Between(at(0, worked), at(10, worked)).Offered)
@@ -67,34 +67,34 @@ func TestLoadIsAlwaysANumber(t *testing.T) {
 // A worker that hangs serves nobody: whoever follows the load must not take the
 // others away.
 func TestWorkersThatHangAreNeededOnTop(t *testing.T) {
-	old := at(0, Mark{Arrivals: 1000, Calls: 1000, Ended: 996, Busy: 10 * time.Second, InFlight: 4, Stuck: 4})
-	l := Between(old, at(10, Mark{Arrivals: 3000, Calls: 3000, Ended: 2996, Busy: 30 * time.Second, InFlight: 5, Stuck: 4}))
+	old := at(0, Mark{Arrivals: 1000, Calls: 1000, Ended: 996, Busy: 10, InFlight: 4, Stuck: 4})
+	l := Between(old, at(10, Mark{Arrivals: 3000, Calls: 3000, Ended: 2996, Busy: 30, InFlight: 5, Stuck: 4}))
 	require.InDelta(t, 4, l.Held, 0)
 	require.InDelta(t, 2+4, l.Offered, 1e-9)
 	require.InDelta(t, 2+4, l.Busy, 1e-9)
 
 	// All hang, and nobody has set a limit to their time.
-	l = Between(old, at(10, Mark{Arrivals: 3000, Calls: 1000, Ended: 996, Busy: 10 * time.Second, InFlight: 4, Waiting: 99}))
+	l = Between(old, at(10, Mark{Arrivals: 3000, Calls: 1000, Ended: 996, Busy: 10, InFlight: 4, Waiting: 99}))
 	require.InDelta(t, 4, l.Held, 0)
 	require.InDelta(t, 2+4, l.Offered, .01)
 	require.InDelta(t, 4, l.Busy, 0)
 
 	// Calls that take longer than the marks are apart do not hang.
-	l = Between(at(0, Mark{Calls: 6, Ended: 2, Busy: time.Minute, InFlight: 4}), at(10, Mark{Calls: 6, Ended: 2, Busy: time.Minute, InFlight: 4}))
+	l = Between(at(0, Mark{Calls: 6, Ended: 2, Busy: 60, InFlight: 4}), at(10, Mark{Calls: 6, Ended: 2, Busy: 60, InFlight: 4}))
 	require.Zero(t, l.Held)
 }
 
 // What hung for ten minutes and came back must not look like a hundred times the load.
 func TestCallsThatCameBackAreNoLoad(t *testing.T) {
-	old := at(0, Mark{Arrivals: 1000, Calls: 1000, Ended: 996, Busy: 10 * time.Second, InFlight: 4, Stuck: 4, Workers: 8})
-	now := at(10, Mark{Arrivals: 3000, Calls: 3000, Ended: 3000, Busy: 30*time.Second + 4*10*time.Minute, Workers: 8})
+	old := at(0, Mark{Arrivals: 1000, Calls: 1000, Ended: 996, Busy: 10, InFlight: 4, Stuck: 4, Workers: 8})
+	now := at(10, Mark{Arrivals: 3000, Calls: 3000, Ended: 3000, Busy: 2430, Workers: 8})
 	l := Between(old, now)
 	require.InDelta(t, 8, l.Offered, .1, "no more than all workers")
 	require.InDelta(t, 8, l.Busy, .1)
 
 	// Where calls are long, the time of one that ends now was spent before.
-	old = at(0, Mark{Arrivals: 10, Calls: 11, Ended: 10, Busy: 10 * time.Minute, InFlight: 1, Stuck: 1, Workers: 1})
-	l = Between(old, at(10, Mark{Arrivals: 11, Calls: 11, Ended: 11, Busy: 11 * time.Minute, Workers: 1}))
+	old = at(0, Mark{Arrivals: 10, Calls: 11, Ended: 10, Busy: 600, InFlight: 1, Stuck: 1, Workers: 1})
+	l = Between(old, at(10, Mark{Arrivals: 11, Calls: 11, Ended: 11, Busy: 660, Workers: 1}))
 	require.Equal(t, time.Minute, l.Service)
 }
 

@@ -117,6 +117,11 @@ func (h *Histogram) Sum() time.Duration {
 	return time.Duration(h.sumLo)
 }
 
+// Seconds returns the sum of the durations in seconds, however large it is.
+func (h *Histogram) Seconds() float64 {
+	return (float64(h.sumHi)*(1<<64) + float64(h.sumLo)) / float64(time.Second)
+}
+
 // Mean returns the sum divided by the count, rounded down, or 0 if there is
 // nothing.
 func (h *Histogram) Mean() time.Duration {

@@ -158,6 +158,7 @@ func TestLastBucket(t *testing.T) {
 	h.Add(math.MaxInt64, 1)
 	assert.Equal(t, time.Duration(math.MaxInt64), h.Quantile(0.1), "the greatest stands for all of the last bucket")
 	assert.Equal(t, time.Duration(math.MaxInt64), h.Sum(), "the sum saturates")
+	assert.InEpsilon(t, (bucketsEnd+2.0*math.MaxInt64)/1e9, h.Seconds(), 1e-12, "in seconds it does not")
 	assert.Equal(t, time.Duration(6148914691236517205+375299968947541), h.Mean(), "the mean does not")
 }
 

@@ -7,12 +7,13 @@ import (
 
 // Timing sums up a histogram of durations.
 type Timing struct {
-	Count uint64 `json:"count"`
-	Sum   string `json:"sum"` // of all: two readings give the mean of the time between them
-	Mean  string `json:"mean"`
-	P50   string `json:"p50"`
-	P99   string `json:"p99"`
-	Max   string `json:"max"`
+	Count   uint64  `json:"count"`
+	Sum     string  `json:"sum"`     // of all; it stays at 292 years, which a long queue reaches in weeks
+	Seconds float64 `json:"seconds"` // the sum without that end: two readings give the mean of the time between them
+	Mean    string  `json:"mean"`
+	P50     string  `json:"p50"`
+	P99     string  `json:"p99"`
+	Max     string  `json:"max"`
 }
 
 // Stage is a reading of one stage. Counters never go down.

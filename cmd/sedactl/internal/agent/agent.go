@@ -81,7 +81,7 @@ type keeper struct {
 type mark struct {
 	load            offered.Mark
 	started, failed uint64
-	waited          time.Duration
+	waited          float64 // seconds
 }
 
 // look takes one reading and does what follows from it. Only what cannot be
@@ -232,7 +232,7 @@ func (k *keeper) troubled(agent context.Context, told *string, err error) bool {
 
 // reading compares the stage with what it was a span ago.
 func (k *keeper) reading(s *api.Stage) *Reading {
-	now := mark{load: reading.Load(time.Now(), s), started: s.Wait.Count, waited: reading.Sum(&s.Wait), failed: s.Nacked}
+	now := mark{load: reading.Load(time.Now(), s), started: s.Wait.Count, waited: reading.Seconds(&s.Wait), failed: s.Nacked}
 	for len(k.marks) > 1 && now.load.At.Sub(k.marks[1].load.At) >= span {
 		k.marks = k.marks[1:]
 	}
@@ -242,9 +242,7 @@ func (k *keeper) reading(s *api.Stage) *Reading {
 	k.marks = append(k.marks, now)
 	old := &k.marks[0]
 	r := &Reading{Concurrency: s.Concurrency, Depth: s.Depth, Load: offered.Between(old.load, now.load)}
-	if n := now.started - old.started; n > 0 {
-		r.Wait = max(0, now.waited-old.waited) / time.Duration(n)
-	}
+	r.Wait = offered.Mean(now.waited-old.waited, now.started-old.started)
 	if n := now.load.Calls - old.load.Calls; n > 0 {
 		r.Failing = float64(now.failed-old.failed) / float64(n)
 	}

@@ -9,17 +9,20 @@ import (
 	"github.com/sedabus/seda/tune/api"
 )
 
-// Sum returns the time of all that t counts. Servers of the first releases do
-// not send it; their mean is exact enough for short runs.
-func Sum(t *api.Timing) time.Duration {
+// Seconds returns the time of all that t counts. Servers of the first releases send
+// it as a duration only, or not at all; their mean is exact enough for short runs.
+func Seconds(t *api.Timing) float64 {
+	if t.Seconds > 0 {
+		return t.Seconds
+	}
 	if d, err := time.ParseDuration(t.Sum); err == nil {
-		return d
+		return d.Seconds()
 	}
 	mean, err := time.ParseDuration(t.Mean)
 	if err != nil {
 		return 0
 	}
-	return mean * time.Duration(t.Count)
+	return mean.Seconds() * float64(t.Count)
 }
 
 // Total returns the sum over all reasons.
@@ -38,7 +41,7 @@ var refusals = []reason.Reason{reason.Shed, reason.ShedDeadline, reason.Rate, re
 func Load(at time.Time, s *api.Stage) offered.Mark {
 	m := offered.Mark{
 		At: at, Arrivals: s.Entered + s.Retried, Calls: s.Delivered,
-		Ended: s.Service.Count, Busy: Sum(&s.Service), InFlight: s.InFlight, Stuck: s.Stuck, Workers: s.Concurrency,
+		Ended: s.Service.Count, Busy: Seconds(&s.Service), InFlight: s.InFlight, Stuck: s.Stuck, Workers: s.Concurrency,
 	}
 	for _, why := range refusals {
 		m.Arrivals += s.Refused[why.String()]

@@ -11,11 +11,12 @@ import (
 	"github.com/sedabus/seda/tune/api"
 )
 
-func TestSum(t *testing.T) {
+func TestSeconds(t *testing.T) {
 	t.Parallel()
-	assert.Equal(t, 3*time.Second, Sum(&api.Timing{Sum: "3s", Mean: "1s", Count: 7}))
-	assert.Equal(t, 7*time.Second, Sum(&api.Timing{Mean: "1s", Count: 7}), "a server that does not send sums")
-	assert.Zero(t, Sum(&api.Timing{Sum: "long", Mean: "very", Count: 7}))
+	assert.InDelta(t, 1e11, Seconds(&api.Timing{Sum: "2562047h47m16.854775807s", Seconds: 1e11}), 0, "beyond a Duration")
+	assert.InDelta(t, 3, Seconds(&api.Timing{Sum: "3s", Mean: "1s", Count: 7}), 0)
+	assert.InDelta(t, 7, Seconds(&api.Timing{Mean: "1s", Count: 7}), 0, "a server that does not send sums")
+	assert.Zero(t, Seconds(&api.Timing{Sum: "long", Mean: "very", Count: 7}))
 }
 
 // What was refused would have been work, unless it never could have been.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/sedabus/seda/cmd/sedactl/internal/reading"
+	"github.com/sedabus/seda/internal/offered"
 	"github.com/sedabus/seda/tune/api"
 )
 
@@ -148,7 +149,7 @@ func meanSince(now, old *api.Timing) time.Duration {
 	if now.Count <= old.Count {
 		return 0
 	}
-	return max(0, reading.Sum(now)-reading.Sum(old)) / time.Duration(now.Count-old.Count)
+	return offered.Mean(reading.Seconds(now)-reading.Seconds(old), now.Count-old.Count)
 }
 
 // at returns the index of the selected row, or -1.
