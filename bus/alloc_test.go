@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"runtime"
+	"strconv"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -412,7 +413,7 @@ func TestABurstsMemoryIsGivenBack(t *testing.T) {
 		require.NoError(t, s.TryPublish(&bus.Envelope{}))
 	}
 	full := heap()
-	require.Greater(t, full-before, uint64(n*100))
+	require.Greater(t, full-before, uint64(n*100*strconv.IntSize/64))
 	s.Resume("")
 	bustest.Drain(t, b)
 	require.Less(t, heap(), before+(full-before)/10)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"math"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -46,7 +47,7 @@ var badSettings = map[string]struct {
 	told []string
 }{
 	"capacity":        {bus.StageConfig{Capacity: -1}, []string{"Capacity", "-1"}},
-	"huge capacity":   {bus.StageConfig{Capacity: math.MaxInt}, []string{"Capacity", "9223372036854775807", "1073741824"}},
+	"huge capacity":   {bus.StageConfig{Capacity: math.MaxInt}, []string{"Capacity", strconv.Itoa(math.MaxInt), "1073741824"}},
 	"concurrency":     {bus.StageConfig{Concurrency: -5}, []string{"Concurrency", "-5"}},
 	"huge concurrent": {bus.StageConfig{Concurrency: 1<<20 + 1}, []string{"Concurrency", "1048577", "1048576"}},
 	"batch":           {bus.StageConfig{Batch: 65}, []string{"Batch", "65", "64"}},

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"math"
 	"runtime"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -160,7 +161,7 @@ func TestB071_ZeroMeansTheDefault(t *testing.T) {
 		"EgressCap":   func(c *bus.StageConfig, n int) { c.EgressCap = n },
 		"DedupWindow": func(c *bus.StageConfig, n int) { c.DedupWindow = n },
 		"MaxWaiters":  func(c *bus.StageConfig, n int) { c.MaxWaiters = n },
-		"HopTimeout":  func(c *bus.StageConfig, n int) { c.HopTimeout = time.Duration(n) },
+		"HopTimeout":  func(c *bus.StageConfig, n int) { c.HopTimeout = time.Duration(n) << (64 - strconv.IntSize) },
 		"MaxAttempts": func(c *bus.StageConfig, n int) { c.Retry.MaxAttempts = n },
 	}
 	for field, change := range set {
