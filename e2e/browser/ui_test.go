@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -347,6 +348,18 @@ func TestASlowCallbackIsTheFirstThingSaid(t *testing.T) {
 	p := openPage(t, serveUI(t, s.bus, tune.Options{Open: true}))
 	p.shows("A callback holds up all handlers")
 	p.shows("More handlers do not help")
+}
+
+// What a stage waits for is gone for all its shards at once.
+func TestManyHeldUpShardsAreSaidOnce(t *testing.T) {
+	s := newShopOf(t, 16)
+	p := openPage(t, serveUI(t, s.bus, tune.Options{Open: true}))
+	for i := range 200 {
+		require.NoError(t, s.pay.Publish(t.Context(), &bus.Envelope{Key: fmt.Sprint(i)}))
+	}
+	p.shows("pay holds up 16 shards")
+	p.shows("Handlers have held up 16 shards, one for ")
+	require.NotContains(t, evaluate[string](p, "document.body.innerText"), "A handler has held up")
 }
 
 func TestAHeldUpShardIsTheFirstThingSaid(t *testing.T) {

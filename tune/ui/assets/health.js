@@ -24,7 +24,12 @@ export function judge(s, r, point, held = []) {
   const grave = failing / (failing + r.out) >= 0.01 ? 'bad' : 'warn';
   if (r.dropped.length) note(grave, `Drops ${perSecond(r.droppedSum)} that it had accepted: ${r.dropped.map((x) => why(x.why)).join('; ')}.`, r.droppedSum);
   if (r.letters > 0) note(grave, `${perSecond(r.letters)} become dead letters.`, r.letters);
-  for (const h of held) note(h.secs >= long ? 'bad' : 'warn', `A handler has held up shard ${h.shard} for ${time(h.secs)}. All that has its keys there waits, in every stage.`, 1e7);
+  if (held.length) {
+    const secs = Math.max(...held.map((h) => h.secs));
+    note(secs >= long ? 'bad' : 'warn', held.length === 1
+      ? `A handler has held up shard ${held[0].shard} for ${time(secs)}. All that has its keys there waits, in every stage.`
+      : `Handlers have held up ${held.length} shards, one for ${time(secs)}. All that has its keys there waits, in every stage.`, 1e7);
+  }
   if (s.stuck) note('bad', `${plural(s.stuck, 'handler')} over the time limit and not back.`, 1e6);
   if (s.waiters) note('warn', `${plural(s.waiters, 'publisher')} ${s.waiters === 1 ? 'waits' : 'wait'} for room.`, s.waiters);
   if (!sum && s.depth >= 0.8 * s.capacity && s.capacity > 1) note('warn', `The queue is ${share(s.depth / s.capacity)} full.`, 1);
@@ -75,7 +80,7 @@ export function overall(model) {
   }
   const troubled = stages.filter((x) => x.health.level !== 'ok')
     .sort((a, b) => rank[b.health.level] - rank[a.health.level] || b.health.weight - a.health.weight);
-  return { stages, troubled, ...headline(now.bus, rates.get(''), troubled, held.find((h) => h.secs >= long)) };
+  return { stages, troubled, ...headline(now.bus, rates.get(''), troubled, held.filter((h) => h.secs >= long)) };
 }
 
 function headline(bus, r, troubled, held) {
@@ -83,7 +88,10 @@ function headline(bus, r, troubled, held) {
   if (!r.known) return { level: '', title: 'One moment' };
   if (bus.holds?.length) return { level: 'bad', title: 'Admission is paused' };
   if (bus.callbacks_behind) return { level: 'bad', title: 'A callback holds up all handlers' };
-  if (held) return { level: 'bad', title: `${held.stage} holds up shard ${held.shard}` };
+  if (held.length) {
+    const [{ stage, shard }] = held, n = held.filter((h) => h.stage === stage).length;
+    return { level: 'bad', title: `${stage} holds up ${n > 1 ? n + ' shards' : 'shard ' + shard}` };
+  }
   const refused = r.refused.filter((x) => refusals[x.why]?.ours).reduce((n, x) => n + x.rate, 0);
   const bad = troubled.filter((x) => x.health.level === 'bad');
   if (refused > 0) return { level: 'bad', title: `Refuses ${share(refused / (refused + r.in))} of the load` };

@@ -76,6 +76,10 @@ func TestView(t *testing.T) {
 	stalled.Bus.Stalled = []api.Stall{{Shard: 3, Stage: "work", Since: stalled.At.Add(-72 * time.Second)}}
 	m.Reading(stalled)
 	assert.Contains(t, text(m, 24), "\nshard 3 is held up by work for 72.0s\n")
+	stalled = at(8)
+	stalled.Bus.Stalled = []api.Stall{{Shard: 3, Stage: "work", Since: stalled.At.Add(-72 * time.Second)}, {Shard: 4, Stage: "work"}}
+	m.Reading(stalled)
+	assert.Contains(t, text(m, 24), "\nshard 3 is held up by work for 72.0s, and 1 more\n")
 	m.Reading(at(8))
 	assert.Equal(t, `bus shop  running  03:04:13  pending 7  dead letters 1
 

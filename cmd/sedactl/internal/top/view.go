@@ -85,7 +85,11 @@ func (m *Model) head() []table.Line {
 		wrong = table.Line{{Text: table.Count(s.Bus.CallbacksBehind) + " completion callbacks wait for a slow one", Style: table.Red}}
 	case len(s.Bus.Stalled) > 0:
 		st := s.Bus.Stalled[0]
-		wrong = table.Line{{Text: table.Clean(fmt.Sprintf("shard %d is held up by %s for %s", st.Shard, st.Stage, table.Duration(s.At.Sub(st.Since)))), Style: table.Red}}
+		text := fmt.Sprintf("shard %d is held up by %s for %s", st.Shard, st.Stage, table.Duration(s.At.Sub(st.Since)))
+		if more := len(s.Bus.Stalled) - 1; more > 0 {
+			text += fmt.Sprintf(", and %d more", more)
+		}
+		wrong = table.Line{{Text: table.Clean(text), Style: table.Red}}
 	case len(s.Bus.Holds) > 0:
 		wrong = table.Line{{Text: table.Clean("paused by " + s.Bus.Holds[0].By), Style: table.Yellow}}
 	case s.Bus.SheddingOff:
