@@ -6,6 +6,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -109,4 +111,28 @@ func TestReshardKeepsOrder(t *testing.T) {
 			}
 		})
 	}
+}
+
+// What was published for later waits for its time on the shard that its key had then. It passes
+// nothing that has come to the key's new shard before that time.
+func TestALaterPublishKeepsItsTurnOverAReshard(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const keys = 20
+		b := newBus(t, bus.Config{Shards: 2})
+		s := addStage(t, b, "s", bus.StageConfig{}, watchKeys(t, keys).handle)
+		require.NoError(t, b.Start())
+		s.Suspend(bus.Hold{})
+		nthAfter := func(n int) {
+			for key := range keys {
+				_, err := s.PublishAfter(t.Context(), time.Duration(n)*time.Second, &bus.Envelope{Key: fmt.Sprint("key-", key), Payload: numbered{key, n}})
+				require.NoError(t, err)
+			}
+		}
+		nthAfter(2)
+		setShards(t, b, 5)
+		nthAfter(1)
+		time.Sleep(time.Minute)
+		s.Resume("")
+		require.EqualValues(t, 2*keys, finish(t, b).Stats.Completed)
+	})
 }

@@ -219,7 +219,7 @@ func (s *Stage) handOver(strays []Envelope) {
 			case e.flags&flagRequeued != 0:
 				to.pushDueLocked(e)
 				defer s.whole.openGate()
-			case to.mu.keyed == nil && to.mu.classes == nil:
+			case e.member != 0 && to.mu.keyed == nil && to.mu.classes == nil:
 				to.mu.back.Push(&to.mu.pool, e) // before what its producer publishes next
 			default:
 				to.enqueueLocked(e)
