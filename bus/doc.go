@@ -36,7 +36,8 @@
 //   - [Bus.Tune] changes the number of shards, and [Stage.Tune] the Concurrency that
 //     says how many of them a stage uses, under load and without waiting for handlers.
 //   - Idle shards take on work without a key that waits at others. Unless Concurrency, Spread
-//     or Blocking is set, what one [Producer] has published is handled one at a time even so.
+//     or Blocking is set, what one [Producer] has published is handled one at a time even so,
+//     but not across a change of the number of shards.
 //   - [Local] is state that the handlers of a stage use without a lock.
 //   - A handler in the loop of a shard holds the others of that shard up. One that waits
 //     for something belongs in a stage with Blocking; [Bus.AppendShards] and the State

@@ -7,7 +7,8 @@ import (
 )
 
 // Producer publishes to one stage and keeps the order of its envelopes, also
-// where several are handled at once: they start in that order. It is several
+// where several are handled at once: handlers claim them in that order, see [Unordered]. With shards
+// that holds for each key and for those without one, unless the stage has Spread. It is several
 // times faster than Stage.Publish where many publish at once, because it has a
 // lane of its own into the stage, and asks a shedder for many envelopes at once while
 // far less waits than may. A stage with InOrder, one that drops the oldest, and one with

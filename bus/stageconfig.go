@@ -176,7 +176,8 @@ type Order uint8
 // Orders.
 const (
 	// Unordered starts envelopes first in, first out, lets several run at once
-	// and lets others pass one that is retried.
+	// and lets others pass one that is retried, or whose next stage is full. Where several run, each
+	// starts what it has claimed at its own pace: only with Batch 1 is none passed by a later claim.
 	Unordered Order = iota
 	// ByKey handles the envelopes of one key one at a time and in order; an
 	// envelope that is retried holds its key, other keys pass. Envelopes without
