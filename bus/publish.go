@@ -209,6 +209,9 @@ func (s *Stage) admitLocked(e *Envelope, par *parent, now int64) {
 	if s.mu.moved && s.admitStrayLocked(e, par, now) {
 		return
 	}
+	if s.unwatchedLocked() {
+		now = s.bus.clock.Tick() // nobody has looked at the clock for a while
+	}
 	var tag uint8
 	if par != nil && par.acct != nil {
 		if l := par.lane; l != nil && !l.off && !s.laneless.Load() {
@@ -223,9 +226,6 @@ func (s *Stage) admitLocked(e *Envelope, par *parent, now int64) {
 	}
 	s.mu.count.accepted++
 	s.mu.count.entered++
-	if s.unwatchedLocked() {
-		now = s.bus.clock.Tick() // nobody has looked at the clock for a while
-	}
 	var slot *Envelope
 	switch {
 	case s.mu.keyed != nil:

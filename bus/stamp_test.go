@@ -1,0 +1,48 @@
+package bus_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/retry"
+)
+
+// Nobody looks at the clock in an idle bus. That time is no wait, nor is it time for retries.
+func TestProducerAfterAnIdleTime(t *testing.T) {
+	for name, c := range map[string]bus.StageConfig{
+		"plain":  {},
+		"small":  {Capacity: 2},
+		"credit": {Capacity: 2, Full: bus.Credit},
+		"typed":  {Accepts: bus.TypeOf[int]()},
+		"dedup":  {DedupWindow: 8},
+	} {
+		for _, shards := range []int{0, 3} {
+			onShards(t, fmt.Sprint(name, " ", shards), shards, func(t *testing.T, b *bus.Bus) {
+				c.Retry = retry.Policy{MaxAttempts: 2, MaxElapsed: time.Second}
+				s := bustest.Stage(t, b, "s", c, func(_ context.Context, e *bus.Envelope) error {
+					if e.Attempt() == 1 {
+						return errors.New("once")
+					}
+					return nil
+				})
+				p := s.Producer()
+				defer p.Close()
+				for i := range 3 {
+					time.Sleep(time.Minute)
+					require.NoError(t, p.Publish(t.Context(), &bus.Envelope{Payload: i, Meta: &bus.Meta{Idempotency: fmt.Sprint(i)}}))
+				}
+				bustest.Drain(t, b)
+				st := readStage(s)
+				require.EqualValues(t, 3, st.Completed)
+				require.Zero(t, st.Wait.Max())
+			})
+		}
+	}
+}
