@@ -78,7 +78,7 @@ type Stage struct {
 	flowing atomic.Bool
 	// seat is where it was last found among the subscribers of a topic: a hint.
 	seat atomic.Int32
-	// unattended says that no executor looks at the clock although lanes have something.
+	// unattended says that no executor looks at the clock although lanes have something, or one is held up outside its handler.
 	unattended  atomic.Bool
 	info        atomic.Pointer[StageConfig]   // settings in force, for who has no lock; replaced when they change
 	shed        *shedder.Shedder              // immutable; nil is none

@@ -46,3 +46,24 @@ func TestProducerAfterAnIdleTime(t *testing.T) {
 		}
 	}
 }
+
+// An executor that waits for the journal does not look at the clock either.
+func TestHopToAStageThatWaitsForTheJournal(t *testing.T) {
+	journal := journalFunc(func(es []bus.Entry) error {
+		if es[0].Op == bus.OpSettle && es[0].Envelope.Payload == "held" {
+			time.Sleep(time.Minute)
+		}
+		return nil
+	})
+	bustest.Run(t, bus.Config{Journal: &journal}, func(t *testing.T, b *bus.Bus) {
+		slow := bustest.Stage(t, b, "slow", bus.StageConfig{}, pause(10*time.Second))
+		quick := bustest.Stage(t, b, "quick", bus.StageConfig{}, pause(0))
+		bustest.Start(t, b)
+		require.NoError(t, quick.TryPublish(&bus.Envelope{}))
+		time.Sleep(time.Second) // now it is known to be quick
+		require.NoError(t, quick.TryPublish(&bus.Envelope{Payload: "held"}))
+		require.NoError(t, slow.TryPublish(&bus.Envelope{Slip: bus.Via("quick")}))
+		time.Sleep(15 * time.Second)
+		require.Equal(t, 5*time.Second, readStage(quick).OldestWaiting)
+	})
+}

@@ -103,7 +103,8 @@ func (ex *executor) judgeLocked(now int64) (cut, again bool) {
 		return known && crawls && left > 0 && !ex.single && s.mu.cfg.Batch == 0, true
 	}
 	if claimSettled(w) == claimLim(w) || (ex.single && left > 0) {
-		return false, left > 0 // not started yet: its handler may still be held up
+		s.unattended.Store(true) // it may wait for the journal or a hook, and this look be the last
+		return false, left > 0   // not started yet: its handler may still be held up
 	}
 	if ex.heldUp {
 		return true, false
