@@ -67,3 +67,21 @@ func TestHopToAStageThatWaitsForTheJournal(t *testing.T) {
 		require.Equal(t, 5*time.Second, readStage(quick).OldestWaiting)
 	})
 }
+
+// What is claimed and not started counts in the depth, and so it has an age.
+func TestOldestWaitingMayBeClaimed(t *testing.T) {
+	for _, shards := range []int{0, 1} {
+		onShards(t, fmt.Sprint(shards), shards, func(t *testing.T, b *bus.Bus) {
+			const each = 500 * time.Microsecond
+			s := bustest.Stage(t, b, "s", bus.StageConfig{Batch: 16}, pause(each))
+			s.Suspend(bus.Hold{For: time.Second})
+			for range 8 {
+				require.NoError(t, s.TryPublish(&bus.Envelope{}))
+			}
+			time.Sleep(time.Second + each/2)
+			st := readStage(s)
+			require.Equal(t, 7, st.Depth)
+			require.Equal(t, time.Second+each/2, st.OldestWaiting)
+		})
+	}
+}

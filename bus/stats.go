@@ -336,11 +336,11 @@ func (s *Stage) readGaugesLocked(dst *StageStats, now int64) {
 	m.maxDepth = max(m.maxDepth, dst.Depth)
 	dst.MaxDepth = m.maxDepth
 	dst.MaxInFlight = m.maxInFlight
-	s.readInFlightLocked(dst, now)
 	dst.OldestWaiting = 0
 	if first := s.oldestLocked(); first != 0 {
 		dst.OldestWaiting = time.Duration(max(0, now-first))
 	}
+	s.readInFlightLocked(dst, now)
 }
 
 func (s *Stage) readInFlightLocked(dst *StageStats, now int64) {
@@ -359,6 +359,9 @@ func (s *Stage) readInFlightLocked(dst *StageStats, now int64) {
 			continue
 		}
 		in := ex.handledLocked(w) != nil
+		if next := claimCur(w); !ex.single && next < claimLim(w) { // the rest of a claim still waits
+			dst.OldestWaiting = max(dst.OldestWaiting, time.Duration(now-ex.c.Items[next].entered))
+		}
 		ex.claim.Store(w)
 		if !in {
 			if ex.single && claimCur(w) < claimLim(w) {
