@@ -24,7 +24,9 @@
 // 1.3 ms; some milliseconds at the moment when handlers turn slow). A call that takes
 // several milliseconds among fast ones is recorded by itself. The waits of one chunk are
 // within a millisecond or 3.2 % of each other, which adds to their error.
-// Slower stages are timed envelope by envelope. Either way the
+// Slower stages are timed envelope by envelope, unless StageConfig.Batch fixes
+// larger chunks, and the error with them; a call and its retries at once are
+// recorded with their mean. Either way the
 // histogram's buckets add at most 3.2 %. StageConfig.ExactTiming reads the
 // clock for every envelope.
 //

@@ -113,9 +113,14 @@ type StageStats struct {
 
 	// The ages of the oldest that waits for a handler, so neither delayed nor parked,
 	// and of the oldest call or delivery. A pub/sub stage makes none: its subscribers
-	// have the ages of what it has in flight.
+	// have the ages of what it has in flight. OldestWaiting looks at the first of each
+	// queue: it is too low while an older one stands behind a younger, as among retries,
+	// where the work of several Producers has come together, and after a change of shards.
 	OldestWaiting, OldestInFlight time.Duration
 
+	// A retry has entered when its first attempt did. One that is made at once, in the same
+	// claim, is in Service alone, and what has expired by its start in Wait and Total
+	// alone, unless the stage has ExactTiming: only Service counts what Delivered does.
 	Wait    Timing // from entry to start
 	Service Timing // of handler calls
 	Total   Timing // from entry to the end of the claim that the call belongs to
