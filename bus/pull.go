@@ -283,6 +283,16 @@ func (s *Stage) wakeAllReceiversLocked() {
 
 // tryReceive fills dst with what is there.
 func (s *Stage) tryReceive(ctx context.Context, dst []*Lease) (n int, err error) {
+	n, behind, err := s.handOut(ctx, dst)
+	for left := behind; left > 0 && behind > 0 && ctx.Err() == nil; left-- { // more may expire all the time
+		n, behind, err = s.handOut(ctx, dst)
+	}
+	return n, err
+}
+
+// handOut is tryReceive that stops at an expired envelope if a journal is to hear of it: leases and deadlines
+// would run meanwhile. If it has nothing then, behind is how many are left to be looked at.
+func (s *Stage) handOut(ctx context.Context, dst []*Lease) (n, behind int, err error) {
 	now := s.bus.clock.Touch()
 	var expired []leftover
 	s.mu.Lock()
@@ -296,17 +306,21 @@ func (s *Stage) tryReceive(ctx context.Context, dst []*Lease) (n int, err error)
 				continue
 			}
 			s.heldLessLocked()
-			if l == nil {
+			if l == nil || s.bus.cfg.Journal != nil {
 				break
 			}
 		}
+	}
+	if n == 0 && len(expired) > 0 && s.bus.cfg.Journal != nil {
+		s.gatherLanesLocked()
+		behind = s.inLineLocked()
 	}
 	s.unlockAndStart()
 	if len(expired) > 0 {
 		s.droppedAll(expired, reason.Expired)
 	}
 	s.beginLeases(dst[:n]) //nolint:contextcheck // each has it
-	return n, err
+	return n, behind, err
 }
 
 // leaseLocked claims one envelope. It returns nil when there is none, and an

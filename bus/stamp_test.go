@@ -85,3 +85,29 @@ func TestOldestWaitingMayBeClaimed(t *testing.T) {
 		})
 	}
 }
+
+// The time that the journal takes for what has expired before it is not that of a lease.
+func TestLeaseBehindWhatHasExpired(t *testing.T) {
+	journal := journalFunc(func(es []bus.Entry) error {
+		if es[0].End == bus.Dropped {
+			time.Sleep(time.Second)
+		}
+		return nil
+	})
+	for _, shards := range []int{0, 1} {
+		bustest.Run(t, bus.Config{Journal: &journal, Shards: shards}, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "s", bus.StageConfig{Pull: true, Lease: time.Second / 2}, nil)
+			bustest.Start(t, b)
+			for _, d := range []time.Duration{time.Second, time.Second, 2 * time.Second, time.Hour} {
+				e := bus.Envelope{Payload: d}
+				e.SetDeadline(time.Now().Add(d))
+				require.NoError(t, s.TryPublish(&e))
+			}
+			time.Sleep(time.Second)
+			l, err := s.TryReceive()
+			require.NoError(t, err)
+			require.Equal(t, time.Hour, l.Envelope().Payload)
+			require.NoError(t, l.Ack())
+		})
+	}
+}
