@@ -196,19 +196,20 @@ readme_test() {
 # twenty times as long with it: the house rules, the simulations of the shedder's
 # laws, and the benchmarks' modules. Three tests of the bus that measure
 # rates over many seconds of simulated time run plain and with invariants alone.
-# The scripts of sedactl start a program for each line, which takes it a second.
+# Those in .ci/race-long.txt wait for --long. Other stages run go vet.
 race_root() {
   local packages long='TestCreditSlowBranch|TestOverloadIsShedAtTheDoor|TestABottleneckShedsAtTheFirstStage'
-  [[ -n ${SEDA_LONG:-} ]] || long+='|TestScripts'
+  [[ -n ${SEDA_LONG:-} ]] || long+="|$(grep '^Test' .ci/race-long.txt | paste -sd '|')"
   local skip="^(TestAdaptive.*|$long)\$" half='^Test[A-H]' first rc=0
+  local -x GORACE=atexit_sleep_ms=50 # else each program that is started waits for a second at its end
   packages=$(go list ./... | grep -v -e /internal/archtest -e '/bus$')
   # The bus takes longer than all others together: in one piece it would leave a processor idle.
   go build -race ./bus # once for both halves
-  go test -race -shuffle=on -skip "$skip" -run "$half" ./bus &
+  go test -race -vet=off -shuffle=on -skip "$skip" -run "$half" ./bus &
   first=$!
-  go test -race -shuffle=on -skip "$skip|$half" ./bus || rc=$?
+  go test -race -vet=off -shuffle=on -skip "$skip|$half" ./bus || rc=$?
   # shellcheck disable=SC2086 # one word a package
-  go test -race -shuffle=on -skip "$skip" $packages || rc=$?
+  go test -race -vet=off -shuffle=on -skip "$skip" $packages || rc=$?
   wait "$first" || rc=$?
   return "$rc"
 }
@@ -219,13 +220,13 @@ stage_test() {
   step 'the test command of README.md' readme_test
   step_in "$nested" 'go test' go -C {} test ./...
   step 'go test -race' race_root
-  step_in "$(grep -v '^bench' <<<"$nested")" 'go test -race' go -C {} test -race -shuffle=on ./...
+  step_in "$(grep -v '^bench' <<<"$nested")" 'go test -race' go -C {} test -race -vet=off -shuffle=on ./...
   if [[ -n ${SEDA_LONG:-} ]]; then
     # With the counts of the short form: this is about the number of processors.
     step 'go test on 1, 2 and 8 processors' env -u SEDA_LONG go test -cpu 1,2,8 ./shard ./internal/queue ./internal/spin
   fi
   # Others do not look at the tag, or ran with the same checks above.
-  step 'go test -tags invariants' go test -tags invariants ./bus ./conformance ./credit ./shard ./internal/invariant
+  step 'go test -tags invariants' go test -vet=off -tags invariants ./bus ./conformance ./credit ./shard ./internal/invariant
 }
 
 # ---- web
