@@ -309,7 +309,7 @@ type Cloner interface {
 }
 
 // timedFlag says whether e's calls need a look at the clock or a context of
-// their own.
+// their own. Values keep it out of the tight loops, too.
 func timedFlag(e *Envelope) flags {
 	if e.Meta != nil && e.Meta.Values != nil {
 		return flagTimed | flagApart

@@ -259,7 +259,7 @@ func (s *Stage) initLocked(e *Envelope, par *parent, now int64) {
 		id = s.mu.ids.id(s.bus)
 	}
 	e.begin(id, par, now)
-	if par != nil || s.bus.cfg.Journal != nil { // beside what these cost, a look after each call is nothing
+	if par != nil || s.bus.cfg.Journal != nil { // their end must be told also if a handler overwrites them
 		e.flags |= flagApart
 	}
 }
