@@ -284,13 +284,14 @@ type LetterFilter struct {
 	Stage  string
 	Reason reason.Reason
 	Text   string // is contained in the error text
+	Exact  bool   // Text is the whole error text, also if it is empty
 	After  uint64 // letters behind the one with this Seq, whether it is still there or not: for paging
 	Limit  int    // at most so many; 0 is all, and less than that none
 }
 
 func (f *LetterFilter) matches(l *Letter) bool {
 	return (f.ID == 0 || f.ID == l.ID) && (f.Stage == "" || f.Stage == l.Stage) && (f.Reason == reason.None || f.Reason == l.Reason) &&
-		(f.Text == "" || strings.Contains(l.Error, f.Text))
+		(f.Text == l.Error || (!f.Exact && strings.Contains(l.Error, f.Text)))
 }
 
 // List returns the letters that match, oldest first.

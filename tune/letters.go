@@ -83,8 +83,9 @@ func lettersOf(c *call) (q api.LettersRequest, f bus.LetterFilter, p *api.Proble
 	if len(faults) > 0 {
 		return q, f, malformed(faults)
 	}
-	if f, p = filter(q.Stage, q.Why, q.Text); p != nil || q.ID == "" {
-		f.Limit = q.Limit
+	f, p = filter(q.Stage, q.Why, q.Text)
+	f.Exact, f.Limit = q.Exact, q.Limit
+	if p != nil || q.ID == "" {
 		return q, f, p
 	}
 	if f.ID, _ = strconv.ParseUint(q.ID, 10, 64); f.ID == 0 {
@@ -93,11 +94,27 @@ func lettersOf(c *call) (q api.LettersRequest, f bus.LetterFilter, p *api.Proble
 	return q, f, p
 }
 
-func lettersLabel(q *api.LettersRequest) string {
+// recordLetters notes that n letters were redriven or purged. Nothing else says afterwards which.
+func (a *API) recordLetters(c *call, action string, q *api.LettersRequest, n int) {
+	e := api.Entry{Actor: q.Actor, Identity: c.id.name, Action: action, Resource: "letters", Reason: q.Reason, Detail: strconv.Itoa(n) + " letter"}
 	if q.ID != "" {
-		return "letters/" + q.ID
+		e.Resource += "/" + q.ID
 	}
-	return "letters"
+	if n != 1 {
+		e.Detail += "s"
+	}
+	if q.Stage != "" {
+		e.Detail += " of stage " + clip(q.Stage)
+	}
+	if q.Why != "" {
+		e.Detail += ", reason " + q.Why
+	}
+	if text := clip(q.Text); q.Exact && text == q.Text {
+		e.Detail += fmt.Sprintf(", error %q", text)
+	} else if text != "" {
+		e.Detail += fmt.Sprintf(", error with %q", text)
+	}
+	a.record(e)
 }
 
 func redrivenAs(name string) (bus.RedriveIdentity, *api.Problem) {
@@ -127,7 +144,7 @@ func (a *API) redrive(c *call) (any, *api.Problem) {
 	// It never waits, and is done although its sender has gone: who asks again gets its answer.
 	rep, err := a.bus.Letters().Redrive(context.WithoutCancel(c.Context()), o)
 	if rep.Redriven+rep.Refused > 0 {
-		a.record(api.Entry{Actor: q.Actor, Identity: c.id.name, Action: "redrive", Resource: lettersLabel(&q), Reason: q.Reason})
+		a.recordLetters(c, "redrive", &q, rep.Redriven)
 	}
 	if err != nil {
 		return nil, redriveNames().refusal(err)
@@ -145,7 +162,7 @@ func (a *API) purge(c *call) (any, *api.Problem) {
 		return nil, p
 	}
 	out := api.LettersDone{Purged: a.bus.Letters().Purge(f)}
-	a.record(api.Entry{Actor: q.Actor, Identity: c.id.name, Action: "purge", Resource: lettersLabel(&q), Reason: q.Reason})
+	a.recordLetters(c, "purge", &q, out.Purged)
 	return out, nil
 }
 

@@ -65,6 +65,31 @@ func TestOneLetterIsChosenByItsID(t *testing.T) {
 	require.Equal(t, 1, b.Letters().Stats().Count)
 }
 
+func TestAnExactTextIsTheWholeErrorAndTheHistorySaysWhatWent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBus(t)
+		a := newAPI(t, b, tune.Options{})
+		s, _ := b.Lookup("parse")
+		require.NoError(t, s.Handle(func(_ context.Context, e *bus.Envelope) error { return bus.DeadLetter(e.Key) }))
+		for _, why := range []string{"status 40", "status 404", "status 409"} {
+			require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Key: why}))
+		}
+		synctest.Wait()
+		first := b.Letters().List(bus.LetterFilter{})[0].Error
+		for i, c := range []struct{ which, detail string }{
+			{`"exact":true`, `0 letters, error ""`},
+			{`"exact":true,"stage":"parse","text":"` + first + `"`, `1 letter of stage parse, error "` + first + `"`},
+			{`"letter_reason":"handler","text":"status 40"`, `2 letters, reason handler, error with "status 40"`},
+		} {
+			require.Equal(t, 200, do(a, "POST", "/v1/letters/purge", `{"actor":"a","reason":"r",`+c.which+`}`).Code)
+			var h api.History
+			require.NoError(t, json.Unmarshal(do(a, "GET", "/v1/history", "").Body.Bytes(), &h))
+			require.Equal(t, c.detail, h.Entries[i].Detail)
+		}
+		require.Zero(t, b.Letters().Stats().Count)
+	})
+}
+
 type order struct {
 	Item string `json:"item"`
 	Card string `json:"card"`

@@ -138,6 +138,7 @@ type Entry struct {
 	Resource string    `json:"resource"`
 	Reason   string    `json:"reason"`
 	Changes  []Change  `json:"changes,omitempty"`
+	Detail   string    `json:"detail,omitempty"` // of a redrive or a purge, for people: how many letters, and which
 }
 
 // History is a page of the history, oldest first.

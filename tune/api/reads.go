@@ -147,7 +147,8 @@ type LettersRequest struct {
 	ID     string `json:"id,omitempty"` // one letter
 	Stage  string `json:"stage,omitempty"`
 	Why    string `json:"letter_reason,omitempty"`
-	Text   string `json:"text,omitempty"`
+	Text   string `json:"text,omitempty"`  // is part of the error
+	Exact  bool   `json:"exact,omitempty"` // text is the whole error, also if it is empty
 	Limit  int    `json:"limit,omitempty"` // 0 is all
 	// For redrive alone: Delay is how long each waits before it is started, Rate
 	// spreads them over time (0 is no bound), and letters that were redriven

@@ -24,6 +24,7 @@ export function Entry({ entry: e, children }) {
     <p><time datetime=${e.at} title=${e.at}>${at(e.at)}</time> <span class="quiet">${ago(e.at)}</span></p>
     <p><b>${e.actor}</b> ${actions[e.action] ?? e.action} ${whole ? 'the bus' : on.what}${on.name && html`<a href=${linkTo(on.name)}>${on.name}</a>`}${on.part && `, ${on.part}`}</p>
     ${(e.changes ?? []).map((c) => html`<p class="change" key=${c.setting}>${known[c.setting]?.[0] ?? c.setting} <s>${value(c.from)}</s> → <b>${value(c.to)}</b></p>`)}
+    ${e.detail && html`<p class="change">${e.detail}</p>`}
     <p class="reason">${e.reason}</p>
   </div>${children}</li>`;
 }

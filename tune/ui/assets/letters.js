@@ -29,7 +29,7 @@ export function Letters({ query }) {
         <button class="danger" onClick=${() => purge(`Purge ${which}`, asked, after)}>Purge ${some ? 'those that match' : 'all'}…</button></div>`}</div>
     <${Filter} filter=${filter} set=${setFilter} />
     ${problem && html`<p class="note bad" role="alert">${problem.message}</p>`}
-    ${value && !list.length && html`<p class="quiet">${some && stored ? 'None matches.' : 'There are none: all accepted work was completed or is under way.'}</p>`}
+    ${value && !list.length && html`<p class="quiet">${some && stored ? 'None matches.' : 'There are none.'}</p>`}
     <ul class="letters">${kinds(list).map((k) => (k.letters.length === 1
     ? html`<${Letter} key=${k.letters[0].id} l=${k.letters[0]} after=${after} />`
     : html`<${Kind} key=${k.key} of=${k} after=${after} />`))}</ul>
@@ -51,7 +51,7 @@ function kinds(letters) {
 function Kind({ of: { stage, reason, error, letters }, after }) {
   const [open, setOpen] = useState(false);
   const n = letters.length;
-  const which = { stage, letter_reason: reason, ...(error && { text: error }) };
+  const which = { stage, letter_reason: reason, text: error, exact: true };
   const what = `the dead letters of ${stage} with this error`;
   return html`<li><details onToggle=${(e) => { if (e.target === e.currentTarget) setOpen(e.target.open); }}>
       <summary><b class="badge">${count(n)}</b> <b>${stage}</b> <span class="tag">${reason}</span> <span class="error">${error}</span>

@@ -87,6 +87,9 @@ func entryLine(e *api.Entry) table.Line {
 	if e.Action == "set" && len(e.Changes) == 0 { // who owns the setting may have changed
 		text.WriteString(" (no value changed)")
 	}
+	if e.Detail != "" {
+		fmt.Fprintf(&text, " (%s)", e.Detail)
+	}
 	for _, c := range e.Changes {
 		fmt.Fprintf(&text, " %s %s -> %s", c.Setting, plain(c.From), plain(c.To))
 		if c.Note != "" {
