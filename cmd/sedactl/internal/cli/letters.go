@@ -182,8 +182,8 @@ func lettersWrite(name, short, long, example string, do func(context.Context, *c
 		if len(args) > 0 {
 			q.ID = args[0]
 		}
-		if named := q.ID+q.Stage+q.Why+q.Text != ""; named == all {
-			return misused("say which letters: an ID, --stage, --letter-reason or --text, or else --all")
+		if err := checkChoice(cmd, args, all); err != nil {
+			return err
 		}
 		if err := needReason(q.Reason); err != nil {
 			return err
@@ -219,4 +219,24 @@ func lettersWrite(name, short, long, example string, do func(context.Context, *c
 		}
 		return nil
 	}
+}
+
+// checkChoice refuses what does not say which letters. An empty value would choose all, and is
+// a variable that was not set more often than not.
+func checkChoice(cmd *cobra.Command, args []string, all bool) error {
+	named := len(args) > 0
+	if named && args[0] == "" {
+		return misused("the ID is empty: give one, or leave it out")
+	}
+	for _, name := range []string{"stage", "letter-reason", "text"} {
+		f := cmd.Flag(name)
+		if f.Changed && f.Value.String() == "" {
+			return misused("--%s is empty: give a value, or leave it out", name)
+		}
+		named = named || f.Changed
+	}
+	if named == all {
+		return misused("say which letters: an ID, --stage, --letter-reason or --text, or else --all")
+	}
+	return nil
 }
