@@ -244,7 +244,13 @@ func TestConflictsOfferTheNextStep(t *testing.T) {
 
 func patch(t *testing.T, address, body string) {
 	t.Helper()
-	r, err := http.NewRequestWithContext(t.Context(), http.MethodPatch, strings.TrimSuffix(address, "ui/")+"v1/stages/pay", strings.NewReader(body))
+	write(t, http.MethodPatch, address, "v1/stages/pay", body)
+}
+
+// write asks the API beside the page at address.
+func write(t *testing.T, method, address, path, body string) {
+	t.Helper()
+	r, err := http.NewRequestWithContext(t.Context(), method, strings.TrimSuffix(address, "ui/")+path, strings.NewReader(body))
 	require.NoError(t, err)
 	r.Header.Set("Content-Type", api.TypeJSON)
 	answer, err := http.DefaultClient.Do(r)
@@ -380,9 +386,7 @@ func TestAHeldUpShardIsTheFirstThingSaid(t *testing.T) {
 
 func TestALostConnectionIsSaidAndComesBack(t *testing.T) {
 	s := newShop(t)
-	a, err := tune.New(s.bus, tune.Options{Open: true})
-	require.NoError(t, err)
-	t.Cleanup(a.Close)
+	a := newAPI(t, s.bus)
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	serveOn := func(ln net.Listener) *http.Server {

@@ -31,7 +31,8 @@ async function ask(path, options) {
   if (answer.ok) return answer;
   let problem = {};
   try { problem = await answer.json(); } catch { /* a proxy answered, say */ }
-  throw new Refused(answer.status, { reason: 'unknown', title: 'The server answered ' + answer.status + '.', ...problem });
+  const reason = answer.status >= 500 ? 'offline' : 'unknown'; // a proxy may have passed the request on
+  throw new Refused(answer.status, { reason, title: 'The server answered ' + answer.status + '.', ...problem });
 }
 
 export async function get(path, signal) {
@@ -47,7 +48,7 @@ export async function send(method, path, body, { key = newKey(), version } = {})
   if (body) h.set('Content-Type', 'application/json');
   if (version) h.set('If-Match', `"${version}"`);
   const answer = await ask(path, { method, headers: h, body: body && JSON.stringify(body) });
-  return answer.json();
+  return answer.json().catch(() => { throw new Refused(0, { reason: 'offline', detail: 'The answer broke off.' }); });
 }
 
 // stage is the path of a stage, or of the bus for "".
@@ -57,15 +58,16 @@ const silence = 5000; // statistics come each second: then the connection is dea
 
 // follow reads events until it is aborted, and connects again when the stream
 // ends. on gets (name, data); link gets true when it is up, else why it is not.
+// It does not ask for what it has missed: another start of the program may answer.
 export async function follow(on, link, signal) {
-  let last = '', wait = 250;
+  let wait = 250;
   while (!signal.aborted) {
     const cut = new AbortController();
     const stop = () => cut.abort();
     signal.addEventListener('abort', stop, { once: true });
     let timer = setTimeout(stop, silence);
     try {
-      const answer = await ask('v1/events', { headers: headers(last ? { 'Last-Event-ID': last } : {}), signal: cut.signal });
+      const answer = await ask('v1/events', { headers: headers(), signal: cut.signal });
       const reader = answer.body.pipeThrough(new TextDecoderStream()).getReader();
       for (let rest = ''; ;) {
         const { done, value } = await reader.read();
@@ -77,7 +79,6 @@ export async function follow(on, link, signal) {
         rest = frames.pop();
         for (const f of frames) {
           const event = parse(f);
-          if (event.id) last = event.id;
           if (event.data) on(event.name, JSON.parse(event.data));
         }
         link(true);
@@ -96,13 +97,12 @@ export async function follow(on, link, signal) {
 }
 
 function parse(frame) {
-  const event = { name: 'message', id: '', data: '' };
+  const event = { name: 'message', data: '' };
   for (const line of frame.split('\n')) {
     const i = line.indexOf(':');
     if (i < 1) continue;
     const text = line.slice(i + 1).replace(/^ /, '');
     if (line.startsWith('event:')) event.name = text;
-    else if (line.startsWith('id:')) event.id = text;
     else if (line.startsWith('data:')) event.data += text;
   }
   return event;

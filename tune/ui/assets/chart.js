@@ -51,7 +51,7 @@ export function Chart({ label, points, series, unit = '', height = 90, beside })
     const { p, mark } = plot.current;
     p.setData(data(points, series, unit));
     mark(p.cursor.idx);
-  }, [last?.seq, points.length]);
+  }, [last?.at, points.length]);
   return html`<figure class="chart">
     <figcaption>${series.map((s) => html`<span key=${s.name}><i class=${'key ' + s.colour} aria-hidden="true"></i>${s.name} <b data-value></b></span>`)}</figcaption>
     <div ref=${box} role="img" aria-label=${label + ', ' + (last ? 'now ' + series.map((s) => s.name + ' ' + show(number(last[s.of], unit))).join(', ') : 'no figures yet')}></div>

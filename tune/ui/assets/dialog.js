@@ -18,6 +18,7 @@ let author = ''; // who writes; asked once where the server does not know
 //   fresh                      reads the settings anew and returns {changes, version}
 //   speed                      offers to do it slowly
 //   done, after                text or function of the answer; called with it
+//   undo                       function of the answer: what "Undo" does, if anything
 export function ask(spec) {
   open = { ...spec, key: newKey(), from: document.activeElement };
   tell({});
@@ -39,7 +40,7 @@ function shut() {
   const from = open?.from;
   open = null;
   tell({});
-  requestAnimationFrame(() => { if (from?.isConnected) from.focus(); });
+  setTimeout(() => { if (from?.isConnected) from.focus(); }); // after the dialog has gone
 }
 
 export function Dialog() {
@@ -52,7 +53,7 @@ const lengths = { '': 'until somebody changes it', '5m': '5 minutes', '15m': '15
 
 function Form({ spec: first }) {
   const [spec, setSpec] = useState(first);
-  const [name, setName] = useState(author || model.me?.name || '');
+  const [name, setName] = useState(model.me?.name || author);
   const [reason, setReason] = useState('');
   const [length, setLength] = useState('');
   const [back, setBack] = useState(false);
@@ -77,7 +78,7 @@ function Form({ spec: first }) {
       const signed = sent.method === 'DELETE' ? '?' + new URLSearchParams({ actor: body.actor, reason: body.reason }) : '';
       const answer = await send(sent.method, sent.path + signed, sent.method === 'DELETE' ? null : body, { key: sent.key, version: sent.version });
       shut();
-      say(typeof sent.done === 'function' ? sent.done(answer) : sent.done, sent.undo);
+      say(typeof sent.done === 'function' ? sent.done(answer) : sent.done, sent.undo?.(answer));
       sent.after?.(answer);
     } catch (e) {
       setBusy(false);
@@ -95,31 +96,32 @@ function Form({ spec: first }) {
     }
   };
   const again = (more) => submit({ key: newKey(), ...more });
+  const unsure = problem?.reason === 'offline'; // then the same is sent once more
 
   return html`<dialog ref=${box} aria-labelledby="ask-title" onCancel=${(e) => { e.preventDefault(); shut(); }}>
-    <form onSubmit=${(e) => { e.preventDefault(); again(problem?.reason === 'offline' ? { key: spec.key } : {}); }}>
+    <form onSubmit=${(e) => { e.preventDefault(); again(unsure ? { key: spec.key } : {}); }}>
       <h2 id="ask-title">${spec.title}</h2>
       ${spec.text && html`<p>${spec.text}</p>`}
       ${spec.more && html`<p>${spec.more}</p>`}
       ${spec.changes && html`<${ChangeList} changes=${spec.changes} />`}
       ${problem && html`<${Refusal} problem=${problem} spec=${spec} busy=${busy} again=${again} />`}
       <label for="ask-reason">Reason <span class="quiet">for the history</span></label>
-      <input id="ask-reason" autofocus required maxlength="400" autocomplete="off" readonly=${problem?.reason === 'offline'} value=${reason} onInput=${(e) => setReason(e.target.value)} />
+      <input id="ask-reason" autofocus required maxlength="400" autocomplete="off" readonly=${unsure} value=${reason} onInput=${(e) => setReason(e.target.value)} />
       ${!model.me?.name && html`<label for="ask-name">Your name</label>
-        <input id="ask-name" required maxlength="100" autocomplete="name" value=${name} onInput=${(e) => setName(e.target.value)} />`}
+        <input id="ask-name" required maxlength="100" autocomplete="name" readonly=${unsure} value=${name} onInput=${(e) => setName(e.target.value)} />`}
       ${spec.speed && html`<label for="ask-speed">How fast</label>
-        <select id="ask-speed" value=${speed} onChange=${(e) => setSpeed(e.target.value)}>
+        <select id="ask-speed" disabled=${unsure} value=${speed} onChange=${(e) => setSpeed(e.target.value)}>
           <option value="">at once</option>${['1', '10', '100', '1000'].map((v) => html`<option value=${v}>${v} a second</option>`)}
         </select>`}
       ${spec.length && html`<label for="ask-length">How long</label>
-        <select id="ask-length" value=${length} onChange=${(e) => setLength(e.target.value)}>
+        <select id="ask-length" disabled=${unsure} value=${length} onChange=${(e) => setLength(e.target.value)}>
           ${Object.entries(lengths).map(([v, text]) => html`<option value=${v}>${v === '' && spec.length === 'for' ? 'until it is resumed' : text}</option>`)}
         </select>`}
       ${spec.length === 'hold' && length && html`<p class="quiet">Nobody else changes it in that time, controllers neither.</p>
-        <label class="check"><input type="checkbox" checked=${back} onChange=${(e) => setBack(e.target.checked)} /> Then back to the program's own value</label>`}
+        <label class="check"><input type="checkbox" disabled=${unsure} checked=${back} onChange=${(e) => setBack(e.target.checked)} /> Then back to the program's own value</label>`}
       <div class="buttons">
         <button type="button" onClick=${shut}>Cancel</button>
-        <button class=${spec.danger ? 'main danger' : 'main'} disabled=${busy}>${busy ? 'Sending' : problem?.reason === 'offline' ? 'Try again' : spec.verb}</button>
+        <button class=${spec.danger ? 'main danger' : 'main'} disabled=${busy}>${busy ? 'Sending' : unsure ? 'Try again' : spec.verb}</button>
       </div>
     </form>
   </dialog>`;

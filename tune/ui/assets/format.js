@@ -33,7 +33,7 @@ export function time(v) {
   if (s < 1e-3) return Math.round(s * 1e6) + ' µs';
   if (s < 1) return Number((s * 1e3).toPrecision(s < 0.1 ? 2 : 3)) + ' ms';
   if (s < 60) return Number(s.toPrecision(s < 10 ? 2 : 3)) + ' s';
-  if (s < 3600) return Math.floor(s / 60) + ' min' + (s < 600 && Math.round(s % 60) % 60 ? ' ' + Math.round(s % 60) + ' s' : '');
+  if (s < 3600) return Math.floor(s / 60) + ' min' + (s < 600 && s % 60 >= 1 ? ' ' + Math.floor(s % 60) + ' s' : '');
   if (s < 48 * 3600) return Math.floor(s / 3600) + ' h ' + Math.floor(s / 60) % 60 + ' min';
   return Math.floor(s / 86400) + ' days';
 }

@@ -1,9 +1,8 @@
 // Who changed what, when and why.
 
 import { html, useState } from './vendor/preact.js';
-import { get, pathOf } from './api.js';
 import { ago, at, value } from './format.js';
-import { change } from './knobs.js';
+import { undo } from './knobs.js';
 import { canWrite, model } from './model.js';
 import { linkTo } from './parts.js';
 import { actions, settings as words } from './words.js';
@@ -29,11 +28,9 @@ export function Entry({ entry: e, children }) {
   </div>${children}</li>`;
 }
 
-// back asks to undo what an entry changed.
-async function back(e) {
+function back(e) {
   const { name, part } = parse(e.resource);
-  const of = await get(pathOf(name, part));
-  change({ name, part, of, draft: Object.fromEntries(e.changes.map((c) => [c.setting, c.from])) });
+  undo(name, part, e.changes);
 }
 
 export function Changes() {

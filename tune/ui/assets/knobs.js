@@ -2,7 +2,7 @@
 
 import { html, useState } from './vendor/preact.js';
 import { get, pathOf } from './api.js';
-import { ask } from './dialog.js';
+import { ask, say } from './dialog.js';
 import { goDuration, plural, seconds, time, value as show } from './format.js';
 import { canWrite, model } from './model.js';
 import { usePoll } from './poll.js';
@@ -13,14 +13,14 @@ const titles = { '': 'Settings', shedder: 'Shedder', credit: 'Credit' };
 const kindOf = (name, part) => part || (name ? 'stages' : 'bus');
 
 // useSettings reads the settings of a stage, or the bus for "", whenever they may
-// have changed.
+// have changed, and now and then: no event tells of a lease that is renewed.
 export function useSettings(name) {
   return usePoll(async (signal) => {
     const whole = await get(pathOf(name), signal);
     const parts = (whole.parts ?? []).toReversed(); // the shedder first
     const got = await Promise.all(parts.map((part) => get(pathOf(name, part), signal)));
     return Object.fromEntries([['', whole], ...parts.map((part, i) => [part, got[i]])]);
-  }, 0, [name, model.seen]);
+  }, 5000, [name, model.seen]);
 }
 
 export function Settings({ name, of, draft, setDraft }) {
@@ -62,15 +62,22 @@ const settingsOf = (r, draft) => Object.fromEntries(Object.entries(draft).map(([
 export function change({ name, part = '', of, draft, after }) {
   const kind = kindOf(name, part), path = pathOf(name, part);
   const where = (name || 'the bus') + (part && ', ' + part);
-  const undo = Object.fromEntries(Object.keys(draft).map((n) => [n, of.settings[n].value]));
-  const anew = async () => get(path);
   ask({
     title: `Change ${where}`, verb: 'Change', method: 'PATCH', path, length: 'hold',
     body: { settings: settingsOf(of, draft) }, version: of.version, changes: changesOf(kind, of, draft), after,
-    fresh: async () => { const r = await anew(); return { version: r.version, changes: changesOf(kind, r, draft) }; },
+    fresh: async () => { const r = await get(path); return { version: r.version, changes: changesOf(kind, r, draft) }; },
     done: (answer) => (answer.changes.length ? `In force: ${answer.changes.map((c) => `${words[kind][c.setting]?.[0] ?? c.setting} ${show(c.to)}`).join(', ')}.` : 'It was so already.'),
-    undo: async () => change({ name, part, of: await anew(), draft: undo }),
+    undo: ({ changes }) => changes.length > 0 && (() => undo(name, part, changes)),
   });
+}
+
+// undo asks to take changes of one resource back.
+export async function undo(name, part, changes) {
+  try {
+    change({ name, part, of: await get(pathOf(name, part)), draft: Object.fromEntries(changes.map((c) => [c.setting, c.from])) });
+  } catch (problem) {
+    say('Nothing was undone. ' + problem.message);
+  }
 }
 
 function Apply({ name, part, of, draft, setDraft }) {

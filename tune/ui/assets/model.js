@@ -9,6 +9,7 @@ export const model = {
   me: null,
   problem: null, // why it is locked
   link: { up: false, why: null, since: 0 }, // since: when figures were last fresh
+  links: 0, // how often it has come up
   now: null, // the latest statistics
   rates: new Map(), // of each stage, and of the bus under ""
   course: [], // the last fifteen minutes of the bus
@@ -26,7 +27,7 @@ export function tell(patch) {
   Object.assign(model, patch);
   if (told) return;
   told = true;
-  requestAnimationFrame(() => { told = false; listener(); });
+  setTimeout(() => { told = false; listener(); }); // a hidden tab has no animation frames, but a title
 }
 
 export const listen = (f) => { listener = f; };
@@ -47,7 +48,6 @@ export async function open() {
   tell({ phase: 'open', me, problem: null });
   follow(onEvent, onLink, signal);
   refresh(signal);
-  recall(signal);
 }
 
 // close forgets everything that was read.
@@ -62,13 +62,17 @@ export function close(problem = null) {
 
 function onLink(up) {
   if (up === true) {
-    if (!model.link.up) tell({ link: { up: true, why: null, since: Date.now() }, seen: model.seen + 1 });
-    else model.link.since = Date.now();
+    model.link.since = Date.now();
+    if (model.link.up) return;
+    tell({ link: { ...model.link, up: true, why: null }, links: model.links + 1, seen: model.seen + 1 });
+    recall(session.signal);
     return;
   }
   if (up.status === 401 || up.status === 403) close(up);
   else tell({ link: { ...model.link, up: false, why: up } });
 }
+
+let streamed = 0; // how many changes events have brought
 
 function onEvent(name, data) {
   switch (name) {
@@ -76,7 +80,8 @@ function onEvent(name, data) {
       tell({ now: data, rates: ratesOf(data) });
       break;
     case 'change':
-      if (model.changes[0]?.seq >= data.seq) break;
+      if (model.changes.some((e) => e.seq === data.seq && e.at === data.at)) break;
+      streamed++;
       tell({ changes: [data, ...model.changes].slice(0, 1000), seen: model.seen + 1 });
       break;
     case 'state':
@@ -88,29 +93,42 @@ function onEvent(name, data) {
   }
 }
 
-// recall reads the latest part of the history.
+// recall reads the latest part of the history, in place of what was known before.
 async function recall(signal) {
+  const before = streamed;
   try {
     const { latest } = await get('v1/history?after=18446744073709551615', signal);
     const page = await get('v1/history?limit=1000&after=' + Math.max(0, latest - 1000), signal);
-    tell({ changes: page.entries.reverse() });
+    const last = page.entries.at(-1)?.seq ?? 0;
+    const meanwhile = model.changes.slice(0, streamed - before).filter((e) => e.seq > last);
+    tell({ changes: [...meanwhile, ...page.entries.reverse()] });
   } catch { /* the stream tells why */ }
 }
 
 // refresh reads what changes slowly, until the session ends.
 async function refresh(signal) {
+  const readCourse = courseOf('v1/recent');
   while (!signal.aborted) {
     try {
-      const last = model.course.at(-1)?.seq ?? 0;
-      const [graph, recent] = await Promise.all([get('v1/graph', signal), get('v1/recent?after=' + last, signal)]);
-      const restarted = !recent.points.length && last && Object.values(recent.latest ?? {}).some((p) => p.seq < last);
-      tell({ recalled: true, graph, latest: recent.latest ?? {}, course: restarted ? [] : joined(model.course, recent.points) });
+      const [graph, recent] = await Promise.all([get('v1/graph', signal), readCourse(signal)]);
+      tell({ recalled: true, graph, latest: recent.latest ?? {}, course: recent.points });
     } catch { /* the stream tells why */ }
     await new Promise((done) => { setTimeout(done, 5000); });
   }
 }
 
-export const joined = (old, more) => (more.length ? [...old, ...more].slice(-180) : old);
+// courseOf returns a function that reads the last fifteen minutes at path. It asks only for
+// what is new, but for all after a break: another start of the program counts anew.
+export function courseOf(path) {
+  let known = { links: 0, points: [] };
+  return async (signal) => {
+    const { links } = model;
+    const old = known.links === links ? known.points : [];
+    const recent = await get(path + '?after=' + (old.at(-1)?.seq ?? 0), signal);
+    known = { ...recent, links, points: [...old, ...recent.points].slice(-180) };
+    return known;
+  };
+}
 
 const readings = [];
 

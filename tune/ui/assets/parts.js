@@ -14,5 +14,5 @@ export const Mark = ({ level }) => html`<i class=${'mark ' + level} role="img" a
 export function Gauge({ part, whole, calm }) {
   const x = whole > 0 ? Math.min(1, part / whole) : 0;
   return html`<span class=${'gauge' + (!calm && x >= 0.8 ? ' high' : '')} title=${share(x)}>
-    <i aria-hidden="true"><b style=${{ width: x * 100 + '%' }}></b></i>${count(part)}<span class="quiet"> / ${count(whole)}</span></span>`;
+    <i aria-hidden="true"><b style=${{ width: x * 100 + '%' }}></b></i><span>${count(part)}<span class="quiet"> / ${count(whole)}</span></span></span>`;
 }

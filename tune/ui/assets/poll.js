@@ -1,6 +1,6 @@
 import { useEffect, useState } from './vendor/preact.js';
 
-// usePoll reads with f at once, again each `every` milliseconds (0: never) and
+// usePoll reads with f at once, again each `every` milliseconds and
 // whenever one of deps changes. What was read stays while the server is silent.
 export function usePoll(f, every, deps) {
   const [got, set] = useState({ value: null, problem: null, at: 0 });
@@ -16,7 +16,7 @@ export function usePoll(f, every, deps) {
         if (cut.signal.aborted) return;
         set((old) => ({ ...old, problem }));
       }
-      if (every) timer = setTimeout(read, every);
+      timer = setTimeout(read, every);
     };
     read();
     return () => { cut.abort(); clearTimeout(timer); };

@@ -1,13 +1,13 @@
 // One stage: what it does, what can be turned, how it came here.
 
-import { html, useRef, useState } from './vendor/preact.js';
+import { html, useMemo, useState } from './vendor/preact.js';
 import { get, pathOf } from './api.js';
 import { Chart } from './chart.js';
 import { ask, lift } from './dialog.js';
 import { at, count, perSecond, plural, share, time } from './format.js';
 import { uneven } from './health.js';
 import { Settings, useSettings } from './knobs.js';
-import { canWrite, joined, model } from './model.js';
+import { canWrite, courseOf, model } from './model.js';
 import { Mark, linkTo } from './parts.js';
 import { usePoll } from './poll.js';
 import { why } from './words.js';
@@ -78,13 +78,8 @@ function Heat({ s, shards }) {
 }
 
 function Course({ name, path }) {
-  const all = useRef([]);
-  const { value } = usePoll(async (signal) => {
-    const more = await get(path + '/recent?after=' + (all.current.at(-1)?.seq ?? 0), signal);
-    all.current = joined(all.current, more.points);
-    return all.current;
-  }, 5000, [name, model.link.up]);
-  const points = value ?? [];
+  const read = useMemo(() => courseOf(path + '/recent'), [path]);
+  const points = usePoll(read, 5000, [read, model.links]).value?.points ?? [];
   return html`<section aria-label="Last 15 minutes">
     <h3>Last 15 minutes</h3>
     <${Chart} label=${'Load of ' + name} unit="/s" points=${points} series=${[{ name: 'in', of: 'in', colour: 'in' }, { name: 'out', of: 'out', colour: 'out' }, { name: 'refused', of: 'refused', colour: 'bad', fill: true }]} />

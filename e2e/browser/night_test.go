@@ -1,0 +1,167 @@
+package main
+
+import (
+	"context"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/chromedp/chromedp"
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/tune"
+)
+
+// What follows happens to a page that stays open for long, and that several people use.
+
+func TestPurgingOneKindLeavesThoseWhoseErrorIsLonger(t *testing.T) {
+	b := bustest.New(t, bus.Config{})
+	s := bustest.Stage(t, b, "pay", bus.StageConfig{}, func(_ context.Context, e *bus.Envelope) error { return bus.DeadLetter(e.Key) })
+	bustest.Start(t, b)
+	for _, why := range []string{"status 40", "status 40", "status 404"} {
+		require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Key: why}))
+	}
+	_, err := b.Shutdown(t.Context())
+	require.NoError(t, err)
+	p := openPage(t, serveUI(t, b, tune.Options{Open: true}))
+	p.press("Dead letters")
+	p.press("Purge these")
+	p.confirm("ann")
+	p.shows("letters purged.")
+	require.Equal(t, 1, b.Letters().Stats().Count)
+	p.press("Changes")
+	p.shows("2 letters of stage pay")
+}
+
+// A tab in the background gets no animation frames, and its title is all that is seen of it.
+func TestTheTitleOfAHiddenTabFollows(t *testing.T) {
+	s := newShop(t)
+	address := serveUI(t, s.bus, tune.Options{Open: true})
+	p := openPage(t, address)
+	p.until(`document.title.startsWith("Healthy")`)
+	p.do(chromedp.Evaluate[chromedp.Void](`void (window.requestAnimationFrame = () => 0)`))
+	write(t, http.MethodPost, address, "v1/bus/pause", `{"actor":"ann","reason":"r"}`)
+	p.do(chromedp.Poll[chromedp.Void](`document.title.startsWith("Admission is paused")`, chromedp.WithPollingMutation(), chromedp.WithPollingTimeout(0)))
+}
+
+func TestWhoSignsInNextWritesUnderTheirOwnName(t *testing.T) {
+	s := newShop(t)
+	const ann, eve = "the-token-of-ann-1234", "the-token-of-eve-1234"
+	p := openPage(t, serveUI(t, s.bus, tune.Options{
+		Tokens: []tune.Token{{Name: "ann", Path: tokenFile(t, ann), Role: tune.Write}, {Name: "eve", Path: tokenFile(t, eve), Role: tune.Write}},
+	}), "401") // for what was being read at the sign-out
+	for _, turn := range []struct{ token, button string }{{ann, "Pause admission"}, {eve, "Resume"}} {
+		p.fill("#token", turn.token)
+		p.press("Sign in")
+		p.press(turn.button)
+		p.confirm("")
+		p.until(`!document.querySelector("dialog")`)
+		if turn.token == ann {
+			p.press("Sign out")
+		}
+	}
+	p.shows(" resumed")
+	require.Contains(t, evaluate[string](p, "document.body.innerText"), "eve resumed")
+}
+
+func TestUndoGoesBackToWhatWasReplaced(t *testing.T) {
+	s := newShop(t)
+	address := serveUI(t, s.bus, tune.Options{Open: true})
+	p := openPage(t, address, "412")
+	p.press("pay")
+	p.fill("#stages-concurrency", "3")
+	p.press("Change…")
+	p.waitFor("dialog")
+	patch(t, address, `{"actor":"somebody","reason":"r","settings":{"concurrency":8}}`)
+	p.confirm("ann")
+	p.shows("somebody changed these settings while you looked")
+	p.press("Change")
+	p.press("Undo")
+	p.confirm("")
+	p.until(`!document.querySelector("dialog")`)
+	require.Equal(t, 8, s.pay.Config().Concurrency)
+}
+
+// A renewal makes no event.
+func TestARenewedLeaseIsShown(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	address := serveUI(t, s.bus, tune.Options{Open: true})
+	patch(t, address, `{"actor":"autoscaler","reason":"r","settings":{"concurrency":4},"lease":"1h"}`)
+	p := openPage(t, address)
+	p.shows("Healthy")
+	p.press("pay")
+	p.shows("The controller autoscaler steers this")
+	patch(t, address, `{"actor":"autoscaler","reason":"r","settings":{"concurrency":4},"lease":"10h"}`)
+	p.until(`/steers this, (9|10) h/.test(document.body.innerText)`)
+}
+
+// A proxy that gives up waiting says nothing of whether the write was done.
+func TestAWriteThatAProxyGaveUpIsDoneOnce(t *testing.T) {
+	s := newShop(t)
+	a := newAPI(t, s.bus)
+	var lost atomic.Bool
+	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method == http.MethodPatch && lost.CompareAndSwap(false, true) {
+			a.ServeHTTP(httptest.NewRecorder(), r)
+			http.Error(w, "upstream timed out", http.StatusGatewayTimeout)
+			return
+		}
+		a.ServeHTTP(w, r)
+	}))
+	t.Cleanup(func() { a.Close(); srv.Close() })
+	p := openPage(t, srv.URL+"/ui/", "504")
+	p.press("pay")
+	p.fill("#stages-concurrency", "3")
+	p.press("Change…")
+	p.confirm("ann")
+	p.waitFor("dialog [role=alert]")
+	require.Contains(t, evaluate[string](p, "document.body.innerText"), "may be in force or not")
+	p.press("Try again")
+	p.shows("In force: Handlers at once 3.")
+}
+
+// The numbers of changes and of points in the charts begin anew with each start of the program.
+func TestThePageOutlivesItsProgram(t *testing.T) {
+	t.Parallel()
+	var (
+		serving atomic.Pointer[tune.API]
+		after   = make(chan string, 1000) // where the chart of the stage wants to go on
+	)
+	first := newAPI(t, newShop(t).bus)
+	serving.Store(first)
+	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if strings.HasSuffix(r.URL.Path, "/pay/recent") {
+			after <- r.URL.Query().Get("after")
+		}
+		serving.Load().ServeHTTP(w, r)
+	}))
+	t.Cleanup(func() { serving.Load().Close(); srv.Close() })
+	address := srv.URL + "/ui/"
+	p := openPage(t, address)
+	p.shows("Healthy")
+	patch(t, address, `{"actor":"ann","reason":"before the restart","settings":{"concurrency":4}}`)
+	p.shows("before the restart")
+	for <-after == "0" { // until it has points
+	}
+
+	serving.Store(newAPI(t, newShop(t).bus))
+	patch(t, address, `{"actor":"ann","reason":"after the restart","settings":{"concurrency":5}}`)
+	first.Close()
+	p.shows("after the restart")
+	require.NotContains(t, evaluate[string](p, "document.body.innerText"), "before the restart")
+	for <-after != "0" { // until it has given them up
+	}
+}
+
+func newAPI(t *testing.T, b *bus.Bus) *tune.API {
+	t.Helper()
+	a, err := tune.New(b, tune.Options{Open: true})
+	require.NoError(t, err)
+	t.Cleanup(a.Close)
+	return a
+}
