@@ -105,7 +105,8 @@ type StageConfig struct {
 	anyShard    bool // Concurrency is not set: one a shard
 	isPart      bool // of a stage in sharded mode, whose shedder it shares
 	egressShare int  // of a part: its share of the egress cap
-	// Pull hands envelopes out through Receive instead of to handlers.
+	// Pull hands envelopes out through Receive instead of to handlers: as many at once
+	// as consumers ask for, up to MaxOutstanding, whatever the Concurrency.
 	Pull bool
 	// MaxOutstanding bounds the deliveries that pull consumers hold unsettled.
 	// Default the capacity at registration, at most 1<<30; only with Pull. Live.
@@ -402,4 +403,12 @@ func checkComparable(where, field string, v any) error {
 		return fault(where, field, reflect.TypeOf(v), "must be of a comparable type, such as a pointer")
 	}
 	return nil
+}
+
+// mostInFlight is the setting that bounds what a stage has in flight; none does in a topic.
+func (c *StageConfig) mostInFlight() int {
+	if c.Pull {
+		return c.MaxOutstanding
+	}
+	return c.Concurrency
 }

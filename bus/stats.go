@@ -125,9 +125,11 @@ type StageStats struct {
 	Service Timing // of handler calls
 	Total   Timing // from entry to the end of the claim that the call belongs to
 
-	Capacity, Concurrency int
-	Full                  FullPolicy
-	Batch                 int // the claim size in force
+	Capacity    int
+	Concurrency int // how many may be in flight: of a Pull stage its MaxOutstanding
+	Pull        bool
+	Full        FullPolicy
+	Batch       int // the claim size in force
 }
 
 // Arrivals is how often the stage was asked to handle something: all that
@@ -336,7 +338,7 @@ func (s *Stage) readGaugesLocked(dst *StageStats, now int64) {
 	m := &s.mu
 	dst.Depth, dst.Delayed, dst.Parked = max(0, s.depthLocked()), m.delayed, max(0, m.parked) // a hop may be quicker than its booking
 	dst.Waiters, dst.Executors, dst.moved = m.waiters.n, m.active, int(m.count.moved)
-	dst.Capacity, dst.Concurrency, dst.Full, dst.Batch = m.cfg.Capacity, m.cfg.Concurrency, m.cfg.Full, m.batch
+	dst.Capacity, dst.Concurrency, dst.Pull, dst.Full, dst.Batch = m.cfg.Capacity, m.cfg.mostInFlight(), m.cfg.Pull, m.cfg.Full, m.batch
 	s.noteDepthLocked(0)
 	m.maxDepth = max(m.maxDepth, dst.Depth)
 	dst.MaxDepth = m.maxDepth

@@ -33,7 +33,7 @@ func (s *Stage) applyToParts(old, next *StageConfig) {
 	s.mu.Lock()
 	s.mu.cfg = *next
 	s.mu.maxDepth = max(s.mu.maxDepth, old.Capacity) // the marks of a whole are the highest bounds that it has had
-	s.mu.maxInFlight = max(s.mu.maxInFlight, cmp.Or(old.MaxOutstanding, old.Concurrency))
+	s.mu.maxInFlight = max(s.mu.maxInFlight, old.mostInFlight())
 	s.mu.Unlock()
 	shown := *next
 	s.info.Store(&shown)
@@ -76,8 +76,8 @@ func (s *Stage) readParts(dst *StageStats) {
 	s.discountEnded(dst)
 	s.discountStarted(dst)
 	s.mu.Lock()
-	dst.Capacity, dst.Concurrency = s.mu.cfg.Capacity, s.mu.cfg.Concurrency
-	most = max(most, dst.InFlight, s.mu.maxInFlight, cmp.Or(s.mu.cfg.MaxOutstanding, dst.Concurrency))
+	dst.Capacity, dst.Concurrency = s.mu.cfg.Capacity, s.mu.cfg.mostInFlight()
+	most = max(most, dst.InFlight, s.mu.maxInFlight, dst.Concurrency)
 	dst.MaxDepth = min(dst.MaxDepth, max(dst.Capacity, dst.Depth, s.mu.maxDepth)) // the parts were not all at their highest at once
 	s.mu.maxDepth = max(s.mu.maxDepth, dst.MaxDepth)                              // a mark that was read does not fall
 	turn := s.mu.heat.isOver(s.bus.clock.Now(), dst.Delivered)

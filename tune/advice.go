@@ -68,8 +68,11 @@ func (a *API) getAdvice(c *call) (any, *api.Problem) {
 		if n := callbacksBehind(&all.Stats); n > 0 {
 			out.Why += fmt.Sprintf("; %d completion callbacks wait for a slow one and hold the handlers up", n)
 		}
+		if lacksPermits(&all.Stats, &st) {
+			out.Why += fmt.Sprintf("; it waits for max_handlers of the bus, all %d of which are at work", all.MaxHandlers)
+		}
 	})
-	if homes := min(a.bus.Shards(), st.Concurrency); homes > 1 && st.Delivered >= fewCalls && st.HotKeyShare*float64(homes) >= 1 {
+	if homes := min(a.bus.Shards(), st.Concurrency); homes > 1 && !st.Pull && st.Delivered >= fewCalls && st.HotKeyShare*float64(homes) >= 1 {
 		out.Why += fmt.Sprintf("; one key makes %.0f%% of the work, and more handlers do not speed that up", 100*st.HotKeyShare)
 	}
 	out.WaitP99 = max(wait.Quantile(.99), st.OldestWaiting).String()
@@ -79,6 +82,12 @@ func (a *API) getAdvice(c *call) (any, *api.Problem) {
 		out.RefusedLimit, out.RefusedValue = finite(last.Limit), finite(last.Value)
 	}
 	return out, nil
+}
+
+// lacksPermits says that the stage could start more if the bus allowed it.
+func lacksPermits(all *bus.Stats, s *bus.StageStats) bool {
+	return all.MaxHandlers > 0 && all.Handlers >= all.MaxHandlers &&
+		!s.Pull && !s.Suspended && s.InFlight < s.Concurrency && s.Depth > s.Delayed+s.Parked
 }
 
 func (a *API) lookBack(st *bus.StageStats) (offered.Load, bus.Timing, [reason.Count]uint64) {
@@ -105,6 +114,9 @@ func advise(s *bus.StageStats, l offered.Load) api.Advice {
 	out.Utilisation = finite(min(1, l.Busy/float64(max(1, s.Concurrency))))
 	out.For80 = l.Workers(useful)
 	out.Why = "rates and times of the last " + l.Span.Round(time.Second/10).String()
+	if s.Pull {
+		out.Why += "; it is pulled: the program decides on its consumers, and max_outstanding bounds them"
+	}
 	if l.Held > 0 {
 		out.Why += fmt.Sprintf(", and handlers that hang: %.0f", l.Held)
 	}

@@ -77,7 +77,15 @@ func shardsOf() setting[busConfig] {
 func concurrencyOf() setting[bus.StageConfig] {
 	type c = bus.StageConfig
 	s := intOf("concurrency", "handlers", func(c *c) *int { return &c.Concurrency })
-	return s.following("the shards", 0, (*c).ConcurrencyFollows, (*c).FixConcurrency)
+	s = s.following("the shards", 0, (*c).ConcurrencyFollows, (*c).FixConcurrency)
+	follows := s.remark
+	s.remark = func(c *c) string {
+		if c.Pull {
+			return "a pull stage has no handlers: max_outstanding bounds what its consumers hold"
+		}
+		return follows(c)
+	}
+	return s
 }
 
 // following is s for a number that may follow another. To write again makes it do so, and any

@@ -93,6 +93,63 @@ func TestAdviceKnowsAHotKey(t *testing.T) {
 	})
 }
 
+func TestAdviceKnowsTheLimitOfTheBus(t *testing.T) {
+	for _, shards := range []int{0, 4} {
+		bustest.Run(t, bus.Config{Shards: shards, MaxHandlers: 2}, func(t *testing.T, b *bus.Bus) {
+			gate := bustest.NewGate()
+			s := bustest.Stage(t, b, "parse", bus.StageConfig{Concurrency: 8, Blocking: true}, gate.Handler(nil))
+			bustest.Start(t, b)
+			a := newAPI(t, b, tune.Options{})
+			defer a.Close()
+			why := func(more int) string {
+				for range more {
+					require.NoError(t, s.Publish(t.Context(), &bus.Envelope{}))
+				}
+				time.Sleep(time.Second)
+				return do(a, "GET", "/v1/stages/parse/advice", "").Body.String()
+			}
+			require.NotContains(t, why(2), "max_handlers")
+			require.Contains(t, why(1), "it waits for max_handlers of the bus, all 2")
+			gate.Open()
+			bustest.Drain(t, b)
+		})
+	}
+}
+
+// Three consumers are no overload of one handler.
+func TestAPullStageIsJudgedByWhatMayBeOutstanding(t *testing.T) {
+	for _, shards := range []int{0, 8} {
+		bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+			s, err := b.Stage("pulled", bus.StageConfig{Pull: true, MaxOutstanding: 30})
+			require.NoError(t, err)
+			bustest.Start(t, b)
+			a := newAPI(t, b, tune.Options{})
+			defer a.Close()
+			for range 20 {
+				leases := make([]*bus.Lease, 3)
+				for i := range leases {
+					require.NoError(t, s.Publish(t.Context(), &bus.Envelope{}))
+					leases[i], err = s.Receive(t.Context())
+					require.NoError(t, err)
+				}
+				time.Sleep(100 * time.Millisecond)
+				for _, l := range leases {
+					require.NoError(t, l.Ack())
+				}
+			}
+			var advice api.Advice
+			require.NoError(t, json.Unmarshal(do(a, "GET", "/v1/stages/pulled/advice", "").Body.Bytes(), &advice))
+			require.InDelta(t, .1, advice.Utilisation, .01)
+			var d api.StageDetail
+			require.NoError(t, json.Unmarshal(do(a, "GET", "/v1/stages/pulled", "").Body.Bytes(), &d))
+			require.True(t, d.Stage.Pull)
+			require.Equal(t, 30, d.Stage.Concurrency)
+			require.Contains(t, d.Settings["concurrency"].Note, "max_outstanding")
+			bustest.Drain(t, b)
+		})
+	}
+}
+
 // A concurrency that the program has not set is one a shard, and is so again when it comes back.
 func TestAConcurrencyFollowsTheShardsAgain(t *testing.T) {
 	for _, own := range []int{0, 6} {

@@ -353,6 +353,20 @@ func TestAgentsOfOneNameFindOut(t *testing.T) {
 	})
 }
 
+func TestAPullStageIsRefused(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newPlant(t, 1, func(context.Context) error { return nil })
+		_, err := p.bus.Stage("pulled", bus.StageConfig{Pull: true})
+		require.NoError(t, err)
+		a := p.agent("a", Stage{OfferedLoad: .8, Max: 8})
+		defer a.Client.Close()
+		a.Policy.Stages = map[string]Stage{"pulled": a.Policy.Stages["work"]}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		require.ErrorContains(t, a.Run(ctx), "stage pulled is pulled by consumers")
+	})
+}
+
 func TestDryRunChangesNothing(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -155,6 +155,15 @@ func TestOrders(t *testing.T) {
 	assert.Equal(t, Order{Verb: Quit}, keys(m, "/\x03"), "from everywhere")
 }
 
+func TestAPullStageHasNoConcurrencyToChange(t *testing.T) {
+	t.Parallel()
+	m, r := &Model{}, at(1)
+	r.Stages[0].Pull = true
+	m.Reading(r)
+	assert.Equal(t, Order{}, keys(m, "+"))
+	assert.Contains(t, text(m, 24), "parse is pulled")
+}
+
 func TestManyStagesScroll(t *testing.T) {
 	t.Parallel()
 	m, s := &Model{}, &api.Stages{At: start}
