@@ -86,6 +86,27 @@ func TestUndoGoesBackToWhatWasReplaced(t *testing.T) {
 	require.Equal(t, 8, s.pay.Config().Concurrency)
 }
 
+// Without a HandlerTimeout and with room in the queue nothing is counted as wrong.
+func TestAStageThatStandsStillIsNotHealthy(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	s.publish(t, 3, "order")
+	pulled, err := s.bus.Stage("pulled", bus.StageConfig{Pull: true})
+	require.NoError(t, err)
+	require.NoError(t, pulled.Publish(t.Context(), &bus.Envelope{}))
+	p := openPage(t, serveUI(t, s.bus, tune.Options{Open: true}))
+	p.shows("pay stands still")
+	p.shows("1 call has not come back.")
+	p.shows("No consumer asks for it.")
+	p.press("pulled")
+	p.waitFor("#stages-max_outstanding")
+	l, err := pulled.Receive(t.Context())
+	require.NoError(t, err)
+	require.NoError(t, l.Ack())
+	s.gate.Open()
+	p.shows("Healthy")
+}
+
 // A renewal makes no event.
 func TestARenewedLeaseIsShown(t *testing.T) {
 	t.Parallel()

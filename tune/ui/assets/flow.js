@@ -131,7 +131,7 @@ function Node({ x: { s, r, health }, at, outside, picked }) {
     <rect class="track" x=${at.x + 10} y=${at.y + 26} width=${at.w - 20} height="4" rx="2" />
     ${fill > 0 && html`<rect class=${'fill' + (fill >= 0.8 ? ' high' : '')} x=${at.x + 10} y=${at.y + 26} width=${Math.max(3, fill * (at.w - 20))} height="4" rx="2" />`}
     <text x=${at.x + 10} y=${at.y + 42}>${count(s.depth)} waiting</text>
-    <text x=${at.x + 10} y=${at.y + 54}>${count(s.in_flight)} ${isTopic(s.name) ? 'under way' : `of ${count(s.concurrency)} busy`}</text>
+    <text x=${at.x + 10} y=${at.y + 54}>${count(s.in_flight)} ${isTopic(s.name) ? 'under way' : s.pull ? 'pulled' : `of ${count(s.concurrency)} busy`}</text>
     <text x=${at.x + 10} y=${at.y + 66} class=${r.refusedSum > 0 ? 'no' : ''}>${s.suspended ? 'suspended' : r.refusedSum > 0 ? `refuses ${perSecond(r.refusedSum)}` : `${perSecond(r.out)} out`}</text>
   </a>`;
 }

@@ -1,6 +1,6 @@
 // Is it healthy, and if not, what is wrong where? The worst comes first.
 
-import { count, perSecond, plural, share, time } from './format.js';
+import { count, perSecond, plural, seconds, share, time } from './format.js';
 import { refusals, why } from './words.js';
 
 const rank = { bad: 2, warn: 1, ok: 0 };
@@ -31,30 +31,50 @@ export function judge(s, r, point, held = []) {
       : `Handlers have held up ${held.length} shards, one for ${time(secs)}. All that has its keys there waits, in every stage.`, 1e7);
   }
   if (s.stuck) note('bad', `${plural(s.stuck, 'handler')} over the time limit and not back.`, 1e6);
+  const still = standsStill(s, r);
+  if (still) note('warn', `Nothing is started, and work has waited for ${time(s.oldest_waiting)}.${whoHolds(s)}`, 1e5);
   if (s.waiters) note('warn', `${plural(s.waiters, 'publisher')} ${s.waiters === 1 ? 'waits' : 'wait'} for room.`, s.waiters);
   if (!sum && s.depth >= 0.8 * s.capacity && s.capacity > 1) note('warn', `The queue is ${share(s.depth / s.capacity)} full.`, 1);
   if (s.parked) note('warn', `${plural(s.parked, 'envelope')} done here, without room at the next stage.`, 1);
   if (theirs.length) note('warn', `Publishers are told no, ${perSecond(theirs.reduce((n, x) => n + x.rate, 0))}: ${theirs.map((x) => why(x.why)).join('; ')}.`, 0);
   notes.sort((a, b) => rank[b.level] - rank[a.level] || b.weight - a.weight);
-  return { level: notes[0]?.level ?? 'ok', notes, busy: point?.utilisation ?? 0, refuses: sum, weight: notes[0]?.weight ?? 0 };
+  return { level: notes[0]?.level ?? 'ok', notes, still, busy: busyOf(s, point), refuses: sum, weight: notes[0]?.weight ?? 0 };
 }
+
+// standsStill says that work waits and none was started for ten seconds, or three calls if these take longer.
+const standsStill = (s, r) => !s.suspended && Math.min(r.quiet, seconds(s.oldest_waiting)) >= Math.max(10, 3 * seconds(s.service.mean));
+
+function whoHolds(s) {
+  if (s.parked) return '';
+  if (s.pull) return s.in_flight ? ` Its consumers hold ${count(s.in_flight)} and do not come back.` : ' No consumer asks for it.';
+  return s.in_flight ? ` ${plural(s.in_flight, 'call')} ${s.in_flight === 1 ? 'has' : 'have'} not come back.` : '';
+}
+
+// busyOf is the share of the time for which those who do the work are busy. How many
+// consumers there are nobody knows: they have no time left if work waits for them.
+function busyOf(s, point) {
+  if (!point) return 0;
+  return s.pull ? Number(s.depth > s.delayed + s.parked && seconds(point.wait_p99) > seconds(point.service)) : point.utilisation;
+}
+
+const workersOf = (s, busy) => (s.pull ? 'its consumers do not keep up' : `${plural(s.concurrency, 'handler')}, busy ${share(busy)} of the time`);
 
 // bottleneck finds what holds a refusing stage up when its own handlers have time:
 // the busiest stage that gets its work.
-function bottleneck(name, { graph, latest }) {
+function bottleneck(name, graph, stages) {
   const seen = new Set([name]);
   for (const from of seen) for (const e of graph.edges) if (e.from === from && e.kind !== 'letter') seen.add(e.to);
-  let worst = '';
-  for (const n of seen) if ((latest[n]?.utilisation ?? 0) > (latest[worst]?.utilisation ?? tight)) worst = n;
-  return worst === name ? '' : worst;
+  let worst = null;
+  for (const x of stages) if (seen.has(x.s.name) && x.health.busy > (worst?.health.busy ?? tight)) worst = x;
+  return worst?.s.name ?? '';
 }
 
 const long = 2; // seconds for which a shard may stand still before that is the first thing to say
 
 // uneven says whether one shard does half as much again as its even part of a stage's
-// work, or more. A stage with one handler has one shard by design.
+// work, or more. A stage with one handler has one shard by design, and a pull stage few.
 export function uneven(s, shards) {
-  const homes = Math.min(shards ?? 0, s.concurrency);
+  const homes = s.pull ? 1 : Math.min(shards ?? 0, s.concurrency);
   return homes > 1 && s.delivered >= 1000 && s.heat?.shard_share >= 1.5 / homes ? 1 / homes : 0;
 }
 
@@ -70,13 +90,13 @@ export function overall(model) {
   }));
   for (const x of stages) {
     if (!(x.health.refuses > 0)) continue;
-    if (x.health.busy < tight) x.cause = bottleneck(x.s.name, model);
-    else x.health.notes.splice(1, 0, { level: 'warn', text: `Its ${plural(x.s.concurrency, 'handler')} ${x.s.concurrency === 1 ? 'is' : 'are'} busy ${share(x.health.busy)} of the time.`, weight: 0 });
+    if (x.health.busy < tight) x.cause = bottleneck(x.s.name, model.graph, stages);
+    else x.health.notes.splice(1, 0, { level: 'warn', text: `It is the bottleneck: ${workersOf(x.s, x.health.busy)}.`, weight: 0 });
     const at = x.cause && stages.find((y) => y.s.name === x.cause);
     if (!at) continue;
     at.serves = Math.max(at.serves ?? 1, 1 + x.health.refuses / Math.max(x.r.in, 0.1));
     if (at.health.level === 'ok') at.health.level = 'warn';
-    at.health.notes.push({ level: 'warn', text: `The bottleneck: ${plural(at.s.concurrency, 'handler')}, busy ${share(at.health.busy)} of the time.`, weight: 0 });
+    at.health.notes.push({ level: 'warn', text: `The bottleneck: ${workersOf(at.s, at.health.busy)}.`, weight: 0 });
   }
   const troubled = stages.filter((x) => x.health.level !== 'ok')
     .sort((a, b) => rank[b.health.level] - rank[a.health.level] || b.health.weight - a.health.weight);
@@ -98,6 +118,8 @@ function headline(bus, r, troubled, held) {
   if (bad.some((x) => x.s.suspended)) return { level: 'bad', title: bad.length === 1 ? `${bad[0].s.name} is suspended` : `${count(bad.length)} stages do not work` };
   const hung = bad.find((x) => x.s.stuck);
   if (hung) return { level: 'bad', title: `Handlers of ${hung.s.name} hang` };
+  const still = troubled.find((x) => x.health.still && !x.s.parked); // else it waits for a later one
+  if (still) return { level: bad.length ? 'bad' : 'warn', title: `${still.s.name} stands still` };
   const failing = r.letters + r.droppedSum;
   if (failing > 0) return { level: bad.length ? 'bad' : 'warn', title: `${share(failing / (failing + r.out))} of the work fails` };
   if (troubled.length) return { level: 'warn', title: 'Busy, refuses nothing' };

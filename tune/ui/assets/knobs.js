@@ -8,7 +8,7 @@ import { canWrite, model } from './model.js';
 import { usePoll } from './poll.js';
 import { settings as words } from './words.js';
 
-const main = { stages: ['concurrency', 'capacity', 'full'], shedder: ['mode'], credit: ['window'], bus: ['shedding', 'max_handlers'] };
+const main = { stages: ['concurrency', 'capacity', 'full'], pulled: ['capacity', 'full', 'max_outstanding'], shedder: ['mode'], credit: ['window'], bus: ['shedding', 'max_handlers'] };
 const titles = { '': 'Settings', shedder: 'Shedder', credit: 'Credit' };
 const kindOf = (name, part) => part || (name ? 'stages' : 'bus');
 
@@ -35,7 +35,8 @@ function Group({ name, part, of, at, idle, draft, setDraft }) {
   const names = Object.keys(of.settings);
   const known = Object.keys(words[kind]);
   names.sort((a, b) => (known.indexOf(a) + 1 || 99) - (known.indexOf(b) + 1 || 99) || a.localeCompare(b));
-  const first = idle ? [] : names.filter((n) => main[kind].includes(n));
+  const pulled = !part && of.stage?.pull;
+  const first = idle ? [] : names.filter((n) => main[pulled ? 'pulled' : kind].includes(n));
   const rest = names.filter((n) => !first.includes(n));
   const knob = (n) => html`<${Knob} key=${n} id=${`${kind}-${n}`} kind=${kind} name=${n} of=${of.settings[n]} at=${at} value=${draft[n]}
     set=${(v) => setDraft((d) => { const next = { ...d, [n]: v }; if (v === undefined || same(v, of.settings[n].value)) delete next[n]; return next; })} />`;

@@ -11,7 +11,7 @@ export const model = {
   link: { up: false, why: null, since: 0 }, // since: when figures were last fresh
   links: 0, // how often it has come up
   now: null, // the latest statistics
-  rates: new Map(), // of each stage, and of the bus under ""
+  rates: new Map(), // of each stage, with the seconds since it was seen to start a call, and of the bus under ""
   course: [], // the last fifteen minutes of the bus
   latest: {}, // the last point of each stage
   graph: { stages: [], edges: [] },
@@ -135,13 +135,17 @@ const readings = [];
 function ratesOf(now) {
   const at = Date.parse(now.at);
   if (readings.length && (now.bus.accepted < readings.at(-1).bus.accepted || at < readings.at(-1).t)) readings.length = 0;
-  const flat = { t: at, bus: now.bus, stages: new Map(now.stages.map((s) => [s.name, s])) };
+  const lastStart = (s) => {
+    const was = readings.at(-1)?.stages.get(s.name);
+    return was?.delivered === s.delivered ? was.lastStart : at;
+  };
+  const flat = { t: at, bus: now.bus, stages: new Map(now.stages.map((s) => [s.name, { ...s, lastStart: lastStart(s) }])) };
   readings.push(flat);
   while (readings.length > 2 && at - readings[0].t > windowSize * 1000) readings.shift();
   const old = readings[0];
   const secs = (at - old.t) / 1000;
   const rates = new Map([['', rateOf(now.bus, old.bus, secs)]]);
-  for (const s of now.stages) rates.set(s.name, rateOf(s, old.stages.get(s.name), secs));
+  for (const s of flat.stages.values()) rates.set(s.name, { ...rateOf(s, old.stages.get(s.name), secs), quiet: (at - s.lastStart) / 1000 });
   return rates;
 }
 
