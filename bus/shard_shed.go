@@ -40,7 +40,7 @@ func (s *Stage) noteLoadLocked() {
 func (s *Stage) addSiblings(l *shedder.Load) {
 	info := s.whole.info.Load()
 	l.Capacity = info.Capacity
-	l.Concurrency = s.bus.handlersAtMost(info.Concurrency)
+	l.Concurrency = s.bus.handlersAtMost(info.mostInFlight())
 	for _, p := range s.whole.parts() {
 		if p != s {
 			l.Waiting += int(p.load.waiting.Load())

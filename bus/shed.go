@@ -376,9 +376,9 @@ func (s *Stage) loadLocked() shedder.Load {
 // workersLocked is how many envelopes handlers or consumers can have at once.
 func (s *Stage) workersLocked() int {
 	if s.mu.pull != nil {
-		return max(1, min(int(s.consumers().n.Load()), s.mu.cfg.MaxOutstanding))
+		return max(1, min(int(s.consumers().n.Load()), s.mu.cfg.mostInFlight()))
 	}
-	return s.bus.handlersAtMost(s.mu.cfg.Concurrency)
+	return s.bus.handlersAtMost(s.mu.cfg.mostInFlight())
 }
 
 // handlersAtMost is how many of n handlers the bus lets run at once.

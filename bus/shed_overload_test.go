@@ -259,3 +259,25 @@ func TestRetriesAreEarnedWithinAClaim(t *testing.T) {
 		})
 	}
 }
+
+// Shedder and credits let as much wait as the workers can do soon, and there is only one.
+func TestConcurrencyAddsNoWaitToAStageInOrder(t *testing.T) {
+	for _, full := range []bus.FullPolicy{bus.Reject, bus.Credit} {
+		sheddingEverywhere(t, full.String(), func(t *testing.T, b *bus.Bus) {
+			depth := func(name string, concurrency int) int {
+				c := bus.StageConfig{Order: bus.InOrder, Concurrency: concurrency, Blocking: true, Full: full}
+				s := bustest.Stage(t, b, name, c, func(context.Context, *bus.Envelope) error { time.Sleep(10 * time.Millisecond); return nil })
+				for range 1000 {
+					_ = s.TryPublish(&bus.Envelope{}) // twice what it can do
+					time.Sleep(5*time.Millisecond + 1)
+				}
+				var st bus.StageStats
+				s.ReadStats(&st)
+				require.Equal(t, 1, st.Concurrency)
+				return st.Depth
+			}
+			require.InDelta(t, depth("one", 1), depth("many", 64), 3)
+			bustest.Drain(t, b)
+		})
+	}
+}

@@ -405,9 +405,12 @@ func checkComparable(where, field string, v any) error {
 	return nil
 }
 
-// mostInFlight is the setting that bounds what a stage has in flight; none does in a topic.
+// mostInFlight bounds what a stage has in flight; nothing does in a topic.
 func (c *StageConfig) mostInFlight() int {
-	if c.Pull {
+	switch {
+	case c.Order == InOrder:
+		return 1
+	case c.Pull:
 		return c.MaxOutstanding
 	}
 	return c.Concurrency

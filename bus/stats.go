@@ -126,8 +126,9 @@ type StageStats struct {
 	Total   Timing // from entry to the end of the claim that the call belongs to
 
 	Capacity    int
-	Concurrency int // how many may be in flight: of a Pull stage its MaxOutstanding
+	Concurrency int // how many may be in flight: 1 with InOrder, else of a Pull stage its MaxOutstanding
 	Pull        bool
+	Order       Order
 	Full        FullPolicy
 	Batch       int // the claim size in force
 }
@@ -338,7 +339,8 @@ func (s *Stage) readGaugesLocked(dst *StageStats, now int64) {
 	m := &s.mu
 	dst.Depth, dst.Delayed, dst.Parked = max(0, s.depthLocked()), m.delayed, max(0, m.parked) // a hop may be quicker than its booking
 	dst.Waiters, dst.Executors, dst.moved = m.waiters.n, m.active, int(m.count.moved)
-	dst.Capacity, dst.Concurrency, dst.Pull, dst.Full, dst.Batch = m.cfg.Capacity, m.cfg.mostInFlight(), m.cfg.Pull, m.cfg.Full, m.batch
+	dst.Capacity, dst.Concurrency, dst.Batch = m.cfg.Capacity, m.cfg.mostInFlight(), m.batch
+	dst.Pull, dst.Order, dst.Full = m.cfg.Pull, m.cfg.Order, m.cfg.Full
 	s.noteDepthLocked(0)
 	m.maxDepth = max(m.maxDepth, dst.Depth)
 	dst.MaxDepth = m.maxDepth

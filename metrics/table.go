@@ -76,7 +76,7 @@ var stageFigures = []figure[stageReading]{
 	{"oldest_waiting_seconds", "Age of the oldest envelope that waits; 0 is none.", func(s *stageReading) float64 { return seconds(s.OldestWaiting) }},
 	{"oldest_in_flight_seconds", "Time of the longest delivery under way; 0 is none.", func(s *stageReading) float64 { return seconds(s.OldestInFlight) }},
 	{"capacity", "Capacity in force, in envelopes.", func(s *stageReading) float64 { return number(s.Capacity) }},
-	{"concurrency", "Concurrency in force, in handlers; of a pull stage, the most that consumers may hold.", func(s *stageReading) float64 { return number(s.Concurrency) }},
+	{"concurrency", "Concurrency in force, in handlers; 1 if the stage is in order, else of a pull stage the most that consumers may hold.", func(s *stageReading) float64 { return number(s.Concurrency) }},
 	{"batch", "Claim size in force, in envelopes.", func(s *stageReading) float64 { return number(s.Batch) }},
 	{"suspended", "1 while the stage is suspended.", func(s *stageReading) float64 { return flag(s.Suspended) }},
 }

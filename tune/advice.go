@@ -84,6 +84,17 @@ func (a *API) getAdvice(c *call) (any, *api.Problem) {
 	return out, nil
 }
 
+// notByConcurrency says why the setting concurrency does nothing for a stage, if that is so.
+func notByConcurrency(o bus.Order, pull bool) string {
+	switch {
+	case o == bus.InOrder:
+		return "a stage that is in order does one at a time, whatever the concurrency"
+	case pull:
+		return "a pull stage has no handlers: max_outstanding bounds what its consumers hold"
+	}
+	return ""
+}
+
 // lacksPermits says that the stage could start more if the bus allowed it.
 func lacksPermits(all *bus.Stats, s *bus.StageStats) bool {
 	return all.MaxHandlers > 0 && all.Handlers >= all.MaxHandlers &&
@@ -114,8 +125,8 @@ func advise(s *bus.StageStats, l offered.Load) api.Advice {
 	out.Utilisation = finite(min(1, l.Busy/float64(max(1, s.Concurrency))))
 	out.For80 = l.Workers(useful)
 	out.Why = "rates and times of the last " + l.Span.Round(time.Second/10).String()
-	if s.Pull {
-		out.Why += "; it is pulled: the program decides on its consumers, and max_outstanding bounds them"
+	if why := notByConcurrency(s.Order, s.Pull); why != "" {
+		out.Why += "; " + why
 	}
 	if l.Held > 0 {
 		out.Why += fmt.Sprintf(", and handlers that hang: %.0f", l.Held)

@@ -1,6 +1,7 @@
 package tune
 
 import (
+	"cmp"
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/shedder"
 )
@@ -79,12 +80,7 @@ func concurrencyOf() setting[bus.StageConfig] {
 	s := intOf("concurrency", "handlers", func(c *c) *int { return &c.Concurrency })
 	s = s.following("the shards", 0, (*c).ConcurrencyFollows, (*c).FixConcurrency)
 	follows := s.remark
-	s.remark = func(c *c) string {
-		if c.Pull {
-			return "a pull stage has no handlers: max_outstanding bounds what its consumers hold"
-		}
-		return follows(c)
-	}
+	s.remark = func(c *c) string { return cmp.Or(notByConcurrency(c.Order, c.Pull), follows(c)) }
 	return s
 }
 

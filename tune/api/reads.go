@@ -22,8 +22,9 @@ type Stage struct {
 	Suspended   bool              `json:"suspended"`
 	Holds       []Hold            `json:"holds,omitempty"`
 	Capacity    int               `json:"capacity"`
-	Concurrency int               `json:"concurrency"`    // of a pull stage: the setting max_outstanding
-	Pull        bool              `json:"pull,omitempty"` // consumers take its work; it has no handlers
+	Concurrency int               `json:"concurrency"`        // 1 if it is in order, else of a pull stage the setting max_outstanding
+	Pull        bool              `json:"pull,omitempty"`     // consumers take its work; it has no handlers
+	InOrder     bool              `json:"in_order,omitempty"` // it does one at a time, whatever the setting concurrency
 	Full        string            `json:"full"`
 	Depth       int               `json:"depth"`
 	InFlight    int               `json:"in_flight"`
@@ -182,7 +183,7 @@ type Advice struct {
 	Drain       float64 `json:"drain"`        // handler calls a second
 	Utilisation float64 `json:"utilisation"`  // of the concurrency, 0 to 1
 	WaitP99     string  `json:"wait_p99"`     // of what was started, or what the oldest has waited if that is longer
-	Concurrency int     `json:"concurrency"`  // in force; of a pull stage: the setting max_outstanding
+	Concurrency int     `json:"concurrency"`  // in force, as in Stage
 	For80       int     `json:"for_80"`       // that would give a utilisation of 80 %; 0 is unknown
 
 	Refused      map[string]uint64 `json:"refused,omitempty"`       // publishes, by reason

@@ -98,8 +98,8 @@ func (k *keeper) look(agent context.Context) error {
 	if !ok {
 		return fmt.Errorf("stage %s has no setting concurrency", k.stage)
 	}
-	if d.Stage.Pull {
-		return fmt.Errorf("stage %s is pulled by consumers and has no handlers to steer: take it out of the policy", k.stage)
+	if why := reading.Unsteered(&d.Stage); why != "" {
+		return fmt.Errorf("stage %s: take it out of the policy", why)
 	}
 	mine := setting.Owner != nil && setting.Owner.Actor == k.agent.Name && setting.Owner.Kind == "lease"
 	if mine && k.written != 0 && d.Stage.Concurrency != k.written {

@@ -363,7 +363,7 @@ func TestAPullStageIsRefused(t *testing.T) {
 		a.Policy.Stages = map[string]Stage{"pulled": a.Policy.Stages["work"]}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		require.ErrorContains(t, a.Run(ctx), "stage pulled is pulled by consumers")
+		require.ErrorContains(t, a.Run(ctx), "stage pulled is pulled and has no handlers")
 	})
 }
 

@@ -48,3 +48,14 @@ func Load(at time.Time, s *api.Stage) offered.Mark {
 	}
 	return m
 }
+
+// Unsteered says why the setting concurrency does nothing for a stage; "" if it does.
+func Unsteered(s *api.Stage) string {
+	switch {
+	case s.InOrder:
+		return s.Name + " is in order and does one at a time, whatever its concurrency"
+	case s.Pull:
+		return s.Name + " is pulled and has no handlers; its bound is max_outstanding"
+	}
+	return ""
+}

@@ -27,7 +27,8 @@ type Row struct {
 	In, Done, Lost       float64       // a second: arrivals, handler calls, refused and dropped
 	Wait, Service        time.Duration // means of late
 	Letters              uint64
-	Suspended, Pull      bool
+	Suspended            bool
+	unsteered            string // why its concurrency does nothing
 }
 
 // Verb is what the user wants done.
@@ -140,7 +141,7 @@ func rowOf(s, old *api.Stage, since time.Duration) Row {
 		Done: rate(s.Delivered, old.Delivered),
 		Lost: rate(refused+reading.Total(s.Dropped), reading.Total(old.Refused)+reading.Total(old.Dropped)),
 		Wait: meanSince(&s.Wait, &old.Wait), Service: meanSince(&s.Service, &old.Service),
-		Letters: s.Lettered, Suspended: s.Suspended, Pull: s.Pull,
+		Letters: s.Lettered, Suspended: s.Suspended, unsteered: reading.Unsteered(s),
 	}
 }
 
@@ -221,8 +222,8 @@ func (m *Model) change(k Key) Order {
 		return Order{}
 	}
 	switch row := &m.rows[i]; {
-	case row.Pull && (k == '+' || k == '=' || k == '-' || k == 'c' || k == Enter):
-		m.Told(row.Name + " is pulled and has no handlers; its bound is the setting max_outstanding")
+	case row.unsteered != "" && (k == '+' || k == '=' || k == '-' || k == 'c' || k == Enter):
+		m.Told(row.unsteered)
 	case k == '+' || k == '=':
 		return m.resize(row.Concurrency + 1)
 	case k == '-' && row.Concurrency > 1:
