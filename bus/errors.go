@@ -228,10 +228,12 @@ func (e *RejectedError) describeShed(b *strings.Builder) {
 	if e.RetryAfter > 0 {
 		fmt.Fprintf(b, ", retry after %v", e.RetryAfter)
 	}
-	switch e.Reason {
-	case reason.ShedDeadline:
+	switch {
+	case e.Rule == shedder.RuleKey:
+		b.WriteString("; publish less with that key, whose work is done one at a time")
+	case e.Reason == reason.ShedDeadline:
 		fmt.Fprintf(b, "; allow more time, publish less or %s", e.remedy)
-	case reason.Shed:
+	case e.Reason == reason.Shed:
 		fmt.Fprintf(b, "; publish less or %s", e.remedy)
 	default:
 		b.WriteString("; publish less")

@@ -286,8 +286,8 @@ func (s *Stage) describeLoad(a *asking, e *Envelope, own int32, r *shedder.Reque
 	if a.waiting = notAlike; a.noted && !a.later {
 		a.waiting = s.waitingForAnyLocked(&r.Load)
 	}
-	if e.deadline != 0 { // else it changes no answer, and would keep a flood from the short way
-		r.Behind = m.keyed.followersOf(key)
+	if e.deadline != 0 || r.Busy < r.Concurrency { // else it changes no answer, and would keep a flood from the short way
+		s.describeKeyLocked(r, behind)
 	}
 	r.Place = s.placeLocked(key, &r.Load)
 	if m.classes != nil {

@@ -1,6 +1,7 @@
 package bus_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,6 +15,7 @@ import (
 	"github.com/sedabus/seda/bustest"
 	"github.com/sedabus/seda/reason"
 	"github.com/sedabus/seda/retry"
+	"github.com/sedabus/seda/shedder"
 )
 
 func TestEveryShedderOfALongWayIsAsked(t *testing.T) {
@@ -120,6 +122,56 @@ func TestAHotKeyOfALaterStageShedsNoOther(t *testing.T) {
 		bustest.Drain(t, b)
 		require.Greater(t, refused[true], 400)
 		require.Less(t, refused[false], 8)
+	})
+}
+
+// The bound of so many workers is above the capacity.
+func TestAHotKeyLeavesPlacesForOthers(t *testing.T) {
+	for name, c := range map[string]struct{ shards, concurrency int }{"one queue": {0, 32}, "beside shards": {4, 32}, "a handler a shard": {32, 0}} {
+		t.Run(name, func(t *testing.T) {
+			bustest.Run(t, bus.Config{Shards: c.shards, NewShedder: shedder.Default}, func(t *testing.T, b *bus.Bus) {
+				sc := bus.StageConfig{Capacity: 100, Concurrency: c.concurrency, Order: bus.ByKey, Blocking: true, Full: bus.Reject}
+				s := bustest.Stage(t, b, "store", sc, pause(storeTakes))
+				bustest.Start(t, b)
+				var first error
+				refused := 0
+				for i := range 300 { // after a while five times what one key gets done
+					if s.TryPublish(&bus.Envelope{Key: fmt.Sprint(i)}) != nil {
+						refused++
+					}
+					for range 5 * min(i/100, 1) {
+						first = cmp.Or(first, s.TryPublish(&bus.Envelope{Key: "hot"}))
+					}
+					time.Sleep(storeTakes + 1)
+				}
+				bustest.Drain(t, b)
+				require.Less(t, refused, 20, "but for those of the hot key's shard")
+				require.ErrorContains(t, first, `by rule "key"`)
+			})
+		})
+	}
+}
+
+func TestStuckKeysLeavePlacesForOthers(t *testing.T) {
+	sheddingEverywhere(t, "three", func(t *testing.T, b *bus.Bus) {
+		gate := bustest.NewGate()
+		hang := gate.Handler(nil)
+		c := bus.StageConfig{Capacity: 120, Concurrency: 32, Order: bus.ByKey, Blocking: true, Full: bus.Reject}
+		s := bustest.Stage(t, b, "store", c, func(ctx context.Context, e *bus.Envelope) error {
+			if e.Payload != nil {
+				return hang(ctx, e)
+			}
+			return pause(storeTakes)(ctx, e)
+		})
+		for i := range 600 {
+			require.NoError(t, s.TryPublish(&bus.Envelope{Key: fmt.Sprint(i)}))
+			if i >= 50 && i%2 == 0 {
+				_ = s.TryPublish(&bus.Envelope{Key: fmt.Sprint("stuck", i%3), Payload: i})
+			}
+			time.Sleep(storeTakes + 1)
+		}
+		gate.Open()
+		bustest.Drain(t, b)
 	})
 }
 

@@ -34,6 +34,8 @@ import (
 //     twice the room when it comes: what is too much is refused at the door.
 //   - Where each worker has a queue of its own ([Request.Place]), the wait is predicted from
 //     that, and it may have its part of the bound, or what keeps the worker busy for 95 % of the time.
+//   - While workers idle, no more may wait for one key ([Request.Behind]) or one worker than there are places
+//     left, or than may in a burst for a single worker. Budget and [Guards.MaxTarget] hold for that line, too.
 //   - While work is refused, senders get equal shares of what is done, and none
 //     more than it asks for.
 //
@@ -214,6 +216,15 @@ func (a *Adaptive) judge(r *Request, l *Load, c *class, v *Verdict) {
 	}
 	v.Wait = toDuration(w.mean)
 	if r.Deadline != 0 && a.late(r, l, v, w) {
+		return
+	}
+	a.byLengths(r, l, c, v, queue, ahead, idle)
+}
+
+// byLengths is the rest of judge, for work that would be in time.
+func (a *Adaptive) byLengths(r *Request, l *Load, c *class, v *Verdict, queue, ahead float64, idle bool) {
+	if limit, long := a.longLine(r); long && !a.coming.here {
+		a.refuse(v, RuleKey, limit, float64(lineOf(r)))
 		return
 	}
 	if r.Place > 0 {

@@ -32,3 +32,27 @@ func TestAdaptiveGoesByTheQueueThatWorkJoins(t *testing.T) {
 	require.Equal(t, shedder.Refuse, at(3, func(r *shedder.Request) { r.Later, r.Inbound = true, 4000 }).Action, "its part of what is under way")
 	require.Equal(t, shedder.Refuse, at(3, func(r *shedder.Request) { r.Guards = &shedder.Guards{MaxTarget: 15 * ms} }).Action)
 }
+
+// The bound of 64 workers is about a thousand.
+func TestAdaptiveBoundsTheLineOfOneKey(t *testing.T) {
+	for name, c := range map[string]struct {
+		most   int
+		change func(*shedder.Request)
+	}{
+		"half of the places":        {200, func(*shedder.Request) {}},
+		"of those that are left":    {150, func(r *shedder.Request) { r.Aside = 100 }},
+		"a burst in any case":       {20, func(r *shedder.Request) { r.Capacity = 30 }},
+		"the longest wait allowed":  {50, func(r *shedder.Request) { r.Guards = &shedder.Guards{MaxTarget: 495 * ms} }},
+		"in the queue of its shard": {200, func(r *shedder.Request) { r.Place, r.Behind = r.Behind+1, 0 }},
+	} {
+		a, now := warmed(t, 64, 10*ms, 2000)
+		behind := func(n int) shedder.Verdict {
+			r := ask(now, 64, n)
+			r.Busy, r.Behind, r.Capacity = 1, n, 400
+			c.change(r)
+			return a.Admit(r)
+		}
+		require.Equal(t, shedder.Admit, behind(c.most-1).Action, name)
+		require.Equal(t, shedder.RuleKey, behind(c.most).Rule, name)
+	}
+}

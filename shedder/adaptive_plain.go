@@ -15,6 +15,9 @@ func (a *Adaptive) plain(r *Request, v *Verdict) bool {
 		r.Now < a.now || r.Now >= a.ends || float64(r.Concurrency) != a.workers {
 		return false
 	}
+	if r.Place > 0 && a.joinsLongLine(r) {
+		return false
+	}
 	a.now = r.Now
 	l := &a.load
 	l.take(&r.Load)

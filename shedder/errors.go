@@ -76,7 +76,11 @@ func (e *RefusedError) Error() string {
 		} else {
 			b.WriteString("; retry later")
 		}
-		b.WriteString(", send less or raise Concurrency")
+		if e.Rule == RuleKey {
+			b.WriteString(" or send less with that key")
+		} else {
+			b.WriteString(", send less or raise Concurrency")
+		}
 		if e.Stuck > 0 {
 			fmt.Fprintf(&b, "; some work has been in hand for %v: if it is over, its promise was not settled, see Shedder.Leaks", e.Stuck.Round(time.Second))
 		}

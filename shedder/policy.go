@@ -74,8 +74,11 @@ type Request struct {
 	Passes bool
 	// Behind is how many of Waiting have the same key and are served before it one at a
 	// time, however many workers are free; 0 where that is not known. The bus
-	// sets it for work with a Deadline.
+	// sets it for work with a Deadline, and for all while a worker is free.
 	Behind int
+	// Aside is how many places of Capacity are taken by what is not in Waiting, such as work
+	// behind keys that are stuck. The bus sets it with Behind.
+	Aside int
 	// Place is the work's place, from 1, in the queue of the one worker that can serve it, where each
 	// has a queue of its own, as shards have for keys. 0 is that any worker can.
 	Place int
@@ -129,6 +132,7 @@ const (
 	RuleBound     Rule = "bound"      // more waits than the drain rate allows for
 	RuleDeadline  Rule = "deadline"   // the deadline would be missed
 	RuleFair      Rule = "fair_share" // the sender has more than its share
+	RuleKey       Rule = "key"        // too much waits for its key, or for the one worker that can serve it
 	RuleFixed     Rule = "fixed"      // the fixed limit is reached
 	RuleCPU       Rule = "cpu"        // the processors are used up
 	RulePushedOut Rule = "pushed_out" // a higher class took the place
