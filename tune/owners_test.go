@@ -199,3 +199,30 @@ func TestTwoControllersThatFightAreSeen(t *testing.T) {
 		require.EqualValues(t, 200, a.Conflicts(), "who only asks does not fight, and a hold is meant to keep controllers off")
 	})
 }
+
+// A kind that waits fills in base, cap and factor, and immediate takes no base.
+func TestAKindOfRetryGoesBackWithTheDefaultsThatItBrought(t *testing.T) {
+	for _, settings := range []string{
+		`{"retry_kind":"exponential","batch":2}`,
+		`{"retry_kind":"constant","retry_base":"2m"}`,
+		`{"retry_kind":"constant","retry_cap":"1ms"}`,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			b := newBus(t)
+			a := newAPI(t, b, tune.Options{})
+			s, _ := b.Lookup("parse")
+			own := s.Config()
+			set := func(settings, more string) *httptest.ResponseRecorder {
+				return do(a, "PATCH", "/v1/stages/parse", write("ann", settings, more))
+			}
+			require.Equal(t, 200, set(settings, `,"hold":"30s","on_expiry":"revert"`).Code)
+			time.Sleep(time.Minute)
+			require.Equal(t, own, s.Config(), story(t, a))
+			require.Equal(t, 200, set(`{"retry_kind":"exponential"}`, "").Code)
+			require.Equal(t, 200, set(`{"retry_kind":null}`, "").Code)
+			require.Equal(t, own, s.Config())
+			require.Equal(t, 200, set(`{"retry_kind":"constant","retry_base":"2s"}`, "").Code)
+			problemOf(t, set(`{"retry_kind":null}`, ""), 422, api.Invalid) // somebody has chosen that base
+		})
+	}
+}

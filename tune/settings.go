@@ -25,7 +25,7 @@ func stageTable() []setting[bus.StageConfig] {
 		intOf("max_outstanding", "deliveries", func(c *c) *int { return &c.MaxOutstanding }).zeroIs("not in use"),
 		durationOf("pull_lease", func(c *c) *time.Duration { return &c.Lease }).zeroIs(noLimit),
 		intOf("retry_max_attempts", "attempts", func(c *c) *int { return &c.Retry.MaxAttempts }),
-		wordOf("retry_kind", func(c *c) *retry.Kind { return &c.Retry.Kind }, retry.Immediate, retry.Constant, retry.Exponential),
+		retryKindOf(),
 		durationOf("retry_base", func(c *c) *time.Duration { return &c.Retry.Base }).zeroIs("not in use"),
 		durationOf("retry_cap", func(c *c) *time.Duration { return &c.Retry.Cap }).zeroIs("not in use"),
 		numberOf("retry_factor", "", func(c *c) *float64 { return &c.Retry.Factor }).zeroIs("not in use"),
@@ -33,6 +33,31 @@ func stageTable() []setting[bus.StageConfig] {
 		wordOf("retry_jitter", func(c *c) *retry.Jitter { return &c.Retry.Jitter }, retry.NoJitter, retry.Full, retry.Equal, retry.Decorrelated),
 		numberOf("retry_budget", "retries per delivery", func(c *c) *float64 { return &c.Retry.Budget }),
 	}
+}
+
+// retryKindOf takes the defaults that a kind has filled in away with it: immediate
+// refuses a base, so that else there would be no way back for who has named the kind alone.
+func retryKindOf() setting[bus.StageConfig] {
+	type c = bus.StageConfig
+	s := wordOf("retry_kind", func(c *c) *retry.Kind { return &c.Retry.Kind }, retry.Immediate, retry.Constant, retry.Exponential)
+	set := s.set
+	s.set = func(c *c, v value) error {
+		was, p := c.Retry, &c.Retry
+		if err := set(c, v); err != nil || p.Kind != retry.Immediate {
+			return err
+		}
+		if was.Base == (retry.Policy{Kind: was.Kind, Cap: was.Cap}).WithDefaults().Base {
+			p.Base = 0
+		}
+		if was.Cap == (retry.Policy{Kind: was.Kind, Base: was.Base}).WithDefaults().Cap {
+			p.Cap = 0
+		}
+		if was.Kind != retry.Immediate && was.Factor == retry.DefaultFactor {
+			p.Factor = 0
+		}
+		return nil
+	}
+	return s
 }
 
 func creditTable() []setting[bus.StageConfig] {
