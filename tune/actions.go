@@ -115,7 +115,9 @@ func (a *API) pause(c *call) (any, *api.Problem) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.expireLocked(false)
-	if holds := on.Holds(); len(holds) >= maxHolds && !slices.ContainsFunc(holds, func(h bus.Hold) bool { return h.By == q.Actor }) {
+	holds := on.Holds()
+	has := slices.ContainsFunc(holds, func(h bus.Hold) bool { return h.By == q.Actor }) // the program may have lifted it
+	if len(holds) >= maxHolds && !has {
 		return nil, problem(http.StatusConflict, api.Conflict, fmt.Sprintf("%d others hold it already; resume it for those who are gone", len(holds)))
 	}
 	action := "pause"
@@ -132,7 +134,7 @@ func (a *API) pause(c *call) (any, *api.Problem) {
 		a.mu.held[key] = heldUntil{a.clock.Now() + int64(min(d, maxHeld)), keep}
 	}
 	a.armLocked(true)
-	if !renewed || q.Lease == "" {
+	if !renewed || !has || q.Lease == "" {
 		a.recordLocked(api.Entry{Actor: q.Actor, Identity: c.id.name, Action: action, Resource: label, Reason: q.Reason})
 	}
 	return wireHolds(on.Holds()), nil

@@ -113,6 +113,18 @@ func TestTheHistoryIsNotFilledByRenewals(t *testing.T) {
 	})
 }
 
+func TestARenewalOfAHoldThatTheProgramHasLiftedIsInTheHistory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBus(t)
+		a := newAPI(t, b, tune.Options{})
+		for range 2 {
+			require.Equal(t, 200, do(a, "POST", "/v1/bus/pause", `{"actor":"hpa","reason":"night","lease":"30s"}`).Code)
+			require.True(t, b.Resume("hpa"))
+		}
+		require.Equal(t, []string{"hpa pause bus: night", "hpa pause bus: night"}, story(t, a))
+	})
+}
+
 func TestHoldsAreKeptApart(t *testing.T) {
 	b := newBus(t)
 	a := newAPI(t, b, tune.Options{})
