@@ -32,18 +32,24 @@ const lanesAClaim = 8
 
 // ResetMarks starts the high-water marks anew at the present figures.
 func (s *Stage) ResetMarks() {
+	var depth, inFlight int
 	for _, p := range s.parts() {
-		p.ResetMarks()
+		d, f := p.resetMarks(0, 0)
+		depth, inFlight = depth+d, inFlight+f
 	}
+	s.resetMarks(depth, inFlight) // those of a whole bound its readings, and it may have more than its settings allow now
+}
+
+// resetMarks starts them at what s has, or at these if they are higher, and returns them.
+func (s *Stage) resetMarks(depth, inFlight int) (maxDepth, maxInFlight int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.mu.maxDepth = 0
+	m := &s.mu
+	m.maxDepth = max(depth, s.depthLocked()) // noteDepthLocked ends at the capacity
 	s.noteDepthLocked(0)
-	s.mu.maxInFlight = s.mu.executed
-	if s.mu.pull != nil {
-		s.mu.maxInFlight = len(s.mu.pull.out)
+	m.maxInFlight = max(inFlight, m.executed, s.outLocked())
+	if m.topic != nil {
+		m.maxInFlight = m.topic.out
 	}
-	if s.mu.topic != nil {
-		s.mu.maxInFlight = s.mu.topic.out
-	}
+	return m.maxDepth, m.maxInFlight
 }

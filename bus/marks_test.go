@@ -144,6 +144,24 @@ func TestMarksOutlastLoweredSettings(t *testing.T) {
 	}
 }
 
+func TestMarksBeginAtWhatIsThereAboveLoweredSettings(t *testing.T) {
+	for _, shards := range []int{0, 4} {
+		onShards(t, fmt.Sprint(shards), shards, func(t *testing.T, b *bus.Bus) {
+			s := newSleeper(t, b, "s", bus.StageConfig{Concurrency: 8}, time.Second)
+			for i := range 100 {
+				require.NoError(t, s.TryPublish(&bus.Envelope{Key: fmt.Sprint(i)}))
+			}
+			time.Sleep(time.Second / 2)
+			require.NoError(t, s.Tune(func(c *bus.StageConfig) { c.Capacity, c.Concurrency = 10, 1 }))
+			synctest.Wait()
+			s.ResetMarks()
+			time.Sleep(time.Hour)
+			require.Equal(t, 8, s.read().MaxInFlight)
+			require.GreaterOrEqual(t, s.read().MaxDepth, 92)
+		})
+	}
+}
+
 func TestAMarkAboveTheCapacityDoesNotFall(t *testing.T) {
 	inBothModes(t, func(t *testing.T, b *bus.Bus) {
 		gate := bustest.NewGate()
