@@ -25,6 +25,15 @@ type loopWatch struct {
 	since int64     // since when that has not changed
 }
 
+// heldBy returns the stage whose handler holds the loop up, or nil. The detector takes
+// that back only at its next look, and a closed bus has none.
+func (w *loopWatch) heldBy() *Stage {
+	if w.at.Load() == nil {
+		return nil
+	}
+	return w.behind.Load()
+}
+
 // ShardStats is a reading of one shard.
 type ShardStats struct {
 	Shard   int
@@ -42,7 +51,7 @@ func (b *Bus) AppendShards(dst []ShardStats) []ShardStats {
 		return dst
 	}
 	for i, sh := range *loops {
-		st := ShardStats{Shard: i, Stalled: sh.watch.behind.Load() != nil, Stalls: sh.watch.stalls.Load()}
+		st := ShardStats{Shard: i, Stalled: sh.watch.heldBy() != nil, Stalls: sh.watch.stalls.Load()}
 		if ex := sh.watch.at.Load(); ex != nil {
 			if _, _, start := ex.look(); start != 0 {
 				st.Stage, st.Busy = ex.stage.name, time.Duration(max(0, b.clock.Now()-start))
@@ -163,7 +172,7 @@ func (w *loopWatch) judge(now, limit int64) bool {
 	if ex != nil {
 		seq, word, start = ex.look()
 	}
-	if start == 0 || ex != w.by || seq != w.seen || word != w.word {
+	if start == 0 || ex != w.by || seq != w.seen || claimCur(word) != claimCur(w.word) { // others change the rest of the word
 		w.by, w.seen, w.word, w.since = ex, seq, word, now
 		if claimCur(word) == claimSettled(word)+1 {
 			w.since = start // the first of its claim is in the handler

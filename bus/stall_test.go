@@ -132,6 +132,24 @@ func TestAHeldUpShardIsGivenUp(t *testing.T) {
 	})
 }
 
+// The detector ends with the bus, and a handler may return later.
+func TestNoShardStaysStalledOnAClosedBus(t *testing.T) {
+	bustest.Run(t, bus.Config{Shards: 1}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{}, func(context.Context, *bus.Envelope) error {
+			time.Sleep(time.Minute)
+			return nil
+		})
+		bustest.Start(t, b)
+		require.NoError(t, s.TryPublish(&bus.Envelope{}))
+		time.Sleep(time.Second)
+		require.Equal(t, 1, caseStats(s).Stalled)
+		_ = b.Close()
+		time.Sleep(time.Hour)
+		require.Zero(t, caseStats(s).Stalled)
+		require.Equal(t, []bus.ShardStats{{Stalls: 1}}, b.AppendShards(nil))
+	})
+}
+
 // B092: with AutoShards the number of shards follows GOMAXPROCS while the bus is at
 // work, until somebody sets a number.
 func TestB092_ShardsFollowProcs(t *testing.T) {
