@@ -75,6 +75,9 @@ func (s *Stage) readHotLocked(dst *StageStats) {
 		return
 	}
 	dst.HotShard, dst.hottest = s.home.index, dst.Delivered-s.mu.heat.old
+	if s.home.index >= s.bus.Shards() && s.mu.pull == nil { // it is given up; who pulls keeps all parts
+		dst.hottest = 0
+	}
 	dst.lately = dst.hottest
 	key, count, total := s.mu.hot.First()
 	dst.HotKey, dst.hot = key, uint64(share(count, total)*float64(dst.lately)) // each sketch fades by itself

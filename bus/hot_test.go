@@ -43,6 +43,23 @@ func TestHotKeyIsNamed(t *testing.T) {
 	})
 }
 
+func TestAShardThatIsGivenUpIsNotHot(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBus(t, bus.Config{Shards: 4})
+		s := addStage(t, b, "s", bus.StageConfig{}, ack)
+		require.NoError(t, b.Start())
+		for i := range 200 {
+			require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Key: fmt.Sprint(i)}))
+		}
+		synctest.Wait()
+		setShards(t, b, 1)
+		st := caseStats(s)
+		require.Zero(t, st.HotShard)
+		require.InDelta(t, 1, st.HotShardShare, 0)
+		finish(t, b)
+	})
+}
+
 // A shard that gets hot after days of even work is named within seconds, and a few
 // deliveries make none hot.
 func TestHotShardIsOfLate(t *testing.T) {

@@ -101,7 +101,7 @@ type StageStats struct {
 	// that, and the key that makes most of the work of late, with its share. Of late is
 	// ten seconds and a thousand deliveries at least, where there are as many. Keys are
 	// estimated from samples; one below a tenth may be missed. "" is none. With Spread a key
-	// counts with what one shard has of it.
+	// counts with what one shard has of it. What shards did that are no more does not count.
 	HotShard                   int
 	HotShardShare, HotKeyShare float64
 	HotKey                     string
