@@ -222,7 +222,7 @@ func (s *Stage) awaitPath(ctx context.Context, e *Envelope, asked *asking) (rest
 		return ctx, nil, nil // nothing is in the way, which is the common case
 	}
 	s.mu.Lock()
-	credits, timeout, closed := s.mu.desk != nil, s.mu.cfg.HopTimeout, s.shutToLocked(ctx)
+	credits, timeout, most, closed := s.mu.desk != nil, s.mu.cfg.HopTimeout, s.mu.cfg.MaxWaiters, s.shutToLocked(ctx)
 	s.mu.Unlock()
 	if !credits {
 		return ctx, nil, nil // it has another policy
@@ -246,19 +246,55 @@ func (s *Stage) awaitPath(ctx context.Context, e *Envelope, asked *asking) (rest
 		from.unlockAndStart()
 		return ctx, nil, s.refuse(reason.Closed, nil)
 	}
-	if ctx == nil {
+	if ctx == nil || !s.mayWaitAtEdge(most) {
 		from.unlockAndStart()
-		return ctx, nil, s.refuseAt(way, nil)
+		err := s.refuseAt(way, nil)
+		if ctx != nil {
+			err.maxWaiters = most
+		}
+		return ctx, nil, err
 	}
-	if way.line.turns == nil {
-		way.line.open(from.mu.cfg.Classes)
-	}
-	way.line.push(w, from.classOf(e))
+	defer s.leaveEdge()
+	way.lineUpLocked(w, e)
 	from.unlockAndStart()
 	asked.stepAside()
 	began := s.bus.clock.Now()
 	way, err := s.waitForPath(ctx, e, way, w, timeout)
 	return s.bus.waitedSince(ctx, began), way, err
+}
+
+// lineUpLocked lets w wait for the edge in the class of env.
+func (e *edge) lineUpLocked(w *pathWaiter, env *Envelope) {
+	if e.line.turns == nil {
+		e.line.open(e.from.mu.cfg.Classes)
+	}
+	e.line.push(w, e.from.classOf(env))
+}
+
+// mayWaitAtEdge counts one more who waits for an edge, unless there are most. Those who wait
+// for credits are counted apart: a slow branch must not use up their places in line.
+func (s *Stage) mayWaitAtEdge(most int) bool {
+	for all := &cmp.Or(s.whole, s).atEdges; ; {
+		n := all.Load()
+		if int(n) >= most {
+			return false
+		}
+		if all.CompareAndSwap(n, n+1) {
+			break
+		}
+	}
+	if s.whole != nil {
+		s.atEdges.Add(1)
+	}
+	return true
+}
+
+// leaveEdge takes that back.
+func (s *Stage) leaveEdge() {
+	s.atEdges.Add(-1)
+	if s.whole != nil {
+		s.whole.atEdges.Add(-1)
+	}
 }
 
 func (s *Stage) waitForPath(ctx context.Context, e *Envelope, way *edge, w *pathWaiter, hopTimeout time.Duration) (*edge, error) {

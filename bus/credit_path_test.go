@@ -70,6 +70,28 @@ func TestTheWaitForASlowBranchEndsWithTheDeadline(t *testing.T) {
 	})
 }
 
+func TestWhoWaitsForASlowBranchIsCountedAndBounded(t *testing.T) {
+	clogged(t, func(t *testing.T, _ *bus.Bus, s *bus.Stage) {
+		require.NoError(t, s.Tune(func(c *bus.StageConfig) { c.MaxWaiters = 2 }))
+		for range 2 { // those who have left make room
+			ctx, cancel := context.WithCancel(t.Context())
+			said := make(chan error, 3)
+			for range 3 {
+				go func() { said <- s.Publish(ctx, toSlow()) }()
+			}
+			synctest.Wait()
+			require.Equal(t, 2, caseStats(s).Waiters)
+			err := <-said
+			require.ErrorIs(t, err, bus.ErrNoCredit)
+			require.ErrorContains(t, err, "MaxWaiters of 2")
+			require.NoError(t, s.Publish(ctx, &bus.Envelope{Key: "k"}), "others pass")
+			cancel()
+			synctest.Wait()
+			require.Zero(t, caseStats(s).Waiters)
+		}
+	})
+}
+
 func TestAHandlerThatHasWaitedForASlowBranchIsToldOfTheHopTimeout(t *testing.T) {
 	clogged(t, func(t *testing.T, b *bus.Bus, s *bus.Stage) {
 		require.NoError(t, s.Tune(func(c *bus.StageConfig) { c.HopTimeout = time.Second }))

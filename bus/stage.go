@@ -153,6 +153,8 @@ type Stage struct {
 	entering atomic.Int32
 	// waiting counts, for a whole, the publishers that wait for room in its parts.
 	waiting atomic.Int32
+	// atEdges counts the publishers that wait for a clogged edge; those of a whole do in its parts.
+	atEdges atomic.Int32
 
 	// feed is until when, by the bus's clock, a processor has its run of publishes here.
 	feed atomic.Int64

@@ -90,7 +90,8 @@ type StageConfig struct {
 	// copies, dead letters and redrives are neither refused nor remembered. Default 0 is off; at most 1<<24.
 	DedupWindow int
 	// MaxWaiters bounds the publishers that wait in a full stage with Block or Credit,
-	// over all shards; the next one is refused as if it could not wait.
+	// over all shards; the next one is refused as if it could not wait. With Credit
+	// as many again may wait because a later stage of their slip has no room.
 	// Default 10,000, at most 1<<24. Live.
 	MaxWaiters int
 	// Blocking says that handlers wait for something: in sharded mode they run

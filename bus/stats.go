@@ -86,7 +86,7 @@ type StageStats struct {
 	Delayed   int // of Depth: retries and later publishes that wait for their time
 	Parked    int // of Depth: acknowledged, without room at the next stage
 	Lagging   int // copies parked for slow subscribers; they hold places here while those are subscribed
-	Waiters   int // publishers that wait for room
+	Waiters   int // publishers that wait for room; with Full Credit also at a later stage of their slip
 	Stuck     int // of InFlight: over their limit and not returned
 	Executors int
 	moved     int // of a part: what it has got from its siblings, less what it has given them
@@ -338,7 +338,7 @@ func (s *Stage) readCountsLocked(dst *StageStats) {
 func (s *Stage) readGaugesLocked(dst *StageStats, now int64) {
 	m := &s.mu
 	dst.Depth, dst.Delayed, dst.Parked = max(0, s.depthLocked()), m.delayed, max(0, m.parked) // a hop may be quicker than its booking
-	dst.Waiters, dst.Executors, dst.moved = m.waiters.n, m.active, int(m.count.moved)
+	dst.Waiters, dst.Executors, dst.moved = m.waiters.n+int(s.atEdges.Load()), m.active, int(m.count.moved)
 	dst.Capacity, dst.Concurrency, dst.Batch = m.cfg.Capacity, m.cfg.mostInFlight(), m.batch
 	dst.Pull, dst.Order, dst.Full = m.cfg.Pull, m.cfg.Order, m.cfg.Full
 	s.noteDepthLocked(0)
