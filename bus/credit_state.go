@@ -18,7 +18,7 @@ type CreditState struct {
 	Note   string // why Window is not what was asked for, else ""
 
 	InHand  int // granted and not spent
-	Used    int // places of envelopes: waiting, delayed, parked or in handlers
+	Used    int // places of envelopes: waiting, delayed, parked or in handlers; a hop above the window has none
 	Free    int // to be granted
 	Reserve int // of it: left to hops that arrive from other stages
 	Waiting int // producers that wait for credits

@@ -74,7 +74,7 @@ type StageStats struct {
 	Copies       CopyStats            // of the ends above: those of copies
 
 	Delivered uint64 // handler calls, when their claim has ended; deliveries handed out; publishes that a topic has copied
-	Nacked    uint64
+	Nacked    uint64 // failures, with panics, lapsed leases and DeadLetter; not RetryAfter or Discard
 	Retried   uint64
 	Late      uint64 // settlements after the end
 	Panics    uint64
@@ -121,6 +121,7 @@ type StageStats struct {
 	// A retry has entered when its first attempt did. One that is made at once, in the same
 	// claim, is in Service alone, and what has expired by its start in Wait and Total
 	// alone, unless the stage has ExactTiming: only Service counts what Delivered does.
+	// With Pull what has expired is in Wait alone, in any case.
 	Wait    Timing // from entry to start
 	Service Timing // of handler calls
 	Total   Timing // from entry to the end of the claim that the call belongs to

@@ -201,7 +201,7 @@ type State struct {
 	Asked     uint64 // decisions: Admitted plus Shed
 	Shed      uint64 // refused, or in Observe what would have been
 	Admitted  uint64
-	Undone    uint64 // of Admitted: taken back, because something else refused
+	Undone    uint64 // of Admitted, and in Observe of Shed: taken back, because something else refused
 	PushedOut uint64 // of Admitted: took the place of one of a lower class
 	Rails     uint64 // of Admitted: by a guard rail although the policy refused
 	Panics    uint64 // of the policy; a decision that ends so admits
