@@ -192,8 +192,8 @@ func (s *Stage) partToEvictFrom() (index int) {
 	class, entered := -1, int64(0)
 	for i, p := range s.whole.parts() {
 		p.mu.Lock()
-		if v := p.evictableLocked(); v.q != nil && p.mayGiveLocked(s) && (v.class > class || (v.class == class && v.q.Front().entered < entered)) {
-			index, class, entered = i, v.class, v.q.Front().entered
+		if v := p.evictableLocked(); v.q != nil && p.mayGiveLocked(s) && (v.class > class || (v.class == class && v.e.entered < entered)) {
+			index, class, entered = i, v.class, v.e.entered
 		}
 		p.mu.Unlock()
 	}
@@ -207,7 +207,12 @@ func (s *Stage) evictLocked(victim *Envelope) bool {
 	if v.q == nil {
 		return false
 	}
+	var retries fifo
+	for ; v.q.Front() != v.e; v.q.Skip(&m.pool, 1) {
+		retries.PushSparing(&m.pool, v.q.Front())
+	}
 	v.q.Pop(&m.pool, victim)
+	v.q.Prepend(&retries)
 	if v.count != nil {
 		*v.count--
 	}
@@ -220,10 +225,32 @@ func (s *Stage) evictLocked(victim *Envelope) bool {
 
 // evictable is where the envelope waits that is to be evicted next.
 type evictable struct {
-	q     *fifo // at its front; nil is none
+	q     *fifo     // nil is none
+	e     *Envelope // in q, behind nothing but retries
 	class int
 	count *int       // that includes it, or nil
 	side  *followers // whose list q is, or nil
+}
+
+// firstOf returns the first of q that was never started, or nil. In sharded mode a retry
+// whose key is in a handler waits in front of the others.
+func firstOf(q *fifo) *Envelope {
+	if e := q.Front(); e == nil || e.flags&flagRequeued == 0 {
+		return e
+	}
+	for e := range q.All {
+		if e.flags&flagRequeued == 0 {
+			return e
+		}
+	}
+	return nil
+}
+
+// consider makes v the first of q if that has entered earlier.
+func (v *evictable) consider(q *fifo, count *int, side *followers) {
+	if e := firstOf(q); e != nil && (v.e == nil || e.entered < v.e.entered) {
+		v.q, v.e, v.count, v.side = q, e, count, side
+	}
 }
 
 // evictableLocked finds the oldest envelope of the lowest class.
@@ -233,37 +260,36 @@ func (s *Stage) evictableLocked() evictable {
 	case (m.arrivals.Len() > 0 && !s.hopWaitsLocked()) || m.waiters.n > 0:
 		return evictable{} // others come first
 	case faults.On(faults.EvictsRetries) && m.due.Len() > 0:
-		return evictable{q: &m.due}
+		return evictable{q: &m.due, e: m.due.Front()}
 	}
 	for class := max(0, len(m.cfg.Classes)-1); class >= 0; class-- {
-		if q := s.oldestHeldLocked(class); q != nil {
-			return evictable{q: q, class: class}
+		if v := s.oldestOfLocked(class); v.q != nil {
+			return v
 		}
-		if q := m.locks.oldestOf(class); q != nil {
-			return evictable{q: q, class: class, count: &m.locks.behind[class]}
-		}
-		if m.classes != nil && m.classes.q[class].Len() > 0 {
-			return evictable{q: &m.classes.q[class], class: class, count: &m.classes.n}
-		}
-	}
-	switch {
-	case m.keyed != nil:
-		return m.keyed.oldest()
-	case m.back.Len() > 0:
-		return evictable{q: &m.back}
-	case m.q.Len() > 0:
-		return evictable{q: &m.q}
 	}
 	return evictable{}
 }
 
-// oldestHeldLocked is the queue with the oldest of a class that were set aside for want of
-// room in their next stage, or nil: they were ahead of all in the queue.
-func (s *Stage) oldestHeldLocked(class int) (from *fifo) {
-	for _, e := range s.mu.edges {
-		if first := e.held[class].Front(); first != nil && (from == nil || first.entered < from.Front().entered) {
-			from = &e.held[class]
-		}
+// oldestOfLocked finds the oldest of a class. Of those that have entered at the same time it is one that was
+// set aside, for room in its next stage or for its key: they were ahead of all in the queue.
+func (s *Stage) oldestOfLocked(class int) evictable {
+	m, v := &s.mu, evictable{class: class}
+	for _, e := range m.edges {
+		v.consider(&e.held[class], nil, nil)
 	}
-	return from
+	switch {
+	case m.classes != nil:
+		if q := m.locks.oldestOf(class); q != nil {
+			v.consider(q, &m.locks.behind[class], nil)
+		}
+		v.consider(&m.classes.q[class], &m.classes.n, nil)
+	case m.keyed != nil:
+		if q, side := m.keyed.oldest(); q != nil {
+			v.consider(q, &m.keyed.n, side)
+		}
+	default:
+		v.consider(&m.back, nil, nil)
+		v.consider(&m.q, nil, nil)
+	}
+	return v
 }

@@ -60,15 +60,15 @@ func (l *sideLists) Pop() any {
 	return f
 }
 
-// oldest finds the oldest envelope that was never started.
-func (k *keyed) oldest() evictable {
-	v := evictable{count: &k.n}
-	consider := func(q *fifo, side *followers) (fresh bool) {
-		e := q.Front()
-		if fresh = e != nil && e.flags&flagRequeued == 0; fresh && (v.q == nil || e.before(v.q.Front())) {
-			v.q, v.side = q, side
+// oldest finds the queue with the oldest envelope that was never started, or nil, and whose list that is.
+func (k *keyed) oldest() (from *fifo, of *followers) {
+	var first *Envelope
+	consider := func(q *fifo, side *followers) (atFront bool) {
+		e := firstOf(q)
+		if e != nil && (first == nil || e.before(first)) {
+			first, from, of = e, q, side
 		}
-		return fresh
+		return e == q.Front()
 	}
 	for i := range k.slots {
 		consider(&k.slots[i].q, nil)
@@ -78,10 +78,10 @@ func (k *keyed) oldest() evictable {
 			break
 		}
 	}
-	return v
+	return from, of
 }
 
-// evicted notes that the first of side has gone.
+// evicted notes that one of side has gone.
 func (k *keyed) evicted(side *followers) {
 	if side.delayed {
 		k.aside--
