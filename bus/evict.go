@@ -19,6 +19,13 @@ func (s *Stage) displaceLocked(ctx context.Context, e *Envelope, use func()) err
 	if !ok {
 		from, ok = s.takeByForceLocked(&victim)
 	}
+	var ofHops []leftover
+	for ; ok && s.hopDisplacesLocked(); from, ok = s.takeByForceLocked(&victim) {
+		s.enterHopLocked() // it was parked when there was nothing to evict, and comes first
+		if from != nil {
+			ofHops = append(ofHops, leftover{at: from, env: victim})
+		}
+	}
 	why := reason.None
 	switch {
 	case !ok:
@@ -30,6 +37,9 @@ func (s *Stage) displaceLocked(ctx context.Context, e *Envelope, use func()) err
 		use()
 	}
 	s.unlockAndStart()
+	if len(ofHops) > 0 {
+		s.droppedAll(ofHops, reason.Evicted)
+	}
 	if ok && from != nil {
 		from.dropped(&victim, reason.Evicted)
 	}

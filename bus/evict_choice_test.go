@@ -90,3 +90,32 @@ func TestDropOldestComparesWhatWaitsForAKeyWithWhatWaitsForRoom(t *testing.T) {
 		})
 	}
 }
+
+func TestAPublishEvictsOnlyAfterTheHopsThatAreParked(t *testing.T) {
+	for _, shards := range []int{0, 1} {
+		onShards(t, fmt.Sprint(shards), shards, func(t *testing.T, b *bus.Bus) {
+			var evicted visits
+			s := bustest.Stage(t, b, "s", bus.StageConfig{Capacity: 1, Full: bus.DropOldest}, func(_ context.Context, e *bus.Envelope) error {
+				if e.Payload == "retry" && e.Attempt() == 1 {
+					return bus.RetryAfter(time.Minute)
+				}
+				return nil
+			})
+			before := bustest.Stage(t, b, "before", bus.StageConfig{}, ack)
+			_, err := s.PublishAfter(t.Context(), time.Second, noteEvicted(&evicted, "later", ""))
+			require.NoError(t, err)
+			for _, name := range []string{"retry", "hop"} { // the first keeps the place above capacity
+				e := noteEvicted(&evicted, name, "")
+				e.Slip = bus.Via("s")
+				aWhileAfter(t, before.TryPublish(e))
+			}
+			require.Equal(t, 1, readStage(before).Parked)
+			s.Suspend(bus.Hold{})
+			time.Sleep(time.Second)
+			aWhileAfter(t, s.TryPublish(noteEvicted(&evicted, "publish", "")))
+			require.Zero(t, readStage(before).Parked)
+			require.Equal(t, []string{"later", "hop"}, evicted.all())
+			s.Resume("")
+		})
+	}
+}
