@@ -119,3 +119,26 @@ func TestAPublishEvictsOnlyAfterTheHopsThatAreParked(t *testing.T) {
 		})
 	}
 }
+
+func TestATuneToDropOldestLinesUpWhatProducersHaveByAge(t *testing.T) {
+	configs := map[string]bus.StageConfig{"plain": {}, "by key": {Order: bus.ByKey, Concurrency: 2}, "classes": {Classes: highAndLow(5)}}
+	for name, c := range configs {
+		for _, shards := range []int{0, 1} {
+			onShards(t, fmt.Sprint(name, shards), shards, func(t *testing.T, b *bus.Bus) {
+				var evicted visits
+				c.Capacity = 6
+				s := bustest.Stage(t, b, "s", c, ack)
+				s.Suspend(bus.Hold{})
+				ways := []func(*bus.Envelope) error{s.Producer().TryPublish, s.Producer().TryPublish, s.Producer().TryPublish}
+				for i := range 12 {
+					if i == 6 {
+						require.NoError(t, s.Tune(func(c *bus.StageConfig) { c.Full = bus.DropOldest }))
+					}
+					aWhileAfter(t, ways[i%3](noteEvicted(&evicted, fmt.Sprint(i), "k")))
+				}
+				require.Equal(t, []string{"0", "1", "2", "3", "4", "5"}, evicted.all())
+				s.Resume("")
+			})
+		}
+	}
+}

@@ -426,27 +426,49 @@ func (s *Stage) revokeLanesLocked() {
 	s.tellRoomLocked()
 }
 
-// closeLanesLocked moves everything in lanes to the queue and ends their use.
+// closeLanesLocked moves everything in lanes to the queue's end, oldest first, and ends their use. It is
+// not merged with the queue, which may have earlier envelopes of a producer behind younger ones of others.
 func (s *Stage) closeLanesLocked() {
 	s.laneless.Store(true)
-	for _, l := range s.mu.lanes {
+	m := &s.mu
+	var left sideLists
+	for _, l := range m.lanes {
 		l.revokeLocked()
 		l.gatherLocked()
-		l.spillLocked()
+		m.laned -= l.full.Len()
+		rest := new(followers)
+		rest.AppendAll(&l.full)
+		left.fix(rest)
 	}
+	var all fifo
+	for len(left) > 1 {
+		first := left[0]
+		all.Push(&m.pool, first.Front())
+		first.Skip(&m.pool, 1)
+		left.fix(first)
+	}
+	if len(left) == 1 {
+		all.AppendAll(&left[0].fifo)
+	}
+	m.enqueueAll(&all)
 }
 
 // spillLocked moves what the stage has of the lane to the queue's end.
 func (l *lane) spillLocked() {
 	m := &l.stage.mu
 	m.laned -= l.full.Len()
+	m.enqueueAll(&l.full)
+}
+
+// enqueueAll empties q into the queue.
+func (m *stageMu) enqueueAll(q *fifo) {
 	switch {
 	case m.keyed != nil:
-		m.keyed.pushAll(&m.pool, &l.full)
+		m.keyed.pushAll(&m.pool, q)
 	case m.classes != nil:
-		m.classes.pushAll(&m.pool, &l.full)
+		m.classes.pushAll(&m.pool, q)
 	default:
-		m.q.AppendDensely(&m.pool, &l.full)
+		m.q.AppendDensely(&m.pool, q)
 	}
 }
 
