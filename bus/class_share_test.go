@@ -86,3 +86,40 @@ func TestClassesShareASlowBranchWhateverGoesAnotherWay(t *testing.T) {
 		}
 	}
 }
+
+func TestAHighClassPassesWhatAnOutageAheadHasLeftOfTwoOthers(t *testing.T) {
+	for _, middle := range []bus.Class{{Name: "middle"}, {Name: "middle", Strict: true}} {
+		onShards(t, fmt.Sprint(middle.Strict), 0, func(t *testing.T, b *bus.Bus) {
+			var v visits
+			next := bustest.Stage(t, b, "next", bus.StageConfig{Capacity: 8, HopTimeout: time.Hour}, ack)
+			classes := []bus.Class{{Name: "high"}, middle, {Name: "low", MinShare: 20}}
+			s := bustest.Stage(t, b, "s", bus.StageConfig{Classes: classes}, func(_ context.Context, e *bus.Envelope) error {
+				v.add(e.Meta.Class)
+				time.Sleep(time.Millisecond)
+				return nil
+			})
+			send := func(class string) {
+				for range 100 {
+					require.NoError(t, s.TryPublish(&bus.Envelope{Meta: &bus.Meta{Class: class}, Slip: bus.Via("next")}))
+				}
+			}
+			next.Suspend(bus.Hold{})
+			send("middle")
+			send("low")
+			time.Sleep(time.Second)
+			s.Suspend(bus.Hold{})
+			next.Resume("")
+			send("high")
+			time.Sleep(time.Second)
+			before := len(v.all())
+			s.Resume("")
+			bustest.Drain(t, b)
+			starts := map[string]int{}
+			for _, class := range v.all()[before:][:100] {
+				starts[class]++
+			}
+			require.InDelta(t, 20, starts["low"], 2, "%v", starts)
+			require.InDelta(t, s.Config().Classes[1].MinShare, starts["middle"], 2, "%v", starts)
+		})
+	}
+}

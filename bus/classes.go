@@ -97,6 +97,16 @@ func (l *lanes) place(p *queue.Pool[Envelope], e *Envelope) *Envelope {
 // waits says whether class i has work.
 func (l *lanes) waits(i int) bool { return l.q[i].Len() > 0 || l.held&(1<<i) != 0 }
 
+// queuedAbove says whether a higher class than i has work that is not set aside for a next stage.
+func (l *lanes) queuedAbove(s *Stage, i int) bool {
+	for j := range i {
+		if l.q[j].Len()+s.mu.locks.lenOf(j) > 0 {
+			return true
+		}
+	}
+	return false
+}
+
 // noteHeld brings held up to date.
 func (l *lanes) noteHeld(s *Stage) {
 	l.held = 0

@@ -176,7 +176,10 @@ func (e *edge) nextClassLocked(class, most int) (next, n int) {
 	}
 	l.most = m.classes.most
 	if next = l.choose(skip); l.owed[next] >= wholeOne {
-		most = min(most, l.owed[next]/wholeOne)
+		return next, min(most, l.owed[next]/wholeOne)
+	}
+	if m.classes.queuedAbove(e.from, next) { // else class would stay owed, and pass its turns on to next ahead of that, for good
+		return class, most
 	}
 	return next, most
 }
