@@ -141,8 +141,9 @@ type Letters struct {
 		bounds  LetterBounds
 		list    []*storedLetter // oldest first; nil where one was taken out
 		head    int
-		n       int
-		bytes   int64
+		n       int   // not those that are away,
+		bytes   int64 // which count against no bound but their age
+		away    int
 		byID    map[uint64]*storedLetter
 		peak    shrink.Peak // of byID
 		added   uint64
@@ -192,18 +193,20 @@ func (ls *Letters) add(l Letter) {
 // trimLocked evicts the oldest letters until the bounds hold.
 func (ls *Letters) trimLocked(now int64) {
 	b := ls.mu.bounds
-	for ls.mu.n > 0 {
-		first := ls.firstLocked()
-		old := b.MaxAge > 0 && now-first.at >= int64(b.MaxAge)
-		if !old && ls.mu.n <= b.MaxCount && ls.mu.bytes <= b.MaxBytes {
-			break
-		}
-		ls.removeLocked(first)
-		ls.mu.evicted++
+	for b.MaxAge > 0 && ls.mu.n+ls.mu.away > 0 && now-ls.firstLocked().at >= int64(b.MaxAge) {
+		ls.evictLocked(ls.firstLocked())
+	}
+	for ls.mu.n > b.MaxCount || ls.mu.bytes > b.MaxBytes {
+		ls.evictLocked(ls.firstAtHomeLocked())
 	}
 	if b.MaxAge > 0 && ls.mu.n > 0 && ls.mu.aging == nil {
 		ls.mu.aging = ls.bus.timers.push(ls.firstLocked().at+int64(b.MaxAge), (*letterAging)(ls))
 	}
+}
+
+func (ls *Letters) evictLocked(st *storedLetter) {
+	ls.removeLocked(st)
+	ls.mu.evicted++
 }
 
 // letterAging evicts letters that have become too old.
@@ -231,7 +234,32 @@ func (ls *Letters) firstLocked() *storedLetter {
 	return ls.mu.list[ls.mu.head]
 }
 
+// firstAtHomeLocked is the oldest letter that is not away. There must be one.
+func (ls *Letters) firstAtHomeLocked() *storedLetter {
+	first := ls.firstLocked()
+	for i := ls.mu.head + 1; first.gone || first.away; i++ {
+		first = ls.mu.list[i]
+	}
+	return first
+}
+
+// setAwayLocked says whether st is being redriven. Its envelope may fail again before
+// that has ended, and must not evict another letter then.
+func (ls *Letters) setAwayLocked(st *storedLetter, away bool) {
+	if st.away == away {
+		return
+	}
+	d := -1
+	if st.away = away; away {
+		d = 1
+	}
+	ls.mu.away += d
+	ls.mu.n -= d
+	ls.mu.bytes -= int64(d) * st.size
+}
+
 func (ls *Letters) removeLocked(st *storedLetter) {
+	ls.setAwayLocked(st, false)
 	st.gone = true
 	st.Letter = Letter{ID: st.ID, Seq: st.Seq} // its place in the list stays for a while
 	shrink.Delete(&ls.mu.byID, st.ID, &ls.mu.peak)
@@ -243,7 +271,7 @@ func (ls *Letters) removeLocked(st *storedLetter) {
 // compactLocked drops the places of letters that are gone once they are the
 // larger part.
 func (ls *Letters) compactLocked() {
-	if len(ls.mu.list) < 64 || ls.mu.n > len(ls.mu.list)/2 {
+	if len(ls.mu.list) < 64 || ls.mu.n+ls.mu.away > len(ls.mu.list)/2 {
 		return
 	}
 	kept := make([]*storedLetter, 0, ls.mu.n)
@@ -397,8 +425,7 @@ func (ls *Letters) setBounds(b LetterBounds) {
 	if b.MaxBytes < ls.mu.bounds.MaxBytes {
 		for _, st := range ls.mu.list[ls.mu.head:] { // a compaction makes another list
 			if !st.gone && st.size > b.MaxBytes { // as in add
-				ls.removeLocked(st)
-				ls.mu.evicted++
+				ls.evictLocked(st)
 			}
 		}
 	}

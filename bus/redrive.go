@@ -216,7 +216,7 @@ func (ls *Letters) begin(l *Letter) *storedLetter {
 	if st == nil || st.Seq != l.Seq || st.away {
 		return nil
 	}
-	st.away = true
+	ls.setAwayLocked(st, true)
 	return st
 }
 
@@ -225,8 +225,12 @@ func (ls *Letters) begin(l *Letter) *storedLetter {
 func (ls *Letters) end(st *storedLetter, taken bool) {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
-	st.away = false
-	if taken && !st.gone { // gone already if it has failed again
+	switch {
+	case st.gone: // it has failed again
+	case taken:
 		ls.removeLocked(st)
+	default:
+		ls.setAwayLocked(st, false)
+		ls.retrimLocked(ls.bus.clock.Now())
 	}
 }

@@ -395,3 +395,30 @@ func TestARedrivenCopyIsAnEnvelopeOfItsOwn(t *testing.T) {
 		require.EqualValues(t, 1, readStage(other).Entered)
 	})
 }
+
+// slowAccepts is a journal that takes a second to accept the payload "slow".
+type slowAccepts struct{}
+
+func (*slowAccepts) Append(entries []bus.Entry) error {
+	if entries[0].Op == bus.OpAccept && entries[0].Envelope.Payload == "slow" {
+		time.Sleep(time.Second)
+	}
+	return nil
+}
+
+func TestALetterThatIsBeingRedrivenEvictsNoOther(t *testing.T) {
+	for _, bounds := range []bus.LetterBounds{{MaxCount: 2}, {MaxBytes: 1500}} {
+		letterBus(t, bus.Config{DeadLetters: bounds, Journal: &slowAccepts{}}, func(t *testing.T, b *bus.Bus, s *bus.Stage) {
+			oldest, slow := letter(t, s, bus.Envelope{}), letter(t, s, bus.Envelope{Payload: "slow"})
+			go func() {
+				_, _ = b.Letters().Redrive(t.Context(), bus.RedriveOptions{Filter: bus.LetterFilter{ID: slow}, Delay: time.Minute})
+			}()
+			synctest.Wait()
+			newest := letter(t, s, bus.Envelope{})
+			require.Equal(t, 2, b.Letters().Stats().Count)
+			time.Sleep(2 * time.Second)
+			require.Equal(t, []uint64{oldest, newest}, idsOf(b.Letters().List(bus.LetterFilter{})))
+			require.Zero(t, b.Letters().Stats().Evicted)
+		})
+	}
+}
