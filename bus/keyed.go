@@ -78,6 +78,21 @@ func (l *slotList) push(s *keySlot) {
 	l.n++
 }
 
+// toFront makes s, which is listed, the first.
+func (l *slotList) toFront(s *keySlot) {
+	if l.head == s {
+		return
+	}
+	before := l.head
+	for before.next != s {
+		before = before.next
+	}
+	if before.next = s.next; l.tail == s {
+		l.tail = before
+	}
+	s.next, l.head = l.head, s
+}
+
 func (l *slotList) pop() *keySlot {
 	s := l.head
 	if l.head = s.next; l.head == nil {
@@ -409,6 +424,9 @@ func (k *keyed) release(slot *keySlot, key string) {
 		slot.q.PrependRun(&side.fifo) // all but the first may come back at once
 	}
 	k.offer(slot)
+	if k.loose && slot.ready && slot.q.Len() > 0 && slot.q.Front().flags&flagRequeued != 0 {
+		k.ready.toFront(slot) // a retry that has waited for its key comes before fresh work
+	}
 }
 
 // finish ends ex's claim of a slot or a key.

@@ -2,6 +2,7 @@ package bus_test
 
 import (
 	"context"
+	"fmt"
 	"strconv"
 	"sync"
 	"testing"
@@ -152,5 +153,31 @@ func TestWhatWaitsForItsKeyInAStageWithClasses(t *testing.T) {
 		s := stuckKey(t, b, bus.StageConfig{})
 		require.NoError(t, s.RemoveHandler())
 		require.EqualValues(t, 3, s.read().DeadLettered)
+	})
+}
+
+func TestARetryThatHasWaitedForItsKeyStartsBeforeFreshWork(t *testing.T) {
+	onShards(t, "1", 1, func(t *testing.T, b *bus.Bus) {
+		var v visits
+		busy, rest := bustest.NewGate(), bustest.NewGate()
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Concurrency: 2, Blocking: true}, func(ctx context.Context, e *bus.Envelope) error {
+			v.add(fmt.Sprint(e.Payload))
+			switch {
+			case e.Payload == "retry" && e.Attempt() == 1:
+				return bus.RetryAfter(7 * time.Millisecond)
+			case e.Payload == "busy":
+				return busy.Wait(ctx)
+			}
+			return rest.Wait(ctx)
+		})
+		aWhileAfter(t, s.TryPublish(&bus.Envelope{Payload: "retry", Key: "k"}))
+		aWhileAfter(t, s.TryPublish(&bus.Envelope{Payload: "busy", Key: "k"}))
+		for i := range 12 { // so that some have another slot than "k"
+			aWhileAfter(t, s.TryPublish(&bus.Envelope{Payload: i, Key: fmt.Sprint(i)}))
+		}
+		busy.Open()
+		synctest.Wait()
+		require.Equal(t, []string{"retry", "busy", "0", "retry"}, v.all())
+		rest.Open()
 	})
 }
