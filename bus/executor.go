@@ -394,7 +394,7 @@ func (s *Stage) claimableLocked() bool {
 // mustYieldLocked says whether ex has to end its turn: too many run, or
 // another stage waits for its permit.
 func (s *Stage) mustYieldLocked(ex *executor) bool {
-	if s.ownLocked() > s.mu.cfg.Concurrency && !faults.On(faults.ResizeIgnored) {
+	if s.ownLocked() > s.mu.cfg.Concurrency && ex.oneOfOwnLocked() && !faults.On(faults.ResizeIgnored) {
 		return true
 	}
 	if ex.guest > 0 || s.oneTooManyLocked() || (ex.away != nil && s.thiefLeavesLocked(ex)) {

@@ -261,6 +261,13 @@ func (p *permits) grantLocked() *Stage {
 // wanted says whether a stage waits for a permit, or too many are out.
 func (p *permits) wanted() bool { return p.waits.Load() > 0 || p.over.Load() }
 
+// line returns the stages that wait for a permit.
+func (p *permits) line() []*Stage {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return slices.Clone(p.mu.queue)
+}
+
 // noteCalls counts Calls of the handler of ex, which may make several at once.
 func (p *permits) noteCalls(ex *executor, n int) {
 	p.mu.Lock()

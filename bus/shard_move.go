@@ -399,6 +399,10 @@ func (s *Stage) openGate() {
 	}
 	for _, p := range s.parts() {
 		p.mu.Lock()
+		s.bus.backlogs.remove(p) // it may have other homes now, which are idle
+		if !p.needsLoop() {
+			p.mu.lined = false // that may be for its loop
+		}
 		p.startManyLocked() // unlocks
 	}
 }

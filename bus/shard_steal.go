@@ -32,6 +32,24 @@ func (l *backlogs) add(s *Stage) {
 	l.n.Add(1)
 }
 
+// remove takes s off the list, if it is there.
+func (l *backlogs) remove(s *Stage) {
+	if !s.backlogged.Load() {
+		return
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if i := slices.Index(l.mu.list, s); i >= 0 {
+		l.takeLocked(i)
+	}
+}
+
+func (l *backlogs) takeLocked(i int) {
+	l.mu.list[i].backlogged.Store(false)
+	l.mu.list = slices.Delete(l.mu.list, i, i+1)
+	l.n.Add(-1)
+}
+
 // takeFor takes the first one off the list that the loop may work for; nil is none.
 func (l *backlogs) takeFor(loop *runLoop) *Stage {
 	if l.n.Load() == 0 {
@@ -41,9 +59,7 @@ func (l *backlogs) takeFor(loop *runLoop) *Stage {
 	defer l.mu.Unlock()
 	for i, s := range l.mu.list {
 		if s.mayUse(loop) {
-			l.mu.list = slices.Delete(l.mu.list, i, i+1)
-			l.n.Add(-1)
-			s.backlogged.Store(false)
+			l.takeLocked(i)
 			return s
 		}
 	}
@@ -97,11 +113,11 @@ func (s *Stage) ownLocked() int {
 	return s.mu.active - thieves
 }
 
-// hasRoomForThiefLocked says that one would not have to leave at once. After a change a part may have
-// more executors of its own than it is to have.
-func (s *Stage) hasRoomForThiefLocked() bool {
-	return s.mu.active == 0 || (!s.inTurnLocked() && s.ownLocked() <= s.mu.cfg.Concurrency)
-}
+// hasRoomForThiefLocked says that one would not have to leave at once.
+func (s *Stage) hasRoomForThiefLocked() bool { return s.mu.active == 0 || !s.inTurnLocked() }
+
+// oneOfOwnLocked says whether ex counts against the Concurrency of its stage, or part.
+func (ex *executor) oneOfOwnLocked() bool { return ex.away == nil || ex.stage.inTurnLocked() }
 
 // behindSlowLocked says whether s waits for the loop of its shard, and a slow handler has that.
 func (s *Stage) behindSlowLocked() bool {
@@ -167,6 +183,34 @@ func (s *Stage) takeIdleLoopLocked() bool {
 		}
 	}
 	return false
+}
+
+// seekAnew lets a part look for a thief although nothing has come to it or ended there. A thief lines up
+// for nothing, so nobody tells the part when the permit is free for want of which one did not start.
+func (s *Stage) seekAnew() {
+	s.mu.Lock()
+	if s.worthStealingLocked() && s.takeIdleLoopLocked() { // those who wait for the bus's permits may have no right to a free one
+		s.bus.backlogs.remove(s) // so that it goes on to look for more
+	}
+	s.unlockAndStart()
+}
+
+// seekThieves does so for the parts that are at work or wait for their loop.
+func (b *Bus) seekThieves() {
+	loops := b.loops.Load()
+	if loops == nil {
+		return
+	}
+	for _, loop := range *loops {
+		for _, s := range loop.permits.line() {
+			s.seekAnew()
+		}
+	}
+	for _, s := range b.stagesNow() {
+		if s.home != nil && !s.idle.Load() {
+			s.seekAnew()
+		}
+	}
 }
 
 // startThief is startGranted for the permit of another shard. A thief lines up for nothing.

@@ -223,7 +223,7 @@ func TestAProducerKeepsItsOrderBehindAnOrderedStage(t *testing.T) {
 }
 
 // One that came and left for ever would keep virtual time from passing.
-func TestNoThiefComesToAPartThatHasTooManyHandlers(t *testing.T) {
+func TestNoThiefSpinsAtAPartThatHasTooManyHandlers(t *testing.T) {
 	bustest.Run(t, bus.Config{Shards: 4}, func(t *testing.T, b *bus.Bus) {
 		bustest.Start(t, b)
 		s := newSleeper(t, b, "s", bus.StageConfig{Concurrency: 16}, time.Second)
@@ -289,6 +289,95 @@ func TestWhatWaitsForALoopIsStolenOnceThatProvesHeldUp(t *testing.T) {
 			p.Close()
 		}
 		time.Sleep(time.Minute)
+		require.Less(t, s.waited(1), 5*time.Millisecond)
+	})
+}
+
+// Each case has work behind handlers that wait, and then makes more handlers possible.
+func TestWhatIsBehindWaitingHandlersStartsWithAChange(t *testing.T) {
+	for name, c := range map[string]struct {
+		from, to                   bus.Config
+		concurrency, before, after int
+	}{
+		"a higher limit": {bus.Config{Shards: 4, MaxHandlers: 1}, bus.Config{Shards: 4, MaxHandlers: 3}, 4, 1, 3},
+		"no limit":       {bus.Config{Shards: 4, MaxHandlers: 1}, bus.Config{Shards: 4}, 4, 1, 4},
+		"more shards":    {bus.Config{Shards: 2}, bus.Config{Shards: 6}, 0, 2, 6},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bustest.Run(t, c.from, func(t *testing.T, b *bus.Bus) {
+				bustest.Start(t, b)
+				s := newSleeper(t, b, "s", bus.StageConfig{Concurrency: c.concurrency, Spread: c.concurrency == 0}, time.Second)
+				p := s.Producer()
+				defer p.Close()
+				for range 8 {
+					require.NoError(t, p.Publish(t.Context(), &bus.Envelope{}))
+				}
+				time.Sleep(10 * time.Millisecond)
+				before, _ := s.counts() // a reading of the stage would start what is left behind
+				require.NoError(t, b.Tune(func(to *bus.Config) { to.Shards, to.MaxHandlers = c.to.Shards, c.to.MaxHandlers }))
+				time.Sleep(10 * time.Millisecond)
+				after, _ := s.counts()
+				require.EqualValues(t, 8, bustest.Drain(t, b).Stats.Completed)
+				require.Equal(t, []int{c.before, c.after}, []int{before, after})
+			})
+		})
+	}
+}
+
+func TestAPermitThatComesBackIsUsedBehindAStalledShard(t *testing.T) {
+	bustest.Run(t, bus.Config{Shards: 2, MaxHandlers: 3}, func(t *testing.T, b *bus.Bus) {
+		bustest.Start(t, b)
+		s, other := newSleeper(t, b, "s", bus.StageConfig{Concurrency: 2}, 0), newSleeper(t, b, "other", bus.StageConfig{Blocking: true}, time.Second)
+		for range 2 {
+			require.NoError(t, other.Publish(t.Context(), &bus.Envelope{}))
+		}
+		time.Sleep(10 * time.Millisecond)
+		p := s.Producer()
+		defer p.Close()
+		require.NoError(t, p.Publish(t.Context(), napOf(2*time.Second)))
+		require.NoError(t, p.Publish(t.Context(), napOf(0)))
+		require.EqualValues(t, 4, bustest.Drain(t, b).Stats.Completed)
+		require.InDelta(t, time.Second, s.waited(1), float64(b.Config().Stall))
+	})
+}
+
+func TestAPartThatMayRunBesideItsLoopWaitsForItNoLonger(t *testing.T) {
+	bustest.Run(t, bus.Config{Shards: 2}, func(t *testing.T, b *bus.Bus) {
+		bustest.Start(t, b)
+		s, other := newSleeper(t, b, "s", bus.StageConfig{Concurrency: 2}, 0), newSleeper(t, b, "other", bus.StageConfig{}, time.Second)
+		for range 2 {
+			require.NoError(t, other.Publish(t.Context(), &bus.Envelope{}))
+		}
+		time.Sleep(10 * time.Millisecond)
+		for i := range 8 { // some to each shard
+			e := napOf(0)
+			e.Key = strconv.Itoa(i)
+			require.NoError(t, s.Publish(t.Context(), e))
+		}
+		time.Sleep(10 * time.Millisecond)
+		require.NoError(t, b.Tune(func(c *bus.Config) { c.Shards = 1 }))
+		require.EqualValues(t, 10, bustest.Drain(t, b).Stats.Completed)
+		require.Equal(t, []time.Duration{10 * time.Millisecond, 10 * time.Millisecond}, []time.Duration{s.waited(0), s.waited(1)})
+	})
+}
+
+func TestHandlersFromBeforeAChangeKeepNoThiefAway(t *testing.T) {
+	bustest.Run(t, bus.Config{Shards: 1}, func(t *testing.T, b *bus.Bus) {
+		bustest.Start(t, b)
+		s := newSleeper(t, b, "s", bus.StageConfig{Concurrency: 4}, time.Second)
+		p := s.Producer()
+		defer p.Close()
+		for range 2 {
+			require.NoError(t, p.Publish(t.Context(), &bus.Envelope{}))
+			time.Sleep(10 * time.Millisecond)
+		}
+		require.NoError(t, b.Tune(func(c *bus.Config) { c.Shards = 4 }))
+		for range 4 { // one to each shard, which is done at once unless it waits
+			q := s.Producer()
+			require.NoError(t, q.Publish(t.Context(), napOf(0)))
+			q.Close()
+		}
+		require.EqualValues(t, 6, bustest.Drain(t, b).Stats.Completed)
 		require.Less(t, s.waited(1), 5*time.Millisecond)
 	})
 }

@@ -34,6 +34,12 @@ func (w *loopWatch) heldBy() *Stage {
 	return w.behind.Load()
 }
 
+// idle says that nobody has the loop.
+func (l *runLoop) idle() bool { return l.watch.at.Load() == nil }
+
+// stalled says that the detector has seen one handler in the loop for longer than Config.Stall.
+func (l *runLoop) stalled() bool { return l.watch.heldBy() != nil }
+
 // ShardStats is a reading of one shard.
 type ShardStats struct {
 	Shard   int
@@ -130,6 +136,9 @@ func (d *detector) fire(now int64) {
 	running := slices.ContainsFunc(*b.loops.Load(), func(sh *runLoop) bool { return sh.watch.at.Load() != nil })
 	if lasts || running || b.followsBeside() {
 		b.watchLoops()
+	}
+	if slices.ContainsFunc(loops, (*runLoop).stalled) && slices.ContainsFunc(loops[:min(len(loops), b.Shards())], (*runLoop).idle) {
+		b.seekThieves()
 	}
 	for _, told := range all {
 		shard, _, _ := strings.Cut(told.Why, ":")

@@ -228,6 +228,7 @@ func (b *Bus) tune(change func(*Config)) error {
 	for _, s := range b.permits.setLimit(next.MaxHandlers) {
 		settleGrants([]grant{{s, &b.permits}}, nil, false)
 	}
+	b.seekThieves()
 	return nil
 }
 
