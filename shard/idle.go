@@ -61,6 +61,9 @@ func (s *Shard[T]) wanted() bool {
 	if s.in.pending.Load() || s.rt.fence.Load() != nil || s.waits()-s.plain.Len() > 0 {
 		return true
 	}
+	if when, ok := s.delayed.Peek(); ok && when <= s.now { // Close would not wait for an alarm
+		return true
+	}
 	return len(s.active)+s.plain.Len() > 0 && !s.brake()
 }
 

@@ -45,3 +45,27 @@ func TestAResizeThatGivesUpLeavesTurnAtWork(t *testing.T) {
 		require.Zero(t, st.Total.Parks)
 	})
 }
+
+// An alarm for it would race with the Close, which ends when all loops sleep.
+func TestCloseHandlesWhatTurnHasMadeDue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for range 200 {
+			var last atomic.Bool
+			handled := 0
+			rt := start(t, shard.Config[int]{
+				Shards: 1,
+				Handle: func(*shard.Shard[int], *int) { handled++ },
+				Turn: func(s *shard.Shard[int]) bool {
+					if last.Swap(false) {
+						s.After(0, 0, 1)
+					}
+					return false
+				},
+			})
+			synctest.Wait()
+			last.Store(true)
+			closeAll(t, rt)
+			require.Equal(t, 1, handled)
+		}
+	})
+}
