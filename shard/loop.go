@@ -106,7 +106,7 @@ func (s *Shard[T]) turn() bool {
 	worked = s.drain(&s.transit, min(s.transit.Len(), insideRuns*(1+len(s.active))*s.length)) || worked
 	worked = s.drain(&s.local, s.local.Len()) || worked
 	if s.brake() {
-		s.count.Brakes++
+		s.countBrake()
 	} else {
 		lifts, before := s.rt.lifts.Load(), s.delta+int64(s.delayed.Len())
 		worked = s.fromOutside() || worked
@@ -379,6 +379,13 @@ func (s *Shard[T]) brake() bool {
 	}
 	s.braked.Store(true)
 	return s.rt.inside.Load()+s.delta >= bound && s.spent > s.rt.lifts.Load()
+}
+
+// countBrake counts a turn that takes nothing from outside, if something waits there.
+func (s *Shard[T]) countBrake() {
+	if s.plain.Len() > 0 || slices.ContainsFunc(s.active, func(l *lane[T]) bool { return l.size() > 0 }) {
+		s.count.Brakes++
+	}
 }
 
 // dropLanes lets go of lanes that were empty for so many turns. A producer that

@@ -32,7 +32,8 @@ type fence struct {
 // arrive stops the loop at f and tells whether it ends.
 func (s *Shard[T]) arrive(f *fence) bool {
 	s.busy.Store(0)
-	s.end(true)
+	s.end(false)
+	s.publish()
 	s.intake(true) // so that the places of what was handled are known
 	s.here.Store(f)
 	if f.missing.Add(-1) == 0 {
