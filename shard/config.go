@@ -43,7 +43,9 @@ type Config[T any] struct {
 	Handle func(s *Shard[T], item *T)
 	// Turn, if set, is called once in every turn of a shard's loop for work that
 	// comes from nowhere else. While it returns true the shard does not go idle,
-	// and Close waits.
+	// and Close waits. After false it is not called again before something else wakes
+	// the loop, such as a push or an item of [Shard.After]. The first call may come
+	// before [New] has returned.
 	Turn func(s *Shard[T]) (more bool)
 
 	// Mailbox is how many items pushed without a [Producer] wait in one shard: up
@@ -75,6 +77,7 @@ type Config[T any] struct {
 	OnStall func(Stall)
 	// OnPanic is called for each call of Handle or Turn that panicked or ended its
 	// goroutine. The item counts as handled; the shard goes on with the next.
+	// Without it only [Counters] tell of such calls: nothing is logged, and Close returns no error.
 	OnPanic func(Panic)
 	// OnResize is called by [Runtime.Resize] while no shard runs anything, before
 	// the first item is handled under the new layout: the place to move what is

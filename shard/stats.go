@@ -27,7 +27,7 @@ type Snapshot struct {
 	Outside int
 	// Busy is how long it has been in the run of handlers of this moment.
 	Busy time.Duration
-	// Note is what a handler last passed to [Shard.Note].
+	// Note is what a handler last passed to [Shard.Note]; a Resize sets it back to 0.
 	Note int64
 	// Parked says that its loop sleeps.
 	Parked bool
