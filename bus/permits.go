@@ -261,6 +261,16 @@ func (p *permits) grantLocked() *Stage {
 // wanted says whether a stage waits for a permit, or too many are out.
 func (p *permits) wanted() bool { return p.waits.Load() > 0 || p.over.Load() }
 
+// awaited says whether s is in line for a permit.
+func (p *permits) awaited(s *Stage) bool {
+	if p.waits.Load() == 0 {
+		return false
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.book(s).queued
+}
+
 // line returns the stages that wait for a permit.
 func (p *permits) line() []*Stage {
 	p.mu.Lock()

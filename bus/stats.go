@@ -89,7 +89,8 @@ type StageStats struct {
 	Waiters   int // publishers that wait for room; with Full Credit also at a later stage of their slip
 	Stuck     int // of InFlight: over their limit and not returned
 	Executors int
-	moved     int // of a part: what it has got from its siblings, less what it has given them
+	Capped    bool // it would start more, but for Config.MaxHandlers
+	moved     int  // of a part: what it has got from its siblings, less what it has given them
 
 	// High-water marks since the last call of Stage.ResetMarks. With Full Credit
 	// MaxDepth is what was out at most: credits in hand, what waited and what was
@@ -341,6 +342,7 @@ func (s *Stage) readGaugesLocked(dst *StageStats, now int64) {
 	dst.Depth, dst.Delayed, dst.Parked = max(0, s.depthLocked()), m.delayed, max(0, m.parked) // a hop may be quicker than its booking
 	dst.Waiters, dst.Executors, dst.moved = m.waiters.n+int(s.atEdges.Load()), m.active, int(m.count.moved)
 	dst.Capacity, dst.Concurrency, dst.Batch = m.cfg.Capacity, m.cfg.mostInFlight(), m.batch
+	dst.Capped = dst.Depth > dst.Delayed+dst.Parked && s.bus.permits.awaited(s)
 	dst.Pull, dst.Order, dst.Full = m.cfg.Pull, m.cfg.Order, m.cfg.Full
 	s.noteDepthLocked(0)
 	m.maxDepth = max(m.maxDepth, dst.Depth)

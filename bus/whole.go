@@ -183,6 +183,7 @@ func (s *StageStats) add(o *StageStats) {
 	s.Waiters += o.Waiters
 	s.Stuck += o.Stuck
 	s.Executors += o.Executors
+	s.Capped = s.Capped || o.Capped
 	s.moved += o.moved
 	s.MaxDepth += o.MaxDepth
 	s.MaxInFlight += o.MaxInFlight

@@ -68,8 +68,8 @@ func (a *API) getAdvice(c *call) (any, *api.Problem) {
 		if n := callbacksBehind(&all.Stats); n > 0 {
 			out.Why += fmt.Sprintf("; %d completion callbacks wait for a slow one and hold the handlers up", n)
 		}
-		if lacksPermits(&all.Stats, &st) {
-			out.Why += fmt.Sprintf("; it waits for max_handlers of the bus, all %d of which are at work", all.MaxHandlers)
+		if st.Capped {
+			out.Why += fmt.Sprintf("; it would start more, but max_handlers of the bus is %d", all.MaxHandlers)
 		}
 	})
 	if homes := min(a.bus.Shards(), st.Concurrency); homes > 1 && !st.Pull && st.Delivered >= fewCalls && st.HotKeyShare*float64(homes) >= 1 {
@@ -93,12 +93,6 @@ func notByConcurrency(o bus.Order, pull bool) string {
 		return "a pull stage has no handlers: max_outstanding bounds what its consumers hold"
 	}
 	return ""
-}
-
-// lacksPermits says that the stage could start more if the bus allowed it.
-func lacksPermits(all *bus.Stats, s *bus.StageStats) bool {
-	return all.MaxHandlers > 0 && all.Handlers >= all.MaxHandlers &&
-		!s.Pull && !s.Suspended && s.InFlight < s.Concurrency && s.Depth > s.Delayed+s.Parked
 }
 
 func (a *API) lookBack(st *bus.StageStats) (offered.Load, bus.Timing, [reason.Count]uint64) {

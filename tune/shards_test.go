@@ -95,9 +95,10 @@ func TestAdviceKnowsAHotKey(t *testing.T) {
 
 func TestAdviceKnowsTheLimitOfTheBus(t *testing.T) {
 	for _, shards := range []int{0, 4} {
-		bustest.Run(t, bus.Config{Shards: shards, MaxHandlers: 2}, func(t *testing.T, b *bus.Bus) {
+		bustest.Run(t, bus.Config{Shards: shards, MaxHandlers: 3}, func(t *testing.T, b *bus.Bus) {
 			gate := bustest.NewGate()
 			s := bustest.Stage(t, b, "parse", bus.StageConfig{Concurrency: 8, Blocking: true}, gate.Handler(nil))
+			bustest.Stage(t, b, "idle", bus.StageConfig{}, gate.Handler(nil)) // one is kept for it
 			bustest.Start(t, b)
 			a := newAPI(t, b, tune.Options{})
 			defer a.Close()
@@ -109,7 +110,7 @@ func TestAdviceKnowsTheLimitOfTheBus(t *testing.T) {
 				return do(a, "GET", "/v1/stages/parse/advice", "").Body.String()
 			}
 			require.NotContains(t, why(2), "max_handlers")
-			require.Contains(t, why(1), "it waits for max_handlers of the bus, all 2")
+			require.Contains(t, why(1), "max_handlers of the bus is 3")
 			gate.Open()
 			bustest.Drain(t, b)
 		})

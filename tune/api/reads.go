@@ -32,6 +32,7 @@ type Stage struct {
 	Parked      int               `json:"parked"`
 	Waiters     int               `json:"waiters"`
 	Stuck       int               `json:"stuck"`
+	Capped      bool              `json:"capped,omitempty"` // it would start more, but for max_handlers of the bus
 	Accepted    uint64            `json:"accepted"`
 	Entered     uint64            `json:"entered"`
 	Hopped      uint64            `json:"hopped"`
