@@ -58,6 +58,7 @@ export function close(problem = null) {
     phase: 'locked', me: null, problem, recalled: false, now: null, rates: new Map(), course: [], latest: {}, changes: [],
     graph: { stages: [], edges: [] }, link: { up: false, why: null, since: 0 },
   });
+  listener(); // at once: a view whose own reading comes in meanwhile would find nothing
 }
 
 function onLink(up) {
