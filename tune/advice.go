@@ -53,8 +53,7 @@ func (k *look) since(s *bus.StageStats) (l offered.Load, wait bus.Timing, refuse
 	return k.load.Since(markOf(s)), s.Wait.Since(&k.old.wait), refused
 }
 
-// getAdvice judges the stage by what has happened since an earlier look, ten to
-// twenty seconds ago if there was one, else since the API was made.
+// getAdvice judges the stage by what has happened in the last ten to twenty seconds.
 func (a *API) getAdvice(c *call) (any, *api.Problem) {
 	s, p := a.stage(c)
 	if p != nil {

@@ -45,8 +45,7 @@ func (m *edgeRates) since(now time.Time, edges []bus.Edge) edgeMark {
 	return m.old
 }
 
-// getGraph gives rates over the last ten to twenty seconds, if somebody looked
-// then, else since the API was made.
+// getGraph gives rates over the last ten to twenty seconds.
 func (a *API) getGraph(*call) (any, *api.Problem) {
 	edges := a.bus.AppendEdges(nil)
 	out := api.Graph{Edges: make([]api.Edge, len(edges))}

@@ -78,6 +78,7 @@ func (r *recorder) take() {
 	old, now := m.last, m.spare
 	r.api.bus.ReadStats(now)
 	m.last, m.spare = now, old
+	r.api.moveOn(now)
 	secs := now.At.Sub(old.At).Seconds()
 	if secs <= 0 {
 		return
@@ -112,6 +113,15 @@ func (r *recorder) take() {
 	m.whole.ring[slot] = whole
 	m.at[slot] = now.At.UTC()
 	m.n++
+}
+
+// moveOn keeps the marks of advice and graph young while nobody asks: else the first who
+// does would get the mean of days.
+func (a *API) moveOn(now *bus.Stats) {
+	for i := range now.Stages {
+		a.lookBack(&now.Stages[i])
+	}
+	a.flows.since(a.now(), a.bus.AppendEdges(nil))
 }
 
 func sampleOf(now, old *bus.StageStats, secs float64) sample {
