@@ -130,6 +130,7 @@ type StageStats struct {
 	Capacity    int
 	Concurrency int // how many may be in flight: 1 with InOrder, else of a Pull stage its MaxOutstanding
 	Pull        bool
+	Delivery    Delivery
 	Order       Order
 	Full        FullPolicy
 	Batch       int // the claim size in force
@@ -343,7 +344,7 @@ func (s *Stage) readGaugesLocked(dst *StageStats, now int64) {
 	dst.Waiters, dst.Executors, dst.moved = m.waiters.n+int(s.atEdges.Load()), m.active, int(m.count.moved)
 	dst.Capacity, dst.Concurrency, dst.Batch = m.cfg.Capacity, m.cfg.mostInFlight(), m.batch
 	dst.Capped = dst.Depth > dst.Delayed+dst.Parked && s.bus.permits.awaited(s)
-	dst.Pull, dst.Order, dst.Full = m.cfg.Pull, m.cfg.Order, m.cfg.Full
+	dst.Pull, dst.Delivery, dst.Order, dst.Full = m.cfg.Pull, m.cfg.Delivery, m.cfg.Order, m.cfg.Full
 	s.noteDepthLocked(0)
 	m.maxDepth = max(m.maxDepth, dst.Depth)
 	dst.MaxDepth = m.maxDepth

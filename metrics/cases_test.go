@@ -188,3 +188,41 @@ func TestB033_TheWaitOfEachClassIsExported(t *testing.T) {
 		require.Error(t, b.Close())
 	})
 }
+
+// An autoscaler must not add programs for either.
+func TestWhatIsNotDueOrWithSubscribersIsNoLoad(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		bustest.Run(t, bus.Config{Name: "shop", Shards: shards}, func(t *testing.T, b *bus.Bus) {
+			gate := bustest.NewGate()
+			topic := bustest.Stage(t, b, "topic", bus.StageConfig{Delivery: bus.PubSub}, nil)
+			_, err := topic.Subscribe("slow", bus.StageConfig{Blocking: true}, bus.LagWait, gate.Handler(nil))
+			require.NoError(t, err)
+			later := bustest.Stage(t, b, "later", bus.StageConfig{Concurrency: 20, Blocking: true}, func(context.Context, *bus.Envelope) error {
+				time.Sleep(time.Second)
+				return nil
+			})
+			bustest.Start(t, b)
+			reg := prometheus.NewRegistry()
+			c, err := metrics.New(b, metrics.Options{})
+			require.NoError(t, err)
+			reg.MustRegister(c)
+			load := func(after time.Duration, stage string) float64 {
+				time.Sleep(after)
+				v, ok := scraped(t, reg)["seda_stage_offered_load bus=shop stage="+stage]
+				require.True(t, ok)
+				return v
+			}
+			require.NoError(t, later.Publish(t.Context(), &bus.Envelope{}))
+			for range 100 {
+				require.NoError(t, topic.Publish(t.Context(), &bus.Envelope{}))
+				_, err = later.PublishAfter(t.Context(), 21*time.Second, &bus.Envelope{})
+				require.NoError(t, err)
+			}
+			require.InDelta(t, .1, load(10*time.Second, "later"), .01)
+			require.Zero(t, load(10*time.Second, "topic"))
+			require.InDelta(t, 10, load(10*time.Second, "later"), .01, "they are load when they are due")
+			gate.Open()
+			bustest.Drain(t, b)
+		})
+	}
+}

@@ -20,6 +20,8 @@ type Mark struct {
 	Stuck    int     // of InFlight: over their time limit
 	Waiting  int     // for a handler now
 	Workers  int     // that may be at work
+	Delayed  int     // of Arrivals: not due yet
+	Topic    bool    // what it has is with subscribers or waits for them, and needs no worker here
 }
 
 // Load is what two marks say of the time between them. No field is ever
@@ -44,12 +46,15 @@ const shortCall = 8
 // is in flight needs a worker for as long as anybody knows, and what waits needs
 // one at least. If nothing arrives, what is there counts as if it had just come:
 // there is no load only where there is no work. Workers that hang are needed on top
-// of it all: with no more than those nothing would move.
+// of it all: with no more than those nothing would move. What is delayed arrives when it is due.
 func Between(old, now Mark) Load {
+	if now.Topic {
+		now.InFlight, now.Stuck, now.Waiting = 0, 0, 0
+	}
 	l := Load{Span: max(0, now.At.Sub(old.At)), Offered: float64(max(now.InFlight, min(now.Waiting, 1), 0)), Busy: float64(now.InFlight)}
 	secs := l.Span.Seconds()
 	if secs > 0 {
-		l.Arrivals = float64(rise(old.Arrivals, now.Arrivals)) / secs
+		l.Arrivals = due(&old, &now) / secs
 		l.Calls = float64(rise(old.Calls, now.Calls)) / secs
 	}
 	if secs <= 0 || now.Ended == 0 {
@@ -92,6 +97,15 @@ func (l Load) Workers(use float64) int {
 		return 0
 	}
 	return max(1, int(need))
+}
+
+// due is how many arrivals have become work between the marks.
+func due(old, now *Mark) float64 {
+	n := float64(rise(old.Arrivals, now.Arrivals)) - float64(now.Delayed)
+	if now.Arrivals >= old.Arrivals { // else what was delayed has ended with its program
+		n += float64(old.Delayed)
+	}
+	return max(0, n)
 }
 
 func rise(old, now uint64) uint64 {

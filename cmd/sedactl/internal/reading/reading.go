@@ -42,6 +42,7 @@ func Load(at time.Time, s *api.Stage) offered.Mark {
 	m := offered.Mark{
 		At: at, Arrivals: s.Entered + s.Retried, Calls: s.Delivered,
 		Ended: s.Service.Count, Busy: Seconds(&s.Service), InFlight: s.InFlight, Stuck: s.Stuck, Workers: s.Concurrency,
+		Delayed: s.Delayed,
 	}
 	for _, why := range refusals {
 		m.Arrivals += s.Refused[why.String()]
