@@ -61,17 +61,11 @@ func (a *API) getAdvice(c *call) (any, *api.Problem) {
 		return nil, p
 	}
 	var st bus.StageStats
-	a.readings.lookAt(s, func(now *bus.StageStats) { st = *now })
+	var heldUp string
+	a.readings.lookAt(s, func(all *reading, now *bus.StageStats) { st, heldUp = *now, a.heldUp(&all.Stats, now) })
 	load, wait, refused := a.lookBack(&st)
 	out := advise(&st, load)
-	a.readings.look(func(all *reading) {
-		if n := callbacksBehind(&all.Stats); n > 0 {
-			out.Why += fmt.Sprintf("; %d completion callbacks wait for a slow one and hold the handlers up", n)
-		}
-		if st.Capped {
-			out.Why += fmt.Sprintf("; it would start more, but max_handlers of the bus is %d", all.MaxHandlers)
-		}
-	})
+	out.Why += heldUp
 	if homes := min(a.bus.Shards(), st.Concurrency); homes > 1 && !st.Pull && st.Delivered >= fewCalls && st.HotKeyShare*float64(homes) >= 1 {
 		out.Why += fmt.Sprintf("; one key makes %.0f%% of the work, and more handlers do not speed that up", 100*st.HotKeyShare)
 	}
@@ -85,14 +79,75 @@ func (a *API) getAdvice(c *call) (any, *api.Problem) {
 }
 
 // notByConcurrency says why the setting concurrency does nothing for a stage, if that is so.
-func notByConcurrency(o bus.Order, pull bool) string {
+func notByConcurrency(d bus.Delivery, o bus.Order, pull bool) string {
 	switch {
+	case d == bus.PubSub:
+		return "a topic has no handlers: its subscribers have"
 	case o == bus.InOrder:
 		return "a stage that is in order does one at a time, whatever the concurrency"
 	case pull:
 		return "a pull stage has no handlers: max_outstanding bounds what its consumers hold"
 	}
 	return ""
+}
+
+// heldUp is what advice says of causes that the load does not show.
+func (a *API) heldUp(all *bus.Stats, s *bus.StageStats) (text string) {
+	if why := notByConcurrency(s.Delivery, s.Order, s.Pull); why != "" {
+		text = "; " + why
+	}
+	if n := callbacksBehind(all); n > 0 {
+		text += fmt.Sprintf("; %d completion callbacks wait for a slow one and hold the handlers up", n)
+	}
+	switch a.waitsFor(s) {
+	case api.WaitsForSubscribers:
+		text += "; it waits for a subscriber that is full"
+	case api.WaitsForResume:
+		text += "; it is suspended"
+	case api.WaitsForNextStage:
+		text += "; it waits for room in the next stage, and more handlers here would only park more"
+	case api.WaitsForMaxHandlers:
+		text += fmt.Sprintf("; it would start more, but max_handlers of the bus is %d", all.MaxHandlers)
+	case api.WaitsForConsumers:
+		text += "; it waits for consumers to ask, so that a higher bound does not help"
+	case api.WaitsForKeys:
+		text += "; it waits for keys that are being handled, so that more handlers do not help"
+	}
+	return text
+}
+
+// noChance is a wait beside a free handler that the scheduler does not explain.
+const noChance = 10 * time.Millisecond
+
+// waitsFor says what holds the work of a stage up, if that is known and no want of handlers.
+func (a *API) waitsFor(s *bus.StageStats) string {
+	topic := s.Delivery == bus.PubSub
+	switch {
+	case s.Suspended:
+		return api.WaitsForResume
+	case topic && s.Lagging > 0:
+		return api.WaitsForSubscribers
+	case !topic && s.InFlight >= s.Concurrency:
+		return ""
+	case s.Parked > 0:
+		return api.WaitsForNextStage
+	case s.Capped:
+		return api.WaitsForMaxHandlers
+	case topic || s.OldestWaiting < noChance:
+		return ""
+	case s.Pull:
+		return api.WaitsForConsumers
+	case lacksKeys(s, a.bus.Shards()):
+		return api.WaitsForKeys
+	}
+	return ""
+}
+
+// lacksKeys says of work that waits beside a free handler that its keys are taken. With no more
+// handlers than shards it may wait for its shard instead, beside which further ones would run.
+func lacksKeys(s *bus.StageStats, shards int) bool {
+	handled := s.InFlight > 0 || s.Delivered > 0 // else it may have no handler at all
+	return (s.Order == bus.ByKey || s.HotKeyShare > 0) && handled && s.Concurrency > shards
 }
 
 func (a *API) lookBack(st *bus.StageStats) (offered.Load, bus.Timing, [reason.Count]uint64) {
@@ -119,9 +174,6 @@ func advise(s *bus.StageStats, l offered.Load) api.Advice {
 	out.Utilisation = finite(min(1, l.Busy/float64(max(1, s.Concurrency))))
 	out.For80 = l.Workers(useful)
 	out.Why = "rates and times of the last " + l.Span.Round(time.Second/10).String()
-	if why := notByConcurrency(s.Order, s.Pull); why != "" {
-		out.Why += "; " + why
-	}
 	if l.Held > 0 {
 		out.Why += fmt.Sprintf(", and handlers that hang: %.0f", l.Held)
 	}

@@ -44,3 +44,52 @@ func TestWhoAsksFirstSeesWhatIsOfLate(t *testing.T) {
 		bustest.Drain(t, b)
 	})
 }
+
+func TestAStageSaysWhatItWaitsForIfNotForHandlers(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+			gate := bustest.NewGate()
+			stuck, quick := gate.Handler(nil), func(context.Context, *bus.Envelope) error { return nil }
+			topic := bustest.Stage(t, b, "topic", bus.StageConfig{Delivery: bus.PubSub}, nil)
+			_, err := topic.Subscribe("slow", bus.StageConfig{Capacity: 1, Concurrency: 1, Blocking: true}, bus.LagWait, stuck)
+			require.NoError(t, err)
+			bustest.Stage(t, b, "back", bus.StageConfig{Capacity: 1, Concurrency: 1, Blocking: true}, stuck)
+			bustest.Stage(t, b, "front", bus.StageConfig{}, quick)
+			bustest.Stage(t, b, "keyed", bus.StageConfig{Order: bus.ByKey, Concurrency: 4, Blocking: true}, stuck)
+			bustest.Stage(t, b, "idle", bus.StageConfig{}, quick)
+			pulled := bustest.Stage(t, b, "pulled", bus.StageConfig{Pull: true}, nil)
+			held := bustest.Stage(t, b, "held", bus.StageConfig{}, quick)
+			held.Suspend(bus.Hold{})
+			bustest.Start(t, b)
+			a := newAPI(t, b, tune.Options{})
+			defer a.Close()
+			for range 8 {
+				require.NoError(t, b.Publish(t.Context(), "front", &bus.Envelope{Slip: bus.Via("back")}))
+				for _, to := range []string{"topic", "keyed", "idle", "pulled", "held"} {
+					require.NoError(t, b.Publish(t.Context(), to, &bus.Envelope{Key: "one"}))
+				}
+			}
+			time.Sleep(time.Second)
+			got := map[string]string{}
+			for _, s := range fetch[api.Stages](t, a, "/v1/stages").Stages {
+				got[s.Name] = s.WaitsFor
+			}
+			require.Equal(t, map[string]string{
+				"topic": "subscribers", "topic.slow": "", "back": "", "front": "next_stage", "keyed": "keys", "idle": "", "pulled": "consumers", "held": "resume",
+			}, got)
+			require.Contains(t, fetch[api.Advice](t, a, "/v1/stages/front/advice").Why, "it waits for room in the next stage")
+			require.Contains(t, fetch[api.Advice](t, a, "/v1/stages/keyed/advice").Why, "it waits for keys", "also before a call has ended")
+			d := fetch[api.StageDetail](t, a, "/v1/stages/topic")
+			require.True(t, d.Stage.Topic)
+			require.Contains(t, d.Settings["concurrency"].Note, "its subscribers")
+			gate.Open()
+			held.Resume("")
+			for range 8 {
+				l, err := pulled.Receive(t.Context())
+				require.NoError(t, err)
+				require.NoError(t, l.Ack())
+			}
+			bustest.Drain(t, b)
+		})
+	}
+}

@@ -80,7 +80,7 @@ func concurrencyOf() setting[bus.StageConfig] {
 	s := intOf("concurrency", "handlers", func(c *c) *int { return &c.Concurrency })
 	s = s.following("the shards", 0, (*c).ConcurrencyFollows, (*c).FixConcurrency)
 	follows := s.remark
-	s.remark = func(c *c) string { return cmp.Or(notByConcurrency(c.Order, c.Pull), follows(c)) }
+	s.remark = func(c *c) string { return cmp.Or(notByConcurrency(c.Delivery, c.Order, c.Pull), follows(c)) }
 	return s
 }
 

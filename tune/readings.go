@@ -48,12 +48,12 @@ func (r *readings) look(f func(*reading)) {
 }
 
 // lookAt is look for one stage.
-func (r *readings) lookAt(s *bus.Stage, f func(*bus.StageStats)) {
+func (r *readings) lookAt(s *bus.Stage, f func(*reading, *bus.StageStats)) {
 	found := false
 	find := func(all *reading) {
 		for i := range all.Stages {
 			if all.Stages[i].Name == s.Name() {
-				f(&all.Stages[i])
+				f(all, &all.Stages[i])
 				found = true
 			}
 		}

@@ -93,9 +93,9 @@ func (a *API) wireStalls(s *reading) (out []api.Stall) {
 
 func (a *API) wireStage(s *bus.StageStats) api.Stage {
 	out := api.Stage{
-		Name: s.Name, Suspended: s.Suspended,
+		Name: s.Name, Suspended: s.Suspended, Topic: s.Delivery == bus.PubSub, WaitsFor: a.waitsFor(s),
 		Capacity: s.Capacity, Concurrency: s.Concurrency, Pull: s.Pull, InOrder: s.Order == bus.InOrder, Full: s.Full.String(),
-		Depth: s.Depth, InFlight: s.InFlight, Delayed: s.Delayed, Parked: s.Parked, Waiters: s.Waiters, Stuck: s.Stuck, Capped: s.Capped,
+		Depth: s.Depth, InFlight: s.InFlight, Delayed: s.Delayed, Parked: s.Parked, Waiters: s.Waiters, Stuck: s.Stuck,
 		Accepted: s.Accepted, Entered: s.Entered, Hopped: s.Hopped, Completed: s.Completed, Lettered: s.DeadLettered,
 		Abandoned: s.Abandoned, Dropped: byReason(&s.Dropped), Refused: byReason(&s.Refused),
 		Delivered: s.Delivered, Nacked: s.Nacked, Retried: s.Retried,
@@ -186,7 +186,7 @@ func (a *API) getStage(c *call) (any, *api.Problem) {
 	}
 	r, p := a.resource(c, "")
 	out := api.StageDetail{Resource: r, Parts: []string{"credit"}}
-	a.readings.lookAt(s, func(st *bus.StageStats) { out.Stage = a.wireStage(st) })
+	a.readings.lookAt(s, func(_ *reading, st *bus.StageStats) { out.Stage = a.wireStage(st) })
 	if s.Shedder() != nil {
 		out.Parts = append(out.Parts, "shedder")
 	}

@@ -22,9 +22,11 @@ type Stage struct {
 	Suspended   bool              `json:"suspended"`
 	Holds       []Hold            `json:"holds,omitempty"`
 	Capacity    int               `json:"capacity"`
-	Concurrency int               `json:"concurrency"`        // 1 if it is in order, else of a pull stage the setting max_outstanding
-	Pull        bool              `json:"pull,omitempty"`     // consumers take its work; it has no handlers
-	InOrder     bool              `json:"in_order,omitempty"` // it does one at a time, whatever the setting concurrency
+	Concurrency int               `json:"concurrency"`         // 1 if it is in order, else of a pull stage the setting max_outstanding
+	Pull        bool              `json:"pull,omitempty"`      // consumers take its work; it has no handlers
+	InOrder     bool              `json:"in_order,omitempty"`  // it does one at a time, whatever the setting concurrency
+	Topic       bool              `json:"topic,omitempty"`     // it makes copies for subscribers and has no handlers
+	WaitsFor    string            `json:"waits_for,omitempty"` // what holds its work up now, if no want of handlers: resume, subscribers, next_stage, max_handlers, consumers or keys
 	Full        string            `json:"full"`
 	Depth       int               `json:"depth"`
 	InFlight    int               `json:"in_flight"`
@@ -32,7 +34,6 @@ type Stage struct {
 	Parked      int               `json:"parked"`
 	Waiters     int               `json:"waiters"`
 	Stuck       int               `json:"stuck"`
-	Capped      bool              `json:"capped,omitempty"` // it would start more, but for max_handlers of the bus
 	Accepted    uint64            `json:"accepted"`
 	Entered     uint64            `json:"entered"`
 	Hopped      uint64            `json:"hopped"`
@@ -49,6 +50,16 @@ type Stage struct {
 	Service     Timing            `json:"service"`
 	Heat        *Heat             `json:"heat,omitempty"` // only if the bus has shards
 }
+
+// Values of [Stage].WaitsFor; later releases may know more.
+const (
+	WaitsForResume      = "resume"       // it is suspended
+	WaitsForSubscribers = "subscribers"  // one of a topic's is full
+	WaitsForNextStage   = "next_stage"   // what it has done is parked
+	WaitsForMaxHandlers = "max_handlers" // the limit of the bus is reached
+	WaitsForConsumers   = "consumers"    // of a pull stage: they ask for less than they may hold
+	WaitsForKeys        = "keys"         // those of what waits are being handled, or retried
+)
 
 // Heat says how unevenly the work of a stage is spread over the shards of the bus.
 // Shares are of the work of late, 0 to 1.

@@ -244,7 +244,7 @@ func (k *keeper) reading(s *api.Stage) *Reading {
 	}
 	k.marks = append(k.marks, now)
 	old := &k.marks[0]
-	r := &Reading{Concurrency: s.Concurrency, Depth: s.Depth, Load: offered.Between(old.load, now.load)}
+	r := &Reading{Concurrency: s.Concurrency, Depth: max(0, s.Depth-s.Delayed-s.Parked), HeldUp: s.WaitsFor != "", Load: offered.Between(old.load, now.load)}
 	r.Wait = offered.Mean(now.waited-old.waited, now.started-old.started)
 	if n := now.load.Calls - old.load.Calls; n > 0 {
 		r.Failing = float64(now.failed-old.failed) / float64(n)

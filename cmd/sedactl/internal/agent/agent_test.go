@@ -423,3 +423,48 @@ func TestAProgramThatIsStartedAnewGetsItsPolicyAgain(t *testing.T) {
 		assert.Equal(t, 10, again.stage.Config().Concurrency)
 	})
 }
+
+// More handlers would be useless, and those before a full stage harmful: each parks one
+// more envelope, until these wait for longer than the hop's time and become dead letters.
+func TestNoHandlersAreAddedWhileSomeAreFree(t *testing.T) {
+	t.Parallel()
+	for name, publish := range map[string]func(*bus.Stage){
+		"the next stage is full": func(s *bus.Stage) { _ = s.TryPublish(&bus.Envelope{Key: time.Now().String(), Slip: bus.Via("next")}) },
+		"there is one key":       func(s *bus.Stage) { _ = s.TryPublish(&bus.Envelope{Key: "one"}) },
+		"nothing is due": func(s *bus.Stage) {
+			for range 2 {
+				_, _ = s.PublishAfter(context.Background(), 2*time.Minute, &bus.Envelope{})
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				p := newPlant(t, 1, busyFor(0))
+				slow := func(d time.Duration) bus.Handler {
+					return func(context.Context, *bus.Envelope) error { time.Sleep(d); return nil }
+				}
+				bustest.Stage(t, p.bus, "next", bus.StageConfig{Capacity: 1, HopTimeout: 8 * time.Second}, slow(time.Second))
+				s := bustest.Stage(t, p.bus, "keyed", bus.StageConfig{Capacity: 500, Concurrency: 4, Order: bus.ByKey, Full: bus.Reject}, slow(time.Second/2))
+				a := p.agent("agent", Stage{Wait: Duration{time.Second / 10}, Max: 64})
+				a.Policy.Stages = map[string]Stage{"keyed": a.Policy.Stages["work"]}
+				require.NoError(t, s.Publish(t.Context(), &bus.Envelope{}))
+				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+				defer cancel()
+				var both sync.WaitGroup
+				both.Go(func() {
+					for ; ctx.Err() == nil; time.Sleep(230 * time.Millisecond) {
+						publish(s)
+					}
+				})
+				assert.NoError(t, a.Run(ctx))
+				both.Wait()
+				assert.LessOrEqual(t, s.Config().Concurrency, 4, "%+v", p.events)
+				assert.Empty(t, p.bus.Letters().List(bus.LetterFilter{}))
+				a.Client.Close()
+				p.api.Close()
+				time.Sleep(10 * time.Minute)
+			})
+		})
+	}
+}

@@ -12,7 +12,8 @@ type Reading struct {
 	Concurrency int           // in force
 	Load        offered.Load  // of the last span
 	Wait        time.Duration // mean, of what was started in that time
-	Depth       int           // waits now
+	Depth       int           // waits for a handler now
+	HeldUp      bool          // it waits for something else, with handlers free
 	Failing     float64       // share of the calls of that time that failed, 0 to 1
 }
 
@@ -254,6 +255,9 @@ func (c *Core) up(now time.Time, r *Reading, to int) Decision {
 	}
 	if r.Failing > mostFails {
 		return Decision{r.Concurrency, "most calls fail: more handlers would not help"}
+	}
+	if r.HeldUp && r.Load.Busy < saturated*float64(r.Concurrency) {
+		return Decision{r.Concurrency, "handlers are free, and work waits for something else"}
 	}
 	if now.Before(c.most.until) && r.Load.Service >= c.most.service {
 		to = min(to, c.most.bound)

@@ -42,7 +42,7 @@ func Load(at time.Time, s *api.Stage) offered.Mark {
 	m := offered.Mark{
 		At: at, Arrivals: s.Entered + s.Retried, Calls: s.Delivered,
 		Ended: s.Service.Count, Busy: Seconds(&s.Service), InFlight: s.InFlight, Stuck: s.Stuck, Workers: s.Concurrency,
-		Delayed: s.Delayed,
+		Delayed: s.Delayed, Topic: s.Topic,
 	}
 	for _, why := range refusals {
 		m.Arrivals += s.Refused[why.String()]
@@ -53,6 +53,8 @@ func Load(at time.Time, s *api.Stage) offered.Mark {
 // Unsteered says why the setting concurrency does nothing for a stage; "" if it does.
 func Unsteered(s *api.Stage) string {
 	switch {
+	case s.Topic:
+		return s.Name + " is a topic and has no handlers; its subscribers have"
 	case s.InOrder:
 		return s.Name + " is in order and does one at a time, whatever its concurrency"
 	case s.Pull:
