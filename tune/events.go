@@ -2,6 +2,7 @@ package tune
 
 import (
 	"bytes"
+	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -27,8 +28,9 @@ const (
 // hub gathers for all readers of events: one reading of the statistics a second,
 // encoded once. Without readers it does nothing.
 type hub struct {
-	api  *API
-	done chan struct{} // closed when no stream may go on
+	api   *API
+	start string        // tells this start of the program from others
+	done  chan struct{} // closed when no stream may go on
 
 	mu struct {
 		sync.Mutex
@@ -52,7 +54,7 @@ type reader struct {
 }
 
 func (h *hub) init(a *API) {
-	h.api, h.done = a, make(chan struct{})
+	h.api, h.start, h.done = a, rand.Text(), make(chan struct{})
 	h.mu.readers = map[*reader]struct{}{}
 }
 
@@ -213,7 +215,7 @@ func (a *API) getEvents(w http.ResponseWriter, c *call) {
 			sendProblem(w, withFaults(http.StatusBadRequest, api.Invalid, "bad header", []api.Fault{{Field: "Last-Event-ID", Value: clip(v), Bound: "must be the id of an event"}}))
 			return
 		}
-		if n > change {
+		if of := c.Header.Get(api.HeaderStart); n > change || of != "" && of != a.hub.start {
 			n = 0 // an earlier server's: this one's history is new to the reader
 		}
 		change = n
@@ -233,6 +235,8 @@ func (a *API) getEvents(w http.ResponseWriter, c *call) {
 		return
 	}
 	w.Header().Set("Content-Type", api.TypeEvents)
+	w.Header().Set(api.HeaderStart, a.hub.start)
+	w.Header().Set(api.HeaderAfter, strconv.FormatUint(change, 10))
 	w.Header().Set("X-Accel-Buffering", "no")
 	a.stream(w, out, c, r)
 }

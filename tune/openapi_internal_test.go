@@ -43,6 +43,7 @@ var (
 	tag    = param("header", "If-Match", "string", "The ETag that the change is for; without it any.")
 	once   = param("header", "Idempotency-Key", "string", "At most 256 bytes: the same request with the same key is done once and answered alike.")
 	lastID = param("header", "Last-Event-ID", "integer", "The id of the last change that was seen; the stream goes on behind it.")
+	start  = param("header", api.HeaderStart, "string", "As the stream had it that Last-Event-ID is of. After another start of the program the stream has its whole history.")
 )
 
 // operations say what each route takes and gives.
@@ -51,7 +52,7 @@ var operations = map[string]operation{
 	"GET /readyz":       {id: "ready", summary: "Whether the bus runs; full, shedding or out of credit is ready.", out: api.Health{}},
 	"GET /openapi.json": {id: "openapi", summary: "This description.", out: json.RawMessage{}},
 	"GET /v1/me":        {id: "me", summary: "Who the server takes the asker for.", out: api.Me{}},
-	"GET /v1/events":    {id: "events", summary: "Server-sent events: stats each second, change, state and lost.", params: []object{lastID}},
+	"GET /v1/events":    {id: "events", summary: "Server-sent events: stats each second, change, state and lost.", params: []object{lastID, start}},
 	"GET /v1/graph":     {id: "graph", summary: "Stages, and how work flowed between them.", out: api.Graph{}},
 	"GET /v1/stages":    {id: "listStages", summary: "Readings of the bus and all stages.", out: api.Stages{}},
 	"GET /v1/recent":    {id: "recent", summary: "The last fifteen minutes of the bus.", out: api.Recent{}, params: []object{after}},

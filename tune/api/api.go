@@ -21,6 +21,15 @@ const (
 	TypeEvents  = "text/event-stream"
 )
 
+// Headers by which a reader of events goes on after a break.
+const (
+	// HeaderStart names the start of the program, of which each counts its changes from 1. A reader
+	// sends it back beside Last-Event-ID, and gets the whole history of another start.
+	HeaderStart = "Seda-Start"
+	// HeaderAfter is the id of the change behind which a stream begins.
+	HeaderAfter = "Seda-After"
+)
+
 // Reason says why a request was refused. Values are stable.
 type Reason string
 

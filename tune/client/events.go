@@ -3,6 +3,7 @@ package client
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -39,13 +40,14 @@ const (
 // history.
 //
 // When the stream breaks, the loop gets the error and, if it goes on, a new
-// stream that repeats no change and misses none that the server remembers. An
-// error that a new stream cannot mend ends the loop, as does the end of ctx, of
-// which nothing is told.
+// stream that repeats no change and misses none that the server remembers, also if
+// the program was started anew. An error that a new stream cannot mend ends the
+// loop, as does the end of ctx, of which nothing is told.
 func (c *Client) Events(ctx context.Context, after string) iter.Seq2[Event, error] {
 	return func(yield func(Event, error) bool) {
+		at := place{after: after}
 		for wait := firstWait; ctx.Err() == nil; wait = min(2*wait, maxPause) {
-			got, err := c.stream(ctx, &after, yield)
+			got, err := c.stream(ctx, &at, yield)
 			if got {
 				wait = firstWait
 			}
@@ -59,23 +61,33 @@ func (c *Client) Events(ctx context.Context, after string) iter.Seq2[Event, erro
 	}
 }
 
+// place is where a reader is: behind a change of one start of the program.
+type place struct{ start, after string }
+
+func (p *place) header() http.Header {
+	h := http.Header{"Accept": {api.TypeEvents}}
+	if p.after != "" {
+		h.Set("Last-Event-ID", p.after)
+	}
+	if p.start != "" {
+		h.Set(api.HeaderStart, p.start)
+	}
+	return h
+}
+
 // errEnough means that the loop over the events was left.
 var errEnough = errors.New("client: enough")
 
-// stream reads one stream to its end and moves after on. got says whether it
+// stream reads one stream to its end and moves at on. got says whether it
 // brought anything.
-func (c *Client) stream(ctx context.Context, after *string, yield func(Event, error) bool) (got bool, err error) {
+func (c *Client) stream(ctx context.Context, at *place, yield func(Event, error) bool) (got bool, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	silence := time.AfterFunc(c.cfg.Timeout, func() { cancel(fmt.Errorf("%w: its events stopped", ErrUnreachable)) })
 	defer silence.Stop()
 
-	header := http.Header{"Accept": {api.TypeEvents}}
-	if *after != "" {
-		header.Set("Last-Event-ID", *after)
-	}
 	r := &request{name: "stream of events", method: http.MethodGet, path: []string{"v1", "events"}, plain: true}
-	res, err := c.send(ctx, r, header, nil)
+	res, err := c.send(ctx, r, at.header(), nil)
 	if err != nil {
 		return false, err
 	}
@@ -89,6 +101,7 @@ func (c *Client) stream(ctx context.Context, after *string, yield func(Event, er
 			return false, err
 		}
 	}
+	*at = place{res.Header.Get(api.HeaderStart), cmp.Or(res.Header.Get(api.HeaderAfter), at.after)} // older servers send neither
 	events := &eventReader{lines: bufio.NewReaderSize(res.Body, readSize), alive: func() { silence.Reset(max(streamSilence, c.cfg.Timeout)) }}
 	for {
 		e, err := events.next()
@@ -100,7 +113,7 @@ func (c *Client) stream(ctx context.Context, after *string, yield func(Event, er
 		}
 		got = true
 		if e.ID != "" {
-			*after = e.ID
+			at.after = e.ID
 		}
 		if !yield(e, nil) {
 			return got, errEnough

@@ -1,11 +1,13 @@
 package client_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -13,6 +15,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/sedabus/seda/tune"
 	"github.com/sedabus/seda/tune/api"
 	"github.com/sedabus/seda/tune/client"
 )
@@ -121,5 +124,46 @@ func TestEventsEndWithTheContext(t *testing.T) {
 			n++
 		}
 		assert.Equal(t, 1, n)
+	})
+}
+
+// Each start of a program counts its changes from 1.
+func TestEventsMissNoChangeOverBreaksAndRestarts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var serving atomic.Pointer[tune.API]
+		serving.Store(newAPI(t, newBus(t), tune.Options{}))
+		c, _ := serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			ctx, cancel := context.WithTimeout(r.Context(), time.Second/2) // a proxy that cuts streams
+			defer cancel()
+			serving.Load().ServeHTTP(w, r.WithContext(ctx))
+		}), client.Config{})
+		set := func(numbers ...int) {
+			for _, n := range numbers {
+				_, err := c.Write(t.Context(), "stages/parse", 0, person(fmt.Sprintf(`{"concurrency":%d}`, n)))
+				require.NoError(t, err)
+			}
+		}
+		set(2)
+		var got []string
+		breaks := 0
+		for e, err := range c.Events(t.Context(), "") {
+			if e.Change != nil {
+				got = append(got, string(e.Change.Changes[0].To))
+			}
+			if err == nil {
+				continue
+			}
+			switch breaks++; breaks {
+			case 1:
+				set(3) // before the reader has seen any
+			case 2:
+				serving.Store(newAPI(t, newBus(t), tune.Options{}))
+				set(4, 5, 6)
+			}
+			if breaks == 4 {
+				break
+			}
+		}
+		assert.Equal(t, []string{"3", "4", "5", "6"}, got)
 	})
 }
