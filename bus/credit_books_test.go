@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
 )
 
 // What a producer has published through its lane counts as spent as soon as
@@ -321,4 +322,20 @@ func TestCreditClassOfAProducerInShards(t *testing.T) {
 		}
 		finish(t, b)
 	})
+}
+
+func TestNoCreditIsUsedByWhatWasAbandoned(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "parse", bus.StageConfig{Full: bus.Credit, NoHandler: bus.NoHandlerHold}, nil)
+			bustest.Start(t, b)
+			require.NoError(t, s.Publish(t.Context(), &bus.Envelope{}))
+			var c bus.CreditState
+			s.ReadCredit(&c)
+			require.Equal(t, 1, c.Used)
+			require.ErrorIs(t, b.Close(), bus.ErrNotDrained)
+			s.ReadCredit(&c)
+			require.Zero(t, c.Used)
+		})
+	}
 }

@@ -84,7 +84,9 @@ func (s *Stage) readOwnCredit(dst *CreditState) {
 	dst.On, dst.Window, dst.Asked, dst.Reserve = true, d.window, m.cfg.Credit.Window, int(m.shut-s.beyond.Load())
 	dst.Granted, dst.Spent, dst.Returned, dst.Expired, dst.InHand = c.Granted, c.Spent, c.Returned, c.Expired, c.Outstanding
 	free := int(s.free.Load())
-	dst.Used = max(0, s.capacityNow()-free-c.Outstanding) // a sibling may be borrowing at this moment
+	if !s.bus.over.Load() { // what was abandoned gives no place back
+		dst.Used = max(0, s.capacityNow()-free-c.Outstanding) // a sibling may be borrowing at this moment
+	}
 	dst.Free = max(0, free-int(s.beyond.Load()))
 	dst.Waiting = m.waiters.n
 	dst.Blocked, dst.BlockedSeconds = math.MaxInt64, d.blocked/float64(time.Second)
