@@ -116,11 +116,11 @@ func (a *API) pause(c *call) (any, *api.Problem) {
 	defer a.mu.Unlock()
 	a.expireLocked(false)
 	holds := on.Holds()
-	has := slices.ContainsFunc(holds, func(h bus.Hold) bool { return h.By == q.Actor }) // the program may have lifted it
+	has := hasHold(holds, q.Actor) // the program may have lifted it
 	if len(holds) >= maxHolds && !has {
 		return nil, problem(http.StatusConflict, api.Conflict, fmt.Sprintf("%d others hold it already; resume it for those who are gone", len(holds)))
 	}
-	action := "pause"
+	action, since := "pause", a.clock.Now()
 	if s, ok := on.(*bus.Stage); ok {
 		action = "suspend"
 		s.Suspend(h)
@@ -131,7 +131,7 @@ func (a *API) pause(c *call) (any, *api.Problem) {
 	_, renewed := a.mu.held[key]
 	delete(a.mu.held, key)
 	if d > 0 {
-		a.mu.held[key] = heldUntil{a.clock.Now() + int64(min(d, maxHeld)), keep}
+		a.mu.held[key] = heldUntil{on, since + int64(min(d, maxHeld)), keep}
 	}
 	a.armLocked(true)
 	if !renewed || !has || q.Lease == "" {

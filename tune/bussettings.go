@@ -89,7 +89,7 @@ func concurrencyOf() setting[bus.StageConfig] {
 func (s setting[C]) following(what string, again int64, does func(*C) bool, fix func(*C)) setting[C] {
 	number, set := s.get, s.set
 	s.remark = func(c *C) string {
-		if does(c) {
+		if does(c) || number(c).n == again { // as it is after a dry run
 			return "it follows " + what
 		}
 		return ""

@@ -3,8 +3,10 @@ package tune
 import (
 	"fmt"
 	"net/http"
+	"slices"
 	"time"
 
+	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/internal/clock"
 	"github.com/sedabus/seda/tune/api"
 )
@@ -15,17 +17,31 @@ const (
 	leaseBound         = "must be a duration from 1s to 24h"
 	maxHolds           = 100 // of the bus or a stage; a controller may come under a new name each time
 	maxHeld            = 100 * 365 * 24 * time.Hour
-	contestEvery       = 10 * time.Minute // entries of the history about refused writes of one resource
+	lastLook           = 100 * time.Millisecond // before the end of a hold, after which nothing tells who has ended it
+	contestEvery       = 10 * time.Minute       // entries of the history about refused writes of one resource
 )
 
 // heldKey names a hold that was made here, and heldUntil when its time is over.
 type (
 	heldKey   struct{ label, by string }
 	heldUntil struct {
-		until int64
-		keep  bool // it stays then
+		on    holder
+		until int64 // not later than the bus ends it
+		keep  bool  // it stays then
 	}
 )
+
+// next is when the hold is to be looked at.
+func (h *heldUntil) next(now int64) int64 {
+	if last := h.until - int64(lastLook); now < last {
+		return last
+	}
+	return h.until
+}
+
+func hasHold(holds []bus.Hold, by string) bool {
+	return slices.ContainsFunc(holds, func(h bus.Hold) bool { return h.By == by })
+}
 
 // owner holds one setting; the zero owner is nobody.
 type owner struct {
@@ -103,8 +119,8 @@ func (a *API) armLocked(waits bool) {
 		}
 	}
 	for _, h := range a.mu.held {
-		if next == 0 || h.until < next {
-			next = h.until
+		if at := h.next(a.clock.Now()); next == 0 || at < next {
+			next = at
 		}
 	}
 	if a.mu.timer != nil {
@@ -146,8 +162,11 @@ func (a *API) expireLocked(waits bool) {
 		}
 	}
 	for key, h := range a.mu.held {
-		if now >= h.until {
+		switch {
+		case now >= h.until:
 			a.endHoldLocked(key, h)
+		case h.next(now) == h.until && !hasHold(h.on.Holds(), key.by) && a.clock.Now() < h.until:
+			delete(a.mu.held, key) // the program has lifted it
 		}
 	}
 }

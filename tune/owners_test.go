@@ -238,3 +238,18 @@ func TestAKindOfRetryGoesBackWithTheDefaultsThatItBrought(t *testing.T) {
 		})
 	}
 }
+
+func TestAHoldThatTheProgramHasLiftedDoesNotRunOut(t *testing.T) {
+	for _, how := range []string{`"for":"30s"`, `"lease":"30s","on_expiry":"keep"`} {
+		synctest.Test(t, func(t *testing.T) {
+			b := newBus(t)
+			a := newAPI(t, b, tune.Options{})
+			require.Equal(t, 200, do(a, "POST", "/v1/bus/pause", `{"actor":"ann","reason":"night",`+how+`}`).Code)
+			time.Sleep(20 * time.Second)
+			require.True(t, b.Resume("ann"))
+			time.Sleep(20 * time.Second)
+			require.Equal(t, []string{"ann pause bus: night"}, story(t, a))
+			require.Zero(t, a.Expiries())
+		})
+	}
+}

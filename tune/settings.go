@@ -90,8 +90,8 @@ func busTable() []setting[busConfig] {
 	}
 }
 
-// shedderTable has the settings of the adaptive law only where that decides.
-func shedderTable(adaptive bool) []setting[shedder.Config] {
+// shedderTable has the settings of the adaptive law only while that decides.
+func shedderTable() []setting[shedder.Config] {
 	type c = shedder.Config
 	table := []setting[c]{
 		wordOf(modeSetting, func(c *c) *shedder.Mode { return &c.Mode }, shedder.On, shedder.Observe, shedder.Off),
@@ -101,17 +101,18 @@ func shedderTable(adaptive bool) []setting[shedder.Config] {
 		numberOf("max_share", "share of requests, 0 to 1", func(c *c) *float64 { return &c.Guards.MaxShare }).zeroIs(noLimit),
 		durationOf("baseline", func(c *c) *time.Duration { return &c.Guards.Baseline }).zeroIs(measured),
 	}
-	if !adaptive {
-		return table
-	}
-	return append(table,
+	for _, s := range []setting[c]{
 		numberOf("target_factor", "mean service times", func(c *c) *float64 { return &c.Adaptive.TargetFactor }),
 		durationOf("min_target", func(c *c) *time.Duration { return &c.Adaptive.MinTarget }),
 		numberOf("burst_factor", "mean service times", func(c *c) *float64 { return &c.Adaptive.BurstFactor }),
 		intOf("floor_jobs", "envelopes", func(c *c) *int { return &c.Adaptive.FloorJobs }),
 		intOf("burst_jobs", "envelopes", func(c *c) *int { return &c.Adaptive.BurstJobs }),
 		durationOf("budget", func(c *c) *time.Duration { return &c.Adaptive.Budget }).zeroIs(noLimit),
-	)
+	} {
+		s.absent = func(c *c) bool { return c.Policy != nil }
+		table = append(table, s)
+	}
+	return table
 }
 
 // shedderSettings shows what is in force for settings that were left at their default.
@@ -159,6 +160,8 @@ type ask struct {
 type resource interface {
 	len() int
 	row(i int) (name, unit string, k kind)
+	// absent says that a row is no setting as things are now.
+	absent(i int) bool
 	// values says what they mean: all there are of an enum, else nil, and what 0 stands
 	// for, unless it is a number like others; and what the value alone does not
 	// tell, or would not after asks, else "".
@@ -180,6 +183,14 @@ func (s *settings[C]) len() int { return len(s.table) }
 
 func (s *settings[C]) row(i int) (name, unit string, k kind) {
 	return s.table[i].name, s.table[i].unit, s.table[i].kind
+}
+
+func (s *settings[C]) absent(i int) bool {
+	if s.table[i].absent == nil {
+		return false
+	}
+	c := s.config()
+	return s.table[i].absent(&c)
 }
 
 func (s *settings[C]) values(i int, asks []ask) (words []string, zero, note string) {
@@ -257,7 +268,7 @@ func isOfStage(part, name string) bool {
 	case creditPart:
 		return has(creditTable(), name)
 	case shedderPart:
-		return has(shedderTable(true), name)
+		return has(shedderTable(), name)
 	}
 	return false
 }
@@ -284,7 +295,7 @@ func (a *API) find(name, part string) resource {
 	}
 	if sh := s.Shedder(); sh != nil {
 		of := shedderSettings{sh}
-		return &settings[shedder.Config]{shedderTable(sh.Config().Policy == nil), of.config, of.check, sh.Tune}
+		return &settings[shedder.Config]{shedderTable(), of.config, of.check, sh.Tune}
 	}
 	return nil
 }

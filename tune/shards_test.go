@@ -230,3 +230,19 @@ func TestShardsStopFollowingAtTheSameNumber(t *testing.T) {
 		})
 	}
 }
+
+func TestWhatWouldFollowTheShardsIsShownSo(t *testing.T) {
+	bustest.Run(t, bus.Config{Shards: 4}, func(t *testing.T, b *bus.Bus) {
+		bustest.Stage(t, b, "parse", bus.StageConfig{}, nil)
+		bustest.Start(t, b)
+		a := newAPI(t, b, tune.Options{})
+		defer a.Close()
+		require.Equal(t, 200, do(a, "PATCH", "/v1/stages/parse", write("ann", `{"concurrency":9}`, "")).Code)
+		require.Equal(t, 200, patchBus(a, `{"shards":2}`, "").Code)
+		require.JSONEq(t, "2", string(fetch[api.StageDetail](t, a, "/v1/stages/parse").Settings["concurrency"].Baseline))
+		for _, to := range []string{"0", "null"} {
+			w := do(a, "PATCH", "/v1/stages/parse", write("ann", `{"concurrency":`+to+`}`, `,"dry_run":true`))
+			require.Contains(t, w.Body.String(), `"to":2,"note":"it follows the shards"`)
+		}
+	})
+}

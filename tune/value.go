@@ -119,6 +119,7 @@ type setting[C any] struct {
 	zero  string   // what 0 stands for, unless it is a number like others
 
 	remark func(*C) string // says what the value alone does not, or nothing; may be nil
+	absent func(*C) bool   // whether it is none now; may be nil
 }
 
 func (s setting[C]) zeroIs(text string) setting[C] {

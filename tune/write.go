@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/tune/api"
 )
 
@@ -57,7 +58,21 @@ func (a *API) stateLocked(stage, part string) *state {
 		a.mu.res[label] = st
 	}
 	st.follow()
+	a.followShards(st, stage)
 	return st
+}
+
+// followShards keeps a baseline that follows the shards at their number while another value is in force.
+func (a *API) followShards(st *state, stage string) {
+	i, shards := st.index("concurrency"), a.bus.Shards()
+	if i < 0 || st.baseline[i].s != follows || st.seen[i].s == follows || shards == 0 {
+		return
+	}
+	if s, ok := a.bus.Lookup(stage); ok {
+		if c := s.Config(); c.Delivery != bus.PubSub && c.Order != bus.InOrder { // these have one
+			st.baseline[i].n = int64(shards)
+		}
+	}
 }
 
 // follow takes up what the embedder has changed in Go.
@@ -83,7 +98,7 @@ func (st *state) etag() string { return strconv.Quote(strconv.FormatUint(st.vers
 
 func (st *state) index(name string) int {
 	for i := range st.r.len() {
-		if n, _, _ := st.r.row(i); n == name {
+		if n, _, _ := st.r.row(i); n == name && !st.r.absent(i) {
 			return i
 		}
 	}
@@ -171,6 +186,9 @@ func (a *API) writeLocked(st *state, w *api.Write, ifMatch []string, id identity
 	}
 	out := &api.Written{Resource: st.label, Version: st.version, DryRun: w.DryRun, Changes: st.diff(next)}
 	if w.DryRun {
+		for k := range asks {
+			asks[k].v = next[asks[k].i] // as the bus would take it
+		}
 		st.remark(out.Changes, asks)
 		return out, nil
 	}
@@ -327,6 +345,9 @@ func (a *API) describeLocked(st *state) api.Resource {
 	out := api.Resource{Resource: st.label, Version: st.version, Settings: map[string]api.Setting{}}
 	now := a.clock.Now()
 	for i := range st.r.len() {
+		if st.r.absent(i) {
+			continue
+		}
 		name, unit, _ := st.r.row(i)
 		words, zero, note := st.r.values(i, nil)
 		b := a.bound(st, name)
