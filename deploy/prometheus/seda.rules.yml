@@ -78,6 +78,13 @@ groups:
         annotations:
           summary: 'In stage {{ $labels.stage }} of bus {{ $labels.bus }} {{ $value | humanize }} envelopes missed their deadline in 5 minutes'
           runbook: https://github.com/sedabus/seda/blob/main/docs/runbook.md#sedaworkexpires
+      - alert: SedaSubscriberDetached
+        expr: increase(seda_stage_detached_total[15m]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: 'Topic {{ $labels.stage }} of bus {{ $labels.bus }} has detached a subscriber, which gets no more copies'
+          runbook: https://github.com/sedabus/seda/blob/main/docs/runbook.md#sedasubscriberdetached
       - alert: SedaWorkAbandoned
         expr: seda_bus_abandoned_total > 0
         labels:

@@ -133,6 +133,21 @@ tests:
             exp_annotations:
               summary: 'In stage parse of bus shop 300 envelopes missed their deadline in 5 minutes'
               runbook: https://github.com/sedabus/seda/blob/main/docs/runbook.md#sedaworkexpires
+  - name: 'SedaSubscriberDetached'
+    interval: 1m
+    input_series:
+      - {series: 'seda_stage_detached_total{bus="shop", stage="orders"}', values: '0x5 1x10'}
+      - {series: 'seda_stage_detached_total{bus="shop", stage="prices"}', values: '2x20'}
+    alert_rule_test:
+      - eval_time: 0m
+        alertname: SedaSubscriberDetached
+      - eval_time: 8m
+        alertname: SedaSubscriberDetached
+        exp_alerts:
+          - exp_labels: {severity: warning, bus: shop, stage: orders}
+            exp_annotations:
+              summary: 'Topic orders of bus shop has detached a subscriber, which gets no more copies'
+              runbook: https://github.com/sedabus/seda/blob/main/docs/runbook.md#sedasubscriberdetached
   - name: 'SedaWorkAbandoned'
     interval: 1m
     input_series:
