@@ -2,6 +2,7 @@ package tune
 
 import (
 	"cmp"
+
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/shedder"
 )

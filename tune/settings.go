@@ -156,12 +156,17 @@ type ask struct {
 	own bool // v is the embedder's value, whatever it is
 }
 
-// resource is a set of settings that change together or not at all.
-type resource interface {
+// rows name the settings of a resource.
+type rows interface {
 	len() int
 	row(i int) (name, unit string, k kind)
 	// absent says that a row is no setting as things are now.
 	absent(i int) bool
+}
+
+// resource is a set of settings that change together or not at all.
+type resource interface {
+	rows
 	// values says what they mean: all there are of an enum, else nil, and what 0 stands
 	// for, unless it is a number like others; and what the value alone does not
 	// tell, or would not after asks, else "".
