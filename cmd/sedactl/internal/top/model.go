@@ -222,7 +222,7 @@ func (m *Model) change(k Key) Order {
 		return Order{}
 	}
 	switch row := &m.rows[i]; {
-	case row.unsteered != "" && (k == '+' || k == '=' || k == '-' || k == 'c' || k == Enter):
+	case row.unsteered != "" && slices.Contains([]Key{'+', '=', '-', 'c', Enter}, k):
 		m.Told(row.unsteered)
 	case k == '+' || k == '=':
 		return m.resize(row.Concurrency + 1)
