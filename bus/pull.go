@@ -261,8 +261,12 @@ func (s *Stage) wakeReceiversLocked() {
 	if s.mu.ready.n > 0 {
 		s.gatherLanesLocked() // what producers have published counts as well
 	}
+	queued := s.queuedLocked()
+	if k := s.mu.keyed; k != nil { // the rest may wait for keys: who takes one wakes the next
+		queued = k.ready.n + s.mu.laned
+	}
 	// At least one: a lane may be listed with nothing in it, and is not offered again before somebody has looked.
-	for n := max(1, s.mu.due.Len()+s.queuedLocked()+s.heldLocked()); n > 0 && p.waiting.n > 0; n-- {
+	for n := max(1, s.mu.due.Len()+queued+s.heldLocked()); n > 0 && p.waiting.n > 0; n-- {
 		r := p.waiting.head
 		p.waiting.remove(r)
 		r.ready <- struct{}{}

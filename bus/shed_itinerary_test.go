@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -122,6 +123,34 @@ func TestAHotKeyOfALaterStageShedsNoOther(t *testing.T) {
 		bustest.Drain(t, b)
 		require.Greater(t, refused[true], 400)
 		require.Less(t, refused[false], 8)
+	})
+}
+
+func TestAHotKeyShedsNoOtherForWhichAConsumerWaits(t *testing.T) {
+	sheddingEverywhere(t, "by key", func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "store", bus.StageConfig{Pull: true, Order: bus.ByKey}, nil)
+		for range 4 {
+			go func() {
+				for l, err := s.Receive(t.Context()); err == nil; l, err = s.Receive(t.Context()) {
+					time.Sleep(storeTakes)
+					_ = l.Ack()
+				}
+			}()
+		}
+		hot := 0
+		for i := range 80 { // four times what one key gets done, and now and then another
+			for range 4 {
+				if s.TryPublish(&bus.Envelope{Key: "hot"}) != nil {
+					hot++
+				}
+			}
+			if synctest.Wait(); i%10 == 9 {
+				require.NoError(t, s.TryPublish(&bus.Envelope{Key: "other"}))
+			}
+			time.Sleep(storeTakes + 1)
+		}
+		bustest.Drain(t, b)
+		require.Greater(t, hot, 100)
 	})
 }
 

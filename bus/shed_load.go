@@ -204,20 +204,28 @@ func (s *Stage) behindStuckLocked(key string, now int64) int {
 // others wait: these do for their own keys, or on other shards.
 func (s *Stage) freeForLocked(key string, l *shedder.Load) int {
 	m, k := &s.mu, s.mu.keyed
-	if m.pull != nil || m.lined || m.parked > 0 || l.Held || (k != nil && k.behind(key)) || m.locks.busy(key) {
+	if (m.pull != nil && k == nil) || m.lined || m.parked > 0 || l.Held || (k != nil && k.behind(key)) || m.locks.busy(key) {
 		return 0
 	}
-	free := min(l.Concurrency-l.Busy, m.cfg.Concurrency-m.executed)
+	free := min(l.Concurrency-l.Busy, s.idleLocked())
 	if s.startableLocked() == 0 && m.executed == 0 {
 		return free
 	}
 	return s.lessWantedLocked(free)
 }
 
+// idleLocked is how many of the handlers that s may use have nothing of it, or how many consumers have nothing.
+func (s *Stage) idleLocked() int {
+	if s.mu.pull != nil {
+		return s.workersLocked() - s.outstandingLocked()
+	}
+	return s.mu.cfg.Concurrency - s.mu.executed
+}
+
 // waitsForKeysLocked says that a handler is free, and all that waits does so for its key.
 func (s *Stage) waitsForKeysLocked() bool {
 	m := &s.mu
-	return m.keyed != nil && !m.keyed.serial && m.keyed.n > 0 && m.pull == nil && s.lessWantedLocked(m.cfg.Concurrency-m.executed) > 0
+	return m.keyed != nil && !m.keyed.serial && m.keyed.n > 0 && s.lessWantedLocked(s.idleLocked()) > 0
 }
 
 // lessWantedLocked is what is left of so many free handlers when those have one whose keys are free.
