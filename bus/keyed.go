@@ -385,12 +385,12 @@ func (k *keyed) behind(key string) bool {
 	return slot.busy || slot.q.Len() > 0 || slot.held[k.orderKey(key)] != nil
 }
 
-// followersOf is how many wait for a key that a handler has. k may be nil.
+// followersOf is how many wait for a key that a handler or a retry has. k may be nil.
 func (k *keyed) followersOf(key string) int {
 	if k == nil || k.n == 0 || k.serial {
 		return 0
 	}
-	if side := k.slotOf(key).held[key]; side != nil && !side.delayed {
+	if side := k.slotOf(key).held[key]; side != nil {
 		return side.Len()
 	}
 	return 0

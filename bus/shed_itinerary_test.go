@@ -204,6 +204,29 @@ func TestStuckKeysLeavePlacesForOthers(t *testing.T) {
 	})
 }
 
+func TestAKeyThatWaitsForItsRetryLeavesPlacesForOthers(t *testing.T) {
+	sheddingEverywhere(t, "one", func(t *testing.T, b *bus.Bus) {
+		c := bus.StageConfig{Capacity: 60, Concurrency: 4, Order: bus.ByKey, Blocking: true, Full: bus.Reject}
+		c.Retry = retry.Policy{MaxAttempts: 2, Kind: retry.Constant, Base: 200 * storeTakes}
+		s := bustest.Stage(t, b, "store", c, func(ctx context.Context, e *bus.Envelope) error {
+			if e.Payload == 50 && e.Attempt() == 1 {
+				return errFails
+			}
+			return pause(storeTakes)(ctx, e)
+		})
+		var first error
+		for i := range 150 {
+			require.NoError(t, s.TryPublish(&bus.Envelope{Key: fmt.Sprint(i)}))
+			if synctest.Wait(); i >= 50 {
+				first = cmp.Or(first, s.TryPublish(&bus.Envelope{Key: "bad", Payload: i}))
+			}
+			time.Sleep(storeTakes + 1)
+		}
+		require.Zero(t, bustest.Drain(t, b).Stats.DeadLettered)
+		require.ErrorContains(t, first, `by rule "key"`)
+	})
+}
+
 // The stage has workers to spare, and the hot key can use none of them.
 func TestWhatWouldExpireBehindItsKeyIsShed(t *testing.T) {
 	for _, first := range []string{"store", "entry"} {

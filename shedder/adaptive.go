@@ -40,7 +40,7 @@ import (
 //     more than it asks for.
 //
 // A stage with a free worker and nothing waiting never refuses but for a
-// deadline, nor does one of which too little has ended to know it. One that is
+// deadline or such a line, nor does one of which too little has ended to know it. One that is
 // held refuses nothing at all: its queue knows its own capacity.
 //
 // Failed work counts like any other: it took a worker for as long as it did. Only

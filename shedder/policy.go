@@ -72,8 +72,8 @@ type Request struct {
 	// waits for its key or its shard, while a worker is free for this. With Later,
 	// Inbound may still take that.
 	Passes bool
-	// Behind is how many of Waiting have the same key and are served before it one at a
-	// time, however many workers are free; 0 where that is not known. The bus
+	// Behind is how many have the same key and are served before it one at a time, however many
+	// workers are free: of Waiting, or of Aside behind a retry. 0 where that is not known. The bus
 	// sets it for work with a Deadline, and for all while a worker is free.
 	Behind int
 	// Aside is how many places of Capacity are taken by what is not in Waiting, such as work
