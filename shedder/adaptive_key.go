@@ -21,6 +21,9 @@ func lineOf(r *Request) int {
 // longLine says whether r would join a line that is at its limit, and returns that.
 func (a *Adaptive) longLine(r *Request) (limit float64, long bool) {
 	line := float64(lineOf(r))
+	if r.Later { // less what is gone by then, although all that is under way may join it
+		line -= max(0, float64(r.Transit)/a.mean-float64(r.Inbound))
+	}
 	if line < 1 || r.Concurrency < 2 {
 		return 0, false
 	}

@@ -3,6 +3,7 @@ package shedder_test
 import (
 	"math"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -55,4 +56,17 @@ func TestAdaptiveBoundsTheLineOfOneKey(t *testing.T) {
 		require.Equal(t, shedder.Admit, behind(c.most-1).Action, name)
 		require.Equal(t, shedder.RuleKey, behind(c.most).Rule, name)
 	}
+}
+
+func TestAdaptiveCountsNoLineThatWillBeGone(t *testing.T) {
+	a, now := warmed(t, 64, 10*ms, 2000)
+	in := func(transit time.Duration, inbound int) shedder.Verdict {
+		r := ask(now, 64, 210)
+		r.Busy, r.Behind, r.Capacity = 1, 210, 400
+		r.Later, r.Transit, r.Inbound = true, transit, inbound
+		return a.Admit(r)
+	}
+	require.Equal(t, shedder.Admit, in(time.Hour, 0).Action)
+	require.Equal(t, shedder.RuleKey, in(10*ms, 0).Rule)
+	require.Equal(t, shedder.RuleKey, in(time.Second, 100).Rule, "as many may join it meanwhile")
 }
