@@ -91,6 +91,17 @@ func (k *keyLocks) busy(key string) bool {
 	return l != nil && l.busy
 }
 
+// followersOf is how many wait for a key that are of that class or a higher one. k may be nil.
+func (k *keyLocks) followersOf(key string, class int) (n int) {
+	if k == nil || k.byKey[key] == nil {
+		return 0
+	}
+	for i := range class + 1 {
+		n += k.byKey[key].followers.q[i].Len()
+	}
+	return n
+}
+
 // anyReady says whether a follower may be started.
 func (k *keyLocks) anyReady() bool {
 	for class, list := range k.ready {

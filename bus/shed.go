@@ -286,13 +286,13 @@ func (s *Stage) describeLoad(a *asking, e *Envelope, own int32, r *shedder.Reque
 	if a.waiting = notAlike; a.noted && !a.later {
 		a.waiting = s.waitingForAnyLocked(&r.Load)
 	}
+	if m.classes != nil {
+		m.classes.describe(s, r, e)
+	}
 	if e.deadline != 0 || r.Busy < r.Concurrency { // else it changes no answer, and would keep a flood from the short way
 		s.describeKeyLocked(r, behind)
 	}
 	r.Place = s.placeLocked(key, &r.Load)
-	if m.classes != nil {
-		m.classes.describe(s, r, e)
-	}
 	if r.Waiting > 0 {
 		s.weighBranchesLocked(&r.Load, r.Class, a.clear)
 	}

@@ -181,6 +181,30 @@ func TestAHotKeyLeavesPlacesForOthers(t *testing.T) {
 	}
 }
 
+// On shards a stage with classes handles each key one at a time, too.
+func TestAHotKeyOfALowClassLeavesPlacesForOthers(t *testing.T) {
+	bustest.Run(t, bus.Config{Shards: 4, NewShedder: shedder.Default}, func(t *testing.T, b *bus.Bus) {
+		c := bus.StageConfig{Capacity: 100, Concurrency: 32, Classes: []bus.Class{{Name: "high"}, {Name: "low"}}, Blocking: true, Full: bus.Reject}
+		s := bustest.Stage(t, b, "store", c, pause(storeTakes))
+		bustest.Start(t, b)
+		high, low := &bus.Meta{Class: "high"}, &bus.Meta{Class: "low"}
+		var first error
+		for i := range 120 { // after a while five times what one key gets done
+			for range 5 * min(i/80, 1) {
+				first = cmp.Or(first, s.TryPublish(&bus.Envelope{Key: "hot", Meta: low}))
+				synctest.Wait()
+			}
+			require.NoError(t, s.TryPublish(&bus.Envelope{Key: fmt.Sprint(i), Meta: low}))
+			if i%10 == 9 {
+				require.NoError(t, s.TryPublish(&bus.Envelope{Key: "hot", Meta: high}), "it is not behind those of a lower class")
+			}
+			time.Sleep(storeTakes + 1)
+		}
+		bustest.Drain(t, b)
+		require.ErrorContains(t, first, `by rule "key"`)
+	})
+}
+
 func TestStuckKeysLeavePlacesForOthers(t *testing.T) {
 	sheddingEverywhere(t, "three", func(t *testing.T, b *bus.Bus) {
 		gate := bustest.NewGate()

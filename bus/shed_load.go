@@ -242,7 +242,8 @@ func (s *Stage) lessWantedLocked(free int) int {
 
 // describeKeyLocked says what waits for the key of r, stuck of which are not in its Load.
 func (s *Stage) describeKeyLocked(r *shedder.Request, stuck int) {
-	if r.Behind = s.mu.keyed.followersOf(r.Key); r.Behind == 0 || s.mu.desk != nil { // credits in hand are no work
+	r.Behind = s.mu.keyed.followersOf(r.Key) + s.mu.locks.followersOf(r.Key, r.Class)
+	if r.Behind == 0 || s.mu.desk != nil { // credits in hand are no work
 		return
 	}
 	taken := r.Capacity - int(s.free.Load())
