@@ -137,6 +137,7 @@ func TestAHotKeyShedsNoOtherForWhichAConsumerWaits(t *testing.T) {
 				}
 			}()
 		}
+		var other error
 		hot := 0
 		for i := range 80 { // four times what one key gets done, and now and then another
 			for range 4 {
@@ -145,11 +146,12 @@ func TestAHotKeyShedsNoOtherForWhichAConsumerWaits(t *testing.T) {
 				}
 			}
 			if synctest.Wait(); i%10 == 9 {
-				require.NoError(t, s.TryPublish(&bus.Envelope{Key: "other"}))
+				other = cmp.Or(other, s.TryPublish(&bus.Envelope{Key: "other"}))
 			}
 			time.Sleep(storeTakes + 1)
 		}
 		bustest.Drain(t, b)
+		require.NoError(t, other)
 		require.Greater(t, hot, 100)
 	})
 }
