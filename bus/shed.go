@@ -289,7 +289,7 @@ func (s *Stage) describeLoad(a *asking, e *Envelope, own int32, r *shedder.Reque
 	if m.classes != nil {
 		m.classes.describe(s, r, e)
 	}
-	if e.deadline != 0 || r.Busy < r.Concurrency { // else it changes no answer, and would keep a flood from the short way
+	if a.followsKey(e, &r.Load) {
 		s.describeKeyLocked(r, behind)
 	}
 	r.Place = s.placeLocked(key, &r.Load)
@@ -318,6 +318,12 @@ func (s *Stage) describeLoad(a *asking, e *Envelope, own int32, r *shedder.Reque
 	if e.Meta != nil && !a.inside {
 		r.Sender = e.Meta.Sender
 	}
+}
+
+// followsKey says whether what waits for the key of e matters. A retry comes before that. And while all
+// workers are busy it changes no answer but for a deadline, and would keep a flood from the short way.
+func (a *asking) followsKey(e *Envelope, l *shedder.Load) bool {
+	return (a.hop || !a.inside) && (e.deadline != 0 || l.Busy < l.Concurrency)
 }
 
 // keyOf is the key that e has in the stage that is asked, as far as that is known.

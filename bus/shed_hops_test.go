@@ -2,6 +2,7 @@ package bus_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"sync"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/retry"
 	"github.com/sedabus/seda/reason"
 	"github.com/sedabus/seda/shedder"
 )
@@ -173,5 +175,29 @@ func TestAModestSenderIsNotRefusedForOneThatComesByALongerWay(t *testing.T) {
 		}
 		require.Less(t, refused, all/6/5)
 		require.Greater(t, bustest.Drain(t, b).Stats.Completed, uint64(all/2*95/100))
+	})
+}
+
+func TestShedInsideKnowsThatARetryComesBeforeItsFollowers(t *testing.T) {
+	sheddingEverywhere(t, "by key", func(t *testing.T, b *bus.Bus) {
+		c := bus.StageConfig{Concurrency: 16, Order: bus.ByKey, Blocking: true, ShedInside: true, Retry: retry.Policy{MaxAttempts: 2}}
+		s := bustest.Stage(t, b, "store", c, func(_ context.Context, e *bus.Envelope) error {
+			time.Sleep(storeTakes)
+			if e.Payload != nil && e.Attempt() == 1 {
+				return errors.New("once")
+			}
+			return nil
+		})
+		for i := range 50 {
+			require.NoError(t, s.TryPublish(&bus.Envelope{Key: fmt.Sprint(i)}))
+			time.Sleep(storeTakes)
+		}
+		first := &bus.Envelope{Key: "hot", Payload: "fails"}
+		first.SetDeadline(time.Now().Add(5 * storeTakes))
+		require.NoError(t, s.TryPublish(first))
+		for range 10 {
+			require.NoError(t, s.TryPublish(&bus.Envelope{Key: "hot"}))
+		}
+		require.EqualValues(t, 61, bustest.Drain(t, b).Stats.Completed)
 	})
 }
