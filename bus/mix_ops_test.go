@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"testing/synctest"
 	"time"
@@ -294,7 +295,9 @@ func (m *mix) redrive() {
 		m.b.Letters().Purge(bus.LetterFilter{Limit: 3})
 		return
 	}
-	list := m.b.Letters().List(bus.LetterFilter{})
+	const most = 5
+	// What is passed over does not count against the limit, which would then reach letters that come meanwhile.
+	list := slices.DeleteFunc(m.b.Letters().List(bus.LetterFilter{}), func(l bus.Letter) bool { return l.Redrives >= most })
 	for i := range list {
 		p := pieceOf(list[i].Envelope.Payload)
 		p.mu.Lock()
@@ -306,7 +309,7 @@ func (m *mix) redrive() {
 	}
 	_, err := m.b.Letters().Redrive(context.Background(), bus.RedriveOptions{
 		Filter: bus.LetterFilter{Limit: len(list)}, Identity: bus.RedriveIdentity(m.rnd.IntN(3)),
-		Delay: time.Duration(m.pick(0, 0, 3)) * time.Millisecond, MaxRedrives: 5,
+		Delay: time.Duration(m.pick(0, 0, 3)) * time.Millisecond, MaxRedrives: most,
 	})
 	require.NoError(m.t, err)
 }
