@@ -15,8 +15,8 @@ import (
 
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/bustest"
-	"github.com/sedabus/seda/retry"
 	"github.com/sedabus/seda/reason"
+	"github.com/sedabus/seda/retry"
 	"github.com/sedabus/seda/shedder"
 )
 
