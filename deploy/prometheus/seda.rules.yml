@@ -21,13 +21,20 @@ groups:
       - alert: SedaStageStandsStill
         expr: |
           (seda_stage_oldest_waiting_seconds > 300)
-          and (rate(seda_stage_delivered_total[5m]) == 0)
+          and (
+            (rate(seda_stage_delivered_total[5m]) == 0)
+          or
+            (
+              (rate(seda_stage_retried_total[5m]) > 0)
+              and (rate(seda_stage_completed_total[5m]) + rate(seda_stage_hopped_total[5m]) + rate(seda_stage_dead_lettered_total[5m]) == 0)
+            )
+          )
           and (seda_stage_suspended == 0)
         for: 2m
         labels:
           severity: critical
         annotations:
-          summary: 'Work waits for {{ $value | humanizeDuration }} in stage {{ $labels.stage }} of bus {{ $labels.bus }}, and no handler was started for 5 minutes'
+          summary: 'Work waits for {{ $value | humanizeDuration }} in stage {{ $labels.stage }} of bus {{ $labels.bus }}, and nothing has got on for 5 minutes'
           runbook: https://github.com/sedabus/seda/blob/main/docs/runbook.md#sedastagestandsstill
       - alert: SedaHandlersStuck
         expr: seda_stage_stuck > 0
@@ -102,12 +109,12 @@ groups:
   - name: 'seda: what somebody should know'
     rules:
       - alert: SedaStageTooSmall
-        expr: seda_stage_offered_load > 0.9 * seda_stage_concurrency
+        expr: (seda_stage_offered_load > 0.9 * seda_stage_concurrency) and (seda_stage_busy_workers > 0)
         for: 10m
         labels:
           severity: info
         annotations:
-          summary: 'Stage {{ $labels.stage }} of bus {{ $labels.bus }} needs {{ $value | humanize }} workers, which is nearly or more than it has'
+          summary: 'Stage {{ $labels.stage }} of bus {{ $labels.bus }} needs {{ $value | printf "%.1f" }} workers, which is nearly or more than it has'
           runbook: https://github.com/sedabus/seda/blob/main/docs/runbook.md#sedastagetoosmall
       - alert: SedaHandlersPanic
         expr: sum by (bus, stage) (increase(seda_stage_panics_total[10m])) > 0

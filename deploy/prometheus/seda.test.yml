@@ -42,7 +42,32 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, bus: shop, stage: parse}
             exp_annotations:
-              summary: 'Work waits for 10m 0s in stage parse of bus shop, and no handler was started for 5 minutes'
+              summary: 'Work waits for 10m 0s in stage parse of bus shop, and nothing has got on for 5 minutes'
+              runbook: https://github.com/sedabus/seda/blob/main/docs/runbook.md#sedastagestandsstill
+  - name: 'SedaStageStandsStill: work waits behind what is retried without end; not where some of it gets through'
+    interval: 1m
+    input_series:
+      - {series: 'seda_stage_oldest_waiting_seconds{bus="shop", stage="ledger"}', values: '0+60x20'}
+      - {series: 'seda_stage_suspended{bus="shop", stage="ledger"}', values: '0x20'}
+      - {series: 'seda_stage_delivered_total{bus="shop", stage="ledger"}', values: '7+2x20'}
+      - {series: 'seda_stage_retried_total{bus="shop", stage="ledger"}', values: '0+2x20'}
+      - {series: 'seda_stage_completed_total{bus="shop", stage="ledger"}', values: '0x20'}
+      - {series: 'seda_stage_hopped_total{bus="shop", stage="ledger"}', values: '7x20'}
+      - {series: 'seda_stage_dead_lettered_total{bus="shop", stage="ledger"}', values: '0x20'}
+      - {series: 'seda_stage_oldest_waiting_seconds{bus="shop", stage="mail"}', values: '0+60x20'}
+      - {series: 'seda_stage_suspended{bus="shop", stage="mail"}', values: '0x20'}
+      - {series: 'seda_stage_delivered_total{bus="shop", stage="mail"}', values: '7+2x20'}
+      - {series: 'seda_stage_retried_total{bus="shop", stage="mail"}', values: '0+1x20'}
+      - {series: 'seda_stage_completed_total{bus="shop", stage="mail"}', values: '0x20'}
+      - {series: 'seda_stage_hopped_total{bus="shop", stage="mail"}', values: '7+1x20'}
+      - {series: 'seda_stage_dead_lettered_total{bus="shop", stage="mail"}', values: '0x20'}
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: SedaStageStandsStill
+        exp_alerts:
+          - exp_labels: {severity: critical, bus: shop, stage: ledger}
+            exp_annotations:
+              summary: 'Work waits for 10m 0s in stage ledger of bus shop, and nothing has got on for 5 minutes'
               runbook: https://github.com/sedabus/seda/blob/main/docs/runbook.md#sedastagestandsstill
   - name: 'SedaHandlersStuck'
     interval: 1m
@@ -176,13 +201,21 @@ tests:
             exp_annotations:
               summary: 'The journal of bus shop refuses entries: after a crash work may be repeated or missing'
               runbook: https://github.com/sedabus/seda/blob/main/docs/runbook.md#sedajournalerrors
-  - name: 'SedaStageTooSmall'
+  - name: 'SedaStageTooSmall: not where no worker is at work, as without a handler'
     interval: 1m
     input_series:
       - {series: 'seda_stage_offered_load{bus="shop", stage="parse"}', values: '9.5x30'}
       - {series: 'seda_stage_concurrency{bus="shop", stage="parse"}', values: '10x30'}
       - {series: 'seda_stage_offered_load{bus="shop", stage="store"}', values: '8x30'}
       - {series: 'seda_stage_concurrency{bus="shop", stage="store"}', values: '10x30'}
+      - {series: 'seda_stage_offered_load{bus="shop", stage="held"}', values: '1x30'}
+      - {series: 'seda_stage_concurrency{bus="shop", stage="held"}', values: '1x30'}
+      - {series: 'seda_stage_offered_load{bus="shop", stage="ledger"}', values: '0.97x30'}
+      - {series: 'seda_stage_concurrency{bus="shop", stage="ledger"}', values: '1x30'}
+      - {series: 'seda_stage_busy_workers{bus="shop", stage="parse"}', values: '9.5x30'}
+      - {series: 'seda_stage_busy_workers{bus="shop", stage="store"}', values: '8x30'}
+      - {series: 'seda_stage_busy_workers{bus="shop", stage="held"}', values: '0x30'}
+      - {series: 'seda_stage_busy_workers{bus="shop", stage="ledger"}', values: '0.97x30'}
     alert_rule_test:
       - eval_time: 0m
         alertname: SedaStageTooSmall
@@ -192,6 +225,10 @@ tests:
           - exp_labels: {severity: info, bus: shop, stage: parse}
             exp_annotations:
               summary: 'Stage parse of bus shop needs 9.5 workers, which is nearly or more than it has'
+              runbook: https://github.com/sedabus/seda/blob/main/docs/runbook.md#sedastagetoosmall
+          - exp_labels: {severity: info, bus: shop, stage: ledger}
+            exp_annotations:
+              summary: 'Stage ledger of bus shop needs 1.0 workers, which is nearly or more than it has'
               runbook: https://github.com/sedabus/seda/blob/main/docs/runbook.md#sedastagetoosmall
   - name: 'SedaHandlersPanic'
     interval: 1m
