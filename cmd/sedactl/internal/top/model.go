@@ -24,10 +24,11 @@ type Row struct {
 	Name                 string
 	Depth, Capacity      int
 	Running, Concurrency int
+	Busy                 float64       // share of the concurrency, of late
 	In, Done, Lost       float64       // a second: arrivals, handler calls, refused and dropped
 	Wait, Service        time.Duration // means of late
 	Letters              uint64
-	Suspended            bool
+	Suspended, topic     bool
 	unsteered            string // why its concurrency does nothing
 }
 
@@ -135,13 +136,16 @@ func rowOf(s, old *api.Stage, since time.Duration) Row {
 		return float64(now-before) / since.Seconds()
 	}
 	refused := reading.Total(s.Refused)
+	var then time.Time
+	load := offered.Between(reading.Load(then, old), reading.Load(then.Add(since), s))
 	return Row{
 		Name: s.Name, Depth: s.Depth, Capacity: s.Capacity, Running: s.InFlight, Concurrency: s.Concurrency,
+		Busy: min(1, load.Busy/float64(max(1, s.Concurrency))),
 		In:   rate(s.Entered+refused, old.Entered+reading.Total(old.Refused)),
 		Done: rate(s.Delivered, old.Delivered),
 		Lost: rate(refused+reading.Total(s.Dropped), reading.Total(old.Refused)+reading.Total(old.Dropped)),
 		Wait: meanSince(&s.Wait, &old.Wait), Service: meanSince(&s.Service, &old.Service),
-		Letters: s.Lettered, Suspended: s.Suspended, unsteered: reading.Unsteered(s),
+		Letters: s.Lettered, Suspended: s.Suspended, topic: s.Topic, unsteered: reading.Unsteered(s),
 	}
 }
 

@@ -91,6 +91,19 @@ func TestView(t *testing.T) {
 `+keysLine+"\n", text(m, 24))
 }
 
+func TestBusyIsOfTheLastSeconds(t *testing.T) {
+	t.Parallel()
+	m := &Model{}
+	for n := range uint64(window + 1) {
+		m.Reading(&api.Stages{At: at(n).At, Stages: []api.Stage{
+			{Name: "ledger", Concurrency: 1, Entered: 90 * n, Delivered: 90 * n, Service: api.Timing{Mean: "10ms", Count: 90 * n}},
+			{Name: "news", Topic: true, Concurrency: 1, InFlight: 63, Entered: 10 * n, Delivered: 10 * n, Service: api.Timing{Mean: "10µs", Count: 10 * n}},
+		}})
+	}
+	assert.Regexp(t, `ledger +0/0 +0/1 +90% `, text(m, 24), "read between two calls")
+	assert.Regexp(t, `news +0/0 +63 +0% `, text(m, 24), "what subscribers have takes no handler of the topic")
+}
+
 func TestSortFilterAndSelect(t *testing.T) {
 	t.Parallel()
 	m := &Model{}

@@ -14,7 +14,7 @@ var columns = []column{
 	{"STAGE", false, func(_, _ *Row) int { return 0 }},
 	{"WAITING", true, most(func(r *Row) int { return r.Depth })},
 	{"RUNNING", true, most(func(r *Row) int { return r.Running })},
-	{"BUSY", true, most(busy)},
+	{"BUSY", true, most(func(r *Row) float64 { return r.Busy })},
 	{"IN/s", true, most(func(r *Row) float64 { return r.In })},
 	{"DONE/s", true, most(func(r *Row) float64 { return r.Done })},
 	{"LOST/s", true, most(func(r *Row) float64 { return r.Lost })},
@@ -22,8 +22,6 @@ var columns = []column{
 	{"SERVICE", true, most(func(r *Row) time.Duration { return r.Service })},
 	{"LETTERS", true, most(func(r *Row) uint64 { return r.Letters })},
 }
-
-func busy(r *Row) float64 { return float64(r.Running) / float64(max(1, r.Concurrency)) }
 
 const (
 	keysLine = "? help  q quit  up/down select  c concurrency  p suspend  s r sort  / filter" // in 80 columns
@@ -39,9 +37,9 @@ var helpLines = []string{
 	"/                show only stages whose name holds a text; Esc all again",
 	"q, Ctrl-C        quit",
 	"",
-	"WAITING is out of the capacity, RUNNING out of the concurrency. Rates and times",
-	"are of the last five seconds. LOST is refused and dropped. Changes are in force",
-	"at once, and stand in sedactl history.",
+	"WAITING is out of the capacity, RUNNING out of the concurrency; of a topic it is",
+	"what subscribers have. BUSY, rates and times are of the last five seconds. LOST",
+	"is refused and dropped. Changes are in force at once: see sedactl history.",
 }
 
 // View draws everything for a terminal of so many lines.
@@ -131,12 +129,16 @@ func (m *Model) cells(r *Row) []table.Span {
 	if r.Suspended {
 		name, style = name+" (suspended)", table.Yellow
 	}
+	running := table.Count(r.Running)
+	if !r.topic { // what that has is with its subscribers, and no concurrency bounds it
+		running += "/" + table.Count(r.Concurrency)
+	}
 	return []table.Span{
 		{Text: mark, Style: table.Bold},
 		{Text: name, Style: style},
 		{Text: table.Count(r.Depth) + "/" + table.Count(r.Capacity), Style: alarm(float64(r.Depth) / float64(max(1, r.Capacity)))},
-		{Text: table.Count(r.Running) + "/" + table.Count(r.Concurrency)},
-		{Text: fmt.Sprintf("%.0f%%", busy(r)*100)},
+		{Text: running},
+		{Text: fmt.Sprintf("%.0f%%", r.Busy*100)},
 		{Text: table.Rate(r.In)},
 		{Text: table.Rate(r.Done)},
 		{Text: table.Rate(r.Lost), Style: alarm(r.Lost)},
