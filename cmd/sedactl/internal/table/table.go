@@ -62,8 +62,8 @@ func (l Line) Render(width int, colour bool) string {
 	for i, s := range l {
 		text := s.Text
 		if width > 0 {
-			text = cut(text, left)
-			left -= utf8.RuneCountInString(text)
+			text = cutBeforeNumber(text, left)
+			left -= s.Width()
 		}
 		if i == len(l)-1 {
 			text = strings.TrimRight(text, " ")
@@ -78,6 +78,17 @@ func (l Line) Render(width int, colour bool) string {
 		return b.String()
 	}
 	return strings.TrimRight(b.String(), " ")
+}
+
+// cutBeforeNumber is cut that leaves no part of a word with digits: that would
+// read as another number.
+func cutBeforeNumber(s string, width int) string {
+	head := cut(s, width)
+	from := strings.LastIndexByte(head, ' ') + 1
+	if word, _, _ := strings.Cut(s[from:], " "); from+len(word) > len(head) && strings.ContainsAny(word, "0123456789") {
+		return head[:from]
+	}
+	return head
 }
 
 // cut returns the first width runes of s.

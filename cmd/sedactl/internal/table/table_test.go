@@ -33,6 +33,14 @@ func TestGrid(t *testing.T) {
 	assert.Contains(t, lines[1].Render(0, true), "\x1b[31m 1,024\x1b[0m  full 3", "padding and style do not mix up")
 }
 
+func TestANumberIsShownWholeOrNotAtAll(t *testing.T) {
+	t.Parallel()
+	l := Line{{Text: "ab"}, {Text: "  1,200 301ms"}, {Text: "7"}}
+	for width, want := range map[int]string{5: "ab", 8: "ab", 9: "ab  1,200", 11: "ab  1,200", 14: "ab  1,200", 15: "ab  1,200 301ms"} {
+		assert.Equal(t, want, l.Render(width, false), "width %d", width)
+	}
+}
+
 func TestRender(t *testing.T) {
 	t.Parallel()
 	l := Line{{Text: "ab "}, {"cde", Green}, {"  ", Plain}}
