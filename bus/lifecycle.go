@@ -36,6 +36,9 @@ func (b *Bus) Start() error {
 // Run starts the bus, waits until ctx ends, and shuts it down within
 // Config.Grace. It returns nil if everything was drained. It also returns, with
 // the same error, when a Shutdown or Close from elsewhere has ended the bus.
+//
+// A publish right after "go b.Run(ctx)" may come first, and is ErrNotStarted then;
+// and Run after Start is an error. A program that publishes at once uses Start and Shutdown.
 func (b *Bus) Run(ctx context.Context) error {
 	if ctx == nil {
 		return fault("run", "ctx", "nil", "must not be nil")

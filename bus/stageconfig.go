@@ -64,6 +64,7 @@ type StageConfig struct {
 	// Retry says how often and when a failed envelope is handled again. Default
 	// one attempt. Live. For Decorrelated jitter the previous wait is not kept: the one
 	// without jitter stands for it, so that Factor says how fast these waits grow.
+	// A pub/sub stage retries nothing: each subscriber has its own.
 	Retry retry.Policy
 	// HopTimeout bounds how long an envelope that comes to this stage may wait
 	// parked for room, and how long a publish from inside a handler waits.
@@ -72,13 +73,15 @@ type StageConfig struct {
 	HopTimeout time.Duration
 	// HandlerTimeout cancels a handler's context after that time, or up to a
 	// hundredth earlier; the delivery settles when the handler returns. Default
-	// none. Live, for calls that are claimed afterwards.
+	// none. Live, for calls that are claimed afterwards. It does nothing with Pull,
+	// which has Lease, nor in a pub/sub stage: each subscriber has its own.
 	HandlerTimeout time.Duration
 	// NoHandler is what happens to envelopes while the stage has no handler.
 	// Default NoHandlerDeadLetter; a Pull stage holds.
 	NoHandler NoHandler
 	// DeadLetterTo names the stage that gets this stage's dead letters. Default
 	// "" is the bus's store. The stage must exist, and rings are refused. See [Envelope.Letter].
+	// A copy that a subscriber gives up goes where the subscriber's says, not the pub/sub stage's.
 	DeadLetterTo string
 	// Accepts is the payload type that the stage takes, an interface for all
 	// that implement it; nil takes everything. See TypeOf.

@@ -168,6 +168,12 @@ func advise(s *bus.StageStats, l offered.Load) api.Advice {
 	}
 	if !l.Known {
 		out.Why = "no handler call has ended since the start: ask again in a few seconds"
+		if s.Delivered == 0 && s.InFlight == 0 && s.OldestWaiting >= offered.Least {
+			out.Why = "work waits, and none was ever started"
+			if !s.Pull && !s.Suspended && s.Delivery != bus.PubSub {
+				out.Why += ": has it a handler?"
+			}
+		}
 		return out
 	}
 	out.Offered, out.Drain = finite(l.Arrivals), finite(l.Calls)

@@ -93,3 +93,36 @@ func TestAStageSaysWhatItWaitsForIfNotForHandlers(t *testing.T) {
 		})
 	}
 }
+
+func TestASettingSaysWhereItDoesNothing(t *testing.T) {
+	bustest.Run(t, bus.Config{Shards: 2}, func(t *testing.T, b *bus.Bus) {
+		bustest.Stage(t, b, "topic", bus.StageConfig{Delivery: bus.PubSub}, nil)
+		bustest.Stage(t, b, "pulled", bus.StageConfig{Pull: true}, nil)
+		bustest.Start(t, b)
+		a := newAPI(t, b, tune.Options{})
+		defer a.Close()
+		topic, pulled := fetch[api.StageDetail](t, a, "/v1/stages/topic").Settings, fetch[api.StageDetail](t, a, "/v1/stages/pulled").Settings
+		require.Contains(t, topic["handler_timeout"].Note, "its subscribers")
+		require.Contains(t, topic["retry_max_attempts"].Note, "its subscribers")
+		require.Contains(t, pulled["handler_timeout"].Note, "pull_lease")
+		require.Empty(t, pulled["retry_max_attempts"].Note)
+		bustest.Drain(t, b)
+	})
+}
+
+func TestAdviceAsksForTheHandlerOfAStageThatStartsNothing(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "kept", bus.StageConfig{NoHandler: bus.NoHandlerHold}, nil)
+		bustest.Start(t, b)
+		a := newAPI(t, b, tune.Options{})
+		defer a.Close()
+		require.Contains(t, fetch[api.Advice](t, a, "/v1/stages/kept/advice").Why, "ask again")
+		require.NoError(t, s.Publish(t.Context(), &bus.Envelope{}))
+		time.Sleep(time.Minute)
+		why := fetch[api.Advice](t, a, "/v1/stages/kept/advice").Why
+		require.Contains(t, why, "has it a handler?")
+		require.NotContains(t, why, "ask again")
+		require.NoError(t, s.Handle(func(context.Context, *bus.Envelope) error { return nil }))
+		bustest.Drain(t, b)
+	})
+}

@@ -20,11 +20,11 @@ func stageTable() []setting[bus.StageConfig] {
 		intOf("egress_cap", "envelopes", func(c *c) *int { return &c.EgressCap }).zeroIs(theConcurrency),
 		wordOf("full", func(c *c) *bus.FullPolicy { return &c.Full }, bus.Block, bus.Reject, bus.DropNewest, bus.DropOldest, bus.Credit),
 		durationOf("hop_timeout", func(c *c) *time.Duration { return &c.HopTimeout }),
-		durationOf("handler_timeout", func(c *c) *time.Duration { return &c.HandlerTimeout }).zeroIs(noLimit),
+		handlerTimeoutOf(),
 		intOf("max_waiters", "publishers", func(c *c) *int { return &c.MaxWaiters }),
 		intOf("max_outstanding", "deliveries", func(c *c) *int { return &c.MaxOutstanding }).zeroIs("not in use"),
 		durationOf("pull_lease", func(c *c) *time.Duration { return &c.Lease }).zeroIs(noLimit),
-		intOf("retry_max_attempts", "attempts", func(c *c) *int { return &c.Retry.MaxAttempts }),
+		attemptsOf(),
 		retryKindOf(),
 		durationOf("retry_base", func(c *c) *time.Duration { return &c.Retry.Base }).zeroIs("not in use"),
 		durationOf("retry_cap", func(c *c) *time.Duration { return &c.Retry.Cap }).zeroIs("not in use"),
@@ -34,6 +34,27 @@ func stageTable() []setting[bus.StageConfig] {
 		numberOf("retry_budget", "retries per delivery", func(c *c) *float64 { return &c.Retry.Budget }),
 	}
 }
+
+func handlerTimeoutOf() setting[bus.StageConfig] {
+	type c = bus.StageConfig
+	s := durationOf("handler_timeout", func(c *c) *time.Duration { return &c.HandlerTimeout }).zeroIs(noLimit)
+	s.remark = func(c *c) string {
+		if c.Pull {
+			return "a pull stage has no handlers: pull_lease bounds the time of its consumers"
+		}
+		return ofTopic(c)
+	}
+	return s
+}
+
+func attemptsOf() setting[bus.StageConfig] {
+	s := intOf("retry_max_attempts", "attempts", func(c *bus.StageConfig) *int { return &c.Retry.MaxAttempts })
+	s.remark = ofTopic
+	return s
+}
+
+// ofTopic says of a setting for handlers that it does nothing, if c is a topic's.
+func ofTopic(c *bus.StageConfig) string { return notByConcurrency(c.Delivery, bus.Unordered, false) }
 
 // retryKindOf takes the defaults that a kind has filled in away with it: immediate
 // refuses a base, so that else there would be no way back for who has named the kind alone.
