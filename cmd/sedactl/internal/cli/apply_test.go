@@ -52,6 +52,13 @@ func TestApplyChangesShardsAndStagesTogether(t *testing.T) {
 	}
 }
 
+func TestApplySaysWhoseEachNoteIs(t *testing.T) {
+	t.Parallel()
+	_, _, got := applyTo(t, 2, "stages: {parse: {concurrency: 2}, store: {concurrency: 3}}", false)
+	require.Zero(t, got.code, got.errors)
+	require.Contains(t, got.out, "\nstages/parse concurrency: it stays at this number now\n")
+}
+
 // The program's own values come back as such: shards that follow the processors, and a
 // limit of none, which as a number is out of bounds.
 func TestApplyTakesBackToTheProgramsOwn(t *testing.T) {

@@ -252,7 +252,7 @@ func newInFlight(env *Env) *cobra.Command {
 	return remote(env, &cobra.Command{
 		Use:               "inflight STAGE",
 		Short:             "Lists what is in the handlers of a stage",
-		Long:              "Lists what is in the handlers of a stage, or with pull consumers, oldest first.",
+		Long:              "Lists what is in the handlers of a stage, or with pull consumers, oldest first.\nWhat a topic has in flight is listed by its subscribers.",
 		Example:           "  sedactl inflight store",
 		Args:              needs(1, 1, needsStage),
 		ValidArgsFunction: completeStage(env),

@@ -125,7 +125,11 @@ func writtenLines(all []*api.Written) []table.Line {
 	lines := grid(columns, rows, "nothing changes: these values are in force")
 	for _, w := range all {
 		for _, c := range w.Changes {
-			lines = append(lines, remark(c.Setting, c.Note)...)
+			name := c.Setting
+			if len(all) > 1 {
+				name = w.Resource + " " + name
+			}
+			lines = append(lines, remark(name, c.Note)...)
 		}
 	}
 	if dry && len(rows) > 0 {
