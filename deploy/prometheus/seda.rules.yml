@@ -109,7 +109,7 @@ groups:
   - name: 'seda: what somebody should know'
     rules:
       - alert: SedaStageTooSmall
-        expr: (seda_stage_offered_load > 0.9 * seda_stage_concurrency) and (seda_stage_busy_workers > 0)
+        expr: (seda_stage_offered_load > 0.9 * seda_stage_concurrency) and (max_over_time(seda_stage_busy_workers[5m]) > 0)
         for: 10m
         labels:
           severity: info

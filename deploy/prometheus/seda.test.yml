@@ -215,7 +215,7 @@ tests:
       - {series: 'seda_stage_busy_workers{bus="shop", stage="parse"}', values: '9.5x30'}
       - {series: 'seda_stage_busy_workers{bus="shop", stage="store"}', values: '8x30'}
       - {series: 'seda_stage_busy_workers{bus="shop", stage="held"}', values: '0x30'}
-      - {series: 'seda_stage_busy_workers{bus="shop", stage="ledger"}', values: '0.97x30'}
+      - {series: 'seda_stage_busy_workers{bus="shop", stage="ledger"}', values: '1x5 0 1x7 0 1x7 0 1x6'} # long calls, read between two of them
     alert_rule_test:
       - eval_time: 0m
         alertname: SedaStageTooSmall
