@@ -379,10 +379,18 @@ func (k *keyed) taken(key string) bool {
 	return slot.busy || slot.held[key] != nil
 }
 
-// behind says whether an envelope with that key would have another before it.
-func (k *keyed) behind(key string) bool {
+// has says whether a handler or a retry has that key, or its slot.
+func (k *keyed) has(key string) bool {
 	slot := k.slotOf(key)
-	return slot.busy || slot.q.Len() > 0 || slot.held[k.orderKey(key)] != nil
+	return slot.busy || slot.held[k.orderKey(key)] != nil
+}
+
+// inSlots is how many wait that are not known to follow a key that is held.
+func (k *keyed) inSlots() (n int) {
+	for i := range k.slots {
+		n += k.slots[i].q.Len()
+	}
+	return n
 }
 
 // followersOf is how many wait for a key that a handler or a retry has. k may be nil.

@@ -204,10 +204,13 @@ func (s *Stage) behindStuckLocked(key string, now int64) int {
 // others wait: these do for their own keys, or on other shards.
 func (s *Stage) freeForLocked(key string, l *shedder.Load) int {
 	m, k := &s.mu, s.mu.keyed
-	if (m.pull != nil && k == nil) || m.lined || m.parked > 0 || l.Held || (k != nil && k.behind(key)) || m.locks.busy(key) {
+	if (m.pull != nil && k == nil) || m.lined || m.parked > 0 || l.Held || (k != nil && k.has(key)) || m.locks.busy(key) {
 		return 0
 	}
 	free := min(l.Concurrency-l.Busy, s.idleLocked())
+	if k != nil && free > 0 && k.slotOf(key).q.Len() > 0 { // all that came just before may want a handler each
+		return s.lessWantedLocked(free + k.ready.n - k.inSlots())
+	}
 	if s.startableLocked() == 0 && m.executed == 0 {
 		return free
 	}

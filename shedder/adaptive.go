@@ -35,7 +35,8 @@ import (
 //   - Where each worker has a queue of its own ([Request.Place]), the wait is predicted from
 //     that, and it may have its part of the bound, or what keeps the worker busy for 95 % of the time.
 //   - While workers idle, no more may wait for one key ([Request.Behind]) or one worker than there are places
-//     left, or than may in a burst for a single worker. Budget and [Guards.MaxTarget] hold for that line, too.
+//     left, or than may in a burst for a single worker. The line of a [Request.Key] that does not run dry
+//     comes down to the latter. Budget and [Guards.MaxTarget] hold for such lines, too.
 //   - While work is refused, senders get equal shares of what is done, and none
 //     more than it asks for.
 //
@@ -62,6 +63,7 @@ type Adaptive struct {
 	spares  spares
 	coming  announced
 	ceiling ceiling
+	lines   lines
 	doubt   doubt
 	hangs   float64       // calls that were taken for such of late
 	spareAt time.Duration // when a request found an idle worker last

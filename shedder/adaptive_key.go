@@ -28,9 +28,11 @@ func (a *Adaptive) longLine(r *Request) (limit float64, long bool) {
 		return 0, false
 	}
 	limit = math.Inf(1)
+	if r.Behind > 0 {
+		limit = a.standingLimit(r)
+	}
 	if left := float64(r.Capacity) - float64(r.Waiting) - float64(r.Aside); r.Capacity > 0 && line >= left {
-		_, burst, _ := a.bounds(a.mean, 1/a.mean)
-		limit = max(left, burst)
+		limit = min(limit, max(left, a.burstOfOne()))
 	}
 	if a.cfg.Budget > 0 {
 		limit = min(limit, float64(a.cfg.Budget)/2/a.mean)

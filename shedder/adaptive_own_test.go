@@ -70,3 +70,28 @@ func TestAdaptiveCountsNoLineThatWillBeGone(t *testing.T) {
 	require.Equal(t, shedder.RuleKey, in(10*ms, 0).Rule)
 	require.Equal(t, shedder.RuleKey, in(time.Second, 100).Rule, "as many may join it meanwhile")
 }
+
+// Each service one of the line is done, and the line is as long as the test says.
+func TestAdaptiveShortensALineThatStands(t *testing.T) {
+	a, now := warmed(t, 64, 10*ms, 2000)
+	behind := func(key string, n int) shedder.Verdict {
+		r := ask(now, 64, n)
+		r.Key, r.Busy, r.Behind, r.Capacity = key, 1, n, 400
+		return a.Admit(r)
+	}
+	stand := func(n, services int) {
+		for i := range services {
+			require.Equal(t, shedder.Admit, behind("hot", n).Action, "%d wait after %d services", n, i)
+			now += 10 * ms
+			a.Done(done(now, 10*ms, shedder.Load{Concurrency: 64}))
+		}
+	}
+	stand(99, 300)
+	require.Equal(t, shedder.RuleKey, behind("hot", 101).Rule, "300 are done, and the stage has places for 400")
+	require.Equal(t, shedder.Admit, behind("other", 101).Action, "a burst")
+	stand(19, 200)
+	require.Equal(t, shedder.RuleKey, behind("hot", 21).Rule)
+	now += 230 * ms
+	a.Done(done(now, 10*ms, shedder.Load{Concurrency: 64}))
+	require.Equal(t, shedder.Admit, behind("hot", 101).Action, "it was worked off, and this is a new one")
+}
