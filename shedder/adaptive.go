@@ -97,7 +97,9 @@ type Adaptive struct {
 	grace     float64 // ns that this is
 	silence   float64 // ns without any end while all workers are busy that chance explains
 	still     float64 // bound on what waits while it lasts for longer, at first
+	alone     float64 // ns from which a time without any end is a lull
 	stood     standstill
+	lull      lull
 	lot       float64 // units that end at once: the most of late
 	excused   float64 // by how much that burst led what can be done
 	trueLow   float64 // low without the guard rails

@@ -24,15 +24,21 @@ func (a *Adaptive) resume(d *Done, l *Load, busy bool) (service, squares float64
 	s := &a.stood
 	service, squares = float64(d.Service), d.Squares
 	s.since += float64(d.N)
+	if float64(a.now-max(a.ended, a.lull.to)) > a.alone { // an end from before the latest one may be told after it
+		a.lull.from, a.lull.to, a.lull.stood = a.ended, a.now, false
+	}
 	if gap := a.silent(); busy && a.warm && float64(gap) > a.silence &&
 		s.since > a.window() && a.service.Mean() <= slowFrom*a.service.Slow {
 		normal := toDuration(a.each) // from one end to the next
 		*s = standstill{from: a.now - gap + normal, to: a.now, piled: float64(l.Waiting)}
+		a.lull = lull{from: s.from, to: s.to, stood: true, excused: gap}
 		a.leaving.Idle()
 	}
 	gap := float64(s.to - s.from)
 	if gap <= 0 || service < gap || a.now-d.Service >= s.to {
-		return service, squares
+		if gap = a.inLull(d); gap <= 0 {
+			return service, squares
+		}
 	}
 	// One call of a claim was in it, or each of several that ran side by side: as many
 	// as it fits into their sum.
@@ -43,6 +49,41 @@ func (a *Adaptive) resume(d *Done, l *Load, busy bool) (service, squares float64
 
 // slowFrom is how much longer than in the long term services take that got slow.
 const slowFrom = 1.5
+
+// lull is the latest time in which nothing ended for longer than chance explains of a single
+// worker. Mostly there was nothing to do. But if calls were under way all along, they stood
+// still, however many other workers were idle: so it is when the whole process is stopped.
+type lull struct {
+	from, to time.Duration
+	stood    bool          // a call was under way, since from
+	excused  time.Duration // length of the latest one that was left out of service times
+}
+
+const (
+	// lullMeans is the shortest lull in mean service times: a shorter one does the estimate little harm.
+	lullMeans = 8
+	// lullLonger is how many times as long as the one before a lull is that is left out although it
+	// comes soon: a machine that is about to stop has often faltered before.
+	lullLonger = 4
+)
+
+// inLull returns for how many ns d stood still in a lull. The call that ends one need not
+// have been in it: after a stop of the process a new one may be the quickest.
+func (a *Adaptive) inLull(d *Done) float64 {
+	l := &a.lull
+	began := max(a.now-d.Service, l.from)
+	in := l.to - began
+	if float64(in) <= a.alone || a.now < l.to {
+		return 0
+	}
+	if !l.stood && a.warm && (a.stood.since > a.window() || in/lullLonger > l.excused) {
+		l.from, l.stood, l.excused, a.stood.since = began, true, in, 0
+	}
+	if !l.stood || float64(began-l.from) > a.alone { // work was started meanwhile, so that is slow
+		return 0
+	}
+	return float64(in) - a.mean/2 // the call got on for a part of that time
+}
 
 // whileStill returns how many may wait while workers stand still, of which bound is
 // usual. Most of them will be late, and in the way of what comes when it is over, but

@@ -55,6 +55,52 @@ func TestAdaptiveForgetsAStandstill(t *testing.T) {
 	}
 }
 
+// When the whole process stops, most workers may be idle, and what comes first afterwards
+// may be a request, or the end of a call that has begun since.
+func TestAdaptiveForgetsAStandstillOfFewWorkers(t *testing.T) {
+	few := shedder.Load{Busy: 3, Concurrency: 16}
+	a, now := warmed(t, 16, 5*ms, 1000)
+	stop := func(d time.Duration) {
+		now += d
+		a.Admit(&shedder.Request{Now: now, Load: few})
+		now += ms
+		a.Done(done(now, ms, few))
+		for range 3 {
+			now += ms
+			a.Done(done(now, d+5*ms, few))
+		}
+	}
+	for _, d := range []time.Duration{100 * ms, time.Second} { // a short one does not use the excuse up
+		stop(d)
+		require.InEpsilon(t, 5*ms, a0(a).Service, 0.1)
+		require.Less(t, a0(a).ServiceDev, ms)
+	}
+	stop(time.Second)
+	require.Greater(t, a0(a).Service, 25*ms, "one after the other they are slow services")
+}
+
+// A call that began a moment after the last end is a little shorter than the standstill, and
+// one that ended before it may be told of only afterwards.
+func TestAdaptiveForgetsAStandstillAtItsEdges(t *testing.T) {
+	a, now := warmed(t, 16, 5*ms, 1000)
+	a.Admit(ask(now, 16, 1))
+	a.Done(done(now+time.Second, time.Second+2*ms, allBusy(16, 10)))
+	a.Done(done(now+ms, 5*ms, allBusy(16, 10)))
+	a.Done(done(now+time.Second, time.Second-2*ms, allBusy(16, 10)))
+	require.InEpsilon(t, 5*ms, a0(a).Service, 0.1)
+}
+
+// Calls that begin while nothing ends show that the process runs: it is they that are slow.
+func TestAdaptiveLearnsSlowServicesOfFewWorkers(t *testing.T) {
+	a, now := warmed(t, 16, 5*ms, 1000)
+	now += time.Second
+	for range 4 {
+		a.Done(done(now, time.Second, shedder.Load{Busy: 10, Concurrency: 16}))
+		now += 100 * ms
+	}
+	require.Greater(t, a0(a).Service, 45*ms)
+}
+
 // What keeps taking long is slow, however all of it ends at once.
 func TestAdaptiveLearnsSlowServicesThatEndTogether(t *testing.T) {
 	const workers = 16
