@@ -24,7 +24,7 @@ import (
 type Bus struct {
 	cfg       Config // as given to New
 	clock     *clock.Clock
-	epoch     int64           // Unix nanoseconds at the clock's origin
+	epoch     int64           // the clock's origin, as clock.Steady counts
 	root      context.Context //nolint:containedctx // the root of the handlers' contexts, cancelled by Close
 	cancel    context.CancelCauseFunc
 	chunks    *queue.Shared[Envelope]
@@ -50,8 +50,7 @@ type Bus struct {
 	moves         atomic.Uint32                 // of stages in sharded mode, counted before they show
 	spread        spread                        // of envelopes without a key
 	rekeyed       atomic.Pointer[rekeyed]       // nil until Rekey is used
-	wall          wall
-	crewed        atomic.Bool // some rest, and a timer looks after them
+	crewed        atomic.Bool                   // some rest, and a timer looks after them
 	backlogs      backlogs
 	_             [64]byte // above read for each envelope, below written for each turn
 	ids           atomic.Uint64
@@ -119,7 +118,7 @@ func New(c Config) (*Bus, error) {
 		cfg: c, clock: clock.New(), wake: make(chan struct{}, 1), cutNow: make(chan struct{}), ended: make(chan struct{}),
 		chunks: queue.NewShared[Envelope](), arrs: queue.NewShared[arrival](), waiters: newWaiters(), askings: newAskings(), results: newResults(),
 	}
-	b.epoch = b.clock.Wall(1).UnixNano() - 1
+	b.epoch = clock.Steady(b.clock.Wall(1)) - 1
 	b.root, b.cancel = context.WithCancelCause(context.Background())
 	b.tuning.token, b.joining.token = make(chan struct{}, 1), make(chan struct{}, 1)
 	b.timers.clock = b.clock
@@ -378,13 +377,7 @@ func (b *Bus) Publish(ctx context.Context, to string, e *Envelope) error {
 	return r
 }
 
-// anchor turns a deadline as the user gave it into the bus clock's Unix
-// nanoseconds, which no change of the wall clock moves.
-func (b *Bus) anchor(deadline int64) int64 {
-	return b.clock.FromWall(unixTime(deadline)) + b.epoch
-}
-
-// expired says whether an anchored deadline has passed at now.
+// expired says whether a deadline has passed at now.
 func (b *Bus) expired(deadline, now int64) bool {
 	return now+b.epoch >= deadline && !faults.On(faults.DeadlineIgnored)
 }

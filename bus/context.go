@@ -238,8 +238,6 @@ func overBecause(ctx context.Context) error {
 	return fmt.Errorf("%w: %w", err, cause)
 }
 
-func unixTime(ns int64) time.Time { return time.Unix(0, ns) }
-
 // typeFits says whether payload is of type want, or implements it.
 func typeFits(payload any, want reflect.Type) bool {
 	have := reflect.TypeOf(payload)

@@ -6,6 +6,7 @@ import (
 	"time"
 	"unsafe"
 
+	"github.com/sedabus/seda/internal/clock"
 	"github.com/sedabus/seda/internal/layout"
 )
 
@@ -76,7 +77,7 @@ type Envelope struct {
 
 	par      *parent // who waits for the end: a call or a pub/sub group
 	id       uint64
-	deadline int64 // Unix nanoseconds as the user gave them; once accepted, the bus clock's; 0 is none
+	deadline int64 // as clock.Steady counts, so that no setting of the wall clock moves it; 0 is none
 	entered  int64 // bus clock, when the envelope entered the stage
 	attempt  uint16
 	failures uint16
@@ -152,7 +153,8 @@ func (e *Envelope) Redelivered() bool {
 // SetDeadline sets the time after which the envelope need not be handled any
 // more: publishing it is refused then, and while it waits it is dropped. The
 // zero time removes the deadline. Call it before publishing; in a handler it
-// counts from the next hop on.
+// counts from the next hop on. The time that is left does not change when the
+// wall clock is set afterwards.
 func (e *Envelope) SetDeadline(t time.Time) {
 	e.checkValid()
 	switch sec := t.Unix(); {
@@ -163,7 +165,7 @@ func (e *Envelope) SetDeadline(t time.Time) {
 	case sec < year1971:
 		e.deadline = 1
 	default:
-		e.deadline = t.UnixNano()
+		e.deadline = clock.Steady(t)
 	}
 }
 
@@ -179,7 +181,7 @@ func (e *Envelope) Deadline() (t time.Time, ok bool) {
 	if e.deadline == 0 {
 		return time.Time{}, false
 	}
-	return time.Unix(0, e.deadline), true
+	return clock.FromSteady(e.deadline), true
 }
 
 // Header returns the value of the first header of that name.

@@ -2,7 +2,6 @@ package bus
 
 import (
 	"context"
-	"sync/atomic"
 	"time"
 
 	"github.com/sedabus/seda/internal/queue"
@@ -82,11 +81,6 @@ func (l *lane) publish(ctx context.Context, e *Envelope) error {
 	if (ctx != nil && ctx.Err() != nil) || !l.cleared(e) {
 		return s.publishSlow(ctx, e, &l.par)
 	}
-	if moved := s.bus.wall.moved.Load(); moved != 0 && e.deadline != 0 {
-		v := *e
-		v.deadline -= moved
-		e = &v
-	}
 	err := l.put(ctx, e)
 	if err != nil && l.taken != nil {
 		l.taken.giveBack(e)
@@ -121,12 +115,12 @@ func (l *lane) cleared(e *Envelope) bool {
 	return true
 }
 
-// timeLeft is how far e's deadline, which the wall clock gave, is away.
+// timeLeft is how far e's deadline is away.
 func (b *Bus) timeLeft(e *Envelope, now int64) time.Duration {
 	if e.deadline == 0 {
 		return maxDuration
 	}
-	return time.Duration(e.deadline - b.epoch - b.wallMoved(now) - now)
+	return time.Duration(e.deadline - b.epoch - now)
 }
 
 // ended says whether the lot is used up or over, or some shedder wants to be asked
@@ -274,29 +268,4 @@ func (s *Stage) strictLocked(waiting int) {
 	}
 	s.door.strict.Store(true)
 	s.revokeLanesLocked()
-}
-
-// wall is by how much the wall clock was set since the bus began.
-type wall struct {
-	moved atomic.Int64
-	at    atomic.Int64 // bus clock of the last look
-}
-
-const (
-	wallLooks = int64(10 * time.Millisecond)
-	// wallJitter is a difference that comes from reading two clocks one after the other.
-	wallJitter = 100 * time.Microsecond
-)
-
-// wallMoved is what has to be taken off a deadline that was given by the wall clock.
-func (b *Bus) wallMoved(now int64) int64 {
-	if now-b.wall.at.Load() >= wallLooks {
-		moved := b.clock.Drift()
-		if moved.Abs() < wallJitter {
-			moved = 0
-		}
-		b.wall.moved.Store(int64(moved))
-		b.wall.at.Store(now)
-	}
-	return b.wall.moved.Load()
 }

@@ -20,11 +20,6 @@ func (s *Stage) publishCleared(ctx context.Context, e *Envelope, g gates) (done 
 	if left < soon {
 		return false, nil
 	}
-	if moved := s.bus.wall.moved.Load(); moved != 0 && e.deadline != 0 {
-		v := *e
-		v.deadline -= moved
-		e = &v
-	}
 	if !asks {
 		return true, s.enter(ctx, e, nil)
 	}

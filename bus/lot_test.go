@@ -212,8 +212,7 @@ func allocsOfLots(t *testing.T, publisher func(*bus.Stage) func(context.Context,
 	bustest.Drain(t, b)
 }
 
-// A deadline by a wall clock that is right needs no correction; one that is near is
-// judged by the exact time.
+// A deadline that is near is judged by the exact time.
 func TestAHandleRefusesWhatIsLate(t *testing.T) {
 	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
 		s := bustest.Stage(t, b, "s", bus.StageConfig{}, ack)

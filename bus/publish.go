@@ -291,11 +291,8 @@ func (s *Stage) publishUnchecked(ctx context.Context, e *Envelope, par *parent, 
 		return s.refuse(why, cause)
 	}
 	v := *e
-	if v.deadline != 0 {
-		v.deadline = s.bus.anchor(v.deadline)
-		if s.bus.expired(v.deadline, s.bus.clock.Now()) {
-			return s.refuse(reason.Expired, nil)
-		}
+	if v.deadline != 0 && s.bus.expired(v.deadline, s.bus.clock.Now()) {
+		return s.refuse(reason.Expired, nil)
 	}
 	if g&gateDedup != 0 && v.Meta != nil && v.Meta.Idempotency != "" {
 		return s.publishOnce(ctx, &v, par, g)

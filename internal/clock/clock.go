@@ -71,13 +71,6 @@ func (c *Clock) Touch() int64 {
 	return c.advance(now)
 }
 
-// Drift returns by how much the wall clock was set since the origin, about: the two
-// clocks are read one after the other.
-func (c *Clock) Drift() time.Duration {
-	now := time.Now()
-	return now.Round(0).Sub(c.origin.Round(0)) - now.Sub(c.origin)
-}
-
 // Wall returns the time of day of a reading, or the zero Time for 0, which is
 // no reading. It assumes that the wall clock was not set since the origin. The
 // Time carries a monotonic reading where its range allows, so that

@@ -83,14 +83,6 @@ func TestWall(t *testing.T) {
 	})
 }
 
-func TestDriftOfAWallClockThatNobodySets(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		c := clock.New()
-		time.Sleep(time.Hour)
-		assert.Zero(t, c.Drift())
-	})
-}
-
 func TestFromWall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		start := time.Now()

@@ -1,0 +1,68 @@
+package bus
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"time"
+	"unsafe"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/internal/clock"
+)
+
+// setWallClock makes a new bus believe that the wall clock was set by d since it began, as it is when a
+// machine has slept. Package time has no way to do that, and a bubble has no monotonic clock.
+func setWallClock(t *testing.T, b *Bus, d time.Duration) {
+	t.Helper()
+	origin := (*time.Time)(unsafe.Pointer(b.clock))
+	*origin = origin.Add(-d)
+	(*[2]int64)(unsafe.Pointer(origin))[1] += int64(d) // its monotonic reading
+	require.WithinDuration(t, time.Now().Add(-d), b.clock.Wall(b.clock.Now()).Round(0), time.Minute)
+	b.epoch = clock.Steady(*origin) - 1
+}
+
+// A deadline that has passed through the bus is not corrected a second time, and one that a
+// handler sets is corrected as well.
+func TestDeadlinesHoldAfterTheWallClockWasSet(t *testing.T) {
+	for _, by := range []time.Duration{5 * time.Hour, -5 * time.Hour} {
+		t.Run(fmt.Sprint(by), func(t *testing.T) {
+			b, err := New(Config{})
+			require.NoError(t, err)
+			setWallClock(t, b, by)
+			require.NoError(t, b.Start())
+			due := time.Now().Add(time.Hour)
+			last := handledStage(t, b, "last", StageConfig{}, func(ctx context.Context, e *Envelope) error {
+				own, _ := e.Deadline()
+				limit, _ := ctx.Deadline()
+				assert.WithinDuration(t, due, own, time.Minute, e.Payload)
+				assert.WithinDuration(t, due, limit, time.Minute, e.Payload)
+				return nil
+			})
+			call := func(ctx context.Context, s *Stage, e Envelope) {
+				r, err := s.Call(ctx, &e)
+				assert.NoError(t, err, e.Payload)
+				assert.NoError(t, r.Error(), e.Payload)
+			}
+			first := handledStage(t, b, "first", StageConfig{}, func(ctx context.Context, e *Envelope) error {
+				call(ctx, last, Envelope{Payload: "with the deadline of a handler's context"})
+				clone := e.Clone()
+				clone.Payload = "a clone"
+				call(ctx, last, clone)
+				e.Payload = "set for the next hop"
+				e.SetDeadline(due.Round(0))
+				e.Push("last")
+				return nil
+			})
+			var e Envelope
+			e.SetDeadline(due)
+			call(t.Context(), first, e)
+			r, err := b.Shutdown(t.Context())
+			require.NoError(t, err)
+			require.NoError(t, r.Stats.Check())
+			require.EqualValues(t, 3, r.Stats.Completed)
+		})
+	}
+}

@@ -1,0 +1,43 @@
+package clock
+
+import (
+	"math"
+	"testing"
+	"testing/synctest"
+	"time"
+	"unsafe"
+
+	"github.com/stretchr/testify/assert"
+)
+
+// originBefore returns an origin since which the wall clock was set by d.
+func originBefore(d time.Duration) time.Time {
+	origin := time.Now().Add(-d)
+	(*[2]int64)(unsafe.Pointer(&origin))[1] += int64(d) // its monotonic reading
+	return origin
+}
+
+func TestSteadyTimeIsUnixTimeWhileNobodySetsTheWallClock(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		at := time.Now().Add(time.Hour + 1)
+		assert.Equal(t, at.UnixNano(), Steady(at))
+		time.Sleep(time.Minute)
+		assert.True(t, at.Equal(FromSteady(Steady(at))))
+	})
+}
+
+func TestSteadyTimeDoesNotFollowTheWallClock(t *testing.T) {
+	const year = 365 * 24 * time.Hour
+	for _, set := range []time.Duration{time.Hour, -time.Hour, 50 * year} {
+		origin := originBefore(set)
+		want := origin.Round(0).Add(time.Hour)
+		at := time.Now().Add(time.Hour)
+		for _, given := range []time.Time{at, at.Round(0), origin.Add(time.Hour)} {
+			ns := steady(origin, given)
+			assert.WithinDuration(t, want, time.Unix(0, ns), time.Minute, "set by %v: %v", set, given)
+			assert.WithinDuration(t, at, fromSteady(origin, ns), time.Minute, "set by %v: %v", set, given)
+		}
+	}
+	assert.EqualValues(t, 1, steady(originBefore(50*year), time.Unix(0, 0).Add(year)))
+	assert.EqualValues(t, int64(math.MaxInt64), steady(originBefore(-year), time.Unix(0, math.MaxInt64-1)))
+}
