@@ -123,7 +123,7 @@ need_tools() { # name ...
 # check_modules makes the static checks. On empty caches they are mostly compiling, so the stages
 # bench and web make them for their own modules.
 check_modules() { # directories
-  export GOGC=400 # and much of compiling is collecting
+  export GOGC=400 # for the linter
   need_tools golangci-lint
   local dir
   for dir in $1; do
