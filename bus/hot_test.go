@@ -210,7 +210,7 @@ func TestHotKeyIsWeighedByTheWorkOfItsShard(t *testing.T) {
 		require.InDelta(t, 0.7, st.HotKeyShare, 0.1)
 		setShards(t, b, 1)
 		for range 3 {
-			publish(2000, func(int) string { return "new" })
+			publish(max(2000, many/30), func(int) string { return "new" }) // one claim in eight is a sample, and they may be large
 		}
 		require.Equal(t, "new", st.HotKey)
 		require.Greater(t, st.HotKeyShare, 0.7)
