@@ -11,7 +11,11 @@ import (
 // it without its lock.
 
 // partLoad is what a part has in hand, as of the last time its lock was released.
-type partLoad struct{ waiting, busy, aside, outOfLine atomic.Int32 }
+type partLoad struct {
+	waiting, busy, aside, outOfLine atomic.Int32
+
+	below *[maxClasses]atomic.Int32 // of waiting: in the classes below each; nil without classes
+}
 
 // shareShedder lets a part use the shedder of its whole.
 func (s *Stage) shareShedder(whole *Stage) {
@@ -20,6 +24,9 @@ func (s *Stage) shareShedder(whole *Stage) {
 	}
 	s.shed, s.door = whole.shed, whole.door
 	s.mu.lots = &lots{}
+	if len(s.mu.cfg.Classes) > 1 {
+		s.load.below = new([maxClasses]atomic.Int32)
+	}
 	if s.mu.cfg.Full == Credit {
 		s.laneless.Store(true)
 	}
@@ -34,6 +41,32 @@ func (s *Stage) noteLoadLocked() {
 	s.load.aside.Store(int32(s.asideLocked()))
 	s.load.busy.Store(int32(s.mu.executed))
 	s.load.outOfLine.Store(int32(s.outOfLineLocked()))
+	if s.load.below != nil {
+		s.noteBelowLocked()
+	}
+}
+
+func (s *Stage) noteBelowLocked() {
+	n, q := int32(0), s.mu.classes.q
+	for c := len(q) - 1; c > 0; c-- {
+		n += int32(q[c].Len() + s.heldOfLocked(c))
+		if below := &s.load.below[c-1]; below.Load() != n {
+			below.Store(n)
+		}
+	}
+}
+
+// belowInSiblings is how many of lower classes than that wait in the other parts.
+func (s *Stage) belowInSiblings(class int) (n int) {
+	if s.load.below == nil {
+		return 0
+	}
+	for _, p := range s.whole.parts() {
+		if p != s {
+			n += int(p.load.below[class].Load())
+		}
+	}
+	return n
 }
 
 // addSiblings makes the load of a part that of its stage.

@@ -292,7 +292,9 @@ func (s *Stage) describeLoad(a *asking, e *Envelope, own int32, r *shedder.Reque
 	if a.followsKey(e, &r.Load) {
 		s.describeKeyLocked(r, behind)
 	}
-	r.Place = s.placeLocked(key, &r.Load)
+	if r.Place = s.placeLocked(key, &r.Load); r.Place == 0 { // else only those in its own queue count
+		r.Ahead -= s.belowInSiblings(r.Class)
+	}
 	if r.Waiting > 0 {
 		s.weighBranchesLocked(&r.Load, r.Class, a.clear)
 	}
