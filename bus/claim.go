@@ -371,7 +371,7 @@ func (s *Stage) startClaimLocked(ex *executor, now int64) {
 	ex.single = ex.size == 1
 	ex.start, ex.waited = now, max(0, now-c.Items[c.Rd].entered)
 	if s.shed != nil {
-		ex.least = max(0, now-c.Items[c.N-1].entered)
+		ex.least, ex.allowed = max(0, now-c.Items[c.N-1].entered), s.bus.allowed(&c.Items[c.Rd])
 	}
 	if !ex.timed && ex.single { // else at its end, since some may be taken back
 		m.wait.Add(ex.waited, 1)

@@ -18,7 +18,18 @@ func (ex *executor) feedLocked(now int64) {
 		Now: time.Duration(now), N: n, Failed: min(int(ex.tally.failed), n), Service: took,
 		Squares: float64(took) * float64(each), Shortest: each, Longest: each, Wait: time.Duration(ex.least),
 	}
+	if ex.single {
+		ex.fed.Allowed, ex.fed.Urgent = ex.allowed, each
+	}
 	ex.earnLocked()
+}
+
+// allowed is the time from e's entry to its deadline; 0 is none.
+func (b *Bus) allowed(e *Envelope) time.Duration {
+	if e.deadline == 0 {
+		return 0
+	}
+	return max(0, b.timeLeft(e, e.entered))
 }
 
 // earnLocked earns the stage its retries for the calls of the claim so far. A failure cannot wait for the end
@@ -35,6 +46,7 @@ func (s *Stage) leaseDoneLocked(l *Lease, e *Envelope, now int64, err error) *sh
 	d := &shedder.Done{
 		Now: time.Duration(now), N: 1, Service: took, Squares: float64(took) * float64(took),
 		Shortest: took, Longest: took, Wait: time.Duration(max(0, l.start-l.given.entered)), Load: s.loadLocked(),
+		Allowed: s.bus.allowed(&l.given), Urgent: took,
 	}
 	if err != nil {
 		d.Failed = 1

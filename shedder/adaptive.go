@@ -26,6 +26,10 @@ import (
 //     has borne the prediction out for 16 service times, or for 10 s and four times
 //     what the deadline allows, a free worker tries one unit. If that is in time, as
 //     after an outage, the service time is learnt anew.
+//   - Work with a deadline that is too short for the mean may be of a cheaper kind. A free worker
+//     takes it if the quickest service of late would be in time; if it has to wait, it is judged
+//     by what such work took ([Done.Urgent]). While neither is known, one is tried in 16
+//     service times ([RuleTrial]).
 //   - Once the bound was reached, low classes are refused first, and may be
 //     pushed out. Before that there is room for every class.
 //   - If the queue itself refuses in an overload, because it is shorter than the bound,
@@ -65,6 +69,7 @@ type Adaptive struct {
 	ceiling ceiling
 	lines   lines
 	doubt   doubt
+	quick   quickest
 	hangs   float64       // calls that were taken for such of late
 	spareAt time.Duration // when a request found an idle worker last
 	idles   float64       // how many such requests in an overload may yet be chance
@@ -346,11 +351,18 @@ type wait struct {
 	ahead, of float64 // how many are ahead, and the standing bound on these
 }
 
+// margin is that of the deadline test in deviations, where that part of the standing bound waits.
+func (a *Adaptive) margin(full float64) float64 { return a.cfg.Deviations * (1 + 2*min(full, 1)) / 3 }
+
+// needs is the ns that w and a service of that mean and deviation take, with the margin.
+func (a *Adaptive) needs(w wait, mean, deviation float64) float64 {
+	return w.mean + mean + a.margin(w.ahead/w.of)*math.Sqrt(deviation*deviation+a.deviation*a.deviation*w.services)
+}
+
 // late says whether the work would miss its deadline, and completes v if so.
 func (a *Adaptive) late(r *Request, l *Load, v *Verdict, w wait) bool {
 	start := float64(max(r.Now, 0)) + float64(max(r.Transit, 0))
-	margin := a.cfg.Deviations * (1 + 2*min(w.ahead/w.of, 1)) / 3
-	done := start + w.mean + a.mean + margin*a.deviation*math.Sqrt(1+w.services)
+	done := start + a.needs(w, a.mean, a.deviation)
 	if done <= float64(r.Deadline) {
 		return false
 	}
@@ -358,6 +370,9 @@ func (a *Adaptive) late(r *Request, l *Load, v *Verdict, w wait) bool {
 		if a.doubt.costly = true; a.probes(r, l) {
 			return false
 		}
+	}
+	if left := float64(r.Deadline) - start; left >= 0 && a.mayBeQuick(r, l, v, w, left) {
+		return false
 	}
 	a.refused = true
 	if w.ahead >= w.of { // or a deadline below the bound for bursts would keep the queue at its edge for good
@@ -393,6 +408,9 @@ func (a *Adaptive) Undo(r *Request) {
 	if r.Deadline != 0 && spare(&a.load) {
 		a.doubt.undo(r)
 	}
+	if r.Deadline != 0 {
+		a.quick.undo(r)
+	}
 	if r.Later {
 		a.coming.undo()
 	}
@@ -420,6 +438,7 @@ func (a *Adaptive) Done(d *Done) {
 	busy := a.load.Busy >= a.load.Concurrency
 	l := a.advance(d.Now, &d.Load)
 	a.verify(d)
+	a.learnQuick(d)
 	service, squares := a.resume(d, l, busy)
 	a.ended = a.now
 	a.idles = min(a.idles+float64(d.N)*a.k.idleOften, a.k.idleMost)

@@ -33,8 +33,12 @@ func spare(l *Load) bool { return l.Busy < l.Concurrency && l.Waiting == 0 && l.
 
 // probes says whether r, which has a deadline, is to put the mean to the test.
 func (a *Adaptive) probes(r *Request, l *Load) bool {
-	after := min(drain.StaleMeans*a.mean, max(float64(drain.StaleAfter), probeDeadlines*float64(r.Deadline-a.now)))
-	return spare(l) && float64((a.now-a.doubt.tried).Abs()) > after // the clock may have jumped
+	return spare(l) && float64((a.now-a.doubt.tried).Abs()) > a.probeAfter(r) // the clock may have jumped
+}
+
+// probeAfter is how many ns pass between two probes.
+func (a *Adaptive) probeAfter(r *Request) float64 {
+	return min(drain.StaleMeans*a.mean, max(float64(drain.StaleAfter), probeDeadlines*float64(r.Deadline-a.now)))
 }
 
 // verify holds d against the mean, and forgets one that a probe has shown to be wrong:

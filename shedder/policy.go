@@ -141,6 +141,7 @@ const (
 	RuleFloor     Rule = "floor"      // admitted: below Guards.FloorInFlight or FloorRate
 	RuleShare     Rule = "max_share"  // admitted: Guards.MaxShare was shed already
 	RuleExempt    Rule = "exempt"     // admitted: the class is exempt
+	RuleTrial     Rule = "trial"      // admitted: to see whether such a deadline can be met; it is not doomed
 	RulePanic     Rule = "panic"      // admitted: the policy panicked
 )
 
@@ -174,6 +175,9 @@ type Done struct {
 	Shortest, Longest time.Duration
 	// Wait is the shortest of their waits.
 	Wait time.Duration
+	// Allowed is the least time that one of them had from its arrival to its deadline, and
+	// Urgent the service time of that one. Allowed is 0 if none had a deadline, or it is not known.
+	Allowed, Urgent time.Duration
 	// Guards are the guard rails in force.
 	Guards *Guards
 

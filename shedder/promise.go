@@ -68,6 +68,10 @@ func (p Promise) settle(failed, drop bool) {
 	now = sl.tick(now)
 	sl.account.Settled++
 	service, wait, known := now-w.start, w.start-w.arrived, true
+	var allowed time.Duration
+	if w.deadline > w.arrived {
+		allowed = w.deadline - w.arrived
+	}
 	if w.phase == started && sl.passing.n+sl.waits == 0 { // the common case
 		sl.removeSlot(&sl.started, w)
 		sl.giveSlot(p.slot, w)
@@ -75,7 +79,7 @@ func (p Promise) settle(failed, drop bool) {
 		service, wait, known = s.departLocked(p.slot, now)
 	}
 	if !drop && known {
-		s.gatherLocked(now, service, wait, failed)
+		s.gatherLocked(now, service, wait, allowed, failed)
 	}
 	s.mu.Unlock()
 }
@@ -89,12 +93,15 @@ const (
 
 // gatherLocked adds a unit that has ended to those that the policy is told of
 // next. The adaptive law is told in lots.
-func (s *Shedder) gatherLocked(now, service, wait time.Duration, failed bool) {
+func (s *Shedder) gatherLocked(now, service, wait, allowed time.Duration, failed bool) {
 	d := &s.mu.done
 	if d.N == 0 {
 		s.mu.since = now
-		d.Failed, d.Service, d.Squares = 0, 0, 0
+		d.Failed, d.Service, d.Squares, d.Allowed, d.Urgent = 0, 0, 0, 0, 0
 		d.Shortest, d.Longest, d.Wait = service, service, wait
+	}
+	if allowed > 0 && (d.Allowed == 0 || allowed < d.Allowed) {
+		d.Allowed, d.Urgent = allowed, service
 	}
 	d.N++
 	if failed {

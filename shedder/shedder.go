@@ -27,6 +27,7 @@ type Shedder struct {
 	bound    atomic.Int64  // as the policy says
 	shortest atomic.Int64  // service time of late
 	learnt   atomic.Int64  // when work ended last, in whole milliseconds
+	trial    atomic.Int64  // deadline of the latest work that was admitted by RuleTrial
 	unit     atomic.Int64
 	exempt   atomic.Uint32 // bits of the classes in Guards.Exempt
 	shedAt   atomic.Int64  // time of the latest refusal for overload; never is none
@@ -155,6 +156,9 @@ func (s *Shedder) decideLocked(r *Request, v *Verdict) {
 		pushes = s.pushLocked(r, v)
 	default:
 		v.Action = Admit
+		if v.Rule == RuleTrial {
+			s.trial.Store(int64(r.Deadline))
+		}
 	}
 	m.admitted++
 	if m.flooded && r.Waiting <= 0 {
@@ -347,7 +351,8 @@ func (s *Shedder) Bound() int {
 // the shortest service time of late (the last eight units of time, see
 // [Shedder.Unit]). While nothing is shed only a deadline that has passed is
 // missed. So it is when nothing has ended for a unit, or 5 s: work that is dropped
-// cannot show that services are quick again. A deadline of 0 is none.
+// cannot show that services are quick again. Nor is work doomed that has the deadline
+// of the latest admission by [RuleTrial]. A deadline of 0 is none.
 //
 // hot: 0 allocs, no locks, no clock
 func (s *Shedder) Doomed(now, deadline time.Duration) bool {
@@ -358,7 +363,8 @@ func (s *Shedder) Doomed(now, deadline time.Duration) bool {
 		return now > deadline
 	}
 	left := deadline - now // wraps around below 0 when it is huge
-	return left >= 0 && int64(left) < s.shortest.Load() && int64(now)-s.learnt.Load() < min(s.unit.Load(), int64(doomsAtMost))
+	return left >= 0 && int64(left) < s.shortest.Load() && int64(now)-s.learnt.Load() < min(s.unit.Load(), int64(doomsAtMost)) &&
+		int64(deadline) != s.trial.Load()
 }
 
 // Overloaded says whether something was shed within the last unit of time, see

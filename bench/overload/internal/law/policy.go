@@ -102,6 +102,9 @@ func (p *policies) Done(w *sim.World, j *sim.Job, stage int, took time.Duration,
 		Now: w.Now, N: 1, Service: took, Squares: float64(took) * float64(took),
 		Shortest: took, Longest: took, Wait: j.Started - j.Entered, Load: loadOf(w, &w.At[stage], 0),
 	}
+	if j.Deadline > j.Entered {
+		d.Allowed, d.Urgent = j.Deadline-j.Entered, took
+	}
 	if !ok {
 		d.Failed = 1
 	}

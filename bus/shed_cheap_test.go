@@ -1,0 +1,87 @@
+package bus_test
+
+import (
+	"context"
+	"fmt"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+)
+
+// twoKinds is dear work with a long deadline, and after a while cheap work with a short one beside it.
+type twoKinds struct {
+	Stages int
+	Load   float64 // by the dear work
+	Pull   bool
+}
+
+func TestCheapWorkWithAShortDeadlineGetsOnBesideDearWork(t *testing.T) {
+	for _, k := range []twoKinds{{1, 0.3, false}, {3, 0.3, false}, {1, 2, false}, {1, 2, true}} {
+		sheddingEverywhere(t, fmt.Sprintf("%+v", k), k.run)
+	}
+}
+
+func (k twoKinds) run(t *testing.T, b *bus.Bus) {
+	t.Helper()
+	const workers, cheap, dear = 16, time.Millisecond, 100 * time.Millisecond
+	handle := func(_ context.Context, e *bus.Envelope) error {
+		time.Sleep(e.Payload.(time.Duration))
+		return nil
+	}
+	var names []string
+	for i := range k.Stages {
+		names = append(names, fmt.Sprint("s", i))
+		c := bus.StageConfig{Full: bus.Reject, Classes: []bus.Class{{Name: "high"}, {Name: "low"}}}
+		if k.Pull {
+			c.Pull = true
+			consumeWith(t, bustest.Stage(t, b, names[i], c, nil), workers, handle)
+			continue
+		}
+		c.Concurrency, c.Blocking = workers, true
+		bustest.Stage(t, b, names[i], c, handle)
+	}
+	publish := func(class string, takes, has time.Duration, onDone func(bus.Result)) {
+		e := bus.Envelope{Payload: takes, Meta: &bus.Meta{Class: class}, Slip: bus.Via(names[1:]...), OnDone: onDone}
+		e.SetDeadline(time.Now().Add(has))
+		_ = b.Stages()[0].TryPublish(&e)
+	}
+	var done atomic.Int64
+	asked, gap := 0, time.Duration(float64(dear)/workers/k.Load)
+	for i, began := 0, time.Now(); time.Since(began) < 60*dear; i++ {
+		publish("low", dear*time.Duration(50+i*37%100)/100, 20*dear, nil)
+		time.Sleep(gap / 2)
+		switch since := time.Since(began); {
+		case since < 10*dear || i%4 != 0:
+		case since < 40*dear:
+			publish("high", cheap, dear*3/4, nil)
+		default:
+			asked++
+			publish("high", cheap, dear*3/4, func(r bus.Result) {
+				if r.End == bus.Completed {
+					done.Add(1)
+				}
+			})
+		}
+		time.Sleep(gap / 2)
+	}
+	bustest.Drain(t, b)
+	require.Greater(t, float64(done.Load())/float64(asked), 0.9)
+}
+
+// consumeWith starts n consumers of s, which end with the bus.
+func consumeWith(t *testing.T, s *bus.Stage, n int, h bus.Handler) {
+	t.Helper()
+	for range n {
+		go func() {
+			for l, err := s.Receive(t.Context()); err == nil; l, err = s.Receive(t.Context()) {
+				_ = h(t.Context(), l.Envelope())
+				_ = l.Ack()
+			}
+		}()
+	}
+}

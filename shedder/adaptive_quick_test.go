@@ -1,0 +1,67 @@
+package shedder_test
+
+import (
+	"context"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/shedder"
+)
+
+// Other work goes on bearing the mean out, so that there is no probe.
+func TestAdaptiveTriesAHopelessDeadlineOnceInSixteenServices(t *testing.T) {
+	for name, waiting := range map[string]int{"idle": 0, "busy": 1} {
+		a, now := warmed(t, 64, 10*ms, 1000)
+		tried := 0
+		for range 100 {
+			now += 10 * ms
+			d := done(now, 10*ms, shedder.Load{Concurrency: 64})
+			d.Allowed, d.Urgent = 8*ms, 8*ms // given up at its deadline
+			a.Done(d)
+			r := ask(now, 64, waiting)
+			r.Deadline = now + 8*ms
+			if v := a.Admit(r); v.Action == shedder.Admit {
+				require.Equal(t, shedder.RuleTrial, v.Rule, name)
+				a.Undo(r)
+				require.Equal(t, shedder.RuleTrial, a.Admit(r).Rule, "%s: a later stage had refused it", name)
+				tried++
+			}
+		}
+		require.InDelta(t, 100/16, tried, 1, name)
+	}
+}
+
+// The promises of a lot are told together.
+func TestAcquireLetsCheapWorkOfAHighClassThroughAnOverloadOfDearWork(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newShedder(t, shedder.Config{Concurrency: 16})
+		var wg sync.WaitGroup
+		work := func(class int, takes, has time.Duration) error {
+			ctx, cancel := context.WithTimeout(t.Context(), has)
+			defer cancel()
+			p, err := s.Acquire(ctx, shedder.Request{Class: class, Classes: 2})
+			if err == nil {
+				time.Sleep(takes)
+				p.Pass()
+			}
+			return err
+		}
+		for i := range 2000 {
+			wg.Go(func() { _ = work(1, time.Duration(50+i*37%100)*ms, 2*time.Second) })
+			if i%10 == 0 && i > 300 {
+				wg.Go(func() {
+					if err := work(0, ms, 40*ms); i > 1500 && err != nil {
+						t.Error(err)
+					}
+				})
+			}
+			time.Sleep(3 * ms)
+		}
+		wg.Wait()
+		requireAccount(t, s.State(s.Now()))
+	})
+}
