@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/sedabus/seda/internal/timer"
 	"github.com/sedabus/seda/reason"
 )
 
@@ -16,6 +17,10 @@ type delayedEnvelope struct {
 	stage *Stage
 	env   Envelope
 	retry bool
+
+	// While it is in the timers, whose lock guards them.
+	item       *timer.Item[task]
+	next, prev *delayedEnvelope // in Stage.timed
 }
 
 // addDelayed counts envelopes that wait for their time.
@@ -165,11 +170,8 @@ func (s *Stage) Delayed() []DelayedInfo {
 		return s.delayedOfParts()
 	}
 	var out []DelayedInfo
-	s.bus.timers.each(func(when int64, t task) bool {
-		if d, ok := t.(*delayedEnvelope); ok && d.stage == s {
-			out = append(out, DelayedInfo{ID: d.env.id, Key: d.env.Key, Due: s.bus.clock.Wall(when), Retry: d.retry})
-		}
-		return true
+	s.bus.timers.eachOf(s, func(d *delayedEnvelope) {
+		out = append(out, DelayedInfo{ID: d.env.id, Key: d.env.Key, Due: s.bus.clock.Wall(d.item.When), Retry: d.retry})
 	})
 	slices.SortFunc(out, func(a, b DelayedInfo) int {
 		return cmp.Or(a.Due.Compare(b.Due), cmp.Compare(a.ID, b.ID))

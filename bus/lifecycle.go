@@ -244,15 +244,8 @@ func (b *Bus) pendingNow(ctx context.Context) (pending int, hopeless bool) {
 	if pending == 0 || !ok {
 		return pending, false
 	}
-	limit := b.clock.FromWall(deadline)
-	late := 0
-	b.timers.each(func(when int64, t task) bool {
-		if _, ok := t.(*delayedEnvelope); ok && when > limit {
-			late++
-		}
-		return true
-	})
-	if late == 0 || late != pending-behind || faults.On(faults.WaitsForLate) {
+	late := pending - behind
+	if late == 0 || !b.timers.allAfter(b.clock.FromWall(deadline), late) || faults.On(faults.WaitsForLate) {
 		return pending, false
 	}
 	still, stillBehind, since := b.pendingEverywhere()
@@ -415,14 +408,9 @@ func (s *Stage) abandon(r *Report) {
 func (s *Stage) takeDelayedLocked(take func(*Envelope, bool)) {
 	m := &s.mu
 	for {
-		for _, t := range s.bus.timers.take(func(t task) bool {
-			d, ok := t.(*delayedEnvelope)
-			return ok && d.stage == s
-		}) {
-			if d, ok := t.(*delayedEnvelope); ok {
-				m.addDelayed(-1)
-				take(&d.env, false)
-			}
+		for _, d := range s.bus.timers.takeOf(s) {
+			m.addDelayed(-1)
+			take(&d.env, false)
 		}
 		if m.delayed == 0 {
 			m.postponed = 0

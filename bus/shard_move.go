@@ -153,11 +153,10 @@ func (mv *move) noteRetries(p *Stage) bool {
 		return true
 	}
 	var all []*delayedEnvelope
-	p.bus.timers.each(func(_ int64, t task) bool {
-		if d, ok := t.(*delayedEnvelope); ok && d.stage == p && d.retry {
+	p.bus.timers.eachOf(p, func(d *delayedEnvelope) {
+		if d.retry {
 			all = append(all, d)
 		}
-		return true
 	})
 	if len(all) != m.delayed-m.postponed {
 		return false

@@ -171,6 +171,10 @@ type Stage struct {
 	// first. Requeues and parked hops may bring it below zero.
 	free atomic.Int64
 	mu   stageMu // follows free: both change hands together
+
+	// timed is the latest of its envelopes in the timers, whose lock guards it. Who looked for them
+	// among those of all stages would take seconds to close or move thousands of stages.
+	timed *delayedEnvelope
 }
 
 // stageMu is what Stage.mu guards. Lock order: Bus.mu, Stage.mu, then the

@@ -2,6 +2,7 @@ package bus
 
 import (
 	"cmp"
+	"slices"
 	"sync"
 	"time"
 
@@ -44,6 +45,7 @@ type timers struct {
 		sync.Mutex
 		heap    timer.Heap[task]
 		byID    delayedIndex
+		delayed int // envelopes among the tasks
 		timer   *time.Timer
 		armed   int64 // when the timer fires; 0 is not
 		running bool  // somebody fires what is due, and arms the timer afterwards
@@ -57,9 +59,36 @@ func (ts *timers) push(when int64, t task) *timer.Item[task] {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
 	it := ts.mu.heap.Push(when, t)
-	ts.mu.byID.add(it)
+	if d, ok := t.(*delayedEnvelope); ok {
+		ts.listLocked(d, it)
+	}
 	ts.armLocked()
 	return it
+}
+
+// listLocked notes that d is in the heap, as it.
+func (ts *timers) listLocked(d *delayedEnvelope, it *timer.Item[task]) {
+	if d.item, d.next = it, d.stage.timed; d.next != nil {
+		d.next.prev = d
+	}
+	d.stage.timed = d
+	ts.mu.delayed++
+	ts.mu.byID.add(it)
+}
+
+// unlistLocked notes that d has left the heap.
+func (ts *timers) unlistLocked(d *delayedEnvelope) {
+	if d.prev == nil {
+		d.stage.timed = d.next
+	} else {
+		d.prev.next = d.next
+	}
+	if d.next != nil {
+		d.next.prev = d.prev
+	}
+	d.item, d.next, d.prev = nil, nil, nil
+	ts.mu.delayed--
+	ts.mu.byID.forget(d)
 }
 
 // remove takes it out again, if it is still waiting; nil is allowed.
@@ -104,8 +133,10 @@ func (ts *timers) run() {
 			ts.armLocked()
 			break
 		}
-		ts.mu.byID.forget(t)
-		_, ts.mu.running = t.(*delayedEnvelope)
+		if d, ok := t.(*delayedEnvelope); ok {
+			ts.unlistLocked(d)
+			ts.mu.running = true
+		}
 		ts.armLocked()
 		ts.mu.Unlock()
 		t.fire(now)
@@ -132,32 +163,42 @@ func (ts *timers) close() {
 	}
 }
 
-// take removes every task for which f holds and returns them.
-func (ts *timers) take(f func(task) bool) (taken []task) {
+// takeOf removes the envelopes that wait for s and returns them, in the order in which they came.
+func (ts *timers) takeOf(s *Stage) (taken []*delayedEnvelope) {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
-	var items []*timer.Item[task]
-	ts.mu.heap.All(func(it *timer.Item[task]) bool {
-		if f(it.Value) {
-			items = append(items, it)
-		}
-		return true
-	})
-	for _, it := range items {
-		v := it.Value // gone once removed
-		if ts.mu.heap.Remove(it) {
-			ts.mu.byID.forget(v)
-			taken = append(taken, v)
-		}
+	for d := s.timed; d != nil; d = s.timed {
+		ts.mu.heap.Remove(d.item)
+		ts.unlistLocked(d)
+		taken = append(taken, d)
 	}
+	slices.Reverse(taken)
 	return taken
 }
 
-// each calls f for every task until it returns false.
-func (ts *timers) each(f func(when int64, t task) bool) {
+// eachOf calls f for the envelopes that wait for s.
+func (ts *timers) eachOf(s *Stage, f func(*delayedEnvelope)) {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
-	ts.mu.heap.All(func(it *timer.Item[task]) bool { return f(it.When, it.Value) })
+	for d := s.timed; d != nil; d = d.next {
+		f(d)
+	}
+}
+
+// allAfter says whether n envelopes wait, and none is due by limit. A shutdown asks whenever something
+// has ended: so the count comes first, and one that is due earlier is near the top of the heap.
+func (ts *timers) allAfter(limit int64, n int) bool {
+	ts.mu.Lock()
+	defer ts.mu.Unlock()
+	if ts.mu.delayed != n {
+		return false
+	}
+	for it := range ts.mu.heap.All {
+		if _, ok := it.Value.(*delayedEnvelope); ok && it.When <= limit {
+			return false
+		}
+	}
+	return true
 }
 
 // takeDelayed removes the envelope of that id that waits for s or a part of it, and
@@ -180,7 +221,7 @@ func (ts *timers) takeDelayed(s *Stage, id uint64) *delayedEnvelope {
 		return nil
 	}
 	ts.mu.heap.Remove(it)
-	ts.mu.byID.forget(d)
+	ts.unlistLocked(d)
 	return d
 }
 
@@ -197,8 +238,8 @@ func (x *delayedIndex) add(it *timer.Item[task]) {
 	}
 }
 
-func (x *delayedIndex) forget(t task) {
-	if d, ok := t.(*delayedEnvelope); ok && x.items != nil {
+func (x *delayedIndex) forget(d *delayedEnvelope) {
+	if x.items != nil {
 		shrink.Delete(&x.items, d.env.id, &x.peak)
 	}
 }

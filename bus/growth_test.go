@@ -1,0 +1,40 @@
+package bus_test
+
+import (
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+)
+
+// growing runs f on a started bus for n, 4n and 16n: what it measures should not grow with that.
+func growing(b *testing.B, c bus.Config, n int, f func(b *testing.B, on *bus.Bus, n int)) {
+	b.Helper()
+	for _, size := range []int{n, 4 * n, 16 * n} {
+		b.Run(strconv.Itoa(size), func(b *testing.B) {
+			on, err := bus.New(c)
+			require.NoError(b, err)
+			defer on.Close()
+			require.NoError(b, on.Start())
+			f(b, on, size)
+		})
+	}
+}
+
+// Listing, closing and moving a stage find its delayed envelopes in the same way.
+func BenchmarkGrowthDelayedElsewhere(b *testing.B) {
+	growing(b, bus.Config{}, 4000, func(b *testing.B, on *bus.Bus, n int) {
+		s, other := bustest.Stage(b, on, "s", bus.StageConfig{}, ack), bustest.Stage(b, on, "other", bus.StageConfig{Capacity: n}, ack)
+		for range n {
+			_, err := other.PublishAfter(b.Context(), time.Hour, &bus.Envelope{})
+			require.NoError(b, err)
+		}
+		for b.Loop() {
+			s.Delayed()
+		}
+	})
+}
