@@ -38,3 +38,23 @@ func BenchmarkGrowthDelayedElsewhere(b *testing.B) {
 		}
 	})
 }
+
+func BenchmarkGrowthLettersInLots(b *testing.B) {
+	growing(b, bus.Config{DeadLetters: bus.LetterBounds{MaxCount: 1 << 20}}, 4000, func(b *testing.B, on *bus.Bus, n int) {
+		s := bustest.Stage(b, on, "s", bus.StageConfig{Pull: true}, nil)
+		fail := func() {
+			l, err := s.TryReceive()
+			require.NoError(b, err)
+			require.NoError(b, l.DeadLetter("no"))
+		}
+		for range n {
+			require.NoError(b, s.TryPublish(&bus.Envelope{}))
+			fail()
+		}
+		for b.Loop() {
+			_, err := on.Letters().Redrive(b.Context(), bus.RedriveOptions{Filter: bus.LetterFilter{Limit: 1}, MaxRedrives: 1000})
+			require.NoError(b, err)
+			fail()
+		}
+	})
+}

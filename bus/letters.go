@@ -1,6 +1,7 @@
 package bus
 
 import (
+	"iter"
 	"math"
 	"slices"
 	"sort"
@@ -327,7 +328,7 @@ func (ls *Letters) List(f LetterFilter) []Letter {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
 	var out []Letter
-	for _, st := range ls.selectLocked(f) {
+	for st := range ls.selectLocked(f) {
 		out = append(out, st.copy())
 	}
 	return out
@@ -340,30 +341,30 @@ func (st *storedLetter) copy() Letter {
 	return l
 }
 
-func (ls *Letters) selectLocked(f LetterFilter) []*storedLetter {
-	if f.Limit < 0 {
-		return nil
-	}
-	ls.trimLocked(ls.bus.clock.Now())
-	var out []*storedLetter
-	list := ls.candidatesLocked(f.ID)
-	first := sort.Search(len(list), func(i int) bool { return list[i].Seq > f.After })
-	for _, st := range list[first:] {
-		if st.gone || st.away {
-			continue
+// selectLocked yields the letters that match, oldest first. The store must not be changed meanwhile.
+func (ls *Letters) selectLocked(f LetterFilter) iter.Seq[*storedLetter] {
+	return func(yield func(*storedLetter) bool) {
+		if f.Limit < 0 {
+			return
 		}
-		if f.matches(&st.Letter) {
-			if out = append(out, st); f.Limit > 0 && len(out) == f.Limit {
-				break
+		ls.trimLocked(ls.bus.clock.Now())
+		list, n := ls.candidatesLocked(f.ID), 0
+		first := sort.Search(len(list), func(i int) bool { return list[i].Seq > f.After })
+		for _, st := range list[first:] {
+			if st.gone || st.away || !f.matches(&st.Letter) {
+				continue
+			}
+			if n++; !yield(st) || n == f.Limit {
+				return
 			}
 		}
 	}
-	return out
 }
 
-// candidatesLocked returns the letters that a filter with that id has to look at.
+// candidatesLocked returns the letters that a filter with that id has to look at. No letter has the id 0.
 func (ls *Letters) candidatesLocked(id uint64) []*storedLetter {
-	if id == 0 {
+	if id == 0 && ls.mu.n > 0 {
+		ls.firstLocked() // or who takes them out in lots would pass all earlier ones each time
 		return ls.mu.list[ls.mu.head:]
 	}
 	if st := ls.mu.byID[id]; st != nil {
@@ -388,7 +389,7 @@ func (ls *Letters) Get(id uint64) (Letter, bool) {
 func (ls *Letters) Purge(f LetterFilter) int {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
-	chosen := ls.selectLocked(f)
+	chosen := slices.Collect(ls.selectLocked(f))
 	for _, st := range chosen {
 		ls.removeLocked(st)
 	}

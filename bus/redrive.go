@@ -90,7 +90,7 @@ func (ls *Letters) toRedrive(o *RedriveOptions) (letters []Letter, skipped int) 
 	}
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
-	for _, st := range ls.selectLocked(f) {
+	for st := range ls.selectLocked(f) {
 		if o.MaxRedrives > 0 && st.Redrives >= min(o.MaxRedrives, math.MaxUint8) {
 			skipped++
 			continue
