@@ -31,6 +31,8 @@ type desk struct {
 	keptUp    bool              // of a topic's part: its last copies went to fast subscribers only
 	late      []*account        // of which the ledger has not heard all
 	ahead     []*account        // that may have credits in hand that can be called back
+	keeping   int               // so many at its front have only what they may keep,
+	kept      int               // as long as so many are exclusive
 	blocked   float64           // ns for which publishes have waited, added up: more than a Duration holds
 	overtaken int               // so many waited here when a credit was last brought from another part
 	ring      []*Stage          // the rings that the stage is part of
@@ -431,20 +433,35 @@ func (d *desk) recallLocked() {
 	if len(d.ahead) == 0 {
 		return
 	}
+	if d.ledger.Exclusive() < d.kept {
+		d.keeping, d.kept = 0, 0
+	}
 	now := d.now()
-	for _, a := range slices.Backward(d.ahead) {
+	for _, a := range slices.Backward(d.ahead[d.keeping:]) {
 		if a.recallLocked(now); a.held == 0 {
 			d.dropAheadLocked(a)
+		}
+		d.kept = max(d.kept, d.ledger.Exclusive())
+	}
+	// Thousands may keep some, and each publish that finds none comes here. Lanes are few, and spend unseen.
+	for i := d.keeping; i < len(d.ahead); i++ {
+		if a := d.ahead[i]; a.lane == nil {
+			d.swapAheadLocked(a, d.ahead[d.keeping])
+			d.keeping++
 		}
 	}
 }
 
-// noteAheadLocked notes that a has credits in hand. Of thousands of producers few
+// noteAheadLocked notes that a has got credits in hand. Of thousands of producers few
 // have any, and who finds none must not look at all of them.
 func (d *desk) noteAheadLocked(a *account) {
-	if a.ahead == 0 {
+	switch {
+	case a.ahead == 0:
 		d.ahead = append(d.ahead, a)
 		a.ahead = len(d.ahead)
+	case a.ahead <= d.keeping:
+		d.keeping--
+		d.swapAheadLocked(a, d.ahead[d.keeping])
 	}
 }
 
@@ -452,10 +469,16 @@ func (d *desk) dropAheadLocked(a *account) {
 	if a.ahead == 0 {
 		return
 	}
+	d.noteAheadLocked(a) // the last one must not come among those who keep theirs
 	last := len(d.ahead) - 1
-	d.ahead[a.ahead-1], d.ahead[last].ahead = d.ahead[last], a.ahead
+	d.swapAheadLocked(a, d.ahead[last])
 	d.ahead[last], a.ahead = nil, 0
 	d.ahead = d.ahead[:last]
+}
+
+func (d *desk) swapAheadLocked(a, b *account) {
+	a.ahead, b.ahead = b.ahead, a.ahead
+	d.ahead[a.ahead-1], d.ahead[b.ahead-1] = a, b
 }
 
 // handBackLocked takes all credits back that are not spent: the stage, or the
@@ -495,8 +518,8 @@ func (t *lapse) fire(now int64) {
 	s.reapLanesLocked()
 	d.tellLocked()
 	at := time.Duration(now)
-	for _, a := range d.ahead {
-		if d.ledger.Keep(a.led, at) == 0 {
+	for _, l := range s.mu.lanes {
+		if a := &l.acct; a.ahead > 0 && d.ledger.Keep(a.led, at) == 0 {
 			a.foldLocked()
 		}
 	}

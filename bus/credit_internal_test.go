@@ -69,3 +69,50 @@ func TestCreditWindowHasRoomForClaims(t *testing.T) {
 		require.NoError(t, err)
 	})
 }
+
+// Those who have only what they may keep are not looked at again, until they get more or may keep less.
+func TestCreditIsNotSoughtWhereItIsKept(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const n = 2 * maxLanes
+		b, err := New(Config{})
+		require.NoError(t, err)
+		s, err := b.Stage("s", StageConfig{Capacity: 8 * n, Full: Credit, Credit: CreditConfig{Window: 8 * n}})
+		require.NoError(t, err)
+		require.NoError(t, b.Start())
+		// recall returns how many credits are left in hand, and how many accounts the next one looks at.
+		recall := func() []int {
+			s.mu.Lock()
+			defer s.unlockAndStart()
+			d := s.mu.desk
+			d.recallLocked()
+			return []int{d.ledger.Unspent(), len(d.ahead) - d.keeping}
+		}
+		var all []*Producer
+		for range maxLanes + n {
+			all = append(all, s.Producer())
+		}
+		laneless := all[maxLanes:]
+		for _, p := range laneless {
+			s.mu.Lock()
+			s.mu.desk.open(p.acct)
+			require.GreaterOrEqual(t, s.mu.desk.grantLocked(p.acct, 3, 3), 3)
+			s.mu.Unlock()
+			recall()
+		}
+		require.Equal(t, []int{2 * n, 0}, recall())
+		s.mu.Lock()
+		require.Positive(t, s.mu.desk.grantLocked(laneless[7].acct, 3, 3))
+		s.mu.Unlock()
+		laneless[3].Close()
+		require.Equal(t, []int{2 * (n - 1), 0}, recall(), "after one got more and another has left")
+		require.NoError(t, s.Tune(func(c *StageConfig) { c.Credit.Exclusive = 1 }))
+		require.Equal(t, []int{n - 1, 0}, recall(), "when they may keep less")
+		for _, p := range all {
+			p.Close()
+		}
+		require.Equal(t, []int{0, 0}, recall())
+		r, err := b.Shutdown(t.Context())
+		require.NoError(t, err)
+		require.NoError(t, r.Stats.Check())
+	})
+}

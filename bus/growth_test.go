@@ -1,6 +1,7 @@
 package bus_test
 
 import (
+	"runtime"
 	"strconv"
 	"testing"
 	"time"
@@ -56,5 +57,21 @@ func BenchmarkGrowthLettersInLots(b *testing.B) {
 			require.NoError(b, err)
 			fail()
 		}
+	})
+}
+
+func BenchmarkGrowthHoldersOfCredits(b *testing.B) {
+	growing(b, bus.Config{}, 1000, func(b *testing.B, on *bus.Bus, n int) {
+		c := bus.StageConfig{Capacity: n, Full: bus.Credit, Credit: bus.CreditConfig{Window: n, Lease: time.Hour}}
+		s := bustest.Stage(b, on, "s", c, ack)
+		all := make([]*bus.Producer, n)
+		for i := range all {
+			all[i] = s.Producer()
+			require.NoError(b, all[i].TryAcquire(1))
+		}
+		for b.Loop() {
+			require.Error(b, s.TryPublish(&bus.Envelope{}))
+		}
+		runtime.KeepAlive(all)
 	})
 }
