@@ -20,6 +20,9 @@ func (s *Stage) checkLocked() {
 	if m.keyed != nil {
 		m.keyed.check(s.name)
 	}
+	if m.locks != nil {
+		m.locks.check(s.name)
+	}
 	if m.desk != nil {
 		m.desk.check()
 	}
@@ -49,6 +52,21 @@ func (s *Stage) unstartedLocked() (n int) {
 		}
 	}
 	return n
+}
+
+// check verifies that the followers of few keys are all listed, the oldest first.
+func (k *keyLocks) check(stage string) {
+	if len(k.byKey) > checkedKeys {
+		return
+	}
+	for class, sides := range k.sides {
+		n := 0
+		for i, side := range sides {
+			n += side.Len()
+			invariant.Check(side.Len() > 0 && !sides.Less(i, 0), "stage %q: list %d of followers is empty, or older than the first", stage, i)
+		}
+		invariant.Check(n == k.behind[class], "stage %q: %d followers are listed of %d", stage, n, k.behind[class])
+	}
 }
 
 // check verifies the counts of a small ordered queue.

@@ -17,24 +17,26 @@ func (s *Stage) ReadClass(name string) (queued int, oldest time.Duration, ok boo
 		p.mu.Lock()
 		p.sortLanesLocked()
 		now := s.bus.clock.Now()
-		p.queuesOfLocked(i, func(q *fifo) {
+		p.queuesOfLocked(i, func(q *fifo) bool {
 			if e := q.Front(); e != nil {
 				queued, oldest = queued+q.Len(), max(oldest, time.Duration(now-e.entered))
 			}
+			return true
 		})
 		p.unlockAndStart()
 	}
 	return queued, oldest, true
 }
 
-// queuesOfLocked calls f for each queue in which those of a class wait: its own, and those for keys and next stages.
-func (s *Stage) queuesOfLocked(class int, f func(*fifo)) {
+// queuesOfLocked calls f for each queue in which those of a class wait, until it returns false: its own,
+// and those for keys and next stages.
+func (s *Stage) queuesOfLocked(class int, f func(*fifo) bool) {
 	m := &s.mu
-	f(&m.classes.q[class])
-	for q := range m.locks.queuesOf(class) {
-		f(q)
+	more := f(&m.classes.q[class])
+	for i, sides := 0, m.locks.sidesOf(class); more && i < len(sides); i++ {
+		more = f(&sides[i].fifo)
 	}
-	for _, e := range m.edges {
-		f(&e.held[class])
+	for i := 0; more && i < len(m.edges); i++ {
+		more = f(&m.edges[i].held[class])
 	}
 }

@@ -1,6 +1,8 @@
 package bus
 
 import (
+	"slices"
+
 	"github.com/sedabus/seda/internal/queue"
 )
 
@@ -287,10 +289,9 @@ func (s *Stage) freshOfLocked(class, n int) int {
 		}
 		return seen < freshSample
 	}
-	s.queuesOfLocked(class, func(q *fifo) {
-		if seen < freshSample {
-			q.All(look)
-		}
+	s.queuesOfLocked(class, func(q *fifo) bool {
+		q.All(look)
+		return seen < freshSample
 	})
 	return n * found / max(seen, 1)
 }
@@ -306,9 +307,9 @@ func (l *lanes) removeNewest(s *Stage, class int, victim *Envelope) bool {
 			l.n--
 			return true
 		}
-		for q := range s.mu.locks.queuesOf(i) {
-			if q.RemoveLast(&s.mu.pool, victim, fresh) {
-				s.mu.locks.behind[i]--
+		for _, side := range slices.Backward(s.mu.locks.sidesOf(i)) {
+			if side.RemoveLast(&s.mu.pool, victim, fresh) {
+				s.mu.locks.left(i, side)
 				return true
 			}
 		}

@@ -226,7 +226,11 @@ func (s *Stage) evictLocked(victim *Envelope) bool {
 	if v.count != nil {
 		*v.count--
 	}
-	if v.side != nil {
+	switch {
+	case v.side == nil:
+	case m.classes != nil:
+		m.locks.left(v.class, v.side)
+	default:
 		m.keyed.evicted(v.side)
 	}
 	s.endLocked(victim, Dropped, reason.Evicted)
@@ -289,8 +293,8 @@ func (s *Stage) oldestOfLocked(class int) evictable {
 	}
 	switch {
 	case m.classes != nil:
-		if q := m.locks.oldestOf(class); q != nil {
-			v.consider(q, &m.locks.behind[class], nil)
+		if sides := m.locks.sidesOf(class); len(sides) > 0 {
+			v.consider(&sides[0].fifo, nil, sides[0])
 		}
 		v.consider(&m.classes.q[class], &m.classes.n, nil)
 	case m.keyed != nil:

@@ -1,6 +1,7 @@
 package bus_test
 
 import (
+	"context"
 	"runtime"
 	"strconv"
 	"testing"
@@ -24,6 +25,11 @@ func growing(b *testing.B, c bus.Config, n int, f func(b *testing.B, on *bus.Bus
 			f(b, on, size)
 		})
 	}
+}
+
+func untilClosed(ctx context.Context, _ *bus.Envelope) error {
+	<-ctx.Done()
+	return nil
 }
 
 // Listing, closing and moving a stage find its delayed envelopes in the same way.
@@ -73,5 +79,35 @@ func BenchmarkGrowthHoldersOfCredits(b *testing.B) {
 			require.Error(b, s.TryPublish(&bus.Envelope{}))
 		}
 		runtime.KeepAlive(all)
+	})
+}
+
+// holdKeys returns a stage in which n handlers have a key each, others follow these, and more handlers are free.
+func holdKeys(b *testing.B, on *bus.Bus, c bus.StageConfig, n int) (s *bus.Stage, keys []string) {
+	b.Helper()
+	c.Capacity, c.Concurrency, c.Blocking = n, 4*n, true
+	s = bustest.Stage(b, on, "s", c, untilClosed)
+	for i := range n {
+		keys = append(keys, strconv.Itoa(i))
+		require.NoError(b, s.Publish(b.Context(), &bus.Envelope{Key: keys[i]}))
+	}
+	for st := new(bus.StageStats); st.InFlight < n; s.ReadStats(st) {
+		runtime.Gosched()
+	}
+	for _, key := range keys {
+		require.NoError(b, s.TryPublish(&bus.Envelope{Key: key}))
+	}
+	for st := (&bus.StageStats{Executors: n + 1}); st.Executors > n; s.ReadStats(st) {
+		runtime.Gosched()
+	}
+	return s, keys
+}
+
+func BenchmarkGrowthEvictionBehindKeys(b *testing.B) {
+	growing(b, bus.Config{Shards: 2}, 500, func(b *testing.B, on *bus.Bus, n int) {
+		s, keys := holdKeys(b, on, bus.StageConfig{Full: bus.DropOldest, Classes: []bus.Class{{Name: "high"}, {Name: "low"}}}, n)
+		for i := 0; b.Loop(); i++ {
+			require.NoError(b, s.TryPublish(&bus.Envelope{Key: keys[i%n]}))
+		}
 	})
 }

@@ -1,9 +1,5 @@
 package bus
 
-import (
-	"iter"
-)
-
 // keyLocks let a part with classes handle each key one at a time while it has several
 // handlers, or a handler on another shard still has one of its keys. What has a key is
 // claimed singly and locks it. What comes to the front of its class meanwhile steps aside to
@@ -12,6 +8,7 @@ type keyLocks struct {
 	byKey   map[string]*keyLock
 	ready   [][]*keyLock // by class: released with followers of it, which may have gone since
 	behind  []int        // followers by class
+	sides   []sideLists  // by class: the lists of its followers
 	retries int          // that are due, and wait for their keys
 	spare   *keyLock
 }
@@ -23,11 +20,26 @@ type keyLock struct {
 	guest     *passage // who has it on another shard, or nil
 	listed    uint32   // a bit for each list of ready ones that it is in
 	due       fifo
-	followers *lanes // the classes have their shares of each key, too
+	followers []followers // by class
+	turns     *lanes      // the classes have their shares of each key, too; its queues stay empty
+}
+
+// shares returns turns, which knows then of which classes some follow.
+func (l *keyLock) shares() *lanes {
+	l.turns.held = 0
+	for i := range l.followers {
+		if l.followers[i].Len() > 0 {
+			l.turns.held |= 1 << i
+		}
+	}
+	return l.turns
 }
 
 func newKeyLocks(classes int) *keyLocks {
-	return &keyLocks{byKey: map[string]*keyLock{}, ready: make([][]*keyLock, classes), behind: make([]int, classes)}
+	return &keyLocks{
+		byKey: map[string]*keyLock{}, ready: make([][]*keyLock, classes),
+		behind: make([]int, classes), sides: make([]sideLists, classes),
+	}
 }
 
 // keyLocksFor returns those of a part with these settings, or nil.
@@ -58,28 +70,18 @@ func (k *keyLocks) lenOf(class int) int {
 	return k.behind[class]
 }
 
-// queuesOf yields the followers of a class, key by key. k may be nil.
-func (k *keyLocks) queuesOf(class int) iter.Seq[*fifo] {
-	return func(yield func(*fifo) bool) {
-		if k.lenOf(class) == 0 {
-			return
-		}
-		for _, l := range k.byKey {
-			if q := &l.followers.q[class]; q.Len() > 0 && !yield(q) {
-				return
-			}
-		}
+// sidesOf returns the followers of a class, key by key; the first list has the oldest. k may be nil.
+func (k *keyLocks) sidesOf(class int) sideLists {
+	if k == nil {
+		return nil
 	}
+	return k.sides[class]
 }
 
-// oldestOf returns the queue with the oldest follower of a class, or nil. k may be nil.
-func (k *keyLocks) oldestOf(class int) (from *fifo) {
-	for q := range k.queuesOf(class) {
-		if from == nil || q.Front().before(from.Front()) {
-			from = q
-		}
-	}
-	return from
+// left notes that one has left side, a list of that class.
+func (k *keyLocks) left(class int, side *followers) {
+	k.behind[class]--
+	k.sides[class].fix(side)
 }
 
 // busy says whether a handler has the key. k may be nil.
@@ -97,7 +99,7 @@ func (k *keyLocks) followersOf(key string, class int) (n int) {
 		return 0
 	}
 	for i := range class + 1 {
-		n += k.byKey[key].followers.q[i].Len()
+		n += k.byKey[key].followers[i].Len()
 	}
 	return n
 }
@@ -117,7 +119,7 @@ func (k *keyLocks) lock(s *Stage, key string) *keyLock {
 	l := k.byKey[key]
 	if l == nil {
 		if l, k.spare = k.spare, nil; l == nil {
-			l = &keyLock{followers: newLanes(s.mu.classes.classes)}
+			l = &keyLock{followers: make([]followers, len(k.behind)), turns: newLanes(s.mu.classes.classes)}
 		}
 		l.key, k.byKey[key] = key, l
 	}
@@ -130,7 +132,7 @@ func (k *keyLocks) unlock(s *Stage, l *keyLock) {
 	l.busy, l.guest = false, nil
 	k.recallDue(s, l)
 	for i := range k.ready {
-		if l.followers.waits(i) && l.listed&(1<<i) == 0 {
+		if l.followers[i].Len() > 0 && l.listed&(1<<i) == 0 {
 			l.listed |= 1 << i
 			k.ready[i] = append(k.ready[i], l)
 		}
@@ -142,7 +144,7 @@ func (k *keyLocks) unlock(s *Stage, l *keyLock) {
 func (k *keyLocks) forget(l *keyLock) {
 	if !l.busy && l.listed == 0 {
 		delete(k.byKey, l.key)
-		clear(l.followers.owed)
+		clear(l.turns.owed)
 		l.key, k.spare = "", l
 	}
 }
@@ -157,7 +159,9 @@ func (k *keyLocks) claim(s *Stage, ex *executor, class, limit int, force bool) b
 	for q := &all.q[class]; q.Len() > 0; all.n-- {
 		head, e := q.Head(), q.Front()
 		if k.busy(e.Key) {
-			k.byKey[e.Key].followers.q[class].PushSparing(p, e)
+			side := &k.byKey[e.Key].followers[class]
+			side.PushSparing(p, e)
+			k.sides[class].fix(side)
 			k.behind[class]++
 			q.Skip(p, 1)
 			continue
@@ -177,21 +181,21 @@ func (k *keyLocks) claim(s *Stage, ex *executor, class, limit int, force bool) b
 func (k *keyLocks) claimFollower(s *Stage, ex *executor, class int, force bool) bool {
 	for len(k.ready[class]) > 0 {
 		l := k.ready[class][0]
-		if l.busy || !l.followers.waits(class) {
+		if l.busy || l.followers[class].Len() == 0 {
 			k.unlist(class)
 			k.forget(l)
 			continue
 		}
-		turn := max(class, l.followers.choose(0))
-		q := &l.followers.q[turn]
+		turn := max(class, l.shares().choose(0))
+		q := &l.followers[turn].fifo
 		if s.mu.classes.serving = turn; s.allowedLocked(ex, q.Head(), 1, force) == 0 {
 			k.recallClass(s, l, turn) // they are set aside from there
 			continue
 		}
 		k.unlist(class)
 		s.claimHead(ex, q, 1)
-		k.behind[turn]--
-		l.followers.served(turn, 1)
+		k.left(turn, &l.followers[turn])
+		l.shares().served(turn, 1)
 		return true
 	}
 	return false
@@ -231,7 +235,8 @@ func (k *keyLocks) recallDue(s *Stage, l *keyLock) {
 }
 
 func (k *keyLocks) recallClass(s *Stage, l *keyLock, class int) {
-	q := &l.followers.q[class]
+	k.sides[class].remove(&l.followers[class])
+	q := &l.followers[class].fifo
 	k.behind[class] -= q.Len()
 	s.mu.classes.n += q.Len()
 	s.mu.classes.q[class].Prepend(q)

@@ -442,8 +442,8 @@ func (s *Stage) oldestLocked() (first int64) {
 	if m.classes != nil {
 		for i := range m.classes.q {
 			look(&m.classes.q[i])
-			for q := range m.locks.queuesOf(i) {
-				look(q)
+			if sides := m.locks.sidesOf(i); len(sides) > 0 {
+				look(&sides[0].fifo)
 			}
 		}
 	}
