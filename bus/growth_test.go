@@ -11,6 +11,7 @@ import (
 
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/shedder"
 )
 
 // growing runs f on a started bus for n, 4n and 16n: what it measures should not grow with that.
@@ -108,6 +109,16 @@ func BenchmarkGrowthEvictionBehindKeys(b *testing.B) {
 		s, keys := holdKeys(b, on, bus.StageConfig{Full: bus.DropOldest, Classes: []bus.Class{{Name: "high"}, {Name: "low"}}}, n)
 		for i := 0; b.Loop(); i++ {
 			require.NoError(b, s.TryPublish(&bus.Envelope{Key: keys[i%n]}))
+		}
+	})
+}
+
+func BenchmarkGrowthShedderBesideHandlers(b *testing.B) {
+	growing(b, bus.Config{}, 500, func(b *testing.B, on *bus.Bus, n int) {
+		on.SetShedding(false)
+		s, keys := holdKeys(b, on, bus.StageConfig{Order: bus.ByKey, Shedder: shedder.Default("s")}, n)
+		for i := 0; b.Loop(); i++ {
+			require.Error(b, s.TryPublish(&bus.Envelope{Key: keys[i%n]}))
 		}
 	})
 }

@@ -34,6 +34,10 @@ type keyed struct {
 	loose  bool // the stage is unordered: no key is none, and a retry lets others pass
 	brief  bool // the part is plain again as soon as there are no guests
 	guests int  // keys that are held for handlers on other shards
+
+	// began is the bus clock before which no claim was made but those known to be stuck: there may be
+	// thousands, and each publish beside a shedder asks.
+	began int64
 }
 
 // keySlots is the number of slots of a stage ordered by key. Slots are for fast

@@ -197,12 +197,17 @@ func (s *Stage) behindStuckLocked(key string, now int64) int {
 	if k == nil || k.serial || k.n == 0 {
 		return 0
 	}
-	if k.n > k.aside && k.ready.n == 0 { // all wait for their keys
-		limit := int64(max(stuckAfter, drain.StaleMeans*m.pace.mean))
+	limit := int64(max(stuckAfter, drain.StaleMeans*m.pace.mean))
+	if k.n > k.aside && k.ready.n == 0 && now-k.began > limit { // all wait for their keys
+		k.began = now
 		for _, ex := range m.execs {
-			if ex.working && ex.holding && now-ex.start > limit {
+			switch {
+			case !ex.working:
+			case ex.holding && now-ex.start > limit:
 				k.stick(ex.slot.held[ex.key])
 				s.noteLoadLocked()
+			default:
+				k.began = min(k.began, ex.start)
 			}
 		}
 	}
