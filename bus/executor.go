@@ -89,6 +89,8 @@ type executor struct {
 
 	longCalls atomic.Int32 // Calls in which its handler, or that of a guest, has waited for a HopTimeout
 	calls     int          // those of its own that keep a permit; guarded by the mu of the bus's permits
+
+	index int // in stage.mu.execs, while it is at work; guarded by stage.mu
 }
 
 // tally is what an executor has done since it last held the lock.
@@ -212,15 +214,9 @@ func (s *Stage) retireLocked(ex *executor) {
 	if s.mu.active--; s.mu.active == 0 {
 		s.idle.Store(true)
 	}
-	for i, other := range s.mu.execs {
-		if other == ex {
-			last := len(s.mu.execs) - 1
-			s.mu.execs[i] = s.mu.execs[last]
-			s.mu.execs[last] = nil
-			s.mu.execs = s.mu.execs[:last]
-			break
-		}
-	}
+	all, last := s.mu.execs, len(s.mu.execs)-1
+	all[ex.index], all[last].index = all[last], ex.index
+	all[last], s.mu.execs = nil, all[:last]
 	if ex.away != nil {
 		s.thieves.Add(-1)
 	}
@@ -311,6 +307,7 @@ func (s *Stage) startLocked(p permitSet) *executor {
 	if p.loops() || (s.blocking && s.bus.auto.Load()) {
 		s.bus.watchLoops()
 	}
+	ex.index = len(m.execs)
 	m.execs = append(m.execs, ex)
 	return ex
 }

@@ -122,3 +122,22 @@ func BenchmarkGrowthShedderBesideHandlers(b *testing.B) {
 		}
 	})
 }
+
+// What still grows here is the look of the watchdog, once a millisecond.
+func BenchmarkGrowthCallBesideHandlers(b *testing.B) {
+	growing(b, bus.Config{}, 2000, func(b *testing.B, on *bus.Bus, n int) {
+		s := bustest.Stage(b, on, "s", bus.StageConfig{Concurrency: 2 * n, Batch: 1}, func(ctx context.Context, e *bus.Envelope) error {
+			if e.Payload == nil {
+				return untilClosed(ctx, e)
+			}
+			return nil
+		})
+		for range n {
+			require.NoError(b, s.Publish(b.Context(), &bus.Envelope{}))
+		}
+		for b.Loop() {
+			_, err := s.Call(b.Context(), &bus.Envelope{Payload: true})
+			require.NoError(b, err)
+		}
+	})
+}
