@@ -19,6 +19,10 @@ type pullState struct {
 	last    int64 // when a consumer came last
 	run     int   // how many have in a row, soon after each other, since the watchdog's last look
 
+	// woken counts the receivers that were woken and have not looked yet. Each who looks wakes those for
+	// what is left, so that without the count one burst would wake all, however many they are.
+	woken atomic.Int32
+
 	consumers consumers // of a whole: those of all parts
 
 	// Of a whole, whose parts share MaxOutstanding; used without its lock.
@@ -55,6 +59,24 @@ type receiver struct {
 	ready      chan struct{}
 	next, prev *receiver
 	queued     bool
+	woken      bool // it counts in pullState.woken
+}
+
+// wakeFirstLocked wakes the receiver that has waited longest.
+func (p *pullState) wakeFirstLocked() {
+	r := p.waiting.head
+	p.waiting.remove(r)
+	r.woken = true
+	p.woken.Add(1)
+	r.ready <- struct{}{}
+}
+
+// awake notes that r, which is not in the list, is about to look. It must release the stage's lock after that.
+func (p *pullState) awake(r *receiver) {
+	if r.woken {
+		r.woken = false
+		p.woken.Add(-1)
+	}
 }
 
 // receiverList is a FIFO of receivers.
@@ -156,6 +178,7 @@ func (s *Stage) ReceiveBatch(ctx context.Context, dst []*Lease) (int, error) {
 		s.unlockAndStart()
 		select {
 		case <-r.ready:
+			s.mu.pull.awake(r)
 		case <-ctx.Done():
 			s.leaveReceivers(r)
 			return 0, ctx.Err()
@@ -170,6 +193,7 @@ func (s *Stage) leaveReceivers(r *receiver) {
 	if r.queued {
 		s.mu.pull.waiting.remove(r)
 	}
+	s.mu.pull.awake(r)
 	s.wakeReceiversLocked()
 	s.unlockAndStart()
 }
@@ -243,9 +267,7 @@ func (s *Stage) heldLessLocked() {
 	}
 	s.whole.mu.pull.again.Add(1)
 	if p := s.mu.pull; p.waiting.n > 0 {
-		r := p.waiting.head
-		p.waiting.remove(r)
-		r.ready <- struct{}{}
+		p.wakeFirstLocked()
 	}
 }
 
@@ -266,10 +288,9 @@ func (s *Stage) wakeReceiversLocked() {
 		queued = k.ready.n + s.mu.laned
 	}
 	// At least one: a lane may be listed with nothing in it, and is not offered again before somebody has looked.
-	for n := max(1, s.mu.due.Len()+queued+s.heldLocked()); n > 0 && p.waiting.n > 0; n-- {
-		r := p.waiting.head
-		p.waiting.remove(r)
-		r.ready <- struct{}{}
+	wanted := max(1, min(s.mu.due.Len()+queued+s.heldLocked(), s.mu.cfg.MaxOutstanding-s.outstandingLocked()))
+	for n := wanted - int(p.woken.Load()); n > 0 && p.waiting.n > 0; n-- {
+		p.wakeFirstLocked()
 	}
 }
 
@@ -279,9 +300,7 @@ func (s *Stage) wakeAllReceiversLocked() {
 		return
 	}
 	for p := s.mu.pull; p.waiting.n > 0 && !faults.On(faults.ReceiversAsleep); {
-		r := p.waiting.head
-		p.waiting.remove(r)
-		r.ready <- struct{}{}
+		p.wakeFirstLocked()
 	}
 }
 
