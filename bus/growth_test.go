@@ -21,7 +21,7 @@ func growing(b *testing.B, c bus.Config, n int, f func(b *testing.B, on *bus.Bus
 		b.Run(strconv.Itoa(size), func(b *testing.B) {
 			on, err := bus.New(c)
 			require.NoError(b, err)
-			defer on.Close()
+			defer func() { _ = on.Close() }() // what is left is abandoned
 			require.NoError(b, on.Start())
 			f(b, on, size)
 		})
@@ -36,6 +36,7 @@ func untilClosed(ctx context.Context, _ *bus.Envelope) error {
 // Listing, closing and moving a stage find its delayed envelopes in the same way.
 func BenchmarkGrowthDelayedElsewhere(b *testing.B) {
 	growing(b, bus.Config{}, 4000, func(b *testing.B, on *bus.Bus, n int) {
+		b.Helper()
 		s, other := bustest.Stage(b, on, "s", bus.StageConfig{}, ack), bustest.Stage(b, on, "other", bus.StageConfig{Capacity: n}, ack)
 		for range n {
 			_, err := other.PublishAfter(b.Context(), time.Hour, &bus.Envelope{})
@@ -49,6 +50,7 @@ func BenchmarkGrowthDelayedElsewhere(b *testing.B) {
 
 func BenchmarkGrowthLettersInLots(b *testing.B) {
 	growing(b, bus.Config{DeadLetters: bus.LetterBounds{MaxCount: 1 << 20}}, 4000, func(b *testing.B, on *bus.Bus, n int) {
+		b.Helper()
 		s := bustest.Stage(b, on, "s", bus.StageConfig{Pull: true}, nil)
 		fail := func() {
 			l, err := s.TryReceive()
@@ -69,6 +71,7 @@ func BenchmarkGrowthLettersInLots(b *testing.B) {
 
 func BenchmarkGrowthHoldersOfCredits(b *testing.B) {
 	growing(b, bus.Config{}, 1000, func(b *testing.B, on *bus.Bus, n int) {
+		b.Helper()
 		c := bus.StageConfig{Capacity: n, Full: bus.Credit, Credit: bus.CreditConfig{Window: n, Lease: time.Hour}}
 		s := bustest.Stage(b, on, "s", c, ack)
 		all := make([]*bus.Producer, n)
@@ -106,6 +109,7 @@ func holdKeys(b *testing.B, on *bus.Bus, c bus.StageConfig, n int) (s *bus.Stage
 
 func BenchmarkGrowthEvictionBehindKeys(b *testing.B) {
 	growing(b, bus.Config{Shards: 2}, 500, func(b *testing.B, on *bus.Bus, n int) {
+		b.Helper()
 		s, keys := holdKeys(b, on, bus.StageConfig{Full: bus.DropOldest, Classes: []bus.Class{{Name: "high"}, {Name: "low"}}}, n)
 		for i := 0; b.Loop(); i++ {
 			require.NoError(b, s.TryPublish(&bus.Envelope{Key: keys[i%n]}))
@@ -115,6 +119,7 @@ func BenchmarkGrowthEvictionBehindKeys(b *testing.B) {
 
 func BenchmarkGrowthShedderBesideHandlers(b *testing.B) {
 	growing(b, bus.Config{}, 500, func(b *testing.B, on *bus.Bus, n int) {
+		b.Helper()
 		on.SetShedding(false)
 		s, keys := holdKeys(b, on, bus.StageConfig{Order: bus.ByKey, Shedder: shedder.Default("s")}, n)
 		for i := 0; b.Loop(); i++ {
@@ -126,6 +131,7 @@ func BenchmarkGrowthShedderBesideHandlers(b *testing.B) {
 // What still grows here is the look of the watchdog, once a millisecond.
 func BenchmarkGrowthCallBesideHandlers(b *testing.B) {
 	growing(b, bus.Config{}, 2000, func(b *testing.B, on *bus.Bus, n int) {
+		b.Helper()
 		s := bustest.Stage(b, on, "s", bus.StageConfig{Concurrency: 2 * n, Batch: 1}, func(ctx context.Context, e *bus.Envelope) error {
 			if e.Payload == nil {
 				return untilClosed(ctx, e)
