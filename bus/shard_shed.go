@@ -12,7 +12,7 @@ import (
 
 // partLoad is what a part has in hand, as of the last time its lock was released.
 type partLoad struct {
-	waiting, busy, aside, outOfLine atomic.Int32
+	waiting, busy, aside, outOfLine, delayed atomic.Int32
 
 	below *[maxClasses]atomic.Int32 // of waiting: in the classes below each; nil without classes
 }
@@ -41,29 +41,48 @@ func (s *Stage) noteLoadLocked() {
 	s.load.aside.Store(int32(s.asideLocked()))
 	s.load.busy.Store(int32(s.mu.executed))
 	s.load.outOfLine.Store(int32(s.outOfLineLocked()))
+	storeChanged(&s.load.delayed, s.mu.delayed)
 	if s.load.below != nil {
 		s.noteBelowLocked()
 	}
 }
 
 func (s *Stage) noteBelowLocked() {
-	n, q := int32(0), s.mu.classes.q
+	n, q := 0, s.mu.classes.q
 	for c := len(q) - 1; c > 0; c-- {
-		n += int32(q[c].Len() + s.heldOfLocked(c))
-		if below := &s.load.below[c-1]; below.Load() != n {
-			below.Store(n)
-		}
+		n += q[c].Len() + s.heldOfLocked(c)
+		storeChanged(&s.load.below[c-1], n)
 	}
 }
 
 // belowInSiblings is how many of lower classes than that wait in the other parts.
-func (s *Stage) belowInSiblings(class int) (n int) {
+func (s *Stage) belowInSiblings(class int) int {
 	if s.load.below == nil {
+		return 0
+	}
+	return s.ofSiblings(func(l *partLoad) int32 { return l.below[class].Load() })
+}
+
+// storeChanged is for what mostly stays 0: a store costs far more than a look.
+func storeChanged(a *atomic.Int32, n int) {
+	if a.Load() != int32(n) {
+		a.Store(int32(n))
+	}
+}
+
+// delayedOfAllLocked is how many are delayed in s and its siblings.
+func (s *Stage) delayedOfAllLocked() int {
+	return s.mu.delayed + s.ofSiblings(func(l *partLoad) int32 { return l.delayed.Load() })
+}
+
+// ofSiblings adds up one figure of the other parts, if there are any.
+func (s *Stage) ofSiblings(figure func(*partLoad) int32) (n int) {
+	if s.whole == nil {
 		return 0
 	}
 	for _, p := range s.whole.parts() {
 		if p != s {
-			n += int(p.load.below[class].Load())
+			n += int(figure(&p.load))
 		}
 	}
 	return n
@@ -84,20 +103,29 @@ func (s *Stage) addSiblings(l *shedder.Load) {
 
 // inSiblingsLocked is how many the other parts have beyond the Load of s, which has own. Without a shedder they
 // leave nothing to read: they are taken to have as many each, as far as their places are taken.
-func (s *Stage) inSiblingsLocked(own int) (n int) {
+func (s *Stage) inSiblingsLocked(own int) int {
 	switch {
-	case s.whole == nil || (s.shed == nil && own == 0):
+	case s.whole == nil:
 		return 0
+	case s.shed == nil && own == 0:
+		return s.busyInSiblingsLocked()
 	case s.shed == nil:
 		taken := s.whole.placesTaken() - s.taken()
-		return max(0, min(taken, own*(s.whole.place.Load().homes-1)))
+		return max(0, min(taken, own*(s.whole.place.Load().homes-1))) + s.busyInSiblingsLocked()
 	}
-	for _, p := range s.whole.parts() {
-		if p != s {
-			n += int(p.load.outOfLine.Load())
-		}
+	return s.ofSiblings(func(l *partLoad) int32 { return l.outOfLine.Load() })
+}
+
+// busyInSiblingsLocked is how many slow handlers the other parts run, where the stage counts them. What
+// these have takes no place, but with Credit, and in a wide stage it is most of what is under way.
+func (s *Stage) busyInSiblingsLocked() int {
+	p := &s.whole.limits.permits
+	if s.mu.desk != nil || s.mu.pace.mean < slowHandler || !p.limited.Load() {
+		return 0
 	}
-	return n
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return max(0, p.mu.running-s.mu.active)
 }
 
 // placeLocked is Request.Place for work with that key.

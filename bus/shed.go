@@ -305,7 +305,7 @@ func (s *Stage) describeLoad(a *asking, e *Envelope, own int32, r *shedder.Reque
 	if free > 0 {
 		a.waiting = notAlike // it is refused for those at the door with it
 	}
-	before, late := a.before+m.delayed, a.late
+	before, late := a.before+s.delayedOfAllLocked(), a.late
 	a.leaveLocked(s, e, &r.Load)
 	a.extension = m.extensions.next()
 	s.mu.Unlock()

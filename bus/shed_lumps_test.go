@@ -1,0 +1,66 @@
+package bus_test
+
+import (
+	"context"
+	"strconv"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/shedder"
+)
+
+// storing is a handler that takes storeTakes.
+func storing(context.Context, *bus.Envelope) error {
+	time.Sleep(storeTakes)
+	return nil
+}
+
+// warmStore adds a stage of so many handlers that wait, whose shedder knows them.
+func warmStore(t *testing.T, b *bus.Bus, c bus.StageConfig, h bus.Handler) *bus.Stage {
+	t.Helper()
+	c.Blocking, c.Shedder = true, shedder.Default("store")
+	s := bustest.Stage(t, b, "store", c, h)
+	for i := range 64 {
+		_, err := s.Call(t.Context(), &bus.Envelope{Key: strconv.Itoa(i)})
+		require.NoError(t, err)
+	}
+	synctest.Wait()
+	return s
+}
+
+// What was admitted for later is spread over the shards, delayed or in the handlers of a wide stage.
+func TestAShedderExpectsWhatIsUnderWayOnAllShards(t *testing.T) {
+	const way = 30 * storeTakes
+	for _, delayed := range []bool{true, false} {
+		onShards(t, "delayed "+strconv.FormatBool(delayed), 4, func(t *testing.T, b *bus.Bus) {
+			store := warmStore(t, b, bus.StageConfig{Concurrency: 4}, storing)
+			wide := bustest.Stage(t, b, "wide", bus.StageConfig{Concurrency: 1024, Blocking: true},
+				func(context.Context, *bus.Envelope) error { time.Sleep(way); return nil })
+			for i := range 32 {
+				assert.NoError(t, wide.TryPublish(&bus.Envelope{Key: strconv.Itoa(i)}))
+			}
+			time.Sleep(2 * way)
+			admitted := 0
+			for range 400 { // the store does 120 while they are under way, and 64 may wait in a burst
+				var err error
+				if delayed {
+					_, err = store.PublishAfter(t.Context(), way, &bus.Envelope{})
+				} else {
+					err = wide.TryPublish(&bus.Envelope{Slip: bus.Via("store")})
+				}
+				if err == nil {
+					admitted++
+				}
+				synctest.Wait()
+			}
+			assert.InDelta(t, 160, admitted, 40)
+			time.Sleep(10 * way)
+		})
+	}
+}
