@@ -12,7 +12,7 @@ import (
 
 // partLoad is what a part has in hand, as of the last time its lock was released.
 type partLoad struct {
-	waiting, busy, aside, outOfLine, delayed atomic.Int32
+	waiting, busy, aside, outOfLine, delayed, starting atomic.Int32
 
 	below *[maxClasses]atomic.Int32 // of waiting: in the classes below each; nil without classes
 }
@@ -42,6 +42,7 @@ func (s *Stage) noteLoadLocked() {
 	s.load.busy.Store(int32(s.mu.executed))
 	s.load.outOfLine.Store(int32(s.outOfLineLocked()))
 	storeChanged(&s.load.delayed, s.mu.delayed)
+	storeChanged(&s.load.starting, s.startingLocked())
 	if s.load.below != nil {
 		s.noteBelowLocked()
 	}
@@ -68,6 +69,24 @@ func storeChanged(a *atomic.Int32, n int) {
 	if a.Load() != int32(n) {
 		a.Store(int32(n))
 	}
+}
+
+// startingLocked is how many executors of slow handlers are on their way to an envelope.
+func (s *Stage) startingLocked() int {
+	m := &s.mu
+	if m.pace.mean < slowHandler {
+		return 0
+	}
+	n := min(m.active-m.executed, s.queuedLocked())
+	if k := m.keyed; k != nil && !k.loose {
+		n = min(n, k.ready.n) // several may have been started for one key
+	}
+	return max(0, n)
+}
+
+// startingOfAllLocked is startingLocked with those of the siblings.
+func (s *Stage) startingOfAllLocked() int {
+	return s.startingLocked() + s.ofSiblings(func(l *partLoad) int32 { return l.starting.Load() })
 }
 
 // delayedOfAllLocked is how many are delayed in s and its siblings.

@@ -86,7 +86,7 @@ func (s *Stage) guessLocked(e *Envelope, now time.Duration) (stay, shedder.Load)
 		return stay{}, l
 	}
 	if l.Waiting > 0 && s.freeForLocked(e.Key, &l) <= 0 {
-		ahead += s.inFrontOfLocked(e, l.Waiting)
+		ahead += max(0, s.inFrontOfLocked(e, l.Waiting)-s.startingLocked())
 	}
 	workers := l.Concurrency
 	switch { // without a shedder a part knows only its own queue

@@ -34,6 +34,25 @@ func warmStore(t *testing.T, b *bus.Bus, c bus.StageConfig, h bus.Handler) *bus.
 	return s
 }
 
+// A publisher is quicker than the goroutines that it starts.
+func TestALumpThatFindsIdleHandlersIsNotTakenForAQueue(t *testing.T) {
+	for _, shards := range []int{0, 4} {
+		onShards(t, strconv.Itoa(shards), shards, func(t *testing.T, b *bus.Bus) {
+			store := warmStore(t, b, bus.StageConfig{Concurrency: 32}, storing)
+			p := store.Producer()
+			defer p.Close()
+			for range 4 {
+				for range 30 {
+					e := dueIn(storeTakes*3/2, bus.Slip{})
+					e.Key = ""
+					assert.NoError(t, p.TryPublish(e))
+				}
+				time.Sleep(2 * storeTakes)
+			}
+		})
+	}
+}
+
 // What was admitted for later is spread over the shards, delayed or in the handlers of a wide stage.
 func TestAShedderExpectsWhatIsUnderWayOnAllShards(t *testing.T) {
 	const way = 30 * storeTakes

@@ -205,7 +205,7 @@ func (a *Adaptive) admitted(r *Request, c *class) {
 
 // judge decides about work of class c, which is nil without classes.
 func (a *Adaptive) judge(r *Request, l *Load, c *class, v *Verdict) {
-	queue, ahead := float64(l.Waiting), float64(l.Ahead)
+	queue, ahead := a.inLine(r, l)
 	idle := r.Passes || (l.Waiting == 0 && l.Busy < l.Concurrency)
 	if r.Later {
 		queue, ahead, idle = a.later(r, l)

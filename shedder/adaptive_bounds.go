@@ -105,8 +105,8 @@ func (a *Adaptive) later(r *Request, l *Load) (queue, ahead float64, idle bool) 
 		queue = max(under-gone, 0)
 		return queue, queue, queue == 0
 	}
-	queue = max(float64(l.Waiting)+under-gone, 0)
-	ahead = max(float64(l.Ahead)+under-gone, 0)
+	queue, ahead = a.inLine(r, l)
+	queue, ahead = max(queue+under-gone, 0), max(ahead+under-gone, 0)
 	return queue, ahead, queue == 0
 }
 

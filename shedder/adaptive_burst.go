@@ -5,6 +5,17 @@ import "math"
 // bound returns how many may wait now, without Guards.MaxTarget.
 func (a *Adaptive) bound() float64 { return a.low + a.burst*(a.high-a.low) }
 
+// inLine returns l.Waiting and l.Ahead without those that are as good as in service. It believes in no
+// more workers than get work done at once: the others may wait for a processor for long.
+func (a *Adaptive) inLine(r *Request, l *Load) (queue, ahead float64) {
+	queue, ahead = float64(l.Waiting), float64(l.Ahead)
+	if r.Starting <= 0 {
+		return queue, ahead
+	}
+	n := clampTo(math.Round(a.drain*a.mean)-float64(l.Busy), 0, float64(r.Starting))
+	return max(queue-n, 0), max(ahead-n, 0)
+}
+
 // room returns how many may wait for a request that finds queue waiting, a.still or
 // more; bound is what bound returns.
 //

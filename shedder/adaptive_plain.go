@@ -28,10 +28,11 @@ func (a *Adaptive) plain(r *Request, v *Verdict) bool {
 	}
 	a.least = min(a.least, l.Waiting)
 	a.count()
-	v.Wait = toDuration(float64(l.Ahead+1) * a.each)
-	queue, bound := float64(l.Waiting), a.bound()
+	queue, ahead := a.inLine(r, l)
+	v.Wait = toDuration((ahead + 1) * a.each)
+	bound := a.bound()
 	if r.Place > 0 {
-		v.Wait = toDuration(a.ownWait(r, queue, float64(l.Ahead)).mean)
+		v.Wait = toDuration(a.ownWait(r, queue, ahead).mean)
 		queue, _ = a.byOwnQueue(r, queue, queue)
 	}
 	if queue >= a.still {

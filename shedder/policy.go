@@ -72,6 +72,9 @@ type Request struct {
 	// waits for its key or its shard, while a worker is free for this. With Later,
 	// Inbound may still take that.
 	Passes bool
+	// Starting is how many of Waiting have woken a worker that has not taken them yet, as in a
+	// lump that comes faster than goroutines start. The bus sets it where handlers take 20 µs or more.
+	Starting int
 	// Behind is how many have the same key and are served before it one at a time, however many
 	// workers are free: of Waiting, or of Aside behind a retry. 0 where that is not known. The bus
 	// sets it for work with a Deadline, and for all while a worker is free.
