@@ -83,3 +83,26 @@ func TestAShedderExpectsWhatIsUnderWayOnAllShards(t *testing.T) {
 		})
 	}
 }
+
+// Each lump is as much as may wait in a burst, and they come twice as often as they can be done.
+func TestHandlersStayBusyUnderAnOverloadOfLumps(t *testing.T) {
+	onShards(t, "0", 0, func(t *testing.T, b *bus.Bus) {
+		const handlers, rounds, lumps = 16, 8, 8
+		store := warmStore(t, b, bus.StageConfig{Concurrency: handlers}, storing)
+		for range 1000 { // an even overload spends the budget for bursts
+			_ = store.TryPublish(&bus.Envelope{})
+			time.Sleep(storeTakes / handlers / 4)
+		}
+		admitted := 0
+		for i := range 2 * lumps {
+			for range 2 * rounds * handlers {
+				if store.TryPublish(&bus.Envelope{}) == nil && i >= lumps {
+					admitted++
+				}
+			}
+			time.Sleep(rounds * storeTakes)
+		}
+		assert.Greater(t, float64(admitted)/(lumps*rounds*handlers), 0.85)
+		time.Sleep(time.Second)
+	})
+}

@@ -1,6 +1,9 @@
 package shedder
 
-import "math"
+import (
+	"math"
+	"time"
+)
 
 // bound returns how many may wait now, without Guards.MaxTarget.
 func (a *Adaptive) bound() float64 { return a.low + a.burst*(a.high-a.low) }
@@ -56,10 +59,12 @@ func (a *Adaptive) unusual() float64 {
 
 // spare tells that a worker has nothing to do.
 func (a *Adaptive) spare(l *Load) {
+	lull := a.silent()
 	a.spareAt, a.excused = a.now, 0
 	if l.Inbound > 0 {
 		return
 	}
+	a.regainLull(lull)
 	if !a.chance() {
 		a.demand.idle()
 		if a.shed {
@@ -68,6 +73,17 @@ func (a *Adaptive) spare(l *Load) {
 	}
 	if a.demand.asked <= a.demand.done {
 		a.burst += (1 - a.burst) * a.k.regainIdle
+	}
+}
+
+// lullJobs is for how many units of work nothing comes, in an overload, only if it comes in lumps.
+const lullJobs = 8
+
+// regainLull gives as much of the burst budget back as could have been done in a lull, however much
+// is asked for in the mean. Else the standing bound would let in the same few of each lump for good.
+func (a *Adaptive) regainLull(lull time.Duration) {
+	if lost := float64(lull)*a.drain - lullJobs; lost > 0 && a.burst < 1 {
+		a.burst = min(a.burst+lost/max(a.high-a.low, 1), 1)
 	}
 }
 
