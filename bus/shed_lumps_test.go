@@ -3,6 +3,7 @@ package bus_test
 import (
 	"context"
 	"strconv"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -103,6 +104,33 @@ func TestHandlersStayBusyUnderAnOverloadOfLumps(t *testing.T) {
 			time.Sleep(rounds * storeTakes)
 		}
 		assert.Greater(t, float64(admitted)/(lumps*rounds*handlers), 0.85)
+		time.Sleep(time.Second)
+	})
+}
+
+func TestAClassThatComesInLumpsGetsItsMinimumShare(t *testing.T) {
+	onShards(t, "0", 0, func(t *testing.T, b *bus.Bus) {
+		high, low := &bus.Meta{Class: "high"}, &bus.Meta{Class: "low"}
+		var all, ofLow atomic.Int64
+		c := bus.StageConfig{Concurrency: 4, Classes: []bus.Class{{Name: "high"}, {Name: "low", MinShare: 20}}}
+		store := warmStore(t, b, c, func(ctx context.Context, e *bus.Envelope) error {
+			if all.Add(1); e.Meta == low {
+				ofLow.Add(1)
+			}
+			return storing(ctx, e)
+		})
+		for i := range 1600 { // twice what can be done of the high class alone
+			if i == 800 {
+				all.Store(0)
+				ofLow.Store(0)
+			}
+			_ = store.TryPublish(&bus.Envelope{Meta: high})
+			for k := 0; k < 16 && i%80 == 0; k++ {
+				_ = store.TryPublish(&bus.Envelope{Meta: low})
+			}
+			time.Sleep(storeTakes / 8)
+		}
+		assert.Greater(t, float64(ofLow.Load())/float64(all.Load()), 0.15)
 		time.Sleep(time.Second)
 	})
 }

@@ -177,6 +177,7 @@ type class struct {
 	late   float64 // the same, if each is a turn late
 	share  float64
 	filled time.Duration
+	came   time.Duration // its latest request
 	shedAt time.Duration
 	shed   bool
 }
@@ -203,6 +204,7 @@ func (a *Adaptive) ask(r *Request, l *Load) *class {
 	}
 	c.share = clampTo(r.Share, 0, 1)
 	a.fill(c)
+	c.came = a.now
 	return c
 }
 
@@ -310,10 +312,17 @@ func (a *Adaptive) closed(c *class) bool {
 func (a *Adaptive) fill(c *class) {
 	if a.now > c.filled {
 		owed := c.share * a.drain * float64(a.now-c.filled)
-		c.tokens = min(c.tokens+shareMargin*owed, mostTokens)
+		c.tokens = min(c.tokens+shareMargin*owed, max(c.tokens, a.saved(c)))
 		c.held, c.late = max(c.held-owed, 0), max(c.late-owed, 0)
 	}
 	c.filled = a.now
+}
+
+// saved returns how many tokens c may save up. A class that comes in lumps has to get at once what
+// it is owed since the last one: as much as its share works off in the time that a burst may wait.
+func (a *Adaptive) saved(c *class) float64 {
+	since := shareMargin * a.drain * float64(a.now-c.came)
+	return max(c.share*min(since, a.high, a.cap), mostTokens)
 }
 
 // mayPushOut says whether some of the evictable ones below c wait on no share. One that does
@@ -341,8 +350,8 @@ const (
 	// shareMargin keeps what is admitted on a share within it as the stage
 	// counts it, over a window of its own.
 	shareMargin = 0.9
-	// mostTokens bounds how much of a minimum share is saved up, and mostDebt
-	// how far a class that had more than it is taken to be ahead.
+	// mostTokens bounds how much of a minimum share is saved up between requests that follow
+	// each other closely, and mostDebt how far a class that had more than it is taken to be ahead.
 	mostTokens = 2
 	mostDebt   = 64
 )

@@ -82,6 +82,7 @@ func (a *Adaptive) came(r *Request, n int) {
 		c.asked.cur += units
 		c.share = clampTo(r.Share, 0, 1)
 		a.fill(c)
+		c.came = a.now
 		c.tokens = max(c.tokens-units, -mostDebt)
 	}
 }
