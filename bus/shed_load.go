@@ -116,8 +116,8 @@ func (s *Stage) boundHopsLocked() {
 		if s.door.forks.Load() {
 			bound += min(bound, s.asideOfAllLocked()) // room for those that go to other branches
 		}
-		if s.whole == nil && s.waitsForKeysLocked() {
-			bound *= 2 // room for those of other keys; parts have a place each anyhow
+		if s.waitsForKeysLocked() {
+			bound *= 2 // room for those of other keys
 		}
 		capacity := m.cfg.Capacity
 		if s.whole != nil { // the siblings' work is within the bound, too

@@ -85,6 +85,32 @@ func TestAShedderExpectsWhatIsUnderWayOnAllShards(t *testing.T) {
 	}
 }
 
+func TestHopsPassAStuckKeyOnItsShard(t *testing.T) {
+	onShards(t, "2", 2, func(t *testing.T, b *bus.Bus) {
+		free := make(chan struct{})
+		defer close(free)
+		var done atomic.Int64
+		warmStore(t, b, bus.StageConfig{Concurrency: 4, Order: bus.ByKey}, func(ctx context.Context, e *bus.Envelope) error {
+			if e.Key == "stuck" {
+				<-free
+			}
+			defer done.Add(1)
+			return storing(ctx, e)
+		})
+		entry := bustest.Stage(t, b, "entry", bus.StageConfig{Concurrency: 8, Blocking: true, Spread: true}, storing)
+		for range 300 {
+			_ = entry.TryPublish(&bus.Envelope{Key: "stuck", Slip: bus.Via("store")}) // shed from the bound on
+			time.Sleep(storeTakes / 2)
+		}
+		done.Store(0)
+		for i := range 20 {
+			assert.NoError(t, entry.TryPublish(&bus.Envelope{Key: strconv.Itoa(i), Slip: bus.Via("store")}))
+			time.Sleep(3 * storeTakes)
+		}
+		assert.EqualValues(t, 20, done.Load())
+	})
+}
+
 // Each lump is as much as may wait in a burst, and they come twice as often as they can be done.
 func TestHandlersStayBusyUnderAnOverloadOfLumps(t *testing.T) {
 	onShards(t, "0", 0, func(t *testing.T, b *bus.Bus) {
