@@ -341,7 +341,7 @@ func (s *Stage) reservePlace(ex *executor, to *Stage, n int) bool {
 // allowedOne says whether e may be started without a place held for it. With
 // force it may if it goes to a stage of the ring that is to be moved.
 func (s *Stage) allowedOne(ex *executor, e *Envelope, force bool) int {
-	if e.Slip.route == nil || (len(s.mu.edges) == 0 && (s.whole == nil || s.mu.desk == nil)) {
+	if e.Slip.route == nil || (len(s.mu.edges) == 0 && s.mu.desk == nil) { // a desk has to know of branches before one is full
 		return 1
 	}
 	next := e.Slip.resolve(s.bus)

@@ -160,3 +160,25 @@ func TestAClassThatComesInLumpsGetsItsMinimumShare(t *testing.T) {
 		time.Sleep(time.Second)
 	})
 }
+
+// Who has passed the edge and waits for a credit is in the way of all branches. So the stage has
+// to know of the healthy one before the first lump for the slow one takes its whole window.
+func TestALumpForASlowBranchClogsItsEdgeAtOnce(t *testing.T) {
+	onShards(t, "0", 0, func(t *testing.T, b *bus.Bus) {
+		wide := bus.StageConfig{Concurrency: 4, Blocking: true, Full: bus.Credit, Credit: bus.CreditConfig{Window: 16}}
+		bustest.Stage(t, b, "healthy", wide, storing)
+		entry := bustest.Stage(t, b, "entry", wide, storing)
+		slow := bustest.Stage(t, b, "slow", bus.StageConfig{Capacity: 1}, storing)
+		_, err := entry.Call(t.Context(), &bus.Envelope{Slip: bus.Via("healthy")})
+		require.NoError(t, err)
+		slow.Suspend(bus.Hold{By: "test"})
+		defer slow.Resume("test")
+		for range 16 {
+			_ = entry.TryPublish(&bus.Envelope{Slip: bus.Via("slow")}) // as many as there are credits
+		}
+		time.Sleep(10 * storeTakes)
+		var refused *bus.RejectedError
+		require.ErrorAs(t, entry.TryPublish(&bus.Envelope{Slip: bus.Via("slow")}), &refused)
+		assert.Equal(t, "slow", refused.At)
+	})
+}
