@@ -65,3 +65,22 @@ func TestAcquireLetsCheapWorkOfAHighClassThroughAnOverloadOfDearWork(t *testing.
 		requireAccount(t, s.State(s.Now()))
 	})
 }
+
+// What a stage says of its service is taken off the time of those after it.
+func TestAdaptiveTellsLaterStagesWhatMostServicesTake(t *testing.T) {
+	for name, services := range map[string]int{"cold": 4, "warm": 400} {
+		a, now := newAdaptive(t, shedder.AdaptiveConfig{}), time.Duration(0)
+		for i := range services {
+			took := 5 * ms
+			if i%20 == 2 {
+				took = 500 * ms
+			}
+			now += 10 * ms
+			a.Done(done(now, took, shedder.Load{Concurrency: 4}))
+		}
+		r := ask(now, 4, 0)
+		mean := a.Admit(r).Service
+		r.Deadline = now + time.Second
+		require.Less(t, a.Admit(r).Service, mean/2, name)
+	}
+}

@@ -1,0 +1,75 @@
+package shedder
+
+import (
+	"math"
+
+	"github.com/sedabus/seda/reason"
+)
+
+// wait is what is predicted of the time until work starts.
+type wait struct {
+	mean      float64 // in ns
+	services  float64 // its variance, in that of a service
+	ahead, of float64 // how many are ahead, and the standing bound on these
+}
+
+// margin is that of the deadline test in deviations, where that part of the standing bound waits.
+func (a *Adaptive) margin(full float64) float64 { return a.cfg.Deviations * (1 + 2*min(full, 1)) / 3 }
+
+// needs is the ns that w and a service of that mean and deviation take, with the margin.
+func (a *Adaptive) needs(w wait, mean, deviation float64) float64 {
+	return w.mean + mean + a.margin(w.ahead/w.of)*math.Sqrt(deviation*deviation+a.deviation*a.deviation*w.services)
+}
+
+// heavyTail is the squared coefficient of variation from which most services are far shorter than their mean.
+const heavyTail = 3
+
+// late says whether the work would miss its deadline, and completes v if so.
+func (a *Adaptive) late(r *Request, l *Load, v *Verdict, w wait) bool {
+	start := float64(max(r.Now, 0)) + float64(max(r.Transit, 0))
+	done := start + a.needs(w, a.mean, a.deviation)
+	if done <= float64(r.Deadline) {
+		if a.variation > heavyTail && startsAtOnce(r, l) { // or later stages would refuse all for what few take
+			v.Service = toDuration(a.mean / math.Sqrt(1+a.variation)) // the median, were it log-normal
+		}
+		return false
+	}
+	if start <= float64(r.Deadline) && spare(l) {
+		if a.doubt.costly = true; a.probes(r, l) {
+			return false
+		}
+	}
+	if left := float64(r.Deadline) - start; left >= 0 && a.mayBeQuick(r, l, v, w, left) {
+		return false
+	}
+	a.refused = true
+	if w.ahead >= w.of { // or a deadline below the bound for bursts would keep the queue at its edge for good
+		a.spend(1)
+	}
+	v.Action, v.Rule, v.Reason = Refuse, RuleDeadline, reason.ShedDeadline
+	v.Limit, v.Value = float64(r.Deadline), done
+	v.RetryAfter = quantise(v.Wait)
+	return true
+}
+
+// enough returns nanoseconds in which late finds no work late: at once, and for each
+// that waits and the work itself. It is the tangent to that root: √(1+x) ≤ 1 + x/2.
+func (a *Adaptive) enough() (atOnce, each float64) {
+	margin := a.cfg.Deviations * a.deviation
+	return a.mean + margin, a.each + margin/(2*a.workers*a.workers)
+}
+
+// cold decides while too little is known: only work that is late already is
+// refused.
+func (a *Adaptive) cold(r *Request, v *Verdict) {
+	start := max(r.Now, 0) + min(max(r.Transit, 0), math.MaxInt64/2)
+	v.Service = a.service0
+	if r.Deadline != 0 { // one slow call among so few must not make later stages refuse the work that would tell
+		v.Service = min(v.Service, toDuration(a.quick.time()))
+	}
+	if r.Deadline == 0 || start <= r.Deadline || start < 0 {
+		return
+	}
+	v.Action, v.Rule, v.Reason = Refuse, RuleDeadline, reason.ShedDeadline
+	v.Limit, v.Value = float64(r.Deadline), float64(start)
+}
