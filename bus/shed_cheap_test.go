@@ -11,6 +11,7 @@ import (
 
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/shedder"
 )
 
 // twoKinds is dear work with a long deadline, and after a while cheap work with a short one beside it.
@@ -18,11 +19,16 @@ type twoKinds struct {
 	Stages int
 	Load   float64 // by the dear work
 	Pull   bool
+	Bare   bool // the first stage has no shedder
 }
 
 func TestCheapWorkWithAShortDeadlineGetsOnBesideDearWork(t *testing.T) {
-	for _, k := range []twoKinds{{1, 0.3, false}, {3, 0.3, false}, {1, 2, false}, {1, 2, true}} {
-		sheddingEverywhere(t, fmt.Sprintf("%+v", k), k.run)
+	for _, k := range []twoKinds{
+		{Stages: 1, Load: 0.3}, {Stages: 3, Load: 0.3}, {Stages: 2, Load: 0.3, Bare: true}, {Stages: 1, Load: 2}, {Stages: 1, Load: 2, Pull: true},
+	} {
+		for _, shards := range []int{0, 4} {
+			t.Run(fmt.Sprintf("%+v on %d", k, shards), func(t *testing.T) { bustest.Run(t, bus.Config{Shards: shards}, k.run) })
+		}
 	}
 }
 
@@ -33,10 +39,14 @@ func (k twoKinds) run(t *testing.T, b *bus.Bus) {
 		time.Sleep(e.Payload.(time.Duration))
 		return nil
 	}
+	bustest.Start(t, b)
 	var names []string
 	for i := range k.Stages {
 		names = append(names, fmt.Sprint("s", i))
 		c := bus.StageConfig{Full: bus.Reject, Classes: []bus.Class{{Name: "high"}, {Name: "low"}}}
+		if i > 0 || !k.Bare {
+			c.Shedder = shedder.Default("")
+		}
 		if k.Pull {
 			c.Pull = true
 			consumeWith(t, bustest.Stage(t, b, names[i], c, nil), workers, handle)

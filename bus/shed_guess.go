@@ -73,6 +73,9 @@ func (a *asking) guess(s *Stage, e *Envelope) {
 	}
 	a.leaveLocked(s, e, &l)
 	s.mu.Unlock()
+	if !st.queues && l.Busy < l.Concurrency && st.took > s.bus.timeLeft(e, int64(a.now)) {
+		return // it may be cheaper than the mean, and the handler has nothing better to do
+	}
 	a.pass(st.took)
 }
 
