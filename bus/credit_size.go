@@ -181,6 +181,7 @@ func (s *Stage) sizeByLeaseLocked(l *Lease, now int64, err error) {
 func (s *Stage) tellSizerLocked(t *credit.Sample) {
 	m, z := &s.mu, s.sizerLocked()
 	t.Waiting, t.Workers = s.startableLocked(), s.workersLocked()
+	t.Apart = s.whole != nil && !s.pooledLocked() && s.whole.place.Load().homes > 1
 	z.mu.Lock()
 	z.mu.Ended(*t)
 	z.mu.Unlock()

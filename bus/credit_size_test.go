@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -179,6 +180,47 @@ func TestATunedTargetOutlastsAChangeOfConcurrency(t *testing.T) {
 			var c bus.CreditState
 			f.stage.ReadCredit(&c)
 			require.InEpsilon(t, 10*fleetService, c.Target, 0.1)
+		})
+	}
+}
+
+// One call in a hundred is nearly all of the work. A window for the others would hold
+// what takes a hundred times the target. Shards with one handler each keep that one.
+func TestAdaptiveWindowCountsRareSlowCalls(t *testing.T) {
+	t.Parallel()
+	const calls, miss = 4000, 100 * time.Millisecond
+	for _, c := range []struct {
+		shards, handlers int
+		small            bool
+	}{{0, 1, true}, {0, 4, true}, {2, 1, true}, {2, 4, true}, {2, 2, false}} {
+		t.Run(fmt.Sprintf("%d shards, %d handlers", c.shards, c.handlers), func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				b, err := bus.New(bus.Config{Shards: c.shards})
+				require.NoError(t, err)
+				s, err := b.Stage("cache", bus.StageConfig{Full: bus.Credit, Concurrency: c.handlers})
+				require.NoError(t, err)
+				require.NoError(t, s.Handle(bus.Typed(func(_ context.Context, took time.Duration, _ *bus.Envelope) error {
+					time.Sleep(took)
+					return nil
+				})))
+				require.NoError(t, b.Start())
+				var st bus.CreditState
+				largest := 0
+				for i := range calls {
+					took := time.Microsecond
+					if i%100 == 99 {
+						took = miss
+					}
+					require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Payload: took}))
+					if i%50 == 0 && i >= calls*3/4 {
+						s.ReadCredit(&st)
+						largest = max(largest, st.Window)
+					}
+				}
+				bustest.Drain(t, b)
+				require.Equal(t, c.small, largest < 100, "a window of %d", largest)
+			})
 		})
 	}
 }

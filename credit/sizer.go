@@ -56,11 +56,14 @@ func (c *SizerConfig) withDefaults() SizerConfig {
 //
 // What waits is counted in the long-term service time where that is shorter: a
 // stage whose dependency got slow has no longer a queue in time than before.
+// Units that take far longer than the others count if they keep coming, one in
+// some thousands at least.
 //
 // A Sizer is for one goroutine at a time. It takes any number and any clock.
 type Sizer struct {
 	cfg     SizerConfig
 	service drain.Service
+	rare    rare
 	leaving drain.Departures
 	workers int // as last seen
 	rate    float64
@@ -81,6 +84,10 @@ type Sample struct {
 	Squares float64       // and the sum of their squares, in ns²
 	Waiting int           // what waits to be started
 	Workers int           // how many work at once at most
+	// Apart says that the workers have one of several queues that draw on the same credits.
+	// Rare slow units do not shrink the window then: what comes to this queue
+	// during one would soon hold all credits, and the others would run empty.
+	Apart bool
 }
 
 // SizerState is a reading of a Sizer.
@@ -136,7 +143,13 @@ func (s *Sizer) Ended(d Sample) {
 	if s.rate > 0 {
 		most = drain.Outlier * (float64(d.N) + w) / s.rate
 	}
+	took := d.Service
 	d.believe(s.service.Mean())
+	if d.Apart {
+		s.rare = rare{}
+	} else {
+		s.rare.add(d.Now, d.N, took, took-d.Service)
+	}
 	if span := max(drain.ServiceWindow*w, drain.ServiceFloor); d.Failed >= d.N {
 		s.service.AddFailed(d.N, float64(d.Service), d.Squares, span)
 	} else {
@@ -175,13 +188,16 @@ func (s *Sizer) departures() float64 {
 	return max(drain.DepartureWindow*float64(s.workers), drain.DepartureFloor)
 }
 
+// mean returns the mean service time in ns.
+func (s *Sizer) mean() float64 { return s.service.Mean() + s.rare.each }
+
 // drain returns the drain rate in units a nanosecond, 0 until it is known.
 func (s *Sizer) drain() float64 {
 	if s.service.Seen < min(s.workers, 1<<20)+drain.Warm {
 		return 0
 	}
 	n := s.departures()
-	return s.leaving.Drain(float64(s.workers), s.service.Mean(), n, s.service.Noise(drain.Chance, n))
+	return s.leaving.Drain(float64(s.workers), s.mean(), n, s.service.Noise(drain.Chance, n))
 }
 
 // Starved tells that a worker found nothing to do while producers waited for
@@ -218,7 +234,7 @@ func (s *Sizer) target() float64 {
 		n := max(drain.ServiceWindow*float64(s.workers), drain.ServiceFloor)
 		usual = s.service.Usual(mean, s.service.Noise(drain.Chance, n))
 	}
-	return max(s.cfg.TargetFactor*usual, float64(s.cfg.MinTarget))
+	return max(s.cfg.TargetFactor*(usual+s.rare.each), float64(s.cfg.MinTarget))
 }
 
 // Window returns how many credits there should be with that many workers and
@@ -255,7 +271,7 @@ func (s *Sizer) resize() {
 
 // State returns a reading.
 func (s *Sizer) State() SizerState {
-	st := SizerState{Service: time.Duration(s.service.Mean()), Tau: time.Duration(s.tau)}
+	st := SizerState{Service: time.Duration(s.mean()), Tau: time.Duration(s.tau)}
 	if s.rate > 0 {
 		st.Warm, st.Rate, st.Target = true, s.rate*1e9, time.Duration(s.target())
 	}
