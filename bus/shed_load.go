@@ -65,7 +65,8 @@ const retriesAtMost = 16
 // the stage is not overloaded every one is: it has shed nothing of late, and no
 // more waits than two rounds of its handlers. Once it was, the budget holds until
 // it is full again: retries that stop when they have caused an overload, and
-// come back when it is over, would keep the stage at its limit.
+// come back when it is over, would keep the stage at its limit. But it never is
+// full while more fails than it allows for, so retries are free while most handlers are.
 func (s *Stage) mayRetryLocked(now int64) bool {
 	m := &s.mu
 	if s.shed == nil || !s.shed.Sheds() {
@@ -75,6 +76,9 @@ func (s *Stage) mayRetryLocked(now int64) bool {
 	over := l.Waiting > 2*l.Concurrency || s.shed.Overloaded(time.Duration(now))
 	if !over && (!m.sparing || m.again >= retriesAtMost) {
 		m.sparing = false
+		return true
+	}
+	if !over && 2*(l.Busy+l.Waiting) < l.Concurrency {
 		return true
 	}
 	m.sparing = true

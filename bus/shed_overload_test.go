@@ -281,3 +281,31 @@ func TestConcurrencyAddsNoWaitToAStageInOrder(t *testing.T) {
 		})
 	}
 }
+
+// Where more fails than the budget allows for, it is never earned again. One burst must not
+// cost the retries of a stage that has handlers to spare from then on.
+func TestRetryBudgetEndsWhereHandlersAreIdle(t *testing.T) {
+	bustest.Run(t, bus.Config{NewShedder: shedder.Default}, func(t *testing.T, b *bus.Bus) {
+		c := bus.StageConfig{Concurrency: 8, Retry: retry.Policy{MaxAttempts: 2}}
+		s := bustest.Stage(t, b, "s", c, bus.Typed(func(_ context.Context, fails *bool, _ *bus.Envelope) error {
+			if time.Sleep(time.Millisecond); *fails {
+				*fails = false
+				return errFails
+			}
+			return nil
+		}))
+		bustest.Start(t, b)
+		for range 60 {
+			_ = s.TryPublish(&bus.Envelope{Payload: new(true)}) // some may be shed
+		}
+		time.Sleep(time.Second)
+		lost := readStage(s).DeadLettered
+		require.NotZero(t, lost, "the burst has spent the budget")
+		for i := range 100 {
+			require.NoError(t, s.TryPublish(&bus.Envelope{Payload: new(i%4 == 0)}))
+			time.Sleep(10 * time.Millisecond)
+		}
+		require.Equal(t, lost, readStage(s).DeadLettered)
+		bustest.RequireBalanced(t, b)
+	})
+}
