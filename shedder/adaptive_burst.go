@@ -59,12 +59,12 @@ func (a *Adaptive) unusual() float64 {
 
 // spare tells that a worker has nothing to do.
 func (a *Adaptive) spare(l *Load) {
-	lull := a.silent()
+	pause := a.silent()
 	a.spareAt, a.excused = a.now, 0
 	if l.Inbound > 0 {
 		return
 	}
-	a.regainLull(lull)
+	a.regainPause(pause)
 	if !a.chance() {
 		a.demand.idle()
 		if a.shed {
@@ -76,13 +76,13 @@ func (a *Adaptive) spare(l *Load) {
 	}
 }
 
-// lullJobs is for how many units of work nothing comes, in an overload, only if it comes in lumps.
-const lullJobs = 8
+// pauseJobs is for how many units of work nothing comes, in an overload, only if it comes in lumps.
+const pauseJobs = 8
 
-// regainLull gives as much of the burst budget back as could have been done in a lull, however much
+// regainPause gives as much of the burst budget back as could have been done in a pause, however much
 // is asked for in the mean. Else the standing bound would let in the same few of each lump for good.
-func (a *Adaptive) regainLull(lull time.Duration) {
-	if lost := float64(lull)*a.drain - lullJobs; lost > 0 && a.burst < 1 {
+func (a *Adaptive) regainPause(pause time.Duration) {
+	if lost := float64(pause)*a.drain - pauseJobs; lost > 0 && a.burst < 1 {
 		a.burst = min(a.burst+lost/max(a.high-a.low, 1), 1)
 	}
 }
