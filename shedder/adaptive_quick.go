@@ -24,7 +24,7 @@ type quickest struct {
 	tried, again time.Duration // since, or the latest trial after that; and that before it
 }
 
-// quickSpan is the length of a span, and the time between two trials: so no cheap work
+// quickSpan is the length of a span, and for all but long deadlines the time between two trials: so no cheap work
 // finds that the last was forgotten, and that it is too early for another try.
 func (a *Adaptive) quickSpan() float64 {
 	return min(drain.StaleMeans*a.mean, float64(drain.StaleAfter))
