@@ -201,3 +201,9 @@ func TestFloodTellsDeadlinesApartAsTheLawDoes(t *testing.T) {
 		requireAccount(t, s.State(now))
 	}
 }
+
+func TestFloodTakesNoNegativeCountForALongerQueue(t *testing.T) {
+	s, r := flooded(t)
+	r.Waiting, r.Ahead, r.Starting = 1, 1, -1000
+	require.Equal(t, shedder.Admit, s.Decide(r).Action)
+}
