@@ -25,10 +25,19 @@ func (s *Stage) checkLocked() {
 	}
 	if m.desk != nil {
 		m.desk.check()
+		s.checkFeltLocked()
 	}
 	invariant.Check(c.end[1].total() <= c.copies || m.moved, "stage %q: more copies ended than were made", s.name)
 	invariant.Check(s.free.Load() <= int64(s.capacityNow()) || s.whole != nil || s.parts() != nil,
 		"stage %q: %d places free of %d: one was given back twice", s.name, s.free.Load(), s.capacityNow())
+}
+
+// checkFeltLocked verifies that the clogs know of all that waits at the edges, and of no more.
+func (s *Stage) checkFeltLocked() {
+	for _, e := range s.mu.edges {
+		invariant.Check(e.felt == e.backlogLocked() || s.mu.closed,
+			"stage %q: %d wait for room in %q, but publishes are held back for %d", s.name, e.backlogLocked(), e.to.name, e.felt)
+	}
 }
 
 // checkOwnerLocked verifies that a part starts no key that belongs to another one.

@@ -23,6 +23,8 @@ type desk struct {
 	ledger    *credit.Ledger
 	sizer     *sizer
 	window    int               // in force
+	aside     int               // of an adaptive one: so much is for what waits at clogged edges
+	shared    int               // of it: what the edges have their shares of
 	plain     []*account        // of publishes without a Producer, one a class
 	accounts  []*account        // all that have an entry in the ledger
 	lapsing   *timer.Item[task] // looks for leases that are over, or nil

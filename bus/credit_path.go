@@ -6,7 +6,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/sedabus/seda/credit"
 	"github.com/sedabus/seda/reason"
 )
 
@@ -17,111 +16,38 @@ import (
 // edge; all others pass. So pressure reaches the first producer, and only those
 // who cause it.
 
-// clog is what an edge keeps for those who wait for it; guarded by the lock of
-// the stage that it leads from.
-type clog struct {
-	turns   *credit.Ledger // whose turn it is; nil until somebody waits
-	classes []pathLine
-	waiting int
-	coming  int // were let through, and have not entered yet
-}
-
-// pathLine is the FIFO of those of one class.
-type pathLine struct {
-	acct       *credit.Account
-	head, tail *pathWaiter
-}
-
-// pathWaiter is a publish that waits for a clogged edge.
-type pathWaiter struct {
-	ready      chan reason.Reason
-	line       *pathLine // nil unless it is in one
-	inside     bool
-	next, prev *pathWaiter
-}
-
-// open makes a line for each of the classes, which take turns as they do for credits.
-func (c *clog) open(classes []Class) {
-	c.turns = made(credit.NewLedger(credit.Config{Classes: ledgerClasses(classes)}))
-	c.classes = make([]pathLine, max(1, len(classes)))
-	for i := range c.classes {
-		l := &c.classes[i]
-		l.acct = made(c.turns.Open(credit.AccountConfig{Class: i}))
-		l.acct.Tag = l
-	}
-}
-
-func (c *clog) push(w *pathWaiter, class int) {
-	l := &c.classes[class]
-	w.prev, w.next, w.line = l.tail, nil, l
-	if l.tail == nil {
-		l.head = w
-		c.turns.Want(l.acct, 1)
-	} else {
-		l.tail.next = w
-	}
-	l.tail = w
-	c.waiting++
-}
-
-func (c *clog) remove(w *pathWaiter) {
-	l := w.line
-	if w.prev == nil {
-		l.head = w.next
-	} else {
-		w.prev.next = w.next
-	}
-	if w.next == nil {
-		l.tail = w.prev
-	} else {
-		w.next.prev = w.prev
-	}
-	if l.head == nil {
-		c.turns.Want(l.acct, 0)
-	}
-	w.next, w.prev, w.line = nil, nil, nil
-	c.waiting--
-}
-
-// pop takes out the one whose turn it is. Somebody must wait.
-func (c *clog) pop() *pathWaiter {
-	l, _ := c.turns.Next().Tag.(*pathLine)
-	w := l.head
-	c.turns.Pass(l.acct, 1)
-	c.remove(w)
-	return w
-}
-
-// edgeShare is the part of the window that may wait for one next stage before
-// publishes that go there have to wait.
-const edgeShare = 4
-
 // backlogLocked is how much waits for room in the next stage.
 func (e *edge) backlogLocked() int { return max(0, e.parked) + e.held.Len() }
 
-// shareLocked is how much may.
-func (e *edge) shareLocked() int { return max(1, e.from.mu.desk.windowNow()/edgeShare) }
-
-// feelLocked marks or unmarks the edge as clogged, and lets those through for
-// whom there is a share.
+// feelLocked tells the clog of a change of the backlog or of the window.
 func (e *edge) feelLocked() {
-	if e.from.mu.desk == nil {
+	n, c := 0, e.clog
+	switch {
+	case e.from.mu.desk != nil:
+		n = e.backlogLocked()
+	case e.felt == 0:
 		return
 	}
-	backlog, share := e.backlogLocked(), e.shareLocked()
-	for c := &e.line; c.waiting > 0 && backlog+c.coming < share; {
-		w := c.pop()
-		c.coming++
-		w.ready <- reason.None
+	if n != e.felt {
+		c.backlog.Add(int64(n - e.felt))
+		e.felt = n
 	}
-	switch clogged := e.clogged.Load(); {
-	case !clogged && backlog >= share && e.from.branchesLocked():
-		e.clogged.Store(true)
-		e.from.bus.clogs.Add(1)
-	case clogged && e.line.waiting == 0 && e.line.coming == 0 && backlog <= share/2:
-		e.clogged.Store(false)
-		e.from.bus.clogs.Add(-1)
+	if c.on.Load() || (int(c.backlog.Load()) >= c.share() && e.from.branchesLocked()) {
+		c.look()
 	}
+}
+
+// cloggedLocked is how much waits at clogged edges from s.
+func (s *Stage) cloggedLocked() (n int) {
+	if s.bus.clogs.Load() == 0 {
+		return 0
+	}
+	for _, e := range s.mu.edges {
+		if e.clog.on.Load() {
+			n += e.felt
+		}
+	}
+	return n
 }
 
 // branchesLocked says whether the stage has work that does not go where its other
@@ -134,8 +60,9 @@ func (s *Stage) branchesLocked() bool {
 // ways is where the work of a stage goes. The parts of a stage have one together: each may see
 // only one way, but they lend each other their credits.
 type ways struct {
-	next atomic.Pointer[Stage] // where it went first
-	fork atomic.Bool           // some has gone elsewhere, or has ended here
+	next   atomic.Pointer[Stage] // where it went first
+	fork   atomic.Bool           // some has gone elsewhere, or has ended here
+	window atomic.Int64          // the sum of desk.shared
 }
 
 func (s *Stage) waysOfAll() *ways { return &cmp.Or(s.whole, s).ways }
@@ -158,15 +85,11 @@ func (d *desk) goesTo(to *Stage) {
 	}
 }
 
-// letAllLocked lets all through who wait for the edge, and unmarks it.
-func (e *edge) letAllLocked() {
-	for c := &e.line; c.waiting > 0; {
-		w := c.pop()
-		c.coming++
-		w.ready <- reason.None
-	}
-	if e.clogged.Swap(false) {
-		e.from.bus.clogs.Add(-1)
+// shareWindowLocked says of how large a window the edges have their shares.
+func (d *desk) shareWindowLocked(window int) {
+	if window != d.shared {
+		d.stage.waysOfAll().window.Add(int64(window - d.shared))
+		d.shared = window
 	}
 }
 
@@ -174,37 +97,23 @@ func (e *edge) letAllLocked() {
 // those who do not publish from inside a handler.
 func (s *Stage) answerPathsLocked(why reason.Reason, outside bool) {
 	for _, e := range s.mu.edges {
-		for i := range e.line.classes {
-			for w := e.line.classes[i].head; w != nil; {
-				next := w.next
-				if !outside || !w.inside {
-					e.line.remove(w)
-					w.ready <- why
-				}
-				w = next
-			}
-		}
-		e.feelLocked()
+		e.clog.answer(why, outside)
 	}
 }
 
 // cloggedAhead returns the first clogged edge on the way of an envelope that is
 // published to s, or nil.
-func (s *Stage) cloggedAhead(e *Envelope) *edge {
-	from, slip := s, e.Slip
-	for slip.Len() > 0 {
-		to := from.partAhead(slip.resolve(s.bus), e)
+func (s *Stage) cloggedAhead(e *Envelope) *clog {
+	from := cmp.Or(s.whole, s)
+	for slip := e.Slip; slip.Len() > 0; slip = slip.rest() {
+		to := slip.resolve(s.bus)
 		if to == nil {
 			return nil
 		}
-		if list := to.upstream.list.Load(); list != nil {
-			for _, way := range *list {
-				if way.from == from && way.clogged.Load() {
-					return way
-				}
-			}
+		if way := to.upstream.from(from); way != nil && way.clog.on.Load() {
+			return way.clog
 		}
-		from, slip = to, slip.rest()
+		from = to
 	}
 	return nil
 }
@@ -217,58 +126,44 @@ func (b *Bus) mustCheckWay(e *Envelope) bool {
 
 // awaitPath waits until e may go where its slip leads. The caller ends the
 // passage with passed, and goes on with rest, which knows how long it has waited. A nil ctx never waits.
-func (s *Stage) awaitPath(ctx context.Context, e *Envelope, asked *asking) (rest context.Context, _ *edge, _ error) {
+func (s *Stage) awaitPath(ctx context.Context, e *Envelope, asked *asking) (rest context.Context, _ *clog, _ error) {
 	if e.Slip.route == nil || s.bus.clogs.Load() == 0 {
 		return ctx, nil, nil // nothing is in the way, which is the common case
 	}
-	s.mu.Lock()
-	credits, timeout, most, closed := s.mu.desk != nil, s.mu.cfg.HopTimeout, s.mu.cfg.MaxWaiters, s.shutToLocked(ctx)
-	s.mu.Unlock()
-	if !credits {
-		return ctx, nil, nil // it has another policy
-	}
-	if closed {
-		return ctx, nil, s.refuse(reason.Closed, nil)
+	cfg := cmp.Or(s.whole, s).info.Load()
+	if cfg.Full != Credit {
+		return ctx, nil, nil
 	}
 	way := s.cloggedAhead(e)
 	if way == nil {
 		return ctx, nil, nil // not its way
 	}
-	from := way.from
-	w := &pathWaiter{ready: make(chan reason.Reason, 1), inside: ctx != nil && s.bus.isInside(ctx)}
-	from.mu.Lock()
-	if way.line.waiting == 0 && (!way.clogged.Load() || way.backlogLocked()+way.line.coming < way.shareLocked()) {
-		way.line.coming++
-		from.unlockAndStart()
+	inside := ctx != nil && s.bus.isInside(ctx)
+	way.mu.Lock()
+	// Those in line are answered after the gates are set.
+	if why, _ := s.check(nil, e, gates(s.gates.Load())&(gateClosed|gatePaused), inside); why != reason.None { //nolint:staticcheck // the wait looks at the context
+		way.mu.Unlock()
+		return ctx, nil, s.refuse(why, nil)
+	}
+	if way.passLocked() {
+		way.mu.Unlock()
 		return ctx, way, nil
 	}
-	if from.shutToLocked(ctx) { // since the first look: those in line have had their answer
-		from.unlockAndStart()
-		return ctx, nil, s.refuse(reason.Closed, nil)
-	}
-	if ctx == nil || !s.mayWaitAtEdge(most) {
-		from.unlockAndStart()
+	if ctx == nil || !s.mayWaitAtEdge(cfg.MaxWaiters) {
+		way.mu.Unlock()
 		err := s.refuseAt(way, nil)
 		if ctx != nil {
-			err.maxWaiters = most
+			err.maxWaiters = cfg.MaxWaiters
 		}
 		return ctx, nil, err
 	}
 	defer s.leaveEdge()
-	way.lineUpLocked(w, e)
-	from.unlockAndStart()
+	w := way.lineUpLocked(e, inside)
+	way.mu.Unlock()
 	asked.stepAside()
 	began := s.bus.clock.Now()
-	way, err := s.waitForPath(ctx, e, way, w, timeout)
+	way, err := s.waitForPath(ctx, e, way, w, cfg.HopTimeout)
 	return s.bus.waitedSince(ctx, began), way, err
-}
-
-// lineUpLocked lets w wait for the edge in the class of env.
-func (e *edge) lineUpLocked(w *pathWaiter, env *Envelope) {
-	if e.line.turns == nil {
-		e.line.open(e.from.mu.cfg.Classes)
-	}
-	e.line.push(w, e.from.classOf(env))
 }
 
 // mayWaitAtEdge counts one more who waits for an edge, unless there are most. Those who wait
@@ -297,7 +192,7 @@ func (s *Stage) leaveEdge() {
 	}
 }
 
-func (s *Stage) waitForPath(ctx context.Context, e *Envelope, way *edge, w *pathWaiter, hopTimeout time.Duration) (*edge, error) {
+func (s *Stage) waitForPath(ctx context.Context, e *Envelope, way *clog, w *pathWaiter, hopTimeout time.Duration) (*clog, error) {
 	var limit, overdue time.Duration
 	if w.inside {
 		limit = insideLimit(ctx, hopTimeout)
@@ -330,34 +225,8 @@ func (s *Stage) waitForPath(ctx context.Context, e *Envelope, way *edge, w *path
 	return nil, s.refuse(why, cause)
 }
 
-// giveUp takes w out of the line; if it was answered meanwhile, that stands.
-func (e *edge) giveUp(w *pathWaiter) reason.Reason {
-	e.from.mu.Lock()
-	queued := w.line != nil
-	if queued {
-		e.line.remove(w)
-		e.feelLocked()
-	}
-	e.from.unlockAndStart()
-	if !queued {
-		return <-w.ready
-	}
-	return reason.NoCredit
-}
-
-// passed ends a passage: the publish has entered, or was refused.
-func (e *edge) passed() {
-	if e == nil {
-		return
-	}
-	e.from.mu.Lock()
-	e.line.coming--
-	e.feelLocked()
-	e.from.unlockAndStart()
-}
-
 // refuseAt is refuse for want of credits of a later stage.
-func (s *Stage) refuseAt(way *edge, cause error) *RejectedError {
+func (s *Stage) refuseAt(way *clog, cause error) *RejectedError {
 	s.refused[reason.NoCredit].Add(1)
 	e := s.describe(reason.NoCredit)
 	e.At, e.Cause, e.remedy = way.to.name, cause, way.to.remedy()

@@ -65,7 +65,7 @@ func (s *Stage) shareOfLocked(n int) int {
 }
 
 // adaptiveWindowLocked is the window that keeps the workers busy and the wait at its target.
-// What was published for later has credits, and is no work for them yet.
+// What was published for later has credits, and is no work for them yet; nor is what waits at a clogged edge.
 func (s *Stage) adaptiveWindowLocked() int {
 	z := s.sizerLocked()
 	z.mu.Lock()
@@ -77,8 +77,14 @@ func (s *Stage) adaptiveWindowLocked() int {
 	case s.whole != nil:
 		window = s.likeSiblingsLocked(window, st.Warm)
 	}
-	return min(max(window, s.claimsRoomLocked(&st))+s.mu.postponed, s.mu.cfg.Capacity)
+	window = max(window, s.claimsRoomLocked(&st))
+	s.mu.desk.aside = min(s.cloggedLocked(), asideWindows*window, max(0, s.mu.cfg.Capacity-window))
+	return min(window+s.mu.desk.aside+s.mu.postponed, s.mu.cfg.Capacity)
 }
+
+// asideWindows bounds what is added for clogged edges, in windows: what no door holds back, such as
+// hops that handlers push, would else pile up to the capacity.
+const asideWindows = 2
 
 // likeSiblingsLocked lets a part that has had too little work to know its window go by one
 // that does: it would else lend its large first window to those that have work. While none
@@ -120,6 +126,14 @@ func (s *Stage) fitToPostponed() {
 			p.setWindowLocked()
 		}
 		p.unlockAndStart()
+	}
+}
+
+// fitToCloggedLocked lets it grow for what was set aside by an executor that then found nothing
+// to do: in a window that is full of such no claim would end, and renew it.
+func (s *Stage) fitToCloggedLocked() {
+	if s.mu.cfg.Credit.Window == 0 && s.cloggedLocked() > s.mu.desk.aside {
+		s.setWindowLocked()
 	}
 }
 

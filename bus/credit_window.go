@@ -134,13 +134,15 @@ func (s *Stage) closeDeskLocked() {
 		}
 		w = next
 	}
-	for _, e := range m.edges {
-		e.letAllLocked()
-	}
 	for len(d.accounts) > 0 {
 		d.drop(d.accounts[len(d.accounts)-1])
 	}
 	m.desk, m.shut = nil, 0
+	for _, e := range m.edges {
+		e.feelLocked()
+		e.clog.letAll()
+	}
+	d.shareWindowLocked(0)
 	s.most.Store(0)
 	s.mostEver.Store(0)
 	s.beyond.Store(0)
@@ -155,6 +157,7 @@ func (s *Stage) setWindowLocked() {
 	m := &s.mu
 	d, c := m.desk, &m.cfg
 	asked := c.Credit.Window
+	d.aside = 0
 	switch asked {
 	case CreditNone:
 		asked = 0
@@ -169,6 +172,7 @@ func (s *Stage) setWindowLocked() {
 	}
 	d.clamped = asked > c.Capacity
 	window := min(asked, c.Capacity)
+	d.shareWindowLocked(window - d.aside)
 	s.mostEver.Store(int32(c.Capacity - s.reserveForHopsLocked(c.Capacity)))
 	beyond := int64(c.Capacity - window)
 	shut := beyond + int64(s.reserveForHopsLocked(window))

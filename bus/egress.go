@@ -18,8 +18,8 @@ type edge struct {
 	again    int64       // bus clock before which they are not sorted anew, see watchHeldLocked
 	age      int         // in sharded mode: of the placement of to's stage when the first of them was
 	want     atomic.Bool // from waits to be told of room
-	line     clog        // publishes that wait until less waits here
-	clogged  atomic.Bool // they have to
+	clog     *clog       // publishes that wait until less waits here
+	felt     int         // the backlog, as that knows it
 }
 
 // reservations are places of next stages that an executor holds for the
@@ -151,25 +151,28 @@ func (s *Stage) edgeLocked(to *Stage) *edge {
 		e.shares = newLanes(l.classes)
 		e.shares.q = e.held
 	}
+	if s.whole != nil && to.whole != nil {
+		e.clog = s.whole.leadTo(to.whole).clog
+	} else {
+		e.clog = &clog{from: s, to: to}
+	}
 	s.mu.edges = append(s.mu.edges, e)
 	to.upstream.add(e)
 	s.bus.edgesMade.Add(1)
-	if s.whole != nil && to.whole != nil {
-		s.whole.leadTo(to.whole)
-	}
 	return e
 }
 
-// leadTo notes that a part of s has an edge to one of next, and marks the stages of the rings that
-// this closes. Of two who close one at the same time, one sees the edge of the other.
-func (s *Stage) leadTo(next *Stage) {
-	if next.follows(map[*Stage]bool{s: true}) {
-		return
+// leadTo returns the edge that stands for all from parts of s to parts of next, and marks the stages of the
+// rings that it closes. Of two who close one at the same time, one sees the edge of the other.
+func (s *Stage) leadTo(next *Stage) *edge {
+	if e := next.upstream.from(s); e != nil {
+		return e
 	}
-	next.upstream.add(&edge{from: s, to: next})
+	e := next.upstream.add(&edge{from: s, to: next, clog: &clog{from: s, to: next}})
 	for _, at := range s.ringOf() {
 		at.circles.Store(true)
 	}
+	return e
 }
 
 // upstreams are the edges into a stage: replaced, never changed.
@@ -178,15 +181,31 @@ type upstreams struct {
 	wanting atomic.Int32 // edges whose stage waits to be told of room
 }
 
-func (u *upstreams) add(e *edge) {
+// from returns the edge from s, or nil.
+func (u *upstreams) from(s *Stage) *edge {
+	if list := u.list.Load(); list != nil {
+		for _, e := range *list {
+			if e.from == s {
+				return e
+			}
+		}
+	}
+	return nil
+}
+
+// add returns e, or the edge from the same stage that was there first.
+func (u *upstreams) add(e *edge) *edge {
 	for {
 		old := u.list.Load()
+		if first := u.from(e.from); first != nil {
+			return first
+		}
 		next := []*edge{e}
 		if old != nil {
 			next = append(next, *old...)
 		}
 		if u.list.CompareAndSwap(old, &next) {
-			return
+			return e
 		}
 	}
 }

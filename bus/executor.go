@@ -156,6 +156,7 @@ func (ex *executor) next() (then *executor, ok bool) {
 		s.markBlockedLocked()
 		if s.mu.desk != nil {
 			s.starvedLocked(now)
+			s.fitToCloggedLocked()
 		}
 	}
 	if !ok && ex.resv.n > 0 {

@@ -359,7 +359,7 @@ func (s *Stage) enterSlow(ctx context.Context, v *Envelope, par *parent, g gates
 	default:
 		err = s.enterAsked(ctx, v, par, asked)
 	}
-	way.passed()
+	way.passed(err == nil)
 	return err
 }
 

@@ -87,6 +87,7 @@ func (s *Stage) returnLocked(c *chunk, a, b int) {
 	for i := b - 1; i >= a; i-- {
 		if e := s.heldEdge(&c.Items[i]); e != nil {
 			e.held[s.classOf(&c.Items[i])].PushFrontRange(&m.pool, c, i, i+1)
+			e.feelLocked()
 		} else {
 			front(i, i+1)
 		}

@@ -108,6 +108,7 @@ func (s *Stage) drainLocked(f func(*Envelope)) {
 	})
 	for _, e := range m.edges {
 		e.held.drain(&m.pool, f)
+		e.feelLocked()
 	}
 	for _, l := range m.lanes {
 		l.gatherLocked()

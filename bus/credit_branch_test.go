@@ -1,0 +1,134 @@
+package bus_test
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+)
+
+// fork is a door, a stage behind it that sends on to two others, and callers who come by chance, half
+// for each. All have Credit. One branch is slow for a while.
+type fork struct {
+	shards, window int
+	slow           time.Duration
+}
+
+const (
+	forkFalls    = 200 * time.Millisecond
+	forkRecovers = 1200 * time.Millisecond
+)
+
+func (f fork) build(t *testing.T, b *bus.Bus) *bus.Stage {
+	t.Helper()
+	began := time.Now()
+	add := func(name string, window, handlers int, during time.Duration) *bus.Stage {
+		c := credit(window)
+		c.Concurrency, c.Blocking = handlers, true
+		return bustest.Stage(t, b, name, c, func(context.Context, *bus.Envelope) error {
+			took := time.Millisecond
+			if at := time.Since(began); at >= forkFalls && at < forkRecovers {
+				took = during
+			}
+			time.Sleep(took)
+			return nil
+		})
+	}
+	door := add("door", f.window, 4, time.Millisecond)
+	add("fork", f.window, 4, time.Millisecond)
+	add("healthy", 0, 4, time.Millisecond)
+	add("slow", 0, 3, f.slow)
+	bustest.Start(t, b)
+	return door
+}
+
+// run returns the shares of the calls that took less than 20 ms: for the healthy branch while the other
+// is slow, and for that one when it has had the time to catch up.
+func (f fork) run(t *testing.T) (beside, after float64) {
+	t.Helper()
+	var sent, quick [2]atomic.Int64
+	bustest.Run(t, bus.Config{Shards: f.shards}, func(t *testing.T, b *bus.Bus) {
+		door, began, r := f.build(t, b), time.Now(), rand.New(rand.NewPCG(1, 2))
+		var callers sync.WaitGroup
+		for i := 0; time.Since(began) < 2*forkRecovers; i++ {
+			time.Sleep(time.Duration(r.ExpFloat64() * float64(time.Millisecond)))
+			way, at := r.IntN(2), time.Since(began)
+			counts := [...]bool{at >= forkFalls && at < forkRecovers, at >= 2*forkRecovers-forkFalls}[way]
+			e := &bus.Envelope{Key: strconv.Itoa(i), Slip: bus.Via("fork", [...]string{"healthy", "slow"}[way])}
+			callers.Go(func() {
+				_, err := door.Call(t.Context(), e)
+				if counts {
+					sent[way].Add(1)
+				}
+				if counts && err == nil && time.Since(began)-at < 20*time.Millisecond {
+					quick[way].Add(1)
+				}
+			})
+		}
+		callers.Wait()
+	})
+	share := func(way int) float64 { return float64(quick[way].Load()) / float64(sent[way].Load()) }
+	return share(0), share(1)
+}
+
+// Hundreds wait at the door for the slow branch, and would take every credit that it gives back.
+func TestCallsPassThoseWhoWaitForASlowBranch(t *testing.T) {
+	for _, f := range []fork{
+		{slow: 30 * time.Millisecond},
+		{slow: 100 * time.Millisecond, window: 16},
+		{slow: 30 * time.Millisecond, shards: 2},
+		{slow: 200 * time.Millisecond, shards: 16},
+	} {
+		t.Run(fmt.Sprintf("%d shards, window %d", f.shards, f.window), func(t *testing.T) {
+			beside, after := f.run(t)
+			require.Greater(t, beside, 0.97, "of the calls for the healthy branch")
+			require.Greater(t, after, 0.97, "of those for the other one, when it has recovered")
+		})
+	}
+}
+
+// No door knows of a hop that a handler pushes.
+func TestAWindowGrowsForASlowBranchOnlySoFar(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		gate := bustest.NewGate()
+		defer gate.Open()
+		c := credit(0)
+		c.Concurrency = 4
+		first := bustest.Stage(t, b, "first", c, func(_ context.Context, e *bus.Envelope) error {
+			e.Push("fork")
+			return nil
+		})
+		s := bustest.Stage(t, b, "fork", c, func(context.Context, *bus.Envelope) error {
+			time.Sleep(time.Millisecond)
+			return nil
+		})
+		bustest.Stage(t, b, "slow", bus.StageConfig{Capacity: 1, Concurrency: 1}, gate.Handler(nil))
+		bustest.Start(t, b)
+		for range 200 {
+			require.NoError(t, s.Publish(t.Context(), &bus.Envelope{}))
+			time.Sleep(time.Millisecond)
+		}
+		usual := checkCredit(t, s).Window
+		for range 200 {
+			_ = first.TryPublish(&bus.Envelope{Slip: bus.Via("slow")})
+			time.Sleep(time.Millisecond)
+		}
+		grown := checkCredit(t, s).Window
+		require.Greater(t, grown, 2*usual)
+		require.LessOrEqual(t, grown, 3*usual)
+		gate.Open()
+		time.Sleep(time.Second)
+		require.NoError(t, s.Publish(t.Context(), &bus.Envelope{}))
+		time.Sleep(time.Second)
+		require.LessOrEqual(t, checkCredit(t, s).Window, usual)
+	})
+}
