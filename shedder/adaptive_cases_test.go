@@ -283,11 +283,15 @@ func FuzzAdaptive(f *testing.F) {
 			if r.Hop = n&2 != 0; n&1 == 1 {
 				r.Sender = string(rune(n))
 			}
+			if r.Passes = n&4 != 0; n&8 != 0 {
+				r.Key, r.Starting, r.Behind, r.Aside, r.Place = string(rune(num())), int(num()), int(num()), int(num()), int(num())
+			}
 			if num()&1 == 1 {
 				r.Guards = &shedder.Guards{MaxTarget: time.Duration(num()), Baseline: time.Duration(num())}
 			}
 			v := a.Admit(r)
-			if v.Action == shedder.Refuse && r.Deadline == 0 && !r.Later && l.Waiting <= 0 && l.Busy < max(l.Concurrency, 1) {
+			idle := l.Waiting <= 0 && r.Behind <= 0 && r.Place <= 1 && l.Busy < max(l.Concurrency, 1)
+			if v.Action == shedder.Refuse && r.Deadline == 0 && !r.Later && idle {
 				t.Fatalf("an idle stage refuses: %+v %+v", r, v)
 			}
 			if v.Wait < 0 || v.Service < 0 || v.RetryAfter < 0 || math.IsNaN(v.Limit) || math.IsNaN(v.Value) {
@@ -300,6 +304,8 @@ func FuzzAdaptive(f *testing.F) {
 			a.Done(&shedder.Done{
 				Now: time.Duration(num()), N: int(num()), Service: time.Duration(num()),
 				Squares: math.Float64frombits(uint64(num()) << 8), Load: l, Guards: r.Guards,
+				Failed: int(num()), Shortest: time.Duration(num()), Longest: time.Duration(num()), Wait: time.Duration(num()),
+				Allowed: time.Duration(num()), Urgent: time.Duration(num()),
 			})
 			if b := a.Bound(); b < 0 || b > 1<<30 {
 				t.Fatalf("bound %d", b)
