@@ -174,6 +174,10 @@ func (s *Stage) wait(ctx context.Context, e *Envelope, par *parent, reserve bool
 	w, _ := s.bus.waiters.Get().(*waiter)
 	w.env, w.par, w.reserve, w.inside, w.want, w.batch = *e, par, reserve, s.bus.isInside(ctx), 0, batch
 	s.lineUpLocked(w)
+	if s.whole != nil {
+		s.lining.Add(1)
+		defer s.lining.Add(-1)
+	}
 	return s.waitInLine(ctx, w)
 }
 

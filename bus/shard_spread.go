@@ -57,11 +57,15 @@ func (p *placement) inTurn(turn int) *Stage {
 		j -= homes
 	}
 	to := p.at(int(i))
-	if other := p.at(int(j)); other.taken() < to.taken() {
+	if other := p.at(int(j)); other.ahead() < to.ahead() {
 		return other
 	}
 	return to
 }
+
+// ahead is how many a publish finds before it at the part. Without those that wait for room, the
+// full part with the fewest places would look best however many these are.
+func (s *Stage) ahead() int { return s.taken() + int(s.lining.Load()) }
 
 // moveOn begins the next run: at the next part that no other processor is publishing to,
 // since two take longer at one lock than one alone. That may be the same part again.

@@ -122,6 +122,7 @@ type Stage struct {
 	hungry     atomic.Int32 // of a whole: how many starve
 	wanting    atomic.Int32 // of a whole: edges whose stages wait for room in some part
 	thieves    atomic.Int32 // of a part: its executors that run in the loops of other shards; written under mu
+	lining     atomic.Int32 // of a part: publishers that wait for room there
 	// slack is by how many places hops stop short of the capacity, and beyond
 	// how many of them are outside the window of a stage with Credit.
 	slack  atomic.Int64
