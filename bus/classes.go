@@ -296,6 +296,16 @@ func (s *Stage) freshOfLocked(class, n int) int {
 	return n * found / max(seen, 1)
 }
 
+// freshBelowLocked is how many of the classes below class may be pushed out.
+func (l *lanes) freshBelowLocked(s *Stage, class int) (found int) {
+	for i := class + 1; i < len(l.q); i++ {
+		if n := l.q[i].Len() + s.heldOfLocked(i); n > 0 && !s.shed.Exempts(i) {
+			found += s.freshOfLocked(i, n)
+		}
+	}
+	return found
+}
+
 // removeNewest takes the newest envelope of the lowest class below class that
 // was published to the stage and never started. Classes that its shedder exempts stay.
 func (l *lanes) removeNewest(s *Stage, class int, victim *Envelope) bool {

@@ -64,6 +64,35 @@ func (s *Stage) belowInSiblings(class int) int {
 	return s.ofSiblings(func(l *partLoad) int32 { return l.below[class].Load() })
 }
 
+// addEvictableOfSiblings tells r of what it may push out in the other parts: the bound is one for all, and
+// a short one may be reached without any here. Their locks are taken only then. No lock is held.
+func (s *Stage) addEvictableOfSiblings(r *shedder.Request) {
+	if r.Ahead == r.Waiting || r.Later || r.Place > 0 || r.Waiting < s.shed.Bound() {
+		return
+	}
+	for _, p := range s.whole.parts() {
+		if p != s && r.Evictable < freshSample && p.load.below[r.Class].Load() > 0 {
+			p.mu.Lock()
+			r.Evictable += p.mu.classes.freshBelowLocked(p, r.Class)
+			p.mu.Unlock()
+		}
+	}
+}
+
+// pushOutOfSiblings is pushOutHere in one of the other parts, the next one first.
+func (s *Stage) pushOutOfSiblings(class int) bool {
+	if s.load.below == nil {
+		return false
+	}
+	all := s.whole.parts()
+	for i := 1; i < len(all); i++ {
+		if p := all[(s.home.index+i)%len(all)]; p.load.below[class].Load() > 0 && p.pushOutHere(class) {
+			return true
+		}
+	}
+	return false
+}
+
 // storeChanged is for what mostly stays 0: a store costs far more than a look.
 func storeChanged(a *atomic.Int32, n int) {
 	if a.Load() != int32(n) {

@@ -315,6 +315,9 @@ func (s *Stage) describeLoad(a *asking, e *Envelope, own int32, r *shedder.Reque
 	r.Passes = others < free
 	r.Waiting += others + behind
 	r.Ahead += others + behind
+	if s.load.below != nil {
+		s.addEvictableOfSiblings(r)
+	}
 	if e.deadline != 0 {
 		r.Deadline = max(1, time.Duration(e.deadline-s.bus.epoch)-a.tail) // 0 would be none
 	}
@@ -466,6 +469,10 @@ func (s *Stage) wouldRetry(e *Envelope, kind outcomeKind) bool {
 // whether work of class may come in: there was one, whose place is free now, or the
 // class is exempt from shedding.
 func (s *Stage) pushOut(class int) bool {
+	return s.pushOutHere(class) || s.pushOutOfSiblings(class) || s.shed.Exempts(class)
+}
+
+func (s *Stage) pushOutHere(class int) bool {
 	var victim Envelope
 	s.mu.Lock()
 	s.sortLanesLocked()
@@ -478,7 +485,7 @@ func (s *Stage) pushOut(class int) bool {
 	if ok {
 		s.dropped(&victim, reason.PushedOut)
 	}
-	return ok || s.shed.Exempts(class)
+	return ok
 }
 
 // doomed says whether e, which starts at now, cannot meet its deadline any
