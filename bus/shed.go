@@ -289,7 +289,7 @@ func (s *Stage) describeLoad(a *asking, e *Envelope, own int32, r *shedder.Reque
 	if m.classes != nil {
 		m.classes.describe(s, r, e)
 	}
-	if a.followsKey(e, &r.Load) {
+	if a.followsKeyLocked(s, e, r, behind) {
 		s.describeKeyLocked(r, behind)
 	}
 	if r.Place = s.placeLocked(key, &r.Load); r.Place == 0 { // else only those in its own queue count
@@ -326,10 +326,14 @@ func (s *Stage) describeLoad(a *asking, e *Envelope, own int32, r *shedder.Reque
 	}
 }
 
-// followsKey says whether what waits for the key of e matters. A retry comes before that. And while all
-// workers are busy it changes no answer but for a deadline, and would keep a flood from the short way.
-func (a *asking) followsKey(e *Envelope, l *shedder.Load) bool {
-	return (a.hop || !a.inside) && (e.deadline != 0 || l.Busy < l.Concurrency)
+// followsKeyLocked says whether what waits for the key of e matters. A retry comes before that. And while all workers
+// are busy it changes no answer but for a deadline or the last places, and would keep a flood from the short way.
+func (a *asking) followsKeyLocked(s *Stage, e *Envelope, r *shedder.Request, stuck int) bool {
+	if a.inside && !a.hop {
+		return false
+	}
+	left := r.Capacity - r.Waiting
+	return e.deadline != 0 || r.Busy < r.Concurrency || stuck > 0 || (r.Waiting >= left && s.followersLocked(r) >= left)
 }
 
 // keyOf is the key that e has in the stage that is asked, as far as that is known.

@@ -46,3 +46,36 @@ func TestHotKeysNeitherWaitLongNorKeepOthersOut(t *testing.T) {
 		})
 	}
 }
+
+// The key comes whenever all handlers are busy for a moment, and the queue is shorter than the shedder's bound.
+func TestAKeyThatHangsLeavesPlacesForOthers(t *testing.T) {
+	for _, every := range []int{1, 8} { // with and without the time to find it stuck
+		sheddingEverywhere(t, fmt.Sprint("in one round of ", every), func(t *testing.T, b *bus.Bus) {
+			const workers = 8
+			over := make(chan struct{})
+			c := bus.StageConfig{Capacity: 48, Concurrency: workers, Order: bus.ByKey, Blocking: true, Full: bus.Reject}
+			s := bustest.Stage(t, b, "store", c, func(ctx context.Context, e *bus.Envelope) error {
+				if e.Key == "hangs" {
+					<-over
+				}
+				return pause(5*time.Millisecond)(ctx, e)
+			})
+			refused := 0
+			for i := range 600 {
+				for k := range workers - 1 {
+					if s.TryPublish(&bus.Envelope{Key: fmt.Sprint(i, " ", k)}) != nil {
+						refused++
+					}
+					synctest.Wait()
+				}
+				if i >= 50 && i%every == 0 {
+					_ = s.TryPublish(&bus.Envelope{Key: "hangs"})
+				}
+				time.Sleep(10 * time.Millisecond)
+			}
+			close(over)
+			bustest.Drain(t, b)
+			require.Zero(t, refused, "of 4,200")
+		})
+	}
+}

@@ -264,9 +264,13 @@ func (s *Stage) lessWantedLocked(free int) int {
 	return 0
 }
 
+func (s *Stage) followersLocked(r *shedder.Request) int {
+	return s.mu.keyed.followersOf(r.Key) + s.mu.locks.followersOf(r.Key, r.Class)
+}
+
 // describeKeyLocked says what waits for the key of r, stuck of which are not in its Load.
 func (s *Stage) describeKeyLocked(r *shedder.Request, stuck int) {
-	r.Behind = s.mu.keyed.followersOf(r.Key) + s.mu.locks.followersOf(r.Key, r.Class)
+	r.Behind = s.followersLocked(r)
 	if r.Behind == 0 || s.mu.desk != nil { // credits in hand are no work
 		return
 	}

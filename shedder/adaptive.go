@@ -39,8 +39,8 @@ import (
 //   - Where each worker has a queue of its own ([Request.Place]), the wait is predicted from
 //     that, and it may have its part of the bound, or what keeps the worker busy for 95 % of the time.
 //   - While workers idle, no more may wait for one key ([Request.Behind]) or one worker than there are places
-//     left, or than may in a burst for a single worker. The line of a [Request.Key] that does not run dry
-//     comes down to the latter. Budget and [Guards.MaxTarget] hold for such lines, too.
+//     left, or than may in a burst for a single worker. For a key that holds also while all are busy.
+//     The line of a [Request.Key] that does not run dry comes down to such a burst. Budget and [Guards.MaxTarget] hold for such lines, too.
 //   - While work is refused, senders get equal shares of what is done, and none
 //     more than it asks for.
 //

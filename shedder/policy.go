@@ -77,7 +77,7 @@ type Request struct {
 	Starting int
 	// Behind is how many have the same key and are served before it one at a time, however many
 	// workers are free: of Waiting, or of Aside behind a retry. 0 where that is not known. The bus
-	// sets it for work with a Deadline, and for all while a worker is free.
+	// sets it for work with a Deadline, and for all while a worker is free, the key is stuck, or few places are left.
 	Behind int
 	// Aside is how many places of Capacity are taken by what is not in Waiting, such as work
 	// behind keys that are stuck. The bus sets it with Behind.
