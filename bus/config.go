@@ -23,7 +23,9 @@ type Config struct {
 	Name string
 	// MaxHandlers bounds the handlers that run at once over all stages; 0 is no
 	// bound, at most 1<<20. Each stage keeps a reserved share of one, so that
-	// none is starved by the others. Pull consumers do not count. Live-tunable.
+	// none is starved by the others. When a handler returns, the stage that has fewest at work
+	// of those that want more goes next: so a stage that has got slow keeps only what others
+	// leave, or an equal part. Pull consumers do not count. Live-tunable.
 	MaxHandlers int
 	// DeadLetters bounds the dead-letter store. Live-tunable.
 	DeadLetters LetterBounds

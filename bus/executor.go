@@ -403,7 +403,7 @@ func (s *Stage) mustYieldLocked(ex *executor) bool {
 	if s.home != nil && s.lacksPermit(&ex.permit) {
 		return true
 	}
-	return ex.permitRun > ex.claimsATurnLocked() && ex.permit.wanted(ex.seq%uint64(1+s.mu.active/wholeTurns) == 0)
+	return ex.permitRun > ex.claimsATurnLocked() && ex.permit.wanted(s, ex.seq%uint64(1+s.mu.active/wholeTurns) == 0)
 }
 
 // claimsATurnLocked is how many claims ex makes before it lets another stage have its

@@ -10,8 +10,9 @@ import (
 )
 
 // permits is the bus-wide limit of executors at once. There is one way to one:
-// acquire, or wait in the FIFO until release passes one on. A stage that has
-// none running finds one reserved as long as the limit allows.
+// acquire, or wait in line until release passes one on. A stage that has
+// none running finds one reserved as long as the limit allows. The bus's go to the stage that has
+// fewest, and among equals in the order of asking: by turns alone a stage whose calls take long would gather all.
 type permits struct {
 	kind    permitKind
 	loop    *runLoop     // that it stands for; nil is none
@@ -101,11 +102,11 @@ func (p *permitSet) try(s *Stage, of *permits) bool {
 // loops says whether the executor runs in the shard's loop.
 func (p *permitSet) loops() bool { return p.shard != nil }
 
-// wanted says whether another stage waits for one of them, or with turn another part of
+// wanted says whether another stage than s is to have one of them, or with turn another part of
 // this one.
-func (p *permitSet) wanted(turn bool) bool {
+func (p *permitSet) wanted(s *Stage, turn bool) bool {
 	return (p.shard != nil && p.shard.wanted()) || (p.whole != nil && (p.whole.over.Load() || (turn && p.whole.wanted()))) ||
-		(p.bus != nil && p.bus.wanted())
+		(p.bus != nil && p.bus.wanted() && p.bus.owedBy(s))
 }
 
 // wholeTurns is how many permits of its stage a part with many gives up in the time
@@ -240,22 +241,48 @@ func (p *permits) release(s *Stage) *Stage {
 	return to
 }
 
-// grantLocked passes a free permit to the first in line that may have one.
+// grantLocked passes a free permit to the next in line that may have one.
 func (p *permits) grantLocked() *Stage {
+	i := p.nextLocked()
+	if i < 0 || faults.On(faults.PermitLost) {
+		return nil
+	}
+	s := p.mu.queue[i]
+	p.mu.queue = slices.Delete(p.mu.queue, i, i+1)
+	p.waits.Store(int32(len(p.mu.queue)))
+	p.book(s).queued = false
+	p.takeLocked(s)
+	return s
+}
+
+// nextLocked is the place of that one, or -1.
+func (p *permits) nextLocked() int {
+	next := -1
 	for i, s := range p.mu.queue {
-		if faults.On(faults.PermitLost) || !p.freeLocked(s) {
+		if !p.freeLocked(s) {
 			continue
 		}
-		copy(p.mu.queue[i:], p.mu.queue[i+1:])
-		last := len(p.mu.queue) - 1
-		p.mu.queue[last] = nil
-		p.mu.queue = p.mu.queue[:last]
-		p.waits.Store(int32(last))
-		p.book(s).queued = false
-		p.takeLocked(s)
-		return s
+		held := p.share(s).held
+		if held == 0 || p.kind != ofBus {
+			return i
+		}
+		if next < 0 || held < p.share(p.mu.queue[next]).held {
+			next = i
+		}
 	}
-	return nil
+	return next
+}
+
+// owedBy says whether s, which has more to do, is to give one back: too many are out, the reserved
+// ones included, or a stage that has fewer waits, or another part of s.
+func (p *permits) owedBy(s *Stage) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	own := p.share(s)
+	return p.mu.running+p.mu.idle > p.mu.limit || slices.ContainsFunc(p.mu.queue, func(o *Stage) bool {
+		k := p.share(o)
+		return k.held < own.held || (k == own && o != s)
+	})
 }
 
 // wanted says whether a stage waits for a permit, or too many are out.

@@ -131,3 +131,46 @@ func TestOneWorkerMakesProgress(t *testing.T) {
 		require.Len(t, ends.all(), 40-refused)
 	})
 }
+
+// Calls of 50 ms and of 2 ms: by turns the former would have all handlers but the reserved one.
+func TestASlowStageLeavesOthersTheirPartOfMaxHandlers(t *testing.T) {
+	for _, shards := range []int{0, 2, 16} {
+		t.Run(fmt.Sprint(shards), func(t *testing.T) {
+			bustest.Run(t, bus.Config{Shards: shards, MaxHandlers: 8}, func(t *testing.T, b *bus.Bus) {
+				c := bus.StageConfig{Concurrency: 8, Capacity: 2000, Blocking: true}
+				slow := bustest.Stage(t, b, "slow", c, pause(50*time.Millisecond))
+				quick := bustest.Stage(t, b, "quick", c, pause(2*time.Millisecond))
+				bustest.Start(t, b)
+				for range 200 {
+					require.NoError(t, slow.TryPublish(&bus.Envelope{}))
+				}
+				time.Sleep(time.Millisecond)
+				for range 1200 {
+					require.NoError(t, quick.TryPublish(&bus.Envelope{}))
+				}
+				time.Sleep(200 * time.Millisecond)
+				was := [...]uint64{caseStats(slow).Completed, caseStats(quick).Completed}
+				time.Sleep(300 * time.Millisecond)
+				require.InEpsilon(t, 4*300/50, caseStats(slow).Completed-was[0], 0.1)
+				require.InEpsilon(t, 4*300/2, caseStats(quick).Completed-was[1], 0.1)
+			})
+		})
+	}
+}
+
+// Nobody waits for the handler that is to be kept free.
+func TestAReservedHandlerComesFreeUnderALoweredLimit(t *testing.T) {
+	bustest.Run(t, bus.Config{MaxHandlers: 8}, func(t *testing.T, b *bus.Bus) {
+		busy := bustest.Stage(t, b, "busy", bus.StageConfig{Concurrency: 8}, pause(time.Second))
+		bustest.Stage(t, b, "idle", bus.StageConfig{}, ack)
+		bustest.Start(t, b)
+		for range 30 {
+			require.NoError(t, busy.TryPublish(&bus.Envelope{}))
+		}
+		time.Sleep(time.Millisecond)
+		require.NoError(t, b.Tune(func(c *bus.Config) { c.MaxHandlers = 4 }))
+		time.Sleep(time.Second)
+		require.Equal(t, 3, caseStats(busy).InFlight)
+		time.Sleep(10 * time.Second)
+	})
+}
