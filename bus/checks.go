@@ -34,6 +34,8 @@ func (s *Stage) checkLocked() {
 
 // checkFeltLocked verifies that the clogs know of all that waits at the edges, and of no more.
 func (s *Stage) checkFeltLocked() {
+	invariant.Check(s.parts() != nil || int(s.waysOfAll().window.Load()) >= s.mu.desk.shared,
+		"stage %q: its edges share less than the window of one part", s.name)
 	for _, e := range s.mu.edges {
 		invariant.Check(e.felt == e.backlogLocked() || s.mu.closed,
 			"stage %q: %d wait for room in %q, but publishes are held back for %d", s.name, e.backlogLocked(), e.to.name, e.felt)

@@ -21,6 +21,7 @@ import (
 type fork struct {
 	shards, window int
 	slow           time.Duration
+	order          bus.Order
 }
 
 const (
@@ -33,7 +34,7 @@ func (f fork) build(t *testing.T, b *bus.Bus) *bus.Stage {
 	began := time.Now()
 	add := func(name string, window, handlers int, during time.Duration) *bus.Stage {
 		c := credit(window)
-		c.Concurrency, c.Blocking = handlers, true
+		c.Concurrency, c.Blocking, c.Order = handlers, true, f.order
 		return bustest.Stage(t, b, name, c, func(context.Context, *bus.Envelope) error {
 			took := time.Millisecond
 			if at := time.Since(began); at >= forkFalls && at < forkRecovers {
@@ -87,6 +88,7 @@ func TestCallsPassThoseWhoWaitForASlowBranch(t *testing.T) {
 		{slow: 100 * time.Millisecond, window: 16},
 		{slow: 30 * time.Millisecond, shards: 2},
 		{slow: 200 * time.Millisecond, shards: 16},
+		{slow: time.Second, shards: 4, order: bus.ByKey},
 	} {
 		t.Run(fmt.Sprintf("%d shards, window %d", f.shards, f.window), func(t *testing.T) {
 			beside, after := f.run(t)

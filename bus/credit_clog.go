@@ -3,6 +3,7 @@ package bus
 import (
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/sedabus/seda/credit"
 	"github.com/sedabus/seda/reason"
@@ -12,9 +13,12 @@ import (
 // publishes that go there have to wait.
 const edgeShare = 4
 
+// widenEvery is after how long without a backlog twice as many may be on their way to an edge.
+const widenEvery = 50 * time.Millisecond
+
 // clog is the line of the publishes that wait for an edge. The edges between the parts of two
 // stages have one together: parts lend each other their credits, and a share of one for each
-// pair of them would add up to more than the window. Its lock is a leaf.
+// pair of them would add up to more than the window. Under its lock only that of the timers is taken.
 type clog struct {
 	from, to *Stage       // no parts
 	backlog  atomic.Int64 // the sum of edge.felt
@@ -24,9 +28,12 @@ type clog struct {
 		turns   *credit.Ledger // whose turn it is; nil until somebody waits
 		classes []pathLine
 		waiting int
-		coming  int // were let through, and have not entered yet
-		sent    int // have entered, and are taken to be on their way to the edge
-		backlog int // at the last look
+		coming  int  // were let through, and have not entered yet
+		sent    int  // have entered, and are taken to be on their way to the edge
+		backlog int  // at the last look
+		extra   int  // may come beside the share, since there has been no backlog for long
+		timed   bool // fire will be called
+		clear   bool // there has been no backlog since that was asked for
 	}
 }
 
@@ -44,8 +51,23 @@ type pathWaiter struct {
 	next, prev *pathWaiter
 }
 
-// share is how much may wait at the edge, or be on its way there.
-func (c *clog) share() int { return max(1, int(c.from.ways.window.Load())/edgeShare) }
+// share is how much may wait at the edge, or be on its way there. An ordered stage or a topic sets
+// nothing aside, so that a part stands once it has parked its few: there it is the share of one part.
+func (c *clog) share() int {
+	share := int(c.from.ways.window.Load()) / edgeShare
+	if place := c.from.place.Load(); place != nil && (c.from.ordered || c.from.info.Load().Delivery == PubSub) {
+		share /= place.homes
+	}
+	return max(1, share)
+}
+
+// spares says whether a publish for that part of the next stage need not wait: the part has nothing to do, as
+// beside one with a key that is stuck. So it adds nothing to the backlog, by which the line would starve.
+// A handler may change its key: hence none passes once a whole window waits.
+func (c *clog) spares(part *Stage) bool {
+	return part.whole != nil && !c.to.place.Load().spread && part.idle.Load() && part.taken() <= 0 && !part.crowded() &&
+		c.backlog.Load() < c.from.ways.window.Load()
+}
 
 // roomLocked is for how many more the share has room.
 //
@@ -56,8 +78,10 @@ func (c *clog) roomLocked() int {
 	m.sent = max(0, m.sent-max(0, backlog-m.backlog))
 	if m.backlog = backlog; backlog == 0 {
 		m.sent = 0
+	} else {
+		m.extra, m.clear = 0, false
 	}
-	return c.share() - backlog - m.coming - m.sent
+	return c.share() + m.extra - backlog - m.coming - m.sent
 }
 
 // look lets those through for whom there is a share, and marks or unmarks the edge as clogged.
@@ -72,9 +96,30 @@ func (c *clog) lookLocked() {
 	switch m, share := &c.mu, c.share(); {
 	case m.backlog >= share:
 		c.markLocked(true)
-	case m.waiting == 0 && m.coming == 0 && m.backlog <= share/2:
+	case m.waiting == 0 && m.backlog <= share/2:
 		c.markLocked(false)
 	}
+	c.timeLocked()
+}
+
+// timeLocked has fire called if some wait although nothing does at the edge.
+func (c *clog) timeLocked() {
+	if m, b := &c.mu, c.from.bus; m.waiting > 0 && m.backlog == 0 && !m.timed {
+		m.timed, m.clear = true, true
+		b.timers.push(b.clock.Now()+int64(widenEvery), c)
+	}
+}
+
+// fire lets more through if the edge has stayed clear. Those who are coming wait at a door then, which
+// may be full for reasons of its own and for good: the line would move at its pace, and never end.
+func (c *clog) fire(int64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	m := &c.mu
+	if m.timed = false; m.clear && m.waiting > 0 {
+		m.extra = max(0, 2*m.coming-c.share())
+	}
+	c.lookLocked()
 }
 
 func (c *clog) markLocked(on bool) {
@@ -82,6 +127,7 @@ func (c *clog) markLocked(on bool) {
 		return
 	}
 	c.on.Store(on)
+	c.mu.extra = 0
 	if on {
 		c.from.bus.clogs.Add(1)
 		return
@@ -141,6 +187,7 @@ func (c *clog) lineUpLocked(e *Envelope, inside bool) *pathWaiter {
 	}
 	l.tail = w
 	m.waiting++
+	c.timeLocked()
 	return w
 }
 

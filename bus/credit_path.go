@@ -87,7 +87,7 @@ func (d *desk) goesTo(to *Stage) {
 
 // shareWindowLocked says of how large a window the edges have their shares.
 func (d *desk) shareWindowLocked(window int) {
-	if window != d.shared {
+	if window != d.shared && d.stage.parts() == nil {
 		d.stage.waysOfAll().window.Add(int64(window - d.shared))
 		d.shared = window
 	}
@@ -104,13 +104,14 @@ func (s *Stage) answerPathsLocked(why reason.Reason, outside bool) {
 // cloggedAhead returns the first clogged edge on the way of an envelope that is
 // published to s, or nil.
 func (s *Stage) cloggedAhead(e *Envelope) *clog {
-	from := cmp.Or(s.whole, s)
+	from, part := cmp.Or(s.whole, s), s
 	for slip := e.Slip; slip.Len() > 0; slip = slip.rest() {
 		to := slip.resolve(s.bus)
 		if to == nil {
 			return nil
 		}
-		if way := to.upstream.from(from); way != nil && way.clog.on.Load() {
+		part = part.partAhead(to, e)
+		if way := to.upstream.from(from); way != nil && way.clog.on.Load() && !way.clog.spares(part) {
 			return way.clog
 		}
 		from = to

@@ -54,6 +54,7 @@ func (b *Bus) split(s *Stage, c StageConfig) error {
 		return nil
 	}
 	s.limits.kind, s.sizer = ofWhole, newSizer(&c.Credit)
+	s.ways.window.Store(0) // it is that of the parts
 	place := s.placeFor(&c, l)
 	for i := range l.Shards() {
 		part, err := b.newPart(s, place, &c, i)
@@ -80,6 +81,7 @@ func (b *Bus) newPart(s *Stage, place *placement, c *StageConfig, i int) (*Stage
 		return nil, err
 	}
 	part.home, part.whole, part.blocking = (*b.loops.Load())[i], s, c.Blocking
+	s.ways.window.Add(part.ways.window.Swap(0)) // it had a window before it was a part
 	part.shareShedder(s)
 	if !part.ordered {
 		part.mu.keyed, part.mu.locks = keyedFor(&part.mu.cfg), keyLocksFor(&part.mu.cfg)
