@@ -21,6 +21,7 @@ import (
 type fork struct {
 	shards, window int
 	slow           time.Duration
+	far            bool // the door takes 10 ms, and has many handlers
 	order          bus.Order
 }
 
@@ -32,11 +33,11 @@ const (
 func (f fork) build(t *testing.T, b *bus.Bus) *bus.Stage {
 	t.Helper()
 	began := time.Now()
-	add := func(name string, window, handlers int, during time.Duration) *bus.Stage {
+	add := func(name string, window, handlers int, usual, during time.Duration) *bus.Stage {
 		c := credit(window)
 		c.Concurrency, c.Blocking, c.Order = handlers, true, f.order
 		return bustest.Stage(t, b, name, c, func(context.Context, *bus.Envelope) error {
-			took := time.Millisecond
+			took := usual
 			if at := time.Since(began); at >= forkFalls && at < forkRecovers {
 				took = during
 			}
@@ -44,10 +45,14 @@ func (f fork) build(t *testing.T, b *bus.Bus) *bus.Stage {
 			return nil
 		})
 	}
-	door := add("door", f.window, 4, time.Millisecond)
-	add("fork", f.window, 4, time.Millisecond)
-	add("healthy", 0, 4, time.Millisecond)
-	add("slow", 0, 3, f.slow)
+	handlers, takes := 4, time.Millisecond
+	if f.far {
+		handlers, takes = 64, 10*time.Millisecond
+	}
+	door := add("door", f.window, handlers, takes, takes)
+	add("fork", f.window, 4, time.Millisecond, time.Millisecond)
+	add("healthy", 0, 4, time.Millisecond, time.Millisecond)
+	add("slow", 0, 3, time.Millisecond, f.slow)
 	bustest.Start(t, b)
 	return door
 }
@@ -89,8 +94,10 @@ func TestCallsPassThoseWhoWaitForASlowBranch(t *testing.T) {
 		{slow: 30 * time.Millisecond, shards: 2},
 		{slow: 200 * time.Millisecond, shards: 16},
 		{slow: time.Second, shards: 4, order: bus.ByKey},
+		{slow: time.Second, window: 64, order: bus.ByKey},
+		{slow: 10 * time.Millisecond, far: true},
 	} {
-		t.Run(fmt.Sprintf("%d shards, window %d", f.shards, f.window), func(t *testing.T) {
+		t.Run(fmt.Sprint(f), func(t *testing.T) {
 			beside, after := f.run(t)
 			require.Greater(t, beside, 0.97, "of the calls for the healthy branch")
 			require.Greater(t, after, 0.97, "of those for the other one, when it has recovered")

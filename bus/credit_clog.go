@@ -13,7 +13,10 @@ import (
 // publishes that go there have to wait.
 const edgeShare = 4
 
-// widenEvery is after how long without a backlog twice as many may be on their way to an edge.
+// passStep is by how much more, or less, than one pass is earned for each that leaves a clogged edge.
+const passStep = 0.25
+
+// widenEvery is after how long without a backlog passes are given that nobody has earned.
 const widenEvery = 50 * time.Millisecond
 
 // clog is the line of the publishes that wait for an edge. The edges between the parts of two
@@ -28,12 +31,12 @@ type clog struct {
 		turns   *credit.Ledger // whose turn it is; nil until somebody waits
 		classes []pathLine
 		waiting int
-		coming  int  // were let through, and have not entered yet
-		sent    int  // have entered, and are taken to be on their way to the edge
-		backlog int  // at the last look
-		extra   int  // may come beside the share, since there has been no backlog for long
-		timed   bool // fire will be called
-		clear   bool // there has been no backlog since that was asked for
+		coming  int     // were let through, and have not entered yet
+		passes  float64 // so many more may be let through
+		share   int     // at the last look
+		given   int     // by fire, the last time; 0 since there was a backlog
+		timed   bool    // fire will be called
+		clear   bool    // there has been no backlog since that was asked for
 	}
 }
 
@@ -51,12 +54,16 @@ type pathWaiter struct {
 	next, prev *pathWaiter
 }
 
-// share is how much may wait at the edge, or be on its way there. An ordered stage or a topic sets
-// nothing aside, so that a part stands once it has parked its few: there it is the share of one part.
+// share is how much may wait at the edge. An ordered stage or a topic sets nothing aside, and stands once it
+// has parked its egress cap, each part by itself: there it is less than that, unless quick handlers make room soon.
 func (c *clog) share() int {
-	share := int(c.from.ways.window.Load()) / edgeShare
-	if place := c.from.place.Load(); place != nil && (c.from.ordered || c.from.info.Load().Delivery == PubSub) {
-		share /= place.homes
+	share, cfg := int(c.from.ways.window.Load())/edgeShare, c.from.info.Load()
+	switch place := c.from.place.Load(); {
+	case !c.from.ordered && cfg.Delivery != PubSub:
+	case place != nil:
+		share = min(share, cfg.egressCap()/2) / place.homes
+	case c.to.slow.Load():
+		share = min(share, cfg.egressCap()/2)
 	}
 	return max(1, share)
 }
@@ -69,22 +76,27 @@ func (c *clog) spares(part *Stage) bool {
 		c.backlog.Load() < c.from.ways.window.Load()
 }
 
-// roomLocked is for how many more the share has room.
-//
-// Envelopes are not followed on their way. What the backlog gains has arrived; some may have
-// ended before the edge or found room at once, so without a backlog nothing is waited for.
-func (c *clog) roomLocked() int {
-	m, backlog := &c.mu, int(c.backlog.Load())
-	m.sent = max(0, m.sent-max(0, backlog-m.backlog))
-	if m.backlog = backlog; backlog == 0 {
-		m.sent = 0
-	} else {
-		m.extra, m.clear = 0, false
+// left earns passes for n that have gone over the edge. Those who get them take a while to come there, so
+// the backlog cannot tell how many to let through; it only says whether a few more or fewer. What was parked
+// shows that enough come.
+func (c *clog) left(n int, parked bool) {
+	if !c.on.Load() {
+		return
 	}
-	return c.share() + m.extra - backlog - m.coming - m.sent
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	switch backlog, share := int(c.backlog.Load()), c.share(); {
+	case backlog < share && !parked:
+		c.mu.passes += float64(n) * (1 + passStep)
+	case backlog < share:
+		c.mu.passes += float64(n)
+	case backlog < 2*share:
+		c.mu.passes += float64(n) * (1 - passStep)
+	}
+	c.lookLocked()
 }
 
-// look lets those through for whom there is a share, and marks or unmarks the edge as clogged.
+// look lets those through for whom there are passes, and marks or unmarks the edge as clogged.
 func (c *clog) look() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -92,32 +104,45 @@ func (c *clog) look() {
 }
 
 func (c *clog) lookLocked() {
-	c.letLocked(c.roomLocked())
-	switch m, share := &c.mu, c.share(); {
-	case m.backlog >= share:
+	m, backlog, share := &c.mu, int(c.backlog.Load()), c.share()
+	m.passes += float64(max(0, share-max(m.share, backlog))) // it has grown
+	m.share = share
+	m.passes = min(m.passes-float64(c.letLocked(c.roomLocked())), float64(share)+1)
+	switch {
+	case backlog >= share:
 		c.markLocked(true)
-	case m.waiting == 0 && m.backlog <= share/2:
+	case m.waiting == 0 && backlog <= share/2:
 		c.markLocked(false)
+	}
+	if backlog > 0 {
+		m.given, m.clear = 0, false
 	}
 	c.timeLocked()
 }
 
+// roomLocked is how many may be let through. No more than the share wait at doors, where they compete with all others.
+func (c *clog) roomLocked() int {
+	m := &c.mu
+	return min(int(m.passes), m.share+m.given-m.coming)
+}
+
 // timeLocked has fire called if some wait although nothing does at the edge.
 func (c *clog) timeLocked() {
-	if m, b := &c.mu, c.from.bus; m.waiting > 0 && m.backlog == 0 && !m.timed {
+	if m, b := &c.mu, c.from.bus; m.waiting > 0 && c.backlog.Load() == 0 && !m.timed {
 		m.timed, m.clear = true, true
 		b.timers.push(b.clock.Now()+int64(widenEvery), c)
 	}
 }
 
-// fire lets more through if the edge has stayed clear. Those who are coming wait at a door then, which
-// may be full for reasons of its own and for good: the line would move at its pace, and never end.
+// fire gives passes, twice as many each time, while the edge stays clear. Those who had the others have
+// ended on their way, or wait at a door that may be full for reasons of its own and for good.
 func (c *clog) fire(int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	m := &c.mu
 	if m.timed = false; m.clear && m.waiting > 0 {
-		m.extra = max(0, 2*m.coming-c.share())
+		m.given = min(max(c.share(), 2*m.given), m.waiting+m.coming)
+		m.passes = max(0, m.passes) + float64(m.given)
 	}
 	c.lookLocked()
 }
@@ -127,7 +152,7 @@ func (c *clog) markLocked(on bool) {
 		return
 	}
 	c.on.Store(on)
-	c.mu.extra = 0
+	c.mu.passes, c.mu.given = 0, 0
 	if on {
 		c.from.bus.clogs.Add(1)
 		return
@@ -136,8 +161,8 @@ func (c *clog) markLocked(on bool) {
 }
 
 // letLocked lets up to n through whose turn it is.
-func (c *clog) letLocked(n int) {
-	for m := &c.mu; n > 0 && m.waiting > 0; n-- {
+func (c *clog) letLocked(n int) (let int) {
+	for m := &c.mu; let < n && m.waiting > 0; let++ {
 		l, _ := m.turns.Next().Tag.(*pathLine)
 		w := l.head
 		m.turns.Pass(l.acct, 1)
@@ -145,18 +170,27 @@ func (c *clog) letLocked(n int) {
 		m.coming++
 		w.ready <- reason.None
 	}
+	return let
 }
 
 // passLocked lets a publish through that need not wait.
 func (c *clog) passLocked() bool {
-	if c.mu.waiting > 0 || (c.on.Load() && c.roomLocked() <= 0) {
+	if c.on.Load() && c.roomLocked() < 1 {
 		return false
 	}
+	c.mu.passes--
 	c.mu.coming++
 	return true
 }
 
-// passed ends a passage: the publish has entered, or was refused. c may be nil.
+// charge takes a pass for one who is spared, or what it earns would let one more in who is not.
+func (c *clog) charge() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.mu.passes = max(c.mu.passes-1, -float64(c.from.ways.window.Load()))
+}
+
+// passed ends a passage: the publish has entered, or was refused and gives its pass back. c may be nil.
 func (c *clog) passed(entered bool) {
 	if c == nil {
 		return
@@ -164,8 +198,8 @@ func (c *clog) passed(entered bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.mu.coming--
-	if entered {
-		c.mu.sent++
+	if !entered {
+		c.mu.passes++
 	}
 	c.lookLocked()
 }

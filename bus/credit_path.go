@@ -37,6 +37,13 @@ func (e *edge) feelLocked() {
 	}
 }
 
+// tellClog says that n have come from a stage, if the edge from there is clogged.
+func (s *Stage) tellClog(from *Stage, n int) {
+	if way := cmp.Or(s.whole, s).upstream.from(cmp.Or(from.whole, from)); way != nil {
+		way.clog.left(n, false)
+	}
+}
+
 // cloggedLocked is how much waits at clogged edges from s.
 func (s *Stage) cloggedLocked() (n int) {
 	if s.bus.clogs.Load() == 0 {
@@ -111,8 +118,11 @@ func (s *Stage) cloggedAhead(e *Envelope) *clog {
 			return nil
 		}
 		part = part.partAhead(to, e)
-		if way := to.upstream.from(from); way != nil && way.clog.on.Load() && !way.clog.spares(part) {
-			return way.clog
+		if way := to.upstream.from(from); way != nil && way.clog.on.Load() {
+			if !way.clog.spares(part) {
+				return way.clog
+			}
+			way.clog.charge()
 		}
 		from = to
 	}

@@ -41,6 +41,14 @@ func (s *Stage) cameLocked(from *Stage, kind EdgeKind, n int) {
 	s.sourceLocked(from, kind, n)
 }
 
+// hoppedLocked is cameLocked for hops that were not parked.
+func (s *Stage) hoppedLocked(from *Stage, n int) {
+	s.cameLocked(from, EdgeHop, n)
+	if s.bus.clogs.Load() != 0 {
+		s.tellClog(from, n)
+	}
+}
+
 func (s *Stage) sourceLocked(from *Stage, kind EdgeKind, n int) {
 	m := &s.mu
 	for i := range m.sources {

@@ -185,7 +185,7 @@ func (s *Stage) arriveLocked(from *Stage, by *executor, c *chunk, a, b, reserved
 		s.feedArrivalsLocked()
 	}
 	if entered > 0 {
-		s.cameLocked(from, EdgeHop, entered)
+		s.hoppedLocked(from, entered)
 		if by != nil {
 			by.inviteLocked(s, now)
 		}
@@ -230,7 +230,7 @@ func (s *Stage) arriveWhole(from *Stage, by *executor, c *chunk, t *tally) (empt
 		now = s.stampHere()
 		moveChunkOn(c, c.Rd, c.N, now)
 	}
-	s.cameLocked(from, EdgeHop, c.Size())
+	s.hoppedLocked(from, c.Size())
 	t.hopped += uint64(c.Size())
 	switch {
 	case m.keyed != nil:
@@ -477,6 +477,7 @@ func (s *Stage) leaveParkedLocked(to *Stage, n int) {
 		e.gone += n
 	}
 	e.feelLocked()
+	e.clog.left(n, true)
 	s.roomAheadLocked()
 	s.releaseBesideLocked(before - max(0, e.parked))
 }

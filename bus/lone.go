@@ -68,7 +68,7 @@ func (ex *executor) claimHopLocked(from *Stage, e *Envelope, now int64) {
 	ex.permitRun = 1
 	*ex.soloSlot() = *e
 	moveOnAt(ex.c.Items, now)
-	s.cameLocked(from, EdgeHop, 1)
+	s.hoppedLocked(from, 1)
 	s.startClaimLocked(ex, now)
 	if invariant.Enabled {
 		s.checkLocked()
