@@ -16,8 +16,16 @@ const edgeShare = 4
 // passStep is by how much more, or less, than one pass is earned for each that leaves a clogged edge.
 const passStep = 0.25
 
-// widenEvery is after how long without a backlog passes are given that nobody has earned.
-const widenEvery = 50 * time.Millisecond
+// After so many times the trip from the door without a backlog, passes are given that nobody has earned:
+// what was let through would have come by then.
+const (
+	widenTrips   = 2
+	widenSoonest = time.Millisecond
+	widenLatest  = 50 * time.Millisecond
+)
+
+// tripMemory is over how many who wait a long trip is forgotten.
+const tripMemory = 16
 
 // clog is the line of the publishes that wait for an edge. The edges between the parts of two
 // stages have one together: parts lend each other their credits, and a share of one for each
@@ -31,12 +39,17 @@ type clog struct {
 		turns   *credit.Ledger // whose turn it is; nil until somebody waits
 		classes []pathLine
 		waiting int
-		coming  int     // were let through, and have not entered yet
-		passes  float64 // so many more may be let through
-		share   int     // at the last look
-		given   int     // by fire, the last time; 0 since there was a backlog
-		timed   bool    // fire will be called
-		clear   bool    // there has been no backlog since that was asked for
+		bound   map[*Stage]int // of them, by the part of the next stage that they go to
+		coming  int            // were let through, and have not entered yet
+		passes  float64        // so many more may be let through
+		share   int            // at the last look
+		given   int            // by fire, the last time; 0 since there was a backlog
+		early   int            // given, if that was before widenLatest: no more may wait at doors for it
+		trip    time.Duration  // from the doors to the edge
+		gone    int            // have left the edge since fire was asked for
+		timed   bool           // fire will be called
+		clear   bool           // there has been no backlog, and fire has given nothing
+		since   int64          // since then, by the bus clock
 	}
 }
 
@@ -50,6 +63,7 @@ type pathLine struct {
 type pathWaiter struct {
 	ready      chan reason.Reason
 	line       *pathLine // nil unless it is in one
+	part       *Stage    // of the next stage
 	inside     bool
 	next, prev *pathWaiter
 }
@@ -76,6 +90,26 @@ func (c *clog) spares(part *Stage) bool {
 		c.backlog.Load() < c.from.ways.window.Load()
 }
 
+// spareOne lets the first through who waits to go to a part that has run out of work. It came
+// while that was busy, and would stand for as long as another part does.
+func (c *clog) spareOne(part *Stage) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	m := &c.mu
+	if m.bound[part] == 0 || !c.spares(part) {
+		return
+	}
+	for i := range m.classes {
+		for w := m.classes[i].head; w != nil; w = w.next {
+			if w.part == part {
+				c.chargeLocked()
+				c.admitLocked(w)
+				return
+			}
+		}
+	}
+}
+
 // left earns passes for n that have gone over the edge. Those who get them take a while to come there, so
 // the backlog cannot tell how many to let through; it only says whether a few more or fewer. What was parked
 // shows that enough come.
@@ -85,6 +119,7 @@ func (c *clog) left(n int, parked bool) {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	c.mu.gone += n
 	switch backlog, share := int(c.backlog.Load()), c.share(); {
 	case backlog < share && !parked:
 		c.mu.passes += float64(n) * (1 + passStep)
@@ -107,7 +142,7 @@ func (c *clog) lookLocked() {
 	m, backlog, share := &c.mu, int(c.backlog.Load()), c.share()
 	m.passes += float64(max(0, share-max(m.share, backlog))) // it has grown
 	m.share = share
-	m.passes = min(m.passes-float64(c.letLocked(c.roomLocked())), float64(share)+1)
+	m.passes = min(m.passes-float64(c.letLocked(c.roomLocked())), float64(share+m.early)+1)
 	switch {
 	case backlog >= share:
 		c.markLocked(true)
@@ -115,7 +150,7 @@ func (c *clog) lookLocked() {
 		c.markLocked(false)
 	}
 	if backlog > 0 {
-		m.given, m.clear = 0, false
+		m.given, m.early, m.clear = 0, 0, false
 	}
 	c.timeLocked()
 }
@@ -123,28 +158,55 @@ func (c *clog) lookLocked() {
 // roomLocked is how many may be let through. No more than the share wait at doors, where they compete with all others.
 func (c *clog) roomLocked() int {
 	m := &c.mu
-	return min(int(m.passes), m.share+m.given-m.coming)
+	return min(int(m.passes), m.share+m.given-m.early-m.coming)
 }
 
 // timeLocked has fire called if some wait although nothing does at the edge.
 func (c *clog) timeLocked() {
 	if m, b := &c.mu, c.from.bus; m.waiting > 0 && c.backlog.Load() == 0 && !m.timed {
-		m.timed, m.clear = true, true
-		b.timers.push(b.clock.Now()+int64(widenEvery), c)
+		now := b.clock.Now()
+		if !m.clear {
+			m.since = now
+		}
+		m.timed, m.clear, m.gone = true, true, 0
+		b.timers.push(now+int64(min(max(widenTrips*m.trip, widenSoonest), widenLatest)), c)
 	}
 }
 
+// expect notes the trip that one who waits has before it.
+func (c *clog) expect(trip time.Duration) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.mu.trip = max(trip, c.mu.trip-c.mu.trip/tripMemory)
+	c.timeLocked()
+}
+
 // fire gives passes, twice as many each time, while the edge stays clear. Those who had the others have
-// ended on their way, or wait at a door that may be full for reasons of its own and for good.
-func (c *clog) fire(int64) {
+// ended on their way, or wait at a door that may be full for reasons of its own and for good. It gives
+// them before widenLatest only if little has come and the next stage needs it: else they would come in a burst.
+func (c *clog) fire(now int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	m := &c.mu
-	if m.timed = false; m.clear && m.waiting > 0 {
+	late := now-m.since >= int64(widenLatest)
+	if m.timed = false; m.clear && m.waiting > 0 && (late || (m.gone < m.share && m.coming < m.share && c.runsDry())) {
+		m.clear = false
 		m.given = min(max(c.share(), 2*m.given), m.waiting+m.coming)
 		m.passes = max(0, m.passes) + float64(m.given)
+		if m.early = m.given; late {
+			m.early = 0
+		}
 	}
 	c.lookLocked()
+}
+
+// runsDry says whether the next stage has little more than its handlers are at.
+func (c *clog) runsDry() bool {
+	taken := 0
+	for _, part := range c.to.workers() {
+		taken += part.taken()
+	}
+	return taken < 2*c.to.info.Load().Concurrency
 }
 
 func (c *clog) markLocked(on bool) {
@@ -152,7 +214,7 @@ func (c *clog) markLocked(on bool) {
 		return
 	}
 	c.on.Store(on)
-	c.mu.passes, c.mu.given = 0, 0
+	c.mu.passes, c.mu.given, c.mu.early, c.mu.clear = 0, 0, 0, false
 	if on {
 		c.from.bus.clogs.Add(1)
 		return
@@ -164,13 +226,16 @@ func (c *clog) markLocked(on bool) {
 func (c *clog) letLocked(n int) (let int) {
 	for m := &c.mu; let < n && m.waiting > 0; let++ {
 		l, _ := m.turns.Next().Tag.(*pathLine)
-		w := l.head
 		m.turns.Pass(l.acct, 1)
-		c.removeLocked(w)
-		m.coming++
-		w.ready <- reason.None
+		c.admitLocked(l.head)
 	}
 	return let
+}
+
+func (c *clog) admitLocked(w *pathWaiter) {
+	c.removeLocked(w)
+	c.mu.coming++
+	w.ready <- reason.None
 }
 
 // passLocked lets a publish through that need not wait.
@@ -187,6 +252,10 @@ func (c *clog) passLocked() bool {
 func (c *clog) charge() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	c.chargeLocked()
+}
+
+func (c *clog) chargeLocked() {
 	c.mu.passes = max(c.mu.passes-1, -float64(c.from.ways.window.Load()))
 }
 
@@ -205,14 +274,14 @@ func (c *clog) passed(entered bool) {
 }
 
 // lineUpLocked lets a publish wait in the class of e.
-func (c *clog) lineUpLocked(e *Envelope, inside bool) *pathWaiter {
+func (c *clog) lineUpLocked(e *Envelope, part *Stage, inside bool) *pathWaiter {
 	m := &c.mu
 	from := c.from.workers()[0] // all have the same classes
 	if m.turns == nil {
 		c.openLocked(from.info.Load().Classes)
 	}
 	l := &m.classes[from.classOf(e)]
-	w := &pathWaiter{ready: make(chan reason.Reason, 1), inside: inside, line: l, prev: l.tail}
+	w := &pathWaiter{ready: make(chan reason.Reason, 1), part: part, inside: inside, line: l, prev: l.tail}
 	if l.tail == nil {
 		l.head = w
 		m.turns.Want(l.acct, 1)
@@ -221,7 +290,7 @@ func (c *clog) lineUpLocked(e *Envelope, inside bool) *pathWaiter {
 	}
 	l.tail = w
 	m.waiting++
-	c.timeLocked()
+	m.bound[part]++
 	return w
 }
 
@@ -229,6 +298,7 @@ func (c *clog) lineUpLocked(e *Envelope, inside bool) *pathWaiter {
 func (c *clog) openLocked(classes []Class) {
 	m := &c.mu
 	m.turns = made(credit.NewLedger(credit.Config{Classes: ledgerClasses(classes)}))
+	m.bound = map[*Stage]int{}
 	m.classes = make([]pathLine, max(1, len(classes)))
 	for i := range m.classes {
 		l := &m.classes[i]
@@ -254,6 +324,7 @@ func (c *clog) removeLocked(w *pathWaiter) {
 	}
 	w.next, w.prev, w.line = nil, nil, nil
 	c.mu.waiting--
+	c.mu.bound[w.part]--
 }
 
 // giveUp takes w out of the line; if it was answered meanwhile, that stands.

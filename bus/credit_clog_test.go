@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"strconv"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -126,4 +128,75 @@ func TestAClogEndsAlthoughOneDoorStaysFull(t *testing.T) {
 			require.Equal(t, 96, checkCredit(t, full).Waiting, "all wait for that door now")
 		})
 	}
+}
+
+func TestABranchIsKeptAtWorkAlthoughSomeEndsBeforeItsEdge(t *testing.T) {
+	for _, shards := range []int{0, 4} {
+		bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+			var seen, done atomic.Int64
+			wide, narrow := fourHandlers(0), fourHandlers(0)
+			wide.Concurrency, narrow.Concurrency = 16, 2
+			s := bustest.Stage(t, b, "fork", wide, func(_ context.Context, e *bus.Envelope) error {
+				time.Sleep(time.Millisecond / 2)
+				if seen.Add(1)%2 == 0 {
+					e.Slip = bus.Slip{}
+				}
+				return nil
+			})
+			bustest.Stage(t, b, "next", narrow, func(ctx context.Context, e *bus.Envelope) error {
+				done.Add(1)
+				return takesAMillisecond(ctx, e)
+			})
+			bustest.Start(t, b)
+			ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
+			defer cancel()
+			var publishers sync.WaitGroup
+			for range 32 {
+				publishers.Go(func() {
+					for ctx.Err() == nil {
+						_ = s.Publish(ctx, &bus.Envelope{Slip: bus.Via("next")})
+					}
+				})
+			}
+			time.Sleep(250 * time.Millisecond)
+			before := done.Load()
+			publishers.Wait()
+			require.Greater(t, done.Load()-before, int64(400), "of 500, with %d shards", shards)
+		})
+	}
+}
+
+func TestWhoCameWhileItsShardWasBusyDoesNotWaitForAStuckKey(t *testing.T) {
+	bustest.Run(t, bus.Config{Shards: 4}, func(t *testing.T, b *bus.Bus) {
+		gate := bustest.NewGate()
+		defer gate.Open()
+		s := bustest.Stage(t, b, "fork", fourHandlers(0), takesAMillisecond)
+		stuck := gate.Handler(nil)
+		bustest.Stage(t, b, "next", fourHandlers(16), func(ctx context.Context, e *bus.Envelope) error {
+			if e.Key == "stuck" {
+				return stuck(ctx, e)
+			}
+			time.Sleep(5 * time.Millisecond)
+			return nil
+		})
+		bustest.Start(t, b)
+		warmUp(t, s)
+		clogUp(t, s, "stuck")
+		publish := func(key int) error {
+			ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
+			defer cancel()
+			return s.Publish(ctx, &bus.Envelope{Key: strconv.Itoa(key), Slip: bus.Via("next")})
+		}
+		others := 0
+		for key := range 20 {
+			if publish(key) != nil {
+				continue // the shard of the one that is stuck
+			}
+			others++
+			time.Sleep(2 * time.Millisecond)
+			require.NoError(t, publish(key))
+			time.Sleep(20 * time.Millisecond)
+		}
+		require.Positive(t, others)
+	})
 }

@@ -44,6 +44,19 @@ func (s *Stage) tellClog(from *Stage, n int) {
 	}
 }
 
+// callWaitersLocked tells the clogged edges into a part that it has no executor any more.
+func (s *Stage) callWaitersLocked() {
+	list := s.whole.upstream.list.Load()
+	if list == nil {
+		return
+	}
+	for _, e := range *list {
+		if e.clog.on.Load() {
+			e.clog.spareOne(s)
+		}
+	}
+}
+
 // cloggedLocked is how much waits at clogged edges from s.
 func (s *Stage) cloggedLocked() (n int) {
 	if s.bus.clogs.Load() == 0 {
@@ -109,24 +122,61 @@ func (s *Stage) answerPathsLocked(why reason.Reason, outside bool) {
 }
 
 // cloggedAhead returns the first clogged edge on the way of an envelope that is
-// published to s, or nil.
-func (s *Stage) cloggedAhead(e *Envelope) *clog {
+// published to s, and the part that it leads to, or nil.
+func (s *Stage) cloggedAhead(e *Envelope) (*clog, *Stage) {
 	from, part := cmp.Or(s.whole, s), s
 	for slip := e.Slip; slip.Len() > 0; slip = slip.rest() {
 		to := slip.resolve(s.bus)
 		if to == nil {
-			return nil
+			return nil, nil
 		}
 		part = part.partAhead(to, e)
 		if way := to.upstream.from(from); way != nil && way.clog.on.Load() {
 			if !way.clog.spares(part) {
-				return way.clog
+				return way.clog, part
 			}
 			way.clog.charge()
 		}
 		from = to
 	}
-	return nil
+	return nil, nil
+}
+
+// tripTo is about how long e, which is published to s, takes to the edge.
+func (s *Stage) tripTo(way *clog, e *Envelope) time.Duration {
+	trip := s.transit()
+	for part, slip := s, e.Slip; slip.Len() > 0 && cmp.Or(part.whole, part) != way.from; slip = slip.rest() {
+		if part = part.partAhead(slip.resolve(s.bus), e); part == nil {
+			break
+		}
+		trip += part.transit()
+	}
+	return trip
+}
+
+// transit is about how long an envelope that came now would stay: in a topic, as long as in its slowest subscriber.
+func (s *Stage) transit() time.Duration {
+	stay, topic := s.stay()
+	if topic == nil {
+		return stay
+	}
+	var most time.Duration
+	for _, sub := range *topic.subs.Load() {
+		stay, _ = sub.to.workers()[0].stay()
+		most = max(most, stay)
+	}
+	return most
+}
+
+// stay is the wait and the service in s, or a long time if it is suspended or has no handler that tells.
+func (s *Stage) stay() (time.Duration, *topic) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	m := &s.mu
+	if m.cfg.Pull || m.topic != nil || len(m.holds.list) > 0 {
+		return widenLatest, m.topic
+	}
+	return min(m.per, widenLatest) * time.Duration(1+s.queuedLocked()/max(1, m.active)), nil
 }
 
 // mustCheckWay says whether e might have to wait for a clogged edge, or be refused for its slip.
@@ -145,7 +195,7 @@ func (s *Stage) awaitPath(ctx context.Context, e *Envelope, asked *asking) (rest
 	if cfg.Full != Credit {
 		return ctx, nil, nil
 	}
-	way := s.cloggedAhead(e)
+	way, part := s.cloggedAhead(e)
 	if way == nil {
 		return ctx, nil, nil // not its way
 	}
@@ -169,9 +219,11 @@ func (s *Stage) awaitPath(ctx context.Context, e *Envelope, asked *asking) (rest
 		return ctx, nil, err
 	}
 	defer s.leaveEdge()
-	w := way.lineUpLocked(e, inside)
+	w := way.lineUpLocked(e, part, inside)
 	way.mu.Unlock()
 	asked.stepAside()
+	way.expect(s.tripTo(way, e))
+	way.spareOne(part) // it may have run out of work since the first look
 	began := s.bus.clock.Now()
 	way, err := s.waitForPath(ctx, e, way, w, cfg.HopTimeout)
 	return s.bus.waitedSince(ctx, began), way, err

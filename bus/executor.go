@@ -214,6 +214,9 @@ func (s *Stage) enoughForClaimsLocked() int {
 func (s *Stage) retireLocked(ex *executor) {
 	if s.mu.active--; s.mu.active == 0 {
 		s.idle.Store(true)
+		if s.whole != nil && s.bus.clogs.Load() != 0 {
+			s.callWaitersLocked()
+		}
 	}
 	all, last := s.mu.execs, len(s.mu.execs)-1
 	all[ex.index], all[last].index = all[last], ex.index
