@@ -160,7 +160,6 @@ type Stage struct {
 	// feed is until when, by the bus's clock, a processor has its run of publishes here.
 	feed atomic.Int64
 
-	sizer     *sizer                                            // of a whole: what its parts know together of their windows
 	turns     struct{ publish, producer, receive, await turns } // of a whole
 	gathering gathering                                         // of a whole
 	ways      ways                                              // with Credit; not of a part
@@ -176,6 +175,8 @@ type Stage struct {
 	// timed is the latest of its envelopes in the timers, whose lock guards it. Who looked for them
 	// among those of all stages would take seconds to close or move thousands of stages.
 	timed *delayedEnvelope
+
+	sizer *sizer // of a whole: what its parts know together of their windows
 }
 
 // stageMu is what Stage.mu guards. Lock order: Bus.mu, Stage.mu, then the
