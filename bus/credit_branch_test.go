@@ -116,10 +116,7 @@ func TestAWindowGrowsForASlowBranchOnlySoFar(t *testing.T) {
 			e.Push("fork")
 			return nil
 		})
-		s := bustest.Stage(t, b, "fork", c, func(context.Context, *bus.Envelope) error {
-			time.Sleep(time.Millisecond)
-			return nil
-		})
+		s := bustest.Stage(t, b, "fork", c, pause(time.Millisecond))
 		bustest.Stage(t, b, "slow", bus.StageConfig{Capacity: 1, Concurrency: 1}, gate.Handler(nil))
 		bustest.Start(t, b)
 		for range 200 {

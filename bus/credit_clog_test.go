@@ -15,11 +15,6 @@ import (
 	"github.com/sedabus/seda/bustest"
 )
 
-func takesAMillisecond(context.Context, *bus.Envelope) error {
-	time.Sleep(time.Millisecond)
-	return nil
-}
-
 func fourHandlers(window int) bus.StageConfig {
 	c := credit(window)
 	c.Concurrency, c.Blocking = 4, true
@@ -59,7 +54,7 @@ func TestWithShardsAnEdgeHasAQuarterOfTheWindow(t *testing.T) {
 			bustest.Run(t, bus.Config{Shards: c.first}, func(t *testing.T, b *bus.Bus) {
 				gate := bustest.NewGate()
 				defer gate.Open()
-				s := bustest.Stage(t, b, "fork", fourHandlers(c.window), takesAMillisecond)
+				s := bustest.Stage(t, b, "fork", fourHandlers(c.window), pause(time.Millisecond))
 				bustest.Stage(t, b, "next", bus.StageConfig{Capacity: 1, Concurrency: 1, Blocking: true}, gate.Handler(nil))
 				bustest.Start(t, b)
 				require.NoError(t, b.Tune(func(to *bus.Config) { to.Shards = c.then }))
@@ -76,7 +71,7 @@ func TestAKeyThatIsStuckClogsNoEdgeForOtherShards(t *testing.T) {
 	bustest.Run(t, bus.Config{Shards: 4}, func(t *testing.T, b *bus.Bus) {
 		gate := bustest.NewGate()
 		defer gate.Open()
-		s := bustest.Stage(t, b, "fork", fourHandlers(0), takesAMillisecond)
+		s := bustest.Stage(t, b, "fork", fourHandlers(0), pause(time.Millisecond))
 		stuck := gate.Handler(nil)
 		bustest.Stage(t, b, "next", fourHandlers(8), func(ctx context.Context, e *bus.Envelope) error {
 			if e.Key == "stuck" {
@@ -108,7 +103,7 @@ func TestAClogEndsAlthoughOneDoorStaysFull(t *testing.T) {
 			defer door.Open()
 			defer branch.Open()
 			full := bustest.Stage(t, b, "full", fourHandlers(4), door.Handler(nil))
-			s := bustest.Stage(t, b, "fork", fourHandlers(16), takesAMillisecond)
+			s := bustest.Stage(t, b, "fork", fourHandlers(16), pause(time.Millisecond))
 			bustest.Stage(t, b, "next", bus.StageConfig{Capacity: 1, Concurrency: 1, Blocking: true}, branch.Handler(nil))
 			bustest.Start(t, b)
 			warmUp(t, s)
@@ -145,7 +140,7 @@ func TestABranchIsKeptAtWorkAlthoughSomeEndsBeforeItsEdge(t *testing.T) {
 			})
 			bustest.Stage(t, b, "next", narrow, func(ctx context.Context, e *bus.Envelope) error {
 				done.Add(1)
-				return takesAMillisecond(ctx, e)
+				return pause(time.Millisecond)(ctx, e)
 			})
 			bustest.Start(t, b)
 			ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
@@ -170,7 +165,7 @@ func TestWhoCameWhileItsShardWasBusyDoesNotWaitForAStuckKey(t *testing.T) {
 	bustest.Run(t, bus.Config{Shards: 4}, func(t *testing.T, b *bus.Bus) {
 		gate := bustest.NewGate()
 		defer gate.Open()
-		s := bustest.Stage(t, b, "fork", fourHandlers(0), takesAMillisecond)
+		s := bustest.Stage(t, b, "fork", fourHandlers(0), pause(time.Millisecond))
 		stuck := gate.Handler(nil)
 		bustest.Stage(t, b, "next", fourHandlers(16), func(ctx context.Context, e *bus.Envelope) error {
 			if e.Key == "stuck" {
