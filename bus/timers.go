@@ -46,7 +46,7 @@ type timers struct {
 		heap    timer.Heap[task]
 		byID    delayedIndex
 		delayed int // envelopes among the tasks
-		timer   *time.Timer
+		timer   *clock.Timer
 		armed   int64 // when the timer fires; 0 is not
 		running bool  // somebody fires what is due, and arms the timer afterwards
 		stop    bool
@@ -108,7 +108,7 @@ func (ts *timers) armLocked() {
 		return
 	}
 	ts.mu.armed = when
-	d := max(0, time.Duration(when-ts.clock.Now()))
+	d := time.Duration(when - ts.clock.Now())
 	if ts.mu.timer == nil {
 		ts.mu.timer = clock.AfterFunc(d, ts.run)
 		return

@@ -38,7 +38,7 @@ type Gate struct {
 		closed  bool
 		since   time.Duration // of the pause
 		waiters int
-		timer   *time.Timer // nil while no lease is watched
+		timer   *clock.Timer // nil while no lease is watched
 		rings   time.Duration
 	}
 }

@@ -136,7 +136,7 @@ type API struct {
 		log    history
 		past   map[string]*answer
 		order  []string // of the keys of past
-		timer  *time.Timer
+		timer  *clock.Timer
 		closed bool
 	}
 }

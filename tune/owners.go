@@ -128,7 +128,7 @@ func (a *API) armLocked(waits bool) {
 		a.mu.timer = nil
 	}
 	if next != 0 && !a.mu.closed {
-		a.mu.timer = clock.AfterFunc(time.Duration(max(0, next-a.clock.Now())), a.expire)
+		a.mu.timer = clock.AfterFunc(time.Duration(next-a.clock.Now()), a.expire)
 	}
 }
 

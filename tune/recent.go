@@ -24,7 +24,7 @@ type recorder struct {
 	api *API
 	mu  struct {
 		sync.Mutex
-		timer   *time.Timer
+		timer   *clock.Timer
 		closed  bool
 		n       uint64 // points taken so far
 		at      [recentPoints]time.Time

@@ -117,10 +117,3 @@ func addSaturating(a, b int64) int64 {
 	}
 	return a + b
 }
-
-// AfterFunc is time.AfterFunc: it calls f on a goroutine of its own once d is
-// over.
-func AfterFunc(d time.Duration, f func()) *time.Timer { return time.AfterFunc(d, f) }
-
-// NewTimer is time.NewTimer.
-func NewTimer(d time.Duration) *time.Timer { return time.NewTimer(d) }
