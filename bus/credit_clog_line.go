@@ -1,0 +1,104 @@
+package bus
+
+import (
+	"github.com/sedabus/seda/credit"
+	"github.com/sedabus/seda/reason"
+)
+
+// clogLine is the publishes that wait for a clogged edge: a FIFO for each class, which take turns as they
+// do for credits. It is sequential.
+type clogLine struct {
+	turns   *credit.Ledger // nil until somebody waits
+	classes []pathLine
+	len     int
+	bound   map[*Stage]int // of them, by the part of the next stage that they go to
+}
+
+// pathLine is the FIFO of those of one class.
+type pathLine struct {
+	acct       *credit.Account
+	head, tail *pathWaiter
+}
+
+// pathWaiter is a publish that waits for a clogged edge.
+type pathWaiter struct {
+	ready      chan reason.Reason
+	line       *pathLine // nil unless it is in one
+	part       *Stage    // of the next stage
+	inside     bool
+	next, prev *pathWaiter
+}
+
+// open makes a FIFO for each of the classes.
+func (q *clogLine) open(classes []Class) {
+	q.turns = made(credit.NewLedger(credit.Config{Classes: ledgerClasses(classes)}))
+	q.bound = map[*Stage]int{}
+	q.classes = make([]pathLine, max(1, len(classes)))
+	for i := range q.classes {
+		l := &q.classes[i]
+		l.acct = made(q.turns.Open(credit.AccountConfig{Class: i}))
+		l.acct.Tag = l
+	}
+}
+
+// join puts a publish at the end of its class.
+func (q *clogLine) join(class int, part *Stage, inside bool) *pathWaiter {
+	l := &q.classes[class]
+	w := &pathWaiter{ready: make(chan reason.Reason, 1), part: part, inside: inside, line: l, prev: l.tail}
+	if l.tail == nil {
+		l.head = w
+		q.turns.Want(l.acct, 1)
+	} else {
+		l.tail.next = w
+	}
+	l.tail = w
+	q.len++
+	q.bound[part]++
+	return w
+}
+
+// takeTurn returns whose turn it is, and passes the turn on. The line is not empty.
+func (q *clogLine) takeTurn() *pathWaiter {
+	l, _ := q.turns.Next().Tag.(*pathLine)
+	q.turns.Pass(l.acct, 1)
+	return l.head
+}
+
+// all yields those who wait, the highest class first. Who is yielded may be removed.
+func (q *clogLine) all(yield func(*pathWaiter) bool) {
+	for i := range q.classes {
+		for w := q.classes[i].head; w != nil; {
+			next := w.next
+			if !yield(w) {
+				return
+			}
+			w = next
+		}
+	}
+}
+
+// answer ends the wait of w.
+func (q *clogLine) answer(w *pathWaiter, why reason.Reason) {
+	q.remove(w)
+	w.ready <- why
+}
+
+func (q *clogLine) remove(w *pathWaiter) {
+	l := w.line
+	if w.prev == nil {
+		l.head = w.next
+	} else {
+		w.prev.next = w.next
+	}
+	if w.next == nil {
+		l.tail = w.prev
+	} else {
+		w.next.prev = w.prev
+	}
+	if l.head == nil {
+		q.turns.Want(l.acct, 0)
+	}
+	w.next, w.prev, w.line = nil, nil, nil
+	q.len--
+	q.bound[w.part]--
+}
