@@ -250,7 +250,7 @@ func (p *Producer) Blocked() Blocked {
 	}
 	b.Total, b.Waits = a.waits.at(now), a.waits.n > 0
 	if b.Waits {
-		b.Since = s.bus.clock.Wall(a.waits.since)
+		b.Since = s.bus.clock.Date(a.waits.since)
 	}
 	switch {
 	case g&gateClosed != 0 || s.mu.draining || s.mu.closed:

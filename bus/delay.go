@@ -171,7 +171,7 @@ func (s *Stage) Delayed() []DelayedInfo {
 	}
 	var out []DelayedInfo
 	s.bus.timers.eachOf(s, func(d *delayedEnvelope) {
-		out = append(out, DelayedInfo{ID: d.env.id, Key: d.env.Key, Due: s.bus.clock.Wall(d.item.When), Retry: d.retry})
+		out = append(out, DelayedInfo{ID: d.env.id, Key: d.env.Key, Due: s.bus.clock.Date(d.item.When), Retry: d.retry})
 	})
 	slices.SortFunc(out, func(a, b DelayedInfo) int {
 		return cmp.Or(a.Due.Compare(b.Due), cmp.Compare(a.ID, b.ID))

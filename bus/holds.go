@@ -50,11 +50,11 @@ func (h *holds) set(b *Bus, v Hold, lift func(*holdEnd)) (told chan struct{}) {
 	}
 	h.lift(b, v.By)
 	now := b.clock.Now()
-	v.Since, v.Until = b.clock.Wall(now), time.Time{}
+	v.Since, v.Until = b.clock.Date(now), time.Time{}
 	entry := hold{Hold: v}
 	if v.For != 0 {
 		until := now + int64(min(max(1, v.For), maxDuration))
-		entry.Until = b.clock.Wall(until)
+		entry.Until = b.clock.Date(until)
 		entry.end = b.timers.push(until, &holdEnd{by: v.By, lift: lift, until: entry.Until})
 	}
 	h.list = append(h.list, entry)

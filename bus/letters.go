@@ -80,7 +80,7 @@ func (s *Stage) newLetter(e *Envelope, c letterCause) Letter {
 	now := s.bus.clock.Now()
 	l := Letter{
 		ID: e.id, TextID: e.TextID(), Stage: c.stage, From: c.from, Reason: c.why,
-		Attempts: int(e.attempt), First: s.bus.clock.Wall(e.entered), Last: s.bus.clock.Wall(now),
+		Attempts: int(e.attempt), First: s.bus.clock.Date(e.entered), Last: s.bus.clock.Date(now),
 		Slip: e.Slip.Stages(), Redrives: int(e.redrives), Envelope: e.Clone(),
 	}
 	if c.err != nil {

@@ -15,6 +15,7 @@ import (
 // down. A reading takes one stage after the other, so that it balances exactly
 // when nothing is moving.
 type Stats struct {
+	// At does not jump when the wall clock is set, so that rates can be computed from two readings wherever they were sent.
 	At   time.Time
 	Name string
 

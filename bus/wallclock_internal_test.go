@@ -66,3 +66,39 @@ func TestDeadlinesHoldAfterTheWallClockWasSet(t *testing.T) {
 		})
 	}
 }
+
+// An operator lays these beside a log. The time of a reading is what rates are computed from, and never jumps.
+func TestTimesOfEventsFollowAWallClockThatWasSet(t *testing.T) {
+	for _, by := range []time.Duration{5 * time.Hour, -5 * time.Hour} {
+		t.Run(fmt.Sprint(by), func(t *testing.T) {
+			b, err := New(Config{})
+			require.NoError(t, err)
+			setWallClock(t, b, by)
+			require.NoError(t, b.Start())
+			s := handledStage(t, b, "s", StageConfig{}, func(context.Context, *Envelope) error { return DeadLetter("bad") })
+			_, err = s.Call(t.Context(), &Envelope{})
+			require.NoError(t, err)
+			_, err = s.PublishAfter(t.Context(), time.Hour, &Envelope{})
+			require.NoError(t, err)
+			s.Suspend(Hold{For: time.Hour})
+
+			var reading Stats
+			b.ReadStats(&reading)
+			now := time.Now().Round(0) // without the monotonic reading, times of day are compared
+			letter, hold := b.Letters().List(LetterFilter{})[0], s.Holds()[0]
+			for what, shown := range map[string]time.Time{
+				"first":   letter.First,
+				"last":    letter.Last,
+				"due":     s.Delayed()[0].Due.Add(-time.Hour),
+				"since":   hold.Since,
+				"until":   hold.Until.Add(-time.Hour),
+				"reading": reading.At.Add(by),
+			} {
+				assert.WithinDuration(t, now, shown, time.Minute, what)
+			}
+			require.Error(t, b.Close())
+			b.ReadStats(&reading)
+			require.NoError(t, reading.Check())
+		})
+	}
+}

@@ -179,7 +179,7 @@ func New(b *bus.Bus, o Options) (*API, error) {
 	return a, nil
 }
 
-func (a *API) now() time.Time { return a.clock.Wall(a.clock.Now()) }
+func (a *API) now() time.Time { return a.clock.Date(a.clock.Now()) }
 
 // Close ends all streams of events, and all leases without a change: settings
 // stay. A program that mounts the API in a server of its own calls it before that

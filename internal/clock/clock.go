@@ -85,6 +85,16 @@ func (c *Clock) Wall(mono int64) time.Time {
 	return c.origin.Add(time.Duration(mono - 1))
 }
 
+// Date is [Clock.Wall] by the wall clock as it is set now, for times that people read. It looks at the
+// clock, and two calls may differ in the time of day, though not in the monotonic reading.
+func (c *Clock) Date(mono int64) time.Time {
+	t, now := c.Wall(mono), time.Now()
+	if mono == 0 || drift(c.origin, now) == 0 {
+		return t
+	}
+	return now.Add(t.Sub(now))
+}
+
 // FromWall returns the reading that the clock shows at t: negative for a time
 // before the origin, never 0. If t has a monotonic reading, that decides. If
 // not (it was parsed, or built from a date), its distance from the wall clock
