@@ -5,7 +5,7 @@ import "time"
 // Timer is the timer of time.AfterFunc, except that a call that is due already is started at once,
 // without the runtime's timers. In a testing/synctest bubble these would fire it on the caller's
 // thread with a context of the race detector that the whole bubble shares, and two threads in one
-// context crash the detector (Go 1.26, go.dev/issue/78156).
+// context crash the detector (go.dev/issue/78156; in Go 1.26, no longer in 1.27).
 //
 // Its methods must not be called concurrently.
 type Timer struct {
