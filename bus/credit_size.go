@@ -1,6 +1,7 @@
 package bus
 
 import (
+	"cmp"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -79,7 +80,21 @@ func (s *Stage) adaptiveWindowLocked() int {
 	}
 	window = max(window, s.claimsRoomLocked(&st))
 	s.mu.desk.aside = min(s.cloggedLocked(), asideWindows*window, max(0, s.mu.cfg.Capacity-window))
-	return min(window+s.mu.desk.aside+s.mu.postponed, s.mu.cfg.Capacity)
+	return min(window+s.mu.desk.aside+s.shareOfPostponed(), s.mu.cfg.Capacity)
+}
+
+// shareOfPostponed is for how many publishes for later the window of s has room. Parts share that evenly,
+// wherever these wait: one may hold more of them than its own window can ever have.
+func (s *Stage) shareOfPostponed() int {
+	n := int(cmp.Or(s.whole, s).postponed.Load())
+	if n == 0 || s.whole == nil {
+		return n
+	}
+	place := s.whole.place.Load()
+	if !place.hasHome(s) {
+		return 0
+	}
+	return shareOf(n, place.rank(s.home.index), place.homes)
 }
 
 // asideWindows bounds what is added for clogged edges, in windows: what no door holds back, such as
@@ -120,9 +135,9 @@ func (s *Stage) fitToPostponed() {
 	if c := s.info.Load(); c.Full != Credit || c.Credit.Window != 0 {
 		return
 	}
-	for _, p := range s.workers() {
+	for _, p := range cmp.Or(s.whole, s).workers() {
 		p.mu.Lock()
-		if p.mu.desk != nil && p.mu.postponed > 0 {
+		if p.mu.desk != nil {
 			p.setWindowLocked()
 		}
 		p.unlockAndStart()

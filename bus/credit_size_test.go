@@ -224,3 +224,39 @@ func TestAdaptiveWindowCountsRareSlowCalls(t *testing.T) {
 		})
 	}
 }
+
+// What is published for later waits on one shard, which may hold more than its share of the capacity.
+func TestAWindowGrowsForPublishesForLaterOnWhicheverShardTheyWait(t *testing.T) {
+	const later = 700
+	for name, c := range map[string]struct{ keys, shards int }{"one key": {1, 4}, "fewer shards": {later, 2}, "more shards": {later, 8}} {
+		for _, concurrency := range []int{0, 8} {
+			t.Run(fmt.Sprint(name, "/", concurrency), func(t *testing.T) {
+				bustest.Run(t, bus.Config{Shards: 4}, func(t *testing.T, b *bus.Bus) {
+					s := bustest.Stage(t, b, "s", bus.StageConfig{Full: bus.Credit, Concurrency: concurrency}, func(context.Context, *bus.Envelope) error {
+						time.Sleep(time.Millisecond)
+						return nil
+					})
+					bustest.Start(t, b)
+					ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+					defer cancel()
+					work := func() {
+						for i := range 200 {
+							require.NoError(t, s.Publish(ctx, &bus.Envelope{Key: fmt.Sprint(i)}), "publish %d", i)
+						}
+					}
+					work()
+					for i := range later {
+						_, err := s.PublishAfter(ctx, time.Minute, &bus.Envelope{Key: fmt.Sprint(i % c.keys)})
+						require.NoError(t, err, "publish %d for later", i)
+					}
+					require.NoError(t, b.Tune(func(to *bus.Config) { to.Shards = c.shards }))
+					work()
+					time.Sleep(2 * time.Minute)
+					var st bus.CreditState
+					s.ReadCredit(&st)
+					require.Less(t, st.Window, 80, "also shards without work have given up what they had for them")
+				})
+			})
+		}
+	}
+}

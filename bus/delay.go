@@ -29,13 +29,22 @@ func (m *stageMu) addDelayed(n int) {
 	m.delayedNow.Store(int32(m.delayed))
 }
 
+// addPostponedLocked counts a publish for later that begins or ends to wait.
+func (s *Stage) addPostponedLocked(d int) {
+	s.mu.postponed += d
+	left := int(cmp.Or(s.whole, s).postponed.Add(int32(d)))
+	if d < 0 && s.whole != nil && s.mu.desk != nil && s.mu.cfg.Credit.Window == 0 && left%s.whole.place.Load().homes == 0 {
+		s.fitLaterLocked() // a part without work would keep its share of them in its window
+	}
+}
+
 // fire lets the envelope go on.
 func (d *delayedEnvelope) fire(now int64) {
 	s := d.stage
 	s.mu.Lock()
 	s.mu.addDelayed(-1)
 	if !d.retry {
-		s.mu.postponed--
+		s.addPostponedLocked(-1)
 	}
 	e := &d.env
 	if e.deadline != 0 && s.bus.expired(e.deadline, now) {
@@ -155,7 +164,7 @@ func (s *Stage) admitLaterLocked(e *Envelope, l *later, now int64) {
 	s.mu.count.accepted++
 	s.mu.count.entered++
 	s.mu.addDelayed(1)
-	s.mu.postponed++
+	s.addPostponedLocked(1)
 	s.noteDepthLocked(0) // it may be cancelled
 	d := &delayedEnvelope{stage: s, env: *e}
 	s.initLocked(&d.env, nil, now)
@@ -194,7 +203,7 @@ func (s *Stage) dropDelayed(d *delayedEnvelope, why reason.Reason) {
 	s.mu.Lock()
 	s.mu.addDelayed(-1)
 	if !d.retry {
-		s.mu.postponed--
+		s.addPostponedLocked(-1)
 	}
 	s.endLocked(&d.env, Dropped, why)
 	s.endRetryLocked(d)

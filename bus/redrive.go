@@ -199,7 +199,7 @@ func (s *Stage) admitRedriveLocked(e *Envelope, delay time.Duration) {
 	s.mu.count.accepted++
 	s.mu.count.entered++
 	s.mu.addDelayed(1)
-	s.mu.postponed++
+	s.addPostponedLocked(1)
 	d := &delayedEnvelope{stage: s, env: *e}
 	s.initLocked(&d.env, nil, now)
 	d.env.redrives = redrives
