@@ -1,6 +1,7 @@
 package bus
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -30,10 +31,11 @@ type RedriveOptions struct {
 	Filter LetterFilter
 	// Identity is who they are then.
 	Identity RedriveIdentity
-	// Delay is how long each waits at its stage before it is started.
+	// Delay is how long each waits at its stage before it is started. Those that wait take places
+	// there, but leave an eighth of the Capacity, or of a fixed window of credits, to other work.
 	Delay time.Duration
-	// Rate bounds the redrives a second by spreading their delays; 0 is none. They take
-	// places of their stages meanwhile.
+	// Rate bounds the redrives a second by spreading their delays; 0 is none. It is that of one
+	// call: the rates add up if another is made before the last letter is due.
 	Rate float64
 	// MaxRedrives leaves letters alone that were redriven so often, or 255 times; 0 is none.
 	// They do not count against the Limit.
@@ -57,6 +59,7 @@ type RedriveReport struct {
 // ends, its error comes with the report of what was done until then.
 //
 // A redriven envelope has no deadline any more. Neither a Pause nor a DedupWindow keeps it out.
+// It has left the store although it is not due yet: a Shutdown that cannot wait for it abandons it.
 func (ls *Letters) Redrive(ctx context.Context, o RedriveOptions) (RedriveReport, error) {
 	if err := o.validate(); err != nil {
 		return RedriveReport{}, err
@@ -136,6 +139,9 @@ func (ls *Letters) redriveOne(l *Letter, o *RedriveOptions, delay time.Duration)
 	if why := s.refusesHop(&l.Envelope); why != reason.None {
 		return s.refusal(why, nil)
 	}
+	if delay > 0 && s.fullOfPostponed() {
+		return s.refusal(reason.Full, nil)
+	}
 	st := ls.begin(l)
 	if st == nil {
 		return fmt.Errorf("bus: letter %d is no longer in the store", l.ID)
@@ -147,6 +153,18 @@ func (ls *Letters) redriveOne(l *Letter, o *RedriveOptions, delay time.Duration)
 	err := s.enterRedrive(&e, delay)
 	ls.end(st, err == nil)
 	return err
+}
+
+// fullOfPostponed says that what waits for later has all but an eighth of the places. With the
+// rest as well it would keep all other work out, while the handlers have nothing to do.
+func (s *Stage) fullOfPostponed() bool {
+	whole := cmp.Or(s.whole, s)
+	c := whole.info.Load()
+	places := c.Capacity
+	if c.Full == Credit && c.Credit.Window > 0 {
+		places = min(places, c.Credit.Window)
+	}
+	return int(whole.postponed.Load()) >= places-places/8
 }
 
 func applyIdentity(e *Envelope, id RedriveIdentity) {

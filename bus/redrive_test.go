@@ -422,3 +422,40 @@ func TestALetterThatIsBeingRedrivenEvictsNoOther(t *testing.T) {
 		})
 	}
 }
+
+// Redrives that took all places would stop a stage whose handlers have nothing to do.
+func TestRedrivesForLaterLeavePlacesToOtherWork(t *testing.T) {
+	for name, c := range map[string]bus.StageConfig{
+		"capacity": {Capacity: 64},
+		"window":   {Full: bus.Credit, Credit: bus.CreditConfig{Window: 64}},
+	} {
+		for _, shards := range []int{0, 4} {
+			t.Run(fmt.Sprint(name, "/", shards), func(t *testing.T) {
+				bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+					var mended atomic.Bool
+					s := bustest.Stage(t, b, "s", c, func(context.Context, *bus.Envelope) error {
+						if !mended.Load() {
+							return errFails
+						}
+						return nil
+					})
+					bustest.Start(t, b)
+					for range 100 {
+						letter(t, s, bus.Envelope{})
+					}
+					mended.Store(true)
+					rep := redrive(t, b, bus.RedriveOptions{Delay: time.Minute})
+					for range 8 {
+						require.NoError(t, s.TryPublish(&bus.Envelope{}))
+					}
+					require.Equal(t, 56, rep.Redriven)
+					require.Equal(t, 44, rep.Refused)
+					require.ErrorIs(t, rep.Err, bus.ErrFull)
+					require.Equal(t, 44, b.Letters().Stats().Count)
+					time.Sleep(2 * time.Minute)
+					require.Equal(t, 44, redrive(t, b, bus.RedriveOptions{Delay: time.Second}).Redriven)
+				})
+			})
+		}
+	}
+}
