@@ -13,7 +13,7 @@ import (
 type Mark struct {
 	At       time.Time
 	Arrivals uint64  // what came to the door, let in or not, and retries
-	Calls    uint64  // handler calls that have begun
+	Calls    uint64  // handler calls, counted by their end at the latest
 	Ended    uint64  // handler calls that have ended
 	Busy     float64 // and their time in seconds: many workers outgrow a Duration in weeks
 	InFlight int     // in handlers now
@@ -73,8 +73,8 @@ func Between(old, now Mark) Load {
 	}
 	short := l.Service < l.Span/shortCall
 	held := max(0, min(now.Stuck, now.InFlight))
-	if short && ended == 0 && now.Calls == old.Calls { // what is there has been there all the time
-		held = max(0, now.InFlight)
+	if short && ended == 0 && now.Calls == old.Calls { // what was there has been there all the time; the rest may just have begun
+		held = max(held, min(old.InFlight, now.InFlight))
 	}
 	l.Held = float64(held)
 	if short && ended > 0 {

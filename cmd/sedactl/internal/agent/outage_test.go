@@ -13,6 +13,8 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bus"
 )
 
 // An outage lasts from the fifth to the tenth minute of fifteen.
@@ -134,4 +136,28 @@ func (p *plant) troubles() (begun, over int) {
 		}
 	}
 	return begun, over
+}
+
+// Nothing has ended when a look comes just after a lump, and all handlers are at work: they do not hang.
+func TestALumpAfterAPauseIsNoStandstill(t *testing.T) {
+	t.Parallel()
+	inBothModes(t, "lumps", func(t *testing.T, shards int) {
+		const lump, pause = 200, 30 * time.Second
+		p := newPlantOn(t, shards, 8, busyFor(400*time.Millisecond))
+		a := p.agent("agent", Stage{OfferedLoad: 0.8, Max: 100})
+		ctx, cancel := context.WithCancel(t.Context())
+		go func() { // ends with the last lump
+			defer cancel()
+			time.Sleep(a.Policy.Every.Duration - 100*time.Millisecond)
+			for range 8 {
+				for range lump {
+					assert.NoError(t, p.stage.TryPublish(&bus.Envelope{}))
+				}
+				time.Sleep(pause)
+			}
+		}()
+		require.NoError(t, a.Run(ctx))
+		a.Client.Close()
+		assert.LessOrEqual(t, p.stage.Config().Concurrency, 20, "10 do a lump in ten seconds: %v", p.changes())
+	})
 }
