@@ -79,9 +79,9 @@ type keeper struct {
 
 // mark is a reading as it is compared with later ones.
 type mark struct {
-	load            offered.Mark
-	started, failed uint64
-	waited          float64 // seconds
+	load                     offered.Mark
+	started, failed, retried uint64
+	waited                   float64 // seconds
 }
 
 // look takes one reading and does what follows from it. Only what cannot be
@@ -235,7 +235,7 @@ func (k *keeper) troubled(agent context.Context, told *string, err error) bool {
 
 // reading compares the stage with what it was a span ago.
 func (k *keeper) reading(s *api.Stage) *Reading {
-	now := mark{load: reading.Load(time.Now(), s), started: s.Wait.Count, waited: reading.Seconds(&s.Wait), failed: s.Nacked}
+	now := mark{load: reading.Load(time.Now(), s), started: s.Wait.Count, waited: reading.Seconds(&s.Wait), failed: s.Nacked, retried: s.Retried}
 	for len(k.marks) > 1 && now.load.At.Sub(k.marks[1].load.At) >= span {
 		k.marks = k.marks[1:]
 	}
@@ -249,5 +249,24 @@ func (k *keeper) reading(s *api.Stage) *Reading {
 	if n := now.load.Calls - old.load.Calls; n > 0 {
 		r.Failing = float64(now.failed-old.failed) / float64(n)
 	}
+	if k.retriesBlur(r) {
+		r.Wait = min(r.Wait, time.Duration(float64(r.Depth)/r.Load.Calls*float64(time.Second)))
+	}
 	return r
+}
+
+// retriesBlur says that retries make a good part of the mean wait. Theirs counts from the entry of the first
+// attempt, with the calls and pauses since, which no handler shortens: the queue's length says more then.
+func (k *keeper) retriesBlur(r *Reading) bool {
+	const goodPart = 0.25
+	retried := k.marks[len(k.marks)-1].retried - k.marks[0].retried
+	if retried == 0 || r.Load.Calls == 0 {
+		return false
+	}
+	pausing := 0
+	for i := range k.marks {
+		pausing = max(pausing, k.marks[i].load.Delayed)
+	}
+	failing := float64(retried) * r.Load.Service.Seconds() / r.Load.Span.Seconds()
+	return (float64(pausing)+failing)/r.Load.Calls >= goodPart*r.Wait.Seconds()
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/retry"
 )
 
 // An outage lasts from the fifth to the tenth minute of fifteen.
@@ -159,5 +160,25 @@ func TestALumpAfterAPauseIsNoStandstill(t *testing.T) {
 		require.NoError(t, a.Run(ctx))
 		a.Client.Close()
 		assert.LessOrEqual(t, p.stage.Config().Concurrency, 20, "10 do a lump in ten seconds: %v", p.changes())
+	})
+}
+
+func TestPausesBeforeRetriesAreNoWaitForHandlers(t *testing.T) {
+	t.Parallel()
+	inBothModes(t, "each fifth call fails", func(t *testing.T, shards int) {
+		var calls atomic.Int64
+		p := newPlantOn(t, shards, 2, func(context.Context) error {
+			time.Sleep(service)
+			if calls.Add(1)%5 == 0 {
+				return errors.New("try again")
+			}
+			return nil
+		})
+		require.NoError(t, p.stage.Tune(func(c *bus.StageConfig) {
+			c.Retry = retry.Policy{MaxAttempts: 3, Kind: retry.Exponential, Base: 5 * time.Second}
+		}))
+		p.run(p.agent("agent", targets["wait"]), 5*time.Minute, constant(4))
+		assert.Greater(t, p.stage.Config().Concurrency, 4, "4 are busy")
+		assert.LessOrEqual(t, slices.Max(p.changes()), 16, "%v", p.changes())
 	})
 }
