@@ -40,6 +40,7 @@ type desk struct {
 	ring      []*Stage          // the rings that the stage is part of
 	edgesMade uint32            // Bus.edgesMade when that was found out
 	next      *Stage            // where its work went last
+	kinds     kinds             // of those who wait
 }
 
 // newDesk returns the desk of a stage that becomes one with Credit.

@@ -3,6 +3,9 @@ package bus_test
 import (
 	"context"
 	"fmt"
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -10,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
 )
 
 // jain is Jain's index of fairness over what each got of its share, from 1/n to
@@ -229,6 +233,49 @@ func TestCreditWholeWindowInTurns(t *testing.T) {
 			}
 			require.Zero(t, checkCredit(t, s).InHand)
 			finish(t, b)
+		})
+	}
+}
+
+// One producer that publishes one at a time lines up behind all others each time, and has its share all the same.
+func TestOneProducerAmongManyHasItsShareOfCredits(t *testing.T) {
+	const others, calls = 12, 3000
+	for name, c := range map[string]struct {
+		one     bus.ProducerConfig
+		classes []bus.Class
+	}{
+		"weight": {one: bus.ProducerConfig{Weight: 3 * others}},
+		"class":  {bus.ProducerConfig{Class: "high"}, []bus.Class{{Name: "high"}, {Name: "low", MinShare: 25}}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+				ctx, cancel := context.WithCancel(t.Context())
+				defer cancel()
+				var all, ofOne atomic.Int64
+				s := bustest.Stage(t, b, "s", bus.StageConfig{Full: bus.Credit, Concurrency: 8, Classes: c.classes}, func(_ context.Context, e *bus.Envelope) error {
+					n := all.Add(1)
+					if n > 2*calls {
+						cancel()
+					} else if n > calls && e.Payload == 0 {
+						ofOne.Add(1)
+					}
+					time.Sleep(time.Duration(rand.New(rand.NewPCG(uint64(n), 1)).ExpFloat64() * float64(200*time.Microsecond)))
+					return nil
+				})
+				bustest.Start(t, b)
+				var wg sync.WaitGroup
+				for i, own := range append([]bus.ProducerConfig{c.one}, make([]bus.ProducerConfig, others)...) {
+					p, err := s.NewProducer(own)
+					require.NoError(t, err)
+					wg.Go(func() {
+						defer p.Close()
+						for p.Publish(ctx, &bus.Envelope{Payload: i}) == nil {
+						}
+					})
+				}
+				wg.Wait()
+				require.InDelta(t, .75, float64(ofOne.Load())/calls, .12)
+			})
 		})
 	}
 }

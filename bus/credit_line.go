@@ -30,16 +30,23 @@ func (l *turnList) remove(w *waiter) {
 	w.turn = turnLink{}
 }
 
-// unequal says whether the first few who wait differ in weight or class. Then each credit has to
-// be granted by itself: of a lot, who runs first takes all.
-func (l *waitList) unequal() bool {
-	const few = 8
-	for i, w := 0, l.head; i < few && w != nil && w.next != nil; i, w = i+1, w.next {
-		if a, b := w.acct, w.next.acct; max(1, a.weight) != max(1, b.weight) || a.class != b.class {
-			return true
-		}
-	}
-	return false
+// kinds tells whether those who wait differ in weight or class, without a look at each: numbers
+// are all the same if their squares add up to as many squares of their mean.
+type kinds struct{ n, sum, squares int64 }
+
+// add counts one more waiter of a, or with -1 one less.
+func (k *kinds) add(a *account, d int64) {
+	kind := int64(a.class*maxWeight + max(1, a.weight))
+	k.n += d
+	k.sum += d * kind
+	k.squares += d * kind * kind
+}
+
+// unequal says that they do. Then each credit has to be granted by itself: of a lot, who waits
+// for one gets one, whatever its weight or class.
+func (k *kinds) unequal() bool {
+	mean := k.sum / max(1, k.n)
+	return k.squares != k.n*mean*mean
 }
 
 // mayLineUpLocked says whether MaxWaiters allows one more, who has to line up then: in sharded
@@ -96,6 +103,7 @@ func (s *Stage) takeTurnLocked(w *waiter) {
 	}
 	s.mu.desk.tellSpentLocked()
 	a.turns.push(w)
+	s.mu.desk.kinds.add(a, 1)
 	if a.turns.head == w {
 		s.mu.desk.ledger.Want(a.led, max(1, w.want))
 	}
@@ -140,6 +148,7 @@ func (s *Stage) leaveTurnLocked(w *waiter) {
 	a := w.acct
 	head := a.turns.head == w
 	a.turns.remove(w)
+	s.mu.desk.kinds.add(a, -1)
 	if head {
 		want := 0
 		if next := a.turns.head; next != nil {
