@@ -301,6 +301,7 @@ func (s *Stage) refuseAboveLocked(most int) {
 // check verifies, in the assertion build, that every credit in hand is a place
 // that is taken.
 func (d *desk) check() {
+	invariant.Check(d.stage.mu.waiters.head != nil || d.kinds == kinds{}, "stage %q: nobody waits, but some of these kinds do: %v", d.stage.name, d.kinds)
 	inHand, fresh := 0, 0
 	for _, a := range d.accounts {
 		if a.lane != nil && a.lane.c != nil {
