@@ -81,6 +81,44 @@ func (o outage) run(t *testing.T, b *bus.Bus) {
 	require.InDelta(t, 1, offer(time.Minute, true), 0.02)
 }
 
+// The pause between probes must not be counted in the service times of the outage.
+func TestAnIdleStageTakesWorkSoonAfterAnOutage(t *testing.T) {
+	const service, deadline = 10 * time.Millisecond, 500 * time.Millisecond
+	for _, shards := range []int{0, 4} {
+		for _, length := range []time.Duration{4 * time.Second, 10 * time.Second, 30 * time.Second} {
+			bustest.Run(t, bus.Config{Shards: shards, NewShedder: shedder.Default}, func(t *testing.T, b *bus.Bus) {
+				var down atomic.Bool
+				s := bustest.Stage(t, b, "s", bus.StageConfig{Concurrency: 4, Blocking: true}, func(ctx context.Context, _ *bus.Envelope) error {
+					if down.Load() {
+						<-ctx.Done()
+					} else {
+						time.Sleep(service)
+					}
+					return ctx.Err()
+				})
+				bustest.Start(t, b)
+				offer := func(d time.Duration) (taken int) {
+					for range d / service {
+						var e bus.Envelope
+						if e.SetDeadline(time.Now().Add(deadline)); s.TryPublish(&e) == nil {
+							taken++
+						}
+						time.Sleep(service)
+					}
+					return taken
+				}
+				offer(10 * time.Second)
+				down.Store(true)
+				offer(length)
+				require.LessOrEqual(t, offer(5*time.Second), 4*10, "no more than the handlers can take, one deadline each")
+				down.Store(false)
+				offer(2 * deadline)
+				require.Equal(t, 100, offer(time.Second), "%d shards, after %v", shards, length)
+			})
+		}
+	}
+}
+
 // patient is a stage of eight handlers of 100 ms at half of its capacity, with a shedder.
 type patient struct {
 	stage *bus.Stage

@@ -24,8 +24,9 @@ import (
 //     idle workers give it back.
 //   - Work that is predicted to miss its deadline is refused. But when no service
 //     has borne the prediction out for 16 service times, or for 10 s and four times
-//     what the deadline allows, a free worker tries one unit. If that is in time, as
-//     after an outage, the service time is learnt anew.
+//     what the deadline allows, a free worker tries one unit; a stage with nothing at all to do,
+//     after 16 of its usual service times. If that is in time, as after an outage, the
+//     service time is learnt anew.
 //   - Work with a deadline that is too short for the mean may be of a cheaper kind. A free worker
 //     takes it if the quickest service of late would be in time; if it has to wait, it is judged
 //     by what such work took ([Done.Urgent]). While neither is known, one is tried in 16

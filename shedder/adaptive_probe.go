@@ -32,8 +32,17 @@ const probeDeadlines = 4
 func spare(l *Load) bool { return l.Busy < l.Concurrency && l.Waiting == 0 && l.Inbound == 0 }
 
 // probes says whether r, which has a deadline, is to put the mean to the test.
+// A stage with nothing at all to do counts the pause in its usual service time: by that of an
+// outage it would idle for many deadlines when this is over.
 func (a *Adaptive) probes(r *Request, l *Load) bool {
-	return spare(l) && float64((a.now-a.doubt.tried).Abs()) > a.probeAfter(r) // the clock may have jumped
+	if !spare(l) {
+		return false
+	}
+	pause := a.probeAfter(r)
+	if l.Busy == 0 && !a.frozen {
+		pause = min(pause, drain.StaleMeans*a.service.Slow)
+	}
+	return float64((a.now - a.doubt.tried).Abs()) > pause // the clock may have jumped
 }
 
 // probeAfter is how many ns pass between two probes.
