@@ -60,25 +60,35 @@ func (s *Stage) leaseDoneLocked(l *Lease, e *Envelope, now int64, err error) *sh
 // retriesAtMost bounds the retries that are saved up.
 const retriesAtMost = 16
 
+const (
+	// usedAtMost is the part of their time up to which retries beyond the budget may keep handlers busy.
+	usedAtMost = 0.7
+	// usedSpan is over how many failures that part moves.
+	usedSpan = 64
+)
+
 // mayRetryLocked says whether one more retry is within the budget. While the
 // shedder refuses nothing, because it is off or only observes, and as long as
 // the stage is not overloaded every one is: it has shed nothing of late, and no
 // more waits than two rounds of its handlers. Once it was, the budget holds until
 // it is full again: retries that stop when they have caused an overload, and
 // come back when it is over, would keep the stage at its limit. But it never is
-// full while more fails than it allows for, so retries are free while most handlers are.
+// full while more fails than it allows for, so retries are free while most handlers are,
+// or while these have had time to spare of late.
 func (s *Stage) mayRetryLocked(now int64) bool {
 	m := &s.mu
 	if s.shed == nil || !s.shed.Sheds() {
 		return true
 	}
 	l := s.loadLocked()
+	others := min(max(0, l.Busy+l.Waiting-1), l.Concurrency) // what a call leaves behind is what one finds that comes
+	m.used += (float32(others)/float32(l.Concurrency) - m.used) / usedSpan
 	over := l.Waiting > 2*l.Concurrency || s.shed.Overloaded(time.Duration(now))
 	if !over && (!m.sparing || m.again >= retriesAtMost) {
 		m.sparing = false
 		return true
 	}
-	if !over && 2*(l.Busy+l.Waiting) < l.Concurrency {
+	if !over && (m.used < usedAtMost || 2*(l.Busy+l.Waiting) < l.Concurrency) {
 		return true
 	}
 	m.sparing = true

@@ -309,3 +309,33 @@ func TestRetryBudgetEndsWhereHandlersAreIdle(t *testing.T) {
 		bustest.RequireBalanced(t, b)
 	})
 }
+
+// Nor those of one at half of its capacity, or with so few handlers that most are never idle when one fails.
+func TestRetryBudgetEndsWhereHandlersHaveTimeToSpare(t *testing.T) {
+	const service = 10 * time.Millisecond
+	for _, c := range []struct{ shards, workers int }{{0, 1}, {0, 2}, {0, 8}, {4, 8}} {
+		bustest.Run(t, bus.Config{Shards: c.shards, NewShedder: shedder.Default}, func(t *testing.T, b *bus.Bus) {
+			cfg := bus.StageConfig{Concurrency: c.workers, Blocking: true, Retry: retry.Policy{MaxAttempts: 2}}
+			s := bustest.Stage(t, b, "s", cfg, bus.Typed(func(_ context.Context, fails bool, e *bus.Envelope) error {
+				if time.Sleep(service); fails && e.Attempt() == 1 {
+					return errFails
+				}
+				return nil
+			}))
+			bustest.Start(t, b)
+			for range 60 {
+				_ = s.TryPublish(&bus.Envelope{Payload: true}) // some may be shed
+			}
+			time.Sleep(time.Second)
+			require.NotZero(t, readStage(s).DeadLettered, "the burst has spent the budget")
+			offer := func() uint64 {
+				for i := range 400 {
+					require.NoError(t, s.TryPublish(&bus.Envelope{Payload: i%4 == 0}))
+					time.Sleep(2*service/time.Duration(c.workers) + 1)
+				}
+				return readStage(s).DeadLettered
+			}
+			require.Equal(t, offer(), offer(), "%+v", c)
+		})
+	}
+}
