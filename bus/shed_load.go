@@ -82,7 +82,7 @@ func (s *Stage) mayRetryLocked(now int64) bool {
 	}
 	l := s.loadLocked()
 	others := min(max(0, l.Busy+l.Waiting-1), l.Concurrency) // what a call leaves behind is what one finds that comes
-	m.used += (float32(others)/float32(l.Concurrency) - m.used) / usedSpan
+	m.used += (float32(others)/float32(max(1, l.Concurrency)) - m.used) / usedSpan
 	over := l.Waiting > 2*l.Concurrency || s.shed.Overloaded(time.Duration(now))
 	if !over && (!m.sparing || m.again >= retriesAtMost) {
 		m.sparing = false
