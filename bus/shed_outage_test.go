@@ -119,6 +119,37 @@ func TestAnIdleStageTakesWorkSoonAfterAnOutage(t *testing.T) {
 	}
 }
 
+// A stage that has got slow for good is in no outage: work that can bear it must not find a probe in its way.
+func TestProbesLeaveTheHandlerToSlowWorkThatIsInTime(t *testing.T) {
+	const gap, every, rounds = 47 * time.Millisecond, 71, 40 // nothing comes just as a call ends
+	for _, shards := range []int{0, 4} {
+		bustest.Run(t, bus.Config{Shards: shards, NewShedder: shedder.Default}, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "s", bus.StageConfig{Concurrency: 1, Blocking: true}, bus.Typed(func(_ context.Context, d time.Duration, _ *bus.Envelope) error {
+				time.Sleep(d)
+				return nil
+			}))
+			bustest.Start(t, b)
+			publish := func(service, deadline time.Duration) bool {
+				e := bus.Envelope{Payload: service}
+				e.SetDeadline(time.Now().Add(deadline))
+				return s.TryPublish(&e) == nil
+			}
+			offer := func(service time.Duration) (taken int) {
+				for i := range rounds * every {
+					if i%every == 0 && publish(service, 1500*time.Millisecond) {
+						taken++
+					}
+					publish(service, 500*time.Millisecond)
+					time.Sleep(gap)
+				}
+				return taken
+			}
+			require.Equal(t, rounds, offer(10*time.Millisecond))
+			require.GreaterOrEqual(t, offer(time.Second), rounds*3/4, "%d shards", shards)
+		})
+	}
+}
+
 // patient is a stage of eight handlers of 100 ms at half of its capacity, with a shedder.
 type patient struct {
 	stage *bus.Stage

@@ -33,14 +33,14 @@ func spare(l *Load) bool { return l.Busy < l.Concurrency && l.Waiting == 0 && l.
 
 // probes says whether r, which has a deadline, is to put the mean to the test.
 // A stage with nothing at all to do counts the pause in its usual service time: by that of an
-// outage it would idle for many deadlines when this is over.
+// outage it would idle for many deadlines when this is over. But slow work that is of use needs the workers.
 func (a *Adaptive) probes(r *Request, l *Load) bool {
 	if !spare(l) {
 		return false
 	}
 	pause := a.probeAfter(r)
 	if l.Busy == 0 && !a.frozen {
-		pause = min(pause, drain.StaleMeans*a.service.Slow)
+		pause = min(pause, drain.StaleMeans*max(a.service.Slow, a.useful))
 	}
 	return float64((a.now - a.doubt.tried).Abs()) > pause // the clock may have jumped
 }
@@ -56,6 +56,9 @@ func (a *Adaptive) verify(d *Done) {
 	n := float64(d.N)
 	switch took := float64(d.Service); {
 	case a.frozen || took >= drain.BearsOut*a.mean*n:
+		if d.Failed < d.N && (d.Allowed == 0 || d.Wait+d.Urgent < d.Allowed) {
+			a.useful = min(took/n, a.mean)
+		}
 	case a.doubt.costly && took < float64(a.doubt.within)*n:
 		a.service = drain.Service{}
 		a.leaving.Reset()
