@@ -35,8 +35,8 @@ func (b *Bus) allowed(e *Envelope) time.Duration {
 // earnLocked earns the stage its retries for the calls of the claim so far. A failure cannot wait for the end
 // of the claim with that: there may be more in it than are saved up.
 func (ex *executor) earnLocked() {
-	m, t := &ex.stage.mu, &ex.tally
-	m.again = min(m.again+float64(t.delivered-t.earned)*m.cfg.Retry.Budget, retriesAtMost)
+	t := &ex.tally
+	ex.stage.mu.earnRetries(float64(t.delivered - t.earned))
 	t.earned = t.delivered
 }
 
@@ -53,19 +53,43 @@ func (s *Stage) leaseDoneLocked(l *Lease, e *Envelope, now int64, err error) *sh
 	}
 	s.noteBacklogLocked(d)
 	s.sampleLocked(extensionOf(l.given.Slip, e.Slip))
-	s.mu.again = min(s.mu.again+s.mu.cfg.Retry.Budget, retriesAtMost)
+	s.mu.earnRetries(1)
 	return d
 }
 
 // retriesAtMost bounds the retries that are saved up.
 const retriesAtMost = 16
 
+// slack says whether a stage can afford retries beyond its budget: its handlers have time to spare, and most calls
+// go well. Where many fail, it may be the retries that keep a dependency down, however few handlers that takes.
+type slack struct {
+	used float32 // the part of the handlers that was busy at the latest failures
+	well float32 // rises while less than failingAtMost of the calls fail, else falls
+}
+
 const (
-	// usedAtMost is the part of their time up to which retries beyond the budget may keep handlers busy.
-	usedAtMost = 0.7
-	// usedSpan is over how many failures that part moves.
-	usedSpan = 64
+	usedAtMost    = 0.7
+	usedSpan      = 64 // failures over which used moves
+	failingAtMost = 0.4
+	wellAtMost    = 16 // failures, either way
 )
+
+func (k *slack) called(n float64) { k.well = min(k.well+float32(n*failingAtMost), wellAtMost) }
+
+// failed notes a failure under that load. What a call leaves behind is what one finds that comes.
+func (k *slack) failed(l *shedder.Load) {
+	others := min(max(0, l.Busy+l.Waiting-1), l.Concurrency)
+	k.used += (float32(others)/float32(max(1, l.Concurrency)) - k.used) / usedSpan
+	k.well = max(k.well-1, -wellAtMost)
+}
+
+func (k *slack) affords() bool { return k.used < usedAtMost && k.well > 0 }
+
+// earnRetries books n calls.
+func (m *stageMu) earnRetries(n float64) {
+	m.again = min(m.again+n*m.cfg.Retry.Budget, retriesAtMost)
+	m.slack.called(n)
+}
 
 // mayRetryLocked says whether one more retry is within the budget. While the
 // shedder refuses nothing, because it is off or only observes, and as long as
@@ -74,21 +98,20 @@ const (
 // it is full again: retries that stop when they have caused an overload, and
 // come back when it is over, would keep the stage at its limit. But it never is
 // full while more fails than it allows for, so retries are free while most handlers are,
-// or while these have had time to spare of late.
+// or while the stage has slack.
 func (s *Stage) mayRetryLocked(now int64) bool {
 	m := &s.mu
 	if s.shed == nil || !s.shed.Sheds() {
 		return true
 	}
 	l := s.loadLocked()
-	others := min(max(0, l.Busy+l.Waiting-1), l.Concurrency) // what a call leaves behind is what one finds that comes
-	m.used += (float32(others)/float32(max(1, l.Concurrency)) - m.used) / usedSpan
+	m.slack.failed(&l)
 	over := l.Waiting > 2*l.Concurrency || s.shed.Overloaded(time.Duration(now))
 	if !over && (!m.sparing || m.again >= retriesAtMost) {
 		m.sparing = false
 		return true
 	}
-	if !over && (m.used < usedAtMost || 2*(l.Busy+l.Waiting) < l.Concurrency) {
+	if !over && (m.slack.affords() || 2*(l.Busy+l.Waiting) < l.Concurrency) {
 		return true
 	}
 	m.sparing = true

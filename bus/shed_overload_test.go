@@ -330,7 +330,7 @@ func TestRetryBudgetEndsWhereHandlersHaveTimeToSpare(t *testing.T) {
 			require.NotZero(t, readStage(s).DeadLettered, "the burst has spent the budget")
 			offer := func() uint64 {
 				for i := range 400 {
-					require.NoError(t, s.TryPublish(&bus.Envelope{Payload: i%4 == 0}))
+					require.NoError(t, s.TryPublish(&bus.Envelope{Payload: i%5 == 0})) // every fourth would go to one shard
 					time.Sleep(2*service/time.Duration(c.workers) + 1)
 				}
 				return readStage(s).DeadLettered
@@ -338,4 +338,26 @@ func TestRetryBudgetEndsWhereHandlersHaveTimeToSpare(t *testing.T) {
 			require.Equal(t, offer(), offer(), "%+v", c)
 		})
 	}
+}
+
+// It may be the retries that keep a dependency down, at a load that the handlers hardly notice.
+func TestRetryBudgetHoldsWhileMostCallsFailAlthoughHandlersHaveTime(t *testing.T) {
+	const service, n = 10 * time.Millisecond, 400
+	bustest.Run(t, bus.Config{NewShedder: shedder.Default}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Concurrency: 1, Retry: retry.Policy{MaxAttempts: 3}}, func(context.Context, *bus.Envelope) error {
+			time.Sleep(service)
+			return errFails
+		})
+		bustest.Start(t, b)
+		for range 60 {
+			_ = s.TryPublish(&bus.Envelope{}) // some may be shed
+		}
+		time.Sleep(5 * time.Second)
+		before := readStage(s).Retried
+		for range n {
+			require.NoError(t, s.TryPublish(&bus.Envelope{}))
+			time.Sleep(4 * service)
+		}
+		require.Less(t, readStage(s).Retried-before, uint64(n/8))
+	})
 }

@@ -276,7 +276,7 @@ type stageMu struct {
 	pace       pace
 	again      float64 // retries that an overloaded stage may still make
 	sparing    bool    // it was overloaded, and has not earned all of them since
-	used       float32 // the part of its handlers that was busy at the latest failures
+	slack      slack
 	wait       stat.Histogram
 	svc        stat.Histogram
 	total      stat.Histogram

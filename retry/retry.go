@@ -67,9 +67,8 @@ type Policy struct {
 	// it is overloaded, for each delivery: 0.1 is ten per cent of extra load. A failed
 	// envelope beyond it is dead-lettered with the reason retry_budget. 0 means
 	// 0.1; a large value, up to 1,000, is no budget. After an overload it holds until
-	// fewer fail than it allows for, except while most handlers are idle, or these have
-	// been busy for less than 70 % of their time of late. So it does not protect a dependency
-	// that breaks down under fewer calls at once than that: lower the stage's concurrency.
+	// fewer fail than it allows for, except while most handlers are idle, or these have of late
+	// been busy for less than 70 % of their time and fewer than 40 % of the calls have failed with an attempt left.
 	Budget float64
 	// Seed starts the random numbers for jitter, so that a run can be
 	// repeated. 0 means a random seed.
