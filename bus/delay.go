@@ -32,8 +32,12 @@ func (m *stageMu) addDelayed(n int) {
 // addPostponedLocked counts a publish for later that begins or ends to wait.
 func (s *Stage) addPostponedLocked(d int) {
 	s.mu.postponed += d
-	left := int(cmp.Or(s.whole, s).postponed.Add(int32(d)))
-	if d < 0 && s.whole != nil && s.mu.desk != nil && s.mu.cfg.Credit.Window == 0 && left%s.whole.place.Load().homes == 0 {
+	s.postponed.Add(int32(d))
+	if s.whole == nil {
+		return
+	}
+	left := int(s.whole.postponed.Add(int32(d)))
+	if d < 0 && s.mu.desk != nil && s.mu.cfg.Credit.Window == 0 && left%s.whole.place.Load().homes == 0 {
 		s.fitLaterLocked() // a part without work would keep its share of them in its window
 	}
 }

@@ -5,14 +5,14 @@ package bus
 // for as long as it has more to publish. Hence places that come back go to a sibling first,
 // if somebody waits there and it has far fewer.
 
-// usable is how many places of the part are for publishes, whether in use or not. It
-// needs no lock.
+// usable is how many places of the part are for publishes, whether in use or not. Those of
+// publishes for later are not: they may not come back for hours. It needs no lock.
 func (s *Stage) usable() int {
-	c := s.info.Load()
+	c, more := s.info.Load(), int(s.lent.Load())-int(s.postponed.Load())
 	if c.Full == Credit {
-		return int(s.most.Load()) + int(s.lent.Load())
+		return int(s.most.Load()) + more
 	}
-	return c.Capacity + int(s.lent.Load())
+	return c.Capacity + more
 }
 
 // poorer returns the sibling with the fewest places among those that starve, if it has
