@@ -103,7 +103,7 @@ func (p *Producer) Acquire(ctx context.Context, n int) error {
 	w.want, w.acct, w.reserve, w.inside = n, a, false, s.bus.isInside(ctx)
 	s.lineUpLocked(w)
 	switch {
-	case n <= s.mostLocked() || s.mu.cfg.Credit.Window != 0:
+	case n <= s.mostSoonLocked() || s.mu.cfg.Credit.Window != 0:
 	case s.whole != nil:
 		s.fitLaterLocked()
 	default:

@@ -66,7 +66,7 @@ func (s *Stage) shareOfLocked(n int) int {
 }
 
 // adaptiveWindowLocked is the window that keeps the workers busy and the wait at its target.
-// What was published for later has credits, and is no work for them yet; nor is what waits at a clogged edge.
+// What waits at a clogged edge has credits, and is no work for them.
 func (s *Stage) adaptiveWindowLocked() int {
 	z := s.sizerLocked()
 	z.mu.Lock()
@@ -80,7 +80,7 @@ func (s *Stage) adaptiveWindowLocked() int {
 	}
 	window = max(window, s.claimsRoomLocked(&st))
 	s.mu.desk.aside = min(s.cloggedLocked(), asideWindows*window, max(0, s.mu.cfg.Capacity-window))
-	return min(window+s.mu.desk.aside+s.shareOfPostponed(), s.mu.cfg.Capacity)
+	return min(window+s.mu.desk.aside, s.mu.cfg.Capacity)
 }
 
 // shareOfPostponed is for how many publishes for later the window of s has room. Parts share that evenly,

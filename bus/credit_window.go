@@ -1,6 +1,7 @@
 package bus
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"time"
@@ -158,6 +159,7 @@ func (s *Stage) setWindowLocked() {
 	d, c := m.desk, &m.cfg
 	asked := c.Credit.Window
 	d.aside = 0
+	later := 0 // for publishes for later: neither an Acquire, nor hops, nor an edge can have any of these
 	switch asked {
 	case CreditNone:
 		asked = 0
@@ -166,16 +168,17 @@ func (s *Stage) setWindowLocked() {
 		usual := asked
 		asked = max(asked, s.stretchLocked(asked))
 		d.stretched = asked > usual
+		later = min(s.shareOfPostponed(), max(0, c.Capacity-asked))
 	}
 	if faults.On(faults.CreditWindowStays) && d.window >= 0 {
 		return
 	}
 	d.clamped = asked > c.Capacity
-	window := min(asked, c.Capacity)
-	d.shareWindowLocked(window - d.aside)
+	window := min(asked+later, c.Capacity)
+	d.shareWindowLocked(window - d.aside - later)
 	s.mostEver.Store(int32(c.Capacity - s.reserveForHopsLocked(c.Capacity)))
 	beyond := int64(c.Capacity - window)
-	shut := beyond + int64(s.reserveForHopsLocked(window))
+	shut := beyond + int64(s.reserveForHopsLocked(window-later))
 	if window == d.window && beyond == s.beyond.Load() && shut == m.shut {
 		return
 	}
@@ -235,6 +238,11 @@ func (s *Stage) mostLocked() int {
 	return s.mu.cfg.Capacity - int(s.mu.shut)
 }
 
+// mostSoonLocked is mostLocked without those that publishes for later have.
+func (s *Stage) mostSoonLocked() int {
+	return max(0, s.mostLocked()-int(cmp.Or(s.whole, s).postponed.Load()))
+}
+
 // mostEverLocked is mostLocked for an adaptive window at its largest.
 func (s *Stage) mostEverLocked() int {
 	switch {
@@ -277,7 +285,7 @@ func (s *Stage) windowForLocked(most int) int {
 func (s *Stage) refuseTooManyLocked(same bool) {
 	switch {
 	case s.whole != nil: // it depends on all parts; who sets a window looks when all have it
-		if (s.mu.cfg.Credit.Window == 0 || same) && s.whole.largestAcquire() > s.whole.mostOfParts() {
+		if (s.mu.cfg.Credit.Window == 0 || same) && s.whole.largestAcquire() > s.mostSoonLocked() {
 			s.fitLaterLocked()
 		}
 	case s.mu.cfg.Credit.Window == 0: // it is stretched for them, as far as it can be

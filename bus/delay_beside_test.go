@@ -77,3 +77,46 @@ func TestAShardGetsPlacesAlthoughPublishesForLaterWaitThere(t *testing.T) {
 		})
 	}
 }
+
+func TestTheRoomForPublishesForLaterIsNoPartOfTheWindowForOthers(t *testing.T) {
+	for name, test := range map[string]func(t *testing.T, s *bus.Stage){
+		"it grows for an Acquire": func(t *testing.T, s *bus.Stage) {
+			putOff(t, s, 300, 300)
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+			p := s.Producer()
+			defer p.Close()
+			assert.NoError(t, p.Acquire(ctx, 100))
+		},
+		"hops of a ring do not keep it": func(t *testing.T, s *bus.Stage) {
+			round := bus.Envelope{Slip: bus.Via("slow", "s")}
+			for _, window := range []int{bus.CreditNone, 0} { // a ring is known once hops have had to wait in it
+				keepPublishing(t, s, round)
+				require.NoError(t, s.Tune(func(c *bus.StageConfig) { c.Credit.Window = window }))
+			}
+			keepPublishing(t, s, round)
+			time.Sleep(10 * time.Second)
+			putOff(t, s, 300, 300)
+			assert.NoError(t, s.TryPublish(&round))
+		},
+		"a slow branch has no share of it": func(t *testing.T, s *bus.Stage) {
+			putOff(t, s, 300, 300)
+			both := []bus.Envelope{{Slip: bus.Via("healthy")}, {Slip: bus.Via("slow")}}
+			keepPublishing(t, s, both...)
+			assert.Greater(t, keepPublishing(t, s, both...)[0], 500, "760 is what the slow one leaves")
+		},
+	} {
+		for _, shards := range []int{0, 4} {
+			t.Run(fmt.Sprint(name, "/", shards), func(t *testing.T) {
+				bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+					s := besideLater(t, b, "s", bus.Credit)
+					besideLater(t, b, "healthy", bus.Credit)
+					bustest.Stage(t, b, "slow", bus.StageConfig{Full: bus.Credit, Concurrency: 8, Blocking: true}, takesTime(200*time.Millisecond))
+					bustest.Start(t, b)
+					test(t, s)
+					time.Sleep(time.Minute)
+				})
+			})
+		}
+	}
+}
