@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -119,4 +120,36 @@ func TestTheRoomForPublishesForLaterIsNoPartOfTheWindowForOthers(t *testing.T) {
 			})
 		}
 	}
+}
+
+// The windows of all shards shrink as these fall due, also of one that has more than its share of them.
+func TestNoCopyIsDroppedBesidePublishesForLaterWhileCreditsAreFree(t *testing.T) {
+	bustest.Run(t, bus.Config{Shards: 8}, func(t *testing.T, b *bus.Bus) {
+		const letters, copies = 200, 400
+		var mended atomic.Bool
+		var got atomic.Int64
+		topic := bustest.Stage(t, b, "topic", bus.StageConfig{Delivery: bus.PubSub}, nil)
+		_, err := topic.Subscribe("s", bus.StageConfig{Full: bus.Credit, Concurrency: 8, Blocking: true}, bus.LagDrop, func(context.Context, *bus.Envelope) error {
+			time.Sleep(40 * time.Millisecond)
+			if !mended.Load() {
+				return errFails
+			}
+			got.Add(1)
+			return nil
+		})
+		require.NoError(t, err)
+		bustest.Start(t, b)
+		publish := func(n int) {
+			for i := range n {
+				require.NoError(t, topic.Publish(t.Context(), &bus.Envelope{Key: fmt.Sprint(i)}))
+				time.Sleep(10 * time.Millisecond)
+			}
+			time.Sleep(time.Second)
+		}
+		publish(letters)
+		mended.Store(true)
+		require.Equal(t, letters, redrive(t, b, bus.RedriveOptions{Rate: 50}).Redriven)
+		publish(copies)
+		require.EqualValues(t, letters+copies, got.Load(), "six of eight handlers were needed")
+	})
 }

@@ -93,7 +93,7 @@ func (s *Stage) takePlaces(n int) int { return s.takeLeaving(0, 1, n) }
 // window of a stage with Credit. In sharded mode those of the siblings count as well.
 func (s *Stage) takeForCopies(n int) int {
 	got := s.takeLeaving(s.beyond.Load(), 1, n)
-	if got < n && s.borrowFirst(n-got) > 0 {
+	if got < n && s.borrowFirst(n-got+max(0, -s.roomForCopies())) > 0 { // also for what the part has beyond a window that has shrunk
 		got += s.takeLeaving(s.beyond.Load(), 1, n-got)
 	}
 	return got
