@@ -85,6 +85,7 @@ type StageStats struct {
 	Depth     int // queued + delayed + parked
 	InFlight  int // in handlers, with pull consumers, or copied to subscribers and not ended
 	Delayed   int // of Depth: retries and later publishes that wait for their time
+	Postponed int // of Delayed: later publishes, and letters that were redriven for later
 	Parked    int // of Depth: acknowledged, without room at the next stage
 	Lagging   int // copies parked for slow subscribers; they hold places here while those are subscribed
 	Waiters   int // publishers that wait for room; with Full Credit also at a later stage of their slip
@@ -342,6 +343,7 @@ func (s *Stage) readCountsLocked(dst *StageStats) {
 func (s *Stage) readGaugesLocked(dst *StageStats, now int64) {
 	m := &s.mu
 	dst.Depth, dst.Delayed, dst.Parked = max(0, s.depthLocked()), m.delayed, max(0, m.parked) // a hop may be quicker than its booking
+	dst.Postponed = m.postponed
 	dst.Waiters, dst.Executors, dst.moved = m.waiters.n+int(s.atEdges.Load()), m.active, int(m.count.moved)
 	dst.Capacity, dst.Concurrency, dst.Batch = m.cfg.Capacity, m.cfg.mostInFlight(), m.batch
 	dst.Capped = dst.Depth > dst.Delayed+dst.Parked && s.bus.permits.awaited(s)

@@ -142,6 +142,7 @@ func (s *StageStats) discountMoved() {
 func (s *StageStats) setDepth(n int) {
 	s.Depth = n
 	s.Delayed = min(s.Delayed, n)
+	s.Postponed = min(s.Postponed, s.Delayed)
 	s.Parked = min(s.Parked, n-s.Delayed)
 }
 
@@ -178,6 +179,7 @@ func (s *StageStats) add(o *StageStats) {
 	s.Depth += o.Depth
 	s.InFlight += o.InFlight
 	s.Delayed += o.Delayed
+	s.Postponed += o.Postponed
 	s.Parked += o.Parked
 	s.Lagging += o.Lagging
 	s.Waiters += o.Waiters

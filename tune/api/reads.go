@@ -31,6 +31,7 @@ type Stage struct {
 	Depth       int               `json:"depth"`
 	InFlight    int               `json:"in_flight"`
 	Delayed     int               `json:"delayed"`
+	Postponed   int               `json:"postponed,omitempty"` // of delayed: published or redriven for later; the others are retries
 	Parked      int               `json:"parked"`
 	Waiters     int               `json:"waiters"`
 	Stuck       int               `json:"stuck"`

@@ -82,6 +82,7 @@ type mark struct {
 	load                     offered.Mark
 	started, failed, retried uint64
 	waited                   float64 // seconds
+	pausing                  int     // retries that are not due yet
 }
 
 // look takes one reading and does what follows from it. Only what cannot be
@@ -236,6 +237,7 @@ func (k *keeper) troubled(agent context.Context, told *string, err error) bool {
 // reading compares the stage with what it was a span ago.
 func (k *keeper) reading(s *api.Stage) *Reading {
 	now := mark{load: reading.Load(time.Now(), s), started: s.Wait.Count, waited: reading.Seconds(&s.Wait), failed: s.Nacked, retried: s.Retried}
+	now.pausing = s.Delayed - s.Postponed
 	for len(k.marks) > 1 && now.load.At.Sub(k.marks[1].load.At) >= span {
 		k.marks = k.marks[1:]
 	}
@@ -265,7 +267,7 @@ func (k *keeper) retriesBlur(r *Reading) bool {
 	}
 	pausing := 0
 	for i := range k.marks {
-		pausing = max(pausing, k.marks[i].load.Delayed)
+		pausing = max(pausing, k.marks[i].pausing)
 	}
 	failing := float64(retried) * r.Load.Service.Seconds() / r.Load.Span.Seconds()
 	return (float64(pausing)+failing)/r.Load.Calls >= goodPart*r.Wait.Seconds()

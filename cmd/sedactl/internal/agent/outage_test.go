@@ -182,3 +182,38 @@ func TestPausesBeforeRetriesAreNoWaitForHandlers(t *testing.T) {
 		assert.LessOrEqual(t, slices.Max(p.changes()), 16, "%v", p.changes())
 	})
 }
+
+// No look sees these lumps in the queue: only the mean wait tells of them.
+func TestPublishesForLaterAreNoPausesBeforeRetries(t *testing.T) {
+	t.Parallel()
+	inBothModes(t, "few calls fail", func(t *testing.T, shards int) {
+		const lump, length = 50, 6 * time.Minute
+		var calls atomic.Int64
+		p := newPlantOn(t, shards, 4, func(context.Context) error {
+			time.Sleep(200 * time.Millisecond)
+			if calls.Add(1)%lump == 0 {
+				return errors.New("try again")
+			}
+			return nil
+		})
+		require.NoError(t, p.stage.Tune(func(c *bus.StageConfig) { c.Retry = retry.Policy{MaxAttempts: 3} }))
+		for range 100 {
+			_, err := p.stage.PublishAfter(t.Context(), length+time.Second, &bus.Envelope{})
+			require.NoError(t, err)
+		}
+		a := p.agent("agent", targets["wait"])
+		ctx, cancel := context.WithTimeout(t.Context(), length)
+		defer cancel()
+		go func() { // ends with the agent
+			for time.Sleep(100 * time.Millisecond); ctx.Err() == nil; time.Sleep(a.Policy.Every.Duration) {
+				for range lump {
+					assert.NoError(t, p.stage.TryPublish(&bus.Envelope{}))
+				}
+			}
+		}()
+		require.NoError(t, a.Run(ctx))
+		a.Client.Close()
+		assert.GreaterOrEqual(t, p.stage.Config().Concurrency, 14, "17 keep the wait: %v", p.changes())
+		time.Sleep(time.Minute)
+	})
+}
