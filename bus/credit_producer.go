@@ -13,7 +13,7 @@ import (
 )
 
 // ProducerConfig is what a producer of a stage with Full Credit may say of
-// itself. The zero value is valid.
+// itself. The zero value is valid. In sharded mode it counts only among those who wait on the same shard.
 type ProducerConfig struct {
 	// Weight is its share of the credits while there are too few for all: twice
 	// the weight, twice the rate. Default 1, at most 1000.
