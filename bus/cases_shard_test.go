@@ -193,6 +193,7 @@ func TestConcurrencyRehomesInOrder(t *testing.T) {
 						n := []int{1, 4 * shards, 2, shards, 3 * shards}[i%5]
 						require.NoError(t, s.Tune(func(c *bus.StageConfig) { c.Concurrency = n }))
 						time.Sleep(2 * time.Millisecond) // what ran under the old one is done
+						synctest.Wait()                  // or a handler that begins now could write the old maximum back
 						most.Store(0)
 						time.Sleep(10 * time.Millisecond)
 						require.LessOrEqual(t, int(most.Load()), n)
