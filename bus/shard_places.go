@@ -182,6 +182,9 @@ func (s *Stage) shareRoomLocked() {
 func (s *Stage) noteHungerLocked() (hungry bool) {
 	m := &s.mu
 	hungry = s.wantsRoomLocked() && !s.sated()
+	if hungry {
+		storeChanged(&s.tied, s.tiedLocked())
+	}
 	if hungry != s.starves.Load() {
 		s.starves.Store(hungry)
 		if hungry {

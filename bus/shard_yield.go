@@ -15,14 +15,42 @@ func (s *Stage) usable() int {
 	return c.Capacity + more
 }
 
-// poorer returns the sibling with the fewest places among those that starve, if it has
+// tiedLocked is how many of the usable places may not come back for long either, however much the handlers do:
+// those of retries that pause, of what follows these or a stuck handler, and of what waits at a clogged edge or
+// for a next stage that stands; and the credits that pull consumers hold.
+func (s *Stage) tiedLocked() int {
+	m := &s.mu
+	n := m.delayed - m.postponed
+	if m.keyed != nil {
+		n += m.keyed.aside
+	}
+	if m.desk != nil {
+		n += s.outLocked()
+	}
+	if m.parked <= 0 {
+		return n
+	}
+	for _, e := range m.edges {
+		if e.clog.on.Load() || e.to.idle.Load() {
+			n += e.backlogLocked()
+		}
+	}
+	return n
+}
+
+// poorerLocked returns the sibling with the fewest places among those that starve, if it has
 // less than half as many as s, and how many would make them even. Of equals it is the next
-// one, so that places go round where there are fewer than parts.
-func (s *Stage) poorer() (to *Stage, n int) {
+// one, so that places go round where there are fewer than parts. Tied places do not count, as long as
+// s has an eighth of its share besides: a key that keeps failing would else get the last ones too.
+func (s *Stage) poorerLocked() (to *Stage, n int) {
 	if s.whole.hungry.Load() == 0 {
 		return nil, 0
 	}
-	own := s.usable()
+	own, tied := s.usable(), s.tiedLocked()
+	generous := own-tied > max(1, (s.mu.cfg.Capacity-int(s.mu.shut))/8)
+	if generous {
+		own -= tied
+	}
 	least := (own + 1) / 2
 	at, all := s.home.index, s.whole.parts()
 	for range all {
@@ -30,7 +58,11 @@ func (s *Stage) poorer() (to *Stage, n int) {
 			at = 0
 		}
 		if o := all[at]; o != s && o.starves.Load() {
-			if has := o.usable(); has < least {
+			has := o.usable()
+			if generous {
+				has -= int(o.tied.Load())
+			}
+			if has < least {
 				to, least = o, has
 			}
 		}
@@ -51,7 +83,7 @@ func (s *Stage) yieldLocked() {
 			return
 		}
 	}
-	if to, n := s.poorer(); to != nil {
+	if to, n := s.poorerLocked(); to != nil {
 		s.sendLocked(to, s.takeLeaving(s.mu.shut, 1, s.spare(n)))
 	}
 }

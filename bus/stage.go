@@ -106,6 +106,8 @@ type Stage struct {
 
 	// Written when room runs out or comes back, and read by neighbours and siblings.
 
+	// tied is, of a part that starves, what tiedLocked says.
+	tied atomic.Int32
 	// blockedOn is the next stage for whose room everything here waits.
 	blockedOn atomic.Pointer[Stage]
 	// upstream are the edges into this stage.
