@@ -77,7 +77,7 @@ func (s *Stage) branchesLocked() bool {
 	return s.waysOfAll().fork.Load()
 }
 
-// ways is where the work of a stage goes. The parts of a stage have one together: each may see
+// ways is where the work of a stage goes; without Credit, where it was parked. The parts of a stage have one together: each may see
 // only one way, but they lend each other their credits.
 type ways struct {
 	next   atomic.Pointer[Stage] // where it went first
@@ -100,10 +100,18 @@ func (d *desk) goesTo(to *Stage) {
 		return
 	}
 	d.next = to
-	if w := d.stage.waysOfAll(); to != nil && !w.fork.Load() && !w.next.CompareAndSwap(nil, to) && w.next.Load() != to {
+	d.stage.waysOfAll().note(to)
+}
+
+// note notes that some work goes to that stage, which is no part.
+func (w *ways) note(to *Stage) {
+	if to != nil && !w.fork.Load() && !w.next.CompareAndSwap(nil, to) && w.next.Load() != to {
 		w.fork.Store(true)
 	}
 }
+
+// allLeadTo says that nothing is known to have gone elsewhere.
+func (w *ways) allLeadTo(to *Stage) bool { return to != nil && !w.fork.Load() && w.next.Load() == to }
 
 // shareWindowLocked says of how large a window the edges have their shares.
 func (d *desk) shareWindowLocked(window int) {

@@ -1,6 +1,7 @@
 package bus
 
 import (
+	"cmp"
 	"math"
 	"reflect"
 	"time"
@@ -355,6 +356,9 @@ func (s *Stage) armParkedLocked(until int64) {
 
 // addParked books n own envelopes as parked for room in to.
 func (s *Stage) addParked(to *Stage, n int) {
+	if s.shed != nil {
+		s.waysOfAll().note(cmp.Or(to.whole, to))
+	}
 	s.mu.Lock()
 	e := s.edgeLocked(to)
 	before := max(0, e.parked)

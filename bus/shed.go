@@ -46,7 +46,7 @@ type asking struct {
 	guessed   int             // stages of extensions that it has visited
 	beyond    map[*door]int32 // how often each is in asked after the first askedStages
 	late      bool            // a stage before waits for the loop of its shard, which no forecast knows
-	clear     bool            // no hops are parked where it goes after the stage that is asked
+	on        wayOn           // after the stage that is asked
 	inside    bool            // the work was accepted before: fairness by sender is over
 	hop       bool            // and it comes from another stage
 	pushOut   int             // take the place of the newest below this class; -1 is no
@@ -115,13 +115,13 @@ func (a *asking) begin(s *Stage) {
 		a.now = time.Duration(s.bus.clock.Tick()) // no executor has looked at it of late
 	}
 	a.transit, a.before, a.later, a.late, a.n, a.pushOut = 0, 0, false, false, 0, -1
-	a.clear, a.inside, a.hop, a.tail, a.guessed, a.inFront = false, false, false, 0, 0, 0
+	a.on, a.inside, a.hop, a.tail, a.guessed, a.inFront = wayOn{}, false, false, 0, 0, 0
 }
 
 // lookAhead notes what the shedders of st have to know of slip, e's way after it. The queues
 // there say nothing about a publish that is delayed.
 func (a *asking) lookAhead(st *Stage, e *Envelope, slip Slip, delayed bool) {
-	a.clear, a.tail = slip.clear(st.bus), 0
+	a.on, a.tail = slip.wayOn(st.bus), 0
 	if e.deadline != 0 && !delayed && (st.shed != nil || st.mu.topic != nil) {
 		a.tail = st.tailAfter(e, slip, a.now)
 	}
@@ -296,7 +296,7 @@ func (s *Stage) describeLoad(a *asking, e *Envelope, own int32, r *shedder.Reque
 		r.Ahead -= s.belowInSiblings(r.Class)
 	}
 	if r.Waiting > 0 {
-		s.weighBranchesLocked(&r.Load, r.Class, a.clear)
+		s.weighBranchesLocked(&r.Load, r.Class, a.on)
 		r.Starting = s.startingOfAllLocked()
 	}
 	free := 0
@@ -447,7 +447,7 @@ func (s *Stage) shedInside(e *Envelope, onward Slip, hop bool) reason.Reason {
 	a.begin(s)
 	admitted := false
 	defer func() { a.settle(s.bus, admitted) }() // also if the policy calls runtime.Goexit
-	a.clear = onward.clear(s.bus)
+	a.on = onward.wayOn(s.bus)
 	a.inside, a.hop = true, hop
 	v, at := a.visit(s, e, false)
 	admitted = at == nil && (a.pushOut < 0 || s.pushOut(a.pushOut))

@@ -11,11 +11,11 @@ import (
 
 // weighBranchesLocked takes that out of the load for an envelope whose way on is clear. Once such a
 // one has come it counts twice for the others, so that these leave half of the stage.
-func (s *Stage) weighBranchesLocked(l *shedder.Load, class int, isClear bool) {
+func (s *Stage) weighBranchesLocked(l *shedder.Load, class int, on wayOn) {
 	n := s.asideOfAllLocked()
 	ahead := n - s.asideBelowLocked(class)
 	switch {
-	case n > 0 && isClear:
+	case n > 0 && on.clear && !s.waysOfAll().allLeadTo(on.next): // else it is clear for a moment only
 		s.door.forks.Store(true)
 		l.Waiting, l.Ahead = max(0, l.Waiting-n), max(0, l.Ahead-ahead)
 	case n > 0 && s.door.forks.Load():
@@ -57,8 +57,19 @@ func (s *Stage) asideOfAllLocked() int {
 	return n
 }
 
-// clear says that no hops are parked at the slip's next stage, if it has one.
-func (s Slip) clear(b *Bus) bool { return s.Len() == 0 || !s.resolve(b).crowdedAnywhere() }
+// wayOn is where an envelope goes after a stage.
+type wayOn struct {
+	next  *Stage // nil if it ends there
+	clear bool   // no hops are parked at next
+}
+
+func (s Slip) wayOn(b *Bus) wayOn {
+	if s.Len() == 0 {
+		return wayOn{clear: true}
+	}
+	next := s.resolve(b)
+	return wayOn{next, !next.crowdedAnywhere()}
+}
 
 // crowdedAnywhere says that hops are parked at s, which may be nil, or at a part of it.
 func (s *Stage) crowdedAnywhere() bool {
