@@ -68,7 +68,7 @@ func (s *Stage) producerClass(name string) (int, error) {
 // nothing in any more.
 func (p *Producer) Acquire(ctx context.Context, n int) error {
 	if p.parts != nil {
-		return p.atHome().Acquire(ctx, n)
+		return p.toAcquire().Acquire(ctx, n)
 	}
 	s, a := p.stage, p.acct
 	if ctx == nil {
@@ -119,7 +119,7 @@ func (p *Producer) Acquire(ctx context.Context, n int) error {
 // refused with ErrNoCredit and has none more.
 func (p *Producer) TryAcquire(n int) error {
 	if p.parts != nil {
-		return p.atHome().TryAcquire(n)
+		return p.toAcquire().TryAcquire(n)
 	}
 	s, a := p.stage, p.acct
 	if g := gates(s.gates.Load()); g&gatesOfBus != 0 {

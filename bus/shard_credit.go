@@ -39,14 +39,26 @@ func (p *Producer) setCredit(weight, class int) {
 	}
 }
 
-// moveCredit takes one credit along to the shard where it is to be spent: from the
-// home shard, where the producer acquires them, from one that was that before the
-// stage moved, or from one where it was not spent after all.
+// toAcquire returns the part at which p acquires now: that of its last publish. Were it always the same one, a
+// producer of one key would carry credits to that key's part however many wait there already.
+func (p *Producer) toAcquire() *Producer {
+	l := p.parts
+	at := l.spent
+	if at == nil || p.place != p.stage.place.Load() {
+		at = p.atHome()
+	}
+	l.acquired, l.away = at, l.away || at != l.acquired
+	return at
+}
+
+// moveCredit takes one credit along to the shard where it is to be spent: from where the producer
+// has acquired last or before, or from one where it was not spent after all.
 func (p *Producer) moveCredit(to *Producer) {
+	p.parts.spent = to
 	if to.acct.secure() {
 		return
 	}
-	if from := p.atHome(); from != to && from.acct.giveUp() {
+	if from := p.parts.acquired; from != nil && from != to && from.acct.giveUp() {
 		to.acct.takeOver()
 		p.parts.away = true // the publish may be refused
 		return
@@ -183,7 +195,7 @@ func (p *Producer) blockedOfParts() Blocked {
 		o := part.Blocked()
 		b.Total += o.Total
 		if o.Waits && !b.Waits {
-			b.Waits, b.Since = true, o.Since
+			b.Waits, b.Since, b.Reason, b.Why = true, o.Since, o.Reason, o.Why
 		}
 	}
 	if b.Reason == reason.NoCredit && p.creditsOfParts() > 0 { // a publish takes one along

@@ -24,8 +24,10 @@ type siblings struct {
 	list   atomic.Pointer[[]*Producer]
 	closed atomic.Bool // and so are those that are made from now on
 	// The producer's goroutine alone uses these.
-	near *Producer // the one for what has no key, as long as the stage has not moved; nil until there is some
-	away bool      // credits may have stayed where that was before, or where a publish took them
+	near     *Producer // the one for what has no key, as long as the stage has not moved; nil until there is some
+	acquired *Producer // where it has acquired credits last; nil is nowhere
+	spent    *Producer // where it has published last, once anybody has acquired
+	away     bool      // credits may have stayed where it acquired before, or where a publish took them
 }
 
 // of returns the handle of the i-th shard, or nil.
@@ -82,7 +84,7 @@ func (p *Producer) partFor(e *Envelope) *Producer {
 func (p *Producer) partIn(place *placement, e *Envelope) *Producer {
 	s, to := p.stage, p.parts.near
 	if place != p.place { // the first time, and after a change
-		to, p.parts.near, p.usual, p.place, p.parts.away = nil, nil, nil, place, true
+		to, p.parts.near, p.parts.spent, p.usual, p.place, p.parts.away = nil, nil, nil, nil, place, true
 	}
 	switch {
 	case place.spread:

@@ -1,0 +1,98 @@
+package bus_test
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strconv"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+)
+
+// contest is 25 producers that publish one at a time, as fast as they can, to a stage with
+// Credit whose calls take a millisecond in the mean.
+type contest struct {
+	shards   int
+	stage    bus.StageConfig
+	first    bus.ProducerConfig
+	key      func(producer, n int) string // nil is none
+	acquires bool
+}
+
+const contestants = 25
+
+func ownKey(producer, _ int) string { return strconv.Itoa(producer) }
+
+// run returns each producer's share of the calls, and how many handlers were at work in the mean.
+func (c contest) run(t *testing.T) (shares []float64, busy float64) {
+	t.Helper()
+	const warm, calls = 1000, 2000
+	shares = make([]float64, contestants)
+	c.stage.Full = bus.Credit
+	bustest.Run(t, bus.Config{Shards: c.shards}, func(t *testing.T, b *bus.Bus) {
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		var mu sync.Mutex
+		var n uint64
+		var began time.Time
+		s := bustest.Stage(t, b, "s", c.stage, func(_ context.Context, e *bus.Envelope) error {
+			mu.Lock()
+			n++
+			took := time.Duration(rand.New(rand.NewPCG(n, 1)).ExpFloat64() * float64(time.Millisecond))
+			switch {
+			case n <= warm:
+				began = time.Now()
+			case n <= warm+calls:
+				shares[e.Payload.(int)] += 1. / calls
+				busy = calls / (1000 * time.Since(began).Seconds())
+			default:
+				cancel()
+			}
+			mu.Unlock()
+			time.Sleep(took)
+			return nil
+		})
+		bustest.Start(t, b)
+		var wg sync.WaitGroup
+		for i, own := range append([]bus.ProducerConfig{c.first}, make([]bus.ProducerConfig, contestants-1)...) {
+			p, err := s.NewProducer(own)
+			require.NoError(t, err)
+			wg.Go(func() { c.publish(ctx, p, i) })
+		}
+		wg.Wait()
+	})
+	return shares, busy
+}
+
+func (c contest) publish(ctx context.Context, p *bus.Producer, i int) {
+	defer p.Close()
+	for n := 0; ; n++ {
+		e := &bus.Envelope{Payload: i}
+		if c.key != nil {
+			e.Key = c.key(i, n)
+		}
+		if (c.acquires && p.Acquire(ctx, 1) != nil) || p.Publish(ctx, e) != nil {
+			return
+		}
+	}
+}
+
+// Readers of partitions: each acquires, and publishes with a key of its own.
+func TestProducersThatAcquireForAKeyEachKeepAllShardsAtWork(t *testing.T) {
+	for concurrency, least := range map[int]float64{0: 11, 32: 14} { // the keys are on 12 shards
+		t.Run(fmt.Sprint("concurrency ", concurrency), func(t *testing.T) {
+			shares, busy := contest{
+				shards: 16, stage: bus.StageConfig{Concurrency: concurrency, Order: bus.ByKey}, key: ownKey, acquires: true,
+			}.run(t)
+			require.Greater(t, busy, least)
+			require.Greater(t, slices.Min(shares), .005)
+		})
+	}
+}
