@@ -41,6 +41,7 @@ type desk struct {
 	edgesMade uint32            // Bus.edgesMade when that was found out
 	next      *Stage            // where its work went last
 	kinds     kinds             // of those who wait
+	called    *account          // the credit that is being released has been sent for this one, or nil
 }
 
 // newDesk returns the desk of a stage that becomes one with Credit.
@@ -79,7 +80,7 @@ func made[T any](v *T, err error) *T {
 
 // open gives a an entry in the ledger.
 func (d *desk) open(a *account) {
-	c := credit.AccountConfig{Weight: a.weight, Class: min(a.class, max(1, len(d.stage.mu.cfg.Classes))-1)}
+	c := a.config()
 	if faults.On(faults.CreditBiased) {
 		c.Weight = 1 + len(d.accounts)
 	}
@@ -109,6 +110,9 @@ func (d *desk) drop(a *account) {
 	a.foldLocked()
 	d.ledger.Close(a.led)
 	d.dropAheadLocked(a)
+	if a.party != nil {
+		d.stage.whole.arbiter.dropLocked(a)
+	}
 	if !faults.On(faults.CreditCloseKeeps) {
 		d.stage.handInLocked(a.held)
 	}
@@ -367,11 +371,10 @@ func (s *Stage) serveLocked() {
 	m := &s.mu
 	d := m.desk
 	for m.waiters.n > 0 && m.arrivals.Len() == 0 && !m.emptied && (m.active == 0 || !faults.On(faults.CreditWaits)) {
-		next := d.ledger.Next()
-		if next == nil {
+		a := d.nextLocked()
+		if a == nil {
 			return
 		}
-		a, _ := next.Tag.(*account)
 		w := a.turns.head
 		got, all := s.serveNextLocked(a, w)
 		if !got {
@@ -382,6 +385,20 @@ func (s *Stage) serveLocked() {
 			w.ready <- reason.None
 		}
 	}
+}
+
+// nextLocked returns the account whose turn it is, or nil.
+func (d *desk) nextLocked() *account {
+	if a := d.called; a != nil && a.turns.head != nil {
+		d.called = nil
+		return a
+	}
+	next := d.ledger.Next()
+	if next == nil {
+		return nil
+	}
+	a, _ := next.Tag.(*account)
+	return a
 }
 
 // serveNextLocked serves w, whose turn it is. It says whether there were credits for

@@ -24,6 +24,9 @@ type account struct {
 	tag    uint8 // in sharded mode, of the Producer's envelopes without a key, see placement.of
 
 	siblings weak.Pointer[siblings] // in sharded mode, of its Producer, which must remain collectable
+	party    *party                 // in sharded mode, once it has waited
+	listed   bool                   // among those of its party that wait; guarded by the arbiter
+	confined bool                   // likewise: what it waits with is for the handlers of its own part only
 
 	untold int64         // credits spent that the ledger has not heard of
 	fresh  int           // credits in hand that it has not heard of
@@ -45,6 +48,11 @@ func newAccount(s *Stage) *account {
 	a := &account{stage: s}
 	a.par.acct = a
 	return a
+}
+
+// config is what a ledger is told of it.
+func (a *account) config() credit.AccountConfig {
+	return credit.AccountConfig{Weight: a.weight, Class: min(a.class, max(1, len(a.stage.mu.cfg.Classes))-1)}
 }
 
 // foldLocked takes what the lane has leased and not used into hand, and tells

@@ -49,6 +49,9 @@ func (k *kinds) unequal() bool {
 	return k.squares != k.n*mean*mean
 }
 
+// grantsSingly says that handlers take so long that a wake for each credit does not matter.
+func (s *Stage) grantsSingly() bool { return s.slow.Load() || s.slowOnAverage.Load() }
+
 // mayLineUpLocked says whether MaxWaiters allows one more, who has to line up then: in sharded
 // mode that one is counted already, since others line up at other parts at the same time.
 func (s *Stage) mayLineUpLocked() bool {
@@ -106,6 +109,7 @@ func (s *Stage) takeTurnLocked(w *waiter) {
 	s.mu.desk.kinds.add(a, 1)
 	if a.turns.head == w {
 		s.mu.desk.ledger.Want(a.led, max(1, w.want))
+		s.noteFirstLocked(a)
 	}
 }
 
@@ -155,6 +159,7 @@ func (s *Stage) leaveTurnLocked(w *waiter) {
 			want = max(1, next.want)
 		}
 		s.mu.desk.ledger.Want(a.led, want)
+		s.noteFirstLocked(a)
 	}
 }
 

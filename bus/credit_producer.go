@@ -13,7 +13,8 @@ import (
 )
 
 // ProducerConfig is what a producer of a stage with Full Credit may say of
-// itself. The zero value is valid. In sharded mode it counts only among those who wait on the same shard.
+// itself. The zero value is valid. In sharded mode it holds over all shards, but gets no
+// credits for a shard that has work enough while another one would run dry.
 type ProducerConfig struct {
 	// Weight is its share of the credits while there are too few for all: twice
 	// the weight, twice the rate. Default 1, at most 1000.

@@ -446,7 +446,7 @@ func (s *Stage) releaseBesideLocked(n int) {
 // next one has to be twice as far away.
 func (s *Stage) worthWakingLocked() bool {
 	m := &s.mu
-	if (m.active == 0 && !s.pulledBrisklyLocked()) || (m.desk != nil && (s.slow.Load() || s.slowOnAverage.Load()) && m.desk.kinds.unequal()) {
+	if (m.active == 0 && !s.pulledBrisklyLocked()) || (m.desk != nil && s.grantsSingly() && m.desk.kinds.unequal()) {
 		return true
 	}
 	lot, within := 256, wakeWithin

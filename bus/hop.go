@@ -30,11 +30,12 @@ const forever = math.MaxInt64
 type note struct {
 	up, to *Stage
 	n      int
-	places int  // up is a sibling of to, which sends it so many
-	copies bool // they are copies of a pub/sub stage, not its own hops
-	lend   bool // up is a sibling of to, which has places to lend
-	fit    bool // no up: the windows of to and its siblings are to be fitted, see fitWindows
-	recall bool // no up: the siblings of to are to give back what they hold and do not use
+	places int      // up is a sibling of to, which sends it so many
+	acct   *account // for this one, whose turn it is; nil is for anybody
+	copies bool     // they are copies of a pub/sub stage, not its own hops
+	lend   bool     // up is a sibling of to, which has places to lend
+	fit    bool     // no up: the windows of to and its siblings are to be fitted, see fitWindows
+	recall bool     // no up: the siblings of to are to give back what they hold and do not use
 }
 
 // arrive moves c.Items[a:b], which from has acknowledged, into s; up to
@@ -449,6 +450,8 @@ func tell(notes []note) {
 func (s *Stage) unparked(n note) (more []note) {
 	s.mu.Lock()
 	switch {
+	case n.acct != nil:
+		s.receiveForLocked(n.acct)
 	case n.places > 0:
 		s.receiveLocked(n.places)
 	case n.lend:

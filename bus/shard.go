@@ -53,7 +53,7 @@ func (b *Bus) split(s *Stage, c StageConfig) error {
 	if l == nil {
 		return nil
 	}
-	s.limits.kind, s.sizer = ofWhole, newSizer(&c.Credit)
+	s.limits.kind, s.sizer, s.arbiter = ofWhole, newSizer(&c.Credit), &arbiter{}
 	s.ways.window.Store(0) // it is that of the parts
 	place := s.placeFor(&c, l)
 	for i := range l.Shards() {

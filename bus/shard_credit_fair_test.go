@@ -28,7 +28,10 @@ type contest struct {
 
 const contestants = 25
 
+var heavy = bus.ProducerConfig{Weight: 3 * (contestants - 1)}
+
 func ownKey(producer, _ int) string { return strconv.Itoa(producer) }
+func newKey(producer, n int) string { return strconv.Itoa(n*contestants + producer) }
 
 // run returns each producer's share of the calls, and how many handlers were at work in the mean.
 func (c contest) run(t *testing.T) (shares []float64, busy float64) {
@@ -81,6 +84,40 @@ func (c contest) publish(ctx context.Context, p *bus.Producer, i int) {
 		if (c.acquires && p.Acquire(ctx, 1) != nil) || p.Publish(ctx, e) != nil {
 			return
 		}
+	}
+}
+
+// The first producer is due three quarters of the credits, on whichever shards it and the others wait.
+func TestWeightsAndClassesShareOutTheCreditsOfAllShards(t *testing.T) {
+	eight := bus.StageConfig{Concurrency: 8}
+	for name, c := range map[string]struct {
+		contest
+		least float64
+	}{
+		"weight":   {contest{shards: 16, stage: eight, first: heavy}, .65},
+		"acquired": {contest{shards: 4, stage: eight, first: heavy, acquires: true}, .6},
+		"keys":     {contest{shards: 4, stage: eight, first: heavy, key: newKey}, .4},
+		"class": {contest{
+			shards: 4, stage: bus.StageConfig{Concurrency: 32, Classes: highAndLow(25)}, first: bus.ProducerConfig{Class: "high"},
+		}, .65},
+	} {
+		t.Run(name, func(t *testing.T) {
+			shares, busy := c.run(t)
+			require.Greater(t, shares[0], c.least)
+			require.Less(t, shares[0], .8)
+			require.Greater(t, busy, .9*float64(c.stage.Concurrency))
+		})
+	}
+}
+
+// What only one handler can do gets no credits that would leave the others idle, whatever its weight.
+func TestAHeavyProducerOfOneShardLeavesTheOthersAtWork(t *testing.T) {
+	for name, key := range map[string]func(int, int) string{"no key": nil, "one key": ownKey} {
+		t.Run(name, func(t *testing.T) {
+			shares, busy := contest{shards: 4, first: heavy, key: key}.run(t)
+			require.Greater(t, busy, 3.6)
+			require.Greater(t, shares[0], .17, "of the quarter that its shard does")
+		})
 	}
 }
 

@@ -79,6 +79,7 @@ func (s *Stage) yieldLocked() {
 	if s.mu.desk != nil {
 		s.whole.gathering.cameBack()
 		s.contributeLocked()
+		s.arbitrateLocked()
 		if s.mu.desk.owesTurnLocked() {
 			return
 		}

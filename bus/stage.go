@@ -180,7 +180,8 @@ type Stage struct {
 	// among those of all stages would take seconds to close or move thousands of stages.
 	timed *delayedEnvelope
 
-	sizer *sizer // of a whole: what its parts know together of their windows
+	sizer   *sizer   // of a whole: what its parts know together of their windows
+	arbiter *arbiter // of a whole: whose turn it is at credits
 }
 
 // stageMu is what Stage.mu guards. Lock order: Bus.mu, Stage.mu, then the
