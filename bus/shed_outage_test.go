@@ -124,16 +124,7 @@ func TestProbesLeaveTheHandlerToSlowWorkThatIsInTime(t *testing.T) {
 	const gap, every, rounds = 47 * time.Millisecond, 71, 40 // nothing comes just as a call ends
 	for _, shards := range []int{0, 4} {
 		bustest.Run(t, bus.Config{Shards: shards, NewShedder: shedder.Default}, func(t *testing.T, b *bus.Bus) {
-			s := bustest.Stage(t, b, "s", bus.StageConfig{Concurrency: 1, Blocking: true}, bus.Typed(func(_ context.Context, d time.Duration, _ *bus.Envelope) error {
-				time.Sleep(d)
-				return nil
-			}))
-			bustest.Start(t, b)
-			publish := func(service, deadline time.Duration) bool {
-				e := bus.Envelope{Payload: service}
-				e.SetDeadline(time.Now().Add(deadline))
-				return s.TryPublish(&e) == nil
-			}
+			publish := oneSleeper(t, b)
 			offer := func(service time.Duration) (taken int) {
 				for i := range rounds * every {
 					if i%every == 0 && publish(service, 1500*time.Millisecond) {
@@ -147,6 +138,45 @@ func TestProbesLeaveTheHandlerToSlowWorkThatIsInTime(t *testing.T) {
 			require.Equal(t, rounds, offer(10*time.Millisecond))
 			require.GreaterOrEqual(t, offer(time.Second), rounds*3/4, "%d shards", shards)
 		})
+	}
+}
+
+// Slow work that comes seldom finds an early probe in its way nearly always: it must not have to get in to stop these.
+func TestProbesGiveWayToSlowWorkThatWasRefused(t *testing.T) {
+	const gap, every, rounds = 47 * time.Millisecond, 150, 10
+	for _, shards := range []int{0, 4} {
+		bustest.Run(t, bus.Config{Shards: shards, NewShedder: shedder.Default}, func(t *testing.T, b *bus.Bus) {
+			publish := oneSleeper(t, b)
+			offer := func(service time.Duration) (taken int) {
+				for range rounds {
+					for range every {
+						publish(service, 500*time.Millisecond)
+						time.Sleep(gap)
+					}
+					if publish(service, 1500*time.Millisecond) {
+						taken++
+					}
+				}
+				return taken
+			}
+			require.Equal(t, rounds, offer(10*time.Millisecond))
+			require.GreaterOrEqual(t, offer(time.Second), rounds-2, "%d shards", shards)
+		})
+	}
+}
+
+// oneSleeper starts b with a stage of one handler, and returns what offers it work and says whether that was taken.
+func oneSleeper(t *testing.T, b *bus.Bus) func(service, deadline time.Duration) bool {
+	t.Helper()
+	s := bustest.Stage(t, b, "s", bus.StageConfig{Concurrency: 1, Blocking: true}, bus.Typed(func(_ context.Context, d time.Duration, _ *bus.Envelope) error {
+		time.Sleep(d)
+		return nil
+	}))
+	bustest.Start(t, b)
+	return func(service, deadline time.Duration) bool {
+		e := bus.Envelope{Payload: service}
+		e.SetDeadline(time.Now().Add(deadline))
+		return s.TryPublish(&e) == nil
 	}
 }
 

@@ -40,10 +40,12 @@ func (a *Adaptive) late(r *Request, l *Load, v *Verdict, w wait) bool {
 			return false
 		}
 	}
-	if left := float64(r.Deadline) - start; left >= 0 && a.mayBeQuick(r, l, v, w, left) {
+	left := float64(r.Deadline) - start
+	if left >= 0 && a.mayBeQuick(r, l, v, w, left) {
 		return false
 	}
 	a.refused = true
+	a.missed(left)
 	if w.ahead >= w.of { // or a deadline below the bound for bursts would keep the queue at its edge for good
 		a.spend(1)
 	}

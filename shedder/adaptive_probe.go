@@ -45,6 +45,17 @@ func (a *Adaptive) probes(r *Request, l *Load) bool {
 	return float64((a.now - a.doubt.tried).Abs()) > pause // the clock may have jumped
 }
 
+// missed notes that work which had so many ns left is refused. If calls have ended well in that time of late, but none
+// in that of the probe in hand, slow work is of use: little of it would get in between early probes to show that.
+func (a *Adaptive) missed(left float64) {
+	if a.doubt.within <= 0 {
+		return
+	}
+	if took := a.quick.time(); float64(a.doubt.within) < took && took <= left {
+		a.useful = took
+	}
+}
+
 // probeAfter is how many ns pass between two probes.
 func (a *Adaptive) probeAfter(r *Request) float64 {
 	return min(drain.StaleMeans*a.mean, max(float64(drain.StaleAfter), probeDeadlines*float64(r.Deadline-a.now)))
