@@ -32,6 +32,11 @@
 // does not serve it any more. A client that goes away is noticed as net/http
 // does: not before the body of its request was read.
 //
+// Leave long polls and streams out with [Config.Skip], or give them a Middleware
+// with a Shedder of their own. Each holds a place, and the time that it waits
+// counts as service. Beside them, requests with a short deadline are refused for
+// up to about 10 s after an outage has ended, instead of about one.
+//
 // This is the only package of the shedder that imports net/http.
 package shedhttp
 
@@ -67,8 +72,8 @@ type Config struct {
 	// that is their own doing.
 	Status int
 	// Skip says which requests are served without asking, such as those for
-	// health and metrics, which an overloaded server should not refuse. Default
-	// none.
+	// health and metrics, which an overloaded server should not refuse, and long
+	// polls, which mostly wait. Default none.
 	Skip func(*http.Request) bool
 	// Class returns the priority class of a request, 0 the highest; what lies
 	// outside 0 to Classes-1 counts as the nearest. Default 0.
