@@ -217,6 +217,9 @@ func (b *Bus) ReadStats(dst *Stats) {
 	dst.Letters = b.letters.Stats()
 }
 
+// CallbacksPending is the figure of that name in [Stats], without a reading of all stages.
+func (b *Bus) CallbacksPending() int { return b.callbacks.pending() }
+
 func (b *Bus) maxHandlers() int {
 	if l := b.live.Load(); l != nil {
 		return l.maxHandlers

@@ -61,11 +61,10 @@ func (a *API) getAdvice(c *call) (any, *api.Problem) {
 		return nil, p
 	}
 	var st bus.StageStats
-	var heldUp string
-	a.readings.lookAt(s, func(all *reading, now *bus.StageStats) { st, heldUp = *now, a.heldUp(&all.Stats, now) })
+	a.readings.lookAt(s, func(now *bus.StageStats) { st = *now })
 	load, wait, refused := a.lookBack(&st)
 	out := advise(&st, load)
-	out.Why += heldUp
+	out.Why += a.heldUp(&st)
 	if homes := min(a.bus.Shards(), st.Concurrency); homes > 1 && !st.Pull && st.Delivered >= fewCalls && st.HotKeyShare*float64(homes) >= 1 {
 		out.Why += fmt.Sprintf("; one key makes %.0f%% of the work, and more handlers do not speed that up", 100*st.HotKeyShare)
 	}
@@ -92,11 +91,11 @@ func notByConcurrency(d bus.Delivery, o bus.Order, pull bool) string {
 }
 
 // heldUp is what advice says of causes that the load does not show.
-func (a *API) heldUp(all *bus.Stats, s *bus.StageStats) (text string) {
+func (a *API) heldUp(s *bus.StageStats) (text string) {
 	if why := notByConcurrency(s.Delivery, s.Order, s.Pull); why != "" {
 		text = "; " + why
 	}
-	if n := callbacksBehind(all); n > 0 {
+	if n := callbacksBehind(a.bus.CallbacksPending()); n > 0 {
 		text += fmt.Sprintf("; %d completion callbacks wait for a slow one and hold the handlers up", n)
 	}
 	switch a.waitsFor(s) {
@@ -107,7 +106,7 @@ func (a *API) heldUp(all *bus.Stats, s *bus.StageStats) (text string) {
 	case api.WaitsForNextStage:
 		text += "; it waits for room in the next stage, and more handlers here would only park more"
 	case api.WaitsForMaxHandlers:
-		text += fmt.Sprintf("; it would start more, but max_handlers of the bus is %d", all.MaxHandlers)
+		text += fmt.Sprintf("; it would start more, but max_handlers of the bus is %d", a.bus.Config().MaxHandlers)
 	case api.WaitsForConsumers:
 		text += "; it waits for consumers to ask, so that a higher bound does not help"
 	case api.WaitsForKeys:

@@ -155,11 +155,7 @@ func (a *API) expireLocked(waits bool) {
 	}
 	now := a.clock.Now()
 	for _, st := range a.mu.res {
-		for i := range st.owners {
-			if o := st.owners[i]; o.kind != "" && now >= o.until && (waits || !st.mayWait(i)) {
-				a.endLocked(st, o, now, st.mayWait(i))
-			}
-		}
+		a.expireInLocked(st, now, waits)
 	}
 	for key, h := range a.mu.held {
 		switch {
@@ -167,6 +163,18 @@ func (a *API) expireLocked(waits bool) {
 			a.endHoldLocked(key, h)
 		case h.next(now) == h.until && !hasHold(h.on.Holds(), key.by) && a.clock.Now() < h.until:
 			delete(a.mu.held, key) // the program has lifted it
+		}
+	}
+}
+
+// expireInLocked is expireLocked for the settings of one resource.
+func (a *API) expireInLocked(st *state, now int64, waits bool) {
+	if a.mu.closed {
+		return
+	}
+	for i := range st.owners {
+		if o := st.owners[i]; o.kind != "" && now >= o.until && (waits || !st.mayWait(i)) {
+			a.endLocked(st, o, now, st.mayWait(i))
 		}
 	}
 }

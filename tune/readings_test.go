@@ -2,6 +2,8 @@ package tune_test
 
 import (
 	"encoding/json"
+	"runtime"
+	"strconv"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -50,5 +52,40 @@ func TestReadingsAreShared(t *testing.T) {
 		_, err := b.Stage("new", bus.StageConfig{Capacity: 3})
 		require.NoError(t, err)
 		require.Equal(t, 3, one("new").Capacity, "it is newer than the last reading")
+	})
+}
+
+// An autoscaler polls these. A reading of all stages shows by its memory, 19 KB for each.
+func TestWhoAsksForOneStageHasNoOtherRead(t *testing.T) {
+	for _, path := range []string{"/v1/stages/parse", "/v1/stages/parse/advice"} {
+		synctest.Test(t, func(t *testing.T) {
+			b := newBus(t)
+			a := newAPI(t, b, tune.Options{})
+			for i := range 500 {
+				_, err := b.Stage("s"+strconv.Itoa(i), bus.StageConfig{})
+				require.NoError(t, err)
+			}
+			var before, after runtime.MemStats
+			runtime.ReadMemStats(&before)
+			require.Equal(t, 200, do(a, "GET", path, "").Code)
+			runtime.ReadMemStats(&after)
+			require.Less(t, after.TotalAlloc-before.TotalAlloc, uint64(2<<20), path)
+		})
+	}
+}
+
+func TestTheReadingOfOneStageIsShared(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBus(t)
+		a := newAPI(t, b, tune.Options{})
+		one := func() api.Stage { return fetch[api.StageDetail](t, a, "/v1/stages/parse").Stage }
+		s, _ := b.Lookup("parse")
+		require.Zero(t, one().Accepted)
+		require.NoError(t, s.TryPublish(&bus.Envelope{}))
+		require.Zero(t, one().Accepted, "no new reading")
+		time.Sleep(11 * time.Millisecond)
+		require.EqualValues(t, 1, one().Accepted)
+		require.Equal(t, 200, do(a, "PATCH", "/v1/stages/parse", write("ann", `{"capacity":500}`, "")).Code)
+		require.Equal(t, 500, one().Capacity, "who has the answer sees the change")
 	})
 }

@@ -64,11 +64,11 @@ func (a *API) readStages() (out api.Stages) {
 // handlers down: healthy ones never are so many.
 const callbacksMany = 4096
 
-func callbacksBehind(s *bus.Stats) int {
-	if s.CallbacksPending < callbacksMany {
+func callbacksBehind(pending int) int {
+	if pending < callbacksMany {
 		return 0
 	}
-	return s.CallbacksPending
+	return pending
 }
 
 func (a *API) wireBus(s *reading) api.Bus {
@@ -77,7 +77,7 @@ func (a *API) wireBus(s *reading) api.Bus {
 		Accepted: s.Accepted, Completed: s.Completed, Lettered: s.DeadLettered, Abandoned: s.Abandoned, Pending: s.Pending,
 		Dropped: byReason(&s.Dropped), Refused: byReason(&s.Refused),
 		Handlers: s.Handlers, MaxHandlers: s.MaxHandlers, Letters: s.Letters.Count, SheddingOff: !a.bus.Shedding(),
-		CallbacksBehind: callbacksBehind(&s.Stats), Shards: a.bus.Shards(), Stalled: a.wireStalls(s),
+		CallbacksBehind: callbacksBehind(s.CallbacksPending), Shards: a.bus.Shards(), Stalled: a.wireStalls(s),
 	}
 }
 
@@ -164,11 +164,11 @@ func (a *API) stage(c *call) (*bus.Stage, *api.Problem) {
 func (a *API) resource(c *call, part string) (out api.Resource, p *api.Problem) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.expireLocked(false)
 	st := a.stateLocked(c.PathValue("name"), part)
 	if st == nil {
 		return out, a.noResource(c.PathValue("name"), part)
 	}
+	a.expireInLocked(st, a.clock.Now(), false)
 	c.header.Set("ETag", st.etag())
 	return a.describeLocked(st), nil
 }
@@ -186,7 +186,7 @@ func (a *API) getStage(c *call) (any, *api.Problem) {
 	}
 	r, p := a.resource(c, "")
 	out := api.StageDetail{Resource: r, Parts: []string{"credit"}}
-	a.readings.lookAt(s, func(_ *reading, st *bus.StageStats) { out.Stage = a.wireStage(st) })
+	a.readings.lookAt(s, func(st *bus.StageStats) { out.Stage = a.wireStage(st) })
 	if s.Shedder() != nil {
 		out.Parts = append(out.Parts, "shedder")
 	}
