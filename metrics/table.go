@@ -78,6 +78,7 @@ var stageFigures = []figure[stageReading]{
 	{"capacity", "Capacity in force, in envelopes.", func(s *stageReading) float64 { return number(s.Capacity) }},
 	{"concurrency", "Concurrency in force, in handlers; 1 if the stage is in order, else of a pull stage the most that consumers may hold.", func(s *stageReading) float64 { return number(s.Concurrency) }},
 	{"batch", "Claim size in force, in envelopes.", func(s *stageReading) float64 { return number(s.Batch) }},
+	{"pull", "1 if consumers pull the work of the stage, which has no handlers then.", func(s *stageReading) float64 { return flag(s.Pull) }},
 	{"suspended", "1 while the stage is suspended.", func(s *stageReading) float64 { return flag(s.Suspended) }},
 }
 

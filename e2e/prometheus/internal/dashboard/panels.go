@@ -18,6 +18,9 @@ const (
 	stages = `{bus=~"$bus", stage=~"$stage"}`
 
 	perStage = "{{bus}}/{{stage}}"
+
+	// farAboveConsumers are the pull stages whose bound, 1,024 unless it is set, says nothing and would flatten all other lines.
+	farAboveConsumers = "(seda_stage_pull" + stages + " == 1 and seda_stage_concurrency" + stages + " > 2 * seda_stage_offered_load" + stages + ")"
 )
 
 // rows are what the dashboard shows, from what users feel to why.
@@ -45,11 +48,12 @@ var rows = []row{
 	}},
 	{"How full it is", []panel{
 		{
-			"Workers: needed, busy, allowed", "Needed is arrivals times service time. Above what is allowed, the queue grows or work is refused.", "none",
+			"Workers: needed, busy, allowed", "Needed is arrivals times service time. Above what is allowed, the queue grows or work is refused. " +
+				"Of a pull stage allowed is max_outstanding, shown once half of it is needed; how many consumers there are is not known.", "none",
 			[]target{
 				{"seda_stage_offered_load" + stages, "needed: " + perStage},
 				{"seda_stage_busy_workers" + stages, "busy: " + perStage},
-				{"seda_stage_concurrency" + stages, "allowed: " + perStage},
+				{"seda_stage_concurrency" + stages + " unless " + farAboveConsumers, "allowed: " + perStage},
 			},
 		},
 		{
