@@ -25,10 +25,16 @@ func (c *Client) Fetch(ctx context.Context, path string, w io.Writer) error {
 	}
 	defer res.Body.Close() //nolint:errcheck // it was only read
 	if res.StatusCode != http.StatusOK {
-		return fmt.Errorf("%w: %s answers %s for %s", ErrNotAPI, c.Server(), res.Status, at.Path)
+		return fetchError(fmt.Sprintf("client: %s answers %s for %s", c.Server(), res.Status, at.Path))
 	}
 	if _, err := io.Copy(w, res.Body); err != nil {
 		return c.unreachable(ctx, err)
 	}
 	return nil
 }
+
+// fetchError matches ErrNotAPI without its words: the server may well be one, with nothing beside it.
+type fetchError string
+
+func (e fetchError) Error() string { return string(e) }
+func (fetchError) Unwrap() error   { return ErrNotAPI }
