@@ -131,7 +131,11 @@ func stageLines(stages []api.Stage) []table.Line {
 	var holds []table.Line
 	for i := range stages {
 		s := &stages[i]
-		rows = append(rows, cells(s.Name, table.Count(s.Depth), table.Count(s.Capacity), table.Count(s.InFlight), table.Count(s.Concurrency),
+		concurrency := table.Count(s.Concurrency)
+		if s.Pull { // its bound says nothing of how many consumers there are
+			concurrency = "pulled"
+		}
+		rows = append(rows, cells(s.Name, table.Count(s.Depth), table.Count(s.Capacity), table.Count(s.InFlight), concurrency,
 			short(s.Wait.P99), short(s.Service.Mean), table.Count(s.Entered), table.Count(s.Lettered), reasons(s.Dropped), reasons(s.Refused)))
 		holds = append(holds, troubleLines(s)...)
 		holds = append(holds, holdLines(s.Name+" is suspended", s.Holds)...)

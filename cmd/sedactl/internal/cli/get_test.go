@@ -47,3 +47,10 @@ func TestTroubleIsSaidBelowTheTable(t *testing.T) {
 		"parse: the oldest has waited for 9.07s",
 	}, said(api.Stage{Stuck: 4, Parked: 1200, Waiters: 3, OldestWait: "9.07s"}))
 }
+
+// Its bound would read as a thousand handlers that are idle.
+func TestAPullStageIsListedWithoutAConcurrency(t *testing.T) {
+	t.Parallel()
+	row := stageLines([]api.Stage{{Name: "out", Capacity: 50, InFlight: 2, Concurrency: 1024, Pull: true}})[1]
+	require.Regexp(t, `^out +0 +50 +2 +pulled `, row.String())
+}
