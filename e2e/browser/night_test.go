@@ -102,6 +102,7 @@ func TestAStageThatStandsStillIsNotHealthy(t *testing.T) {
 	p.waitFor("#stages-max_outstanding")
 	l, err := pulled.Receive(t.Context())
 	require.NoError(t, err)
+	p.until(`[...document.querySelectorAll('td[data-name="busy"]')].some((td) => td.textContent === "1 pulled")`)
 	require.NoError(t, l.Ack())
 	s.gate.Open()
 	p.shows("Healthy")

@@ -133,7 +133,8 @@ function Row({ x: { s, r, health }, picked }) {
   return html`<tr class=${picked ? 'picked' : ''}>
     <th scope="row"><${Mark} level=${health.level} /><a href=${linkTo(s.name)} aria-current=${picked ? 'true' : undefined}>${s.name}</a></th>
     <td data-name="waiting"><${Gauge} part=${s.depth} whole=${s.capacity} /></td>
-    <td data-name="busy">${isTopic(s.name) ? html`<span class="quiet" title="with its subscribers">${count(s.in_flight)} under way</span>` : html`<${Gauge} part=${s.in_flight} whole=${s.concurrency} calm />`}</td>
+    <td data-name="busy">${isTopic(s.name) ? html`<span class="quiet" title="with its subscribers">${count(s.in_flight)} under way</span>`
+      : s.pull ? html`<span class="quiet" title="held by its consumers">${count(s.in_flight)} pulled</span>` : html`<${Gauge} part=${s.in_flight} whole=${s.concurrency} calm />`}</td>
     <td data-name="in">${perSecond(r.in)}</td>
     <td data-name="out">${perSecond(r.out)}</td>
     <td data-name="refused" class=${r.refusedSum ? 'bad' : 'quiet'}>${perSecond(r.refusedSum)}${top && html` <small>${top.why}</small>`}</td>

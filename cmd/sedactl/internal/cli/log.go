@@ -180,7 +180,11 @@ func eventLines(e *client.Event) []table.Line {
 		var parts []string
 		for i := range e.Stats.Stages {
 			v := &e.Stats.Stages[i]
-			parts = append(parts, fmt.Sprintf("%s %d/%d waiting %d/%d running", v.Name, v.Depth, v.Capacity, v.InFlight, v.Concurrency))
+			running := fmt.Sprintf("%d/%d running", v.InFlight, v.Concurrency)
+			if v.Pull {
+				running = fmt.Sprintf("%d pulled", v.InFlight)
+			}
+			parts = append(parts, fmt.Sprintf("%s %d/%d waiting %s", v.Name, v.Depth, v.Capacity, running))
 		}
 		return []table.Line{{{Text: stamp(e.Stats.At) + "  ", Style: table.Dim}, {Text: table.Clean(strings.Join(parts, "  "))}}}
 	}

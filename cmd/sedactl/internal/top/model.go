@@ -21,15 +21,15 @@ const (
 
 // Row is what is shown of a stage.
 type Row struct {
-	Name                 string
-	Depth, Capacity      int
-	Running, Concurrency int
-	Busy                 float64       // share of the concurrency, of late
-	In, Done, Lost       float64       // a second: arrivals, handler calls, refused and dropped
-	Wait, Service        time.Duration // means of late
-	Letters              uint64
-	Suspended, topic     bool
-	unsteered            string // why its concurrency does nothing
+	Name                   string
+	Depth, Capacity        int
+	Running, Concurrency   int
+	Busy                   float64       // share of the concurrency, of late
+	In, Done, Lost         float64       // a second: arrivals, handler calls, refused and dropped
+	Wait, Service          time.Duration // means of late
+	Letters                uint64
+	Suspended, topic, pull bool
+	unsteered              string // why its concurrency does nothing
 }
 
 // Verb is what the user wants done.
@@ -145,7 +145,7 @@ func rowOf(s, old *api.Stage, since time.Duration) Row {
 		Done: rate(s.Delivered, old.Delivered),
 		Lost: rate(refused+reading.Total(s.Dropped), reading.Total(old.Refused)+reading.Total(old.Dropped)),
 		Wait: meanSince(&s.Wait, &old.Wait), Service: meanSince(&s.Service, &old.Service),
-		Letters: s.Lettered, Suspended: s.Suspended, topic: s.Topic, unsteered: reading.Unsteered(s),
+		Letters: s.Lettered, Suspended: s.Suspended, topic: s.Topic, pull: s.Pull, unsteered: reading.Unsteered(s),
 	}
 }
 

@@ -98,10 +98,12 @@ func TestBusyIsOfTheLastSeconds(t *testing.T) {
 		m.Reading(&api.Stages{At: at(n).At, Stages: []api.Stage{
 			{Name: "ledger", Concurrency: 1, Entered: 90 * n, Delivered: 90 * n, Service: api.Timing{Mean: "10ms", Count: 90 * n}},
 			{Name: "news", Topic: true, Concurrency: 1, InFlight: 63, Entered: 10 * n, Delivered: 10 * n, Service: api.Timing{Mean: "10µs", Count: 10 * n}},
+			{Name: "out", Pull: true, Concurrency: 1024, InFlight: 4, Entered: 400 * n, Delivered: 400 * n, Service: api.Timing{Mean: "10ms", Count: 400 * n}},
 		}})
 	}
 	assert.Regexp(t, `ledger +0/0 +0/1 +90% `, text(m, 24), "read between two calls")
 	assert.Regexp(t, `news +0/0 +63 +0% `, text(m, 24), "what subscribers have takes no handler of the topic")
+	assert.Regexp(t, `out +0/0 +4 pulled +- `, text(m, 24), "four consumers that never rest are not 0 % busy")
 }
 
 func TestSortFilterAndSelect(t *testing.T) {

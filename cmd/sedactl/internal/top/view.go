@@ -129,8 +129,11 @@ func (m *Model) cells(r *Row) []table.Span {
 	if r.Suspended {
 		name, style = name+" (suspended)", table.Yellow
 	}
-	running := table.Count(r.Running)
-	if !r.topic { // what that has is with its subscribers, and no concurrency bounds it
+	running, busy := table.Count(r.Running), fmt.Sprintf("%.0f%%", r.Busy*100)
+	switch {
+	case r.pull: // how many consumers there are is not known
+		running, busy = running+" pulled", "-"
+	case !r.topic: // what that has is with its subscribers, and no concurrency bounds it
 		running += "/" + table.Count(r.Concurrency)
 	}
 	return []table.Span{
@@ -138,7 +141,7 @@ func (m *Model) cells(r *Row) []table.Span {
 		{Text: name, Style: style},
 		{Text: table.Count(r.Depth) + "/" + table.Count(r.Capacity), Style: alarm(float64(r.Depth) / float64(max(1, r.Capacity)))},
 		{Text: running},
-		{Text: fmt.Sprintf("%.0f%%", r.Busy*100)},
+		{Text: busy},
 		{Text: table.Rate(r.In)},
 		{Text: table.Rate(r.Done)},
 		{Text: table.Rate(r.Lost), Style: alarm(r.Lost)},
