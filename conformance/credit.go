@@ -96,9 +96,9 @@ func creditCancelled(d *bed) {
 	ctx, cancel := context.WithCancel(d.ctx)
 	errs := make(chan error, 8)
 	for n := range 4 {
-		p := s.Producer()
+		p, q := s.Producer(), s.Producer()
 		go func() { errs <- p.Acquire(ctx, 1+n) }()
-		go func() { errs <- p.Publish(ctx, d.env(n)) }()
+		go func() { errs <- q.Publish(ctx, d.env(n)) }()
 	}
 	rest()
 	equal(d, "waiting", books(d, s).Waiting, 8)
