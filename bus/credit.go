@@ -80,14 +80,7 @@ func made[T any](v *T, err error) *T {
 
 // open gives a an entry in the ledger.
 func (d *desk) open(a *account) {
-	c := a.config()
-	if faults.On(faults.CreditBiased) {
-		c.Weight = 1 + len(d.accounts)
-	}
-	if faults.On(faults.CreditClassless) {
-		c.Class = 0
-	}
-	a.led = made(d.ledger.Open(c))
+	a.led = made(d.ledger.Open(a.config(len(d.accounts))))
 	a.led.Tag = a
 	if l := a.lane; l != nil && l.c != nil { // leased before there were credits
 		w := l.c.Mark.Load()

@@ -50,9 +50,16 @@ func newAccount(s *Stage) *account {
 	return a
 }
 
-// config is what a ledger is told of it.
-func (a *account) config() credit.AccountConfig {
-	return credit.AccountConfig{Weight: a.weight, Class: min(a.class, max(1, len(a.stage.mu.cfg.Classes))-1)}
+// config is what a ledger that has so many other accounts is told of it.
+func (a *account) config(others int) credit.AccountConfig {
+	c := credit.AccountConfig{Weight: a.weight, Class: min(a.class, max(1, len(a.stage.mu.cfg.Classes))-1)}
+	if faults.On(faults.CreditBiased) {
+		c.Weight = 1 + others
+	}
+	if faults.On(faults.CreditClassless) {
+		c.Class = 0
+	}
+	return c
 }
 
 // foldLocked takes what the lane has leased and not used into hand, and tells

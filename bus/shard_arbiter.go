@@ -82,7 +82,7 @@ func (r *arbiter) join(a *account) {
 	}
 	key := partyKey{a.siblings, a.class}
 	if m.parties[key] == nil {
-		m.parties[key] = &party{key: key, led: made(m.ledger.Open(a.config()))}
+		m.parties[key] = &party{key: key, led: made(m.ledger.Open(a.config(len(m.parties))))}
 		m.parties[key].led.Tag = m.parties[key]
 	}
 	a.party = m.parties[key]
