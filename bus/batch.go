@@ -84,6 +84,9 @@ func (b *Batch) Publish(ctx context.Context) (accepted int, err error) {
 		b.takeLoans()
 	}
 	n, together := b.c.N, !b.strays() // else the lanes of the shards gather larger chunks than these few make
+	if together {
+		b.moveCredits()
+	}
 	b.ready, b.stale = false, false
 	refused := 0
 	for b.c.Size() > 0 {

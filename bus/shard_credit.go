@@ -51,19 +51,37 @@ func (p *Producer) toAcquire() *Producer {
 	return at
 }
 
-// moveCredit takes one credit along to the shard where it is to be spent: from where the producer
-// has acquired last or before, or from one where it was not spent after all.
+// moveCredit takes one credit along to the shard where it is to be spent.
 func (p *Producer) moveCredit(to *Producer) {
 	p.parts.spent = to
-	if to.acct.secure() {
+	if !to.acct.secure() {
+		p.parts.bringAcquired(to)
+	}
+}
+
+// moveCredits is moveCredit for a batch that enters one part as a whole. It would else take
+// free credits there, and those that were acquired for it would pile up.
+func (b *Batch) moveCredits() {
+	if b.owner == nil || !b.owner.stage.holdsCredit.Load() {
 		return
 	}
-	if from := p.parts.acquired; from != nil && from != to && from.acct.giveUp() {
+	l := b.owner.parts
+	l.spent = b.self
+	for lacks := b.c.Size() - b.self.Credits(); lacks > 0 && l.bringAcquired(b.self); {
+		lacks--
+	}
+}
+
+// bringAcquired takes a credit to that part, and reports whether there was one: from where the producer
+// has acquired last or before, or from where one was not spent after all.
+func (l *siblings) bringAcquired(to *Producer) bool {
+	if from := l.acquired; from != nil && from != to && from.acct.giveUp() {
 		to.acct.takeOver()
-		p.parts.away = true // the publish may be refused
-		return
+		l.away = true // the publish may be refused
+		return true
 	}
-	p.parts.away = p.parts.away && p.parts.bringTo(to.acct)
+	l.away = l.away && l.bringTo(to.acct)
+	return l.away
 }
 
 // bringTo takes a credit from any other shard to a's, and reports whether there was one.

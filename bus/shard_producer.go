@@ -144,7 +144,7 @@ func (b *Batch) strays() bool {
 	}
 	place := b.owner.stage.place.Load()
 	for i := range b.c.N {
-		if e := &b.c.Items[i]; place.keyed(e.Key) && b.owner.partFor(e).stage != b.stage {
+		if e := &b.c.Items[i]; place.keyed(e.Key) && place.ofKey(e.Key) != b.stage {
 			return true
 		}
 	}
