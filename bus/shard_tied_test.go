@@ -92,21 +92,24 @@ func TestAKeyThatKeepsFailingLeavesPlacesToBusyShards(t *testing.T) {
 	})
 }
 
-func TestAShardGetsPlacesAlthoughMuchWaitsThereForASuspendedBranch(t *testing.T) {
+func TestAShardGetsPlacesAlthoughMuchWaitsThereForABranch(t *testing.T) {
 	for _, name := range []string{"block", "credit"} {
-		t.Run(name, func(t *testing.T) { besideASuspendedBranch(t, fixedPlaces[name]) })
+		t.Run(name+", suspended", func(t *testing.T) { besideABranch(t, fixedPlaces[name], true) })
+		t.Run(name+", slow", func(t *testing.T) { besideABranch(t, fixedPlaces[name], false) })
 	}
 }
 
-func besideASuspendedBranch(t *testing.T, c bus.StageConfig) {
+func besideABranch(t *testing.T, c bus.StageConfig, suspended bool) {
 	t.Helper()
 	bustest.Run(t, bus.Config{Shards: 4}, func(t *testing.T, b *bus.Bus) {
 		c.Capacity, c.Concurrency, c.Blocking = 64, 4, true
 		s := bustest.Stage(t, b, "s", c, takesTime(10*time.Millisecond))
-		branch := bustest.Stage(t, b, "branch", bus.StageConfig{Capacity: 1}, takesTime(0))
+		branch := bustest.Stage(t, b, "branch", bus.StageConfig{Capacity: 1, Blocking: true}, takesTime(time.Second/2))
 		bustest.Start(t, b)
-		branch.Suspend(bus.Hold{By: "test"})
-		defer branch.Resume("test")
+		if suspended {
+			branch.Suspend(bus.Hold{By: "test"})
+			defer branch.Resume("test")
+		}
 		for range 48 {
 			require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Key: "k", Slip: bus.Via("branch")}))
 		}

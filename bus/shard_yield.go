@@ -16,8 +16,8 @@ func (s *Stage) usable() int {
 }
 
 // tiedLocked is how many of the usable places may not come back for long either, however much the handlers do:
-// those of retries that pause, of what follows these or a stuck handler, and of what waits at a clogged edge or
-// for a next stage that stands; and the credits that pull consumers hold.
+// those of retries that pause, of what follows these or a stuck handler, and of what waits at a clogged edge,
+// for a next stage that stands, or for one that a waiting publisher does not need; and the credits that pull consumers hold.
 func (s *Stage) tiedLocked() int {
 	m := &s.mu
 	n := m.delayed - m.postponed
@@ -31,12 +31,29 @@ func (s *Stage) tiedLocked() int {
 		return n
 	}
 	for _, e := range m.edges {
-		if e.clog.on.Load() || e.to.idle.Load() {
+		if e.clog.on.Load() || e.to.idle.Load() || e.bypassedLocked() {
 			n += e.backlogLocked()
 		}
 	}
 	return n
 }
+
+// bypassedLocked says whether somebody waits for room who would pass what is set aside at the edge. More
+// places for those who would only join it are of no use, and a hot key would get most of them.
+func (e *edge) bypassedLocked() bool {
+	if e.held.Len() == 0 {
+		return false
+	}
+	for w, n := e.from.mu.waiters.head, 0; w != nil && n < bypassLooks; w, n = w.next, n+1 {
+		if w.want == 0 && w.env.Slip.next() != e.to.name {
+			return true
+		}
+	}
+	return false
+}
+
+// bypassLooks is how many of the first who wait are looked at for that: there may be thousands.
+const bypassLooks = 8
 
 // poorerLocked returns the sibling with the fewest places among those that starve, if it has
 // less than half as many as s, and how many would make them even. Of equals it is the next
