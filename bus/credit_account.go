@@ -13,7 +13,7 @@ import (
 )
 
 // account is what one producer has at its stage's desk. Stage.mu guards it, but
-// for orphan.
+// for the atomics.
 type account struct {
 	stage  *Stage
 	lane   *lane // its producer's, or nil
@@ -25,6 +25,7 @@ type account struct {
 
 	siblings weak.Pointer[siblings] // in sharded mode, of its Producer, which must remain collectable
 	party    *party                 // in sharded mode, once it has waited
+	keyed    atomic.Bool            // its last publish came here for its key; noted once anybody has acquired
 	listed   bool                   // among those of its party that wait; guarded by the arbiter
 	confined bool                   // likewise: what it waits with is for the handlers of its own part only
 

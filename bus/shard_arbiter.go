@@ -54,7 +54,7 @@ func (r *arbiter) list(a *account) {
 		r.join(a)
 	}
 	a.listed, a.party.waiting = true, append(a.party.waiting, a)
-	a.confined = a.stage.confinesLocked(&a.turns.head.env)
+	a.confined = a.stage.confinesLocked(a.turns.head)
 	r.mu.ledger.Want(a.party.led, 1)
 	r.count(a, 1)
 }
@@ -150,12 +150,13 @@ func (s *Stage) noteFirstLocked(a *account) {
 	}
 }
 
-// confinesLocked says whether e would wait in the part although handlers of others are idle.
-func (s *Stage) confinesLocked(e *Envelope) bool {
+// confinesLocked says whether the work of w would wait in the part although handlers of others are idle.
+// An Acquire has none yet, and is judged by the publish before it.
+func (s *Stage) confinesLocked(w *waiter) bool {
 	switch {
 	case s.mu.cfg.Pull:
 		return s.ordered
-	case s.whole.place.Load().keyed(e.Key):
+	case s.whole.place.Load().keyed(w.env.Key), w.want > 0 && w.acct.keyed.Load():
 		return true
 	}
 	return !s.pooledLocked() && (!s.stealableLocked() || s.inTurnLocked())

@@ -51,9 +51,15 @@ func (p *Producer) toAcquire() *Producer {
 	return at
 }
 
-// moveCredit takes one credit along to the shard where it is to be spent.
-func (p *Producer) moveCredit(to *Producer) {
+// spendsAt notes where p publishes, and whether a key has chosen that: its next Acquire is taken to be for the like.
+func (p *Producer) spendsAt(to *Producer, key string) {
 	p.parts.spent = to
+	to.acct.keyed.Store(p.stage.place.Load().keyed(key))
+}
+
+// moveCredit takes one credit along to the shard where it is to be spent on that key.
+func (p *Producer) moveCredit(to *Producer, key string) {
+	p.spendsAt(to, key)
 	if !to.acct.secure() {
 		p.parts.bringAcquired(to)
 	}
@@ -65,9 +71,8 @@ func (b *Batch) moveCredits() {
 	if b.owner == nil || !b.owner.stage.holdsCredit.Load() {
 		return
 	}
-	l := b.owner.parts
-	l.spent = b.self
-	for lacks := b.c.Size() - b.self.Credits(); lacks > 0 && l.bringAcquired(b.self); {
+	b.owner.spendsAt(b.self, b.c.Items[b.c.Rd].Key)
+	for lacks := b.c.Size() - b.self.Credits(); lacks > 0 && b.owner.parts.bringAcquired(b.self); {
 		lacks--
 	}
 }

@@ -121,6 +121,12 @@ func TestAHeavyProducerOfOneShardLeavesTheOthersAtWork(t *testing.T) {
 	}
 }
 
+// An Acquire has no key, but its credit is for one.
+func TestAHeavyProducerThatAcquiresForOneKeyLeavesTheOthersAtWork(t *testing.T) {
+	_, busy := contest{shards: 4, stage: bus.StageConfig{Concurrency: 8, Capacity: 64}, first: heavy, key: ownKey, acquires: true}.run(t)
+	require.Greater(t, busy, 6.)
+}
+
 // Readers of partitions: each acquires, and publishes with a key of its own.
 func TestProducersThatAcquireForAKeyEachKeepAllShardsAtWork(t *testing.T) {
 	for concurrency, least := range map[int]float64{0: 11, 32: 14} { // the keys are on 12 shards

@@ -99,7 +99,7 @@ func (p *Producer) partIn(place *placement, e *Envelope) *Producer {
 		to.stage.noteProduced()
 	}
 	if s.holdsCredit.Load() {
-		p.moveCredit(to)
+		p.moveCredit(to, e.Key)
 	}
 	return to
 }
