@@ -59,8 +59,8 @@ func (r *readings) lookAt(s *bus.Stage, f func(*bus.StageStats)) {
 		known, _ = r.stages.LoadOrStore(s, new(shared[bus.StageStats]))
 	}
 	own, _ := known.(*shared[bus.StageStats])
-	// Its own comes first: while that lasts, one of the whole may be the older.
-	for since := r.ago(readingLasts); !own.use(since, f) && !r.useOfWhole(s, since, f); {
+	// The newer of the two, or counters would go back from one answer to the next.
+	for since := r.ago(readingLasts); !r.useOfWhole(s, own.orLater(since), f) && !own.use(since, f); {
 		<-own.ask(r, s.ReadStats)
 	}
 }
@@ -87,6 +87,14 @@ type shared[T any] struct {
 		sync.Mutex
 		done chan struct{} // closed when the reading that has been asked for is there; nil without one
 	}
+}
+
+// orLater returns m, or when the reading was begun if that is later.
+func (s *shared[T]) orLater(m moment) moment {
+	s.latest.RLock()
+	defer s.latest.RUnlock()
+	m.at = max(m.at, s.latest.begun.at)
+	return m
 }
 
 func (s *shared[T]) use(since moment, f func(*T)) bool {

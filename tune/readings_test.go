@@ -89,3 +89,20 @@ func TestTheReadingOfOneStageIsShared(t *testing.T) {
 		require.Equal(t, 500, one().Capacity, "who has the answer sees the change")
 	})
 }
+
+func TestCountersDoNotGoBackFromTheListToOneStage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBus(t)
+		a := newAPI(t, b, tune.Options{})
+		s, _ := b.Lookup("parse")
+		for range 30 {
+			before := fetch[api.StageDetail](t, a, "/v1/stages/parse").Stage.Accepted
+			require.NoError(t, s.TryPublish(&bus.Envelope{}))
+			time.Sleep(3 * time.Millisecond)
+			listed := fetch[api.Stages](t, a, "/v1/stages").Stages[0].Accepted
+			require.GreaterOrEqual(t, listed, before)
+			require.GreaterOrEqual(t, fetch[api.StageDetail](t, a, "/v1/stages/parse").Stage.Accepted, listed)
+			time.Sleep(3 * time.Millisecond)
+		}
+	})
+}
