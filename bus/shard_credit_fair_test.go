@@ -1,6 +1,7 @@
 package bus_test
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math/rand/v2"
@@ -24,6 +25,7 @@ type contest struct {
 	first    bus.ProducerConfig
 	key      func(producer, n int) string // nil is none
 	acquires bool
+	warm     uint64 // calls that are not counted; default 1,000
 }
 
 const contestants = 25
@@ -36,7 +38,8 @@ func newKey(producer, n int) string { return strconv.Itoa(n*contestants + produc
 // run returns each producer's share of the calls, and how many handlers were at work in the mean.
 func (c contest) run(t *testing.T) (shares []float64, busy float64) {
 	t.Helper()
-	const warm, calls = 1000, 2000
+	const calls = 2000
+	warm := cmp.Or(c.warm, 1000)
 	shares = make([]float64, contestants)
 	c.stage.Full = bus.Credit
 	bustest.Run(t, bus.Config{Shards: c.shards}, func(t *testing.T, b *bus.Bus) {
@@ -133,6 +136,7 @@ func TestProducersThatAcquireForAKeyEachKeepAllShardsAtWork(t *testing.T) {
 		t.Run(fmt.Sprint("concurrency ", concurrency), func(t *testing.T) {
 			shares, busy := contest{
 				shards: 16, stage: bus.StageConfig{Concurrency: concurrency, Order: bus.ByKey}, key: ownKey, acquires: true,
+				warm: 4000, // who runs first may fill the first window with its key, and the others of its shard wait for that
 			}.run(t)
 			require.Greater(t, busy, least)
 			require.Greater(t, slices.Min(shares), .005)
