@@ -54,7 +54,7 @@ func (s *Stage) pulledBrisklyLocked() bool {
 	return m.pull != nil && m.pull.run >= briskRun && m.desk == nil && s.queuedLocked()+m.ready.n > 0
 }
 
-// receiver is a consumer that waits in Receive.
+// receiver is a consumer that waits in Receive, or who does in AwaitRoom.
 type receiver struct {
 	ready      chan struct{}
 	next, prev *receiver

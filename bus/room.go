@@ -33,26 +33,53 @@ func (s *Stage) AwaitRoom(ctx context.Context) error {
 	}
 	stop, overdue := s.waitLimits(&Envelope{}, hopTimeout)
 	defer stop()
+	var r *receiver
 	for ctx.Err() == nil {
 		s.mu.Lock()
 		s.reclaimLocked()
 		if why, over := s.roomAnswerLocked(ctx, inside, late); over {
+			s.leaveRoomLineLocked(r)
 			s.unlockAndStart()
 			return s.roomError(why, hopTimeout)
 		}
-		if s.mu.room == nil {
-			s.mu.room = make(chan struct{})
+		if r == nil {
+			r = s.joinRoomLineLocked()
 		}
-		room := s.mu.room
 		s.unlockAndStart()
 		select {
-		case <-room:
+		case <-r.ready:
 		case <-overdue:
 			late = true
 		case <-ctx.Done():
 		}
 	}
+	if r != nil {
+		s.mu.Lock()
+		s.leaveRoomLineLocked(r)
+		s.unlockAndStart()
+	}
 	return overBecause(ctx)
+}
+
+// joinRoomLineLocked puts one more at the end of those who wait for room. Room wakes the first, who
+// stays that until it returns, and then the next if there still is some: all at once would look in vain for each place.
+func (s *Stage) joinRoomLineLocked() *receiver {
+	if s.mu.room == nil {
+		s.mu.room = new(receiverList)
+	}
+	r := &receiver{ready: make(chan struct{}, 1)}
+	s.mu.room.push(r)
+	return r
+}
+
+// leaveRoomLineLocked takes r out of that line; nil has not waited.
+func (s *Stage) leaveRoomLineLocked(r *receiver) {
+	if r == nil {
+		return
+	}
+	if s.mu.room.remove(r); s.mu.room.n == 0 {
+		s.mu.room = nil
+	}
 }
 
 // roomAnswerLocked says whether a wait for room is over, and why if it is not for room.
@@ -86,10 +113,20 @@ func (s *Stage) roomOrEndLocked() bool {
 	return m.closed || (s.free.Load() > m.shut && m.waiters.n == 0 && m.arrivals.Len() == 0 && s.grantsLocked())
 }
 
-// wakeForRoomLocked lets those who wait for room look again.
+// wakeForRoomLocked lets all who wait for room look again.
 func (s *Stage) wakeForRoomLocked() {
-	if s.mu.room != nil {
-		close(s.mu.room)
-		s.mu.room = nil
+	if s.mu.room == nil {
+		return
+	}
+	for r := s.mu.room.head; r != nil; r = r.next {
+		r.wake()
+	}
+}
+
+// wake lets r look again, unless it is about to.
+func (r *receiver) wake() {
+	select {
+	case r.ready <- struct{}{}:
+	default:
 	}
 }

@@ -3,11 +3,13 @@ package bus_test
 import (
 	"context"
 	"errors"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/sedabus/seda/bus"
@@ -112,5 +114,38 @@ func TestAwaitRoomFromInsideWaitsDuringADrain(t *testing.T) {
 				require.EqualValues(t, 3, (<-drained).Stats.Completed)
 			})
 		}
+	}
+}
+
+// countedWaits is a context that counts how often somebody begins to wait with it.
+type countedWaits struct {
+	context.Context //nolint:containedctx // it is one
+
+	n atomic.Int32
+}
+
+func (c *countedWaits) Done() <-chan struct{} {
+	c.n.Add(1)
+	return c.Context.Done()
+}
+
+func TestOnePlaceDoesNotWakeAllWhoAwaitRoom(t *testing.T) {
+	const waiting = 200
+	for _, shards := range []int{0, 4} {
+		bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "s", bus.StageConfig{Capacity: 4, Concurrency: 1, Full: bus.Reject}, takesTime(10*time.Millisecond))
+			bustest.Start(t, b)
+			ctx := &countedWaits{Context: t.Context()}
+			var wg sync.WaitGroup
+			for range waiting {
+				wg.Go(func() {
+					for s.TryPublish(&bus.Envelope{}) != nil {
+						assert.NoError(t, s.AwaitRoom(ctx))
+					}
+				})
+			}
+			wg.Wait()
+			require.Less(t, int(ctx.n.Load()), 10*waiting, "waits on %d shards", shards)
+		})
 	}
 }

@@ -244,7 +244,7 @@ type stageMu struct {
 	parkTimer int64 // when a timer looks for arrivals that wait too long; 0 is never
 	round     roundabout
 	waiters   waitList
-	room      chan struct{} // closed when there is room; nil while nobody waits for that
+	room      *receiverList // those in AwaitRoom; nil is nobody
 	edges     []*edge
 	moves     uint32     // of the bus, at the last claim
 	sources   []source   // what has entered from other stages

@@ -131,7 +131,7 @@ func (s *Stage) serveWaitingLocked() {
 		}
 	}
 	if s.mu.room != nil && s.roomOrEndLocked() {
-		s.wakeForRoomLocked()
+		s.mu.room.head.wake()
 	}
 }
 
