@@ -17,6 +17,7 @@ func (s *Stage) checkLocked() {
 	here := int64(c.entered-c.left()) + c.moved
 	invariant.Check(here >= 0 && here >= int64(depth),
 		"stage %q: entered %d, left %d, depth %d: something is counted twice", s.name, c.entered, c.left(), depth)
+	invariant.Check(!s.tight.Load() || s.holdsNothingLocked(), "stage %q: a part has places to give back, and its siblings do not ask for them", s.name)
 	if m.keyed != nil {
 		m.keyed.check(s.name)
 	}

@@ -24,6 +24,7 @@ type desk struct {
 	sizer     *sizer
 	window    int               // in force
 	aside     int               // of an adaptive one: so much is for what waits at clogged edges
+	postponed int               // of an adaptive one: for so many publishes for later it was made
 	shared    int               // of it: what the edges have their shares of
 	plain     []*account        // of publishes without a Producer, one a class
 	accounts  []*account        // all that have an entry in the ledger
@@ -368,6 +369,9 @@ func (s *Stage) serveLocked() {
 		if a == nil {
 			return
 		}
+		if s.whole != nil {
+			s.noteNeedLocked()
+		}
 		w := a.turns.head
 		got, all := s.serveNextLocked(a, w)
 		if !got {
@@ -472,6 +476,7 @@ func (d *desk) noteAheadLocked(a *account) {
 	case a.ahead == 0:
 		d.ahead = append(d.ahead, a)
 		a.ahead = len(d.ahead)
+		d.stage.loosenLocked()
 	case a.ahead <= d.keeping:
 		d.keeping--
 		d.swapAheadLocked(a, d.ahead[d.keeping])

@@ -137,9 +137,11 @@ func (s *Stage) fitToPostponed() {
 	}
 	for _, p := range cmp.Or(s.whole, s).workers() {
 		p.mu.Lock()
-		if p.mu.desk != nil {
-			p.setWindowLocked()
+		if d := p.mu.desk; d == nil || d.postponed == p.shareOfPostponed() { // as a rule all parts but one
+			p.mu.Unlock()
+			continue
 		}
+		p.setWindowLocked()
 		p.unlockAndStart()
 	}
 }

@@ -168,7 +168,8 @@ func (s *Stage) setWindowLocked() {
 		usual := asked
 		asked = max(asked, s.stretchLocked(asked))
 		d.stretched = asked > usual
-		later = min(s.shareOfPostponed(), max(0, c.Capacity-asked))
+		d.postponed = s.shareOfPostponed()
+		later = min(d.postponed, max(0, c.Capacity-asked))
 	}
 	if faults.On(faults.CreditWindowStays) && d.window >= 0 {
 		return
@@ -315,6 +316,7 @@ func (d *desk) check() {
 		if a.lane != nil && a.lane.c != nil {
 			return // its producer may be spending
 		}
+		invariant.Check(a.held == 0 || a.ahead > 0 || faults.On(faults.CreditInParts), "stage %q: nobody would look for a producer's credits", d.stage.name)
 		inHand += a.held
 		fresh += a.fresh
 	}

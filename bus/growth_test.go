@@ -2,6 +2,7 @@ package bus_test
 
 import (
 	"context"
+	"fmt"
 	"runtime"
 	"strconv"
 	"testing"
@@ -146,4 +147,38 @@ func BenchmarkGrowthCallBesideHandlers(b *testing.B) {
 			require.NoError(b, err)
 		}
 	})
+}
+
+// 200 producers wait for credits on so many shards, one of which comes back at a time.
+func BenchmarkGrowthShardsWithCredit(b *testing.B) {
+	for _, acquire := range [][]int{{0}, {8}, {0, 8, 32}} {
+		b.Run(fmt.Sprint("acquire ", acquire), func(b *testing.B) {
+			growing(b, bus.Config{Shards: 1}, 4, func(b *testing.B, on *bus.Bus, n int) {
+				b.Helper()
+				require.NoError(b, on.Tune(func(c *bus.Config) { c.Shards = n }))
+				ends := make(chan struct{})
+				defer close(ends)
+				c := bus.StageConfig{Concurrency: 128, Blocking: true, Batch: 1, Full: bus.Credit, Credit: bus.CreditConfig{Window: 256}}
+				s := bustest.Stage(b, on, "s", c, func(context.Context, *bus.Envelope) error { <-ends; return nil })
+				for i := range 200 {
+					go publishUntilClosed(s.Producer(), acquire[i%len(acquire)])
+				}
+				for b.Loop() {
+					ends <- struct{}{}
+					runtime.Gosched()
+				}
+			})
+		})
+	}
+}
+
+func publishUntilClosed(p *bus.Producer, acquire int) {
+	defer p.Close()
+	for ctx := context.Background(); acquire == 0 || p.Acquire(ctx, acquire) == nil; {
+		for range max(1, acquire) {
+			if p.Publish(ctx, &bus.Envelope{}) != nil {
+				return
+			}
+		}
+	}
 }

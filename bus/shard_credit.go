@@ -92,7 +92,7 @@ func (l *siblings) bringAcquired(to *Producer) bool {
 // bringTo takes a credit from any other shard to a's, and reports whether there was one.
 func (l *siblings) bringTo(a *account) bool {
 	for _, from := range l.all() {
-		if from != nil && from.acct != a && from.acct.giveUp() {
+		if from != nil && from.acct != a && !from.stage.tight.Load() && from.acct.giveUp() {
 			a.takeOver()
 			return true
 		}

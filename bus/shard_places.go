@@ -25,11 +25,17 @@ func (s *Stage) taken() int { return s.info.Load().Capacity + int(s.lent.Load()-
 // were. It needs no lock: whoever has a place to spare has it in its free. Those that
 // have borrowed some themselves are asked last, so that places gather where work is.
 func (s *Stage) borrow(n int) int {
-	if s.whole == nil || !slices.ContainsFunc(s.whole.parts(), func(o *Stage) bool { return o.free.Load() > 0 }) {
+	if s.whole == nil || !slices.ContainsFunc(s.whole.parts(), (*Stage).mayLend) {
 		return 0
 	}
 	got := s.borrowUpTo(n, 0)
 	return got + s.borrowUpTo(n-got, math.MaxInt64)
+}
+
+// mayLend says that the part has free places inside its window. Those outside it are always free.
+func (s *Stage) mayLend() bool {
+	free := s.free.Load()
+	return free > 0 && free > s.beyond.Load()
 }
 
 // borrowUpTo is borrow from those that have at most that many above their share.
@@ -39,7 +45,7 @@ func (s *Stage) borrowUpTo(n int, above int64) (got int) {
 		if at++; at >= len(all) {
 			at = 0
 		}
-		if o := all[at]; o != s && o.free.Load() > 0 && o.lent.Load() <= above {
+		if o := all[at]; o != s && o.mayLend() && o.lent.Load() <= above {
 			k := o.takeLeaving(o.kept(), 1, o.spare(n-got))
 			o.lent.Add(-int64(k))
 			got += k
@@ -184,6 +190,7 @@ func (s *Stage) noteHungerLocked() (hungry bool) {
 	hungry = s.wantsRoomLocked() && !s.sated()
 	if hungry {
 		storeChanged(&s.tied, s.tiedLocked())
+		s.noteNeedLocked()
 	}
 	if hungry != s.starves.Load() {
 		s.starves.Store(hungry)
@@ -210,15 +217,37 @@ func (s *Stage) evenLocked() bool {
 }
 
 // wantsRoomLocked says whether somebody waits for room here.
-func (s *Stage) wantsRoomLocked() bool {
-	m := &s.mu
-	return m.waiters.n > 0 || m.room != nil || m.arrivals.Len() > 0 || s.upstream.wanting.Load() > 0 || s.overdrawnLocked()
+func (s *Stage) wantsRoomLocked() bool { return s.mu.waiters.n > 0 || s.othersWantRoomLocked() }
+
+// noteNeedLocked says to the siblings how many places the one needs whose turn it is. The part
+// looks for them afterwards: so it finds what a sibling has not told of for the need before.
+func (s *Stage) noteNeedLocked() {
+	need := 1
+	if d := s.mu.desk; d != nil && s.acquires.Load() > 1 && !s.othersWantRoomLocked() {
+		if next := d.ledger.Next(); next != nil {
+			need = next.Wanted()
+		}
+	}
+	storeChanged(&s.needs, need)
 }
 
-// offerLocked tells the siblings for which somebody waits of what is free here.
+// othersWantRoomLocked is wantsRoomLocked without publishers and those who acquire.
+func (s *Stage) othersWantRoomLocked() bool {
+	m := &s.mu
+	return m.room != nil || m.arrivals.Len() > 0 || s.upstream.wanting.Load() > 0 || s.overdrawnLocked()
+}
+
+// offerLocked tells the siblings for which somebody waits of what is free here. Not those that
+// need more credits than there are: each in turn would borrow the few, for every one that comes back.
 func (s *Stage) offerLocked() {
-	for _, o := range s.whole.parts() {
-		if o != s && (o.starves.Load() || o.upstream.wanting.Load() > 0) {
+	all, free := s.whole.parts(), int64(0)
+	if s.whole.holdsCredit.Load() {
+		for _, o := range all {
+			free += max(0, o.free.Load()-o.beyond.Load())
+		}
+	}
+	for _, o := range all {
+		if o != s && ((o.starves.Load() && int64(o.needs.Load()) <= max(1, free)) || o.upstream.wanting.Load() > 0) {
 			s.mu.notes = append(s.mu.notes, note{up: o, to: s, lend: true})
 		}
 	}
@@ -255,13 +284,18 @@ func (s *Stage) askSiblingsLocked() {
 // held.
 func (s *Stage) callBack() {
 	for _, o := range s.whole.parts() {
-		if o != s && (!o.tight.Load() || o.info.Load().Full == Credit) {
+		if o != s && !o.tight.Load() {
 			o.mu.Lock()
 			o.helpLocked()
-			o.tight.Store(o.mu.claimed == 0 && o.mu.desk == nil)
+			o.tight.Store(o.holdsNothingLocked())
 			o.unlockAndStart()
 		}
 	}
+}
+
+// holdsNothingLocked says that helpLocked would find no place to give back.
+func (s *Stage) holdsNothingLocked() bool {
+	return s.mu.claimed == 0 && (s.mu.desk == nil || len(s.mu.desk.ahead) == 0)
 }
 
 // siblingsFull says that no other part has a place to lend or to call back.

@@ -108,6 +108,8 @@ type Stage struct {
 
 	// tied is, of a part that starves, what tiedLocked says.
 	tied atomic.Int32
+	// needs is, of such a part, how many free places it takes at least to serve anybody there.
+	needs atomic.Int32
 	// blockedOn is the next stage for whose room everything here waits.
 	blockedOn atomic.Pointer[Stage]
 	// upstream are the edges into this stage.
@@ -117,7 +119,7 @@ type Stage struct {
 	circles    atomic.Bool  // not of a part: hops have waited all round a ring with it, or it has been in a roundabout
 	wedged     atomic.Bool  // see wedgedLocked
 	toWatch    atomic.Bool  // the watchdog is to look here next time
-	tight      atomic.Bool  // no lease or claim has a place that it could give back
+	tight      atomic.Bool  // no lease, claim or producer has a place that it could give back
 	funnels    atomic.Bool  // of a part: its hops are not spread, see setSomeAsideLocked
 	backlogged atomic.Bool  // of a part: among Bus.backlogs
 	starves    atomic.Bool  // of a part: somebody waits for room there
@@ -130,7 +132,7 @@ type Stage struct {
 	slack  atomic.Int64
 	beyond atomic.Int64
 
-	_ [64]byte
+	_ [56]byte // a line with the word before
 
 	// Written for each turn.
 	ticket atomic.Uint64 // of a part: its place among those that wait for permits; 0 is none
