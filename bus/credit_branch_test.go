@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/sedabus/seda/bus"
@@ -137,4 +138,36 @@ func TestAWindowGrowsForASlowBranchOnlySoFar(t *testing.T) {
 		time.Sleep(time.Second)
 		require.LessOrEqual(t, checkCredit(t, s).Window, usual)
 	})
+}
+
+// A lump gets in before its edge is clogged, and is there for long after the window has shrunk.
+func TestALumpForASlowBranchLeavesCreditsForTheOthers(t *testing.T) {
+	for _, shards := range []int{0, 2, 8} {
+		t.Run(fmt.Sprint(shards, " shards"), func(t *testing.T) {
+			bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+				c := bus.StageConfig{Concurrency: 16, Blocking: true, Full: bus.Credit}
+				s := bustest.Stage(t, b, "s", c, takesTime(time.Millisecond))
+				bustest.Stage(t, b, "slow", bus.StageConfig{Concurrency: 1, Capacity: 4, Blocking: true}, takesTime(10*time.Millisecond))
+				bustest.Start(t, b)
+				call := func() time.Duration {
+					began := time.Now()
+					_, err := s.Call(t.Context(), &bus.Envelope{})
+					require.NoError(t, err)
+					return time.Since(began)
+				}
+				call()
+				p := s.Producer()
+				require.NoError(t, p.Acquire(t.Context(), 600))
+				for range 600 {
+					require.NoError(t, p.TryPublish(&bus.Envelope{Slip: bus.Via("slow")}))
+				}
+				p.Close()
+				for range 100 {
+					time.Sleep(100 * time.Millisecond)
+					assert.Less(t, call(), 20*time.Millisecond)
+				}
+				require.Less(t, checkCredit(t, s).Window, 256, "when the lump is gone")
+			})
+		})
+	}
 }

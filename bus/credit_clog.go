@@ -24,6 +24,8 @@ type clog struct {
 		line  clogLine
 		pace  pacer
 		timed bool // fire will be called
+		early int  // how many may still be there of those that were in the stage before the edge was clogged
+		lump  int  // its part of ways.lumps
 	}
 }
 
@@ -84,6 +86,7 @@ func (c *clog) left(n int, parked bool) {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	c.mu.early = max(0, c.mu.early-n)
 	c.mu.pace.earn(n, int(c.backlog.Load()), parked)
 	c.lookLocked()
 }
@@ -106,10 +109,19 @@ func (c *clog) lookLocked() {
 	case m.line.len == 0 && backlog <= share/2:
 		c.markLocked(false)
 	}
+	c.setLumpLocked(max(0, min(backlog, m.early)-share))
 	if backlog > 0 {
 		m.pace.endLull()
 	}
 	c.timeLocked()
+}
+
+// setLumpLocked notes how many beyond the edge's share have got in before anybody had to ask.
+func (c *clog) setLumpLocked(n int) {
+	if n != c.mu.lump {
+		c.from.ways.lumps.Add(int32(n - c.mu.lump))
+		c.mu.lump = n
+	}
 }
 
 // timeLocked has fire called if some wait although nothing does at the edge.
@@ -138,12 +150,14 @@ func (c *clog) fire(now int64) {
 }
 
 // runsDry says whether the next stage has little more than its handlers are at.
-func (c *clog) runsDry() bool {
-	taken := 0
-	for _, part := range c.to.workers() {
-		taken += part.taken()
+func (c *clog) runsDry() bool { return c.to.takenInAll() < 2*c.to.info.Load().Concurrency }
+
+// takenInAll is how many places of a stage, which is no part, are not free.
+func (s *Stage) takenInAll() (n int) {
+	for _, part := range s.workers() {
+		n += part.taken()
 	}
-	return taken < 2*c.to.info.Load().Concurrency
+	return n
 }
 
 func (c *clog) markLocked(on bool) {
@@ -153,9 +167,11 @@ func (c *clog) markLocked(on bool) {
 	c.on.Store(on)
 	c.mu.pace.restart()
 	if on {
+		c.mu.early = c.from.takenInAll()
 		c.from.bus.clogs.Add(1)
 		return
 	}
+	c.setLumpLocked(0)
 	c.from.bus.clogs.Add(-1)
 }
 

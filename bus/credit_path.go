@@ -82,6 +82,7 @@ func (s *Stage) branchesLocked() bool {
 type ways struct {
 	next   atomic.Pointer[Stage] // where it went first
 	fork   atomic.Bool           // some has gone elsewhere, or has ended here
+	lumps  atomic.Int32          // see clog.setLumpLocked, of all edges
 	window atomic.Int64          // the sum of desk.shared
 }
 

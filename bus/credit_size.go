@@ -79,8 +79,23 @@ func (s *Stage) adaptiveWindowLocked() int {
 		window = s.likeSiblingsLocked(window, st.Warm)
 	}
 	window = max(window, s.claimsRoomLocked(&st))
-	s.mu.desk.aside = min(s.cloggedLocked(), asideWindows*window, max(0, s.mu.cfg.Capacity-window))
+	aside := max(min(s.cloggedLocked(), asideWindows*window), s.followLumpsLocked())
+	s.mu.desk.aside = min(aside, max(0, s.mu.cfg.Capacity-window))
 	return min(window+s.mu.desk.aside, s.mu.cfg.Capacity)
+}
+
+// followLumpsLocked returns for how much of the lumps at clogged edges the window of s has room. A lump may be
+// as large as the window was when it came, and all in one part. So parts share it evenly, and change together.
+func (s *Stage) followLumpsLocked() int {
+	d, n := s.mu.desk, int(s.waysOfAll().lumps.Load())
+	if s.whole == nil {
+		return n
+	}
+	if n /= s.whole.place.Load().homes; n != d.lumps {
+		d.lumps = n
+		s.fitLaterLocked()
+	}
+	return n
 }
 
 // shareOfPostponed is for how many publishes for later the window of s has room. Parts share that evenly,
