@@ -285,12 +285,25 @@ func (s *Stage) askSiblingsLocked() {
 func (s *Stage) callBack() {
 	for _, o := range s.whole.parts() {
 		if o != s && !o.tight.Load() {
-			o.mu.Lock()
-			o.helpLocked()
-			o.tight.Store(o.holdsNothingLocked())
-			o.unlockAndStart()
+			o.giveBack()
 		}
 	}
+}
+
+// giveBack is callBack at one of them.
+func (s *Stage) giveBack() {
+	s.mu.Lock()
+	d, inHand := s.mu.desk, -1
+	if d != nil && s.mu.claimed == 0 && !s.mu.orphans.Load() {
+		inHand = d.ledger.Unspent()
+	}
+	s.helpLocked()
+	s.tight.Store(s.holdsNothingLocked())
+	if inHand > 0 && inHand == d.ledger.Unspent() && len(s.mu.notes) == 0 {
+		s.mu.Unlock() // its producers may keep all that they have, and will be asked for each publish
+		return
+	}
+	s.unlockAndStart()
 }
 
 // holdsNothingLocked says that helpLocked would find no place to give back.
