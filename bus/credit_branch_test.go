@@ -171,3 +171,41 @@ func TestALumpForASlowBranchLeavesCreditsForTheOthers(t *testing.T) {
 		})
 	}
 }
+
+// warmFork returns a stage that has found its window, and the window. It pushes what has a payload to a slow branch.
+func warmFork(t *testing.T, b *bus.Bus, egressCap int) (s *bus.Stage, usual int) {
+	t.Helper()
+	c := bus.StageConfig{Concurrency: 4, EgressCap: egressCap, Blocking: true, Full: bus.Credit}
+	s = bustest.Stage(t, b, "s", c, func(_ context.Context, e *bus.Envelope) error {
+		if time.Sleep(time.Millisecond); e.Payload != nil {
+			e.Push("slow")
+		}
+		return nil
+	})
+	bustest.Stage(t, b, "slow", bus.StageConfig{Concurrency: 1, Capacity: 4, Blocking: true}, takesTime(10*time.Millisecond))
+	bustest.Start(t, b)
+	for range 300 {
+		require.NoError(t, s.Publish(t.Context(), &bus.Envelope{}))
+		time.Sleep(time.Millisecond)
+	}
+	return s, checkCredit(t, s).Window
+}
+
+func TestPublishesForLaterAreNoLump(t *testing.T) {
+	const later = 300
+	for _, shards := range []int{0, 4} {
+		bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+			s, usual := warmFork(t, b, 0)
+			for range later {
+				_, err := s.PublishAfter(t.Context(), time.Second, &bus.Envelope{})
+				require.NoError(t, err)
+			}
+			for range 300 {
+				_ = s.TryPublish(&bus.Envelope{Payload: true})
+				time.Sleep(time.Millisecond)
+			}
+			assert.LessOrEqual(t, checkCredit(t, s).Window-later, 3*usual, "on %d shards", shards)
+			time.Sleep(5 * time.Second)
+		})
+	}
+}

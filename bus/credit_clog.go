@@ -167,7 +167,7 @@ func (c *clog) markLocked(on bool) {
 	c.on.Store(on)
 	c.mu.pace.restart()
 	if on {
-		c.mu.early = c.from.takenInAll()
+		c.mu.early = c.from.takenInAll() - int(c.from.postponed.Load())
 		c.from.bus.clogs.Add(1)
 		return
 	}
