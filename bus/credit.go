@@ -25,7 +25,7 @@ type desk struct {
 	window    int               // in force
 	aside     int               // of an adaptive one: so much is for what waits at clogged edges
 	postponed int               // of an adaptive one: for so many publishes for later it was made
-	lumps     int               // and, in a part, for so much of the lumps at clogged edges
+	lumps     int               // and for so much of the lumps at clogged edges
 	shared    int               // of it: what the edges have their shares of
 	plain     []*account        // of publishes without a Producer, one a class
 	accounts  []*account        // all that have an entry in the ledger

@@ -209,3 +209,20 @@ func TestPublishesForLaterAreNoLump(t *testing.T) {
 		})
 	}
 }
+
+// No claim ends while what is parked leaves. Each burst would find the room of the last one, and add to it.
+func TestTheRoomForALumpGoesWithWhatIsParked(t *testing.T) {
+	for _, shards := range []int{0, 4} {
+		bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+			s, usual := warmFork(t, b, 512)
+			p := s.Producer()
+			require.NoError(t, p.Acquire(t.Context(), 200))
+			for range 200 {
+				require.NoError(t, p.TryPublish(&bus.Envelope{Slip: bus.Via("slow")}))
+			}
+			p.Close()
+			time.Sleep(5 * time.Second)
+			assert.LessOrEqual(t, checkCredit(t, s).Window, 3*usual, "on %d shards", shards)
+		})
+	}
+}

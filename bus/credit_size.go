@@ -87,15 +87,27 @@ func (s *Stage) adaptiveWindowLocked() int {
 // followLumpsLocked returns for how much of the lumps at clogged edges the window of s has room. A lump may be
 // as large as the window was when it came, and all in one part. So parts share it evenly, and change together.
 func (s *Stage) followLumpsLocked() int {
-	d, n := s.mu.desk, int(s.waysOfAll().lumps.Load())
+	d, n := s.mu.desk, s.shareOfLumps()
+	if s.whole != nil && n != d.lumps {
+		s.fitLaterLocked()
+	}
+	d.lumps = n
+	return n
+}
+
+func (s *Stage) shareOfLumps() int {
+	n := int(s.waysOfAll().lumps.Load())
 	if s.whole == nil {
 		return n
 	}
-	if n /= s.whole.place.Load().homes; n != d.lumps {
-		d.lumps = n
-		s.fitLaterLocked()
+	return n / s.whole.place.Load().homes
+}
+
+// shrinkWithLumpsLocked takes away what is beyond the usual bound of that room as parked hops leave, for which no claim ends.
+func (s *Stage) shrinkWithLumpsLocked() {
+	if d := s.mu.desk; d != nil && d.lumps > asideWindows*d.shared && s.mu.cfg.Credit.Window == 0 && s.shareOfLumps() < d.lumps {
+		s.setWindowLocked()
 	}
-	return n
 }
 
 // shareOfPostponed is for how many publishes for later the window of s has room. Parts share that evenly,

@@ -485,6 +485,7 @@ func (s *Stage) leaveParkedLocked(to *Stage, n int) {
 	}
 	e.feelLocked()
 	e.clog.left(n, true)
+	s.shrinkWithLumpsLocked()
 	s.roomAheadLocked()
 	s.releaseBesideLocked(before - max(0, e.parked))
 }
