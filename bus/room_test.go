@@ -119,7 +119,7 @@ func TestAwaitRoomFromInsideWaitsDuringADrain(t *testing.T) {
 
 // countedWaits is a context that counts how often somebody begins to wait with it.
 type countedWaits struct {
-	context.Context //nolint:containedctx // it is one
+	context.Context
 
 	n atomic.Int32
 }
