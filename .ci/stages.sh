@@ -104,7 +104,8 @@ build_tool() { # name
   pkg=$(go -C tools list tool | grep "/$1\$")
   mkdir -p "$TOOLS"
   made=$(mktemp -d "$TOOLS/making.XXXXXX")
-  go -C tools build -o "$made/$1" "$pkg"
+  # Most of the linters' code hardly runs, and nobody debugs it: inlining it takes longer than it saves.
+  go -C tools build -gcflags='github.com/...=-l -dwarf=false' -ldflags='-s -w' -o "$made/$1" "$pkg"
   mv "$made/$1" "$TOOLS/$1" # in one move: another run may be about it too
   rmdir "$made"
 }
