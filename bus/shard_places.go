@@ -32,7 +32,7 @@ func (s *Stage) borrow(n int) int {
 	return got + s.borrowUpTo(n-got, math.MaxInt64)
 }
 
-// mayLend says that the part has free places inside its window. Those outside it are always free.
+// mayLend says that the part has free places inside its window. Stage.free counts those outside it, too.
 func (s *Stage) mayLend() bool {
 	free := s.free.Load()
 	return free > 0 && free > s.beyond.Load()
