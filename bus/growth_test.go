@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"runtime"
 	"strconv"
+	"sync"
 	"testing"
 	"time"
 
@@ -157,16 +158,22 @@ func BenchmarkGrowthShardsWithCredit(b *testing.B) {
 				b.Helper()
 				require.NoError(b, on.Tune(func(c *bus.Config) { c.Shards = n }))
 				ends := make(chan struct{})
-				defer close(ends)
 				c := bus.StageConfig{Concurrency: 128, Blocking: true, Batch: 1, Full: bus.Credit, Credit: bus.CreditConfig{Window: 256}}
 				s := bustest.Stage(b, on, "s", c, func(context.Context, *bus.Envelope) error { <-ends; return nil })
+				var wg sync.WaitGroup
 				for i := range 200 {
-					go publishUntilClosed(s.Producer(), acquire[i%len(acquire)])
+					p := s.Producer()
+					wg.Go(func() { publishUntilClosed(p, acquire[i%len(acquire)]) })
 				}
 				for b.Loop() {
 					ends <- struct{}{}
 					runtime.Gosched()
 				}
+				close(ends)
+				report, err := on.Shutdown(b.Context())
+				wg.Wait()
+				require.NoError(b, err)
+				require.NoError(b, report.Stats.Check())
 			})
 		})
 	}

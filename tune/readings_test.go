@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
 	"github.com/sedabus/seda/tune"
 	"github.com/sedabus/seda/tune/api"
 )
@@ -104,5 +105,6 @@ func TestCountersDoNotGoBackFromTheListToOneStage(t *testing.T) {
 			require.GreaterOrEqual(t, fetch[api.StageDetail](t, a, "/v1/stages/parse").Stage.Accepted, listed)
 			time.Sleep(3 * time.Millisecond)
 		}
+		bustest.RequireBalanced(t, b)
 	})
 }
