@@ -124,7 +124,7 @@ func TestProbesLeaveTheHandlerToSlowWorkThatIsInTime(t *testing.T) {
 	const gap, every, rounds = 47 * time.Millisecond, 71, 40 // nothing comes just as a call ends
 	for _, shards := range []int{0, 4} {
 		bustest.Run(t, bus.Config{Shards: shards, NewShedder: shedder.Default}, func(t *testing.T, b *bus.Bus) {
-			publish := oneSleeper(t, b)
+			publish := sleepers(t, b, bus.StageConfig{Concurrency: 1})
 			offer := func(service time.Duration) (taken int) {
 				for i := range rounds * every {
 					if i%every == 0 && publish(service, 1500*time.Millisecond) {
@@ -146,7 +146,7 @@ func TestProbesGiveWayToSlowWorkThatWasRefused(t *testing.T) {
 	const gap, every, rounds = 47 * time.Millisecond, 150, 10
 	for _, shards := range []int{0, 4} {
 		bustest.Run(t, bus.Config{Shards: shards, NewShedder: shedder.Default}, func(t *testing.T, b *bus.Bus) {
-			publish := oneSleeper(t, b)
+			publish := sleepers(t, b, bus.StageConfig{Concurrency: 1})
 			offer := func(service time.Duration) (taken int) {
 				for range rounds {
 					for range every {
@@ -165,16 +165,61 @@ func TestProbesGiveWayToSlowWorkThatWasRefused(t *testing.T) {
 	}
 }
 
-// oneSleeper starts b with a stage of one handler, and returns what offers it work and says whether that was taken.
-func oneSleeper(t *testing.T, b *bus.Bus) func(service, deadline time.Duration) bool {
+// Slow work makes probes rare only while more of it is to be expected, and a probe would be in its way.
+func TestSlowWorkInAnOutageNeedNotMakeProbesRare(t *testing.T) {
+	const gap, slow, rounds = 190 * time.Millisecond, time.Second, 5
+	for name, tc := range map[string]struct {
+		stage  bus.StageConfig
+		useful int // rounds that begin with work which is in time
+		rare   bool
+	}{
+		"once, with one handler":  {bus.StageConfig{Concurrency: 1}, 1, false},
+		"again, with one handler": {bus.StageConfig{Concurrency: 1}, rounds, true},
+		"again, with idle ones":   {bus.StageConfig{Concurrency: 8}, rounds, false},
+		"again, behind one key":   {bus.StageConfig{Concurrency: 8, Order: bus.ByKey}, rounds, true},
+	} {
+		bustest.Run(t, bus.Config{NewShedder: shedder.Default}, func(t *testing.T, b *bus.Bus) {
+			publish := sleepers(t, b, tc.stage)
+			offer := func(service, d time.Duration) (taken int) {
+				for range d / gap {
+					if publish(service, slow/2) {
+						taken++
+					}
+					time.Sleep(gap)
+				}
+				return taken
+			}
+			offer(10*time.Millisecond, 3*time.Minute)
+			probes := offer(slow, 30*slow)
+			for i := range rounds {
+				if i < tc.useful {
+					require.True(t, publish(slow, time.Minute), name)
+				}
+				probes = offer(slow, 30*slow)
+			}
+			if tc.rare {
+				require.LessOrEqual(t, probes, 4, name)
+			} else {
+				require.GreaterOrEqual(t, probes, 12, name)
+			}
+		})
+	}
+}
+
+// sleepers starts b with a stage, and returns what offers it work and says whether that was taken. If there are keys, it is all of one.
+func sleepers(t *testing.T, b *bus.Bus, c bus.StageConfig) func(service, deadline time.Duration) bool {
 	t.Helper()
-	s := bustest.Stage(t, b, "s", bus.StageConfig{Concurrency: 1, Blocking: true}, bus.Typed(func(_ context.Context, d time.Duration, _ *bus.Envelope) error {
+	c.Blocking = true
+	s := bustest.Stage(t, b, "s", c, bus.Typed(func(_ context.Context, d time.Duration, _ *bus.Envelope) error {
 		time.Sleep(d)
 		return nil
 	}))
 	bustest.Start(t, b)
 	return func(service, deadline time.Duration) bool {
 		e := bus.Envelope{Payload: service}
+		if c.Order == bus.ByKey {
+			e.Key = "k"
+		}
 		e.SetDeadline(time.Now().Add(deadline))
 		return s.TryPublish(&e) == nil
 	}

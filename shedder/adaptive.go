@@ -71,7 +71,7 @@ type Adaptive struct {
 	lines   lines
 	doubt   doubt
 	quick   quickest
-	useful  float64       // ns of the latest service that bore the mean out, was in time and did not fail; see also missed
+	useful  useful
 	hangs   float64       // calls that were taken for such of late
 	spareAt time.Duration // when a request found an idle worker last
 	idles   float64       // how many such requests in an overload may yet be chance

@@ -45,7 +45,7 @@ func (a *Adaptive) late(r *Request, l *Load, v *Verdict, w wait) bool {
 		return false
 	}
 	a.refused = true
-	a.missed(left)
+	a.missed(r, l, left)
 	if w.ahead >= w.of { // or a deadline below the bound for bursts would keep the queue at its edge for good
 		a.spend(1)
 	}

@@ -25,6 +25,33 @@ func (d *doubt) undo(r *Request) {
 	}
 }
 
+// useful is the latest service that bore the mean out, was in time and did not fail; see also missed.
+type useful struct {
+	took float64 // in ns
+	at   time.Duration
+	gap  float64 // the longest ns of late between two that took about as long
+	// Since the first of these, work has come beside a probe that could not have started at once.
+	hindered bool
+}
+
+// usefulGaps is after how many of its gaps such work is taken to have stopped, and over how many a gap is forgotten.
+const usefulGaps = 4
+
+func (u *useful) note(now time.Duration, took float64) {
+	if took > 2*u.took || u.took > 2*took {
+		*u = useful{at: now}
+	}
+	u.took, u.at, u.gap = took, now, max(float64(now-u.at), u.gap-u.gap/usefulGaps)
+}
+
+// time is the ns that it takes, or 0 if no more of it is expected, or no probe would be in its way.
+func (u *useful) time(now time.Duration) float64 {
+	if !u.hindered || float64((now-u.at).Abs()) > max(drain.StaleMeans*u.took, usefulGaps*u.gap) {
+		return 0
+	}
+	return u.took
+}
+
 // probeDeadlines is how many times as long as a probe may take passes between two.
 const probeDeadlines = 4
 
@@ -40,19 +67,22 @@ func (a *Adaptive) probes(r *Request, l *Load) bool {
 	}
 	pause := a.probeAfter(r)
 	if l.Busy == 0 && !a.frozen {
-		pause = min(pause, drain.StaleMeans*max(a.service.Slow, a.useful))
+		pause = min(pause, drain.StaleMeans*max(a.service.Slow, a.useful.time(a.now)))
 	}
 	return float64((a.now - a.doubt.tried).Abs()) > pause // the clock may have jumped
 }
 
-// missed notes that work which had so many ns left is refused. If calls have ended well in that time of late, but none
+// missed notes that r, which had so many ns left, is refused. If calls have ended well in that time of late, but none
 // in that of the probe in hand, slow work is of use: little of it would get in between early probes to show that.
-func (a *Adaptive) missed(left float64) {
+func (a *Adaptive) missed(r *Request, l *Load, left float64) {
 	if a.doubt.within <= 0 {
 		return
 	}
 	if took := a.quick.time(); float64(a.doubt.within) < took && took <= left {
-		a.useful = took
+		a.useful.note(a.now, took)
+	}
+	if !startsAtOnce(r, l) || (r.Place > 0 && !r.Passes) {
+		a.useful.hindered = true
 	}
 }
 
@@ -68,7 +98,7 @@ func (a *Adaptive) verify(d *Done) {
 	switch took := float64(d.Service); {
 	case a.frozen || took >= drain.BearsOut*a.mean*n:
 		if d.Failed < d.N && (d.Allowed == 0 || d.Wait+d.Urgent < d.Allowed) {
-			a.useful = min(took/n, a.mean)
+			a.useful.note(a.now, took/n)
 		}
 	case a.doubt.costly && took < float64(a.doubt.within)*n:
 		a.service = drain.Service{}
