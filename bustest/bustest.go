@@ -41,11 +41,16 @@ import (
 // down, and its account must balance; what is left after an hour is abandoned and logged, but
 // no failure: end f with [Drain] for that. A handler that is still at work then must mind
 // its context, or package synctest panics. When f
-// fails or skips the test, the bus is closed, so that gated handlers end.
+// fails or skips the test, the bus is closed, so that gated handlers end, and those that sleep get an hour to.
 func Run(t *testing.T, c bus.Config, f func(t *testing.T, b *bus.Bus)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		b := New(t, c)
+		t.Cleanup(func() { // after those of f, which may stop goroutines that would tick meanwhile
+			if t.Failed() || t.Skipped() {
+				awaitHandlers(t.Context(), b)
+			}
+		})
 		defer func() {
 			if t.Failed() || t.Skipped() { // also when f was left by FailNow or SkipNow
 				_ = b.Close() // lets gated handlers go
@@ -55,6 +60,24 @@ func Run(t *testing.T, c bus.Config, f func(t *testing.T, b *bus.Bus)) {
 		f(t, b)
 		end(t, b)
 	})
+}
+
+// awaitHandlers lets time pass until the calls have returned that outlived b, which is closed. Virtual time stops with
+// the test, and one that still slept would be a panic that ends all other tests.
+func awaitHandlers(ctx context.Context, b *bus.Bus) {
+	r, _ := b.Shutdown(ctx) // for its report
+	stuck := map[string]uint64{}
+	for i := range r.Stuck {
+		stuck[r.Stuck[i].Stage]++
+	}
+	atWork := func(s *bus.Stage) bool {
+		var st bus.StageStats
+		s.ReadStats(&st)
+		return !s.Config().Pull && st.Late < stuck[s.Name()]
+	}
+	for d := time.Microsecond; d < time.Hour && slices.ContainsFunc(b.Stages(), atWork); d *= 2 {
+		time.Sleep(d)
+	}
 }
 
 // end shuts b down and checks the account, whatever f has left of b.

@@ -69,6 +69,27 @@ func TestRunEndsTheBusOfASkippedTest(t *testing.T) {
 	})
 }
 
+// Virtual time stops with the test. A deadlock of the bubble is a panic, after which no other test runs.
+func TestRunLetsHandlersFinishTheirSleepInASkippedTest(t *testing.T) {
+	for _, shards := range []int{0, 4} {
+		t.Run(fmt.Sprint(shards), func(t *testing.T) {
+			bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+				s := bustest.Stage(t, b, "work", bus.StageConfig{Concurrency: 2}, bus.Typed(func(_ context.Context, d time.Duration, _ *bus.Envelope) error {
+					time.Sleep(d)
+					return nil
+				}))
+				bustest.Start(t, b)
+				for _, d := range []time.Duration{time.Millisecond, 59 * time.Minute} {
+					require.NoError(t, s.TryPublish(&bus.Envelope{Payload: d}))
+				}
+				synctest.Wait()
+				require.Equal(t, 2, bustest.RequireBalanced(t, b).Stages[0].InFlight)
+				t.Skip("as one that fails")
+			})
+		})
+	}
+}
+
 // failing is a test whose failure is expected.
 type failing struct {
 	testing.TB
