@@ -3,6 +3,7 @@ package bus_test
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -79,4 +80,34 @@ func TestPullHopsOnAShard(t *testing.T) {
 		}
 		require.EqualValues(t, total, finish(t, b).Stats.Completed)
 	})
+}
+
+// A consumer that is held back by MaxOutstanding looks in vain between two deliveries. The
+// shards take turns all the same, also beside some that have nothing.
+func TestPullShardsTakeTurnsAtMaxOutstanding(t *testing.T) {
+	const each = 20
+	for _, c := range []struct{ shards, producers int }{{2, 2}, {4, 4}, {4, 2}} {
+		synctest.Test(t, func(t *testing.T) {
+			b := newBus(t, bus.Config{Shards: c.shards})
+			s := addStage(t, b, "s", bus.StageConfig{Pull: true, MaxOutstanding: 1}, nil)
+			require.NoError(t, b.Start())
+			for i := range c.producers {
+				p := s.Producer()
+				for range each {
+					require.NoError(t, p.Publish(t.Context(), &bus.Envelope{Payload: i}))
+				}
+			}
+			got, lead := make([]int, c.producers), 0
+			for range each * c.producers {
+				l, err := s.Receive(t.Context())
+				require.NoError(t, err)
+				from, _ := l.Envelope().Payload.(int)
+				got[from]++
+				lead = max(lead, slices.Max(got)-slices.Min(got))
+				time.AfterFunc(time.Millisecond, func() { _ = l.Ack() })
+			}
+			require.Equal(t, 1, lead, "%+v", c)
+			finish(t, b)
+		})
+	}
 }

@@ -90,3 +90,6 @@ type turns struct{ n atomic.Uint32 }
 
 // take returns the next one, for placement.at.
 func (t *turns) take() int { return int(t.n.Add(1) & math.MaxInt32) }
+
+// skip leaves n out, or with -1 gives one back.
+func (t *turns) skip(n int) { t.n.Add(uint32(n)) }

@@ -220,11 +220,16 @@ func (s *Stage) receiveFromParts(ctx context.Context, dst []*Lease) (int, error)
 	}
 }
 
+// tryReceiveFromParts passes the turn to the part behind the first that had something. A look in vain
+// uses none up: with one between any two deliveries, every other part would never have its turn.
 func (s *Stage) tryReceiveFromParts(ctx context.Context, dst []*Lease) (n int, err error) {
 	place := s.place.Load()
 	first := s.turns.receive.take() % place.homes
 	for i := range place.homes {
 		got, failed := place.at(first+i).tryReceive(ctx, dst[n:])
+		if i > 0 && n == 0 && got > 0 {
+			s.turns.receive.skip(i)
+		}
 		if n += got; failed != nil {
 			err = failed
 		}
@@ -235,6 +240,7 @@ func (s *Stage) tryReceiveFromParts(ctx context.Context, dst []*Lease) (n int, e
 	if n > 0 {
 		return n, nil
 	}
+	s.turns.receive.skip(-1)
 	return 0, err
 }
 
