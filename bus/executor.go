@@ -86,6 +86,7 @@ type executor struct {
 	ids       idBlock // for the copies that a pub/sub stage makes
 	permitRun int64   // claims since the permit was taken
 	chases    bool    // it has caught up with a lone publisher
+	feeds     bool    // it keeps its loop for another claim, see feedsLocked
 
 	longCalls atomic.Int32 // Calls in which its handler, or that of a guest, has waited for a HopTimeout
 	calls     int          // those of its own that keep a permit; guarded by the mu of the bus's permits
@@ -406,7 +407,11 @@ func (s *Stage) mustYieldLocked(ex *executor) bool {
 	if s.home != nil && s.lacksPermit(&ex.permit) {
 		return true
 	}
-	return ex.permitRun > ex.claimsATurnLocked() && ex.permit.wanted(s, ex.seq%uint64(1+s.mu.active/wholeTurns) == 0)
+	owed := ex.permit
+	if ex.feeds {
+		owed.shard = nil
+	}
+	return ex.permitRun > ex.claimsATurnLocked() && owed.wanted(s, ex.seq%uint64(1+s.mu.active/wholeTurns) == 0)
 }
 
 // claimsATurnLocked is how many claims ex makes before it lets another stage have its

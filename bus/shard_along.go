@@ -26,8 +26,27 @@ func (ex *executor) inviteLocked(s *Stage, now int64) {
 
 // mayHostLocked says whether s, which is locked, may have a claim in ex's turn.
 func (ex *executor) mayHostLocked(s *Stage) bool {
-	return ex.along == nil && (ex.permit.loops() || ex.guest > 0) && ex.guest < maxAlong && s.home == ex.shard() && !s.blocking &&
+	return ex.along == nil && !ex.feeds && (ex.permit.loops() || ex.guest > 0) && ex.guest < maxAlong && s.home == ex.shard() && !s.blocking &&
 		s.mu.active == 0 && !s.whole.limits.beside.Load() && !s.bus.permits.limited.Load() && s.runnableLocked() && s.handledLocked()
+}
+
+// feedsLocked says whether ex, which has claimed e alone, keeps its loop afterwards. A stage that runs on fewer
+// shards than there are would else make one call for each of a slow next stage, whose other shards would never find anything to take on.
+// So with a backlog it has the loop for as long as it was without, and for two calls for each shard at most.
+func (ex *executor) feedsLocked(e *Envelope, now int64) bool {
+	s, m := ex.stage, &ex.stage.mu
+	last, per := m.fedAt, int64(m.per)
+	if m.fedAt = 0; e.Key != "" || e.Slip.route == nil || !ex.permit.loops() || ex.away != nil || s.backlogLocked() == 0 {
+		return false
+	}
+	shards, width := s.whole.place.Load().n, s.widthLocked()
+	if m.fedAt = now; last == 0 || width >= shards {
+		return false
+	}
+	if !ex.feeds {
+		m.feedsUntil = now + min(now-last-per, per*int64(2*shards/width))
+	}
+	return now+per < m.feedsUntil
 }
 
 // hostWithLocked is startWithLocked for a part: the executor runs in ex's turn.

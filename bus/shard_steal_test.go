@@ -381,3 +381,30 @@ func TestHandlersFromBeforeAChangeKeepNoThiefAway(t *testing.T) {
 		require.Less(t, s.waited(1), 5*time.Millisecond)
 	})
 }
+
+// The first stage runs in one loop and claims singly. Call by call with the wide stage there, it would never
+// leave anything for the other shards.
+func TestAWideStageIsFedByASerialOneInItsLoop(t *testing.T) {
+	for name, c := range map[string]struct {
+		front    bus.StageConfig
+		producer bool
+		via      []string
+	}{
+		"one handler":    {bus.StageConfig{Concurrency: 1}, false, []string{"wide"}},
+		"two handlers":   {bus.StageConfig{Concurrency: 2}, false, []string{"wide"}},
+		"in order":       {bus.StageConfig{Order: bus.InOrder}, false, []string{"wide"}},
+		"one producer":   {bus.StageConfig{}, true, []string{"wide"}},
+		"over one stage": {bus.StageConfig{Concurrency: 1}, false, []string{"between", "wide"}},
+	} {
+		onShards(t, name, 8, func(t *testing.T, b *bus.Bus) {
+			front, wide := newSleeper(t, b, "front", c.front, 30*time.Microsecond), newSleeper(t, b, "wide", bus.StageConfig{Concurrency: 8}, time.Millisecond)
+			newSleeper(t, b, "between", bus.StageConfig{}, quickCall)
+			publish := front.Publish
+			if c.producer {
+				publish = front.Producer().Publish
+			}
+			saturate(publish, 0, c.via...)
+			require.Greater(t, wide.busy(time.Millisecond), 6.)
+		})
+	}
+}

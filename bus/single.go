@@ -45,6 +45,7 @@ func (ex *executor) goOnLocked(now int64) (served *waiter, ok bool) {
 	m.wait.Add(ex.waited, 1)
 	s.noteHotLocked(ex.solo)
 	s.noteKeyLocked(e)
+	ex.feeds = s.home != nil && ex.feedsLocked(e, now)
 	ex.claim.Store(claimOf(0, 0, 1))
 	s.free.Add(1)
 	if s.whole != nil {

@@ -285,6 +285,8 @@ type stageMu struct {
 	wait       stat.Histogram
 	svc        stat.Histogram
 	total      stat.Histogram
+	fedAt      int64 // when the last claim was made, if more waited then; see feedsLocked
+	feedsUntil int64
 }
 
 // idBlock hands out envelope ids from blocks that the bus leases.
