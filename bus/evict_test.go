@@ -171,3 +171,22 @@ func TestAHopEvictsNothingWhileAClaimHasPlacesToSpare(t *testing.T) {
 		})
 	}
 }
+
+// All hops come to one shard, whose handler is fast, but not as fast as the stage before.
+func TestHopsEvictNothingWhileOtherShardsHaveRoom(t *testing.T) {
+	const capacity = 1024
+	for name, shards := range map[string]int{"none": 0, "two": 2, "eight": 8} {
+		onShards(t, name, shards, func(t *testing.T, b *bus.Bus) {
+			front := newSleeper(t, b, "front", bus.StageConfig{}, quickCall)
+			s := newSleeper(t, b, "s", bus.StageConfig{Capacity: capacity, Full: bus.DropOldest, Blocking: true}, 5*time.Microsecond)
+			for range 2 {
+				for range capacity / 2 {
+					require.NoError(t, front.Publish(t.Context(), &bus.Envelope{Key: "hot", Slip: bus.Via("s")}))
+				}
+				time.Sleep(time.Second)
+			}
+			calls, _ := s.counts()
+			require.Equal(t, capacity, calls)
+		})
+	}
+}
