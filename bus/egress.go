@@ -72,6 +72,19 @@ func (r *reservations) use(to *Stage, n int) int {
 	return k
 }
 
+// bring is use for the places held of the siblings of to, which become its own.
+func (r *reservations) bring(to *Stage, n int) (got int) {
+	for i := range r.n {
+		if from := r.r[i].to; from.whole == to.whole {
+			k := r.use(from, n-got)
+			from.lent.Add(-int64(k))
+			got += k
+		}
+	}
+	to.lent.Add(int64(got))
+	return got
+}
+
 // giveBack returns the places that were not used. No lock is held.
 func (r *reservations) giveBack() {
 	for i := range r.n {

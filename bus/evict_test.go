@@ -190,3 +190,24 @@ func TestHopsEvictNothingWhileOtherShardsHaveRoom(t *testing.T) {
 		})
 	}
 }
+
+// Their places were reserved on the shard of the old key.
+func TestRekeyedHopsEvictNothingWhileThereIsRoom(t *testing.T) {
+	const capacity, bursts = 64, 4
+	onShards(t, "eight", 8, func(t *testing.T, b *bus.Bus) {
+		front := bustest.Stage(t, b, "front", bus.StageConfig{}, func(_ context.Context, e *bus.Envelope) error {
+			time.Sleep(quickCall)
+			e.Rekey("new")
+			return nil
+		})
+		s := newSleeper(t, b, "s", bus.StageConfig{Capacity: capacity, Full: bus.DropOldest}, time.Millisecond)
+		for range bursts {
+			for range capacity {
+				require.NoError(t, front.Publish(t.Context(), &bus.Envelope{Key: "old", Slip: bus.Via("s")}))
+			}
+			time.Sleep(time.Second)
+		}
+		calls, _ := s.counts()
+		require.Equal(t, bursts*capacity, calls)
+	})
+}

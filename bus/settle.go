@@ -252,6 +252,9 @@ func (o *sorter) flush(s *Stage, resv *reservations, t *tally) {
 		if s.home != nil && n-held > 1 { // several that have another key than was known before
 			held += way.to.takeForHops(n-held, n-held)
 		}
+		if s.home != nil && held < n && way.to.info.Load().Full == DropOldest {
+			held += resv.bring(way.to, n-held) // else they would evict beside their own places
+		}
 		whole := held == n && way.to.takesAll()
 		parked := 0
 		if whole {
