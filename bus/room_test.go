@@ -149,3 +149,43 @@ func TestOnePlaceDoesNotWakeAllWhoAwaitRoom(t *testing.T) {
 		})
 	}
 }
+
+// Parked hops have overdrawn one shard. Then room comes at the other one, all at once.
+func TestRoomReachesAShardThatIsOverdrawn(t *testing.T) {
+	const capacity, parked = 64, 56
+	for name, shards := range map[string]int{"none": 0, "two": 2} {
+		onShards(t, name, shards, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "s", bus.StageConfig{Pull: true, Capacity: capacity}, nil)
+			newSleeper(t, b, "next", bus.StageConfig{Capacity: 1, HopTimeout: time.Hour}, 100*time.Millisecond)
+			here, there := s.Producer(), s.Producer()
+			receive := func(most int) []*bus.Lease {
+				all := make([]*bus.Lease, most)
+				n, err := s.ReceiveBatch(t.Context(), all)
+				require.NoError(t, err)
+				return all[:n]
+			}
+			ackAll := func(all []*bus.Lease) {
+				for _, l := range all {
+					require.NoError(t, l.Ack())
+				}
+			}
+			for range parked {
+				require.NoError(t, here.Publish(t.Context(), &bus.Envelope{Slip: bus.Via("next")}))
+			}
+			first := receive(parked)
+			for range capacity / 2 {
+				require.NoError(t, there.Publish(t.Context(), &bus.Envelope{}))
+			}
+			ackAll(first)
+			told := make(chan error, 2) // one waits at each shard
+			for range cap(told) {
+				go func() { told <- s.AwaitRoom(t.Context()) }()
+			}
+			synctest.Wait()
+			second := receive(capacity / 2)
+			time.Sleep(50 * time.Millisecond)
+			assert.Len(t, told, cap(told))
+			ackAll(second)
+		})
+	}
+}

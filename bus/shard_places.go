@@ -167,7 +167,8 @@ func (s *Stage) shareRoomLocked() {
 	switch {
 	case s.whole.hungry.Load() == 0 && s.whole.wanting.Load() == 0:
 	case hungry:
-		short := max(1, m.arrivals.Len()) - int(max(0, s.free.Load()-m.shut))
+		free := s.free.Load() // below 0 that has to be made up for as well: nobody tells of the same room twice
+		short := max(1, m.arrivals.Len()) - int(max(0, free-m.shut)+min(0, free))
 		borrowed := short > 0 && s.borrow(short) > 0
 		s.feedArrivalsLocked() // also into the escape place, which copies do not ask for
 		s.serveWaitingLocked()
