@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
 )
 
 // keyWatch checks that each key is handled one at a time and in order.
@@ -135,4 +136,45 @@ func TestALaterPublishKeepsItsTurnOverAReshard(t *testing.T) {
 		s.Resume("")
 		require.EqualValues(t, 2*keys, finish(t, b).Stats.Completed)
 	})
+}
+
+// Else what has waited longest at the last shard would come after the newest of all others, at each change anew.
+func TestWhatShardsBringTogetherIsLinedUpByAge(t *testing.T) {
+	classes := []bus.Class{{Name: "high"}, {Name: "low"}}
+	for name, tc := range map[string]struct {
+		c    bus.StageConfig
+		keys bool
+	}{
+		"no keys": {},
+		"keys":    {keys: true},
+		"by key":  {bus.StageConfig{Order: bus.ByKey}, true},
+		"classes": {bus.StageConfig{Classes: classes}, true},
+	} {
+		onShards(t, name, 4, func(t *testing.T, b *bus.Bus) {
+			const total = 200
+			var got [2][]int
+			tc.c.Concurrency = 4
+			s := bustest.Stage(t, b, "s", tc.c, bus.Typed(func(_ context.Context, i int, _ *bus.Envelope) error {
+				got[i%2] = append(got[i%2], i)
+				return nil
+			}))
+			s.Suspend(bus.Hold{By: "test"})
+			for i := range total {
+				e := bus.Envelope{Payload: i}
+				if tc.keys {
+					e.Key = fmt.Sprint(i % 31)
+				}
+				if tc.c.Classes != nil {
+					e.Meta = &bus.Meta{Class: classes[i%2].Name}
+				}
+				require.NoError(t, s.TryPublish(&e))
+				time.Sleep(10 * time.Millisecond)
+			}
+			require.NoError(t, s.Tune(func(c *bus.StageConfig) { c.Concurrency = 1 }))
+			s.Resume("test")
+			require.EqualValues(t, total, bustest.Drain(t, b).Stats.Completed)
+			require.IsIncreasing(t, got[0])
+			require.IsIncreasing(t, got[1])
+		})
+	}
 }

@@ -28,9 +28,10 @@ type move struct {
 
 // bag is what a part is to get.
 type bag struct {
-	due, queue fifo
-	arrivals   queue.FIFO[arrival]
-	keys       []string // of retries that wait for their time, in an ordered stage
+	due      fifo
+	queue    merger
+	arrivals queue.FIFO[arrival]
+	keys     []string // of retries that wait for their time, in an ordered stage
 }
 
 // detour is a parked hop of from that waits at another part now.
@@ -172,7 +173,7 @@ func (mv *move) noteRetries(p *Stage) bool {
 // key.
 func (mv *move) takeQueues(p *Stage) {
 	m := &p.mu
-	take := func(e *Envelope) { mv.bagOf(e, p).queue.Push(&mv.pool, e) }
+	take := func(e *Envelope) { mv.bagOf(e, p).queue.add(&mv.pool, e, p) }
 	for _, l := range m.lanes {
 		l.gatherLocked()
 		l.spillLocked()
@@ -193,10 +194,10 @@ func (mv *move) takeQueues(p *Stage) {
 
 // fill gives p what it is to get.
 func (mv *move) fill(p *Stage, b *bag) {
-	m := &p.mu
+	m, line := &p.mu, b.queue.line(&mv.pool)
 	m.Lock()
 	m.keyed, m.locks = keyedFor(&m.cfg), keyLocksFor(&m.cfg)
-	m.count.moved += int64(b.due.Len() + b.queue.Len())
+	m.count.moved += int64(b.due.Len() + line.Len())
 	for _, key := range b.keys {
 		m.keyed.holdOf(key)
 		m.keyed.delay(key, true)
@@ -209,11 +210,11 @@ func (mv *move) fill(p *Stage, b *bag) {
 	})
 	switch {
 	case m.keyed != nil:
-		m.keyed.pushAll(&m.pool, &b.queue)
+		m.keyed.pushAll(&m.pool, line)
 	case m.classes != nil:
-		drainFIFO(&b.queue, &mv.pool, func(e *Envelope) { m.classes.push(&m.pool, e) })
+		drainFIFO(line, &mv.pool, func(e *Envelope) { m.classes.push(&m.pool, e) })
 	default:
-		m.back.AppendAll(&b.queue) // comes before what is published from now on
+		m.back.AppendAll(line) // comes before what is published from now on
 	}
 	drainArrivals(&b.arrivals, &mv.apool, func(a *arrival) {
 		slot, _ := m.arrivals.Slot(&m.arrPool)
