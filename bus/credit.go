@@ -320,7 +320,7 @@ func (d *desk) grantLocked(a *account, least, n int) int {
 	if free < int64(least) || !s.grantsLocked() {
 		return 0
 	}
-	if !a.plain && a.lane == nil {
+	if !a.plain && a.lane == nil && !s.othersWaitLocked() {
 		n += d.ledger.Ahead(a.led, int(free)-least)
 	}
 	got := s.takeLeaving(s.mu.shut, least, n)

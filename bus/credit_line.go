@@ -52,6 +52,17 @@ func (k *kinds) unequal() bool {
 // grantsSingly says that handlers take so long that a wake for each credit does not matter.
 func (s *Stage) grantsSingly() bool { return s.slow.Load() || s.slowOnAverage.Load() }
 
+// othersWaitLocked says that somebody waits besides who is being served, in any part. Then no credits are
+// granted ahead: that one has called such back when it came, and does not do it again.
+func (s *Stage) othersWaitLocked() bool {
+	here := s.mu.waiters.n > 1 || s.mu.room != nil
+	if here || s.whole == nil {
+		return here
+	}
+	n := s.whole.hungry.Load()
+	return int(s.whole.waiting.Load()) > s.mu.waiters.n || n > 1 || (n == 1 && !s.starves.Load())
+}
+
 // mayLineUpLocked says whether MaxWaiters allows one more, who has to line up then: in sharded
 // mode that one is counted already, since others line up at other parts at the same time.
 func (s *Stage) mayLineUpLocked() bool {

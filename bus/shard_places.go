@@ -331,14 +331,17 @@ func (s *Stage) loosenLocked() {
 
 // resize gives a whole that had a capacity of was one of want. The parts' shares
 // change with it. A lower capacity takes places that nobody uses first; the others
-// are owed, and given up by whichever part gets one back.
-func (s *Stage) resize(was, want int) {
+// are owed, and given up by whichever part gets one back. With withhold it returns new places instead of dealing them out.
+func (s *Stage) resize(was, want int, withhold bool) (aside int) {
 	fresh := max(0, want-was)
 	for owed := s.owed.Load(); ; owed = s.owed.Load() {
 		if k := min(owed, int64(fresh)); s.owed.CompareAndSwap(owed, owed-k) {
 			fresh -= int(k) // these are in use already
 			break
 		}
+	}
+	if withhold {
+		aside, fresh = fresh, 0
 	}
 	left, place := max(0, was-want), s.place.Load()
 	for i, p := range place.parts {
@@ -355,6 +358,7 @@ func (s *Stage) resize(was, want int) {
 		left -= p.reshare(0, 0, left)
 	}
 	s.owed.Add(int64(left))
+	return aside
 }
 
 // reshare changes a part's share of the capacity by more, adds that many of its

@@ -102,6 +102,17 @@ func (s *Stage) fillShut(most int) int {
 	return n
 }
 
+// serveParts lets each part look again who waits there. While the windows changed one by one, it may have
+// been told of credits that it could not use yet.
+func (s *Stage) serveParts() {
+	for _, p := range s.parts() {
+		p.mu.Lock()
+		p.feedArrivalsLocked()
+		p.tellRoomLocked()
+		p.unlockAndStart()
+	}
+}
+
 // refuseTooMany answers those who wait, at any part, for more credits than all parts can
 // grant now that the settings have changed.
 func (s *Stage) refuseTooMany() {

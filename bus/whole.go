@@ -46,11 +46,14 @@ func (s *Stage) applyToParts(old, next *StageConfig) {
 		p.apply(&was, &own)
 	}
 	if next.Capacity != old.Capacity {
-		s.resize(old.Capacity, next.Capacity)
+		// Else a part whose window grows would grant what a sibling still has of it.
+		withhold := next.Full == Credit && next.Credit.Window > old.Capacity && s.freeOfParts() == 0
+		aside += s.resize(old.Capacity, next.Capacity, withhold)
 	}
 	s.putBack(aside+s.setAside(), next) // some may have been on their way
 	if next.Full == Credit {
 		s.fetchShut()
+		s.serveParts()
 		s.refuseTooMany()
 	}
 	s.limitParts(next)

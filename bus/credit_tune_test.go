@@ -1,0 +1,83 @@
+package bus_test
+
+import (
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+)
+
+// knownSlow is when handlers are known to be slow. Until then a shard waits for its own credits.
+const knownSlow = 10 * time.Millisecond
+
+// heldUp adds a stage with Credit in which no work ends before the gate is opened.
+func heldUp(t *testing.T, b *bus.Bus, c bus.StageConfig) (*bus.Stage, *bustest.Gate) {
+	t.Helper()
+	gate := bustest.NewGate()
+	c.Full, c.Blocking = bus.Credit, true
+	return bustest.Stage(t, b, "s", c, gate.Handler(nil)), gate
+}
+
+// One shard has more than its part of the window, which the capacity cuts for a while.
+func TestAHigherCapacityOpensTheWindowAndNoMore(t *testing.T) {
+	const window = 12
+	for _, shards := range []int{0, 2, 4} {
+		for _, hot := range []string{"a", "b", "c", "d"} {
+			for _, way := range []string{"publishes", "hops"} {
+				onShards(t, fmt.Sprint(shards, hot, way), shards, func(t *testing.T, b *bus.Bus) {
+					s, gate := heldUp(t, b, bus.StageConfig{Credit: bus.CreditConfig{Window: window}})
+					defer gate.Open()
+					for range window - 2 {
+						require.NoError(t, s.TryPublish(&bus.Envelope{Key: hot}))
+					}
+					require.NoError(t, s.Tune(func(c *bus.StageConfig) { c.Capacity = 4 }))
+					door, slip, escapes := s, bus.Slip{}, 0
+					if way == "hops" {
+						door, slip, escapes = newSleeper(t, b, "front", bus.StageConfig{}, 0).Stage, bus.Via("s"), max(1, shards)
+					}
+					for i := range 3 * window {
+						go func() { _ = door.Publish(t.Context(), &bus.Envelope{Key: fmt.Sprint(i), Slip: slip}) }()
+					}
+					time.Sleep(knownSlow)
+					require.NoError(t, s.Tune(func(c *bus.StageConfig) { c.Capacity = 64 }))
+					time.Sleep(knownSlow)
+					var st bus.StageStats
+					s.ReadStats(&st) // the first look, which may let in what was forgotten
+					require.EqualValues(t, window+escapes, st.Entered)
+				})
+			}
+		}
+	}
+}
+
+// Who waits has called back what was granted ahead when it came, and would get later ones only when their lease ends.
+func TestNoCreditsAreGrantedAheadWhileOthersWait(t *testing.T) {
+	const window = 32
+	for _, shards := range []int{0, 4} {
+		onShards(t, fmt.Sprint(shards), shards, func(t *testing.T, b *bus.Bus) {
+			s, gate := heldUp(t, b, bus.StageConfig{
+				Classes: []bus.Class{{Name: "only"}}, Credit: bus.CreditConfig{Window: bus.CreditNone, Exclusive: -1},
+			})
+			defer gate.Open()
+			p, served := s.Producer(), make(chan error, window)
+			defer p.Close()
+			go func() { served <- p.Acquire(t.Context(), 1) }()
+			synctest.Wait()
+			for range window - 1 {
+				go func() { served <- s.Publish(t.Context(), &bus.Envelope{}) }()
+			}
+			synctest.Wait()
+			require.NoError(t, s.Tune(func(c *bus.StageConfig) { c.Credit.Window = window }))
+			time.Sleep(knownSlow)
+			require.Len(t, served, window)
+			for range window {
+				require.NoError(t, <-served)
+			}
+		})
+	}
+}
