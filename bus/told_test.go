@@ -488,3 +488,21 @@ func TestAHookThatHangsHoldsBackWhatFallsDueWithoutAHandler(t *testing.T) {
 		})
 	}
 }
+
+func TestCloseWaitsForTheDropHook(t *testing.T) {
+	told := 0
+	hooks := bus.Hooks{Drop: func(drops []bus.DropInfo) {
+		time.Sleep(time.Millisecond)
+		told += len(drops)
+	}}
+	bustest.Run(t, bus.Config{Hooks: hooks}, func(t *testing.T, b *bus.Bus) {
+		defer time.Sleep(time.Second) // after a failure the hook is still at work
+		s := bustest.Stage(t, b, "s", bus.StageConfig{}, func(context.Context, *bus.Envelope) error { return bus.Discard("") })
+		bustest.Start(t, b)
+		_, err := s.Call(t.Context(), &bus.Envelope{})
+		require.NoError(t, err)
+		require.NoError(t, b.Close())
+		require.Equal(t, 1, told)
+		require.Equal(t, time.Millisecond, finish(t, b).Took)
+	})
+}
