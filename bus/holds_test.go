@@ -238,3 +238,19 @@ func TestTheEndOfAShortHoldIsToldAfterItsBeginning(t *testing.T) {
 		})
 	}
 }
+
+// The end of the hold may be due on a new shard while that is being made.
+func TestAHoldEndsWhileShardsAreAdded(t *testing.T) {
+	for range 100 {
+		bustest.Run(t, bus.Config{Shards: 1}, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "s", bus.StageConfig{}, acknowledge)
+			bustest.Start(t, b)
+			s.Suspend(bus.Hold{For: time.Second})
+			time.Sleep(time.Second)
+			require.NoError(t, b.Tune(func(c *bus.Config) { c.Shards = 8 }))
+			synctest.Wait()
+			require.False(t, s.Resume(""), "a shard has stayed suspended")
+			bustest.Drain(t, b)
+		})
+	}
+}

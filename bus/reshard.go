@@ -160,6 +160,8 @@ func (s *Stage) adoptState(from *Stage) {
 		s.setGateLocked(gateNoHandler, false)
 		s.countLocked(true)
 	}
+	s.mu.Lock() // the timers come to know it here, and may end a hold at once
+	defer s.mu.Unlock()
 	for i := range holds {
 		one := hold{Hold: holds[i].Hold}
 		if !one.Until.IsZero() {
