@@ -90,11 +90,11 @@ func (b *Bus) Shutdown(ctx context.Context) (Report, error) {
 		}
 		return b.lastReport()
 	}
-	began := b.clock.Now()
+	began, cuts := b.clock.Now(), ctx.Err() != nil
 	b.refuseWaiters()
 	told := b.tellDraining(ctx)
 	b.drain(ctx)
-	r := b.conclude(ctx, began)
+	r := b.conclude(ctx, began, cuts)
 	b.tellClosed(ctx, told, r.left())
 	return b.lastReport()
 }
@@ -140,8 +140,9 @@ func (b *Bus) tellClosed(ctx context.Context, draining <-chan struct{}, left str
 
 // Close cuts: what was accepted and is not finished is abandoned at once, and
 // the handlers' contexts are cancelled. It does not wait for handlers. For the journal and the
-// hooks that are told of ends, then for the callbacks of what it abandons, then for the State hook it waits a
-// second each at most, so that one that hangs costs the others nothing. It is an error if something was abandoned.
+// hooks that are told of ends, then for the callbacks, then for the State hook it waits a
+// second each at most, so that one that hangs costs the others nothing. It is an error if something was abandoned,
+// or somebody was not told of an end by then.
 func (b *Bus) Close() error {
 	over, cancel := context.WithCancel(context.Background())
 	cancel()
@@ -252,8 +253,8 @@ func (b *Bus) pendingNow(ctx context.Context) (pending int, hopeless bool) {
 	return pending, still-stillBehind == late && since == entered // else something was missed, whose end is told
 }
 
-// conclude abandons what is left and writes the report.
-func (b *Bus) conclude(ctx context.Context, began int64) *Report {
+// conclude abandons what is left and writes the report. cuts says that there was no time to drain.
+func (b *Bus) conclude(ctx context.Context, began int64, cuts bool) *Report {
 	r := &Report{}
 	b.phase.Store(stateClosed)
 	b.wakeKeyWaiters()
@@ -266,7 +267,7 @@ func (b *Bus) conclude(ctx context.Context, began int64) *Report {
 	b.over.Store(true)
 	b.abandonLate()
 	b.cancel(errBusClosed)
-	toldAll := b.callbacks.wait(ctx, b.cutNow) || (len(r.Abandoned) > 0 && b.callbacks.waitBriefly(ctx))
+	toldAll := b.callbacks.wait(ctx, b.cutNow) || ((cuts || len(r.Abandoned) > 0) && b.callbacks.waitBriefly(ctx))
 	r.Callbacks, r.calling = b.callbacks.pending(), !toldAll
 	if r.calling {
 		r.StuckCallback = b.callbacks.current()
