@@ -86,7 +86,7 @@ type LetterBounds struct {
 	MaxCount int
 	// MaxBytes bounds the estimated size of the letters: 512 bytes each, and
 	// the lengths of texts and headers, and the payload's if it is a string, a
-	// []byte or has a method Size() int. A letter that is larger by itself is
+	// []byte, under any name, or has a method Size() int. A letter that is larger by itself is
 	// evicted at once, and alone. Default 64 MiB.
 	MaxBytes int64
 	// MaxAge is how long a letter is kept; default 0, for ever.

@@ -3,6 +3,7 @@ package bus
 import (
 	"iter"
 	"math"
+	"reflect"
 	"slices"
 	"sort"
 	"strings"
@@ -289,20 +290,22 @@ func (ls *Letters) compactLocked() {
 func (ls *Letters) sizeOf(l *Letter) int64 {
 	const flat = 512
 	n := flat + len(l.Error) + len(l.Envelope.Key) + len(l.TextID)
+	if m := l.Envelope.Meta; m != nil {
+		n += len(m.Sender) + len(m.Class) + len(m.Idempotency)
+	}
 	for _, h := range l.Envelope.Headers {
 		n += len(h.Name) + len(h.Value) + 32
 	}
 	for _, s := range l.Slip {
 		n += len(s) + 16
 	}
-	switch p := l.Envelope.Payload.(type) {
-	case []byte:
-		n += len(p)
-	case string:
-		n += len(p)
-	case interface{ Size() int }:
+	if p, ok := l.Envelope.Payload.(interface{ Size() int }); ok {
 		// Aside, since a letter must come to its end even if Size does not return.
 		aside(func() { ls.bus.contain("size", l.Stage, l.ID, func() { n += min(max(0, p.Size()), math.MaxInt-n) }) })
+		return int64(n)
+	}
+	if v := reflect.ValueOf(l.Envelope.Payload); v.Kind() == reflect.String || (v.Kind() == reflect.Slice && v.Type().Elem().Kind() == reflect.Uint8) {
+		n += v.Len() // also of a named type, such as json.RawMessage
 	}
 	return int64(n)
 }

@@ -1,8 +1,10 @@
 package bus_test
 
 import (
+	"encoding/json"
 	"math"
 	"runtime"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -64,5 +66,17 @@ func TestALetterThatIsTooLargeForALoweredBoundEvictsNoOther(t *testing.T) {
 		require.NoError(t, b.Tune(func(c *bus.Config) { c.DeadLetters.MaxBytes = 50_000 }))
 		require.Equal(t, ids, idsOf(b.Letters().List(bus.LetterFilter{})))
 		require.EqualValues(t, 100, bustest.RequireBalanced(t, b).Letters.Evicted)
+	})
+}
+
+func TestBytesAndTextsCountUnderAnyName(t *testing.T) {
+	text := strings.Repeat("1", 60_000)
+	letterBus(t, bus.Config{DeadLetters: bus.LetterBounds{MaxBytes: 50_000}}, func(t *testing.T, b *bus.Bus, s *bus.Stage) {
+		letter(t, s, bus.Envelope{Payload: json.RawMessage(text)})
+		letter(t, s, bus.Envelope{Payload: json.Number(text)})
+		for _, m := range []*bus.Meta{{Idempotency: text}, {Sender: text}, {Class: text}} {
+			letter(t, s, bus.Envelope{Meta: m})
+		}
+		require.Equal(t, bus.LetterStats{Added: 5, Evicted: 5}, bustest.RequireBalanced(t, b).Letters)
 	})
 }
