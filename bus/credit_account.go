@@ -161,12 +161,13 @@ func (a *account) returnLocked(n int) {
 	a.stage.handInLocked(n)
 }
 
-// handInLocked takes n places back that were held for nothing. Parked hops get them at once:
+// handInLocked takes n places back that were held for nothing. Hops get them at once:
 // the next one that a handler gives back may be far off.
 func (s *Stage) handInLocked(n int) {
 	if n = s.lessOwed(n); n > 0 {
 		s.free.Add(int64(n))
 		s.feedArrivalsLocked()
+		s.tellRoomLocked()
 	}
 }
 
@@ -209,7 +210,6 @@ func (a *account) closeLocked() {
 	}
 	if a.led != nil {
 		a.stage.mu.desk.drop(a)
-		a.stage.tellRoomLocked()
 	}
 }
 

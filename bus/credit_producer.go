@@ -196,7 +196,6 @@ func (p *Producer) Return(n int) int {
 		n = min(n, a.held)
 		a.returnLocked(n)
 		s.feedArrivalsLocked()
-		s.tellRoomLocked()
 	} else {
 		n = 0
 	}

@@ -411,7 +411,11 @@ func (e *edge) openLocked() bool {
 			return false
 		}
 	}
-	return (e.parked <= 0 && e.to.hopRoom() > 0) || e.parked+e.starting < e.from.capForLocked(e.to) || e.overtakenLocked()
+	if e.parked+e.starting < e.from.capForLocked(e.to) || e.overtakenLocked() {
+		return true
+	}
+	// The calls that have been started may take hours, and no parked hop would tell of room.
+	return e.parked <= 0 && (e.to.hopRoom() > 0 || !e.wantRoom(1))
 }
 
 // overtakenLocked says that one may start beyond the egress cap, because it has waited for more

@@ -236,6 +236,9 @@ func (s *Stage) evictLocked(victim *Envelope) bool {
 	default:
 		m.keyed.evicted(v.side)
 	}
+	if k := m.keyed; k != nil && k.stuck {
+		k.offer(k.slotOf(victim.Key)) // the next one may go another way
+	}
 	s.endLocked(victim, Dropped, reason.Evicted)
 	return true
 }

@@ -55,6 +55,7 @@ func withoutLetter(hs []Header) []Header {
 // Letter returns what the store would have recorded of an envelope that has come to a dead-letter stage,
 // and whether it is one. That travels in headers whose names begin with "seda-letter-". Seq is 0, and
 // Envelope is a Clone without these headers: to resume, give it Via(Slip...) and publish it to Stage.
+// It has its idempotency key still, which a DedupWindow there may remember.
 func (e *Envelope) Letter() (l Letter, ok bool) {
 	if l.Stage, ok = e.Header(HeaderLetterStage); !ok {
 		return l, false

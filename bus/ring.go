@@ -93,6 +93,9 @@ func (sub *subscription) appendHalted(list []*Stage, parked bool) []*Stage {
 // itself included: none if it is part of no ring. It holds one lock at a time.
 func (s *Stage) ring() []*Stage {
 	ring := s.ringWithout(nil)
+	if s.onlySiblings(ring) {
+		return nil
+	}
 	var full []*Stage
 	for _, at := range ring {
 		if at.lagsBeside(ring) {
@@ -103,6 +106,13 @@ func (s *Stage) ring() []*Stage {
 		return s.ringWithout(full)
 	}
 	return ring
+}
+
+// onlySiblings says that these are all parts of a stage that sends nothing to itself. They wait for each other
+// while that has more than its capacity, but get on as the next stages do.
+func (s *Stage) onlySiblings(these []*Stage) bool {
+	w := s.whole
+	return w != nil && w.upstream.from(w) == nil && !slices.ContainsFunc(these, func(o *Stage) bool { return o.whole != w })
 }
 
 // lagsBeside says whether s is a full topic whose copies wait at a subscriber outside the ring. To move the

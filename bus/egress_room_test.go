@@ -1,0 +1,85 @@
+package bus_test
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+)
+
+// sendVia publishes, and waits until a quick stage has dealt with that.
+func sendVia(t *testing.T, s *bus.Stage, key string, via ...string) {
+	t.Helper()
+	require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Key: key, Slip: bus.Via(via...)}))
+	time.Sleep(5 * time.Millisecond)
+	synctest.Wait()
+}
+
+// The long call has the whole egress cap, and nothing is parked by whose leaving the stage would hear of room.
+func TestWorkBesideALongCallStartsWhenTheNextStageHasRoomAgain(t *testing.T) {
+	for _, shards := range []int{0, 1} {
+		for _, order := range []bus.Order{bus.Unordered, bus.ByKey} {
+			onShards(t, fmt.Sprint(shards, order), shards, func(t *testing.T, b *bus.Bus) {
+				c := bus.StageConfig{Concurrency: 4, EgressCap: 1, Order: order, Blocking: true}
+				front := bustest.Stage(t, b, "front", c, func(_ context.Context, e *bus.Envelope) error {
+					if e.Key == "long" {
+						time.Sleep(time.Minute)
+					}
+					return nil
+				})
+				next := newSleeper(t, b, "next", bus.StageConfig{Concurrency: 1, Capacity: 1, Blocking: true}, 100*time.Millisecond)
+				for range 4 { // the last is parked: from then on there is a cap
+					sendVia(t, front, "first", "next")
+				}
+				time.Sleep(time.Second)
+				sendVia(t, front, "long", "next")
+				for range 2 {
+					sendVia(t, next.Stage, "")
+				}
+				sendVia(t, front, "short", "next")
+				time.Sleep(time.Second)
+				calls, _ := next.counts()
+				require.Equal(t, 4+2+1, calls)
+			})
+		}
+	}
+}
+
+func TestAnOrderedQueueGoesOnWhenWhatHeldItUpIsEvicted(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		onShards(t, fmt.Sprint(shards), shards, func(t *testing.T, b *bus.Bus) {
+			front := newSleeper(t, b, "front", bus.StageConfig{Order: bus.InOrder, Capacity: 3, Full: bus.DropOldest}, 0)
+			newSleeper(t, b, "next", bus.StageConfig{Concurrency: 1, Capacity: 1, Blocking: true}, time.Second)
+			for range 5 { // three get in, one is parked, one cannot start
+				sendVia(t, front.Stage, "", "next")
+			}
+			sendVia(t, front.Stage, "")
+			_, err := front.PublishAfter(t.Context(), time.Minute, &bus.Envelope{})
+			require.NoError(t, err)
+			require.EqualValues(t, 1, front.read().Completed)
+		})
+	}
+}
+
+// While a stage has more than its capacity its shards wait for each other. That is no ring, towards which each shard has the whole cap.
+func TestALoweredCapacityLeavesTheEgressCapOfALineAsItIs(t *testing.T) {
+	const shards = 4
+	onShards(t, "four", shards, func(t *testing.T, b *bus.Bus) {
+		front := newSleeper(t, b, "front", bus.StageConfig{Capacity: 64, EgressCap: shards}, 50*time.Microsecond)
+		middle := newSleeper(t, b, "middle", bus.StageConfig{Capacity: 32}, 50*time.Microsecond)
+		last := newSleeper(t, b, "last", bus.StageConfig{Capacity: 4, Blocking: true}, 10*time.Millisecond)
+		last.Suspend(bus.Hold{For: 200 * time.Millisecond})
+		saturate(front.Publish, 100, "middle", "last")
+		time.Sleep(100 * time.Millisecond)
+		require.NoError(t, middle.Tune(func(c *bus.StageConfig) { c.Capacity = 8 }))
+		require.Greater(t, middle.read().Depth, 8)
+		time.Sleep(500 * time.Millisecond)
+		require.LessOrEqual(t, front.read().Parked, shards)
+	})
+}
