@@ -17,6 +17,7 @@ type lanes struct {
 	before  []int  // of these, while a claim is made
 	held    uint32 // a bit for each class of which some are set aside, while a claim is made
 	most    int    // that a class can be owed
+	saves   int    // the same while it has no work
 	serving int    // the class whose queue a claim is being made from; -1 is none, or several
 	n       int
 }
@@ -160,6 +161,7 @@ func (l *lanes) claim(s *Stage, ex *executor, force bool) bool {
 	}
 	s.mu.stalled = false
 	l.most = owedAtMost + (s.mu.batch-1)*wholeOne
+	l.saves = s.shareSaved()
 	l.takeBackHeld(s)
 	if l.noteHeld(s); !force && l.held == 0 && s.mu.locks == nil && l.claimMixed(s, ex) {
 		return true
@@ -250,15 +252,15 @@ const leastMixed = 8
 // served books n envelopes of class i.
 func (l *lanes) served(i, n int) {
 	for j := range l.q {
+		most := l.most
 		if !l.waits(j) {
-			l.owed[j] = 0 // a share is not saved up while there is no work
-			continue
+			most = l.saves
 		}
 		owed := l.owed[j] + n*l.classes[j].MinShare // its own starts count as well
 		if j == i {
 			owed -= n * wholeOne
 		}
-		l.owed[j] = min(max(0, owed), l.most)
+		l.owed[j] = min(max(0, owed), most)
 	}
 }
 

@@ -32,6 +32,19 @@ func (s *Stage) shareShedder(whole *Stage) {
 	}
 }
 
+// savedInParts is how many starts a class may save up in each part of a stage with a shedder.
+const savedInParts = 4
+
+// shareSaved is how much a class without work can be owed: as a rule nothing. But a shedder admits a
+// class at its share of all parts, and pushes out what is not started at that pace. So few wait then
+// that most parts have none, and the starts there would earn the class nothing.
+func (s *Stage) shareSaved() int {
+	if s.shed == nil || s.whole == nil || s.whole.place.Load().homes == 1 {
+		return 0
+	}
+	return savedInParts * wholeOne
+}
+
 // noteLoadLocked leaves what the part has in hand.
 func (s *Stage) noteLoadLocked() {
 	if s.shed == nil {

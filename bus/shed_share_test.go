@@ -49,3 +49,30 @@ func TestALowClassGetsItsShareOfAnOverloadAndLittleMore(t *testing.T) {
 		})
 	}
 }
+
+// The shedder admits so few of the low class that most shards have none of it most of the time.
+func TestWhatIsAdmittedOnAShareIsStartedOnEveryShard(t *testing.T) {
+	sheddingEverywhere(t, "a fifth", func(t *testing.T, b *bus.Bus) {
+		var all, low atomic.Int64
+		serve := aboutAsLong(storeTakes)
+		c := bus.StageConfig{Concurrency: 8, Blocking: true, Classes: highAndLow(20)}
+		store := bustest.Stage(t, b, "store", c, func(ctx context.Context, e *bus.Envelope) error {
+			if all.Add(1); e.Meta.Class == "low" {
+				low.Add(1)
+			}
+			return serve(ctx, e)
+		})
+		for i := range 4_000 {
+			if i == 2_000 { // the low class has had more at first
+				all.Store(0)
+				low.Store(0)
+			}
+			for _, class := range []string{"high", "high", "low"} {
+				_ = store.TryPublish(ofClass(class))
+			}
+			time.Sleep(storeTakes / 8)
+		}
+		require.InDelta(t, 18, 100*float64(low.Load())/float64(all.Load()), 3)
+		bustest.Drain(t, b)
+	})
+}

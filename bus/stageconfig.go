@@ -217,6 +217,7 @@ type Class struct {
 	// has work, from 1 to 100; default 5. The shares of all classes must not
 	// exceed 100. Retries count as starts of their class, but do not wait for its turn.
 	// Of what waits for room in a full next stage, it is the share of that room.
+	// With a shedder and several shards a class without work saves it up, to four starts on each.
 	MinShare int
 	// Strict gives the class no minimum share: it is served only when nothing
 	// waits in a higher one. Its retries start when they are due.
