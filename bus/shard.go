@@ -166,7 +166,7 @@ func (s *Stage) partAhead(to *Stage, e *Envelope) *Stage {
 		return there.at(there.keys.Of(e.Meta.hash))
 	}
 	if there.spread && !s.funnels.Load() {
-		return there.at(int(e.id)) // they may all come from the shard of a hot key
+		return there.at(there.outOfStep(int(e.id))) // they may all come from the shard of a hot key
 	}
 	here := s.whole.place.Load()
 	if !there.keyed(e.Key) || (here.alignedWith(there) && (e.Key != "" || here.gathers(there))) {

@@ -136,7 +136,7 @@ func (mv *move) settleApart(p *Stage, jobs []job) {
 func (mv *move) bagOf(e *Envelope, p *Stage) *bag {
 	to := mv.to.of(e, p)
 	if mv.wider && to == p && !mv.to.keyed(e.Key) && (e.member == 0 || e.flags&flagCopy != 0) {
-		to = mv.to.at(int(e.id)) // so that the new homes have work at once
+		to = mv.to.at(mv.to.outOfStep(int(e.id))) // so that the new homes have work at once
 	}
 	if to != p {
 		p.lent.Add(-1) // its place goes along

@@ -16,6 +16,7 @@ type placement struct {
 	spread bool           // keys mean nothing
 	loops  bool           // its handlers run in the loops of its homes
 	steals bool           // idle homes may work for others
+	ranked bool           // it has classes
 	age    int            // how often the stage had moved before
 }
 
@@ -86,7 +87,7 @@ func (s *Stage) placeFor(c *StageConfig, l *layout.Layout) *placement {
 	n := l.Shards()
 	p := &placement{
 		layout: l, keys: l, n: n, homes: homesOf(c, n), first: s.index % n,
-		empty: c.Order != Unordered, spread: c.Spread, loops: !c.Blocking && !c.Pull,
+		empty: c.Order != Unordered, spread: c.Spread, loops: !c.Blocking && !c.Pull, ranked: len(c.Classes) > 0,
 	}
 	p.steals = p.loops && p.homes > 1 && c.Concurrency <= p.homes
 	if n%p.homes != 0 {

@@ -175,3 +175,35 @@ func TestTwoShardsThatAreHeldUpDoNotPassAFreePlaceToAndFro(t *testing.T) {
 		require.EqualValues(t, 2+65, accepted.Load())
 	})
 }
+
+// Classes order what waits on each shard: one that had a shard to itself would pass nothing.
+func TestAClassThatComesInStepWithTheShardsGoesFirst(t *testing.T) {
+	const shards, total = 4, 400
+	for _, way := range []string{"publish", "hop"} {
+		onShards(t, way, shards, func(t *testing.T, b *bus.Bus) {
+			var started, late atomic.Int64
+			c := bus.StageConfig{Spread: way == "hop", Classes: []bus.Class{{Name: "high"}, {Name: "low"}}}
+			s := bustest.Stage(t, b, "s", c, func(_ context.Context, e *bus.Envelope) error {
+				if started.Add(1) > total/2 && e.Meta != nil {
+					late.Add(1)
+				}
+				time.Sleep(time.Millisecond)
+				return nil
+			})
+			door, slip := s, bus.Via()
+			if way == "hop" {
+				door, slip = bustest.Stage(t, b, "door", bus.StageConfig{Concurrency: 1}, ack), bus.Via("s")
+			}
+			for i := range total {
+				e := bus.Envelope{Slip: slip}
+				if i%shards == 0 {
+					e.Meta = &bus.Meta{Class: "high"}
+				}
+				require.NoError(t, door.TryPublish(&e))
+				time.Sleep(10 * time.Microsecond)
+			}
+			require.EqualValues(t, total, bustest.Drain(t, b).Stats.Completed)
+			require.Zero(t, late.Load(), "of the high quarter, in the second half")
+		})
+	}
+}

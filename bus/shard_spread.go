@@ -51,7 +51,7 @@ func (p *placement) spreadOut(over *spread) *Stage {
 // (Mitzenmacher, "The Power of Two Choices in Randomized Load Balancing", 2001).
 func (p *placement) inTurn(turn int) *Stage {
 	homes := uint32(p.homes) // narrow divisions are quicker
-	round, i := uint32(turn)/homes, uint32(turn)%homes
+	round, i := uint32(turn)/homes, uint32(p.outOfStep(turn))%homes
 	j := i + 1 + round%(homes-1)
 	if j >= homes {
 		j -= homes
@@ -62,6 +62,18 @@ func (p *placement) inTurn(turn int) *Stage {
 	}
 	return to
 }
+
+// outOfStep lets each round of turns begin at another home if the stage has classes. Else a class
+// that is every fourth envelope would have one of four shards to itself, and pass nothing.
+func (p *placement) outOfStep(turn int) int {
+	if !p.ranked {
+		return turn
+	}
+	return turn + offBeat(uint32(turn)/uint32(p.homes), p.homes)
+}
+
+// offBeat is one of n for each round, evenly and in no short period: by multiples of the golden ratio.
+func offBeat(round uint32, n int) int { return int(uint64(round*0x9e3779b9) * uint64(n) >> 32) }
 
 // ahead is how many a publish finds before it at the part. Without those that wait for room, the
 // full part with the fewest places would look best however many these are.
