@@ -11,15 +11,15 @@ import (
 type hotKeys = hot.Keys[string]
 
 const (
-	hotEvery = 8       // each eighth claim is a sample, as heavy as it is long
+	hotEvery = 8       // one claim in eight is a sample, as heavy as it is long
 	hotFades = 1 << 14 // samples after which the old ones count half
 )
 
-// noteHotLocked takes a sample of every hotEvery-th claim of a shard, c, the first of
-// which was not chosen by its key.
+// noteHotLocked takes a sample of one in hotEvery claims of a shard, c, the first of which was not
+// chosen by its key. At a fixed step it would always meet the same one of keys that take turns.
 func (s *Stage) noteHotLocked(c *chunk) {
 	m := &s.mu
-	if s.home == nil || m.claims%hotEvery != 0 {
+	if s.home == nil || int(m.claims%hotEvery) != offBeat(uint32(m.claims/hotEvery), hotEvery) {
 		return
 	}
 	n := uint64(c.Size())

@@ -217,3 +217,20 @@ func TestHotKeyIsWeighedByTheWorkOfItsShard(t *testing.T) {
 		finish(t, b)
 	})
 }
+
+// Samples at a fixed step would meet the same key every time.
+func TestKeysThatTakeTurnsAreNotHot(t *testing.T) {
+	for _, keys := range []int{2, 8, 16} {
+		onShards(t, fmt.Sprint(keys), 1, func(t *testing.T, b *bus.Bus) {
+			s := addStage(t, b, "s", bus.StageConfig{}, ack)
+			for i := range 800 {
+				require.NoError(t, s.TryPublish(&bus.Envelope{Key: fmt.Sprint(i % keys)}))
+				synctest.Wait()
+			}
+			var st bus.StageStats
+			s.ReadStats(&st)
+			require.InDelta(t, 1/float64(keys), st.HotKeyShare, 0.05)
+			finish(t, b)
+		})
+	}
+}
