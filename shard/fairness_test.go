@@ -80,3 +80,42 @@ func TestWhatShardsSendLeavesTurnsToWhatIsPushed(t *testing.T) {
 		}), int64(30))
 	})
 }
+
+// Quick items have made runs long: a turn must not take as many slow ones.
+func TestSlowItemsAfterQuickOnesLeaveTurnsToTimers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const quick, flood, first, slow, timer = 0, 1, 2, 3, 4
+		second, handled, before := hashOn(1), 0, 0
+		rt := start(t, shard.Config[int]{Shards: 2, Handle: func(s *shard.Shard[int], v *int) {
+			switch *v {
+			case quick:
+				if handled++; handled < 1000 {
+					s.Forward(second, quick)
+					s.Forward(second, quick)
+				}
+			case first: // the flood comes while the loop is away, but not for long enough to shorten its runs
+				handled = 0
+				s.After(time.Millisecond, second, timer)
+				time.Sleep(2 * time.Microsecond)
+			case flood:
+				time.Sleep(time.Microsecond)
+				for range 1000 {
+					s.Forward(second, slow)
+				}
+			case slow:
+				handled++
+				time.Sleep(time.Millisecond)
+			case timer:
+				before = handled
+			}
+		}})
+		require.NoError(t, rt.TryPush(second, quick))
+		synctest.Wait()
+		require.NoError(t, rt.TryPush(second, first))
+		require.NoError(t, rt.TryPush(hashOn(0), flood))
+		time.Sleep(2 * time.Second)
+		closeAll(t, rt)
+		require.Positive(t, before)
+		require.Less(t, before, 100, "one long run, and a turn of short ones")
+	})
+}

@@ -103,7 +103,7 @@ func (s *Shard[T]) turn() bool {
 	}
 	worked := s.due()
 	s.intake(false)
-	worked = s.drain(&s.transit, min(s.transit.Len(), insideRuns*(1+len(s.active))*s.length)) || worked
+	worked = s.drain(&s.transit, insideRuns*(1+len(s.active))) || worked
 	worked = s.drain(&s.local, s.local.Len()) || worked
 	if s.brake() {
 		s.countBrake()
@@ -174,13 +174,14 @@ func (s *Shard[T]) flushLate() {
 	}
 }
 
-// drain handles n items of q, which count as inside.
-func (s *Shard[T]) drain(q *queue.FIFO[entry[T]], n int) (worked bool) {
-	for n > 0 {
-		if !s.runFIFO(run[T]{fifo: q, inside: true}, min(n, s.length)) {
+// drain handles what is in q now, which counts as inside, but no more than so many runs have at
+// their latest length: the one at the beginning may have been learnt from quicker items.
+func (s *Shard[T]) drain(q *queue.FIFO[entry[T]], runs int) (worked bool) {
+	for n, done := q.Len(), 0; done < n && done/s.length < runs; {
+		if !s.runFIFO(run[T]{fifo: q, inside: true}, min(n-done, s.length)) {
 			break // the world shall stand
 		}
-		n -= s.run.done
+		done += s.run.done
 		worked = true
 		s.flushLate()
 	}
