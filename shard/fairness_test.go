@@ -119,3 +119,17 @@ func TestSlowItemsAfterQuickOnesLeaveTurnsToTimers(t *testing.T) {
 		require.Less(t, before, 100, "one long run, and a turn of short ones")
 	})
 }
+
+func TestProducersOfOneGoroutineBeginAtDifferentShards(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var by [4]int
+		rt := start(t, shard.Config[int]{Shards: len(by), Handle: func(s *shard.Shard[int], _ *int) { by[s.Index()]++ }})
+		for range 200 {
+			p := rt.Producer()
+			require.NoError(t, p.TryPush(0, 0))
+			p.Close()
+		}
+		closeAll(t, rt)
+		require.NotContains(t, by, 0) // by chance once in 1e24
+	})
+}

@@ -2,6 +2,7 @@ package shard
 
 import (
 	"context"
+	"math/rand/v2"
 	"runtime"
 	"slices"
 	"sync/atomic"
@@ -90,7 +91,7 @@ func (p *Producer[T]) renew() {
 	}
 	p.world = w
 	p.lanes = make([]*lane[T], len(w.shards))
-	p.at = int(goroutine() % uint64(len(w.shards))) // so that not all begin at the same
+	p.at = rand.IntN(len(w.shards)) // so that not all begin at the same
 	p.left = p.rt.cfg.Spread
 }
 
