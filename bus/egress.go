@@ -415,7 +415,7 @@ func (e *edge) openLocked() bool {
 		return true
 	}
 	// The calls that have been started may take hours, and no parked hop would tell of room.
-	return e.parked <= 0 && (e.to.hopRoom() > 0 || !e.wantRoom(1))
+	return e.parked <= 0 && (e.to.hopRoom() > 0 || !e.wantRoom(1) || (e.from.borrowAhead(e.to, 1) && e.to.hopRoom() > 0))
 }
 
 // overtakenLocked says that one may start beyond the egress cap, because it has waited for more

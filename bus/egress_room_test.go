@@ -51,6 +51,35 @@ func TestWorkBesideALongCallStartsWhenTheNextStageHasRoomAgain(t *testing.T) {
 	}
 }
 
+// Some key, and so some shard, of the next stage has borrowed all places and needs them no more.
+func TestWorkBesideALongCallStartsIfAnotherShardHasRoom(t *testing.T) {
+	for key := range 4 {
+		onShards(t, fmt.Sprint(key), 2, func(t *testing.T, b *bus.Bus) {
+			front := bustest.Stage(t, b, "front", bus.StageConfig{Concurrency: 4, EgressCap: 1, Blocking: true}, bus.Typed(func(_ context.Context, d time.Duration, _ *bus.Envelope) error {
+				time.Sleep(d)
+				return nil
+			}))
+			next := newSleeper(t, b, "next", bus.StageConfig{Concurrency: 2, Capacity: 2, Blocking: true}, 100*time.Millisecond)
+			p := front.Producer() // all that it publishes comes to one shard
+			send := func(n int, takes time.Duration) {
+				for range n {
+					require.NoError(t, p.Publish(t.Context(), &bus.Envelope{Payload: takes, Slip: bus.Via("next")}))
+				}
+				time.Sleep(time.Second)
+			}
+			send(8, time.Millisecond)
+			send(1, time.Minute)
+			for range 3 {
+				sendVia(t, next.Stage, fmt.Sprint(key))
+			}
+			time.Sleep(time.Second)
+			send(1, time.Millisecond)
+			calls, _ := next.counts()
+			require.Equal(t, 8+3+1, calls)
+		})
+	}
+}
+
 func TestAnOrderedQueueGoesOnWhenWhatHeldItUpIsEvicted(t *testing.T) {
 	for _, shards := range []int{0, 2} {
 		onShards(t, fmt.Sprint(shards), shards, func(t *testing.T, b *bus.Bus) {
