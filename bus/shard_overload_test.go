@@ -140,3 +140,20 @@ func TestShardsWithKeysStayBusyUnderOverload(t *testing.T) {
 		})
 	}
 }
+
+// Nothing ends at the quick stage while the slow one has the loops. These are busy for 60 % of the time.
+func TestWaitingForTheLoopIsNoStandstill(t *testing.T) {
+	const total, service = 2000, 2 * time.Millisecond
+	onShards(t, "eight", 8, func(t *testing.T, b *bus.Bus) {
+		front := newSleeper(t, b, "front", bus.StageConfig{Shedder: shedder.Default("front")}, 30*time.Microsecond)
+		newSleeper(t, b, "slow", bus.StageConfig{}, service)
+		rnd, refused := rand.New(rand.NewPCG(1, 2)), 0
+		for range total {
+			time.Sleep(time.Duration(rnd.ExpFloat64() * float64(service) / 8 / 0.6))
+			if front.TryPublish(&bus.Envelope{Key: strconv.Itoa(rnd.Int()), Slip: bus.Via("slow")}) != nil {
+				refused++
+			}
+		}
+		require.Less(t, refused, total/50)
+	})
+}

@@ -257,7 +257,7 @@ func (a *Adaptive) contested(r *Request, l *Load) bool {
 func (a *Adaptive) decide(r *Request, l *Load, c *class, v *Verdict, queue, ahead float64) {
 	bound := a.bound() + a.spareLater(r)
 	if queue >= a.still {
-		bound = a.room(queue, bound)
+		bound = a.room(r, queue, bound)
 	}
 	bound = min(a.belowCeiling(bound), a.cap)
 	room, own, served := bound, bound, false

@@ -36,7 +36,7 @@ func (a *Adaptive) plain(r *Request, v *Verdict) bool {
 		queue, _ = a.byOwnQueue(r, queue, queue)
 	}
 	if queue >= a.still {
-		bound = a.room(queue, bound)
+		bound = a.room(r, queue, bound)
 	}
 	if queue >= bound {
 		a.refuse(v, RuleBound, bound, queue)
