@@ -274,12 +274,12 @@ func (k *keyed) claimSlot(s *Stage, ex *executor, slot *keySlot, force bool) boo
 	if head == nil {
 		return false
 	}
-	n := s.allowedLocked(ex, head, min(s.mu.batch, head.Size()), force)
+	n := s.allowedLocked(ex, head, k.mostOf(s, head), force)
 	for n == 0 && k.loose {
 		if head = k.setAside(s, slot); head == nil {
 			return false
 		}
-		n = s.allowedLocked(ex, head, min(s.mu.batch, head.Size()), force)
+		n = s.allowedLocked(ex, head, k.mostOf(s, head), force)
 	}
 	if n == 0 {
 		k.stuck = true
@@ -295,6 +295,15 @@ func (k *keyed) claimSlot(s *Stage, ex *executor, slot *keySlot, force bool) boo
 	slot.busy = true
 	ex.slot, ex.holding = slot, false
 	return true
+}
+
+// mostOf is how many of c a claim may take. What has no key is shared with the other executors: in a
+// small stage one claim would have all places, and leave them nothing.
+func (k *keyed) mostOf(s *Stage, c *chunk) int {
+	if k.loose && !k.brief && c.Items[c.Rd].Key == "" {
+		return min(s.shareLocked(), c.Size())
+	}
+	return min(s.mu.batch, c.Size())
 }
 
 // keyless returns how many of the first n of c come before any with a key.

@@ -154,3 +154,15 @@ func TestB092_ShardsThatCannotFollowSaySo(t *testing.T) {
 		require.Equal(t, 2, b.Shards())
 	})
 }
+
+// A full claim would have all places of the stage.
+func TestHandlersBesideTheLoopsShareWorkWithoutAKey(t *testing.T) {
+	const service = 10 * time.Microsecond
+	for name, shards := range map[string]int{"none": 0, "two": 2, "eight": 8} {
+		onShards(t, name, shards, func(t *testing.T, b *bus.Bus) {
+			s := newSleeper(t, b, "s", bus.StageConfig{Capacity: 64, Concurrency: 8, Blocking: true}, service)
+			saturate(s.Producer().Publish, 0)
+			require.Greater(t, s.busy(service), 6.)
+		})
+	}
+}
