@@ -316,7 +316,7 @@ func (s *Stage) allowedMixed(ex *executor, c *chunk, n int) int {
 			continue
 		}
 		s.mu.desk.goesTo(e.Slip.resolve(s.bus))
-		if to == nil || (!s.overtakes(ex, to) && s.reservePlace(ex, to, n-i)) {
+		if to == nil || (!s.overtakes(ex, to) && s.reservePlace(ex, to, to.placesAtOnce(i, n))) {
 			continue
 		}
 		if i == 0 {
@@ -325,6 +325,15 @@ func (s *Stage) allowedMixed(ex *executor, c *chunk, n int) int {
 		return i
 	}
 	return n
+}
+
+// placesAtOnce is how many places of s are reserved at the i-th of n envelopes that go different ways. Few
+// with DropOldest: others would evict for those that stay unused.
+func (s *Stage) placesAtOnce(i, n int) int {
+	if s.info.Load().Full == DropOldest {
+		return min(n-i, 1+i/8)
+	}
+	return n - i
 }
 
 // allowedAlike is allowedLocked for n envelopes like e, which go to the same stage

@@ -3,6 +3,7 @@ package bus_test
 import (
 	"context"
 	"fmt"
+	"strconv"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -210,4 +211,23 @@ func TestRekeyedHopsEvictNothingWhileThereIsRoom(t *testing.T) {
 		calls, _ := s.counts()
 		require.Equal(t, bursts*capacity, calls)
 	})
+}
+
+// The hops of one claim go to several shards. A burst takes three quarters of the places.
+func TestHopsThatPartEvictNothingWhileThereIsRoom(t *testing.T) {
+	const capacity, burst, bursts = 256, 192, 5
+	for name, shards := range map[string]int{"none": 0, "two": 2, "four": 4} {
+		onShards(t, name, shards, func(t *testing.T, b *bus.Bus) {
+			front := newSleeper(t, b, "front", bus.StageConfig{}, time.Microsecond)
+			s := newSleeper(t, b, "s", bus.StageConfig{Capacity: capacity, Full: bus.DropOldest, Blocking: true, Spread: true}, time.Millisecond)
+			for range bursts {
+				for i := range burst {
+					require.NoError(t, front.Publish(t.Context(), &bus.Envelope{Key: strconv.Itoa(i), Slip: bus.Via("s")}))
+				}
+				time.Sleep(time.Second)
+			}
+			calls, _ := s.counts()
+			require.Equal(t, bursts*burst, calls)
+		})
+	}
 }
