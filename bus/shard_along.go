@@ -36,7 +36,8 @@ func (ex *executor) mayHostLocked(s *Stage) bool {
 func (ex *executor) feedsLocked(e *Envelope, now int64) bool {
 	s, m := ex.stage, &ex.stage.mu
 	last, per := m.fedAt, int64(m.per)
-	if m.fedAt = 0; e.Key != "" || e.Slip.route == nil || !ex.permit.loops() || ex.away != nil || s.backlogLocked() == 0 {
+	ends := e.Slip.route == nil && m.count.hopped == 0 // else the handler may push a hop
+	if m.fedAt = 0; e.Key != "" || ends || !ex.permit.loops() || ex.away != nil || s.backlogLocked() == 0 {
 		return false
 	}
 	shards, width := s.whole.place.Load().n, s.widthLocked()

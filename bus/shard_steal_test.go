@@ -408,3 +408,16 @@ func TestAWideStageIsFedByASerialOneInItsLoop(t *testing.T) {
 		})
 	}
 }
+
+func TestAWideStageIsFedByASerialOneThatPushesItsHops(t *testing.T) {
+	onShards(t, "eight", 8, func(t *testing.T, b *bus.Bus) {
+		front := bustest.Stage(t, b, "front", bus.StageConfig{Concurrency: 1}, func(_ context.Context, e *bus.Envelope) error {
+			time.Sleep(30 * time.Microsecond)
+			e.Push("wide")
+			return nil
+		})
+		wide := newSleeper(t, b, "wide", bus.StageConfig{Concurrency: 8}, time.Millisecond)
+		saturate(front.Publish, 0)
+		require.Greater(t, wide.busy(time.Millisecond), 6.)
+	})
+}
