@@ -367,7 +367,7 @@ func (s *Stage) startClaimLocked(ex *executor, now int64) {
 	}
 	s.noteHotLocked(c)
 	s.noteKeyLocked(&c.Items[c.Rd])
-	ex.feeds = s.home != nil && m.batch == 1 && ex.feedsLocked(&c.Items[c.Rd], now)
+	ex.feeds = s.home != nil && m.batch < scattered && ex.feedsLocked(&c.Items[c.Rd], now)
 	ex.size, ex.released, ex.counted = c.Size(), 0, 0
 	ex.single = ex.size == 1
 	ex.start, ex.waited = now, max(0, now-c.Items[c.Rd].entered)

@@ -30,7 +30,7 @@ func (ex *executor) mayHostLocked(s *Stage) bool {
 		s.mu.active == 0 && !s.whole.limits.beside.Load() && !s.bus.permits.limited.Load() && s.runnableLocked() && s.handledLocked()
 }
 
-// feedsLocked says whether ex, which has claimed e alone, keeps its loop afterwards. A stage that runs on fewer
+// feedsLocked says whether ex, which has claimed e and few more at most, keeps its loop afterwards. A stage that runs on fewer
 // shards than there are would else make one call for each of a slow next stage, whose other shards would never find anything to take on.
 // So with a backlog it has the loop for as long as it was without, and for two calls for each shard at most.
 func (ex *executor) feedsLocked(e *Envelope, now int64) bool {

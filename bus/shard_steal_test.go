@@ -393,6 +393,7 @@ func TestAWideStageIsFedByASerialOneInItsLoop(t *testing.T) {
 		"one handler":    {bus.StageConfig{Concurrency: 1}, false, []string{"wide"}},
 		"two handlers":   {bus.StageConfig{Concurrency: 2}, false, []string{"wide"}},
 		"in order":       {bus.StageConfig{Order: bus.InOrder}, false, []string{"wide"}},
+		"small claims":   {bus.StageConfig{Concurrency: 1, Batch: 2}, false, []string{"wide"}},
 		"one producer":   {bus.StageConfig{}, true, []string{"wide"}},
 		"over one stage": {bus.StageConfig{Concurrency: 1}, false, []string{"between", "wide"}},
 	} {
