@@ -367,10 +367,10 @@ func (s *Stage) startClaimLocked(ex *executor, now int64) {
 	}
 	s.noteHotLocked(c)
 	s.noteKeyLocked(&c.Items[c.Rd])
-	ex.feeds = s.home != nil && m.batch < scattered && ex.feedsLocked(&c.Items[c.Rd], now)
 	ex.size, ex.released, ex.counted = c.Size(), 0, 0
 	ex.single = ex.size == 1
 	ex.start, ex.waited = now, max(0, now-c.Items[c.Rd].entered)
+	ex.feeds = s.home != nil && ex.claimsFewLocked() && ex.feedsLocked(&c.Items[c.Rd], now)
 	if s.shed != nil {
 		ex.least, ex.allowed = max(0, now-c.Items[c.N-1].entered), s.bus.allowed(&c.Items[c.Rd])
 	}

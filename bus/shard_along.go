@@ -30,6 +30,11 @@ func (ex *executor) mayHostLocked(s *Stage) bool {
 		s.mu.active == 0 && !s.whole.limits.beside.Load() && !s.bus.permits.limited.Load() && s.runnableLocked() && s.handledLocked()
 }
 
+// claimsFewLocked says that the claim of ex is small although more may wait: all are, or it has only contemporaries.
+func (ex *executor) claimsFewLocked() bool {
+	return ex.size < scattered && (ex.stage.mu.batch < scattered || ex.waited > int64(watchAfter))
+}
+
 // feedsLocked says whether ex, which has claimed e and few more at most, keeps its loop afterwards. A stage that runs on fewer
 // shards than there are would else make one call for each of a slow next stage, whose other shards would never find anything to take on.
 // So with a backlog it has the loop for as long as it was without, and for two calls for each shard at most.

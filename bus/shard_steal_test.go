@@ -422,3 +422,18 @@ func TestAWideStageIsFedByASerialOneThatPushesItsHops(t *testing.T) {
 		require.Greater(t, wide.busy(time.Millisecond), 6.)
 	})
 }
+
+// A claim has only what came at about the same time: two of these, however quick the handler is.
+func TestAQuickSerialStageKeepsUpWithHalfTheLoadOfAWideOne(t *testing.T) {
+	const service = 4 * time.Millisecond
+	onShards(t, "eight", 8, func(t *testing.T, b *bus.Bus) {
+		front := newSleeper(t, b, "front", bus.StageConfig{Concurrency: 1}, time.Microsecond)
+		wide := newSleeper(t, b, "wide", bus.StageConfig{}, service)
+		front.warm()
+		for range 400 {
+			require.NoError(t, front.TryPublish(&bus.Envelope{Payload: nap{d: service, at: time.Now()}, Slip: bus.Via("wide")}))
+			time.Sleep(service / 4)
+		}
+		require.Less(t, wide.waited(0.9), 4*service)
+	})
+}
