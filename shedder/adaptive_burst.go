@@ -23,15 +23,17 @@ func (a *Adaptive) inLine(r *Request, l *Load) (queue, ahead float64) {
 // more; bound is what bound returns.
 //
 // While nothing ends for longer than chance explains, all workers stand still, see
-// whileStill and afterStill. Not if some have nothing: they may take turns with a slower stage.
+// whileStill and afterStill. That lowers no bound if some have nothing: they may take turns with a slower stage.
 //
 // The burst that comes while a worker has just been idle may be as large as
 // AdaptiveConfig.BurstJobs says. After that the bound falls to firm, the more
 // surely more is asked for than can be done, that burst not counted: what waits
 // beyond it would, by chance alone, often wait for longer than a burst may.
 func (a *Adaptive) room(r *Request, queue, bound float64) float64 {
-	if float64(a.silent()) > a.silence && r.Busy >= r.Concurrency {
-		return a.whileStill(bound)
+	if float64(a.silent()) > a.silence {
+		if still := a.whileStill(bound); still > bound || r.Busy >= r.Concurrency {
+			return still
+		}
 	}
 	if a.stood.piled > 0 {
 		bound = a.afterStill(bound)
