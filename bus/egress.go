@@ -328,9 +328,9 @@ func (s *Stage) allowedMixed(ex *executor, c *chunk, n int) int {
 }
 
 // placesAtOnce is how many places of s are reserved at the i-th of n envelopes that go different ways. Few
-// with DropOldest: others would evict for those that stay unused.
+// where nobody waits for room: others would be refused, or evict, for those that stay unused.
 func (s *Stage) placesAtOnce(i, n int) int {
-	if s.info.Load().Full == DropOldest {
+	if full := s.info.Load().Full; full != Block && full != Credit {
 		return min(n-i, 1+i/8)
 	}
 	return n - i

@@ -112,3 +112,26 @@ func TestALoweredCapacityLeavesTheEgressCapOfALineAsItIs(t *testing.T) {
 		require.LessOrEqual(t, front.read().Parked, shards)
 	})
 }
+
+// One in 64 goes to the small stage, for which a claim must not reserve a place for each of its envelopes.
+func TestRareHopsLeaveTheRoomOfAStageToItsPublishers(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		for _, full := range []bus.FullPolicy{bus.Reject, bus.DropNewest} {
+			onShards(t, fmt.Sprint(shards, full), shards, func(t *testing.T, b *bus.Bus) {
+				front := newSleeper(t, b, "front", bus.StageConfig{Concurrency: 1}, time.Microsecond)
+				small := newSleeper(t, b, "small", bus.StageConfig{Capacity: 32, Full: full, Blocking: true}, time.Microsecond)
+				for i := range 512 {
+					var e bus.Envelope
+					if i%64 == 0 {
+						e.Slip = bus.Via("small")
+					}
+					require.NoError(t, front.TryPublish(&e))
+				}
+				for range 25 {
+					time.Sleep(20 * time.Microsecond)
+					require.NoError(t, small.TryPublish(&bus.Envelope{}))
+				}
+			})
+		}
+	}
+}
