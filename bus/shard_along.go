@@ -32,7 +32,8 @@ func (ex *executor) mayHostLocked(s *Stage) bool {
 
 // claimsFewLocked says that the claim of ex is small although more may wait: all are, or it has only contemporaries.
 func (ex *executor) claimsFewLocked() bool {
-	return ex.size < scattered && (ex.stage.mu.batch < scattered || ex.waited > int64(watchAfter))
+	s := ex.stage
+	return s.mu.batch < scattered || (ex.waited > int64(watchAfter) && ex.size < max(scattered, s.whole.place.Load().n))
 }
 
 // feedsLocked says whether ex, which has claimed e and few more at most, keeps its loop afterwards. A stage that runs on fewer

@@ -157,3 +157,32 @@ func TestWaitingForTheLoopIsNoStandstill(t *testing.T) {
 		require.Less(t, refused, total/50)
 	})
 }
+
+// The first stage has one loop, and that only between two calls of the wide one.
+func TestShedderOfASerialStageLetsInWhatAWideOneNeeds(t *testing.T) {
+	const service, rounds = 2 * time.Millisecond, 40
+	for name, tc := range map[string]struct {
+		shards int
+		front  time.Duration
+		load   float64
+	}{
+		"overload":    {8, 30 * time.Microsecond, 2},
+		"many shards": {32, time.Microsecond, 0.8},
+	} {
+		onShards(t, name, tc.shards, func(t *testing.T, b *bus.Bus) {
+			front := newSleeper(t, b, "front", bus.StageConfig{Concurrency: 1, Shedder: shedder.Default("")}, tc.front)
+			wide := newSleeper(t, b, "wide", bus.StageConfig{Shedder: shedder.Default("")}, service)
+			inARound := tc.load * float64(tc.shards)
+			offer := func(n int) int {
+				for range int(float64(n) * inARound) {
+					_ = front.TryPublish(&bus.Envelope{Slip: bus.Via("wide")})
+					time.Sleep(time.Duration(float64(service) / inARound))
+				}
+				calls, _ := wide.counts()
+				return calls
+			}
+			before := offer(1600 / tc.shards)
+			require.Greater(t, float64(offer(rounds)-before)/rounds, 0.85*min(inARound, float64(tc.shards)))
+		})
+	}
+}

@@ -189,6 +189,16 @@ func (s *Stage) busyInSiblingsLocked() int {
 	return max(0, p.mu.running-s.mu.active)
 }
 
+// discountFeedLocked takes off what a narrow stage has to gather while a slow next one has its loop: two for each
+// shard that it feeds. Else it would pass on few in each turn, look slow for that, and be allowed fewer still.
+func (s *Stage) discountFeedLocked(r *shedder.Request) {
+	if r.Key != "" || s.home == nil || s.mu.count.hopped == 0 || !s.behindSlowLocked() {
+		return
+	}
+	n := max(0, min(2*(s.whole.place.Load().n-r.Concurrency), r.Waiting-1))
+	r.Waiting, r.Ahead = r.Waiting-n, max(0, r.Ahead-n)
+}
+
 // placeLocked is Request.Place for work with that key.
 func (s *Stage) placeLocked(key string, l *shedder.Load) int {
 	c := &s.mu.cfg
