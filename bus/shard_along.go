@@ -1,5 +1,7 @@
 package bus
 
+import "slices"
+
 // In sharded mode the stages of a shard run one after the other. An executor that
 // has handed a chunk on to a next stage of its shard need not give up its turn for
 // that, only to get it back later: it goes on with that stage itself, as long as
@@ -38,7 +40,7 @@ func (ex *executor) claimsFewLocked() bool {
 
 // feedsLocked says whether ex, which has claimed e and few more at most, keeps its loop afterwards. A stage that runs on fewer
 // shards than there are would else make one call for each of a slow next stage, whose other shards would never find anything to take on.
-// So with a backlog it has the loop for as long as it was without, and for two calls for each shard at most.
+// So with a backlog, and a shard that is idle, it has the loop for as long as it was without, and for two calls for each shard at most.
 func (ex *executor) feedsLocked(e *Envelope, now int64) bool {
 	s, m := ex.stage, &ex.stage.mu
 	last, per := m.fedAt, int64(m.per)
@@ -51,9 +53,17 @@ func (ex *executor) feedsLocked(e *Envelope, now int64) bool {
 		return false
 	}
 	if !ex.feeds {
+		if now-last <= 2*per || !s.bus.hasIdleLoop(shards) {
+			return false
+		}
 		m.feedsUntil = now + min(now-last-per, per*int64(2*shards/width))
 	}
 	return now+per < m.feedsUntil
+}
+
+// hasIdleLoop says whether nothing runs on one of the first n shards.
+func (b *Bus) hasIdleLoop(n int) bool {
+	return slices.ContainsFunc((*b.loops.Load())[:n], func(l *runLoop) bool { return l.watch.at.Load() == nil })
 }
 
 // hostWithLocked is startWithLocked for a part: the executor runs in ex's turn.

@@ -437,3 +437,20 @@ func TestAQuickSerialStageKeepsUpWithHalfTheLoadOfAWideOne(t *testing.T) {
 		require.Less(t, wide.waited(0.9), 4*service)
 	})
 }
+
+// Three narrow stages share each loop. If each kept it for as long as the other two had it, their turns would grow and grow.
+func TestNarrowStagesThatFeedNobodyKeepNoLoop(t *testing.T) {
+	const shards = 4
+	onShards(t, "four", shards, func(t *testing.T, b *bus.Bus) {
+		newSleeper(t, b, "sink", bus.StageConfig{Blocking: true}, 0)
+		other := newSleeper(t, b, "other", bus.StageConfig{}, 0)
+		for i := range 3 * shards {
+			saturate(newSleeper(t, b, fmt.Sprint("narrow", i), bus.StageConfig{Concurrency: 1, Capacity: 16}, time.Millisecond).Publish, 0, "sink")
+		}
+		for range 10 {
+			require.NoError(t, other.TryPublish(&bus.Envelope{Key: "k", Payload: nap{at: time.Now()}}))
+			time.Sleep(31 * time.Millisecond)
+		}
+		require.Less(t, other.waited(0.9), 5*time.Millisecond)
+	})
+}
