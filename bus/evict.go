@@ -59,7 +59,7 @@ func (s *Stage) displaceForHopLocked(victims *[]leftover) bool {
 		return true
 	}
 	var victim Envelope
-	if s.free.Load() > 0 || !s.evictLocked(&victim) {
+	if s.free.Load() > 0 || s.hasRichSibling() || !s.evictLocked(&victim) { // that one is likely to have older ones
 		return false
 	}
 	*victims = append(*victims, leftover{at: s, env: victim})

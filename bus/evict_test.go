@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -228,6 +229,31 @@ func TestHopsThatPartEvictNothingWhileThereIsRoom(t *testing.T) {
 			}
 			calls, _ := s.counts()
 			require.Equal(t, bursts*burst, calls)
+		})
+	}
+}
+
+// The shard of the hot key has borrowed all places, and has the oldest envelopes.
+func TestHopsBesideAHotKeyDoNotEvictEachOther(t *testing.T) {
+	const capacity, keys, each = 128, 4, 10
+	for name, shards := range map[string]int{"none": 0, "eight": 8} {
+		onShards(t, name, shards, func(t *testing.T, b *bus.Bus) {
+			front := newSleeper(t, b, "front", bus.StageConfig{}, time.Microsecond)
+			var cold atomic.Int32
+			bustest.Stage(t, b, "s", bus.StageConfig{Capacity: capacity, Full: bus.DropOldest, Blocking: true}, func(_ context.Context, e *bus.Envelope) error {
+				if time.Sleep(time.Second); e.Key != "hot" {
+					cold.Add(1)
+				}
+				return nil
+			})
+			for range capacity + each {
+				sendVia(t, front.Stage, "hot", "s")
+			}
+			for i := range keys * each {
+				sendVia(t, front.Stage, strconv.Itoa(i%keys), "s")
+			}
+			bustest.Drain(t, b)
+			require.EqualValues(t, keys*each, cold.Load())
 		})
 	}
 }

@@ -1,5 +1,7 @@
 package bus
 
+import "slices"
+
 // A part borrows places that are free, and serves those who wait there before it has any
 // free itself. So one busy key or producer would come to have all places, and keep them
 // for as long as it has more to publish. Hence places that come back go to a sibling first,
@@ -13,6 +15,15 @@ func (s *Stage) usable() int {
 		return int(s.most.Load()) + more
 	}
 	return c.Capacity + more
+}
+
+// hasRichSibling says whether s is a part, and another one has more than twice its places.
+func (s *Stage) hasRichSibling() bool {
+	if s.whole == nil {
+		return false
+	}
+	own := s.usable()
+	return slices.ContainsFunc(s.whole.parts(), func(o *Stage) bool { return o.usable() > 2*own })
 }
 
 // tiedLocked is how many of the usable places may not come back for long either, however much the handlers do:
