@@ -362,3 +362,10 @@ func (p *permits) count(s *Stage, on bool) (grant *Stage) {
 	}
 	return nil
 }
+
+// unused says that no permit is out, not even on its way to the next who gets it.
+func (p *permits) unused() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.mu.running == 0
+}

@@ -63,7 +63,7 @@ func (ex *executor) feedsLocked(e *Envelope, now int64) bool {
 
 // hasIdleLoop says whether nothing runs on one of the first n shards.
 func (b *Bus) hasIdleLoop(n int) bool {
-	return slices.ContainsFunc((*b.loops.Load())[:n], func(l *runLoop) bool { return l.watch.at.Load() == nil })
+	return slices.ContainsFunc((*b.loops.Load())[:n], func(l *runLoop) bool { return l.watch.at.Load() == nil && l.permits.unused() })
 }
 
 // hostWithLocked is startWithLocked for a part: the executor runs in ex's turn.
