@@ -186,3 +186,23 @@ func TestShedderOfASerialStageLetsInWhatAWideOneNeeds(t *testing.T) {
 		})
 	}
 }
+
+// What a serial stage gathers for a wide one waits all the same.
+func TestAFixedLimitHoldsWhileAStageWaitsForItsLoop(t *testing.T) {
+	const limit = 4
+	onShards(t, "eight", 8, func(t *testing.T, b *bus.Bus) {
+		fixed, err := shedder.NewFixed(limit)
+		require.NoError(t, err)
+		shed, err := shedder.New(shedder.Config{Policy: fixed})
+		require.NoError(t, err)
+		front := newSleeper(t, b, "front", bus.StageConfig{Concurrency: 1, Shedder: shed}, 30*time.Microsecond)
+		newSleeper(t, b, "wide", bus.StageConfig{}, 100*time.Millisecond)
+		most := 0
+		for range 200 {
+			_ = front.TryPublish(&bus.Envelope{Slip: bus.Via("wide")})
+			time.Sleep(5 * time.Millisecond)
+			most = max(most, front.read().Depth)
+		}
+		require.Equal(t, limit, most)
+	})
+}

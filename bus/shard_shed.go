@@ -189,14 +189,13 @@ func (s *Stage) busyInSiblingsLocked() int {
 	return max(0, p.mu.running-s.mu.active)
 }
 
-// discountFeedLocked takes off what a narrow stage has to gather while a slow next one has its loop: two for each
-// shard that it feeds. Else it would pass on few in each turn, look slow for that, and be allowed fewer still.
-func (s *Stage) discountFeedLocked(r *shedder.Request) {
+// gatheredLocked is Request.Gathered for a narrow stage while a slow next one has its loop: two for each shard
+// that it feeds. Else it would pass on few in each turn, look slow for that, and be allowed fewer still.
+func (s *Stage) gatheredLocked(r *shedder.Request) int {
 	if r.Key != "" || s.home == nil || s.mu.count.hopped == 0 || !s.behindSlowLocked() {
-		return
+		return 0
 	}
-	n := max(0, min(2*(s.whole.place.Load().n-r.Concurrency), r.Waiting-1))
-	r.Waiting, r.Ahead = r.Waiting-n, max(0, r.Ahead-n)
+	return max(0, min(2*(s.whole.place.Load().n-r.Concurrency), r.Waiting-1))
 }
 
 // placeLocked is Request.Place for work with that key.

@@ -298,7 +298,7 @@ func (s *Stage) describeLoad(a *asking, e *Envelope, own int32, r *shedder.Reque
 	if r.Waiting > 0 {
 		s.weighBranchesLocked(&r.Load, r.Class, a.on)
 		r.Starting = s.startingOfAllLocked()
-		s.discountFeedLocked(r)
+		r.Gathered = s.gatheredLocked(r)
 	}
 	free := 0
 	if r.Waiting > 0 && (!a.later || !s.crowded()) { // hops that are parked may have got other keys on their way

@@ -12,10 +12,10 @@ func (a *Adaptive) bound() float64 { return a.low + a.burst*(a.high-a.low) }
 // more workers than get work done at once: the others may wait for a processor for long.
 func (a *Adaptive) inLine(r *Request, l *Load) (queue, ahead float64) {
 	queue, ahead = float64(l.Waiting), float64(l.Ahead)
-	if r.Starting <= 0 {
+	if r.Starting <= 0 && r.Gathered <= 0 {
 		return queue, ahead
 	}
-	n := clampTo(math.Round(a.drain*a.mean)-float64(l.Busy), 0, float64(r.Starting))
+	n := clampTo(math.Round(a.drain*a.mean)-float64(l.Busy), 0, float64(max(r.Starting, 0))) + float64(max(r.Gathered, 0))
 	return max(queue-n, 0), max(ahead-n, 0)
 }
 

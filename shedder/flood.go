@@ -54,7 +54,7 @@ func (f *flood) refuses(r *Request, v *Verdict) bool {
 		return false
 	}
 	waiting, limit := float64(r.Waiting), math.Float64frombits(f.limit.Load())
-	if waiting-float64(max(r.Starting, 0)) < limit || (r.Place > 0 && float64(r.Place-1) < math.Float64frombits(f.own.Load())) {
+	if waiting-float64(max(r.Starting, 0))-float64(max(r.Gathered, 0)) < limit || (r.Place > 0 && float64(r.Place-1) < math.Float64frombits(f.own.Load())) {
 		return false
 	}
 	f.refused.Add(1)

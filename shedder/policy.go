@@ -75,6 +75,9 @@ type Request struct {
 	// Starting is how many of Waiting have woken a worker that has not taken them yet, as in a
 	// lump that comes faster than goroutines start. The bus sets it where handlers take 20 µs or more.
 	Starting int
+	// Gathered is how many of Waiting it takes to keep a wider next stage at work, with which this one
+	// takes turns at a shard. [Adaptive] takes them for no queue.
+	Gathered int
 	// Behind is how many have the same key and are served before it one at a time, however many
 	// workers are free: of Waiting, or of Aside behind a retry. 0 where that is not known. The bus
 	// sets it for work with a Deadline, and for all while a worker is free, the key is stuck, or few places are left.
