@@ -255,7 +255,7 @@ func (c *callbacks) wait(ctx context.Context, cut <-chan struct{}) bool {
 }
 
 // waitBriefly is wait for settleTime: the callbacks of what a shutdown abandons come only
-// when its time is over.
+// when its time is over, and Close has none.
 func (c *callbacks) waitBriefly(over context.Context) bool {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(over), settleTime)
 	defer cancel()

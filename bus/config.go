@@ -85,8 +85,8 @@ type LetterBounds struct {
 	// MaxCount is the number of letters; default 10,000, at most 1<<30.
 	MaxCount int
 	// MaxBytes bounds the estimated size of the letters: 512 bytes each, and
-	// the lengths of texts and headers, and the payload's if it is a string, a
-	// []byte, under any name, or has a method Size() int. A letter that is larger by itself is
+	// the lengths of texts and headers, and the payload's if it is a string or a
+	// []byte, also of a named type, or has a method Size() int. A letter that is larger by itself is
 	// evicted at once, and alone. Default 64 MiB.
 	MaxBytes int64
 	// MaxAge is how long a letter is kept; default 0, for ever.

@@ -84,7 +84,7 @@ func TestRunLetsHandlersFinishTheirSleepInASkippedTest(t *testing.T) {
 				}
 				synctest.Wait()
 				require.Equal(t, 2, bustest.RequireBalanced(t, b).Stages[0].InFlight)
-				t.Skip("as one that fails")
+				t.Skip("on purpose: Run ends a skipped test as it does a failed one")
 			})
 		})
 	}
