@@ -487,14 +487,14 @@ func (s *Stage) takeBackFrom(ex *executor) (j job, ok bool) {
 		if keep {
 			s.mu.keyed.keepOnlyKey(ex, ex.c.Items[cur-1].Key)
 		}
-		j.resv, ex.resv = ex.resv, reservations{} // full means full there, too
+		j.resv, ex.resv = ex.resv, nil // full means full there, too
 		ex.claim.Store(claimOf(finished, cur, cur))
-		return j, j.resv.n > 0
+		return j, len(j.resv) > 0
 	}
 	j.c = s.mu.pool.Get()
 	j.c.Append(ex.c, settled, finished)
 	clear(ex.c.Items[settled:finished]) // the handler may never return
-	j.resv, ex.resv = ex.resv, reservations{}
+	j.resv, ex.resv = ex.resv, nil
 	j.done = make(chan struct{})
 	if keep {
 		j.keep = ex

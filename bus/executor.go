@@ -160,9 +160,6 @@ func (ex *executor) next() (then *executor, ok bool) {
 			s.fitToCloggedLocked()
 		}
 	}
-	if !ok && ex.resv.n > 0 {
-		ex.resv.n = 0 // a failed claim holds no place
-	}
 	if ok {
 		s.unlockAndStart()
 		ex.letGo()

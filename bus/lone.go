@@ -102,7 +102,7 @@ func (s *Stage) nothingAsideLocked() bool {
 // anything of.
 func (ex *executor) mayLeaveLocked() bool {
 	s, m := ex.stage, &ex.stage.mu
-	if m.q.Len() > 0 || m.ready.n > 0 || !s.bareLocked() || ex.resv.n > 0 || ex.pass != nil || invariant.Enabled {
+	if m.q.Len() > 0 || m.ready.n > 0 || !s.bareLocked() || ex.pass != nil || invariant.Enabled {
 		return false
 	}
 	if s.home != nil {
@@ -163,12 +163,8 @@ func (s *Stage) unlockAndBegin(alone bool) {
 // once: that saves a lone envelope a turn with the lock. It unlocks s.mu.
 func (s *Stage) unlockWithClaim(now int64) *executor {
 	ex := s.wantLocked()
-	switch {
-	case ex == nil:
-	case s.claimLocked(ex, now, false):
+	if ex != nil && s.claimLocked(ex, now, false) {
 		ex.permitRun = 1
-	default:
-		ex.resv.n = 0 // a failed claim holds no place
 	}
 	// Somebody may just have come to want the place that the claim gave back; and what
 	// it has left must not wait for its handler while others are free.

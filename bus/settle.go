@@ -2,6 +2,7 @@ package bus
 
 import (
 	faults "github.com/sedabus/seda/internal/fault"
+	"github.com/sedabus/seda/internal/queue"
 	"github.com/sedabus/seda/reason"
 )
 
@@ -60,12 +61,12 @@ func (ex *executor) passWhole(to *Stage) bool {
 	}
 	got := ex.resv.use(to, n)
 	if got < n {
-		ex.resv.restore(to, got)
+		ex.resv.add(to, got)
 		return false
 	}
 	c, parked, ok := to.arriveWhole(ex.stage, ex, ex.c, &ex.tally)
 	if !ok {
-		ex.resv.restore(to, got)
+		ex.resv.add(to, got)
 		return false
 	}
 	ex.c = c
@@ -73,14 +74,6 @@ func (ex *executor) passWhole(to *Stage) bool {
 		ex.stage.addParked(to, parked)
 	}
 	return true
-}
-
-func (r *reservations) restore(to *Stage, n int) {
-	for i := range r.n {
-		if r.r[i].to == to {
-			r.r[i].held += n
-		}
-	}
 }
 
 // sameNext returns the next stage if every envelope of c was acknowledged and goes to
@@ -129,7 +122,7 @@ func (s *Stage) settleChunk(by *executor, c *chunk, a, b int, resv *reservations
 		defer s.telling(-1)
 		s.journalAcks(c, a, b)
 	}
-	out := sorter{by: by}
+	hops := make([]uint8, 0, queue.Len)
 	var group groupRun
 	var done gathered
 	for i := a; i < b; i++ {
@@ -148,12 +141,14 @@ func (s *Stage) settleChunk(by *executor, c *chunk, a, b int, resv *reservations
 			if (e.OnDone != nil || e.par != nil) && !faults.On(faults.AckSilent) {
 				s.completed(&done, e)
 			}
-		case (s.home != nil && e.rekeyed()) || !out.follows(e):
-			s.hopOut(&out, e, resv, t)
+		default:
+			hops = append(hops, uint8(i))
 		}
 	}
 	group.flush()
-	out.flush(s, resv, t)
+	if len(hops) > 0 {
+		(&departure{from: s, by: by, resv: resv, tally: t}).send(c, hops)
+	}
 	done.flush(s.bus)
 }
 
@@ -167,109 +162,6 @@ func (s *Stage) completed(done *gathered, e *Envelope) {
 		cb.f = e.OnDone
 		cb.r.ID, cb.r.TextID, cb.r.End, cb.r.Stage, cb.r.Attempts = e.id, e.TextID(), Completed, s.name, int(e.attempt)
 	}
-}
-
-// hopOut collects e for its next stage.
-func (s *Stage) hopOut(out *sorter, e *Envelope, resv *reservations, t *tally) {
-	a := out.aheads.of(s, e)
-	to := a.of(s, e)
-	if to == nil {
-		s.letterHop(e, e.Slip.next(), reason.NoStage, out.by, t)
-		return
-	}
-	if faults.On(faults.HopIsPublish) && gates(to.gates.Load())&gatesOfBus != 0 {
-		t.hopped++
-		return
-	}
-	if s.home != nil && out.movedSince(s.bus) {
-		out.flush(s, resv, t) // to may be another part than for those of its key before it
-	}
-	way := out.of(to)
-	if way == nil {
-		out.flush(s, resv, t)
-		way = out.of(to)
-	}
-	if way.c == nil {
-		way.c = s.bus.chunks.Get()
-	}
-	way.c.Items[way.c.N] = *e
-	way.c.N++
-	if to == a.to && !faults.On(faults.HopIsPublish) {
-		way.slip = e.Slip
-	}
-}
-
-// follows collects e behind one with the same slip, and reports whether there is one.
-func (o *sorter) follows(e *Envelope) bool {
-	for i := range o.ways {
-		if way := &o.ways[i]; way.slip == e.Slip {
-			way.c.Items[way.c.N] = *e
-			way.c.N++
-			return true
-		}
-	}
-	return false
-}
-
-// sorter collects what leaves a stage by next stage.
-type sorter struct {
-	aheads aheads
-	ways   [sortWays]sortWay
-	n      int
-	moves  uint32    // of the bus, as of the last envelope
-	by     *executor // that has handled it, or nil
-}
-
-type sortWay struct {
-	slip Slip // all with it go there, in sharded mode unless they get a new key; empty if there is none such
-	to   *Stage
-	c    *chunk
-}
-
-// sortWays is how many next stages are collected for at a time.
-const sortWays = 4
-
-func (o *sorter) of(to *Stage) *sortWay {
-	for i := range o.n {
-		if o.ways[i].to == to {
-			return &o.ways[i]
-		}
-	}
-	if o.n == sortWays {
-		return nil
-	}
-	o.n++
-	o.ways[o.n-1].to = to
-	return &o.ways[o.n-1]
-}
-
-// flush moves what was collected.
-func (o *sorter) flush(s *Stage, resv *reservations, t *tally) {
-	for i := range o.n {
-		way := &o.ways[i]
-		n := way.c.N
-		held := resv.use(way.to, n)
-		if s.home != nil && n-held > 1 { // several that have another key than was known before
-			held += way.to.takeForHops(n-held, n-held)
-		}
-		if s.home != nil && held < n && way.to.info.Load().Full == DropOldest {
-			held += resv.bring(way.to, n-held) // else they would evict beside their own places
-		}
-		whole := held == n && way.to.takesAll()
-		parked := 0
-		if whole {
-			way.c, parked, whole = way.to.arriveWhole(s, o.by, way.c, t)
-		}
-		if !whole {
-			parked = way.to.arrive(s, o.by, way.c, 0, n, held, t)
-		}
-		if parked > 0 {
-			s.addParked(way.to, parked)
-		}
-		s.bus.chunks.Put(way.c)
-		*way = sortWay{}
-	}
-	o.n = 0
 }
 
 // finish gives an envelope's end to those who asked for it. No lock is held.

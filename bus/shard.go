@@ -155,10 +155,11 @@ func (s *Stage) partAhead(to *Stage, e *Envelope) *Stage {
 	if s.home == nil || to == nil {
 		return to
 	}
-	there := to.place.Load()
-	if there == nil {
-		return to
-	}
+	return s.partIn(to.place.Load(), e)
+}
+
+// partIn is partAhead by that placement of the next stage.
+func (s *Stage) partIn(there *placement, e *Envelope) *Stage {
 	if e.rekeyed() {
 		if !there.keyed(e.Meta.newKey) {
 			return there.at(int(e.id / spreadRun % uint64(there.n)))
@@ -178,22 +179,26 @@ func (s *Stage) partAhead(to *Stage, e *Envelope) *Stage {
 // ahead is where envelopes with one slip go from a stage. Most that are looked at in
 // a row have the same, and are not asked for more than that.
 type ahead struct {
-	slip  Slip
-	next  *Stage     // nil is unknown
-	there *placement // of next; nil is none
-	to    *Stage     // of all but those with a new key, if that is so; else nil
+	slip Slip
+	next *Stage // nil is unknown
+	to   *Stage // of all but those with a new key, if that is so; else nil
 }
 
 func (a *ahead) follow(s *Stage, e *Envelope) {
-	a.slip, a.next, a.there, a.to = e.Slip, e.Slip.resolve(s.bus), nil, nil
+	a.slip, a.next, a.to = e.Slip, e.Slip.resolve(s.bus), nil
 	if s.home == nil || a.next == nil {
 		a.to = a.next
 		return
 	}
-	here := s.whole.place.Load()
-	if a.there = a.next.place.Load(); a.there != nil && here.alignedWith(a.there) && here.gathers(a.there) {
-		a.to = a.there.at(s.home.index)
+	if there := a.next.place.Load(); s.keepsShardIn(there) {
+		a.to = there.at(s.home.index)
 	}
+}
+
+// keepsShardIn says that in a next stage with that placement keys do not matter: all without a new one go to the same part.
+func (s *Stage) keepsShardIn(there *placement) bool {
+	here := s.whole.place.Load()
+	return here.alignedWith(there) && here.gathers(there)
 }
 
 // of is the next stage, or part of one, of an envelope with that slip.
@@ -202,25 +207,6 @@ func (a *ahead) of(s *Stage, e *Envelope) *Stage {
 		return a.to
 	}
 	return s.partAhead(a.next, e)
-}
-
-// aheads are those of the last few slips, for a chunk in which several take turns.
-type aheads struct {
-	known [sortWays]ahead
-	n     int // looked up so far
-}
-
-// of is where envelopes go that have the slip of e, which is not empty.
-func (w *aheads) of(s *Stage, e *Envelope) *ahead {
-	for i := range w.known {
-		if a := &w.known[i]; a.slip == e.Slip && (a.there == nil || a.there == a.next.place.Load()) {
-			return a
-		}
-	}
-	a := &w.known[w.n%sortWays]
-	w.n++
-	a.follow(s, e)
-	return a
 }
 
 // spreadRun is how many envelopes that have lost their key go to the same shard in

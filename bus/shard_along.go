@@ -94,7 +94,6 @@ func (ex *executor) hostLocked(s *Stage, now int64) {
 		ex.along, ex.clock = g, now
 		return
 	}
-	g.resv.n = 0 // a failed claim holds no place
 	s.mu.grants = s.releaseSet(set, s.mu.grants)
 	s.retireLocked(g)
 }

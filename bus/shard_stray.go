@@ -126,13 +126,6 @@ func (s *Stage) turnsAwayLocked(c *chunk, a, b int) bool {
 	return false
 }
 
-// movedSince says whether a stage has moved since the last envelope was sorted.
-func (o *sorter) movedSince(b *Bus) bool {
-	was := o.moves
-	o.moves = b.moves.Load()
-	return was != o.moves && o.n > 0
-}
-
 // lockFor locks the part that the arriving hop c.Items[i] belongs to.
 func (s *Stage) lockFor(c *chunk, i int) *Stage {
 	for to := s; ; {

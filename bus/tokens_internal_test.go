@@ -46,7 +46,7 @@ func checkStageTokens(t *testing.T, s *Stage) {
 	require.Empty(t, m.execs, "%s: executors at work", s.name)
 	require.Zero(t, m.executed, "%s: claims", s.name)
 	for _, ex := range m.idle {
-		require.Zero(t, ex.resv.n, "%s: reservations", s.name)
+		require.Empty(t, ex.resv, "%s: reservations", s.name)
 		require.Zero(t, ex.permit, "%s: an idle executor with a permit", s.name)
 	}
 	s.gatherLanesLocked()

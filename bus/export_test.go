@@ -1,0 +1,12 @@
+package bus
+
+// Claims is how many the stage has made, on all shards. One costs as much as tens of envelopes
+// whose handlers do nothing, and unlike time it can be counted in a test.
+func (s *Stage) Claims() (n int) {
+	for _, p := range append([]*Stage{s}, s.parts()...) {
+		p.mu.Lock()
+		n += int(p.mu.claims)
+		p.mu.Unlock()
+	}
+	return n
+}
