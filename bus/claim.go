@@ -509,7 +509,7 @@ func (s *Stage) takeBackFrom(ex *executor) (j job, ok bool) {
 // front of the queue that they came from.
 func (s *Stage) putBackLocked(ex *executor, a, b int) {
 	m := &s.mu
-	if ex.slot != nil {
+	if ex.slot != nil && (!m.keyed.loose || s.heldLocked() == 0) {
 		ex.slot.q.PushFrontRange(&m.pool, ex.c, a, b)
 		m.keyed.n += b - a
 		m.keyed.offer(ex.slot) // unless it is ex's own

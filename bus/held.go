@@ -200,7 +200,7 @@ func (s *Stage) claimHeldLocked(ex *executor, class, most int, force bool) bool 
 			return false
 		}
 		if k != nil {
-			limit = 1
+			limit = k.mostAside(s, head, limit)
 		}
 		ex.fromHeld = true
 		n := s.allowedLocked(ex, head, limit, force)
@@ -217,7 +217,11 @@ func (s *Stage) claimHeldLocked(ex *executor, class, most int, force bool) bool 
 func (e *edge) claimLocked(ex *executor, class, n int) {
 	e.from.claimHead(ex, &e.held[class], n)
 	if k := e.from.mu.keyed; k != nil {
-		k.take(ex, k.slotOf(ex.c.Items[0].Key), ex.c.Items[0].Key)
+		if key := ex.c.Items[ex.c.Rd].Key; n == 1 {
+			k.take(ex, k.slotOf(key), key)
+		} else {
+			k.own(ex, k.slotOf(key))
+		}
 	}
 	if e.shares != nil {
 		e.shares.served(class, n)

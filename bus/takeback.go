@@ -71,9 +71,14 @@ func (ex *executor) keepsKeyInVain() bool {
 func (s *Stage) returnLocked(c *chunk, a, b int) {
 	m := &s.mu
 	front := func(a, b int) {
-		if m.classes != nil {
+		switch {
+		case m.keyed != nil:
+			for i := b - 1; i >= a; i-- {
+				s.pushFrontLocked(c, i)
+			}
+		case m.classes != nil:
 			m.classes.putBack(&m.pool, c, a, b)
-		} else {
+		default:
 			m.back.PushFrontRange(&m.pool, c, a, b)
 		}
 	}

@@ -1,0 +1,96 @@
+package bus_test
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+)
+
+// risingByKey returns a handler which checks that the payloads of each key rise.
+func risingByKey(t *testing.T) bus.Handler {
+	t.Helper()
+	var mu sync.Mutex
+	next := map[string]int{}
+	return bus.Typed(func(_ context.Context, i int, e *bus.Envelope) error {
+		mu.Lock()
+		defer mu.Unlock()
+		if e.Key != "" {
+			assert.GreaterOrEqual(t, i, next[e.Key], "the order of key %s", e.Key)
+		}
+		next[e.Key] = i + 1
+		return nil
+	})
+}
+
+func TestOtherKeysAreClaimedTogetherBesideARetryThatPauses(t *testing.T) {
+	const count, every = 4000, 500
+	for _, shards := range []int{0, 2} {
+		onShards(t, strconv.Itoa(shards), shards, func(t *testing.T, b *bus.Bus) {
+			check := risingByKey(t)
+			s := bustest.Stage(t, b, "s", bus.StageConfig{Order: bus.ByKey, Capacity: count}, func(ctx context.Context, e *bus.Envelope) error {
+				if e.Payload == 0 && e.Attempt() == 1 {
+					return bus.RetryAfter(time.Hour)
+				}
+				return check(ctx, e)
+			})
+			s.Suspend(bus.Hold{By: "test"})
+			for i := range count {
+				require.NoError(t, s.TryPublish(&bus.Envelope{Payload: i, Key: strconv.Itoa(i % every)}))
+			}
+			s.Resume("test")
+			synctest.Wait()
+			assert.EqualValues(t, count-count/every, bustest.RequireBalanced(t, b).Completed)
+			assert.Less(t, s.Claims(), count/20)
+			time.Sleep(2 * time.Hour)
+			require.EqualValues(t, count, bustest.RequireBalanced(t, b).Completed)
+		})
+	}
+}
+
+func TestWhatAWidePartHasSetAsideIsClaimedTogether(t *testing.T) {
+	const count = 4000
+	for _, keys := range []int{0, 50} {
+		for _, hangs := range []bool{false, true} {
+			onShards(t, fmt.Sprintf("%d keys, hangs %v", keys, hangs), 2, func(t *testing.T, b *bus.Bus) {
+				check := risingByKey(t)
+				c := bus.StageConfig{Blocking: true, Concurrency: 4, Capacity: count}
+				first := bustest.Stage(t, b, "first", c, bus.Typed(func(ctx context.Context, i int, e *bus.Envelope) error {
+					if hangs && i%700 == 699 { // the rest of its claim is taken back
+						time.Sleep(10 * time.Millisecond)
+					}
+					return check(ctx, e)
+				}))
+				next := bustest.Stage(t, b, "next", bus.StageConfig{Capacity: 512}, risingByKey(t))
+				first.Suspend(bus.Hold{By: "test"})
+				next.Suspend(bus.Hold{By: "test"})
+				e := bus.Envelope{Slip: bus.Via("next")}
+				for i := range count {
+					if e.Payload = i; keys > 0 {
+						e.Key = strconv.Itoa(i % keys)
+					}
+					require.NoError(t, first.TryPublish(&e))
+				}
+				first.Resume("test")
+				time.Sleep(100 * time.Millisecond)
+				require.NoError(t, next.Tune(func(c *bus.StageConfig) { c.Capacity = 2 * count }))
+				time.Sleep(time.Second)
+				if !hangs {
+					assert.Less(t, first.Claims(), count/8)
+				}
+				next.Resume("test")
+				time.Sleep(time.Second)
+				require.EqualValues(t, count, bustest.RequireBalanced(t, b).Completed)
+			})
+		}
+	}
+}
