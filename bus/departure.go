@@ -84,7 +84,7 @@ func (d *departure) enter(to *Stage) {
 	if s.home != nil && held < n && to.info.Load().Full == DropOldest {
 		held += d.resv.bring(to, n-held) // else they would evict beside their own places
 	}
-	whole := held == n && to.takesAll()
+	whole := held == n && to.takesAll(d.out.Items[:n])
 	parked := 0
 	if whole {
 		d.out, parked, whole = to.arriveWhole(s, d.by, d.out, d.tally)

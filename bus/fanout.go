@@ -263,7 +263,7 @@ func (g *group) clonePayloads(c *chunk) {
 // arriveCopies enters c's copies, or does with them what the subscription's
 // lag policy says. It returns a chunk to reuse.
 func (s *Stage) arriveCopies(g *group, sub int, c *chunk) *chunk {
-	if !s.takesAll() {
+	if !s.takesAll(c.Items[c.Rd:c.N]) {
 		return s.arriveCopiesSlow(g, sub, c)
 	}
 	s.mu.Lock()

@@ -43,7 +43,7 @@ type note struct {
 // those that entered in t. The executor that brings them may go on
 // with them here; nil is none.
 func (s *Stage) arrive(from *Stage, by *executor, c *chunk, a, b, reserved int, t *tally) (parked int) {
-	all := s.takesAll()
+	all := s.takesAll(c.Items[a:b])
 	if all {
 		now := s.moveOn(c, a, b)
 		s.mu.Lock()
@@ -83,9 +83,10 @@ func (s *Stage) arrive(from *Stage, by *executor, c *chunk, a, b, reserved int, 
 	return parked
 }
 
-// takesAll says whether no hop can be refused.
-func (s *Stage) takesAll() bool {
-	return gates(s.gates.Load())&(gateAccepts|gateNoHandler|gateShedInside) == 0 && !faults.On(faults.ShedsHops)
+// takesAll says whether none of these hops or copies can be refused.
+func (s *Stage) takesAll(items []Envelope) bool {
+	g := gates(s.gates.Load())
+	return g&(gateNoHandler|gateShedInside) == 0 && !faults.On(faults.ShedsHops) && (g&gateAccepts == 0 || s.acceptsAll(items))
 }
 
 // refusesHop returns why e cannot enter, or None.

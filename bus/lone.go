@@ -22,7 +22,7 @@ func (ex *executor) handOn(e *Envelope) bool {
 		return false
 	}
 	to := s.nextFor(e)
-	if to == nil || to.home != s.home || !to.idle.Load() || !to.takesAll() {
+	if to == nil || to.home != s.home || !to.idle.Load() || !to.takesAll(ex.c.Items[ex.c.Rd:ex.c.N]) {
 		return false
 	}
 	ex.clock = s.bus.clock.Touch()

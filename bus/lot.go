@@ -2,6 +2,7 @@ package bus
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/sedabus/seda/internal/queue"
@@ -26,28 +27,52 @@ type allowance struct {
 // lots are the lots of those who publish together: of a lane, where its producer alone
 // uses them, or of all who have none, where the stage's lock guards them. Each is for
 // one itinerary.
-type lots [4]allowance
+type lots []*allowance
+
+// mostLots is how many itineraries have one at a time: so many fit below a shedder's bound.
+const mostLots = 16
 
 // pick returns the lot for e, if there is one that lasts. Else it returns one to renew
 // for e, or nil if they have to be asked about e by itself.
 func (l *lots) pick(e *Envelope, now int64) (a *allowance, lasts bool) {
-	for i := range l {
-		it := &l[i]
-		switch {
-		case it.out:
-		case it.slip != e.Slip:
-			if a == nil && it.ended(now) && now >= it.retry {
-				a = it
-			}
-		case !it.ended(now):
-			return it, true
-		case now < it.retry:
-			return nil, false
-		default:
-			a = it
-		}
+	switch a = l.of(e.Slip); {
+	case a == nil:
+		return l.spare(now), false
+	case !a.ended(now):
+		return a, true
+	case now < a.retry:
+		return nil, false
 	}
 	return a, false
+}
+
+// of returns the one for that itinerary, or nil.
+func (l *lots) of(slip Slip) *allowance {
+	for _, a := range *l {
+		if !a.out && a.slip == slip {
+			return a
+		}
+	}
+	for _, a := range *l { // slips may be made for each publish
+		if !a.out && slices.Equal(a.slip.ahead(), slip.ahead()) {
+			return a
+		}
+	}
+	return nil
+}
+
+// spare returns one that is not in use, or nil.
+func (l *lots) spare(now int64) *allowance {
+	for _, a := range *l {
+		if !a.out && a.ended(now) && now >= a.retry {
+			return a
+		}
+	}
+	if len(*l) == mostLots {
+		return nil
+	}
+	*l = append(*l, new(allowance))
+	return (*l)[len(*l)-1]
 }
 
 // stop is a stage with a shedder on the way.
@@ -95,7 +120,7 @@ func (l *lane) publish(ctx context.Context, e *Envelope) error {
 func (l *lane) cleared(e *Envelope) bool {
 	s := l.stage
 	l.taken = nil
-	g := gates(s.gates.Load())
+	g := s.gatesFor(e)
 	if g&^gateShed != 0 || s.bus.mustCheckWay(e) {
 		return false
 	}

@@ -70,8 +70,7 @@ func (s *Stage) lotLocked(e *Envelope, now int64) *allowance {
 // tellLotsLocked tells the shedders what has come of the common lots, which last. It
 // releases the lock meanwhile.
 func (s *Stage) tellLotsLocked(now int64) {
-	for i := range s.mu.lots {
-		a := &s.mu.lots[i]
+	for _, a := range *s.mu.lots {
 		if a.out || a.came[0].n == 0 {
 			continue
 		}

@@ -3,7 +3,6 @@ package bus_test
 import (
 	"context"
 	"fmt"
-	"reflect"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -122,12 +121,12 @@ func TestALotEndsWithTheCalm(t *testing.T) {
 		t.Skip("it counts what is let in, and runs without the race detector as well")
 	}
 	const producers = 4
-	overload := func(t *testing.T, handles bool, takes reflect.Type) (accepted, waiting int) {
+	overload := func(t *testing.T, handles bool, dedup int) (accepted, waiting int) {
 		t.Helper()
 		var entered atomic.Int64
 		bustest.Run(t, bus.Config{NewShedder: shedder.Default}, func(t *testing.T, b *bus.Bus) {
 			var slow atomic.Bool
-			s := bustest.Stage(t, b, "s", bus.StageConfig{Capacity: 10_000, Concurrency: 2, Accepts: takes}, func(context.Context, *bus.Envelope) error {
+			s := bustest.Stage(t, b, "s", bus.StageConfig{Capacity: 10_000, Concurrency: 2, DedupWindow: dedup}, func(context.Context, *bus.Envelope) error {
 				if slow.Load() {
 					time.Sleep(5 * time.Millisecond)
 				} else {
@@ -162,14 +161,55 @@ func TestALotEndsWithTheCalm(t *testing.T) {
 		})
 		return int(entered.Load()), waiting
 	}
-	single, queued := overload(t, false, reflect.TypeFor[int]()) // whose payload is looked at, has no lot
+	single, queued := overload(t, false, 1) // a stage that looks for duplicates has no lots
 	for _, handles := range []bool{false, true} {
-		lots, behind := overload(t, handles, nil)
+		lots, behind := overload(t, handles, 0)
 		t.Logf("handles %v: accepted %d and %d, waiting %d and %d", handles, single, lots, queued, behind)
 		const atMost = producers * 64
 		require.LessOrEqual(t, lots, single+atMost)
 		require.LessOrEqual(t, behind, queued+atMost)
 	}
+}
+
+// What comes of a lot is counted late, which tells it from what is asked about.
+func TestManyItinerariesHaveLotsWithinTheBound(t *testing.T) {
+	const ways = 16
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		var hangs atomic.Bool
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Capacity: 10_000, Concurrency: 2, Shedder: shedder.Default("s")}, func(context.Context, *bus.Envelope) error {
+			if time.Sleep(2 * time.Microsecond); hangs.Load() {
+				time.Sleep(time.Second)
+			}
+			return nil
+		})
+		for i := range ways {
+			bustest.Stage(t, b, fmt.Sprint("w", i), bus.StageConfig{}, ack)
+		}
+		bustest.Start(t, b)
+		p := s.Producer()
+		defer p.Close()
+		publish := func(n int) {
+			for i := range n {
+				_ = p.TryPublish(&bus.Envelope{Slip: bus.Via(fmt.Sprint("w", i%ways))}) // refusals are counted
+			}
+		}
+		for range 100 {
+			publish(ways)
+			time.Sleep(2 * time.Millisecond)
+		}
+		hangs.Store(true)
+		publish(ways)
+		synctest.Wait()
+		was := s.ShedderState()
+		publish(4 * ways)
+		require.Equal(t, was.Asked, s.ShedderState().Asked)
+		publish(5000)
+		var st bus.StageStats
+		s.ReadStats(&st)
+		require.LessOrEqual(t, st.Depth, was.Bound)
+		hangs.Store(false)
+		time.Sleep(time.Minute)
+	})
 }
 
 func TestAllocs_cleared(t *testing.T) {

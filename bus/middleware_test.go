@@ -145,3 +145,24 @@ func TestWrongTypeThroughMiddlewareThatWraps(t *testing.T) {
 		require.Equal(t, reason.Attempts, r.Reason, "its own payload is not the wrong one")
 	})
 }
+
+// Chunks of which all pass a type filter move whole.
+func TestAFilterFindsTheOneWrongPayloadOfAChunk(t *testing.T) {
+	const count, every = 3000, 300
+	for name, shards := range map[string]int{"unsharded": 0, "sharded": 2} {
+		onShards(t, name, shards, func(t *testing.T, b *bus.Bus) {
+			first := bustest.Stage(t, b, "first", bus.StageConfig{Capacity: count}, ack)
+			bustest.Stage(t, b, "ints", bus.StageConfig{Accepts: bus.TypeOf[int]()}, ack)
+			first.Suspend(bus.Hold{By: "test"})
+			e := bus.Envelope{Slip: bus.Via("ints")}
+			for i := range count {
+				if e.Payload = i; i%every == every-1 {
+					e.Payload = "text"
+				}
+				require.NoError(t, first.TryPublish(&e))
+			}
+			first.Resume("test")
+			require.EqualValues(t, count-count/every, bustest.Drain(t, b).Stats.Completed)
+		})
+	}
+}

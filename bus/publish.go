@@ -269,10 +269,10 @@ func (s *Stage) publishSlow(ctx context.Context, e *Envelope, par *parent) error
 	if e.Slip.lacksName() {
 		return s.refuse(reason.Invalid, e.Slip.errNameless())
 	}
-	g := gates(s.gates.Load())
-	if g&gateSharded != 0 {
+	if gates(s.gates.Load())&gateSharded != 0 {
 		return s.partFor(e).publishSlow(ctx, e, par)
 	}
+	g := s.gatesFor(e)
 	if err := s.shedAgain(ctx, e, par); err != nil {
 		return err
 	}
@@ -400,4 +400,22 @@ func (s *Stage) check(ctx context.Context, e *Envelope, g gates, inside bool) (w
 
 func (s *Stage) accepts(payload any) bool {
 	return s.takes == nil || typeFits(payload, s.takes)
+}
+
+func (s *Stage) acceptsAll(items []Envelope) bool {
+	for i := range items {
+		if !s.accepts(items[i].Payload) {
+			return false
+		}
+	}
+	return true
+}
+
+// gatesFor are those that concern e: not the type filter if it passes that.
+func (s *Stage) gatesFor(e *Envelope) gates {
+	g := gates(s.gates.Load())
+	if g&gateAccepts != 0 && s.accepts(e.Payload) {
+		return g &^ gateAccepts
+	}
+	return g
 }

@@ -56,7 +56,7 @@ func (ex *executor) endWhole(items []Envelope) bool {
 // for each envelope.
 func (ex *executor) passWhole(to *Stage) bool {
 	n := ex.c.Size()
-	if !to.takesAll() {
+	if !to.takesAll(ex.c.Items[ex.c.Rd:ex.c.N]) {
 		return false
 	}
 	got := ex.resv.use(to, n)
