@@ -31,11 +31,28 @@ func Via(stages ...string) Slip {
 	if len(stages) == 0 {
 		return Slip{}
 	}
-	return Slip{route: newRoute(slices.Clone(stages))}
+	return Slip{route: newRoute(stages, nil)}
 }
 
-func newRoute(names []string) *route {
-	return &route{names: names, stages: make([]atomic.Pointer[Stage], len(names)), nameless: slices.Contains(names, "")}
+// shortRoute is how many names fit into one allocation with their route: handlers push for each envelope.
+const shortRoute = 3
+
+// newRoute returns the route over first and then rest, of which it keeps neither.
+func newRoute(first, rest []string) (r *route) {
+	if n := len(first) + len(rest); n <= shortRoute {
+		all := new(struct {
+			route  route
+			names  [shortRoute]string
+			stages [shortRoute]atomic.Pointer[Stage]
+		})
+		r = &all.route
+		r.names, r.stages = all.names[:n], all.stages[:n]
+	} else {
+		r = &route{names: make([]string, n), stages: make([]atomic.Pointer[Stage], n)}
+	}
+	copy(r.names[copy(r.names, first):], rest)
+	r.nameless = slices.Contains(r.names, "")
+	return r
 }
 
 // Len returns the number of stages still to visit.
@@ -100,12 +117,7 @@ func (s Slip) push(stages []string) Slip {
 	if len(stages) == 0 {
 		return s
 	}
-	names := make([]string, 0, len(stages)+s.Len())
-	names = append(names, stages...)
-	if s.route != nil {
-		names = append(names, s.route.names[s.at:]...)
-	}
-	return Slip{route: newRoute(names)}
+	return Slip{route: newRoute(stages, s.ahead())}
 }
 
 // known returns the next stage if somebody has looked it up, or nil.
