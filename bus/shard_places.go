@@ -85,7 +85,8 @@ func (s *Stage) sated() bool {
 	share := int64(s.info.Load().Capacity)
 	enough := max(share/2, 1)
 	if enough < queue.Len && !s.ordered { // keys give work to all parts, so that none has places to spare
-		enough = max(enough, int64(min(queue.Len, s.whole.info.Load().Capacity/8)))
+		rivals := max(1, int(s.whole.hungry.Load())) // nor has any where many starve, and each would be told of every free one
+		enough = max(enough, int64(min(queue.Len, s.whole.info.Load().Capacity/(8*rivals))))
 	}
 	return int64(s.taken()) >= enough
 }
