@@ -136,7 +136,8 @@ func (p *Producer) TryAcquire(n int) error {
 	}
 	ok, draining := false, s.mu.draining
 	if !draining {
-		ok = s.acquireLocked(a, n)
+		take := func() bool { return s.acquireLocked(a, n) }
+		ok = take() || s.insistLocked(n, take)
 	}
 	s.unlockAndStart()
 	runtime.KeepAlive(p)

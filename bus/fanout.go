@@ -290,7 +290,7 @@ func (s *Stage) enterCopies(g *group, sub int, c *chunk) *chunk {
 	// group.
 	from, subscription := g.stage, g.subs[sub]
 	lag := subscription.lag
-	if s.roomForCopies() < c.N {
+	if s.roomForCopies() < c.N+m.arrivals.Len() {
 		s.searchForCopiesLocked(lag)
 	}
 	if m.closed {
@@ -305,7 +305,7 @@ func (s *Stage) enterCopies(g *group, sub int, c *chunk) *chunk {
 	parked, i := 0, 0
 	for ; i < c.N; i++ {
 		e := &c.Items[i]
-		if m.arrivals.Len() == 0 && s.takeForCopies(1) == 1 {
+		if s.placeForCopyLocked(lag) {
 			s.enqueueLocked(e)
 			continue
 		}
@@ -335,6 +335,16 @@ func (s *Stage) enterCopies(g *group, sub int, c *chunk) *chunk {
 		s.dropped(&lost[k], reason.Lag)
 	}
 	return c
+}
+
+// placeForCopyLocked takes a place for one copy. One that does not wait insists, see insistLocked.
+func (s *Stage) placeForCopyLocked(lag Lag) bool {
+	for round := 0; s.mu.arrivals.Len() > 0 || s.takeForCopies(1) == 0; round++ {
+		if lag == LagWait || round == insistRounds || !s.makeRoomLocked(1+int(s.beyond.Load())) {
+			return false
+		}
+	}
+	return true
 }
 
 // roomForCopies is how many free places copies may have.

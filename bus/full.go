@@ -86,7 +86,7 @@ func (s *Stage) enterFull(ctx context.Context, e *Envelope, par *parent, now int
 		s.unlockAndStart()
 		return s.refuse(reason.Closed, nil)
 	}
-	if s.takeOneLocked(e, par) {
+	if s.takeOneLocked(ctx, e, par) {
 		s.admitLocked(e, par, now)
 		s.unlockAndStart()
 		return nil

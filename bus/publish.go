@@ -158,12 +158,15 @@ func (s *Stage) takePlaceLocked(e *Envelope, par *parent) bool {
 	return true
 }
 
-// takeOneLocked is takePlaceLocked for a publish that may come during a drain.
-func (s *Stage) takeOneLocked(e *Envelope, par *parent) bool {
-	if s.mu.desk != nil {
-		return s.spendLocked(e, par)
+// takeOneLocked is takePlaceLocked for a publish that may come during a drain, and is left to the full policy next.
+func (s *Stage) takeOneLocked(ctx context.Context, e *Envelope, par *parent) bool {
+	take := func() bool {
+		if s.mu.desk != nil {
+			return s.spendLocked(e, par)
+		}
+		return s.takeFreeLocked()
 	}
-	return s.takeFreeLocked()
+	return take() || (!s.waitsLocked(ctx) && s.insistLocked(1, take))
 }
 
 // takeFreeLocked takes a free place unless others wait for it.
@@ -187,14 +190,14 @@ func (s *Stage) takeAnyLocked() bool {
 		return true
 	}
 	s.reclaimLocked()
-	return !s.mu.closed && s.takeFreeLocked()
+	return !s.mu.closed && (s.takeFreeLocked() || s.insistLocked(1, s.takeFreeLocked))
 }
 
 // reclaimLocked frees the places that others hold and do not use, on all shards. It may
 // release s.mu meanwhile.
 func (s *Stage) reclaimLocked() {
 	s.helpLocked()
-	if s.whole != nil && s.free.Load() <= s.mu.shut {
+	if s.whole != nil && !s.roomBehindLocked() {
 		s.askSiblingsLocked()
 	}
 }

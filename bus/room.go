@@ -61,6 +61,59 @@ func (s *Stage) AwaitRoom(ctx context.Context) error {
 	return overBecause(ctx)
 }
 
+// insistRounds bounds how often room is made for one who does not wait: siblings may borrow it back.
+const insistRounds = 4
+
+// insistLocked is the last try for n places by one who does not wait, after take has failed. Where handlers are
+// fast others wait although there is room, for a lot of places or for those of their own part: they are served
+// now if that leaves enough.
+func (s *Stage) insistLocked(n int, take func() bool) bool {
+	m := &s.mu
+	for range insistRounds {
+		if m.closed || !s.makeRoomLocked(n+int(m.shut)+m.waiters.n) {
+			return false
+		}
+		if m.waiters.n > 0 {
+			s.feedWaitersLocked()
+		}
+		if take() {
+			return true
+		}
+	}
+	return false
+}
+
+// makeRoomLocked lets what is parked enter if n places are free besides, here or in other parts, and
+// reports whether there were.
+func (s *Stage) makeRoomLocked(n int) bool {
+	if short := n + s.mu.arrivals.Len() - int(s.free.Load()); short > 0 && (!s.canBorrow(short) || s.borrow(short) == 0) {
+		return false
+	}
+	if s.shed != nil {
+		s.boundHopsLocked() // borrowed places do not raise the bound
+	}
+	s.feedArrivalsLocked()
+	return true
+}
+
+// roomBehindLocked says whether a place is free here beside one for each who waits.
+func (s *Stage) roomBehindLocked() bool {
+	m := &s.mu
+	return s.free.Load()-m.shut > int64(m.waiters.n+m.arrivals.Len())
+}
+
+// waitsLocked says whether a publish with ctx would wait for room.
+func (s *Stage) waitsLocked(ctx context.Context) bool {
+	m := &s.mu
+	if ctx == nil || (m.cfg.Full != Block && m.cfg.Full != Credit) {
+		return false
+	}
+	if s.whole != nil {
+		return int(s.whole.waiting.Load()) < m.cfg.MaxWaiters
+	}
+	return m.waiters.n < m.cfg.MaxWaiters
+}
+
 // joinRoomLineLocked puts one more at the end of those who wait for room. Room wakes the first, who
 // stays that until it returns, and then the next if there still is some: all at once would look in vain for each place.
 func (s *Stage) joinRoomLineLocked() *receiver {

@@ -171,7 +171,7 @@ func (s *Stage) reserve(ctx context.Context, e *Envelope, par *parent, asked *as
 		s.unlockAndStart()
 		return s.refuse(reason.Closed, nil)
 	}
-	if s.takeOneLocked(e, par) {
+	if s.takeOneLocked(ctx, e, par) {
 		s.mu.journaled++
 		s.unlockAndStart()
 		return nil

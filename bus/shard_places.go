@@ -38,6 +38,19 @@ func (s *Stage) mayLend() bool {
 	return free > 0 && free > s.beyond.Load()
 }
 
+// canBorrow says whether the siblings have n such places.
+func (s *Stage) canBorrow(n int) bool {
+	if s.whole == nil {
+		return false
+	}
+	for _, o := range s.whole.parts() {
+		if o != s && o.mayLend() {
+			n -= int(o.free.Load() - o.beyond.Load())
+		}
+	}
+	return n <= 0
+}
+
 // borrowUpTo is borrow from those that have at most that many above their share.
 func (s *Stage) borrowUpTo(n int, above int64) (got int) {
 	at, all := s.home.index, s.whole.parts() // there may be more at the next look
@@ -261,8 +274,11 @@ func (s *Stage) offerLocked() {
 func (s *Stage) searchLocked(ctx context.Context, par *parent) bool {
 	switch {
 	case s.mu.desk != nil && par != nil && par.acct != nil && par.acct.fetchLocked():
+	case s.roomBehindLocked():
+	case !s.waitsLocked(ctx):
+		s.askSiblingsLocked()
 	case s.free.Load() > s.mu.shut:
-	case ctx != nil && s.mu.cfg.Full == Block && s.sated():
+	case s.mu.cfg.Full == Block && s.sated():
 		s.mu.unasked = true
 	default:
 		s.askSiblingsLocked()
