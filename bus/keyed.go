@@ -129,6 +129,9 @@ func (k *keyed) slotOf(key string) *keySlot {
 	if len(k.slots) == 1 {
 		return &k.slots[0]
 	}
+	if k.loose {
+		return k.looseSlotOf(key)
+	}
 	return &k.slots[maphash.String(k.seed, key)&uint64(len(k.slots)-1)]
 }
 
@@ -227,7 +230,7 @@ func (k *keyed) offer(slot *keySlot) {
 // offerAll lists every slot again: room may have come for a next stage. Where some have
 // waited for that, the oldest envelopes come first, since it may be for one only.
 func (k *keyed) offerAll() {
-	var room [mostSlots]*keySlot
+	var room [mostSlots + 1]*keySlot
 	slots := room[:0]
 	for i := range k.slots {
 		if slot := &k.slots[i]; !slot.busy && slot.q.Len() > 0 {

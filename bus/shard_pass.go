@@ -1,6 +1,7 @@
 package bus
 
 import (
+	"hash/maphash"
 	"slices"
 	"sync"
 )
@@ -136,7 +137,17 @@ func (p *passage) end() {
 func newLoose(brief bool) *keyed {
 	k := newKeyed(ByKey, mostSlots)
 	k.loose, k.brief = true, brief
+	k.slots = make([]keySlot, 1+len(k.slots))
 	return k
+}
+
+// looseSlotOf is slotOf there. What has no key has the first slot to itself: a claim with
+// a key in it owns its slot, and would leave all of that to one handler.
+func (k *keyed) looseSlotOf(key string) *keySlot {
+	if key == "" {
+		return &k.slots[0]
+	}
+	return &k.slots[1+maphash.String(k.seed, key)&uint64(len(k.slots)-2)]
 }
 
 // sharesKeys says whether a part with these settings has several handlers for its keys.
