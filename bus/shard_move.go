@@ -275,6 +275,7 @@ func (mv *move) tellAround() {
 func (s *Stage) callHeldBack(to *Stage) {
 	s.mu.Lock()
 	s.callBackLocked(to)
+	s.roomAheadLocked() // and so may what has waited in the queue itself
 	s.unlockAndStart()
 }
 

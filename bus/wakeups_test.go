@@ -1,0 +1,33 @@
+package bus_test
+
+import (
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+)
+
+func TestAnOrderedStageLooksAgainWhenTheNextOneHasMoved(t *testing.T) {
+	bustest.Run(t, bus.Config{Shards: 2}, func(t *testing.T, b *bus.Bus) {
+		bustest.Start(t, b)
+		var started int
+		for i := range 2 { // one of the two keys gets another home
+			name := strconv.Itoa(i)
+			first := newSleeper(t, b, "first"+name, bus.StageConfig{Order: bus.InOrder, EgressCap: 1}, time.Millisecond)
+			next := newSleeper(t, b, name, bus.StageConfig{Capacity: 1, Concurrency: 1, Blocking: true, HopTimeout: time.Hour}, 2*time.Second)
+			for n := range 5 { // in the handler, queued, above the capacity, parked, held back
+				require.NoError(t, first.TryPublish(&bus.Envelope{Key: keyOnShard((i+n/4)%2, 2), Slip: bus.Via(name)}))
+				time.Sleep(10 * time.Millisecond)
+			}
+			require.NoError(t, next.Tune(func(c *bus.StageConfig) { c.Concurrency = 2 }))
+			time.Sleep(10 * time.Millisecond)
+			calls, _ := first.counts()
+			started += calls
+		}
+		require.Equal(t, 10, started)
+	})
+}
