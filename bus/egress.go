@@ -88,7 +88,7 @@ func (s *Stage) edgeLocked(to *Stage) *edge {
 		e.shares.q = e.held
 	}
 	if s.whole != nil && to.whole != nil {
-		e.clog = s.whole.leadTo(to.whole).clog
+		e.clog = s.leadToLocked(to.whole).clog
 	} else {
 		e.clog = &clog{from: s, to: to}
 	}
@@ -98,17 +98,33 @@ func (s *Stage) edgeLocked(to *Stage) *edge {
 	return e
 }
 
-// leadTo returns the edge that stands for all from parts of s to parts of next, and marks the stages of the
+// leadToLocked returns the edge that stands for all from s and its siblings to parts of next, and marks the stages of the
 // rings that it closes. Of two who close one at the same time, one sees the edge of the other.
-func (s *Stage) leadTo(next *Stage) *edge {
-	if e := next.upstream.from(s); e != nil {
+func (s *Stage) leadToLocked(next *Stage) *edge {
+	w := s.whole
+	if e := next.upstream.from(w); e != nil {
 		return e
 	}
-	e := next.upstream.add(&edge{from: s, to: next, clog: &clog{from: s, to: next}})
-	for _, at := range s.ringOf() {
-		at.circles.Store(true)
+	e := next.upstream.add(&edge{from: w, to: next, clog: &clog{from: w, to: next}})
+	for _, at := range w.ringOf() {
+		s.markRingLocked(at)
 	}
 	return e
+}
+
+// markRingLocked notes that at is in a ring. The parts that lead there have the whole egress cap
+// from now on, and are told when the lock of s is released.
+func (s *Stage) markRingLocked(at *Stage) {
+	if at.circles.Swap(true) {
+		return
+	}
+	for _, p := range at.parts() {
+		if list := p.upstream.list.Load(); list != nil {
+			for _, e := range *list {
+				s.noteLocked(e.from, 0, false)
+			}
+		}
+	}
 }
 
 // upstreams are the edges into a stage: replaced, never changed.

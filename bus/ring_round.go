@@ -31,7 +31,10 @@ func openRoundabout(ring []*Stage) (moved bool) {
 		s.mu.Lock()
 		waiting := s.mu.arrivals.Len()
 		if s.feedArrivalsLocked(); s.mu.arrivals.Len() == waiting {
+			notes := s.mu.notes
+			s.mu.notes = nil
 			s.mu.Unlock() // else it would look for the ring again
+			tell(notes)
 			continue
 		}
 		moved = true
@@ -45,7 +48,7 @@ func (s *Stage) joinRoundaboutLocked(ring []*Stage) {
 	if s.whole != nil && m.arrivals.Len() > 0 { // what the parts have too much is in use here from now on
 		s.free.Add(-int64(s.payLocked(math.MaxInt)))
 	}
-	cmp.Or(s.whole, s).circles.Store(true)
+	s.markRingLocked(cmp.Or(s.whole, s))
 	m.round.ring, m.round.left = ring, roundaboutHops
 	if has := s.inLineLocked() - m.due.Len(); has > s.ringLevelLocked() {
 		w := cmp.Or(s.whole, s)

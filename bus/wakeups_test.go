@@ -31,3 +31,25 @@ func TestAnOrderedStageLooksAgainWhenTheNextOneHasMoved(t *testing.T) {
 		require.Equal(t, 10, started)
 	})
 }
+
+func TestShardsUseTheWholeEgressCapAsSoonAsThereIsARing(t *testing.T) {
+	onShards(t, "pushed to itself", 4, func(t *testing.T, b *bus.Bus) {
+		first := newSleeper(t, b, "first", bus.StageConfig{EgressCap: 4}, time.Millisecond)
+		next, err := b.Stage("next", bus.StageConfig{Capacity: 1, Pull: true, MaxOutstanding: 1, HopTimeout: time.Hour})
+		require.NoError(t, err)
+		require.NoError(t, next.TryPublish(&bus.Envelope{Key: "k"}))
+		l, err := next.Receive(t.Context())
+		require.NoError(t, err)
+		for range 10 {
+			require.NoError(t, first.TryPublish(&bus.Envelope{Key: "k", Slip: bus.Via("next")}))
+			time.Sleep(10 * time.Millisecond)
+		}
+		before, _ := first.counts()
+		l.Envelope().Push("next")
+		require.NoError(t, l.Ack())
+		time.Sleep(10 * time.Millisecond)
+		after, _ := first.counts()
+		_ = b.Close() // what is left is abandoned
+		require.Equal(t, 3, after-before)
+	})
+}
