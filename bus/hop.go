@@ -264,7 +264,7 @@ func (s *Stage) placeForHopLocked(victims *[]leftover) bool {
 	if !s.sated() && s.borrowFirst(1) > 0 && s.takeForHops(1, 1) == 1 {
 		return true
 	}
-	if len(m.lanes) > 0 {
+	if len(m.lanes) > 0 || m.desk != nil { // credits are granted ahead without a lane, too
 		s.revokeLanesLocked()
 		if s.takeForHops(1, 1) == 1 {
 			return true

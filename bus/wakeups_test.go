@@ -53,3 +53,29 @@ func TestShardsUseTheWholeEgressCapAsSoonAsThereIsARing(t *testing.T) {
 		require.Equal(t, 3, after-before)
 	})
 }
+
+func TestHopsCallBackCreditsInAStageWithClasses(t *testing.T) {
+	onShards(t, "one queue", 0, func(t *testing.T, b *bus.Bus) {
+		first := newSleeper(t, b, "first", bus.StageConfig{EgressCap: 1}, time.Millisecond)
+		c := recallable(32)
+		c.Classes = []bus.Class{{Name: "a"}, {Name: "b"}}
+		p := newSleeper(t, b, "next", c, time.Second).Producer()
+		defer p.Close()
+		require.NoError(t, p.TryAcquire(1))
+		require.Greater(t, p.Credits(), 2)
+		time.Sleep(10 * time.Millisecond)
+		for range 31 {
+			require.NoError(t, first.TryPublish(&bus.Envelope{Slip: bus.Via("next")}))
+			time.Sleep(10 * time.Millisecond)
+		}
+		require.EqualValues(t, 31, first.read().Hopped)
+	})
+}
+
+// recallable is a stage with a fixed window, of which producers may keep nothing that others want.
+func recallable(window int) bus.StageConfig {
+	return bus.StageConfig{
+		Capacity: 64, Blocking: true, Full: bus.Credit,
+		Credit: bus.CreditConfig{Window: window, Exclusive: -1, Lease: time.Hour},
+	}
+}
