@@ -336,6 +336,7 @@ func (d *desk) grantLocked(a *account, least, n int) int {
 		a.toldLocked()
 		d.noteAheadLocked(a)
 		d.awaitLapseLocked()
+		s.watchAheadLocked(got - least)
 	}
 	return got
 }

@@ -203,6 +203,7 @@ func (l *lane) leaseLocked(n int) {
 	if rest := n - l.extendLocked(n); rest > 0 {
 		l.stage.free.Add(int64(rest))
 	}
+	l.stage.watchAheadLocked(n - 1)
 }
 
 // openLocked makes sure that there is an open chunk with space.

@@ -212,6 +212,7 @@ func (s *Stage) noteHungerLocked() (hungry bool) {
 		if hungry {
 			s.whole.hungry.Add(1)
 			m.unasked = m.unasked || m.waiters.n == 0
+			s.whole.watchHolders()
 		} else {
 			s.whole.hungry.Add(-1)
 		}
@@ -343,6 +344,27 @@ func (s *Stage) siblingsFull() bool {
 func (s *Stage) loosenLocked() {
 	if s.tight.Load() {
 		s.tight.Store(false)
+	}
+}
+
+// starving says that s is a part, and it or a sibling needs the places of others.
+func (s *Stage) starving() bool { return s.whole != nil && s.whole.hungry.Load() > 0 }
+
+// watchHolders has the watchdog call back what the parts hold and do not use, if one still starves by then. Who
+// waits has asked for that before it was known to wait, or not at all, and more may have been given out since.
+func (s *Stage) watchHolders() {
+	for _, p := range s.parts() {
+		if !p.tight.Load() {
+			p.watch()
+		}
+	}
+}
+
+// watchAheadLocked does so for n places that a producer has got beyond its need. It comes after
+// loosenLocked: then this or watchHolders sees the other.
+func (s *Stage) watchAheadLocked(n int) {
+	if n > 0 && s.starving() {
+		s.watch()
 	}
 }
 

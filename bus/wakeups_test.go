@@ -1,7 +1,10 @@
 package bus_test
 
 import (
+	"context"
+	"errors"
 	"strconv"
+	"sync"
 	"testing"
 	"time"
 
@@ -78,4 +81,57 @@ func recallable(window int) bus.StageConfig {
 		Capacity: 64, Blocking: true, Full: bus.Credit,
 		Credit: bus.CreditConfig{Window: window, Exclusive: -1, Lease: time.Hour},
 	}
+}
+
+func TestHopsGetUnusedCreditsAtAShardThatWaitsForItsLoop(t *testing.T) {
+	onShards(t, "fast", 2, func(t *testing.T, b *bus.Bus) {
+		first := newSleeper(t, b, "first", bus.StageConfig{Blocking: true, EgressCap: 1}, time.Millisecond)
+		hog := newSleeper(t, b, "hog", bus.StageConfig{}, time.Second)
+		c := recallable(64)
+		c.Blocking = false
+		next := newSleeper(t, b, "next", c, time.Microsecond)
+		next.warm()
+		p := next.Producer()
+		defer p.Close()
+		require.NoError(t, p.Acquire(t.Context(), 64))
+		p.Return(64) // all are on one shard now
+		require.NoError(t, p.TryPublish(&bus.Envelope{Key: keyOnShard(0, 2)}))
+		require.NoError(t, p.TryPublish(&bus.Envelope{Key: keyOnShard(0, 2)}))
+		require.Greater(t, p.Credits(), 1)
+		require.NoError(t, hog.TryPublish(&bus.Envelope{Key: keyOnShard(1, 2)}))
+		time.Sleep(10 * time.Millisecond)
+		for range 64 {
+			require.NoError(t, first.TryPublish(&bus.Envelope{Key: keyOnShard(1, 2), Slip: bus.Via("next")}))
+		}
+		time.Sleep(200 * time.Millisecond)
+		require.EqualValues(t, 64, first.read().Hopped)
+	})
+}
+
+// Together they want just the window. This needs goroutines that are held up, as in the stage preempt of the CI.
+func TestNobodyWaitsBesideCreditsThatWereGrantedAheadMeanwhile(t *testing.T) {
+	onShards(t, "at once", 4, func(t *testing.T, b *bus.Bus) {
+		s := newSleeper(t, b, "s", recallable(32), time.Second)
+		for range 300 {
+			var wg sync.WaitGroup
+			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
+			errs := make([]error, 4)
+			for i, n := range []int{3, 13, 3, 13} {
+				p := s.Producer()
+				wg.Go(func() {
+					defer p.Close()
+					if n > 3 {
+						errs[i], n = p.Acquire(ctx, n), 0
+					}
+					for range n {
+						errs[i] = p.Publish(ctx, &bus.Envelope{})
+					}
+					time.Sleep(time.Minute)
+				})
+			}
+			wg.Wait()
+			cancel()
+			require.NoError(t, errors.Join(errs...))
+		}
+	})
 }

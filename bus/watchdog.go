@@ -73,15 +73,22 @@ func (s *Stage) watchClaims(now int64) (again bool) {
 		}
 	}
 	if jobs != nil || s.slow.Load() {
-		s.helpLocked()
-		if n := s.mu.waiters.n; n > 0 && s.free.Load() <= s.mu.shut {
-			s.borrow(n) // after the feeding it would be left for a sibling to borrow back
-		}
-		s.feedWaitersLocked()
+		s.serveLateLocked()
+	} else if s.starving() {
+		s.revokeLanesLocked()
 	}
 	s.unlockAndStart()
 	s.runJobsApart(jobs) // other stages wait for this look
 	return again
+}
+
+// serveLateLocked gives those who wait what room there is, however little.
+func (s *Stage) serveLateLocked() {
+	s.helpLocked()
+	if n := s.mu.waiters.n; n > 0 && s.free.Load() <= s.mu.shut {
+		s.borrow(n) // after the feeding it would be left for a sibling to borrow back
+	}
+	s.feedWaitersLocked()
 }
 
 // standsStillLocked takes a stage that has not got on between two looks for slow.
