@@ -50,8 +50,15 @@ func (s *Stage) publishUnhandled(e *Envelope, par *parent) (done bool, err error
 // every unlock. While others are being made letters it stays there, with its place: a hook may be slow.
 func (s *Stage) orphanedLocked() bool {
 	m := &s.mu
-	return !faults.On(faults.UnhandledWaits) && m.cfg.NoHandler == NoHandlerDeadLetter && m.pull == nil && !m.closed && !s.handledLocked() &&
-		!m.lettering && s.queuedLocked()+m.due.Len()+s.heldLocked() > 0
+	if faults.On(faults.UnhandledWaits) || m.cfg.NoHandler != NoHandlerDeadLetter || m.pull != nil || m.closed || s.handledLocked() || m.lettering {
+		return false
+	}
+	for range m.ready.n { // as a claim would: the producer of a lane that stays listed tells nobody of more
+		l := m.ready.pop()
+		l.relistLocked()
+		l.gatherLocked()
+	}
+	return s.queuedLocked()+m.due.Len()+s.heldLocked() > 0
 }
 
 // letterQueued dead-letters everything that is queued, and with it the parked

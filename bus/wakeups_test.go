@@ -3,8 +3,10 @@ package bus_test
 import (
 	"context"
 	"errors"
+	"runtime"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -134,4 +136,50 @@ func TestNobodyWaitsBesideCreditsThatWereGrantedAheadMeanwhile(t *testing.T) {
 			require.NoError(t, errors.Join(errs...))
 		}
 	})
+}
+
+func TestWhatAProducerPublishesAsTheHandlerGoesComesToAnEnd(t *testing.T) {
+	onShards(t, "one queue", 0, func(t *testing.T, b *bus.Bus) {
+		s, err := b.Stage("s", bus.StageConfig{})
+		require.NoError(t, err)
+		p := s.Producer()
+		defer p.Close()
+		var open atomic.Int64
+		ended := func(bus.Result) { open.Add(-1) }
+		for range 200 {
+			require.NoError(t, s.Handle(func(context.Context, *bus.Envelope) error { return nil }))
+			stop := keepDoing(func() {
+				if p.TryPublish(&bus.Envelope{OnDone: ended}) == nil {
+					open.Add(1)
+				}
+			})
+			err := s.RemoveHandler()
+			stop()
+			require.NoError(t, err)
+			time.Sleep(time.Second)
+			require.Zero(t, open.Load())
+		}
+	})
+}
+
+// keepDoing calls f again and again on another goroutine, and returns once that has begun.
+func keepDoing(f func()) (stop func()) {
+	var wg sync.WaitGroup
+	var begun, over atomic.Bool
+	wg.Go(func() {
+		for i := 1; !over.Load(); i++ {
+			f()
+			begun.Store(true)
+			if i%64 == 0 {
+				runtime.Gosched()
+			}
+		}
+	})
+	for !begun.Load() {
+		runtime.Gosched()
+	}
+	return func() {
+		over.Store(true)
+		wg.Wait()
+	}
 }
