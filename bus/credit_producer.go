@@ -83,8 +83,7 @@ func (p *Producer) Acquire(ctx context.Context, n int) error {
 	if ctx.Err() != nil {
 		return s.refuse(reason.Canceled, overBecause(ctx))
 	}
-	s.gatherFor(n)
-	s.mu.Lock()
+	s.lockToAcquire(n)
 	if err := s.checkAcquireLocked(a, n); err != nil {
 		s.unlockAndStart()
 		return s.refuse(reason.Invalid, err)
@@ -128,8 +127,7 @@ func (p *Producer) TryAcquire(n int) error {
 			return s.refuse(why, cause)
 		}
 	}
-	s.gatherFor(n)
-	s.mu.Lock()
+	s.lockToAcquire(n)
 	if err := s.checkAcquireLocked(a, n); err != nil {
 		s.unlockAndStart()
 		return s.refuse(reason.Invalid, err)

@@ -10,6 +10,19 @@ import (
 // of the window; credits are places, and so they are lent like these. A producer
 // acquires on one shard, and what it then publishes elsewhere takes a credit along.
 
+// lockToAcquire takes s.mu for a request of n credits. Not during a move, when these are nowhere to be found.
+func (s *Stage) lockToAcquire(n int) {
+	for {
+		s.gatherFor(n)
+		s.mu.Lock()
+		if !s.mu.emptied {
+			return
+		}
+		s.mu.Unlock()
+		s.awaitMove()
+	}
+}
+
 // gatherFor gets, for a part, the places together that n credits need. No lock is
 // held.
 func (s *Stage) gatherFor(n int) {

@@ -292,7 +292,10 @@ func (s *Stage) searchLocked(ctx context.Context, par *parent) bool {
 func (s *Stage) askSiblingsLocked() {
 	s.mu.Unlock()
 	s.callBack()
-	s.mu.Lock()
+	for s.mu.Lock(); s.mu.emptied; s.mu.Lock() { // the places are being dealt out
+		s.mu.Unlock()
+		s.awaitMove()
+	}
 	if s.free.Load() <= s.mu.shut {
 		s.helpLocked()                                   // a topic's claim and its parked copies may both have come to hold places meanwhile
 		s.borrow(max(0, int(s.mu.shut-s.free.Load()+1))) // also for what the part has beyond its places

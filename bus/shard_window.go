@@ -48,8 +48,10 @@ func (s *Stage) oweCopiesLocked() {
 
 // setAside takes the free places out of a stage that owes some, and returns how many. None of them
 // is to be had: outside a window they stand for what is owed, and the next settings may open them.
+// So it does while a fixed window is dealt out to other homes: one part opens places before another has shut as many.
 func (s *Stage) setAside() (n int) {
-	if s.owed.Load() <= 0 {
+	c := s.info.Load()
+	if dealt := s.moving.Load() != nil && c.Full == Credit && c.Credit.Window > 0; !dealt && s.owed.Load() <= 0 {
 		return 0
 	}
 	for _, p := range s.parts() {
@@ -72,12 +74,22 @@ func (s *Stage) putBack(n int, c *StageConfig) {
 		n -= p.fillShut(most)
 	}
 	if n < 0 {
-		s.owed.Add(int64(-n))
+		s.owe(-n)
 	} else if n > 0 { // they pay what is owed first
 		p := s.place.Load().at(0)
 		p.mu.Lock()
 		p.lent.Add(int64(n))
 		p.releaseAsideLocked(n)
+		p.unlockAndStart()
+	}
+}
+
+// owe adds n to what the whole owes. Credits that have come back since these were counted pay at once.
+func (s *Stage) owe(n int) {
+	s.owed.Add(int64(n))
+	for _, p := range s.parts() {
+		p.mu.Lock()
+		p.handInLocked(p.takeLeaving(p.beyond.Load(), 1, n))
 		p.unlockAndStart()
 	}
 }

@@ -183,3 +183,26 @@ func keepDoing(f func()) (stop func()) {
 		wg.Wait()
 	}
 }
+
+func TestAFixedWindowIsExactWhileTheStageMoves(t *testing.T) {
+	for name, free := range map[string]int{"none is free": 0, "one is free": 1} {
+		onShards(t, name, 4, func(t *testing.T, b *bus.Bus) {
+			s := newSleeper(t, b, "s", recallable(2), 0)
+			holder, p := s.Producer(), s.Producer()
+			defer holder.Close()
+			defer p.Close()
+			require.NoError(t, holder.TryAcquire(2-free))
+			var wrong atomic.Int64
+			defer keepDoing(func() {
+				_ = p.TryAcquire(1)
+				if p.Return(1) != free {
+					wrong.Add(1)
+				}
+			})()
+			for i := range 300 {
+				require.NoError(t, b.Tune(func(c *bus.Config) { c.Shards = 1 + i%2*7 }))
+			}
+			require.Zero(t, wrong.Load())
+		})
+	}
+}
