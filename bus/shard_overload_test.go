@@ -206,3 +206,24 @@ func TestAFixedLimitHoldsWhileAStageWaitsForItsLoop(t *testing.T) {
 		require.Equal(t, limit, most)
 	})
 }
+
+// The serial stage is the bottleneck: to pass on two for each shard takes it three deadlines.
+func TestWhatIsGatheredCountsAgainstADeadline(t *testing.T) {
+	const service, deadline = 2 * time.Millisecond, 8 * time.Millisecond
+	onShards(t, "many", 32, func(t *testing.T, b *bus.Bus) {
+		front := newSleeper(t, b, "front", bus.StageConfig{Concurrency: 1, Shedder: shedder.Default("")}, service/10)
+		newSleeper(t, b, "wide", bus.StageConfig{Shedder: shedder.Default("")}, service)
+		offer := func() (most int) {
+			for range 2000 {
+				e := bus.Envelope{Slip: bus.Via("wide")}
+				e.SetDeadline(time.Now().Add(deadline))
+				_ = front.TryPublish(&e)
+				time.Sleep(47 * time.Microsecond)
+				most = max(most, front.read().Depth)
+			}
+			return most
+		}
+		offer()
+		require.LessOrEqual(t, offer(), 20, "what it does in a deadline, with its loop for half of the time")
+	})
+}

@@ -36,6 +36,7 @@ type asking struct {
 	now       time.Duration
 	transit   time.Duration // until it arrives at the stage that is asked next
 	tail      time.Duration // how long it takes after that stage, if no later shedder counts that
+	gathering time.Duration // behind what is Gathered, which is in no wait that was predicted
 	before    int           // how much is in the stages until there
 	inFront   int           // of that: neither delayed nor of a lower class
 	later     bool          // it does not arrive now: a delayed publish, or not the first stage
@@ -115,7 +116,7 @@ func (a *asking) begin(s *Stage) {
 		a.now = time.Duration(s.bus.clock.Tick()) // no executor has looked at it of late
 	}
 	a.transit, a.before, a.later, a.late, a.n, a.pushOut = 0, 0, false, false, 0, -1
-	a.on, a.inside, a.hop, a.tail, a.guessed, a.inFront = wayOn{}, false, false, 0, 0, 0
+	a.on, a.inside, a.hop, a.tail, a.gathering, a.guessed, a.inFront = wayOn{}, false, false, 0, 0, 0, 0
 }
 
 // lookAhead notes what the shedders of st have to know of slip, e's way after it. The queues
@@ -299,6 +300,7 @@ func (s *Stage) describeLoad(a *asking, e *Envelope, own int32, r *shedder.Reque
 		s.weighBranchesLocked(&r.Load, r.Class, a.on)
 		r.Starting = s.startingOfAllLocked()
 		r.Gathered = s.gatheredLocked(r)
+		a.gathering = max(a.gathering, 2*m.per*time.Duration(r.Gathered)) // s has its loop for half of the time at most
 	}
 	free := 0
 	if r.Waiting > 0 && (!a.later || !s.crowded()) { // hops that are parked may have got other keys on their way
@@ -320,7 +322,7 @@ func (s *Stage) describeLoad(a *asking, e *Envelope, own int32, r *shedder.Reque
 		s.addEvictableOfSiblings(r)
 	}
 	if e.deadline != 0 {
-		r.Deadline = max(1, time.Duration(e.deadline-s.bus.epoch)-a.tail) // 0 would be none
+		r.Deadline = max(1, time.Duration(e.deadline-s.bus.epoch)-a.tail-a.gathering) // 0 would be none
 	}
 	if e.Meta != nil && !a.inside {
 		r.Sender = e.Meta.Sender
