@@ -227,3 +227,22 @@ func TestWhatIsGatheredCountsAgainstADeadline(t *testing.T) {
 		require.LessOrEqual(t, offer(), 20, "what it does in a deadline, with its loop for half of the time")
 	})
 }
+
+func TestLimitsOfTimeHoldForWhatIsGathered(t *testing.T) {
+	const service, target = 2 * time.Millisecond, 5 * time.Millisecond
+	budget, err := shedder.NewAdaptive(shedder.AdaptiveConfig{Budget: 4 * target})
+	require.NoError(t, err)
+	for name, c := range map[string]shedder.Config{"MaxTarget": {Guards: shedder.Guards{MaxTarget: target}}, "Budget": {Policy: budget}} {
+		onShards(t, name, 32, func(t *testing.T, b *bus.Bus) {
+			shed, err := shedder.New(c)
+			require.NoError(t, err)
+			front := newSleeper(t, b, "front", bus.StageConfig{Concurrency: 1, Shedder: shed}, service/10)
+			wide := newSleeper(t, b, "wide", bus.StageConfig{}, service)
+			for range 5000 {
+				_ = front.TryPublish(&bus.Envelope{Slip: bus.Via("wide"), Payload: nap{at: time.Now(), d: service}})
+				time.Sleep(97 * time.Microsecond)
+			}
+			require.Less(t, wide.waited(0.5), 2*target)
+		})
+	}
+}

@@ -76,7 +76,8 @@ type Request struct {
 	// lump that comes faster than goroutines start. The bus sets it where handlers take 20 µs or more.
 	Starting int
 	// Gathered is how many of Waiting it takes to keep a wider next stage at work, with which this one
-	// takes turns at a shard. [Adaptive] takes them for no queue. The bus takes their time off Deadline.
+	// takes turns at a shard. [Adaptive] takes them for no queue, as far as its Budget and Guards.MaxTarget allow.
+	// The bus takes their time off Deadline.
 	Gathered int
 	// Behind is how many have the same key and are served before it one at a time, however many
 	// workers are free: of Waiting, or of Aside behind a retry. 0 where that is not known. The bus
