@@ -40,7 +40,7 @@ func (ex *executor) claimsFewLocked() bool {
 
 // feedsLocked says whether ex, which has claimed e and few more at most, keeps its loop afterwards. A stage that runs on fewer
 // shards than there are would else make one call for each of a slow next stage, whose other shards would never find anything to take on.
-// So with a backlog, and a shard that is idle, it has the loop for as long as it was without, and for two calls for each shard at most.
+// So with a backlog, and a shard to feed, it has the loop for as long as it was without, and for two calls for each shard at most.
 func (ex *executor) feedsLocked(e *Envelope, now int64) bool {
 	s, m := ex.stage, &ex.stage.mu
 	last, per := m.fedAt, int64(m.per)
@@ -53,7 +53,7 @@ func (ex *executor) feedsLocked(e *Envelope, now int64) bool {
 		return false
 	}
 	if !ex.feeds {
-		if now-last <= 2*per || !s.bus.hasIdleLoop(shards) {
+		if now-last <= 2*per || !s.hasLoopToFeed(shards) {
 			return false
 		}
 		m.feedsUntil = now + min(now-last-per, per*int64(2*shards/width))
@@ -61,9 +61,15 @@ func (ex *executor) feedsLocked(e *Envelope, now int64) bool {
 	return now+per < m.feedsUntil
 }
 
-// hasIdleLoop says whether nothing runs on one of the first n shards.
-func (b *Bus) hasIdleLoop(n int) bool {
-	return slices.ContainsFunc((*b.loops.Load())[:n], func(l *runLoop) bool { return l.watch.at.Load() == nil && l.permits.unused() })
+// hasLoopToFeed says whether one of the first n shards is idle, or would be but for what it takes from that of s:
+// if it were fed only once that has run out, it would wait for the next turn of s.
+func (s *Stage) hasLoopToFeed(n int) bool {
+	return slices.ContainsFunc((*s.bus.loops.Load())[:n], func(l *runLoop) bool {
+		if ex := l.watch.at.Load(); ex != nil {
+			return l != s.home && ex.stage.home == s.home
+		}
+		return l.permits.unused()
+	})
 }
 
 // hostWithLocked is startWithLocked for a part: the executor runs in ex's turn.

@@ -246,3 +246,36 @@ func TestLimitsOfTimeHoldForWhatIsGathered(t *testing.T) {
 		})
 	}
 }
+
+// Calls of the wide stage differ, so that its shards run out of work while the narrow one waits for its loop.
+func TestAWideStageIsFedBeforeItRunsDry(t *testing.T) {
+	const service, calls = 2 * time.Millisecond, 1600
+	for name, tc := range map[string]struct {
+		shards, width int
+		load          float64
+		shed          func(string) *shedder.Shedder
+	}{
+		"no shedder":  {4, 1, 2, nil},
+		"overload":    {4, 1, 2, shedder.Default},
+		"no overload": {32, 2, 0.8, shedder.Default},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bustest.Run(t, bus.Config{Shards: tc.shards, NewShedder: tc.shed}, func(t *testing.T, b *bus.Bus) {
+				front := newSleeper(t, b, "front", bus.StageConfig{Concurrency: tc.width}, 30*time.Microsecond)
+				wide := newSleeper(t, b, "wide", bus.StageConfig{Concurrency: tc.shards}, service)
+				bustest.Start(t, b)
+				r := rand.New(rand.NewPCG(1, 1))
+				offer := func() int {
+					for range int(calls * tc.load) {
+						_ = front.TryPublish(&bus.Envelope{Slip: bus.Via("wide"), Payload: nap{d: service/2 + time.Duration(r.Int64N(int64(service)))}})
+						time.Sleep(time.Duration(float64(service) / tc.load / float64(tc.shards)))
+					}
+					n, _ := wide.counts()
+					return n
+				}
+				before := offer()
+				require.Greater(t, float64(offer()-before)/calls/min(tc.load, 1), 0.93)
+			})
+		})
+	}
+}

@@ -189,14 +189,24 @@ func (s *Stage) busyInSiblingsLocked() int {
 	return max(0, p.mu.running-s.mu.active)
 }
 
-// gatheredLocked is Request.Gathered for a narrow stage while a slow next one has its loop: two for each shard
+// gatheredLocked is Request.Gathered for a narrow stage that takes turns with a slow next one: two for each shard
 // that it feeds. Else it would pass on few in each turn, look slow for that, and be allowed fewer still.
 func (s *Stage) gatheredLocked(r *shedder.Request) int {
-	if r.Key != "" || s.home == nil || s.mu.count.hopped == 0 || !s.behindSlowLocked() {
+	if r.Key != "" || s.home == nil || s.mu.count.hopped == 0 || !s.takesTurnsLocked(int64(r.Now)) {
 		return 0
 	}
 	return max(0, min(2*(s.whole.place.Load().n-r.Concurrency), r.Waiting-1))
 }
+
+// takesTurnsLocked says whether a slow handler of another stage has the loop that s needs, or s makes up for that now.
+func (s *Stage) takesTurnsLocked(now int64) bool {
+	ex := s.home.watch.at.Load()
+	return now < s.mu.feedsUntil || (!s.blocking && ex != nil && ex.stage.whole != s.whole && ex.stage.slow.Load())
+}
+
+// gatheredSpare is the part of what is gathered that is no queue to later stages either: they have to do with
+// one lump until the next. With a half their waits grow, and little more gets done.
+const gatheredSpare = 4
 
 // placeLocked is Request.Place for work with that key.
 func (s *Stage) placeLocked(key string, l *shedder.Load) int {

@@ -311,6 +311,7 @@ func (s *Stage) describeLoad(a *asking, e *Envelope, own int32, r *shedder.Reque
 	}
 	before, late := a.before+s.delayedOfAllLocked(), a.late
 	a.leaveLocked(s, e, &r.Load)
+	a.before -= r.Gathered / gatheredSpare
 	a.extension = m.extensions.next()
 	s.mu.Unlock()
 	r.Inbound = s.inbound(a, before, late)
