@@ -332,3 +332,27 @@ func TestSheddersGetOverIncidents(t *testing.T) {
 		})
 	}
 }
+
+// Behind a probe of its key such work is not refused, nor does it end in time.
+func TestProbesGiveWayToSlowWorkThatWasLateBehindOne(t *testing.T) {
+	const gap, slow = 190 * time.Millisecond, time.Second
+	bustest.Run(t, bus.Config{NewShedder: shedder.Default}, func(t *testing.T, b *bus.Bus) {
+		publish := sleepers(t, b, bus.StageConfig{Concurrency: 8, Order: bus.ByKey})
+		offer := func(service, d time.Duration) (taken int) {
+			for range d / gap {
+				if publish(service, slow/2) {
+					taken++
+				}
+				time.Sleep(gap)
+			}
+			return taken
+		}
+		offer(10*time.Millisecond, 10*time.Minute)
+		offer(slow, 2*time.Minute)
+		for probes := 0; probes == 0; {
+			probes = offer(slow, gap)
+		}
+		require.True(t, publish(slow, 3*slow/2))
+		require.LessOrEqual(t, offer(slow, 15*slow), 3)
+	})
+}

@@ -27,6 +27,8 @@ const heavyTail = 3
 // late says whether the work would miss its deadline, and completes v if so.
 func (a *Adaptive) late(r *Request, l *Load, v *Verdict, w wait) bool {
 	start := float64(max(r.Now, 0)) + float64(max(r.Transit, 0))
+	left := float64(r.Deadline) - start
+	a.besideProbe(r, l, left)
 	done := start + a.needs(w, a.mean, a.deviation)
 	if done <= float64(r.Deadline) {
 		if a.variation > heavyTail && startsAtOnce(r, l) { // or later stages would refuse all for what few take
@@ -40,12 +42,10 @@ func (a *Adaptive) late(r *Request, l *Load, v *Verdict, w wait) bool {
 			return false
 		}
 	}
-	left := float64(r.Deadline) - start
 	if left >= 0 && a.mayBeQuick(r, l, v, w, left) {
 		return false
 	}
 	a.refused = true
-	a.missed(r, l, left)
 	if w.ahead >= w.of { // or a deadline below the bound for bursts would keep the queue at its edge for good
 		a.spend(1)
 	}

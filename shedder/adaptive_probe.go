@@ -25,7 +25,7 @@ func (d *doubt) undo(r *Request) {
 	}
 }
 
-// useful is the latest service that bore the mean out, was in time and did not fail; see also missed.
+// useful is the latest service that bore the mean out, was in time and did not fail; see also besideProbe.
 type useful struct {
 	took float64 // in ns
 	at   time.Duration
@@ -72,9 +72,9 @@ func (a *Adaptive) probes(r *Request, l *Load) bool {
 	return float64((a.now - a.doubt.tried).Abs()) > pause // the clock may have jumped
 }
 
-// missed notes that r, which had so many ns left, is refused. If calls have ended well in that time of late, but none
-// in that of the probe in hand, slow work is of use: little of it would get in between early probes to show that.
-func (a *Adaptive) missed(r *Request, l *Load, left float64) {
+// besideProbe notes r, which has so many ns left. If calls have ended well in that time of late, but none in that of the
+// probe in hand, slow work is of use. Little of it would show that between early probes: it is refused, or late behind one.
+func (a *Adaptive) besideProbe(r *Request, l *Load, left float64) {
 	if a.doubt.within <= 0 {
 		return
 	}
