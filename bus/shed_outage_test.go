@@ -356,3 +356,29 @@ func TestProbesGiveWayToSlowWorkThatWasLateBehindOne(t *testing.T) {
 		require.LessOrEqual(t, offer(slow, 15*slow), 3)
 	})
 }
+
+func TestAStageTakesWorkSoonAfterAnOutageBesideCallsThatLast(t *testing.T) {
+	const gap, quick, slow = 47 * time.Millisecond, 10 * time.Millisecond, time.Second
+	for _, shards := range []int{0, 4} {
+		for _, length := range []time.Duration{60 * slow, 63 * slow, 66 * slow} {
+			bustest.Run(t, bus.Config{Shards: shards, NewShedder: shedder.Default}, func(t *testing.T, b *bus.Bus) {
+				publish := sleepers(t, b, bus.StageConfig{Concurrency: 8})
+				offer := func(service, d time.Duration) (taken int) {
+					for range d / gap {
+						if publish(service, slow/2) {
+							taken++
+						}
+						time.Sleep(gap)
+					}
+					return taken
+				}
+				offer(quick, time.Minute)
+				require.True(t, publish(2*time.Minute, time.Hour))
+				offer(slow, length)
+				require.LessOrEqual(t, offer(slow, 20*slow), 10, "one in four deadlines")
+				offer(quick, 5*slow/2)
+				require.Equal(t, 20, offer(quick, 20*gap), "%d shards, after %v", shards, length)
+			})
+		}
+	}
+}

@@ -74,6 +74,7 @@ type Adaptive struct {
 	useful  useful
 	hangs   float64       // calls that were taken for such of late
 	spareAt time.Duration // when a request found an idle worker last
+	emptyAt time.Duration // when one that looked late found all of them idle
 	idles   float64       // how many such requests in an overload may yet be chance
 	supply  float64       // drain, as the demand is compared with it
 	drain   float64       // units a nanosecond; 0 until warm

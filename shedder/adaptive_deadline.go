@@ -36,6 +36,9 @@ func (a *Adaptive) late(r *Request, l *Load, v *Verdict, w wait) bool {
 		}
 		return false
 	}
+	if l.Busy == 0 {
+		a.emptyAt = a.now
+	}
 	if start <= float64(r.Deadline) && spare(l) {
 		if a.doubt.costly = true; a.probes(r, l) {
 			v.Rule = RuleTrial // or it would be doomed by what the last one took

@@ -67,9 +67,21 @@ func (a *Adaptive) probes(r *Request, l *Load) bool {
 	}
 	pause := a.probeAfter(r)
 	if l.Busy == 0 && !a.frozen {
-		pause = min(pause, drain.StaleMeans*max(a.service.Slow, a.useful.time(a.now)))
+		pause = min(pause, a.earlyPause())
 	}
 	return float64((a.now - a.doubt.tried).Abs()) > pause // the clock may have jumped
+}
+
+func (a *Adaptive) earlyPause() float64 {
+	return drain.StaleMeans * max(a.service.Slow, a.useful.time(a.now))
+}
+
+// triesEarly says whether r is tried in place of an early probe, of which there is none beside calls that last, such as long
+// polls or one that hangs. Trials may hang as well: so a call has to end between two, and none takes the last worker.
+func (a *Adaptive) triesEarly(r *Request, l *Load) bool {
+	since := max(a.quick.tried, a.emptyAt)
+	return spare(l) && l.Busy+1 < l.Concurrency && !a.frozen && a.ended > since &&
+		float64(a.now-since) > max(a.earlyPause(), probeDeadlines*float64(r.Deadline-a.now))
 }
 
 // besideProbe notes r, which has so many ns left. If calls have ended well in that time of late, but none in that of the

@@ -100,7 +100,7 @@ func (a *Adaptive) mayBeQuick(r *Request, l *Load, v *Verdict, w wait, left floa
 			v.Service = toDuration(q.time())
 			return true
 		}
-		return a.tries(r, v)
+		return a.tries(r, l, v)
 	}
 	if !a.hopeless(left) || a.needs(w, 0, 0) > left {
 		return false
@@ -109,7 +109,7 @@ func (a *Adaptive) mayBeQuick(r *Request, l *Load, v *Verdict, w wait, left floa
 		v.Service = toDuration(own)
 		return a.needs(w, own, own*math.Sqrt(q.urgent.Variation())) <= left
 	}
-	return a.tries(r, v)
+	return a.tries(r, l, v)
 }
 
 // cheaper is how many times as quick as the mean urgent work must be to count as a kind of its own. Work
@@ -117,12 +117,12 @@ func (a *Adaptive) mayBeQuick(r *Request, l *Load, v *Verdict, w wait, left floa
 const cheaper = 2
 
 // tries says whether it is time for a trial, and completes v if so.
-func (a *Adaptive) tries(r *Request, v *Verdict) bool {
+func (a *Adaptive) tries(r *Request, l *Load, v *Verdict) bool {
 	q := &a.quick
 	if !q.refusing && !r.Later { // or the waits for a first trial would add up along an itinerary
 		q.refusing, q.tried, q.again = true, a.now, a.now
 	}
-	if float64((a.now - q.tried).Abs()) <= a.probeAfter(r) {
+	if float64((a.now-q.tried).Abs()) <= a.probeAfter(r) && !a.triesEarly(r, l) {
 		return false
 	}
 	q.tried, q.again = a.now, q.tried
