@@ -6,12 +6,18 @@ import (
 	"testing"
 
 	"github.com/sedabus/seda/bench/internal/form"
+	"github.com/sedabus/seda/bench/internal/load"
 	"github.com/sedabus/seda/bus"
 )
 
 func BenchmarkBus(b *testing.B) { benchmark(b, form.Systems()) }
 
 func BenchmarkBusSharded(b *testing.B) { benchmark(b, form.ShardedSystems()) }
+
+// BenchmarkShards is the sharded mode with as many shards as larger machines have.
+func BenchmarkShards(b *testing.B) {
+	benchmark(b, []load.System{form.OfShards(2), form.OfShards(8), form.OfShards(16), form.OfShards(64)})
+}
 
 func BenchmarkBusExact(b *testing.B) { benchmark(b, form.ExactSystems()) }
 
