@@ -34,6 +34,7 @@ var stagePairs = []stagePair{
 	{name: "blocking with keys", first: bus.StageConfig{Blocking: true}, keys: true},
 	{name: "ordered", first: bus.StageConfig{Order: bus.ByKey}, keys: true},
 	{name: "ordered beside retries", first: bus.StageConfig{Order: bus.ByKey}, keys: true, paused: 32},
+	{name: "ordered and wide", first: bus.StageConfig{Order: bus.ByKey, Concurrency: 64}, keys: true},
 	{name: "shedder and new slips", shedder: true},
 	{name: "200 producers", producers: 200},
 }

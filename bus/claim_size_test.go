@@ -13,6 +13,7 @@ import (
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/bustest"
 	"github.com/sedabus/seda/retry"
+	"github.com/sedabus/seda/shedder"
 )
 
 func TestClaimsFollowTheServiceTime(t *testing.T) {
@@ -123,5 +124,29 @@ func TestASmallFullStageUsesAllItsHandlers(t *testing.T) {
 		s.warm()
 		saturate(s.Publish, 0)
 		require.InEpsilon(t, 8, s.busy(service), .1)
+	})
+}
+
+// dawdler is a policy that admits all, and takes a millisecond to hear of an end.
+type dawdler struct{ shedder.Passive }
+
+func (dawdler) Done(*shedder.Done)                     { time.Sleep(time.Millisecond) }
+func (dawdler) Admit(*shedder.Request) shedder.Verdict { return shedder.Verdict{} }
+
+func TestTellingTheShedderIsNoServiceTime(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		sh, err := shedder.New(shedder.Config{Policy: dawdler{}})
+		require.NoError(t, err)
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Concurrency: 1, Shedder: sh}, ack)
+		bustest.Start(t, b)
+		s.Suspend(bus.Hold{By: "test"})
+		for range 200 {
+			require.NoError(t, s.TryPublish(&bus.Envelope{}))
+		}
+		s.Resume("test")
+		time.Sleep(time.Second)
+		var st bus.StageStats
+		s.ReadStats(&st)
+		require.Equal(t, 64, st.Batch)
 	})
 }

@@ -132,20 +132,24 @@ func (ex *executor) forgetCancel() {
 func (ex *executor) next() (then *executor, ok bool) {
 	s := ex.stage
 	now, paused := ex.giveWay()
-	ex.lock()
+	end := now - paused
+	if ex.lock() {
+		now = s.bus.clock.Touch() // else the wait would count as the next claim's service time
+	}
 	if ex.single && s.slow.Load() {
-		if served, ok := ex.goOnLocked(now); ok {
+		if served, ok := ex.goOnLocked(end, now); ok {
 			s.unlockBusy()
 			served.wake()
 			return nil, true
 		}
 	}
-	s.finishLocked(ex, now-paused)
+	s.finishLocked(ex, end)
 	if ex.mayLeaveLocked() {
 		return s.leaveLocked(ex), false
 	}
 	if ex.fed.N > 0 {
 		ex.tellShedderLocked() // first: the policy may end the goroutine
+		now = s.bus.clock.Touch()
 	}
 	past := ex.pass
 	ex.pass = nil
@@ -340,7 +344,7 @@ func (s *Stage) worthAnotherLocked() bool {
 	if s.slow.Load() || m.batch <= 1 || m.due.Len() > 0 || free <= 0 {
 		return true
 	}
-	if m.keyed != nil && m.keyed.swift {
+	if (m.keyed != nil && m.keyed.swift) || m.contended() {
 		return false
 	}
 	queued := s.queuedLocked()
@@ -360,11 +364,18 @@ func (s *Stage) oneTooManyLocked() bool {
 	if rest < 1 || s.slow.Load() || m.batch <= 1 || m.due.Len() > 0 {
 		return false // worthAnotherLocked would start it again at once
 	}
+	if m.contended() {
+		return true
+	}
 	if m.keyed != nil {
 		return m.keyed.swift
 	}
 	return len(m.lanes) == 0 && m.batch >= mostBatch && m.per <= worthSharing && m.ready.n <= rest && s.queuedLocked() < m.batch*rest
 }
+
+// contended says that executors line up at the lock. One more would only lengthen that line, in
+// which each keeps its key, so that the others of its slot are claimed singly.
+func (m *stageMu) contended() bool { return m.returning.Load() > 1 }
 
 // worthSharing is the service time from which the time that a backlog takes, not
 // its length, says whether another executor helps.

@@ -12,19 +12,19 @@ import (
 // one. So the common case has a short way, with few calls and little memory: no
 // question but which envelope is the next.
 
-// goOnLocked hands in ex's claim of one and makes the next one, if nothing else is to
+// goOnLocked hands in ex's claim of one, which was over at end, and makes the next one, if nothing else is to
 // be asked or done in the stage. Else it reports false, and the long way goes on from
 // where it has left off.
-func (ex *executor) goOnLocked(now int64) (served *waiter, ok bool) {
+func (ex *executor) goOnLocked(end, now int64) (served *waiter, ok bool) {
 	s, m := ex.stage, &ex.stage.mu
-	if !ex.plain() || !s.plainLocked() || now-ex.start < int64(slowHandler) || s.mustYieldLocked(ex) {
+	if !ex.plain() || !s.plainLocked() || end-ex.start < int64(slowHandler) || s.mustYieldLocked(ex) {
 		return nil, false
 	}
 	m.count.hopped += ex.tally.hopped
 	m.count.delivered += ex.tally.delivered
 	m.count.end[0].completed += ex.tally.completed[0]
 	ex.tally = tally{}
-	s.recordLocked(ex, now)
+	s.recordLocked(ex, end)
 	s.noteFlowLocked()
 	if ex.slot != nil {
 		m.keyed.finish(ex)

@@ -216,11 +216,12 @@ type stageMu struct {
 	ready       laneList // lanes with something to claim
 	pool        queue.Pool[Envelope]
 	ids         idBlock
-	leased      bool   // some lane has got places since they were last called back
-	laneTurn    bool   // the next claim is from a lane
-	escape      bool   // a hop uses the place above capacity
-	stalled     bool   // nothing in the queue starts until a next stage tells of room
-	claims      uint64 // made so far
+	leased      bool         // some lane has got places since they were last called back
+	laneTurn    bool         // the next claim is from a lane
+	escape      bool         // a hop uses the place above capacity
+	stalled     bool         // nothing in the queue starts until a next stage tells of room
+	returning   atomic.Int32 // executors that wait for the lock after a claim; changed without it
+	claims      uint64       // made so far
 	count       counters
 
 	// Seldom written.

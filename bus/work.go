@@ -19,13 +19,19 @@ func (ex *executor) workOff() {
 	ex.settle()
 }
 
-// lock locks the stage at the end of a claim.
-func (ex *executor) lock() {
-	if ex.patient {
-		ex.stage.mu.LockPatiently()
-		return
+// lock locks the stage at the end of a claim, and reports whether it had to wait.
+func (ex *executor) lock() (waited bool) {
+	m := &ex.stage.mu
+	if m.TryLock() {
+		return false
 	}
-	ex.stage.mu.Lock()
+	if m.returning.Add(1); ex.patient {
+		m.LockPatiently()
+	} else {
+		m.Lock()
+	}
+	m.returning.Add(-1)
+	return true
 }
 
 // work calls the handler for what is left of the claim. It returns early when
