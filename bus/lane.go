@@ -52,6 +52,7 @@ type lane struct {
 
 const (
 	maxLanes      = 256 // a stage's further producers publish without one
+	fewLanes      = 8   // so many have large chunks even in a part whose places would not fill one
 	laneLimShift  = 8
 	laneCountMask = 0xff
 )
@@ -211,8 +212,12 @@ func (l *lane) openLocked() {
 	if l.c != nil && int(l.c.Mark.Load()&laneCountMask) == len(l.c.Items) {
 		l.sealLocked()
 	}
-	if l.c == nil {
-		l.c = l.stage.mu.pool.Next(l.full.Len())
+	switch s := l.stage; {
+	case l.c != nil:
+	case s.whole != nil && len(s.mu.lanes) > fewLanes && s.capacityNow() < queue.Len:
+		l.c = s.mu.pool.For(queue.Small) // there may be one for each producer and shard
+	default:
+		l.c = s.mu.pool.Next(l.full.Len())
 	}
 }
 
