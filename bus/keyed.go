@@ -57,12 +57,13 @@ const (
 )
 
 type keySlot struct {
-	q     fifo
-	held  map[string]*followers // keys that are being handled or retried
-	peak  shrink.Peak           // of held
-	busy  bool                  // owned by an executor
-	ready bool                  // in the ready list
-	next  *keySlot
+	q      fifo
+	held   map[string]*followers // keys that are being handled or retried
+	peak   shrink.Peak           // of held
+	busy   bool                  // owned by an executor
+	failed *followers            // of the key that has failed in its claim, or nil
+	ready  bool                  // in the ready list
+	next   *keySlot
 }
 
 // slotList is a FIFO of slots that may have something to start.
@@ -322,7 +323,7 @@ func (k *keyed) finish(ex *executor) {
 	if ex.holding {
 		k.release(slot, ex.key)
 	} else if !ex.passed {
-		slot.busy = false
+		slot.busy, slot.failed = false, nil
 		k.offer(slot)
 	}
 	ex.slot, ex.holding, ex.passed, ex.retries = nil, false, false, false
@@ -351,7 +352,18 @@ func (k *keyed) holdForRetry(ex *executor, key string) {
 		return
 	}
 	ex.slot.hold(k.orderKey(key))
+	ex.slot.failed = ex.slot.held[k.orderKey(key)]
 	ex.retries = true
+}
+
+// settling says that the retry of that key waits for the end of the claim in which it has failed:
+// what came before it there has to reach the next stage first. k may be nil.
+func (k *keyed) settling(key string) bool {
+	if k == nil || k.loose {
+		return false
+	}
+	slot := k.slotOf(key)
+	return slot.failed != nil && slot.failed == slot.held[k.orderKey(key)]
 }
 
 // delay says whether key is held by a retry that waits for its time. In a stage

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -92,5 +93,41 @@ func TestWhatAWidePartHasSetAsideIsClaimedTogether(t *testing.T) {
 				require.EqualValues(t, count, bustest.RequireBalanced(t, b).Completed)
 			})
 		}
+	}
+}
+
+func TestARetryThatIsDueWaitsForNoClaimOfOtherKeys(t *testing.T) {
+	const count, pause = 4000, 200 * time.Microsecond
+	for name, hook := range map[string]time.Duration{"quick": 0, "a claim is slow to settle": 20 * time.Millisecond} {
+		t.Run(name, func(t *testing.T) {
+			hooks := bus.Hooks{DeadLetter: func(bus.LetterInfo) { time.Sleep(hook) }}
+			bustest.Run(t, bus.Config{Hooks: hooks}, func(t *testing.T, b *bus.Bus) {
+				var due [count]time.Time
+				var late atomic.Int32
+				c := bus.StageConfig{Order: bus.ByKey, Concurrency: 4, Batch: 32, Capacity: count}
+				s := bustest.Stage(t, b, "s", c, bus.Typed(func(_ context.Context, i int, e *bus.Envelope) error {
+					time.Sleep(2 * time.Microsecond)
+					switch {
+					case i == count/2:
+						e.Push("nowhere")
+					case i%10 == 1 && e.Attempt() == 1:
+						due[i] = time.Now().Add(pause)
+						return bus.RetryAfter(pause)
+					case i%10 == 1 && time.Since(due[i]) > 70*time.Microsecond: // a claim takes 64 µs at most
+						late.Add(1)
+					}
+					return nil
+				}))
+				bustest.Start(t, b)
+				s.Suspend(bus.Hold{By: "test"})
+				for i := range count {
+					require.NoError(t, s.TryPublish(&bus.Envelope{Payload: i, Key: strconv.Itoa(i)}))
+				}
+				s.Resume("test")
+				time.Sleep(time.Second)
+				assert.LessOrEqual(t, int(late.Load()), 1, "but the one that has failed in the claim with the letter")
+				require.EqualValues(t, count-1, bustest.RequireBalanced(t, b).Completed)
+			})
+		})
 	}
 }

@@ -313,11 +313,14 @@ func (s *Stage) postponeRetryLocked(ex *executor, e *Envelope, delay time.Durati
 	s.bus.timers.push(s.bus.clock.Now()+int64(delay), d)
 }
 
-// dueLocked says whether a retry may start. In an ordered stage it waits for the end of the claim
-// in which it has failed: what came before it there has to reach the next stage first.
+// dueLocked says whether a retry may start. It passes over one for each slot at most.
 func (s *Stage) dueLocked() bool {
-	m := &s.mu
-	return m.due.Len() > 0 && (!s.ordered || m.keyed == nil || !m.keyed.slotOf(m.due.Front().Key).busy)
+	for e := range s.mu.due.All {
+		if !s.mu.keyed.settling(e.Key) {
+			return true
+		}
+	}
+	return false
 }
 
 // cappedLocked returns the edge whose egress cap holds the retry e back, or nil: after an outage a
@@ -353,6 +356,8 @@ func (s *Stage) claimDueLocked(ex *executor) bool {
 		}
 		m.due.Pop(&m.pool, ex.soloSlot())
 		switch e := &ex.c.Items[0]; {
+		case m.keyed.settling(e.Key):
+			m.due.Push(&m.pool, e)
 		case m.keyed.taken(e.Key):
 			s.pushFrontLocked(ex.c, 0)
 		case m.locks.busy(e.Key):
