@@ -3,6 +3,7 @@ package bus_test
 import (
 	"context"
 	"fmt"
+	"math/rand/v2"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -128,6 +129,82 @@ func TestARetryThatIsDueWaitsForNoClaimOfOtherKeys(t *testing.T) {
 				assert.LessOrEqual(t, int(late.Load()), 1, "but the one that has failed in the claim with the letter")
 				require.EqualValues(t, count-1, bustest.RequireBalanced(t, b).Completed)
 			})
+		})
+	}
+}
+
+func TestARetryStaysBehindWhatItsClaimHasYetToPassOn(t *testing.T) {
+	hooks := bus.Hooks{DeadLetter: func(bus.LetterInfo) { time.Sleep(time.Second) }}
+	bustest.Run(t, bus.Config{Hooks: hooks}, func(t *testing.T, b *bus.Bus) {
+		c := bus.StageConfig{Order: bus.ByKey, Concurrency: 4, Batch: 8}
+		s := bustest.Stage(t, b, "s", c, bus.Typed(func(_ context.Context, i int, e *bus.Envelope) error {
+			if i >= 2 && e.Attempt() == 1 {
+				return bus.RetryAfter(time.Duration(i) * time.Millisecond)
+			}
+			return nil
+		}))
+		bustest.Stage(t, b, "next", bus.StageConfig{Concurrency: 1}, risingByKey(t))
+		bustest.Start(t, b)
+		require.NoError(t, s.TryPublish(&bus.Envelope{Payload: 3, Key: "due later"}))
+		synctest.Wait()
+		s.Suspend(bus.Hold{By: "test"})
+		for i, next := range []string{"nowhere", "next", "next"} {
+			require.NoError(t, s.TryPublish(&bus.Envelope{Payload: i, Key: "k", Slip: bus.Via(next)}))
+		}
+		s.Resume("test")
+		time.Sleep(time.Minute)
+		require.EqualValues(t, 3, bustest.RequireBalanced(t, b).Completed)
+	})
+}
+
+// aloneByKey returns h with a check that no two calls have the same key.
+func aloneByKey(t *testing.T, h bus.Handler) bus.Handler {
+	t.Helper()
+	var inHand sync.Map
+	return func(ctx context.Context, e *bus.Envelope) error {
+		_, twice := inHand.LoadOrStore(e.Key, true)
+		defer inHand.Delete(e.Key)
+		assert.False(t, twice && e.Key != "", "two calls with key %s", e.Key)
+		return h(ctx, e)
+	}
+}
+
+// Claims of what was set aside meet those of the slots, and are taken back, while the next stage stops and goes.
+func TestAWidePartKeepsItsKeysApartBeforeAStageThatStutters(t *testing.T) {
+	const count = 3000
+	for seed := range uint64(12) {
+		onShards(t, strconv.FormatUint(seed, 10), 1, func(t *testing.T, b *bus.Bus) {
+			dice, check := rand.New(rand.NewPCG(seed, 0)), risingByKey(t)
+			c := bus.StageConfig{Blocking: true, Concurrency: 4, Capacity: 512, Batch: 16}
+			first := bustest.Stage(t, b, "first", c, aloneByKey(t, bus.Typed(func(ctx context.Context, i int, e *bus.Envelope) error {
+				if time.Sleep(50 * time.Nanosecond); i%500 == 499 {
+					time.Sleep(5 * time.Millisecond)
+				}
+				if e.Slip.Len() == 0 { // it may pass what is set aside
+					return nil
+				}
+				return check(ctx, e)
+			})))
+			next := bustest.Stage(t, b, "next", bus.StageConfig{Capacity: 128}, risingByKey(t))
+			for i := range count {
+				switch i % 300 {
+				case 0:
+					next.Suspend(bus.Hold{By: "test"})
+					time.AfterFunc(50*time.Microsecond, func() { next.Resume("test") })
+				case 280:
+					time.Sleep(50 * time.Microsecond)
+				}
+				e := bus.Envelope{Payload: i}
+				if dice.IntN(4) > 0 {
+					e.Key = strconv.Itoa(dice.IntN(4 << (seed % 3 * 2)))
+				}
+				if dice.IntN(4) >= int(seed%2) {
+					e.Slip = bus.Via("next")
+				}
+				require.NoError(t, first.Publish(t.Context(), &e))
+			}
+			time.Sleep(time.Second)
+			require.EqualValues(t, count, bustest.RequireBalanced(t, b).Completed)
 		})
 	}
 }

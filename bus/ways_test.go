@@ -155,3 +155,26 @@ func TestAStageRestsWhileItsFirstEnvelopeCannotStart(t *testing.T) {
 		require.EqualValues(t, 64, bustest.Drain(t, b).Stats.Completed)
 	})
 }
+
+func TestANewKeyGoesItsOwnWayAmongOthersWithTheSameSlip(t *testing.T) {
+	const count = 200
+	onShards(t, "sharded", 4, func(t *testing.T, b *bus.Bus) {
+		first := bustest.Stage(t, b, "first", bus.StageConfig{Batch: 16}, bus.Typed(func(_ context.Context, i int, e *bus.Envelope) error {
+			if i%2 == 1 {
+				e.Rekey("one")
+			}
+			return nil
+		}))
+		bustest.Stage(t, b, "next", bus.StageConfig{}, aloneByKey(t, func(context.Context, *bus.Envelope) error {
+			time.Sleep(time.Microsecond)
+			return nil
+		}))
+		first.Suspend(bus.Hold{By: "test"})
+		slip := bus.Via("next")
+		for i := range count {
+			require.NoError(t, first.TryPublish(&bus.Envelope{Payload: i, Key: strconv.Itoa(i), Slip: slip}))
+		}
+		first.Resume("test")
+		require.EqualValues(t, count, bustest.Drain(t, b).Stats.Completed)
+	})
+}
