@@ -78,6 +78,7 @@ func (s *Stage) allowedMixed(ex *executor, c *chunk, n int) int {
 	n = s.sortAhead(ex, &ways, c.Items[c.Rd:c.Rd+n])
 	for w, to := range ways.to[:ways.n] { // in this order a claim that fails holds no place
 		if want := ways.before(w, n); want > 0 && to != nil {
+			to.growTo(min(min(ways.n, quickTurn)*want, queue.Len)) // one of several does not run before the end of this turn
 			if got := s.reserveAll(ex, to, want); got < want {
 				n = ways.nth(w, got)
 			}
@@ -132,7 +133,6 @@ func (s *Stage) roomAhead(ex *executor, to *Stage, n int, first bool) int {
 
 // reserveAll is reserveAhead that goes on for as long as it gets some: a way that is short ends the claim for all.
 func (s *Stage) reserveAll(ex *executor, to *Stage, n int) (got int) {
-	to.growTo(min(quickTurn*n, queue.Len)) // it may not run before the end of this turn
 	for more := 1; more > 0 && got < n; got += more {
 		more = s.reserveAhead(ex, to, n-got)
 	}
