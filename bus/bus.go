@@ -15,6 +15,7 @@ import (
 	"github.com/sedabus/seda/internal/layout"
 	"github.com/sedabus/seda/internal/names"
 	"github.com/sedabus/seda/internal/queue"
+	"github.com/sedabus/seda/internal/timer"
 	"github.com/sedabus/seda/reason"
 	"github.com/sedabus/seda/shedder"
 )
@@ -67,6 +68,8 @@ type Bus struct {
 	changes       changeLog
 	callers       callers
 	crews         [crews]crew
+	looks         struct{ watchdog, crews, detector timer.Item[task] } // in the timers, each while its flag above is set
+	pullWaits     *sync.Pool                                           // of each bus, as waiters
 	watchers      atomic.Pointer[[]*func(StateInfo)]
 
 	joining changeLock // one Subscribe at a time, so that no ring comes about; before mu and Stage.mu
@@ -117,6 +120,7 @@ func New(c Config) (*Bus, error) {
 	b := &Bus{
 		cfg: c, clock: clock.New(), wake: make(chan struct{}, 1), cutNow: make(chan struct{}), ended: make(chan struct{}),
 		chunks: queue.NewShared[Envelope](), arrs: queue.NewShared[arrival](), waiters: newWaiters(), askings: newAskings(), results: newResults(),
+		pullWaits: new(sync.Pool),
 	}
 	b.epoch = clock.Steady(b.clock.Wall(1)) - 1
 	b.root, b.cancel = context.WithCancelCause(context.Background())

@@ -190,7 +190,7 @@ func (c *crew) dismiss(all bool) (more bool) {
 // watchCrews makes sure that somebody looks whether goroutines rest for too long.
 func (b *Bus) watchCrews() {
 	if !b.crewed.Load() && !b.crewed.Swap(true) {
-		b.timers.push(b.clock.Now()+int64(crewLook), (*crewWatch)(b))
+		b.timers.pushAs(&b.looks.crews, b.clock.Now()+int64(crewLook), (*crewWatch)(b))
 	}
 }
 

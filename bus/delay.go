@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/sedabus/seda/internal/timer"
@@ -19,7 +20,7 @@ type delayedEnvelope struct {
 	retry bool
 
 	// While it is in the timers, whose lock guards them.
-	item       *timer.Item[task]
+	item       timer.Item[task]
 	next, prev *delayedEnvelope // in Stage.timed
 }
 
@@ -148,12 +149,14 @@ func (s *Stage) refuseTooFar(given fmt.Stringer) error {
 // publishLater admits e like any publish, into the timers instead of the queue.
 func (s *Stage) publishLater(ctx context.Context, when int64, e *Envelope) (id uint64, err error) {
 	e.checkValid()
-	later := &later{when: when}
-	if err := s.publishSlow(ctx, e, &parent{later: later}); err != nil {
+	par, _ := laterPool.Get().(*parent)
+	defer laterPool.Put(par)
+	*par.later = later{when: when}
+	if err := s.publishSlow(ctx, e, par); err != nil {
 		return 0, err
 	}
 	s.fitToPostponed()
-	return later.id, nil
+	return par.later.id, nil
 }
 
 // later travels with a publish to the place where the envelope is entered.
@@ -161,6 +164,8 @@ type later struct {
 	when int64
 	id   uint64
 }
+
+var laterPool = sync.Pool{New: func() any { return &parent{later: new(later)} }} //nolint:gochecknoglobals // they carry no state between uses
 
 // admitLaterLocked enters e, which holds a token, into the account and the
 // timers.
@@ -173,7 +178,7 @@ func (s *Stage) admitLaterLocked(e *Envelope, l *later, now int64) {
 	d := &delayedEnvelope{stage: s, env: *e}
 	s.initLocked(&d.env, nil, now)
 	l.id = d.env.id
-	s.bus.timers.push(l.when, d)
+	s.bus.timers.delay(l.when, d)
 }
 
 // Delayed lists the envelopes of the stage that wait for their time, earliest

@@ -286,7 +286,7 @@ func (k *keyed) followersOf(key string) int {
 
 func (slot *keySlot) hold(key string) {
 	if slot.held[key] == nil {
-		slot.holdWith(key, new(followers))
+		slot.holdWith(key, newFollowers())
 	}
 }
 
@@ -310,6 +310,10 @@ func (k *keyed) release(slot *keySlot, key string) {
 			k.guests--
 		}
 		slot.q.PrependRun(&side.fifo) // all but the first may come back at once
+		if slot.failed == side {
+			slot.failed = nil
+		}
+		side.recycle()
 	}
 	k.offer(slot)
 	if k.loose && slot.ready && slot.q.Len() > 0 && slot.q.Front().flags&flagRequeued != 0 {
@@ -419,6 +423,9 @@ func (k *keyed) drain(p *queue.Pool[Envelope], f func(*Envelope)) {
 }
 
 func drainFIFO(q *fifo, p *queue.Pool[Envelope], f func(*Envelope)) {
+	if q.Len() == 0 {
+		return // before e is allocated
+	}
 	var e Envelope
 	for q.Len() > 0 {
 		q.Pop(p, &e)

@@ -1,6 +1,9 @@
 package bus
 
-import "container/heap"
+import (
+	"container/heap"
+	"sync"
+)
 
 // followers are the envelopes of a key that is held, in a side list.
 type followers struct {
@@ -9,6 +12,20 @@ type followers struct {
 	stuck   bool     // or, with delayed, by a handler that does not return
 	at      int32    // its place in the sideLists, from 1; 0 is none
 	guest   *passage // or by a handler on another shard
+}
+
+// followersPool is there because each call of a slow handler holds its key.
+var followersPool = sync.Pool{New: func() any { return new(followers) }} //nolint:gochecknoglobals // they carry no state between uses
+
+func newFollowers() *followers {
+	f, _ := followersPool.Get().(*followers)
+	return f
+}
+
+// recycle gives up f, which is empty and known to nobody.
+func (f *followers) recycle() {
+	*f = followers{}
+	followersPool.Put(f)
 }
 
 // sideLists are those that are not empty, as a heap by their first envelopes. In an outage a retry

@@ -1,5 +1,7 @@
 package bus
 
+import "sync"
+
 // keyLocks let a part with classes handle each key one at a time while it has several
 // handlers, or a handler on another shard still has one of its keys. What has a key is
 // claimed singly and locks it. What comes to the front of its class meanwhile steps aside to
@@ -10,7 +12,7 @@ type keyLocks struct {
 	behind  []int        // followers by class
 	sides   []sideLists  // by class: the lists of its followers
 	retries int          // that are due, and wait for their keys
-	spare   *keyLock
+	spare   sync.Pool    // *keyLock
 }
 
 // keyLock is a key that is in a handler, or that others wait for.
@@ -118,7 +120,7 @@ func (k *keyLocks) anyReady() bool {
 func (k *keyLocks) lock(s *Stage, key string) *keyLock {
 	l := k.byKey[key]
 	if l == nil {
-		if l, k.spare = k.spare, nil; l == nil {
+		if l, _ = k.spare.Get().(*keyLock); l == nil {
 			l = &keyLock{followers: make([]followers, len(k.behind)), turns: newLanes(s.mu.classes.classes)}
 		}
 		l.key, k.byKey[key] = key, l
@@ -145,7 +147,8 @@ func (k *keyLocks) forget(l *keyLock) {
 	if !l.busy && l.listed == 0 {
 		delete(k.byKey, l.key)
 		clear(l.turns.owed)
-		l.key, k.spare = "", l
+		l.key = ""
+		k.spare.Put(l)
 	}
 }
 

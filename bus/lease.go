@@ -32,7 +32,7 @@ type Lease struct {
 	until   int64 // 0 is no limit
 	keeps   bool  // its place is given back when it is settled
 	state   leaseState
-	expires *timer.Item[task]
+	expires timer.Item[task]        // in the timers, under their lock, while there is a limit
 	ctx     context.Context         //nolint:containedctx // of this delivery, as a request has one
 	cancel  context.CancelCauseFunc // ends ctx; nil until somebody asks for it
 	span    *leaseSpan              // nil without a tracer, and once somebody ends it
@@ -79,11 +79,17 @@ func (l *Lease) resultLocked() Envelope {
 func (l *Lease) Envelope() *Envelope { return &l.env }
 
 func (s *Stage) armLeaseLocked(l *Lease, d time.Duration, now int64) {
-	s.bus.timers.remove(l.expires)
-	l.expires, l.until = nil, 0
+	l.disarmLocked()
 	if d > 0 {
 		l.until = now + int64(min(d, maxDuration))
-		l.expires = s.bus.timers.push(l.until, &leaseEnd{l})
+		s.bus.timers.pushAs(&l.expires, l.until, leaseEnd{l})
+	}
+}
+
+func (l *Lease) disarmLocked() {
+	if l.until != 0 {
+		l.until = 0
+		l.stage.bus.timers.remove(&l.expires)
 	}
 }
 
@@ -97,7 +103,7 @@ func (s *Stage) releaseKeyLocked(l *Lease) {
 // leaseEnd gives a delivery back whose lease has lapsed; that costs an attempt.
 type leaseEnd struct{ l *Lease }
 
-func (t *leaseEnd) fire(now int64) {
+func (t leaseEnd) fire(now int64) {
 	l, s := t.l, t.l.stage
 	s.mu.Lock()
 	if l.state != leaseHeld || l.until == 0 || now < l.until { // it may have been extended just now
@@ -177,7 +183,7 @@ func (s *Stage) settleLeaseLocked(l *Lease, e Envelope, err error, o outcome) bo
 		return false
 	}
 	now := s.bus.clock.Touch()
-	s.bus.timers.remove(l.expires)
+	l.disarmLocked()
 	shrink.Delete(&m.pull.out, l.given.id, &m.pull.peak)
 	s.heldLessLocked()
 	m.svc.Add(now-l.start, 1)
@@ -190,7 +196,7 @@ func (s *Stage) settleLeaseLocked(l *Lease, e Envelope, err error, o outcome) bo
 		defer l.cancel(l.overBecause(err))
 	}
 	if s.shed != nil {
-		defer s.shed.Done(s.leaseDoneLocked(l, &e, now, err)) // without the lock
+		defer s.tellLeaseDone(s.leaseDoneLocked(l, &e, now, err)) // without the lock
 	}
 	if err == nil {
 		s.ackLocked(l, &e) // unlocks
@@ -225,7 +231,7 @@ func (s *Stage) refuseLeaseLocked(l *Lease, e *Envelope, err error, o outcome, n
 			m.keyed.delay(e.Key, true)
 		}
 		m.addDelayed(1)
-		s.bus.timers.push(now+int64(v.delay), &delayedEnvelope{stage: s, env: *e, retry: true})
+		s.bus.timers.delay(now+int64(v.delay), &delayedEnvelope{stage: s, env: *e, retry: true})
 		s.unlockAndStart()
 		s.bus.settled() // a shutdown may not wait for it
 	case judgeDrop:

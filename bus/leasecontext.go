@@ -62,7 +62,7 @@ type leaseSpan struct {
 
 // end tells the tracer on a goroutine of its own: should that end there, the delivery and
 // its consumer go on.
-func (sp *leaseSpan) end(err error) { aside(func() { sp.done(err) }) }
+func (sp *leaseSpan) end(s *Stage, err error) { aside(func() { s.endSpan(sp.done, err) }) }
 
 // beginLeases tells the tracer of deliveries that were just made.
 func (s *Stage) beginLeases(leases []*Lease) {
@@ -76,7 +76,7 @@ func (s *Stage) beginLeases(leases []*Lease) {
 
 func (l *Lease) beginSpan() {
 	s, ctx := l.stage, l.Context()
-	sp := &leaseSpan{env: l.given, done: func(error) {}}
+	sp := &leaseSpan{env: l.given}
 	aside(func() { ctx, sp.done = s.beginSpan(ctx, &sp.env, time.Duration(max(0, l.start-l.given.entered))) }) //nolint:fatcontext // once
 	s.mu.Lock()
 	l.ctx, l.env.Headers, l.given.Headers = ctx, slices.Clip(sp.env.Headers), sp.env.Headers
@@ -87,7 +87,7 @@ func (l *Lease) beginSpan() {
 	}
 	why := l.takenBecauseLocked()
 	s.mu.Unlock()
-	sp.end(why)
+	sp.end(s, why)
 }
 
 // endSpanLocked tells the tracer how the lease ended, without the lock, and gives e the
@@ -101,7 +101,7 @@ func (l *Lease) endSpanLocked(e *Envelope, err error) bool {
 	l.span = nil
 	l.stage.mu.Unlock()
 	sp.env = *e
-	sp.end(err)
+	sp.end(l.stage, err)
 	e.Headers = sp.env.Headers
 	l.stage.mu.Lock()
 	return l.stage.mu.pull.out[l.given.id] == l

@@ -447,8 +447,8 @@ func (s *Stage) abandonInFlightLocked(r *Report, now int64, take func(*Envelope,
 	}
 	for id, l := range m.pull.out {
 		l.state = leaseLost
-		s.bus.timers.remove(l.expires)
 		r.Stuck = append(r.Stuck, StuckInfo{Stage: s.name, InFlight: l.describe(now)})
+		l.disarmLocked()
 		take(&l.given, true)
 		delete(m.pull.out, id)
 		s.heldLessLocked()

@@ -138,9 +138,12 @@ func settleGrants(grants []grant, then *executor, inline bool) *executor {
 	for len(grants) > 0 {
 		last := len(grants) - 1
 		g := grants[last]
-		ex, more := g.s.startGranted(g.p)
-		grants = append(grants[:last], more...)
-		switch {
+		grants = grants[:last]
+		g.s.mu.Lock()
+		switch ex, set, used := g.s.startGrantedLocked(g.p); {
+		case !used: // here, or grants would escape to the heap
+			grants = g.s.releaseSet(set, g.s.takeGrantsLocked(grants))
+			g.s.mu.Unlock()
 		case ex == nil:
 		case inline && then == nil:
 			then = ex

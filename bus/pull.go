@@ -62,6 +62,32 @@ type receiver struct {
 	woken      bool // it counts in pullState.woken
 }
 
+// pullWait is a consumer's receivers, one for each part, and the channel that they share.
+type pullWait struct {
+	ready chan struct{}
+	at    [pullHomes]receiver
+}
+
+// takePullWait returns one that is in no list, and was not woken.
+func (b *Bus) takePullWait() *pullWait {
+	w, ok := b.pullWaits.Get().(*pullWait)
+	if !ok {
+		w = &pullWait{ready: make(chan struct{}, pullHomes+1)} // nobody who wakes it waits
+		for i := range w.at {
+			w.at[i].ready = w.ready
+		}
+	}
+	return w
+}
+
+// endPullWait takes back one that has left all lists.
+func (b *Bus) endPullWait(w *pullWait) {
+	for len(w.ready) > 0 {
+		<-w.ready
+	}
+	b.pullWaits.Put(w)
+}
+
 // wakeFirstLocked wakes the receiver that has waited longest.
 func (p *pullState) wakeFirstLocked() {
 	r := p.waiting.head
@@ -128,11 +154,13 @@ func (s *Stage) TryReceive() (*Lease, error) {
 		return nil, errSwampedPull
 	}
 	var one [1]*Lease
-	try := s.tryReceive
+	var n int
+	var err error
 	if s.parts() != nil {
-		try = s.tryReceiveFromParts
+		n, err = s.tryReceiveFromParts(context.Background(), one[:])
+	} else {
+		n, err = s.tryReceive(context.Background(), one[:])
 	}
-	n, err := try(context.Background(), one[:])
 	if err == nil && n == 0 {
 		return nil, ErrEmpty
 	}
@@ -154,36 +182,37 @@ func (s *Stage) ReceiveBatch(ctx context.Context, dst []*Lease) (int, error) {
 	if s.parts() != nil {
 		return s.receiveFromParts(ctx, dst)
 	}
-	var r *receiver
-	for {
+	for woken := false; ; woken = true {
 		if err := ctx.Err(); err != nil {
-			if r != nil {
-				s.leaveReceivers(r) // it was woken
+			if woken {
+				s.leaveReceivers(&receiver{}) // the wake goes to the next one
 			}
 			return 0, err
 		}
-		n, err := s.tryReceive(ctx, dst)
-		if n > 0 || err != nil {
+		if n, err := s.tryReceive(ctx, dst); n > 0 || err != nil {
 			return n, err
 		}
-		if r == nil {
-			r = &receiver{ready: make(chan struct{}, 1)}
-		}
-		s.mu.Lock()
-		if s.pullEndedLocked() == nil && !s.pullReadyLocked() {
-			s.mu.pull.waiting.push(r)
-		} else {
-			r.ready <- struct{}{}
-		}
-		s.unlockAndStart()
+		w := s.bus.takePullWait()
+		s.joinReceivers(&w.at[0])
 		select {
-		case <-r.ready:
-			s.mu.pull.awake(r)
+		case <-w.ready:
+			s.mu.pull.awake(&w.at[0])
 		case <-ctx.Done():
-			s.leaveReceivers(r)
-			return 0, ctx.Err()
+			s.leaveReceivers(&w.at[0])
 		}
+		s.bus.endPullWait(w)
 	}
+}
+
+// joinReceivers puts r on the list, or wakes it at once if there is something to look at.
+func (s *Stage) joinReceivers(r *receiver) {
+	s.mu.Lock()
+	if s.pullEndedLocked() == nil && !s.pullReadyLocked() {
+		s.mu.pull.waiting.push(r)
+	} else {
+		r.ready <- struct{}{}
+	}
+	s.unlockAndStart()
 }
 
 // leaveReceivers takes r off the list; a wake that it got meanwhile goes to

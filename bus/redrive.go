@@ -222,7 +222,7 @@ func (s *Stage) admitRedriveLocked(e *Envelope, delay time.Duration) {
 	s.initLocked(&d.env, nil, now)
 	d.env.redrives = redrives
 	d.env.flags |= flagRedriven
-	s.bus.timers.push(now+int64(delay), d)
+	s.bus.timers.delay(now+int64(delay), d)
 }
 
 // begin marks l as being redriven, so that nobody else does; nil says that it is gone.

@@ -310,7 +310,7 @@ func (s *Stage) postponeRetryLocked(ex *executor, e *Envelope, delay time.Durati
 	s.keepPlaceLocked(ex)
 	s.mu.addDelayed(1)
 	d := &delayedEnvelope{stage: s, env: r, retry: true}
-	s.bus.timers.push(s.bus.clock.Now()+int64(delay), d)
+	s.bus.timers.delay(s.bus.clock.Now()+int64(delay), d)
 }
 
 // dueLocked says whether a retry may start. It passes over one for each slot at most.

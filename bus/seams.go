@@ -218,16 +218,20 @@ func (s *Stage) telling(n int) {
 // tellsOfEnds says whether who ends an envelope may have to wait for a user: for the journal or the DeadLetter hook.
 func (b *Bus) tellsOfEnds() bool { return b.cfg.Journal != nil || b.cfg.Hooks.DeadLetter != nil }
 
+// forJournal returns a copy of e, which would else be on the heap also where there is no journal.
+func forJournal(e *Envelope) *Envelope { return new(*e) }
+
 // journalEnd records an end other than completion and dead letter.
 func (s *Stage) journalEnd(e *Envelope, end End, why reason.Reason) {
 	if e.flags&flagCopy == 0 {
-		s.record([]Entry{{Op: OpSettle, Stage: s.name, Envelope: e, End: end, Reason: why}})
+		s.record([]Entry{{Op: OpSettle, Stage: s.name, Envelope: forJournal(e), End: end, Reason: why}})
 	}
 }
 
 // journalLetter records that e has become a dead letter. The journal has not heard of a copy before.
 func (s *Stage) journalLetter(e *Envelope, c letterCause) {
-	entries := []Entry{{Op: OpAccept, Stage: c.stage, Envelope: e}, {Op: OpDeadLetter, Stage: c.stage, Envelope: e, Reason: c.why}}
+	shown := forJournal(e)
+	entries := []Entry{{Op: OpAccept, Stage: c.stage, Envelope: shown}, {Op: OpDeadLetter, Stage: c.stage, Envelope: shown, Reason: c.why}}
 	if e.flags&flagCopy == 0 {
 		entries = entries[1:]
 	}
@@ -243,7 +247,7 @@ func (s *Stage) journalDelayLocked(e *Envelope, d time.Duration) (left time.Dura
 	began := s.bus.clock.Now()
 	s.mu.telling++
 	s.unlockAndStart()
-	s.record([]Entry{{Op: OpDelay, Stage: s.name, Envelope: e, Delay: d}})
+	s.record([]Entry{{Op: OpDelay, Stage: s.name, Envelope: forJournal(e), Delay: d}})
 	s.mu.Lock()
 	s.mu.telling--
 	return d - time.Duration(s.bus.clock.Now()-began)
@@ -288,24 +292,24 @@ func (s *Stage) traced(h Handler) Handler {
 	return func(ctx context.Context, e *Envelope) (err error) {
 		inner, done := s.beginSpan(ctx, e, time.Duration(max(0, s.bus.clock.Tick()-e.entered)))
 		err = errNotReturned
-		defer func() { done(err) }()
+		defer func() { s.endSpan(done, err) }()
 		err = h(inner, e)
 		return err
 	}
 }
 
-// beginSpan tells the tracer of a delivery. Neither result is nil.
+// beginSpan tells the tracer of a delivery. inner is never nil; done is for endSpan.
 func (s *Stage) beginSpan(ctx context.Context, e *Envelope, waited time.Duration) (inner context.Context, done func(error)) {
-	contain := func(f func()) { s.bus.contain("tracer", s.name, 0, f) }
-	var told func(error)
-	contain(func() { inner, told = s.bus.cfg.Tracer.Handle(ctx, s.name, e, waited) }) //nolint:fatcontext // once a delivery
+	s.bus.contain("tracer", s.name, 0, func() { inner, done = s.bus.cfg.Tracer.Handle(ctx, s.name, e, waited) }) //nolint:fatcontext // once a delivery
 	if inner == nil {
 		inner = ctx
 	}
-	return inner, func(err error) {
-		if told != nil {
-			contain(func() { told(err) })
-		}
+	return inner, done
+}
+
+func (s *Stage) endSpan(done func(error), err error) {
+	if done != nil {
+		s.bus.contain("tracer", s.name, 0, func() { done(err) })
 	}
 }
 

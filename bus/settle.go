@@ -147,7 +147,7 @@ func (s *Stage) settleChunk(by *executor, c *chunk, a, b int, resv *reservations
 	}
 	group.flush()
 	if len(hops) > 0 {
-		(&departure{from: s, by: by, resv: resv, tally: t}).send(c, hops)
+		(&departure{from: s, by: by}).send(c, hops, resv, t)
 	}
 	done.flush(s.bus)
 }

@@ -213,18 +213,15 @@ func (b *Bus) seekThieves() {
 	}
 }
 
-// startThief is startGranted for the permit of another shard. A thief lines up for nothing.
-func (s *Stage) startThief(p *permits) (ex *executor, more []grant) {
-	s.mu.Lock()
-	set := permitSet{shard: p}
+// startThiefLocked is startGrantedLocked for the permit of another shard. A thief lines up for nothing.
+func (s *Stage) startThiefLocked(p *permits) (ex *executor, set permitSet, used bool) {
+	set = permitSet{shard: p}
 	if s.mayUse(p.loop) && s.worthStealingLocked() && set.try(s, &s.whole.limits.permits) && set.try(s, &s.bus.permits) {
 		ex = s.startLocked(set)
 		s.unlockAndStart()
-		return ex, nil
+		return ex, set, true
 	}
-	more = s.releaseSet(set, nil)
-	s.mu.Unlock()
-	return nil, more
+	return nil, set, false
 }
 
 // thiefLeavesLocked says whether ex, a thief, has no business here any more.

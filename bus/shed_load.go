@@ -1,6 +1,7 @@
 package bus
 
 import (
+	"sync"
 	"time"
 
 	"github.com/sedabus/seda/internal/drain"
@@ -43,7 +44,8 @@ func (ex *executor) earnLocked() {
 // leaseDoneLocked is feedLocked for a pull consumer's delivery, which has made e of the envelope.
 func (s *Stage) leaseDoneLocked(l *Lease, e *Envelope, now int64, err error) *shedder.Done {
 	took := time.Duration(max(0, now-l.start))
-	d := &shedder.Done{
+	d, _ := donePool.Get().(*shedder.Done)
+	*d = shedder.Done{
 		Now: time.Duration(now), N: 1, Service: took, Squares: float64(took) * float64(took),
 		Shortest: took, Longest: took, Wait: time.Duration(max(0, l.start-l.given.entered)), Load: s.loadLocked(),
 		Allowed: s.bus.allowed(&l.given), Urgent: took,
@@ -56,6 +58,14 @@ func (s *Stage) leaseDoneLocked(l *Lease, e *Envelope, now int64, err error) *sh
 	s.mu.earnRetries(1)
 	return d
 }
+
+// tellLeaseDone hands that over. No lock is held.
+func (s *Stage) tellLeaseDone(d *shedder.Done) {
+	s.shed.Done(d)
+	donePool.Put(d)
+}
+
+var donePool = sync.Pool{New: func() any { return new(shedder.Done) }} //nolint:gochecknoglobals // they carry no state between uses
 
 // retriesAtMost bounds the retries that are saved up.
 const retriesAtMost = 16

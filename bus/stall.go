@@ -100,7 +100,7 @@ func (s *Stage) waitsInLoop() bool {
 // watchLoops makes sure that the detector runs while some shard does.
 func (b *Bus) watchLoops() {
 	if !b.detecting.Load() && !b.detecting.Swap(true) {
-		b.timers.push(b.clock.Now()+int64(b.cfg.Stall/2), (*detector)(b))
+		b.timers.pushAs(&b.looks.detector, b.clock.Now()+int64(b.cfg.Stall/2), (*detector)(b))
 	}
 }
 

@@ -55,25 +55,34 @@ type timers struct {
 
 // push lets t fire at when, or at once if that has passed.
 func (ts *timers) push(when int64, t task) *timer.Item[task] {
-	when = max(when, 1) // so that a distance to it cannot overflow
-	ts.mu.Lock()
-	defer ts.mu.Unlock()
-	it := ts.mu.heap.Push(when, t)
-	if d, ok := t.(*delayedEnvelope); ok {
-		ts.listLocked(d, it)
-	}
-	ts.armLocked()
+	it := new(timer.Item[task])
+	ts.pushAs(it, when, t)
 	return it
 }
 
-// listLocked notes that d is in the heap, as it.
-func (ts *timers) listLocked(d *delayedEnvelope, it *timer.Item[task]) {
-	if d.item, d.next = it, d.stage.timed; d.next != nil {
+// pushAs is push for a task that brings its own item, which must not be waiting.
+func (ts *timers) pushAs(it *timer.Item[task], when int64, t task) {
+	when = max(when, 1) // so that a distance to it cannot overflow
+	ts.mu.Lock()
+	defer ts.mu.Unlock()
+	ts.mu.heap.PushAs(it, when, t)
+	if d, ok := t.(*delayedEnvelope); ok {
+		ts.listLocked(d)
+	}
+	ts.armLocked()
+}
+
+// delay is push for an envelope.
+func (ts *timers) delay(when int64, d *delayedEnvelope) { ts.pushAs(&d.item, when, d) }
+
+// listLocked notes that d is in the heap.
+func (ts *timers) listLocked(d *delayedEnvelope) {
+	if d.next = d.stage.timed; d.next != nil {
 		d.next.prev = d
 	}
 	d.stage.timed = d
 	ts.mu.delayed++
-	ts.mu.byID.add(it)
+	ts.mu.byID.add(&d.item)
 }
 
 // unlistLocked notes that d has left the heap.
@@ -86,7 +95,7 @@ func (ts *timers) unlistLocked(d *delayedEnvelope) {
 	if d.next != nil {
 		d.next.prev = d.prev
 	}
-	d.item, d.next, d.prev = nil, nil, nil
+	d.next, d.prev = nil, nil
 	ts.mu.delayed--
 	ts.mu.byID.forget(d)
 }
@@ -168,7 +177,7 @@ func (ts *timers) takeOf(s *Stage) (taken []*delayedEnvelope) {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
 	for d := s.timed; d != nil; d = s.timed {
-		ts.mu.heap.Remove(d.item)
+		ts.mu.heap.Remove(&d.item)
 		ts.unlistLocked(d)
 		taken = append(taken, d)
 	}

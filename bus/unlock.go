@@ -154,19 +154,18 @@ func (s *Stage) settleOdd() {
 	}
 }
 
-// startGranted uses a permit that was waited for, or passes it on: more are the
-// stages that get it next.
-func (s *Stage) startGranted(p *permits) (ex *executor, more []grant) {
+// startGrantedLocked uses a permit that was waited for, and unlocks s.mu. If it has no use for it the
+// lock is kept, and set is to be passed on.
+func (s *Stage) startGrantedLocked(p *permits) (ex *executor, set permitSet, used bool) {
 	if p.foreign(s) {
-		return s.startThief(p)
+		return s.startThiefLocked(p)
 	}
-	s.mu.Lock()
 	m := &s.mu
 	set, ok := s.takePermitsLocked(p)
 	if ok && s.ownLocked() < m.cfg.Concurrency && s.runnableLocked() && s.claimableLocked() {
 		ex = s.startLocked(set)
 		s.unlockAndStart()
-		return ex, nil
+		return ex, set, true
 	}
 	if ok && s.jammedLocked() {
 		s.mu.Unlock()
@@ -174,10 +173,8 @@ func (s *Stage) startGranted(p *permits) (ex *executor, more []grant) {
 		s.mu.Lock()
 		if len(ring) > 0 && s.mayExceedLocked() {
 			s.bubbleLocked(set, ring) // unlocks
-			return nil, nil
+			return nil, set, true
 		}
 	}
-	more = s.releaseSet(set, s.takeGrantsLocked(nil))
-	s.mu.Unlock()
-	return nil, more
+	return nil, set, false
 }

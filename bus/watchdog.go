@@ -20,7 +20,7 @@ func (b *Bus) watch() {
 	if b.watching.Load() || b.watching.Swap(true) {
 		return
 	}
-	b.timers.push(b.clock.Coarse()+int64(watchAfter), (*watchdog)(b))
+	b.timers.pushAs(&b.looks.watchdog, b.clock.Coarse()+int64(watchAfter), (*watchdog)(b))
 }
 
 // watchdog looks for executors that are held up in a handler. It sets the rest

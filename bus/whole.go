@@ -251,18 +251,10 @@ func (s *Stage) tryReceiveFromParts(ctx context.Context, dst []*Lease) (n int, e
 // has allowed more since again was read: nobody knew then that somebody waits.
 func (s *Stage) awaitPull(ctx context.Context, again uint32) error {
 	place := s.place.Load()
-	ready := make(chan struct{}, place.homes+1) // nobody who wakes it waits
-	all := make([]receiver, place.homes)
+	w := s.bus.takePullWait()
+	ready, all := w.ready, w.at[:place.homes]
 	for i := range all {
-		p, r := place.at(i), &all[i]
-		r.ready = ready
-		p.mu.Lock()
-		if p.pullEndedLocked() == nil && !p.pullReadyLocked() {
-			p.mu.pull.waiting.push(r)
-		} else {
-			ready <- struct{}{}
-		}
-		p.unlockAndStart()
+		place.at(i).joinReceivers(&all[i])
 	}
 	if s.mu.pull.timesAgain() != again {
 		ready <- struct{}{}
@@ -276,5 +268,6 @@ func (s *Stage) awaitPull(ctx context.Context, again uint32) error {
 	for i := range all {
 		place.at(i).leaveReceivers(&all[i])
 	}
+	s.bus.endPullWait(w)
 	return err
 }

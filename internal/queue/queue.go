@@ -19,7 +19,7 @@ const (
 // owner that shares a chunk while it is filled.
 type Chunk[T any] struct {
 	next  *Chunk[T]
-	run   *run[T] // that begins here, or nil
+	run   *run[T] // that begins here, unless it is over
 	Rd, N int
 	Mark  atomic.Uint32
 	// Alike is set by the owner, and says that what it asks of each value has the
@@ -40,7 +40,8 @@ func (c *Chunk[T]) Size() int { return c.N - c.Rd }
 // Reset forgets the values, so that nothing stays reachable through c.
 func (c *Chunk[T]) Reset() {
 	clear(c.Items[:c.N])
-	c.Rd, c.N, c.Alike, c.next, c.run = 0, 0, false, nil, nil
+	c.Rd, c.N, c.Alike, c.next = 0, 0, false, nil
+	c.endRun()
 }
 
 // Append copies items[a:b] of src behind c's values; there must be room.

@@ -41,11 +41,17 @@ func (h *Heap[T]) Len() int { return len(h.items) }
 
 // Push adds v, due at when, and returns its handle.
 func (h *Heap[T]) Push(when int64, v T) *Item[T] {
+	it := new(Item[T])
+	h.PushAs(it, when, v)
+	return it
+}
+
+// PushAs is Push with a handle of the caller, which must be in no heap. It allocates none.
+func (h *Heap[T]) PushAs(it *Item[T], when int64, v T) {
 	h.seq++
-	it := &Item[T]{When: when, Value: v, seq: h.seq, pos: len(h.items)}
+	*it = Item[T]{When: when, Value: v, seq: h.seq, pos: len(h.items)}
 	h.items = append(h.items, it)
 	h.up(it.pos)
-	return it
 }
 
 // Peek returns the time of the earliest item; ok is false if there is none.

@@ -1,0 +1,150 @@
+package bus_test
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/internal/invariant"
+	"github.com/sedabus/seda/retry"
+	"github.com/sedabus/seda/shedder"
+)
+
+// slowLoad is bursts of envelopes through a stage and a plain one after it, with handlers
+// that take their time: so each envelope is a claim of its own.
+type slowLoad struct {
+	name    string
+	allocs  float64 // an envelope
+	bus     bus.Config
+	stage   bus.StageConfig
+	keys    int
+	fail    error // of each first attempt
+	publish func(*bus.Stage, context.Context, *bus.Envelope) error
+}
+
+const slowService = 100 * time.Microsecond
+
+type idleTracer struct{}
+
+func (idleTracer) Publish(context.Context, string, *bus.Envelope) {}
+func (idleTracer) Handle(ctx context.Context, _ string, _ *bus.Envelope, _ time.Duration) (context.Context, func(error)) {
+	return ctx, func(error) {}
+}
+
+func slowLoads(t *testing.T) []slowLoad {
+	t.Helper()
+	type stage = bus.StageConfig
+	sheds := bus.Config{NewShedder: func(string) *shedder.Shedder {
+		s, err := shedder.New(shedder.Config{Adaptive: shedder.AdaptiveConfig{MinTarget: time.Minute}})
+		require.NoError(t, err)
+		return s
+	}}
+	call := func(s *bus.Stage, ctx context.Context, e *bus.Envelope) error {
+		_, err := s.Call(ctx, e)
+		return err
+	}
+	later := func(s *bus.Stage, ctx context.Context, e *bus.Envelope) error {
+		_, err := s.PublishAfter(ctx, time.Millisecond, e)
+		return err
+	}
+	return []slowLoad{
+		{name: "plain"},
+		{name: "keys", stage: stage{Concurrency: 16}, keys: 32},
+		{name: "by key", stage: stage{Order: bus.ByKey, Concurrency: 4}, keys: 32},
+		{name: "hot key", stage: stage{Order: bus.ByKey, Concurrency: 16}, keys: 1},
+		{name: "in order", stage: stage{Order: bus.InOrder}},
+		{name: "classes", stage: stage{Classes: []bus.Class{{Name: "a"}, {Name: "b"}}, Concurrency: 16}, keys: 32},
+		{name: "topic", stage: stage{Delivery: bus.PubSub}},
+		{name: "blocked", stage: stage{Capacity: 8}},
+		{name: "credit", stage: stage{Capacity: 8, Full: bus.Credit}},
+		{name: "evicted", stage: stage{Capacity: 8, Full: bus.DropOldest}},
+		{name: "few permits", bus: bus.Config{MaxHandlers: 2}, stage: stage{Concurrency: 3}},
+		{name: "shedder", bus: sheds},
+		{name: "timeout", stage: stage{HandlerTimeout: time.Second}},
+		{name: "discarded", fail: bus.Discard("no")},
+		{name: "retry at once", stage: stage{Retry: retry.Policy{MaxAttempts: 2}}, fail: errors.New("no")},
+		{name: "retry later", allocs: 1, fail: bus.RetryAfter(time.Millisecond)},
+		{name: "published for later", allocs: 1, publish: later},
+		{name: "tracer", allocs: 1, bus: bus.Config{Tracer: idleTracer{}}},
+		{name: "call", allocs: 1, publish: call},
+		{name: "call of a topic", allocs: 1, stage: stage{Delivery: bus.PubSub}, publish: call},
+		{name: "pull", allocs: 1, stage: stage{Pull: true}},
+		{name: "pull with all", allocs: 1, bus: sheds, stage: stage{Pull: true, Lease: time.Minute, Order: bus.ByKey}, keys: 2},
+	}
+}
+
+func (l *slowLoad) build(t *testing.T, b *bus.Bus) *bus.Stage {
+	t.Helper()
+	sleep := func(context.Context, *bus.Envelope) error { time.Sleep(slowService); return nil }
+	bustest.Stage(t, b, "next", bus.StageConfig{}, sleep)
+	s, err := b.Stage("s", l.stage)
+	require.NoError(t, err)
+	bustest.Start(t, b)
+	switch {
+	case l.stage.Pull:
+		for range 4 {
+			go func() { // ends with the bus
+				for got, err := s.Receive(t.Context()); err == nil; got, err = s.Receive(t.Context()) {
+					time.Sleep(slowService)
+					_ = got.Ack() // else the bus would not drain
+				}
+			}()
+		}
+	case l.stage.Delivery == bus.PubSub:
+		for _, name := range []string{"a", "b"} {
+			_, err := s.Subscribe(name, bus.StageConfig{}, bus.LagWait, sleep)
+			require.NoError(t, err)
+		}
+	default:
+		require.NoError(t, s.Handle(func(_ context.Context, e *bus.Envelope) error {
+			if time.Sleep(slowService); e.Attempt() == 1 {
+				return l.fail
+			}
+			return nil
+		}))
+	}
+	return s
+}
+
+func (l *slowLoad) measure(t *testing.T, b *bus.Bus) {
+	const burst, rounds = 40, 100
+	s, via, publish := l.build(t, b), bus.Via("next"), l.publish
+	if publish == nil {
+		publish = (*bus.Stage).Publish
+	}
+	es := make([]bus.Envelope, cmp.Or(l.keys, 1))
+	for i := range es {
+		if es[i].Slip = via; l.keys > 0 {
+			es[i].Key = strconv.Itoa(i)
+		}
+	}
+	all := testing.AllocsPerRun(1, func() {
+		for range rounds {
+			for i := range burst {
+				require.NoError(t, publish(s, t.Context(), &es[i%len(es)]))
+			}
+			time.Sleep(2 * burst * slowService)
+		}
+	})
+	require.InDelta(t, l.allocs, all/(burst*rounds), 0.1) // goroutines end between bursts, and others begin
+	bustest.Drain(t, b)
+}
+
+func TestAllocsWithSlowHandlers(t *testing.T) {
+	if invariant.Enabled {
+		t.Skip("the race detector and the assertions allocate")
+	}
+	for _, l := range slowLoads(t) {
+		for _, l.bus.Shards = range []int{0, 4} {
+			t.Run(fmt.Sprint(l.name, "/", l.bus.Shards), func(t *testing.T) { bustest.Run(t, l.bus, l.measure) })
+		}
+	}
+}
