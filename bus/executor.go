@@ -24,7 +24,7 @@ type executor struct {
 
 	claim   atomic.Uint32 // see claim.go
 	working bool          // has a claim; guarded by stage.mu
-	heldUp  bool          // its handler was held up at the watchdog's last look; guarded by stage.mu
+	heldUp  bool          // in a handler or in settling, at the watchdog's last look; guarded by stage.mu
 	watched bool          // its claim keeps more than the envelope in the handler; guarded by stage.mu
 	c       *chunk        // the claimed chunk; others look at it with the claim pinned
 	solo    *chunk        // for claims of one envelope

@@ -276,7 +276,7 @@ type stageMu struct {
 	execs      []*executor   // at work
 	claimsSeen uint64        // claims at the watchdog's last look, see watchQueueLocked
 	pacedUntil int64         // see stillPacedLocked
-	heldUp     int           // of them: those that the watchdog found held up in a handler
+	heldUp     int           // of them: those that the watchdog found held up in a handler or in settling
 	idle       []*executor   // kept for the next burst
 	per        time.Duration // service time of the last claim's envelopes
 	pace       pace

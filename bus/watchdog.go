@@ -109,16 +109,18 @@ func (ex *executor) judgeLocked(now int64) (cut, again bool) {
 		crawls := time.Duration(now-ex.start) > 2*slowHandler*time.Duration(ex.size-left)
 		return known && crawls && left > 0 && !ex.single && s.mu.cfg.Batch == 0, true
 	}
-	if claimSettled(w) == claimLim(w) || (ex.single && left > 0) {
+	if cut = claimSettled(w) < claimLim(w) && (!ex.single || left == 0); !cut {
 		s.unattended.Store(true) // it may wait for the journal or a hook, and this look be the last
-		return false, left > 0   // not started yet: its handler may still be held up
+		if left > 0 || s.mu.returning.Load() > 0 {
+			return false, true // not started yet, or perhaps in line for the lock, where no other would do better
+		}
 	}
 	if ex.heldUp {
-		return true, false
+		return cut, false
 	}
-	ex.heldUp = true // one handler has taken longer than a look's distance
+	ex.heldUp = true // one handler, or settling, has taken longer than a look's distance
 	s.mu.heldUp++
-	return true, s.home != nil && ex.shard().permits.watchLine()
+	return cut, s.home != nil && ex.shard().permits.watchLine()
 }
 
 // watchQueueLocked looks whether s starts nothing although something waits: it may be suspended, or full of
