@@ -89,6 +89,7 @@ func (b *Batch) Publish(ctx context.Context) (accepted int, err error) {
 	}
 	b.ready, b.stale = false, false
 	refused := 0
+	var ahead []error
 	for b.c.Size() > 0 {
 		left := b.c.Size()
 		var verdict error
@@ -99,7 +100,7 @@ func (b *Batch) Publish(ctx context.Context) (accepted int, err error) {
 			if b.c.Size() < left {
 				continue
 			}
-			verdict = b.route().Publish(ctx, &b.c.Items[b.c.Rd])
+			verdict = b.stage.publishFirst(ctx, b.c.Items[b.c.Rd:b.c.N], b.route(), &ahead)
 			b.stale = true
 		}
 		if verdict != nil {
@@ -209,11 +210,15 @@ func (b *Batch) waitLocked(ctx context.Context) error {
 			return nil
 		}
 	}
-	par := &b.acct.par
+	return s.wait(ctx, &b.c.Items[b.c.Rd], b.parent(), false, b)
+}
+
+// parent leads an envelope that takes the long way back to its producer.
+func (b *Batch) parent() *parent {
 	if b.lane != nil {
-		par = &b.lane.par
+		return &b.lane.par
 	}
-	return s.wait(ctx, &b.c.Items[b.c.Rd], par, false, b)
+	return &b.acct.par
 }
 
 // enterLocked enters the first k envelopes, which have places.

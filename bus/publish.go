@@ -63,8 +63,9 @@ func (s *Stage) PublishBatch(ctx context.Context, es []Envelope, verdicts []erro
 	if verdicts != nil && len(verdicts) != len(es) {
 		return 0, fault(s.where(), "len(verdicts)", len(verdicts), fmt.Sprintf("must be %d, the number of envelopes, or verdicts nil", len(es)))
 	}
+	var ahead []error
 	for i := range es {
-		verdict := s.Publish(ctx, &es[i])
+		verdict := s.publishFirst(ctx, es[i:], nil, &ahead)
 		if verdicts != nil {
 			verdicts[i] = verdict
 		}

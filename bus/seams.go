@@ -14,10 +14,13 @@ import (
 // concurrently. The calls for one envelope come one after the other, but for its end as
 // Abandoned, which waits for no call that is under way.
 //
+// Up to 64 envelopes of a [Batch] or a [Stage.PublishBatch] are accepted in one call, as far as they find room at once. They
+// come one by one in a bus with a tracer or a shedder, and to a stage with DedupWindow or DropOldest.
+//
 // A publish to a pub/sub stage is recorded as one envelope. Of its copies only those that
 // become dead letters are: OpAccept and OpDeadLetter in one call, before the end of the publish.
 type Journal interface {
-	// Append records entries in order. An error refuses the publish that asked
+	// Append records entries in order. An error refuses the publishes that asked
 	// for it (OpAccept), and is counted in [Stats].JournalErrors for everything else.
 	Append(entries []Entry) error
 }
@@ -100,8 +103,11 @@ func (s *Stage) enterJournaled(ctx context.Context, v Envelope, par *parent, ask
 	if par != nil && par.later != nil {
 		delay = time.Duration(max(0, par.later.when) - s.bus.clock.Now())
 	}
-	err := s.journalAccept(e, delay)
-	id := e.id
+	return s.enterRecorded(e, par, s.journalAccept(e, delay))
+}
+
+// enterRecorded enters e, which has a place and an id, unless err, the journal's answer, or the end of the bus is against it.
+func (s *Stage) enterRecorded(e *Envelope, par *parent, err error) error {
 	s.mu.Lock()
 	s.mu.journaled--
 	if err != nil || s.mu.closed {
@@ -114,7 +120,7 @@ func (s *Stage) enterJournaled(ctx context.Context, v Envelope, par *parent, ask
 		}
 		return s.refuse(reason.Store, err)
 	}
-	s.mu.forced = id
+	s.mu.forced = e.id
 	s.admitLocked(e, par, s.bus.clock.Tick())
 	s.mu.forced = 0
 	s.unlockAndStart()

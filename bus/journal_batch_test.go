@@ -1,0 +1,168 @@
+package bus_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+)
+
+// batchRig is a stage ordered by key whose journal takes a millisecond for each call with accepts.
+type batchRig struct {
+	*bus.Stage
+
+	t        *testing.T
+	bus      *bus.Bus
+	log      logbook
+	byHandle bool
+	es       []bus.Envelope
+
+	mu      sync.Mutex
+	handled map[string][]int
+}
+
+func (r *batchRig) Append(entries []bus.Entry) error {
+	if entries[0].Op == bus.OpAccept {
+		time.Sleep(time.Millisecond)
+	}
+	return r.log.Append(entries)
+}
+
+func (r *batchRig) handle(_ context.Context, e *bus.Envelope) error {
+	r.log.mu.Lock()
+	assert.Equal(r.t, []bus.Op{bus.OpAccept}, r.log.byID[e.ID()], "it is recorded first, with its id")
+	r.log.mu.Unlock()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	n, _ := e.Payload.(int)
+	r.handled[e.Key] = append(r.handled[e.Key], n)
+	return nil
+}
+
+// publish publishes es as one batch.
+func (r *batchRig) publish() (accepted int, verdicts []error) {
+	verdicts = make([]error, len(r.es))
+	if !r.byHandle {
+		accepted, _ = r.PublishBatch(r.t.Context(), r.es, verdicts)
+		return accepted, verdicts
+	}
+	p := r.Producer()
+	defer p.Close()
+	batch := p.Begin(len(r.es))
+	for i := range r.es {
+		*batch.Next() = r.es[i]
+	}
+	accepted, _ = batch.Publish(r.t.Context())
+	copy(verdicts, batch.Errs())
+	return accepted, verdicts
+}
+
+// requireHandled drains the bus.
+func (r *batchRig) requireHandled(want int) {
+	r.t.Helper()
+	bustest.Drain(r.t, r.bus)
+	require.Len(r.t, r.log.byID, want)
+	for _, ofKey := range r.handled {
+		require.IsIncreasing(r.t, ofKey)
+		want -= len(ofKey)
+	}
+	require.Zero(r.t, want)
+}
+
+func onBatchRigs(t *testing.T, capacity int, f func(*testing.T, *batchRig)) {
+	t.Helper()
+	for i := range 8 {
+		r := &batchRig{byHandle: i&1 != 0, handled: map[string][]int{}}
+		shards, full := i&4, []bus.FullPolicy{bus.Block, bus.Credit}[i>>1&1]
+		for n := range 64 {
+			r.es = append(r.es, bus.Envelope{Payload: n, Key: strconv.Itoa(n % 7)})
+		}
+		t.Run(fmt.Sprint(shards, full, r.byHandle), func(t *testing.T) {
+			bustest.Run(t, bus.Config{Shards: shards, Journal: r}, func(t *testing.T, b *bus.Bus) {
+				c := bus.StageConfig{Capacity: capacity, Order: bus.ByKey, Full: full, Accepts: bus.TypeOf[int]()}
+				if full == bus.Credit {
+					c.Credit.Window = capacity
+				}
+				r.t, r.bus, r.Stage = t, b, bustest.Stage(t, b, "s", c, r.handle)
+				bustest.Start(t, b)
+				f(t, r)
+			})
+		})
+	}
+}
+
+func TestABatchWaitsForTheJournalOnce(t *testing.T) {
+	onBatchRigs(t, 1024, func(t *testing.T, r *batchRig) {
+		began := time.Now()
+		r.publish()
+		require.Equal(t, time.Millisecond, time.Since(began))
+		r.requireHandled(64)
+	})
+}
+
+func TestAJournaledBatchMayExceedTheCapacity(t *testing.T) {
+	onBatchRigs(t, 5, func(_ *testing.T, r *batchRig) {
+		r.publish()
+		r.requireHandled(64)
+	})
+}
+
+func TestEachOfAJournaledBatchIsChecked(t *testing.T) {
+	onBatchRigs(t, 1024, func(t *testing.T, r *batchRig) {
+		r.es[3].Payload, r.es[20].Slip = "text", bus.Via("")
+		r.es[40].SetDeadline(time.Now().Add(-time.Second))
+		accepted, verdicts := r.publish()
+		require.Equal(t, 61, accepted)
+		require.ErrorIs(t, verdicts[3], bus.ErrType)
+		require.ErrorIs(t, verdicts[20], bus.ErrInvalid)
+		require.ErrorIs(t, verdicts[40], bus.ErrExpired)
+		r.requireHandled(61)
+	})
+}
+
+func TestABatchThatTheJournalRefusesKeepsNoPlace(t *testing.T) {
+	onBatchRigs(t, 64, func(t *testing.T, r *batchRig) {
+		r.log.failWith(func(bus.Op) error { return errors.New("disk full") })
+		accepted, verdicts := r.publish()
+		require.Zero(t, accepted)
+		for _, err := range verdicts {
+			require.ErrorIs(t, err, bus.ErrStore)
+		}
+		r.log.failWith(nil)
+		r.publish()
+		r.requireHandled(64)
+	})
+}
+
+func TestAJournaledBatchKeepsItsOrderThroughAMove(t *testing.T) {
+	onBatchRigs(t, 1024, func(t *testing.T, r *batchRig) {
+		time.AfterFunc(time.Millisecond/2, func() {
+			assert.NoError(t, r.bus.Tune(func(c *bus.Config) { c.Shards = c.Shards * 3 / 4 }))
+		})
+		r.publish()
+		r.requireHandled(64)
+	})
+}
+
+func TestTheJournalHearsOfABatchThatCameTooLate(t *testing.T) {
+	onBatchRigs(t, 1024, func(t *testing.T, r *batchRig) {
+		time.AfterFunc(time.Millisecond/2, func() { _ = r.bus.Close() })
+		accepted, verdicts := r.publish()
+		require.Zero(t, accepted)
+		require.ErrorIs(t, verdicts[63], bus.ErrClosed)
+		require.NotEmpty(t, r.log.byID)
+		for _, ops := range r.log.byID {
+			require.Equal(t, []bus.Op{bus.OpAccept, bus.OpRefuse}, ops)
+		}
+		bustest.RequireBalanced(t, r.bus)
+	})
+}
