@@ -228,6 +228,9 @@ func (s *Stage) claimLocked(ex *executor, now int64, force bool) bool {
 	if s.mu.locks != nil {
 		s.lockKeyLocked(ex)
 	}
+	for i := ex.c.Rd; s.mu.desk.hasOverdue() && i < ex.c.N; i++ {
+		s.mu.desk.unqueuedLocked(ex.c.Items[i].id)
+	}
 	s.startClaimLocked(ex, now)
 	return true
 }

@@ -61,6 +61,9 @@ func copyIndex(e *Envelope) int {
 // endLocked counts the end of e at s. Whoever calls it tells of that end once the
 // lock is released, and then calls told: a shutdown waits for it.
 func (s *Stage) endLocked(e *Envelope, end End, why reason.Reason) {
+	if s.mu.desk.hasOverdue() {
+		s.mu.desk.unqueuedLocked(e.id)
+	}
 	s.bus.untold.Add(1)
 	c := &s.mu.count.end[copyIndex(e)]
 	switch end {

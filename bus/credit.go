@@ -25,6 +25,7 @@ type desk struct {
 	window    int               // in force
 	aside     int               // of an adaptive one: so much is for what waits at clogged edges
 	postponed int               // of an adaptive one: for so many publishes for later it was made
+	overdue   overdue           // among them
 	lumps     int               // and for so much of the lumps at clogged edges
 	shared    int               // of it: what the edges have their shares of
 	plain     []*account        // of publishes without a Producer, one a class

@@ -138,6 +138,7 @@ func (s *Stage) closeDeskLocked() {
 	for len(d.accounts) > 0 {
 		d.drop(d.accounts[len(d.accounts)-1])
 	}
+	d.cutOverdueLocked(maxCapacity)
 	m.desk, m.shut = nil, 0
 	for _, e := range m.edges {
 		e.feelLocked()
@@ -311,6 +312,7 @@ func (s *Stage) refuseAboveLocked(most int) {
 // that is taken.
 func (d *desk) check() {
 	invariant.Check(d.stage.mu.waiters.head != nil || d.kinds == kinds{}, "stage %q: nobody waits, but some of these kinds do: %v", d.stage.name, d.kinds)
+	invariant.Check(len(d.overdue.ids) <= d.stage.inLineLocked(), "stage %q: %d are overdue, but fewer wait", d.stage.name, len(d.overdue.ids))
 	inHand, fresh := 0, 0
 	for _, a := range d.accounts {
 		if a.lane != nil && a.lane.c != nil {

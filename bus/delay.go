@@ -33,6 +33,11 @@ func (m *stageMu) addDelayed(n int) {
 // addPostponedLocked counts a publish for later that begins or ends to wait.
 func (s *Stage) addPostponedLocked(d int) {
 	s.mu.postponed += d
+	s.addRoomForLaterLocked(d)
+}
+
+// addRoomForLaterLocked counts one more, or one less, for which an adaptive window has room on top.
+func (s *Stage) addRoomForLaterLocked(d int) {
 	s.postponed.Add(int32(d))
 	if s.whole == nil {
 		return
@@ -65,6 +70,7 @@ func (d *delayedEnvelope) fire(now int64) {
 		s.pushDueLocked(e)
 	} else {
 		e.entered = now
+		s.fellDueLocked(e)
 		s.enqueueLocked(e)
 		if s.mu.pull != nil {
 			defer s.bus.settled() // it may follow a retry that is too late for a shutdown, and no executor tells
@@ -174,6 +180,7 @@ func (s *Stage) admitLaterLocked(e *Envelope, l *later, now int64) {
 	s.mu.count.entered++
 	s.mu.addDelayed(1)
 	s.addPostponedLocked(1)
+	s.mu.desk.chargeLaterLocked(time.Duration(l.when - now))
 	s.noteDepthLocked(0) // it may be cancelled
 	d := &delayedEnvelope{stage: s, env: *e}
 	s.initLocked(&d.env, nil, now)

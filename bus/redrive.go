@@ -218,6 +218,7 @@ func (s *Stage) admitRedriveLocked(e *Envelope, delay time.Duration) {
 	s.mu.count.entered++
 	s.mu.addDelayed(1)
 	s.addPostponedLocked(1)
+	s.mu.desk.chargeLaterLocked(delay)
 	d := &delayedEnvelope{stage: s, env: *e}
 	s.initLocked(&d.env, nil, now)
 	d.env.redrives = redrives

@@ -178,6 +178,7 @@ func (mv *move) takeQueues(p *Stage) {
 		l.gatherLocked()
 		l.spillLocked()
 	}
+	m.desk.cutOverdueLocked(maxCapacity)
 	m.locks.recall(p)
 	p.recallRetriesLocked()
 	drainFIFO(&m.due, &m.pool, func(e *Envelope) { mv.bagOf(e, p).due.Push(&mv.pool, e) })

@@ -160,7 +160,7 @@ type Stage struct {
 	waiting atomic.Int32
 	// atEdges counts the publishers that wait for a clogged edge; those of a whole do in its parts.
 	atEdges atomic.Int32
-	// postponed counts the publishes for later that wait; a whole counts those of all its parts.
+	// postponed counts the publishes for later that wait, with overdue.room; a whole counts those of all its parts.
 	postponed atomic.Int32
 
 	// feed is until when, by the bus's clock, a processor has its run of publishes here.

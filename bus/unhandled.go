@@ -105,6 +105,7 @@ func (s *Stage) endLettering() {
 // what was set aside included.
 func (s *Stage) drainLocked(f func(*Envelope)) {
 	m := &s.mu
+	m.desk.cutOverdueLocked(maxCapacity)
 	m.locks.recall(s)
 	s.recallRetriesLocked()
 	drainFIFO(&m.due, &m.pool, func(e *Envelope) {
