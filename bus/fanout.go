@@ -23,6 +23,7 @@ type group struct {
 	done      []doneMask
 	plain     members       // publishes that need no more than to be counted when they complete
 	ended     sharedMembers // publishes that somebody has taken on to end
+	lagged    sharedMembers // plain ones of which a copy did not fit, see fanout_lag.go
 	travels   bool          // some go on from the topic, and any of several subscribers may be the last
 	tells     bool          // the end of one may have to wait for the journal or a hook
 	anyFailed atomic.Bool
@@ -34,8 +35,9 @@ type group struct {
 }
 
 type doneMask struct {
-	bits sharedMembers
-	_    [48]byte // each is written by its own subscriber's executors
+	bits   sharedMembers
+	lagged sharedMembers
+	_      [32]byte // each is written by its own subscriber's executors
 }
 
 var groupPool = sync.Pool{New: func() any { //nolint:gochecknoglobals // groups carry no state between uses
@@ -103,7 +105,7 @@ func (ex *executor) fanOut() {
 	g.plain = s.plainOnes(g.c)
 	g.travels = len(subs) > 1 && g.plain.count() < n && slices.ContainsFunc(c.Items[c.Rd:c.N], func(e Envelope) bool { return e.Slip.route != nil })
 	g.tells = s.bus.cfg.Journal != nil || (s.bus.tellsOfEnds() && g.plain.count() < n && slices.ContainsFunc(c.Items[c.Rd:c.N], goesBeyond))
-	g.ended = sharedMembers{}
+	g.ended, g.lagged = sharedMembers{}, sharedMembers{}
 	g.refs.Store(int32(n * len(subs)))
 	if cap(g.done) < len(subs) {
 		g.done = make([]doneMask, len(subs))
@@ -316,10 +318,9 @@ func (s *Stage) enterCopies(g *group, sub int, c *chunk) *chunk {
 		*slot = arrival{env: *e, from: from, until: forever}
 		parked++
 	}
-	var lost []Envelope
-	for ; i < c.N; i++ {
-		s.endLocked(&c.Items[i], Dropped, reason.Lag)
-		lost = append(lost, c.Items[i])
+	lost := c.Items[i:c.N]
+	if len(lost) > 0 {
+		s.countLagLocked(len(lost))
 	}
 	if n := c.N - parked; n > 0 {
 		s.cameLocked(from, EdgeCopy, n)
@@ -328,11 +329,11 @@ func (s *Stage) enterCopies(g *group, sub int, c *chunk) *chunk {
 	if parked > 0 {
 		from.addLagging(s, parked)
 	}
-	if len(lost) > 0 && lag == LagDetach {
-		from.detach(subscription)
-	}
-	for k := range lost {
-		s.dropped(&lost[k], reason.Lag)
+	if len(lost) > 0 {
+		if lag == LagDetach {
+			from.detach(subscription)
+		}
+		g.dropForLag(s, sub, lost)
 	}
 	return c
 }

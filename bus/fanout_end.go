@@ -169,8 +169,8 @@ func (g *group) finish(mask members) {
 	defer g.forget(mask)
 	var t tally
 	var out *chunk // those that need more than to be counted
+	counted := mask.and(g.plain)
 	if !g.anyFailed.Load() {
-		t.completed[0] = uint64(mask.and(g.plain).count())
 		mask = mask.without(g.plain)
 	}
 	for mask != (members{}) {
@@ -181,12 +181,12 @@ func (g *group) finish(mask members) {
 			e = &g.c.Items[g.c.Rd+i]
 		}
 		if failed := g.failures(i); failed != nil {
-			g.endFailed(e, failed)
+			g.endFailed(e, g.withLag(failed, i))
+			counted = counted.without(span(i, i+1))
 			n--
 			continue
 		}
 		if g.plain.has(i) {
-			t.completed[0]++
 			continue
 		}
 		if out == nil {
@@ -199,7 +199,12 @@ func (g *group) finish(mask members) {
 		s.settleChunk(nil, out, 0, out.N, &reservations{}, &t)
 		s.bus.chunks.Put(out)
 	}
+	lagged := counted.and(g.lagged.load()).count()
+	t.completed[0] += uint64(counted.count() - lagged)
 	s.mu.Lock()
+	if lagged > 0 {
+		s.mu.count.end[0].dropped[reason.Lag] += uint64(lagged)
+	}
 	s.mu.topic.out -= n
 	s.mu.count.take(&t)
 	s.unlockAndStart()
