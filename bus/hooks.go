@@ -300,6 +300,12 @@ type dropQueue struct {
 // dropsAtMost bounds the drops that wait for the hook, and what they hold on to.
 const dropsAtMost = 1 << 16
 
+// dropsSpare is for how many a batch is kept however little of it was used.
+const dropsSpare = 4096
+
+// dropsPool has batches that were told: to grow one costs more than the drops in it.
+var dropsPool sync.Pool //nolint:gochecknoglobals // they are empty
+
 // add takes e if there is a hook.
 func (q *dropQueue) add(s *Stage, e *Envelope, why reason.Reason, err error) {
 	if q.bus.cfg.Hooks.Drop == nil {
@@ -310,6 +316,11 @@ func (q *dropQueue) add(s *Stage, e *Envelope, why reason.Reason, err error) {
 		q.mu.untold++
 		q.mu.Unlock()
 		return
+	}
+	if q.mu.todo == nil {
+		if spare, ok := dropsPool.Get().(*[]DropInfo); ok {
+			q.mu.todo = *spare
+		}
 	}
 	q.mu.todo = append(q.mu.todo, DropInfo{Stage: s.name, Reason: why, Err: err, Envelope: *e})
 	shown := &q.mu.todo[len(q.mu.todo)-1].Envelope
@@ -344,6 +355,9 @@ func (q *dropQueue) run() {
 		q.bus.contain("hook", batch[0].Stage, 0, func() { q.bus.cfg.Hooks.Drop(batch) })
 		if invariant.Enabled {
 			endDropLoans(batch)
+		} else if cap(batch) <= max(dropsSpare, 8*len(batch)) { // a trickle does not keep the memory of a burst
+			clear(batch)
+			dropsPool.Put(new(batch[:0]))
 		}
 	}
 }
