@@ -30,8 +30,8 @@ func (m *stageMu) setBatch(n int) { m.batch, m.pool.Sparing = n, n <= queue.Smal
 
 // recordLocked takes the claim's times and chooses the size of the next one.
 func (s *Stage) recordLocked(ex *executor, now int64) {
-	n, repeats, unstarted := ex.size, ex.repeats, ex.unstarted
-	if ex.repeats, ex.unstarted = 0, 0; n <= 0 || ex.timed {
+	n, repeats, unstarted, recording := ex.size, ex.repeats, ex.unstarted, ex.recording
+	if ex.repeats, ex.unstarted, ex.recording = 0, 0, 0; n <= 0 || ex.timed {
 		return
 	}
 	took := now - ex.start
@@ -52,7 +52,7 @@ func (s *Stage) recordLocked(ex *executor, now int64) {
 	if started := n - unstarted; started > 0 { // the others say nothing of the handler
 		per := time.Duration(took / int64(started))
 		s.notePaceLocked(per, now)
-		s.adaptLocked(per, n)
+		s.adaptLocked(per, n, s.mu.slowClaim(per-recording/time.Duration(started), recording))
 	}
 }
 
@@ -81,8 +81,24 @@ func (s *Stage) contemporaries(c *chunk, n int) int {
 	return n
 }
 
-// adaptLocked chooses the claim size from the service time of n envelopes.
-func (s *Stage) adaptLocked(per time.Duration, n int) {
+// slowClaim is how far claims grow in a slow stage, by the time of a call and that of the journal for a claim. The
+// latter is shared by as many as take no longer than it, nor until the watchdog comes.
+func (m *stageMu) slowClaim(call, recording time.Duration) int {
+	if recording < slowHandler || !m.slotsSuffice() {
+		return 1
+	}
+	return int(max(1, min(mostBatch, min(recording, watchAfter)/max(1, call))))
+}
+
+// slotsSuffice says that all handlers have work if each claims a whole slot of keys, as with a claim of several.
+func (m *stageMu) slotsSuffice() bool {
+	const deep = 8 // with so many for each, hardly any finds all free slots empty
+	k, handlers := m.keyed, m.cfg.Concurrency
+	return k == nil || k.serial || handlers == 1 || (handlers <= len(k.slots) && k.n-k.aside >= deep*handlers)
+}
+
+// adaptLocked chooses the claim size from the service time of n envelopes, up to ifSlow if that is long.
+func (s *Stage) adaptLocked(per time.Duration, n, ifSlow int) {
 	m := &s.mu
 	m.per = per
 	if m.topic != nil { // or one with many subscribers is slow for its claims of one, and stays so
@@ -93,7 +109,7 @@ func (s *Stage) adaptLocked(per time.Duration, n int) {
 	case m.cfg.Batch > 0 && m.classes == nil: // classes are booked by claims, of which slow handlers start one envelope only
 		m.setBatch(m.cfg.Batch)
 	case per >= slowHandler:
-		m.setBatch(1)
+		m.setBatch(min(most, ifSlow, max(m.batch, 2*n)))
 	case n >= m.batch:
 		m.setBatch(min(most, 2*m.batch))
 	case m.batch > most:

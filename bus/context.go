@@ -139,7 +139,7 @@ func (s *Stage) recordCall(entered, start int64) {
 	s.mu.svc.Add(end-start, 1)
 	s.mu.total.Add(end-entered, 1)
 	s.notePaceLocked(time.Duration(end-start), end)
-	s.adaptLocked(time.Duration(end-start), s.mu.batch)
+	s.adaptLocked(time.Duration(end-start), s.mu.batch, 1)
 }
 
 // farLimit is the time by which the call for e has to end, if the coarse clock is good enough for that

@@ -91,6 +91,8 @@ type executor struct {
 	longCalls atomic.Int32 // Calls in which its handler, or that of a guest, has waited for a HopTimeout
 	calls     int          // those of its own that keep a permit; guarded by the mu of the bus's permits
 
+	recording time.Duration // how long the journal has taken for the claim
+
 	index int // in stage.mu.execs, while it is at work; guarded by stage.mu
 }
 

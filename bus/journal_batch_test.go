@@ -166,3 +166,46 @@ func TestTheJournalHearsOfABatchThatCameTooLate(t *testing.T) {
 		bustest.RequireBalanced(t, r.bus)
 	})
 }
+
+// Claims grow and shrink here, on the way that is for those of one envelope.
+func TestAClaimSharesItsWaitForTheJournal(t *testing.T) {
+	const n, flush = 3000, 300 * time.Microsecond
+	disk := journalFunc(func([]bus.Entry) error { time.Sleep(flush); return nil })
+	for i, c := range []bus.StageConfig{{}, {Concurrency: 2}, {Order: bus.InOrder}, {Order: bus.ByKey}, {Order: bus.ByKey, Concurrency: 2}} {
+		for _, shards := range []int{0, 2} {
+			t.Run(fmt.Sprint(i, shards), func(t *testing.T) {
+				bustest.Run(t, bus.Config{Shards: shards, Journal: &disk}, func(t *testing.T, b *bus.Bus) {
+					s := bustest.Stage(t, b, "s", c, func(context.Context, *bus.Envelope) error { time.Sleep(time.Microsecond); return nil })
+					bustest.Start(t, b)
+					es := make([]bus.Envelope, n)
+					for k := range es {
+						es[k].Key = strconv.Itoa(k)
+					}
+					began := time.Now()
+					_, err := s.PublishBatch(t.Context(), es, nil)
+					require.NoError(t, err)
+					bustest.Drain(t, b)
+					require.Less(t, time.Since(began), n*flush/4, "half of what two handlers take with a call for each")
+				})
+			})
+		}
+	}
+}
+
+func TestKeysKeepTheirHandlersBesideASlowJournal(t *testing.T) {
+	const handlers, rounds, flush, service = 256, 4, time.Millisecond, 200 * time.Microsecond
+	disk := journalFunc(func([]bus.Entry) error { time.Sleep(flush); return nil })
+	bustest.Run(t, bus.Config{Journal: &disk}, func(t *testing.T, b *bus.Bus) {
+		s := newSleeper(t, b, "s", bus.StageConfig{Order: bus.ByKey, Concurrency: handlers}, service)
+		bustest.Start(t, b)
+		for range 2 { // the second begins with no key held
+			s.Suspend(bus.Hold{})
+			for k := range rounds * handlers {
+				require.NoError(t, s.TryPublish(&bus.Envelope{Key: strconv.Itoa(k)}))
+			}
+			s.Resume("")
+			time.Sleep(rounds*(service+flush) + 1)
+			require.Zero(t, bustest.RequireBalanced(t, b).Pending)
+		}
+	})
+}

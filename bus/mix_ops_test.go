@@ -325,10 +325,12 @@ func (b *books) cut() {
 type ledgerJournal struct {
 	mu    sync.Mutex
 	books map[uint64]int
+	takes time.Duration // for each call
 }
 
 // Append books the entries.
 func (l *ledgerJournal) Append(entries []bus.Entry) error {
+	time.Sleep(l.takes)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for i := range entries {

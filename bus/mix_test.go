@@ -538,6 +538,9 @@ func newMix(t *testing.T, seed uint64, bubble bool, only trait) *mix {
 	}
 	if m.has(withJournal) {
 		m.log = &ledgerJournal{books: map[uint64]int{}}
+		if bubble && seed%2 == 1 && !m.has(withPull) { // not drawn either; consumers settle with a lock, which stops the time
+			m.log.takes = 200 * time.Microsecond
+		}
 		c.Journal = m.log
 	}
 	m.b = newBus(t, c)

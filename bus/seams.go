@@ -17,6 +17,10 @@ import (
 // Up to 64 envelopes of a [Batch] or a [Stage.PublishBatch] are accepted in one call, as far as they find room at once. They
 // come one by one in a bus with a tracer or a shedder, and to a stage with DedupWindow or DropOldest.
 //
+// The ends of a claim are one call, too. Under a backlog claims grow until their handlers take as long as the journal, or a millisecond;
+// with keys only for a few handlers. A shedder or an adaptive window of credits may keep the backlog too short for that.
+// Where each entry takes a time of its own, set [StageConfig].Batch to 1.
+//
 // A publish to a pub/sub stage is recorded as one envelope. Of its copies only those that
 // become dead letters are: OpAccept and OpDeadLetter in one call, before the end of the publish.
 type Journal interface {

@@ -1,6 +1,8 @@
 package bus
 
 import (
+	"time"
+
 	faults "github.com/sedabus/seda/internal/fault"
 	"github.com/sedabus/seda/internal/queue"
 	"github.com/sedabus/seda/reason"
@@ -120,7 +122,10 @@ func (s *Stage) settleChunk(by *executor, c *chunk, a, b int, resv *reservations
 	if s.bus.cfg.Journal != nil {
 		s.telling(1)
 		defer s.telling(-1)
-		s.journalAcks(c, a, b)
+		began := s.bus.clock.Now()
+		if s.journalAcks(c, a, b); by != nil {
+			by.recording = time.Duration(s.bus.clock.Now() - began)
+		}
 	}
 	hops := make([]uint8, 0, queue.Len)
 	var group groupRun

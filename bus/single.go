@@ -30,7 +30,7 @@ func (ex *executor) goOnLocked(end, now int64) (served *waiter, ok bool) {
 		m.keyed.finish(ex)
 	}
 	e := ex.soloSlot()
-	if !s.popLocked(ex, e) {
+	if m.batch > 1 || !s.popLocked(ex, e) { // claims may have grown just now
 		m.executed--
 		ex.working, ex.c, ex.size, ex.released = false, nil, 0, 0
 		ex.solo.Reset()
