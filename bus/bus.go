@@ -63,8 +63,9 @@ type Bus struct {
 	drops         dropQueue
 	panics        atomic.Uint64 // outside handlers
 	journalErrors atomic.Uint64 // entries that the journal refused
-	untold        atomic.Int64  // ends that are counted, and that someone is still being told of
-	panicLog      logLimit      // of panics outside stages
+	accepting     acceptTime
+	untold        atomic.Int64 // ends that are counted, and that someone is still being told of
+	panicLog      logLimit     // of panics outside stages
 	changes       changeLog
 	callers       callers
 	crews         [crews]crew

@@ -54,7 +54,7 @@ func (s *Stage) publishRecorded(ctx context.Context, es []Envelope, by *Producer
 	for i := range all {
 		entries[i] = Entry{Op: OpAccept, Stage: s.name, Envelope: &all[i].env}
 	}
-	err := s.bus.appendJournal(s.name, entries)
+	err := s.recordAccepts(entries)
 	for i := range all {
 		verdicts[i] = all[i].at.enterRecorded(&all[i].env, all[i].par, err)
 	}

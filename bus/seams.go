@@ -21,6 +21,9 @@ import (
 // with keys only for a few handlers. A shedder or an adaptive window of credits may keep the backlog too short for that.
 // Where each entry takes a time of its own, set [StageConfig].Batch to 1.
 //
+// Shedders and adaptive windows allow for the time of an accept, up to twice what it took when it last was the only one. They
+// bound the wait for a journal that is the bottleneck itself, but not by deadlines.
+//
 // A publish to a pub/sub stage is recorded as one envelope. Of its copies only those that
 // become dead letters are: OpAccept and OpDeadLetter in one call, before the end of the publish.
 type Journal interface {
@@ -89,7 +92,7 @@ func (s *Stage) journalAccept(e *Envelope, delay time.Duration) error {
 	if delay > 0 {
 		entries = append(entries, Entry{Op: OpDelay, Stage: s.name, Envelope: e, Delay: delay})
 	}
-	return s.bus.appendJournal(s.name, entries)
+	return s.recordAccepts(entries)
 }
 
 // enterJournaled records e before it is accepted: it takes a place, asks the

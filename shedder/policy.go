@@ -60,10 +60,11 @@ type Request struct {
 	// last shedder of an itinerary the bus takes off what the stages after it will need.
 	Deadline time.Duration
 	// Transit is how long the work needs to get here: waits and service of the
-	// stages before this one on its itinerary. 0 at the first stage.
+	// stages before this one on its itinerary, and the time of a journal. 0 without Later.
 	Transit time.Duration
 	// Later says that this is not the first stage of the itinerary: the work
-	// does not arrive now, it is asked whether it will find room.
+	// does not arrive now, it is asked whether it will find room. The bus sets it at the
+	// first one, too, while several publishes wait for its journal.
 	Later bool
 	// Hop says that the work was accepted before and comes from another stage now. The
 	// bus asks about it only with ShedInside, and may have asked with Later before.
