@@ -209,3 +209,14 @@ func TestKeysKeepTheirHandlersBesideASlowJournal(t *testing.T) {
 		}
 	})
 }
+
+func TestAJournaledBatchLeavesPlacesToOthersWithDropOldest(t *testing.T) {
+	bustest.Run(t, bus.Config{Journal: &batchRig{}}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Capacity: 8, Full: bus.DropOldest}, ack)
+		bustest.Start(t, b)
+		time.AfterFunc(time.Millisecond/2, func() { assert.NoError(t, s.TryPublish(&bus.Envelope{})) })
+		_, err := s.PublishBatch(t.Context(), make([]bus.Envelope, 64), nil)
+		require.NoError(t, err)
+		bustest.Drain(t, b)
+	})
+}
