@@ -52,24 +52,37 @@ func (s *Stage) recordAccepts(entries []Entry) error {
 	return err
 }
 
-// countOthers adds to r those that are at the door of s with it. Several before a journal that takes its time are like
-// work in a stage before. One alone is not, so that a time which is out of date cannot keep all out by their deadlines.
-func (a *asking) countOthers(s *Stage, r *shedder.Request, others int) {
-	if takes := s.bus.accepting.get(); takes >= slowHandler && others > 1 && !a.inside {
-		r.Later, r.Transit, r.Inbound, r.Evictable = true, r.Transit+takes, r.Inbound+others, 0
-		a.waiting = notAlike
+// allowForJournal takes as many of those ahead of r for inbound as the handlers end while it is recorded, in half of
+// the places at most: a shedder has to see a queue before that is full. It takes several others at the door, so that
+// a time which is out of date cannot keep all out by their deadlines.
+func (a *asking) allowForJournal(s *Stage, r *shedder.Request, others int) {
+	takes := s.bus.accepting.get()
+	if takes < slowHandler || others <= 1 || a.inside {
 		return
 	}
-	r.Waiting += others
-	r.Ahead += others
+	workers := r.Concurrency
+	if r.Behind > 1 { // the line of a key is worked off by one
+		workers = 1
+	}
+	n := min(r.Ahead, endedWithin(takes, workers, time.Duration(s.door.pace.Load())), r.Capacity/2)
+	r.Transit, r.Inbound, r.Waiting, r.Ahead = r.Transit+takes, r.Inbound+n, r.Waiting-n, r.Ahead-n
+	a.waiting = notAlike
+}
+
+// endedWithin is how many envelopes so many workers end within d; none while their service time is not known.
+func endedWithin(d time.Duration, workers int, service time.Duration) int {
+	if service <= 0 {
+		return 0
+	}
+	return int(min(float64(workers)*float64(d)/float64(service), maxCapacity))
 }
 
 // recordingRoomLocked is what an adaptive window has on top for those who wait for the journal: up to twice
 // as many as do, so that it grows with them and is not there for hops.
 func (s *Stage) recordingRoomLocked(service time.Duration) int {
-	if s.mu.journaled == 0 || service <= 0 {
+	if s.mu.journaled == 0 {
 		return 0
 	}
-	meanwhile := float64(s.workersLocked()) * float64(s.bus.accepting.get()) / float64(service)
-	return min(2*s.mu.journaled, s.shareOfLocked(int(min(meanwhile, maxCapacity))))
+	meanwhile := endedWithin(s.bus.accepting.get(), s.workersLocked(), service)
+	return min(2*s.mu.journaled, s.shareOfLocked(meanwhile))
 }

@@ -3,6 +3,7 @@ package bus_test
 import (
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -77,5 +78,90 @@ func TestAnOverloadedJournalGetsNoLongQueue(t *testing.T) {
 	overloadBehind(t, serial, func(t *testing.T, use float64, longest time.Duration) {
 		require.Greater(t, use, 0.2, "the journal does a quarter")
 		require.Less(t, longest, 100*flush)
+	})
+}
+
+// shedBehindJournal runs f with four handlers of 2 ms, behind a journal that takes 3 ms for an accept.
+func shedBehindJournal(t *testing.T, c bus.StageConfig, limit int, g shedder.Guards, f func(*testing.T, *bus.Bus, *bus.Stage)) {
+	t.Helper()
+	disk := journalFunc(func(entries []bus.Entry) error {
+		if entries[0].Op == bus.OpAccept {
+			time.Sleep(3 * time.Millisecond)
+		}
+		return nil
+	})
+	for _, shards := range []int{0, 2} {
+		bustest.Run(t, bus.Config{Shards: shards, Journal: &disk}, func(t *testing.T, b *bus.Bus) {
+			var err error
+			law := shedder.Config{Guards: g}
+			if limit > 0 {
+				law.Policy, err = shedder.NewFixed(limit)
+				require.NoError(t, err)
+			}
+			c.Concurrency = 4
+			c.Shedder, err = shedder.New(law)
+			require.NoError(t, err)
+			s := newSleeper(t, b, "s", c, 2*time.Millisecond)
+			bustest.Start(t, b)
+			f(t, b, s.Stage)
+		})
+	}
+}
+
+func TestClassesAndSendersKeepTheirPlacesBehindAJournal(t *testing.T) {
+	const offers, every = 3500, 7
+	classes, high := []bus.Class{{Name: "high"}, {Name: "low"}}, [2]bus.Meta{{Class: "high"}, {Class: "low"}}
+	for name, c := range map[string]struct {
+		stage  bus.StageConfig
+		limit  int
+		within time.Duration
+		metas  [2]bus.Meta // of the few and of the many
+	}{
+		"fixed":     {stage: bus.StageConfig{Classes: classes}, limit: 40, metas: high},
+		"small":     {stage: bus.StageConfig{Classes: classes, Capacity: 12}, metas: high},
+		"deadlines": {within: 10 * time.Millisecond, metas: [2]bus.Meta{{Sender: "modest"}, {Sender: "greedy"}}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			shedBehindJournal(t, c.stage, c.limit, shedder.Guards{}, func(t *testing.T, b *bus.Bus, s *bus.Stage) {
+				var all sync.WaitGroup
+				var refused atomic.Int32
+				for k := range 2 * offers {
+					time.Sleep(230 * time.Microsecond)
+					e := bus.Envelope{Meta: new(c.metas[min(1, k%every)])}
+					if c.within > 0 {
+						e.SetDeadline(time.Now().Add(c.within))
+					}
+					all.Go(func() {
+						if s.TryPublish(&e) != nil && k >= offers && k%every == 0 {
+							refused.Add(1)
+						}
+					})
+				}
+				all.Wait()
+				bustest.Drain(t, b)
+				require.Less(t, int(refused.Load()), offers/every/20)
+			})
+		})
+	}
+}
+
+func TestAFloorCountsThoseWhoWaitForTheJournal(t *testing.T) {
+	const limit = 40
+	shedBehindJournal(t, bus.StageConfig{}, limit, shedder.Guards{FloorInFlight: 8}, func(t *testing.T, b *bus.Bus, s *bus.Stage) {
+		require.NoError(t, s.TryPublish(&bus.Envelope{})) // the times are known after it
+		time.Sleep(10 * time.Millisecond)
+		var all sync.WaitGroup
+		var admitted atomic.Int32
+		for range 500 {
+			time.Sleep(time.Microsecond)
+			all.Go(func() {
+				if s.TryPublish(&bus.Envelope{}) == nil {
+					admitted.Add(1)
+				}
+			})
+		}
+		all.Wait()
+		bustest.Drain(t, b)
+		require.EqualValues(t, limit, admitted.Load())
 	})
 }

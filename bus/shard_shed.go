@@ -80,7 +80,7 @@ func (s *Stage) belowInSiblings(class int) int {
 // addEvictableOfSiblings tells r of what it may push out in the other parts: the bound is one for all, and
 // a short one may be reached without any here. Their locks are taken only then. No lock is held.
 func (s *Stage) addEvictableOfSiblings(r *shedder.Request) {
-	if r.Ahead == r.Waiting || r.Later || r.Place > 0 || r.Waiting < s.shed.Bound() {
+	if r.Ahead == r.Waiting || r.Later || r.Place > 0 || r.Waiting+r.Inbound < s.shed.Bound() {
 		return
 	}
 	for _, p := range s.whole.parts() {

@@ -17,7 +17,8 @@ const askedStages = 16
 type door struct {
 	asking atomic.Int32 // publishes at the door
 	coming forecast
-	forks  atomic.Bool // work has come that passes what is set aside
+	forks  atomic.Bool  // work has come that passes what is set aside
+	pace   atomic.Int64 // with a journal: that of the part which worked last, for one that is refused all would never learn
 
 	_ [64]byte // publishers of lots read this one only
 
@@ -59,7 +60,6 @@ type asking struct {
 type question struct {
 	stage *Stage
 	req   shedder.Request
-	later bool // as in asking; req says so for the journal, too
 	aside bool // it is not at the door any more
 }
 
@@ -162,7 +162,7 @@ func (a *asking) visit(st *Stage, e *Envelope, goesOn bool) (v shedder.Verdict, 
 	if v.Action == shedder.PushOut {
 		a.pushOut, a.instead = q.req.Class, v
 	}
-	q.stage, q.later = st, a.later
+	q.stage = st
 	a.n++
 	a.pass(v.Wait)
 	a.pass(v.Service)
@@ -215,7 +215,7 @@ func (a *asking) stepAside() {
 		return
 	}
 	for i := range a.asked[:a.n] {
-		if q := &a.asked[i]; q.later && !q.aside {
+		if q := &a.asked[i]; q.req.Later && !q.aside {
 			q.aside = true
 			q.stage.door.asking.Add(-1)
 		}
@@ -224,7 +224,7 @@ func (a *asking) stepAside() {
 
 // noteRefusal tells the first stage's shedder if its queue has refused the publish.
 func (a *asking) noteRefusal(err error) {
-	if r, ok := err.(*RejectedError); ok && a != nil && a.n > 0 && !a.asked[0].later { //nolint:errorlint // the bus's own, never wrapped
+	if r, ok := err.(*RejectedError); ok && a != nil && a.n > 0 && !a.asked[0].req.Later { //nolint:errorlint // the bus's own, never wrapped
 		a.asked[0].req.Full = r.Reason == reason.Full || r.Reason == reason.NoCredit || r.Reason == reason.Newest
 	}
 }
@@ -248,7 +248,7 @@ func (a *asking) settle(b *Bus, admitted bool) {
 		switch {
 		case q.aside:
 			q.stage.door.coming.add(time.Duration(b.clock.Tick()), q.req.Transit)
-		case q.later:
+		case q.req.Later:
 			q.stage.door.coming.add(q.req.Now, q.req.Transit)
 		}
 		q.leave()
@@ -318,9 +318,9 @@ func (s *Stage) describeLoad(a *asking, e *Envelope, own int32, r *shedder.Reque
 	r.Inbound = s.inbound(a, before, late)
 	others := int(s.door.asking.Add(1) - 1 - own) // at the door together: each counts for the next
 	r.Passes = others < free
-	r.Waiting += behind
-	r.Ahead += behind
-	a.countOthers(s, r, others)
+	r.Waiting += others + behind
+	r.Ahead += others + behind
+	a.allowForJournal(s, r, others)
 	if s.load.below != nil {
 		s.addEvictableOfSiblings(r)
 	}

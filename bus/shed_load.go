@@ -229,6 +229,9 @@ func (p *pace) add(per time.Duration, now int64) {
 // notePaceLocked takes a service time into the stage's pace.
 func (s *Stage) notePaceLocked(per time.Duration, now int64) {
 	s.mu.pace.add(per, now)
+	if s.shed != nil && s.bus.cfg.Journal != nil {
+		s.door.pace.Store(int64(s.mu.pace.mean))
+	}
 	if slow := s.mu.pace.mean >= slowHandler; slow != s.slowOnAverage.Load() { // publishers read its line
 		s.slowOnAverage.Store(slow)
 	}

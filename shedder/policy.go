@@ -38,7 +38,8 @@ type Load struct {
 	// out, which what came by a hop cannot. Where both kinds wait it is an estimate.
 	Evictable int
 	// Inbound is the number of units accepted elsewhere that are expected to
-	// arrive here before this one.
+	// arrive here before this one. While several publishes wait for its journal the bus
+	// counts here, and not in Waiting, as many as the workers end in that time.
 	Inbound int
 	// Busy is the number of units in service.
 	Busy int
@@ -60,11 +61,10 @@ type Request struct {
 	// last shedder of an itinerary the bus takes off what the stages after it will need.
 	Deadline time.Duration
 	// Transit is how long the work needs to get here: waits and service of the
-	// stages before this one on its itinerary, and the time of a journal. 0 without Later.
+	// stages before this one on its itinerary, and the time of a journal.
 	Transit time.Duration
 	// Later says that this is not the first stage of the itinerary: the work
-	// does not arrive now, it is asked whether it will find room. The bus sets it at the
-	// first one, too, while several publishes wait for its journal.
+	// does not arrive now, it is asked whether it will find room.
 	Later bool
 	// Hop says that the work was accepted before and comes from another stage now. The
 	// bus asks about it only with ShedInside, and may have asked with Later before.
