@@ -126,15 +126,20 @@ func (l *slowLoad) measure(t *testing.T, b *bus.Bus) {
 			es[i].Key = strconv.Itoa(i)
 		}
 	}
-	all := testing.AllocsPerRun(1, func() {
+	bursts := func() {
 		for range rounds {
 			for i := range burst {
 				require.NoError(t, publish(s, t.Context(), &es[i%len(es)]))
 			}
 			time.Sleep(2 * burst * slowService)
 		}
-	})
-	require.InDelta(t, l.allocs, all/(burst*rounds), 0.1) // goroutines end between bursts, and others begin
+	}
+	const within = 0.1 // goroutines end between bursts, and others begin
+	each := testing.AllocsPerRun(1, bursts) / (burst * rounds)
+	if each > l.allocs+within { // executors are made once, but some only late
+		each = testing.AllocsPerRun(1, bursts) / (burst * rounds)
+	}
+	require.InDelta(t, l.allocs, each, within)
 	bustest.Drain(t, b)
 }
 
