@@ -180,7 +180,7 @@ func (s *Stage) admitLaterLocked(e *Envelope, l *later, now int64) {
 	s.mu.count.entered++
 	s.mu.addDelayed(1)
 	s.addPostponedLocked(1)
-	s.mu.desk.chargeLaterLocked(time.Duration(l.when - now))
+	s.mu.desk.chargeLaterLocked(time.Duration(max(0, l.when) - now))
 	s.noteDepthLocked(0) // it may be cancelled
 	d := &delayedEnvelope{stage: s, env: *e}
 	s.initLocked(&d.env, nil, now)
