@@ -50,8 +50,11 @@ func TestAcquireLetsCheapWorkOfAHighClassThroughAnOverloadOfDearWork(t *testing.
 			}
 			return err
 		}
+		// Nothing happens at the same time, so all runs are alike: left to chance, one in a
+		// thousand has 40 ms in which no place comes free.
 		for i := range 2000 {
-			wg.Go(func() { _ = work(1, time.Duration(50+i*37%100)*ms, 2*time.Second) })
+			wg.Go(func() { _ = work(1, time.Duration(50+i*37%100)*ms+time.Duration(1+i*i%99_991), 2*time.Second) })
+			synctest.Wait()
 			if i%10 == 0 && i > 300 {
 				wg.Go(func() {
 					if err := work(0, ms, 40*ms); i > 1500 && err != nil {
