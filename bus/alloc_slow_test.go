@@ -27,6 +27,7 @@ type slowLoad struct {
 	stage   bus.StageConfig
 	keys    int
 	fail    error // of each first attempt
+	onDone  func(bus.Result)
 	publish func(*bus.Stage, context.Context, *bus.Envelope) error
 }
 
@@ -70,6 +71,8 @@ func slowLoads(t *testing.T) []slowLoad {
 		{name: "shedder", bus: sheds},
 		{name: "timeout", stage: stage{HandlerTimeout: time.Second}},
 		{name: "discarded", fail: bus.Discard("no")},
+		{name: "drop hook", fail: bus.Discard("no"), bus: bus.Config{Hooks: bus.Hooks{Drop: func([]bus.DropInfo) {}}}},
+		{name: "callback", onDone: func(bus.Result) {}},
 		{name: "retry at once", stage: stage{Retry: retry.Policy{MaxAttempts: 2}}, fail: errors.New("no")},
 		{name: "retry later", allocs: 1, fail: bus.RetryAfter(time.Millisecond)},
 		{name: "published for later", allocs: 1, publish: later},
@@ -122,7 +125,7 @@ func (l *slowLoad) measure(t *testing.T, b *bus.Bus) {
 	}
 	es := make([]bus.Envelope, cmp.Or(l.keys, 1))
 	for i := range es {
-		if es[i].Slip = via; l.keys > 0 {
+		if es[i].Slip, es[i].OnDone = via, l.onDone; l.keys > 0 {
 			es[i].Key = strconv.Itoa(i)
 		}
 	}
@@ -134,7 +137,7 @@ func (l *slowLoad) measure(t *testing.T, b *bus.Bus) {
 			time.Sleep(2 * burst * slowService)
 		}
 	}
-	const within = 0.1 // goroutines end between bursts, and others begin
+	const within = 0.02
 	each := testing.AllocsPerRun(1, bursts) / (burst * rounds)
 	if each > l.allocs+within { // executors are made once, but some only late
 		each = testing.AllocsPerRun(1, bursts) / (burst * rounds)

@@ -130,7 +130,7 @@ func New(c Config) (*Bus, error) {
 	b.callbacks.init(b)
 	b.permits.setLimit(c.MaxHandlers)
 	b.stages.Store(&stageTable{})
-	b.drops.bus = b
+	b.drops.bus, b.drops.loop = b, b.drops.run
 	b.letters.init(b, c.DeadLetters)
 	b.initShards()
 	return b, nil

@@ -16,7 +16,7 @@ import (
 // that was not needed between two looks ends.
 
 // crew is the goroutines that rest. Each bus has several, so that stages which run on
-// many processors do not meet at one lock; a goroutine always comes back to the same.
+// many processors do not meet at one lock; a goroutine comes back to that of the stage that woke it.
 type crew struct {
 	mu struct {
 		spin.Mutex
@@ -33,8 +33,9 @@ const (
 	crewLook = 50 * time.Millisecond
 )
 
-func (s *Stage) crew() *crew {
-	i := s.index
+// crew is the stage's own for 0, and the others for what follows.
+func (s *Stage) crew(i int) *crew {
+	i += s.index
 	if s.home != nil {
 		i += s.home.index
 	}
@@ -49,7 +50,7 @@ func (s *Stage) crew() *crew {
 // in sharded mode it is the shard's run loop.
 func (ex *executor) run() {
 	deepen()
-	home := ex.stage.crew()
+	home := ex.stage.crew(0)
 	var wake chan *executor
 	retired := false // by then ex may be at work on another goroutine
 	defer func() {
@@ -70,7 +71,7 @@ func (ex *executor) run() {
 			if then = home.awaitWorkOrShutdown(ex.stage.bus, wake); then == nil {
 				return
 			}
-			retired = false
+			home, retired = then.stage.crew(0), false
 		}
 		ex = then
 	}
@@ -109,9 +110,11 @@ func (ex *executor) launch() {
 		t.give(ex)
 		return
 	}
-	if wake := ex.stage.crew().take(); wake != nil {
-		wake <- ex
-		return
+	for i := range crews { // or one crew would make goroutines while another ends its own
+		if wake := ex.stage.crew(i).take(); wake != nil {
+			wake <- ex
+			return
+		}
 	}
 	go ex.loop() // ends when its crew does not need it any more
 }

@@ -93,7 +93,7 @@ func (g *group) endInTurn(at *Stage, mask members) {
 	}
 	s.endFirstLocked()
 	if len(t.endings) > 0 {
-		go s.endRest() // ends when none is left, which may be never: the caller has a key or a shard
+		go t.endRest() // ends when none is left, which may be never: the caller has a key or a shard
 	}
 	s.mu.Unlock()
 }

@@ -287,11 +287,13 @@ const (
 // dropQueue hands dropped envelopes to the drop hook, in batches, off the
 // locks and off the publisher that caused the drop.
 type dropQueue struct {
-	bus *Bus
-	mu  struct {
+	bus  *Bus
+	loop func() // run, bound once: go would allocate for that each time
+	mu   struct {
 		sync.Mutex
 		todo    []DropInfo
-		telling int // drops that the hook is being told of
+		box     *[]DropInfo // in which todo came from dropsPool, and goes back
+		telling int         // drops that the hook is being told of
 		running bool
 		untold  uint64
 	}
@@ -304,7 +306,7 @@ const dropsAtMost = 1 << 16
 const dropsSpare = 4096
 
 // dropsPool has batches that were told: to grow one costs more than the drops in it.
-var dropsPool sync.Pool //nolint:gochecknoglobals // they are empty
+var dropsPool = sync.Pool{New: func() any { return new([]DropInfo) }} //nolint:gochecknoglobals // they are empty
 
 // add takes e if there is a hook.
 func (q *dropQueue) add(s *Stage, e *Envelope, why reason.Reason, err error) {
@@ -318,9 +320,8 @@ func (q *dropQueue) add(s *Stage, e *Envelope, why reason.Reason, err error) {
 		return
 	}
 	if q.mu.todo == nil {
-		if spare, ok := dropsPool.Get().(*[]DropInfo); ok {
-			q.mu.todo = *spare
-		}
+		q.mu.box, _ = dropsPool.Get().(*[]DropInfo)
+		q.mu.todo = *q.mu.box
 	}
 	q.mu.todo = append(q.mu.todo, DropInfo{Stage: s.name, Reason: why, Err: err, Envelope: *e})
 	shown := &q.mu.todo[len(q.mu.todo)-1].Envelope
@@ -329,7 +330,7 @@ func (q *dropQueue) add(s *Stage, e *Envelope, why reason.Reason, err error) {
 	q.mu.running = true
 	q.mu.Unlock()
 	if start {
-		go q.run() // ends when there is nothing left to tell
+		go q.loop() // ends when there is nothing left to tell
 	}
 }
 
@@ -342,8 +343,8 @@ func (q *dropQueue) run() {
 	}()
 	for {
 		q.mu.Lock()
-		batch := q.mu.todo
-		q.mu.todo, q.mu.telling = nil, len(batch)
+		batch, box := q.mu.todo, q.mu.box
+		q.mu.todo, q.mu.box, q.mu.telling = nil, nil, len(batch)
 		if len(batch) == 0 {
 			q.mu.running = false
 			q.mu.Unlock()
@@ -357,7 +358,8 @@ func (q *dropQueue) run() {
 			endDropLoans(batch)
 		} else if cap(batch) <= max(dropsSpare, 8*len(batch)) { // a trickle does not keep the memory of a burst
 			clear(batch)
-			dropsPool.Put(new(batch[:0]))
+			*box = batch[:0]
+			dropsPool.Put(box)
 		}
 	}
 }

@@ -23,6 +23,7 @@ import (
 type topic struct {
 	endings    []ending                        // the first is being ended, see endInTurn; guarded by Stage.mu
 	waiting    atomic.Int32                    // their number
+	endRest    func()                          // Stage.endRest, bound once: go would allocate for that each time
 	unrecorded []failure                       // the first are being recorded, see recordFailures; guarded by Stage.mu
 	made       map[*Stage]bool                 // stages made by Subscribe; guarded by Bus.joining
 	subs       atomic.Pointer[[]*subscription] // replaced, never changed
@@ -49,8 +50,8 @@ type subscription struct {
 	of   *subscription // of a part: the whole's
 }
 
-func newTopic(*Stage) *topic {
-	t := &topic{made: map[*Stage]bool{}, behind: map[*Stage]arrears{}}
+func newTopic(s *Stage) *topic {
+	t := &topic{endRest: s.endRest, made: map[*Stage]bool{}, behind: map[*Stage]arrears{}}
 	t.subs.Store(&[]*subscription{})
 	return t
 }
