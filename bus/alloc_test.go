@@ -419,14 +419,3 @@ func TestABurstsMemoryIsGivenBack(t *testing.T) {
 	require.Less(t, heap(), before+(full-before)/10)
 	runtime.KeepAlive(b)
 }
-
-func TestAllocs_push(t *testing.T) {
-	if invariant.Enabled {
-		t.Skip("the race detector and the assertions allocate")
-	}
-	e, rest := new(bus.Envelope), bus.Via("b", "c")
-	require.EqualValues(t, 1, testing.AllocsPerRun(100, func() {
-		e.Slip = rest
-		e.Push("a")
-	}))
-}

@@ -213,6 +213,8 @@ func (e *Envelope) SetHeader(name, value string) {
 // Push puts stages before the rest of the slip, in the order given: the first
 // one is visited next. They stay for a retry, which would push them once more: push when
 // nothing can fail any more.
+//
+// hot: 0 allocs for a slip that others have got of late, as a rule
 func (e *Envelope) Push(stages ...string) {
 	e.checkValid()
 	e.Slip = e.Slip.push(stages)

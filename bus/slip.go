@@ -34,7 +34,7 @@ func Via(stages ...string) Slip {
 	return Slip{route: newRoute(stages, nil)}
 }
 
-// shortRoute is how many names fit into one allocation with their route: handlers push for each envelope.
+// shortRoute is how many names fit into one allocation with their route: some make a slip for each envelope.
 const shortRoute = 3
 
 // newRoute returns the route over first and then rest, of which it keeps neither.
@@ -117,7 +117,7 @@ func (s Slip) push(stages []string) Slip {
 	if len(stages) == 0 {
 		return s
 	}
-	return Slip{route: newRoute(stages, s.ahead())}
+	return Slip{route: internRoute(stages, s.ahead())}
 }
 
 // known returns the next stage if somebody has looked it up, or nil.
