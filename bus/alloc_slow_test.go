@@ -33,6 +33,10 @@ type slowLoad struct {
 
 const slowService = 100 * time.Microsecond
 
+type idleJournal struct{}
+
+func (idleJournal) Append([]bus.Entry) error { return nil }
+
 type idleTracer struct{}
 
 func (idleTracer) Publish(context.Context, string, *bus.Envelope) {}
@@ -77,6 +81,7 @@ func slowLoads(t *testing.T) []slowLoad {
 		{name: "retry later", allocs: 1, fail: bus.RetryAfter(time.Millisecond)},
 		{name: "published for later", allocs: 1, publish: later},
 		{name: "tracer", allocs: 1, bus: bus.Config{Tracer: idleTracer{}}},
+		{name: "journal", allocs: 1, bus: bus.Config{Journal: idleJournal{}}},
 		{name: "call", allocs: 1, publish: call},
 		{name: "call of a topic", allocs: 1, stage: stage{Delivery: bus.PubSub}, publish: call},
 		{name: "pull", allocs: 1, stage: stage{Pull: true}},

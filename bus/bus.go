@@ -71,6 +71,7 @@ type Bus struct {
 	crews         [crews]crew
 	looks         struct{ watchdog, crews, detector timer.Item[task] } // in the timers, each while its flag above is set
 	pullWaits     *sync.Pool                                           // of each bus, as waiters
+	journalCalls  *sync.Pool
 	watchers      atomic.Pointer[[]*func(StateInfo)]
 
 	joining changeLock // one Subscribe at a time, so that no ring comes about; before mu and Stage.mu
@@ -121,7 +122,7 @@ func New(c Config) (*Bus, error) {
 	b := &Bus{
 		cfg: c, clock: clock.New(), wake: make(chan struct{}, 1), cutNow: make(chan struct{}), ended: make(chan struct{}),
 		chunks: queue.NewShared[Envelope](), arrs: queue.NewShared[arrival](), waiters: newWaiters(), askings: newAskings(), results: newResults(),
-		pullWaits: new(sync.Pool),
+		pullWaits: new(sync.Pool), journalCalls: new(sync.Pool),
 	}
 	b.epoch = clock.Steady(b.clock.Wall(1)) - 1
 	b.root, b.cancel = context.WithCancelCause(context.Background())

@@ -41,11 +41,11 @@ func (t *acceptTime) add(took time.Duration, alone bool) {
 	t.usual.Store(int64(m.mean))
 }
 
-// recordAccepts is appendJournal for those who wait to enter.
+// recordAccepts asks the journal for those who wait to enter.
 func (s *Stage) recordAccepts(entries []Entry) error {
 	b := s.bus
 	began, alone := b.clock.Now(), b.accepting.calls.Add(1) == 1
-	err := b.appendJournal(s.name, entries)
+	err := b.newJournalCall(s.name, entries).ask()
 	if b.accepting.calls.Add(-1); err == nil {
 		b.accepting.add(time.Duration(b.clock.Now()-began), alone)
 	}

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"time"
 
-	"github.com/sedabus/seda/internal/invariant"
 	"github.com/sedabus/seda/reason"
 )
 
@@ -30,6 +29,7 @@ import (
 type Journal interface {
 	// Append records entries in order. An error refuses the publishes that asked
 	// for it (OpAccept), and is counted in [Stats].JournalErrors for everything else.
+	// The slice is valid during the call only.
 	Append(entries []Entry) error
 }
 
@@ -62,29 +62,6 @@ type Entry struct {
 	End      End
 	Reason   reason.Reason
 	Delay    time.Duration
-}
-
-// appendJournal calls the journal; a panic in it counts as ErrStore, and so does a
-// Goexit, which would else take along what is to be told next.
-func (b *Bus) appendJournal(stage string, entries []Entry) error {
-	if invariant.Enabled {
-		var end func()
-		entries, end = lendEntries(entries)
-		defer end()
-	}
-	err := ErrStore
-	aside(func() { b.contain("journal", stage, 0, func() { err = b.cfg.Journal.Append(entries) }) })
-	return err
-}
-
-// record journals something that cannot be refused any more.
-func (s *Stage) record(entries []Entry) {
-	if len(entries) == 0 {
-		return
-	}
-	if err := s.bus.appendJournal(s.name, entries); err != nil {
-		s.bus.journalErrors.Add(uint64(len(entries)))
-	}
 }
 
 // journalAccept asks the journal for e, which is to wait for delay first if that is above 0.
@@ -207,18 +184,18 @@ func (s *Stage) reserve(ctx context.Context, e *Envelope, par *parent, asked *as
 
 // journalAcks records what a settled range did.
 func (s *Stage) journalAcks(c *chunk, a, b int) {
-	entries := make([]Entry, 0, b-a)
+	j := s.bus.newJournalCall(s.name, nil)
 	for i := a; i < b; i++ {
 		e := &c.Items[i]
 		switch {
 		case e.disp == dispGone || e.flags&flagCopy != 0:
 		case e.Slip.route == nil:
-			entries = append(entries, Entry{Op: OpSettle, Stage: s.name, Envelope: e, End: Completed})
+			j.entries = append(j.entries, Entry{Op: OpSettle, Stage: s.name, Envelope: e, End: Completed})
 		default:
-			entries = append(entries, Entry{Op: OpAdvance, Stage: s.name, Next: e.Slip.next(), NextKey: e.nextKey(), Envelope: e})
+			j.entries = append(j.entries, Entry{Op: OpAdvance, Stage: s.name, Next: e.Slip.next(), NextKey: e.nextKey(), Envelope: e})
 		}
 	}
-	s.record(entries)
+	j.record()
 }
 
 // telling notes that code of a user, which may take its time, is about to be told of

@@ -1,0 +1,64 @@
+package bus
+
+import (
+	"github.com/sedabus/seda/internal/invariant"
+	"github.com/sedabus/seda/internal/queue"
+)
+
+// journalCall is one call of the journal. It is what aside does, but pooled: there is one for each
+// publish and each claim.
+type journalCall struct {
+	bus     *Bus
+	stage   string
+	entries []Entry
+	answer  chan error
+	start   func() // run, bound once: go would allocate for that each time
+}
+
+// newJournalCall returns a call with a copy of entries, to which more may be appended.
+func (b *Bus) newJournalCall(stage string, entries []Entry) *journalCall {
+	j, ok := b.journalCalls.Get().(*journalCall)
+	if !ok {
+		j = &journalCall{answer: make(chan error, 1)}
+		j.start = j.run
+	}
+	j.bus, j.stage, j.entries = b, stage, append(j.entries, entries...)
+	return j
+}
+
+// ask makes the call, unless there are no entries, and gives j up. A panic in the journal counts as ErrStore,
+// and so does a Goexit, which would else take along what is to be told next.
+func (j *journalCall) ask() (err error) {
+	if len(j.entries) > 0 {
+		go j.start() // ends with the call
+		err = <-j.answer
+	}
+	if len(j.entries) <= queue.Len { // a trickle does not keep the memory of a burst
+		clear(j.entries)
+		pool := j.bus.journalCalls
+		j.bus, j.entries = nil, j.entries[:0]
+		pool.Put(j)
+	}
+	return err
+}
+
+func (j *journalCall) run() {
+	entries, err := j.entries, ErrStore
+	defer func() { j.answer <- err }()
+	if invariant.Enabled {
+		var end func()
+		entries, end = lendEntries(entries)
+		defer end()
+	}
+	j.bus.contain("journal", j.stage, 0, func() { err = j.bus.cfg.Journal.Append(entries) })
+}
+
+// record is ask for what cannot be refused any more.
+func (j *journalCall) record() {
+	if b, n := j.bus, len(j.entries); j.ask() != nil {
+		b.journalErrors.Add(uint64(n))
+	}
+}
+
+// record journals something that cannot be refused any more.
+func (s *Stage) record(entries []Entry) { s.bus.newJournalCall(s.name, entries).record() }
