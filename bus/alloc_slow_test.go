@@ -27,6 +27,7 @@ type slowLoad struct {
 	stage   bus.StageConfig
 	keys    int
 	fail    error // of each first attempt
+	forward bool  // the handler publishes to the next stage as well
 	onDone  func(bus.Result)
 	publish func(*bus.Stage, context.Context, *bus.Envelope) error
 }
@@ -82,6 +83,7 @@ func slowLoads(t *testing.T) []slowLoad {
 		{name: "published for later", allocs: 1, publish: later},
 		{name: "tracer", allocs: 1, bus: bus.Config{Tracer: idleTracer{}}},
 		{name: "journal", allocs: 1, bus: bus.Config{Journal: idleJournal{}}},
+		{name: "timeout and a publish", allocs: 1, stage: stage{HandlerTimeout: time.Second}, forward: true},
 		{name: "call", allocs: 1, publish: call},
 		{name: "call of a topic", allocs: 1, stage: stage{Delivery: bus.PubSub}, publish: call},
 		{name: "pull", allocs: 1, stage: stage{Pull: true}},
@@ -92,7 +94,7 @@ func slowLoads(t *testing.T) []slowLoad {
 func (l *slowLoad) build(t *testing.T, b *bus.Bus) *bus.Stage {
 	t.Helper()
 	sleep := func(context.Context, *bus.Envelope) error { time.Sleep(slowService); return nil }
-	bustest.Stage(t, b, "next", bus.StageConfig{}, sleep)
+	next := bustest.Stage(t, b, "next", bus.StageConfig{}, sleep)
 	s, err := b.Stage("s", l.stage)
 	require.NoError(t, err)
 	bustest.Start(t, b)
@@ -111,6 +113,10 @@ func (l *slowLoad) build(t *testing.T, b *bus.Bus) *bus.Stage {
 			_, err := s.Subscribe(name, bus.StageConfig{}, bus.LagWait, sleep)
 			require.NoError(t, err)
 		}
+	case l.forward:
+		require.NoError(t, s.Handle(func(ctx context.Context, e *bus.Envelope) error {
+			return cmp.Or(sleep(ctx, e), next.Publish(ctx, new(bus.Envelope)))
+		}))
 	default:
 		require.NoError(t, s.Handle(func(_ context.Context, e *bus.Envelope) error {
 			if time.Sleep(slowService); e.Attempt() == 1 {

@@ -11,7 +11,7 @@ import (
 
 // timedContext is the context of calls that have a time limit. Most handlers return
 // long before it and never ask: so the timer, and the context that it cancels, are
-// made when somebody does. One that nobody has asked serves the next call, too.
+// made when somebody wants to wait for it. One that nobody has asked serves the next call, too.
 type timedContext struct {
 	context.Context //nolint:containedctx // this is a context
 
@@ -22,6 +22,7 @@ type timedContext struct {
 		sync.Mutex
 		real   context.Context //nolint:containedctx // the one that is asked from then on
 		cancel context.CancelFunc
+		polls  int // calls of Err without real
 	}
 }
 
@@ -71,7 +72,23 @@ func (c *timedContext) Deadline() (time.Time, bool) { return c.clock.Wall(c.unti
 func (c *timedContext) Done() <-chan struct{} { return c.make().Done() }
 
 // Err says why Done is closed.
-func (c *timedContext) Err() error { return c.make().Err() }
+func (c *timedContext) Err() error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.mu.real == nil && c.mu.polls < mostPolls {
+		c.mu.polls++
+		if !c.askLocked() && c.Context.Err() == nil && c.clock.Now() < c.until.Load() {
+			return nil
+		}
+	}
+	return c.makeLocked().Err()
+}
+
+// mostPolls is how often Err, which each publish calls, looks at the clock before a timer is the cheaper.
+const mostPolls = 8
+
+// askLocked binds c to its call, and reports whether that is over.
+func (c *timedContext) askLocked() (over bool) { return c.state.Or(timedAsked)&timedCall == 0 }
 
 // Value answers package context, which looks for what it derives contexts from by a
 // key of this type.
@@ -85,8 +102,12 @@ func (c *timedContext) Value(key any) any {
 func (c *timedContext) make() context.Context {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	return c.makeLocked()
+}
+
+func (c *timedContext) makeLocked() context.Context {
 	if c.mu.real == nil {
-		over := c.state.Or(timedAsked) == timedIdle
+		over := c.askLocked()
 		c.mu.real, c.mu.cancel = context.WithDeadlineCause(c.Context, c.clock.Wall(c.until.Load()), errHandlerTimeout) //nolint:fatcontext // made once
 		if over {
 			c.mu.cancel()
@@ -102,6 +123,7 @@ func (c *timedContext) end() {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.state.Store(timedAsked)
-	c.mu.cancel()
+	if c.state.Store(timedAsked); c.mu.real != nil {
+		c.mu.cancel()
+	}
 }
