@@ -77,12 +77,14 @@ func TestAbuse_PublishToOwnFullQueue(t *testing.T) {
 	})
 }
 
-// A handler that calls a stage whose answer needs its own shard waits no longer than the hop
+func pinAnywhere(int) error { return nil }
+
+// A handler that calls a stage whose answer needs its own thread waits no longer than the hop
 // timeout, and the shard goes on. While nothing waits for the shard, the answer may take longer.
-func TestAbuse_CallToOwnShard(t *testing.T) {
+func TestAbuse_CallToOwnPinnedShard(t *testing.T) {
 	for to, want := range []error{context.DeadlineExceeded, nil} {
 		synctest.Test(t, func(t *testing.T) {
-			b := newBus(t, bus.Config{Shards: 2})
+			b := newBus(t, bus.Config{Shards: 2, Pin: pinAnywhere})
 			called := addStage(t, b, "called", bus.StageConfig{HopTimeout: time.Second}, func(context.Context, *bus.Envelope) error {
 				time.Sleep(time.Minute)
 				return nil

@@ -324,8 +324,8 @@ func TestCallThatOutlivesItsHandlerWaits(t *testing.T) {
 }
 
 // The stage that is called does not ask for the shard: it has it, and has gone along with the hop.
-func TestCallBackToTheStageBeforeOnTheShardEnds(t *testing.T) {
-	bustest.Run(t, bus.Config{Shards: 1}, func(t *testing.T, b *bus.Bus) {
+func TestCallBackToTheStageBeforeOnAPinnedShardEnds(t *testing.T) {
+	bustest.Run(t, bus.Config{Shards: 1, Pin: pinAnywhere}, func(t *testing.T, b *bus.Bus) {
 		var took time.Duration
 		var err error
 		before := bustest.Stage(t, b, "before", bus.StageConfig{}, ack)
@@ -371,7 +371,14 @@ func TestCallsOfAHandlerAndBehindItsThiefEnd(t *testing.T) {
 
 // The stage that is called has another shard by now, and its only handler has gone along with the hop.
 func TestCallBackToTheStageBeforeThatHasMovedEnds(t *testing.T) {
-	onShards(t, "2 to 1", 2, func(t *testing.T, b *bus.Bus) {
+	callBackAfterMove(t, bus.Config{Shards: 2}, nil)
+	callBackAfterMove(t, bus.Config{Shards: 2, Pin: pinAnywhere}, context.DeadlineExceeded)
+}
+
+func callBackAfterMove(t *testing.T, c bus.Config, want error) {
+	t.Helper()
+	bustest.Run(t, c, func(t *testing.T, b *bus.Bus) {
+		bustest.Start(t, b)
 		var err error
 		bustest.Stage(t, b, "first", bus.StageConfig{Concurrency: 1}, ack)
 		before := bustest.Stage(t, b, "before", bus.StageConfig{Concurrency: 1}, ack)
@@ -385,7 +392,7 @@ func TestCallBackToTheStageBeforeThatHasMovedEnds(t *testing.T) {
 		require.NoError(t, b.Tune(func(c *bus.Config) { c.Shards = 1 }))
 		time.Sleep(time.Hour)
 		require.EqualValues(t, 2, bustest.RequireBalanced(t, b).Completed)
-		require.ErrorIs(t, err, context.DeadlineExceeded)
+		require.ErrorIs(t, err, want)
 	})
 }
 

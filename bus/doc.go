@@ -42,7 +42,7 @@
 //     but not across a change of the number of shards.
 //   - [Local] is state that the handlers of a stage use without a lock.
 //   - A handler in the loop of a shard holds the others of that shard up. One that waits
-//     for something belongs in a stage with Blocking; [Bus.AppendShards] and the State
+//     for something outside the bus belongs in a stage with Blocking; [Bus.AppendShards] and the State
 //     hook tell of one that does not.
 //   - StageStats.HotKey names a key that makes most of the work; a stage to which keys
 //     mean nothing takes it apart with Spread.

@@ -88,6 +88,8 @@ type executor struct {
 	chases    bool    // it has caught up with a lone publisher
 	feeds     bool    // it keeps its loop for another claim, see feedsLocked
 
+	relieved  bool         // see relieveHost; guarded by stage.mu
+	waits     atomic.Int32 // of its handler in the bus, see lendLoop
 	longCalls atomic.Int32 // Calls in which its handler, or that of a guest, has waited for a HopTimeout
 	calls     int          // those of its own that keep a permit; guarded by the mu of the bus's permits
 
@@ -137,6 +139,9 @@ func (ex *executor) next() (then *executor, ok bool) {
 	end := now - paused
 	if ex.lock() {
 		now = s.bus.clock.Touch() // else the wait would count as the next claim's service time
+	}
+	if ex.relieved {
+		return ex.comeBackLocked(), false
 	}
 	if ex.single && s.slow.Load() {
 		if served, ok := ex.goOnLocked(end, now); ok {
@@ -229,10 +234,8 @@ func (s *Stage) retireLocked(ex *executor) {
 		s.thieves.Add(-1)
 	}
 	ex.handler, ex.guest, ex.key = nil, 0, ""
-	if n := len(s.mu.idle); (n == 0 || n < min(idleExecutors, s.widthLocked())) && ex.canceled.Load() == 0 {
-		s.mu.idle = append(s.mu.idle, ex)
-	} else {
-		ex.cancel(nil)
+	if !ex.relieved {
+		s.keepLocked(ex)
 	}
 	if s.mu.waiters.n > 0 {
 		s.feedWaitersLocked()
@@ -242,6 +245,15 @@ func (s *Stage) retireLocked(ex *executor) {
 		s.tellUpstreamLocked() // what they start may be parked here now
 	}
 	s.tellRoomLocked()
+}
+
+// keepLocked keeps ex, which has ended, for the next burst, or lets it go.
+func (s *Stage) keepLocked(ex *executor) {
+	if n := len(s.mu.idle); (n == 0 || n < min(idleExecutors, s.widthLocked())) && ex.canceled.Load() == 0 {
+		s.mu.idle = append(s.mu.idle, ex)
+	} else {
+		ex.cancel(nil)
+	}
 }
 
 // idleExecutors is how many executors a stage keeps between bursts.
@@ -303,6 +315,7 @@ func (s *Stage) startLocked(p permitSet) *executor {
 		ex = newExecutor(s)
 	}
 	ex.permit, ex.permitRun, ex.away = p, 0, nil
+	m.looping = m.looping || p.loan
 	if p.loops() {
 		if p.shard.loop == s.home {
 			m.looping = true

@@ -201,6 +201,9 @@ func (s *Stage) waitInLine(ctx context.Context, w *waiter) error {
 	if w.inside && !faults.On(faults.InsideWaits) {
 		limit, began = insideLimit(ctx, hopTimeout), s.bus.clock.Now()
 	}
+	if w.inside {
+		defer s.bus.lendLoop(ctx).resume()
+	}
 	timeout := w.after(s.waitAtMost(&w.env, limit))
 	why, cause := s.await(ctx, w, timeout)
 	timedOut := false // by the limit of a publish from inside

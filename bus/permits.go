@@ -33,8 +33,9 @@ type permits struct {
 // permitBook is what permits know of a stage; guarded by permits.mu.
 type permitBook struct {
 	held    int
-	queued  bool // in line for one
-	counted bool // keeps a reserved share
+	loans   int32 // of its loop, see shard_lend.go
+	queued  bool  // in line for one
+	counted bool  // keeps a reserved share
 }
 
 func (p *permits) book(s *Stage) *permitBook { return &s.permits[p.kind] }
@@ -73,7 +74,10 @@ const (
 )
 
 // permitSet is what an executor holds; nil is none.
-type permitSet struct{ shard, whole, bus *permits }
+type permitSet struct {
+	shard, whole, bus *permits
+	loan              bool // in place of shard, see shard_lend.go
+}
 
 func (p *permitSet) put(one *permits) {
 	switch {
@@ -122,6 +126,9 @@ type grant struct {
 
 // releaseSet gives s's permits back and appends who gets them.
 func (s *Stage) releaseSet(set permitSet, grants []grant) []grant {
+	if set.loan {
+		s.home.permits.endLoan(s)
+	}
 	for _, p := range [...]*permits{set.bus, set.whole, set.shard} {
 		if p != nil {
 			if to := p.release(s); to != nil {
@@ -158,6 +165,10 @@ func settleGrants(grants []grant, then *executor, inline bool) *executor {
 func (p *permits) acquire(s *Stage) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	return p.acquireLocked(s)
+}
+
+func (p *permits) acquireLocked(s *Stage) bool {
 	if p.freeLocked(s) {
 		p.takeLocked(s)
 		return true
@@ -204,6 +215,9 @@ func (p *permits) takeLocked(s *Stage) {
 	}
 	k.held++
 	p.mu.running++
+	if p.loop != nil {
+		p.loop.holder = s
+	}
 	if p.kind == ofBus && s.whole != nil && len(p.mu.queue) > 1 {
 		p.stepBackLocked(s.whole)
 	}
@@ -250,15 +264,21 @@ func (p *permits) grantLocked() *Stage {
 	if i < 0 || faults.On(faults.PermitLost) {
 		return nil
 	}
-	s := p.mu.queue[i]
-	p.mu.queue = slices.Delete(p.mu.queue, i, i+1)
-	p.waits.Store(int32(len(p.mu.queue)))
-	p.book(s).queued = false
+	s := p.dequeueLocked(i)
 	p.takeLocked(s)
 	return s
 }
 
-// nextLocked is the place of that one, or -1.
+// dequeueLocked takes the i-th out of the line.
+func (p *permits) dequeueLocked(i int) *Stage {
+	s := p.mu.queue[i]
+	p.mu.queue = slices.Delete(p.mu.queue, i, i+1)
+	p.waits.Store(int32(len(p.mu.queue)))
+	p.book(s).queued = false
+	return s
+}
+
+// nextLocked is the place of the next in line that may have a permit, or -1.
 func (p *permits) nextLocked() int {
 	next := -1
 	for i, s := range p.mu.queue {

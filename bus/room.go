@@ -46,12 +46,14 @@ func (s *Stage) AwaitRoom(ctx context.Context) error {
 			r = s.joinRoomLineLocked()
 		}
 		s.unlockAndStart()
+		lender := s.bus.lendLoop(ctx)
 		select {
 		case <-r.ready:
 		case <-overdue:
 			late = true
 		case <-ctx.Done():
 		}
+		lender.resume()
 	}
 	if r != nil {
 		s.mu.Lock()

@@ -16,6 +16,7 @@ type runLoop struct {
 	index   int
 	thread  *thread // nil is any goroutine
 	permits permits
+	holder  *Stage // see permits.heldBy; guarded by permits.mu
 	watch   loopWatch
 	_       [64]byte // the next one is another processor's
 }

@@ -162,18 +162,17 @@ func (ex *executor) host() *executor {
 	if !guest {
 		return nil
 	}
-	for _, p := range s.bus.stagesNow() {
-		if host := p.executorIn(s.home); host != nil {
-			return host
-		}
+	at := s.home.permits.heldBy()
+	if at == nil {
+		return nil
 	}
-	return nil
+	at.mu.Lock()
+	defer at.mu.Unlock()
+	return at.executorInLocked(s.home)
 }
 
-// executorIn returns the one of s that has the loop's permit, or nil.
-func (s *Stage) executorIn(loop *runLoop) *executor {
-	s.mu.Lock()
-	defer s.mu.Unlock()
+// executorInLocked returns the one of s that has the loop's permit, or nil.
+func (s *Stage) executorInLocked(loop *runLoop) *executor {
 	for _, ex := range s.mu.execs {
 		if ex.permit.shard == &loop.permits {
 			return ex

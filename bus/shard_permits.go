@@ -51,13 +51,13 @@ func (s *Stage) takeOfBusLocked(set *permitSet) bool {
 // asks for that first: a thief that has it must see that it is wanted.
 func (s *Stage) takeOwnLocked(set *permitSet) bool {
 	l, loop := &s.whole.limits, &s.home.permits
-	if s.needsLoop() && set.shard == nil && (s.mu.looping || !s.permitLocked(set, loop)) {
+	if s.needsLoop() && set.shard == nil && (s.mu.looping || !s.takeLoopLocked(set)) {
 		return false
 	}
 	if set.whole == nil && l.limited.Load() && !s.permitLocked(set, &l.permits) {
 		return false
 	}
-	if set.shard == nil && !s.blocking && !s.mu.looping && loop.try(s) {
+	if set.shard == nil && !set.loan && !s.blocking && !s.mu.looping && loop.try(s) {
 		set.shard = loop
 	}
 	return true
@@ -66,10 +66,10 @@ func (s *Stage) takeOwnLocked(set *permitSet) bool {
 // needsLoop says whether the part's handlers may run in a shard's loop only.
 func (s *Stage) needsLoop() bool { return !s.blocking && !s.whole.limits.beside.Load() }
 
-// lacksPermit says whether an executor of the part was started without one that it needs since a change.
+// lacksPermit says whether an executor of the part was started without one that it needs since a change, or since a loan is over.
 func (s *Stage) lacksPermit(set *permitSet) bool {
 	return (set.bus == nil && s.bus.permits.limited.Load()) || (set.whole == nil && s.whole.limits.limited.Load()) ||
-		(set.shard == nil && s.needsLoop())
+		(set.shard == nil && s.needsLoop() && (!set.loan || !s.home.lent()))
 }
 
 // permitLocked adds a permit to the set, or lines s up for it.

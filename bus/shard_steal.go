@@ -216,7 +216,7 @@ func (b *Bus) seekThieves() {
 // startThiefLocked is startGrantedLocked for the permit of another shard. A thief lines up for nothing.
 func (s *Stage) startThiefLocked(p *permits) (ex *executor, set permitSet, used bool) {
 	set = permitSet{shard: p}
-	if s.mayUse(p.loop) && s.worthStealingLocked() && set.try(s, &s.whole.limits.permits) && set.try(s, &s.bus.permits) {
+	if s.mayUse(p.loop) && s.worthStealingLocked() && !p.lentTo(s.whole) && set.try(s, &s.whole.limits.permits) && set.try(s, &s.bus.permits) {
 		ex = s.startLocked(set)
 		s.unlockAndStart()
 		return ex, set, true

@@ -196,7 +196,7 @@ type stageMu struct {
 	// cache lines, since each one that changes hands costs as much as several
 	// envelopes.
 	active      int   // executors at work or started
-	looping     bool  // one of them has the shard's permit
+	looping     bool  // one of them has the shard's permit, or the loan of it
 	lined       bool  // waits for a permit for one more
 	told        bool  // of a part: a sibling has places to lend
 	given       bool  // the places that are being released come from a sibling

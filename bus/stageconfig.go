@@ -98,7 +98,8 @@ type StageConfig struct {
 	// Default 10,000, at most 1<<24. Live.
 	MaxWaiters int
 	// Blocking says that handlers wait for something: in sharded mode they run
-	// beside the loop of their shard, which else would stand still meanwhile.
+	// beside the loop of their shard, which else would stand still meanwhile. A wait in the bus itself
+	// with the handler's context, as in Publish or Call, needs it with Config.Pin only.
 	Blocking bool
 	// Spread lets all shards handle envelopes of the same key, at the same time and
 	// in any order: the answer to a hot key, for a stage to which keys mean nothing.

@@ -37,8 +37,8 @@ func (w *loopWatch) heldBy() *Stage {
 // idle says that nobody has the loop.
 func (l *runLoop) idle() bool { return l.watch.at.Load() == nil }
 
-// stalled says that the detector has seen one handler in the loop for longer than Config.Stall.
-func (l *runLoop) stalled() bool { return l.watch.heldBy() != nil }
+// stands says that the loop is lent, or that the detector has seen one handler in it for longer than Config.Stall.
+func (l *runLoop) stands() bool { return l.lent() || l.watch.heldBy() != nil }
 
 // ShardStats is a reading of one shard.
 type ShardStats struct {
@@ -124,7 +124,7 @@ func (d *detector) fire(now int64) {
 	loops := *b.loops.Load()
 	var all []StateInfo
 	for _, sh := range loops {
-		if sh.watch.judge(now, int64(b.cfg.Stall)) {
+		if sh.watch.judge(now, int64(b.cfg.Stall), sh.lent() && !sh.permits.wanted()) {
 			all = b.heldUp(all, sh, now)
 		}
 	}
@@ -137,7 +137,7 @@ func (d *detector) fire(now int64) {
 	if lasts || running || b.followsBeside() {
 		b.watchLoops()
 	}
-	if slices.ContainsFunc(loops, (*runLoop).stalled) && slices.ContainsFunc(loops[:min(len(loops), b.Shards())], (*runLoop).idle) {
+	if slices.ContainsFunc(loops, (*runLoop).stands) && slices.ContainsFunc(loops[:min(len(loops), b.Shards())], (*runLoop).idle) {
 		b.seekThieves()
 	}
 	for _, told := range all {
@@ -172,8 +172,9 @@ func (b *Bus) endSpells(all []StateInfo, now int64) []StateInfo {
 	return all
 }
 
-// judge looks at who has the loop, and says whether a handler has begun to hold it up.
-func (w *loopWatch) judge(now, limit int64) bool {
+// judge looks at who has the loop, and says whether a handler has begun to hold it up. One that
+// has lent it to all who want it does not.
+func (w *loopWatch) judge(now, limit int64, lent bool) bool {
 	var seq uint64
 	var word uint32
 	var start int64
@@ -186,6 +187,10 @@ func (w *loopWatch) judge(now, limit int64) bool {
 		if claimCur(word) == claimSettled(word)+1 {
 			w.since = start // the first of its claim is in the handler
 		}
+		w.behind.Store(nil)
+	}
+	if lent {
+		w.since = now
 		w.behind.Store(nil)
 	}
 	if start == 0 || now-w.since < limit || w.behind.Load() != nil {

@@ -117,6 +117,7 @@ func (s *Stage) handBackSetLocked(set permitSet, grants []grant) []grant {
 		s.mu.looping = s.mu.looping && set.shard.loop != s.home
 		set.shard.loop.watch.at.Store(nil)
 	}
+	s.mu.looping = s.mu.looping && !set.loan
 	return s.releaseSet(set, grants)
 }
 
