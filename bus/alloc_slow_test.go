@@ -26,8 +26,8 @@ type slowLoad struct {
 	bus     bus.Config
 	stage   bus.StageConfig
 	keys    int
-	fail    error // of each first attempt
-	forward bool  // the handler publishes to the next stage as well
+	fail    error                                                  // of each first attempt
+	inside  func(*bus.Stage, context.Context, *bus.Envelope) error // what the handler does with the next stage and a new envelope
 	onDone  func(bus.Result)
 	publish func(*bus.Stage, context.Context, *bus.Envelope) error
 }
@@ -83,7 +83,8 @@ func slowLoads(t *testing.T) []slowLoad {
 		{name: "published for later", allocs: 1, publish: later},
 		{name: "tracer", allocs: 1, bus: bus.Config{Tracer: idleTracer{}}},
 		{name: "journal", allocs: 1, bus: bus.Config{Journal: idleJournal{}}},
-		{name: "timeout and a publish", allocs: 1, stage: stage{HandlerTimeout: time.Second}, forward: true},
+		{name: "timeout and a publish", allocs: 1, stage: stage{HandlerTimeout: time.Second}, inside: (*bus.Stage).Publish},
+		{name: "call from inside", allocs: 1, inside: call},
 		{name: "call", allocs: 1, publish: call},
 		{name: "call of a topic", allocs: 1, stage: stage{Delivery: bus.PubSub}, publish: call},
 		{name: "pull", allocs: 1, stage: stage{Pull: true}},
@@ -113,9 +114,10 @@ func (l *slowLoad) build(t *testing.T, b *bus.Bus) *bus.Stage {
 			_, err := s.Subscribe(name, bus.StageConfig{}, bus.LagWait, sleep)
 			require.NoError(t, err)
 		}
-	case l.forward:
+	case l.inside != nil:
+		other := new(bus.Envelope)
 		require.NoError(t, s.Handle(func(ctx context.Context, e *bus.Envelope) error {
-			return cmp.Or(sleep(ctx, e), next.Publish(ctx, new(bus.Envelope)))
+			return cmp.Or(sleep(ctx, e), l.inside(next, ctx, other))
 		}))
 	default:
 		require.NoError(t, s.Handle(func(_ context.Context, e *bus.Envelope) error {

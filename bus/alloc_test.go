@@ -419,3 +419,12 @@ func TestABurstsMemoryIsGivenBack(t *testing.T) {
 	require.Less(t, heap(), before+(full-before)/10)
 	runtime.KeepAlive(b)
 }
+
+func TestAllocs_SetHeaderAndRetryNow(t *testing.T) {
+	e, had := new(bus.Envelope), make([]bus.Header, 2)
+	noAllocs(t, func() { e.Payload = bus.RetryNow() })
+	require.EqualValues(t, 1, testing.AllocsPerRun(100, func() {
+		e.Headers = had
+		e.SetHeader("new", "")
+	}))
+}

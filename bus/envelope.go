@@ -199,11 +199,11 @@ func (e *Envelope) Header(name string) (value string, ok bool) {
 // an array that another envelope may share.
 func (e *Envelope) SetHeader(name, value string) {
 	e.checkValid()
-	hs := slices.Clone(e.Headers)
+	hs := append(make([]Header, 0, len(e.Headers)+1), e.Headers...)
 	for i := range hs {
 		if hs[i].Name == name {
 			hs[i].Value = value
-			e.Headers = hs
+			e.Headers = slices.Clip(hs)
 			return
 		}
 	}

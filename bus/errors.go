@@ -318,7 +318,9 @@ func (o *outcome) Is(target error) bool { return o.kind == outWrongType && targe
 func RetryAfter(d time.Duration) error { return &outcome{kind: outRetry, delay: max(0, d)} }
 
 // RetryNow is RetryAfter(0): the envelope comes back before anything else.
-func RetryNow() error { return RetryAfter(0) }
+func RetryNow() error { return errRetryNow }
+
+var errRetryNow = RetryAfter(0)
 
 // DeadLetter returns the error by which a handler dead-letters the envelope at
 // once, whatever attempts are left.

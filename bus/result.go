@@ -9,7 +9,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/sedabus/seda/internal/clock"
 	"github.com/sedabus/seda/reason"
 )
 
@@ -203,15 +202,21 @@ func (s *Stage) Call(ctx context.Context, e *Envelope) (Result, error) {
 // awaitResult is the wait of a Call.
 func (s *Stage) awaitResult(ctx context.Context, done chan Result, from caller) (Result, error) {
 	defer from.list(false)
+	var w *waiter // for its timer
 	if from.ex != nil {
 		defer s.bus.lendLoop(ctx).resume()
+		w, _ = s.bus.waiters.Get().(*waiter)
+		defer func() {
+			w.timer.Stop()
+			s.bus.waiters.Put(w)
+		}()
 	}
 	for {
 		var look <-chan time.Time
 		var limit time.Duration
 		if from.ex != nil {
 			limit = s.hopTimeout()
-			look = clock.NewTimer(limit).C
+			look = w.after(limit)
 		}
 		select {
 		case r := <-done:
