@@ -116,8 +116,9 @@ func (l *slowLoad) build(t *testing.T, b *bus.Bus) *bus.Stage {
 		}
 	case l.inside != nil:
 		other := new(bus.Envelope)
-		require.NoError(t, s.Handle(func(ctx context.Context, e *bus.Envelope) error {
-			return cmp.Or(sleep(ctx, e), l.inside(next, ctx, other))
+		require.NoError(t, s.Handle(func(ctx context.Context, _ *bus.Envelope) error {
+			time.Sleep(slowService)
+			return l.inside(next, ctx, other)
 		}))
 	default:
 		require.NoError(t, s.Handle(func(_ context.Context, e *bus.Envelope) error {
