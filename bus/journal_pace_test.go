@@ -2,6 +2,8 @@ package bus_test
 
 import (
 	"fmt"
+	"math/rand/v2"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -163,5 +165,68 @@ func TestAFloorCountsThoseWhoWaitForTheJournal(t *testing.T) {
 		all.Wait()
 		bustest.Drain(t, b)
 		require.EqualValues(t, limit, admitted.Load())
+	})
+}
+
+// acceptsTake is a journal that calls write for accepts.
+func acceptsTake(write func()) bus.Journal {
+	return new(journalFunc(func(entries []bus.Entry) error {
+		if entries[0].Op == bus.OpAccept {
+			write()
+		}
+		return nil
+	}))
+}
+
+// floodJournal offers twice what four handlers of about 1 ms can do, with deadlines unless within is 0. end says when an accept ends
+// that begins at now, if the one before ends at free. judge gets the sorted times to the ends of those admitted in the third second.
+func floodJournal(t *testing.T, within time.Duration, end func(now, free time.Duration) time.Duration, judge func(*testing.T, []time.Duration)) {
+	t.Helper()
+	for _, shards := range []int{0, 2} {
+		var mu sync.Mutex
+		var start time.Time
+		var free time.Duration
+		disk := acceptsTake(func() {
+			mu.Lock()
+			free = end(time.Since(start), free)
+			until := start.Add(free)
+			mu.Unlock()
+			time.Sleep(time.Until(until))
+		})
+		bustest.Run(t, bus.Config{Shards: shards, Journal: disk}, func(t *testing.T, b *bus.Bus) {
+			shed, err := shedder.New(shedder.Config{})
+			require.NoError(t, err)
+			s := newSleeper(t, b, "s", bus.StageConfig{Concurrency: 4, Shedder: shed}, 0)
+			bustest.Start(t, b)
+			var all sync.WaitGroup
+			var took []time.Duration
+			r := rand.New(rand.NewPCG(1, 2))
+			for start = time.Now(); time.Since(start) < 3*time.Second; time.Sleep(125 * time.Microsecond) {
+				began := time.Now()
+				e := bus.Envelope{Payload: nap{d: time.Duration(r.ExpFloat64() * float64(time.Millisecond)), at: began}}
+				if within > 0 {
+					e.SetDeadline(began.Add(within))
+				}
+				if began.Sub(start) > 2*time.Second {
+					e.OnDone = func(bus.Result) { took = append(took, time.Since(began)) }
+				}
+				all.Go(func() { _ = s.TryPublish(&e) }) // most are refused
+			}
+			all.Wait()
+			bustest.Drain(t, b)
+			slices.Sort(took)
+			judge(t, took)
+		})
+	}
+}
+
+func oneByOne(flush time.Duration) func(now, free time.Duration) time.Duration {
+	return func(now, free time.Duration) time.Duration { return max(now, free) + flush }
+}
+
+func TestAQuickCallLetsNoCrowdToASlowJournal(t *testing.T) {
+	floodJournal(t, 0, oneByOne(4*time.Millisecond), func(t *testing.T, took []time.Duration) {
+		require.Greater(t, len(took), 200, "the journal does 250")
+		require.Less(t, slices.Max(took), 400*time.Millisecond)
 	})
 }

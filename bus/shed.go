@@ -18,7 +18,7 @@ type door struct {
 	asking atomic.Int32 // publishes at the door
 	coming forecast
 	forks  atomic.Bool  // work has come that passes what is set aside
-	pace   atomic.Int64 // with a journal: that of the part which worked last, for one that is refused all would never learn
+	pace   atomic.Int64 // with a journal: the service time of all parts, for one that is refused all would never learn
 
 	_ [64]byte // publishers of lots read this one only
 

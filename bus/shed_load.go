@@ -1,6 +1,7 @@
 package bus
 
 import (
+	"cmp"
 	"sync"
 	"time"
 
@@ -230,7 +231,9 @@ func (p *pace) add(per time.Duration, now int64) {
 func (s *Stage) notePaceLocked(per time.Duration, now int64) {
 	s.mu.pace.add(per, now)
 	if s.shed != nil && s.bus.cfg.Journal != nil {
-		s.door.pace.Store(int64(s.mu.pace.mean))
+		// Not the pace itself: where a slow journal lets little through, that begins anew with each quick call.
+		mean := cmp.Or(time.Duration(s.door.pace.Load()), per)
+		s.door.pace.Store(int64(mean + min((per-mean)/paceSpan, s.mu.pace.mean)))
 	}
 	if slow := s.mu.pace.mean >= slowHandler; slow != s.slowOnAverage.Load() { // publishers read its line
 		s.slowOnAverage.Store(slow)
