@@ -15,6 +15,7 @@ import (
 type acceptTime struct {
 	calls atomic.Int32 // that are under way
 	usual atomic.Int64 // see get
+	queue acceptQueue
 	mu    struct {
 		sync.Mutex               // a leaf
 		mean       time.Duration // of late
@@ -26,8 +27,8 @@ type acceptTime struct {
 // is let in, which would have no end. Twice the base is what a group commit takes at most.
 func (t *acceptTime) get() time.Duration { return time.Duration(t.usual.Load()) }
 
-func (t *acceptTime) add(took time.Duration, alone bool) {
-	m := &t.mu
+func (t *acceptTime) add(began, now int64, among int32) {
+	m, took, alone := &t.mu, time.Duration(now-began), among == 1
 	m.Lock()
 	defer m.Unlock()
 	switch {
@@ -39,15 +40,16 @@ func (t *acceptTime) add(took time.Duration, alone bool) {
 	m.mean = min(m.mean+(took-m.mean)/paceSpan, 2*m.base)
 	m.base = min(m.base, m.mean)
 	t.usual.Store(int64(m.mean))
+	t.queue.add(began, now, among, took > 2*m.base)
 }
 
 // recordAccepts asks the journal for those who wait to enter.
 func (s *Stage) recordAccepts(entries []Entry) error {
 	b := s.bus
-	began, alone := b.clock.Now(), b.accepting.calls.Add(1) == 1
+	began, among := b.clock.Now(), b.accepting.calls.Add(1)
 	err := b.newJournalCall(s.name, entries).ask()
 	if b.accepting.calls.Add(-1); err == nil {
-		b.accepting.add(time.Duration(b.clock.Now()-began), alone)
+		b.accepting.add(began, b.clock.Now(), among)
 	}
 	return err
 }
@@ -60,11 +62,15 @@ func (a *asking) allowForJournal(s *Stage, r *shedder.Request, others int) {
 	if takes < slowHandler || others <= 1 || a.inside {
 		return
 	}
-	workers := r.Concurrency
+	workers, service := r.Concurrency, time.Duration(s.door.pace.Load())
+	if t := &s.bus.accepting; r.Deadline != 0 {
+		queued := t.queue.takes(t.calls.Load(), service/time.Duration(max(1, workers)))
+		r.Deadline = max(1, r.Deadline-max(0, queued-takes))
+	}
 	if r.Behind > 1 { // the line of a key is worked off by one
 		workers = 1
 	}
-	n := min(r.Ahead, endedWithin(takes, workers, time.Duration(s.door.pace.Load())), r.Capacity/2)
+	n := min(r.Ahead, endedWithin(takes, workers, service), r.Capacity/2)
 	r.Transit, r.Inbound, r.Waiting, r.Ahead = r.Transit+takes, r.Inbound+n, r.Waiting-n, r.Ahead-n
 	a.waiting = notAlike
 }

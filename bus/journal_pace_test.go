@@ -230,3 +230,29 @@ func TestAQuickCallLetsNoCrowdToASlowJournal(t *testing.T) {
 		require.Less(t, slices.Max(took), 400*time.Millisecond)
 	})
 }
+
+func TestDeadlinesAreMetBehindAnOverloadedJournal(t *testing.T) {
+	const within = 15 * time.Millisecond
+	floodJournal(t, within, oneByOne(time.Millisecond), func(t *testing.T, took []time.Duration) {
+		met, _ := slices.BinarySearch(took, within)
+		require.Greater(t, met, 750, "the journal does 1000")
+	})
+}
+
+func TestAGroupCommitThatSlowsIsNoQueueToDeadlines(t *testing.T) {
+	const within = 25 * time.Millisecond
+	group := func(now, free time.Duration) time.Duration {
+		flush := 10 * time.Millisecond
+		if now < 300*time.Millisecond {
+			flush /= 5
+		}
+		if free-now >= flush { // that one has not begun
+			return free
+		}
+		return max(now, free) + flush
+	}
+	floodJournal(t, within, group, func(t *testing.T, took []time.Duration) {
+		met, _ := slices.BinarySearch(took, within)
+		require.Greater(t, met, 800)
+	})
+}

@@ -22,7 +22,8 @@ import (
 // Where each entry takes a time of its own, set [StageConfig].Batch to 1.
 //
 // Shedders and adaptive windows allow for the time of an accept, up to twice what it took when it last was the only one. They
-// bound the wait for a journal that is the bottleneck itself, but not by deadlines. A shedder leaves half of Capacity to that time at most.
+// bound the wait for a journal that is the bottleneck itself; by deadlines only if it takes one call after the other, at less than
+// half the rate of the handlers. A shedder leaves half of Capacity to that time at most.
 //
 // A publish to a pub/sub stage is recorded as one envelope. Of its copies only those that
 // become dead letters are: OpAccept and OpDeadLetter in one call, before the end of the publish.

@@ -320,12 +320,12 @@ func (s *Stage) describeLoad(a *asking, e *Envelope, own int32, r *shedder.Reque
 	r.Passes = others < free
 	r.Waiting += others + behind
 	r.Ahead += others + behind
+	if e.deadline != 0 {
+		r.Deadline = max(1, time.Duration(e.deadline-s.bus.epoch)-a.tail-a.gathering) // 0 would be none
+	}
 	a.allowForJournal(s, r, others)
 	if s.load.below != nil {
 		s.addEvictableOfSiblings(r)
-	}
-	if e.deadline != 0 {
-		r.Deadline = max(1, time.Duration(e.deadline-s.bus.epoch)-a.tail-a.gathering) // 0 would be none
 	}
 	if e.Meta != nil && !a.inside {
 		r.Sender = e.Meta.Sender

@@ -1,0 +1,45 @@
+package bus
+
+import (
+	"sync/atomic"
+	"time"
+)
+
+// acceptQueue tells how long an accept takes where the journal ends them one after the other. That is for deadlines only:
+// as Transit it would be time in which the queue of a stage drains, and let in the more the longer it is.
+type acceptQueue struct {
+	each, most atomic.Int64 // for each call under way, and in all; most is 0 without a queue
+
+	// With the lock of acceptTime.
+	long  int   // calls in a row that were long, and ended one by one
+	ended int64 // bus clock, when the latest did
+}
+
+const (
+	longCalls = 8   // so many in a row are no chance
+	together  = 256 // calls end together within that part of the usual time between two
+)
+
+// add is told of a call with which so many were under way; long says that it took more than it would have alone.
+func (q *acceptQueue) add(began, now int64, among int32, long bool) {
+	took, mean := now-began, q.each.Load()
+	each := took / int64(among)
+	q.each.Store(min(mean+(each-mean)/longCalls, 2*each)) // a hang is forgotten at once
+	if q.long = min(q.long+1, longCalls); !long || now-q.ended < each/together {
+		q.long = 0 // a group commit takes no longer for one more
+	}
+	if q.ended = now; q.long < longCalls {
+		took = 0
+	}
+	q.most.Store(took * 3 / 2) // it may only have got slow, and take a burst all at once
+}
+
+// takes is the time of a call behind so many: a mean would tell of a queue only when that has been waited through.
+// It is 0 unless the journal is clearly slower than the handlers, which end one in each step: a shedder reckons by those.
+func (q *acceptQueue) takes(calls int32, step time.Duration) time.Duration {
+	each := q.each.Load()
+	if time.Duration(each) <= 2*step {
+		return 0
+	}
+	return time.Duration(min(each*int64(calls+1), q.most.Load()))
+}
