@@ -84,11 +84,13 @@ func endedWithin(d time.Duration, workers int, service time.Duration) int {
 }
 
 // recordingRoomLocked is what an adaptive window has on top for those who wait for the journal: up to twice
-// as many as do, so that it grows with them and is not there for hops.
+// as many as do, so that it grows with them and is not there for hops. An Acquire that waits counts, or the room
+// would be gone between two batches, just when the next one asks for it.
 func (s *Stage) recordingRoomLocked(service time.Duration) int {
-	if s.mu.journaled == 0 {
+	coming := s.mu.journaled + int(s.acquires.Load())
+	if coming == 0 {
 		return 0
 	}
 	meanwhile := endedWithin(s.bus.accepting.get(), s.workersLocked(), service)
-	return min(2*s.mu.journaled, s.shareOfLocked(meanwhile))
+	return min(2*coming, s.shareOfLocked(meanwhile))
 }
