@@ -66,8 +66,10 @@ func (s *Stage) takeLoopLocked(set *permitSet) bool {
 	p := &s.home.permits
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	switch {
-	case s.home.lent() && s.mu.active == int(s.thieves.Load()) && (p.loop.holder == nil || p.loop.holder.whole != s.whole):
+	switch lent := s.home.lent(); {
+	case lent && s.mu.active > int(s.thieves.Load()):
+		return false // it asks again when that executor ends, which it would not if it were in line
+	case lent && (p.loop.holder == nil || p.loop.holder.whole != s.whole):
 		if p.book(s).queued {
 			p.dequeueLocked(slices.Index(p.mu.queue, s))
 		}

@@ -139,3 +139,27 @@ func TestALentLoopIsNotStalledAndComesBack(t *testing.T) {
 		bustest.Drain(t, b)
 	})
 }
+
+// The part is granted one of MaxHandlers while it still has a handler beside the loop, and so can have no loan yet.
+func TestAStageThatIsNarrowedGetsALentLoop(t *testing.T) {
+	const pieces = 20
+	bustest.Run(t, bus.Config{Shards: 1, MaxHandlers: 4}, func(t *testing.T, b *bus.Bus) {
+		bustest.Start(t, b)
+		var calls atomic.Int64
+		next := bustest.Stage(t, b, "next", bus.StageConfig{Concurrency: 8}, func(context.Context, *bus.Envelope) error {
+			time.Sleep(time.Duration(30+calls.Add(1)) * time.Millisecond)
+			return nil
+		})
+		s := bustest.Stage(t, b, "s", bus.StageConfig{}, func(ctx context.Context, _ *bus.Envelope) error {
+			for range pieces {
+				assert.NoError(t, next.Publish(ctx, new(bus.Envelope)))
+			}
+			return callStage(next, ctx, new(bus.Envelope))
+		})
+		require.NoError(t, s.TryPublish(new(bus.Envelope)))
+		time.Sleep(50 * time.Millisecond)
+		require.NoError(t, next.Tune(func(c *bus.StageConfig) { c.Concurrency = 1 }))
+		time.Sleep(time.Second)
+		require.EqualValues(t, pieces+2, bustest.RequireBalanced(t, b).Completed)
+	})
+}
