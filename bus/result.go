@@ -168,8 +168,7 @@ func (c *call) finish(r Result) {
 //   - if the envelope, or a copy, is to visit the handler's own stage, or one whose handlers wait in Calls that lead
 //     back to it; and work has waited there for as long, while all its handlers are in Calls or it keeps keys apart;
 //   - if work waits for MaxHandlers while all handlers that run have been in a Call for as long;
-//   - if the handler has stalled a shard for which work waits: mark its stage Blocking. Without [Config].Pin
-//     that is work of its own stage only; the others go on meanwhile.
+//   - with [Config].Pin, if the handler has stalled a shard for which work waits: mark its stage Blocking.
 //
 // The stages that it is to visit are those of its Slip and those that handlers Push. A ring that is closed only
 // by a handler's assignment to Slip is not found out: give ctx a deadline.

@@ -163,3 +163,30 @@ func TestAStageThatIsNarrowedGetsALentLoop(t *testing.T) {
 		require.EqualValues(t, pieces+2, bustest.RequireBalanced(t, b).Completed)
 	})
 }
+
+// A thief keeps the part of its own stage from the loop, but no Call needs that part.
+func TestALongCallOfAThiefGetsItsResult(t *testing.T) {
+	const count = 12
+	for _, shards := range []int{0, 2, 4} {
+		onShards(t, strconv.Itoa(shards), shards, func(t *testing.T, b *bus.Bus) {
+			slow := bustest.Stage(t, b, "slow", bus.StageConfig{Blocking: true, Concurrency: count}, func(context.Context, *bus.Envelope) error {
+				time.Sleep(time.Minute)
+				return nil
+			})
+			first := bustest.Stage(t, b, "first", bus.StageConfig{Concurrency: 1, Blocking: true}, ack)
+			s := bustest.Stage(t, b, "s", bus.StageConfig{}, func(ctx context.Context, _ *bus.Envelope) error {
+				assert.NoError(t, callStage(slow, ctx, new(bus.Envelope)))
+				return nil
+			})
+			for range count {
+				require.NoError(t, first.TryPublish(&bus.Envelope{Slip: bus.Via("s")}))
+			}
+			time.Sleep(time.Second)
+			for i := range count {
+				require.NoError(t, s.TryPublish(&bus.Envelope{Key: strconv.Itoa(i)}))
+			}
+			time.Sleep(time.Hour)
+			require.EqualValues(t, 4*count, bustest.RequireBalanced(t, b).Completed)
+		})
+	}
+}
