@@ -347,7 +347,7 @@ func (s *Stage) enterSlow(ctx context.Context, v *Envelope, par *parent, g gates
 		return s.refuseSwamped()
 	}
 	if g&gateNoHandler != 0 {
-		if done, err := s.publishUnhandled(v, par); done {
+		if done, err := s.publishUnhandled(ctx, v, par); done {
 			return err
 		}
 	}

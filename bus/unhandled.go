@@ -1,18 +1,24 @@
 package bus
 
 import (
+	"context"
+
 	faults "github.com/sedabus/seda/internal/fault"
 	"github.com/sedabus/seda/reason"
 )
 
 // publishUnhandled does what the no-handler policy says with a publish to a
 // stage without handler; done is false when it can be entered like any other.
-func (s *Stage) publishUnhandled(e *Envelope, par *parent) (done bool, err error) {
+func (s *Stage) publishUnhandled(ctx context.Context, e *Envelope, par *parent) (done bool, err error) {
 	s.mu.Lock()
 	later := par != nil && par.later != nil && s.mu.cfg.NoHandler == NoHandlerDeadLetter // there may be a handler by then
 	if faults.On(faults.UnhandledWaits) || s.handledLocked() || s.mu.cfg.NoHandler == NoHandlerHold || later {
 		s.mu.Unlock()
 		return false, nil
+	}
+	if s.shutToLocked(ctx) {
+		s.mu.Unlock()
+		return true, s.refuse(reason.Closed, nil)
 	}
 	if s.mu.cfg.NoHandler == NoHandlerReject {
 		s.mu.Unlock()

@@ -1,0 +1,66 @@
+package bus_test
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+)
+
+// doorTracer keeps a publish for as long as its payload says, after that has passed the gates.
+type doorTracer struct{ idleTracer }
+
+func (doorTracer) Publish(_ context.Context, _ string, e *bus.Envelope) {
+	d, _ := e.Payload.(time.Duration)
+	time.Sleep(d)
+}
+
+func TestAPublishThatAShutdownOvertakesIsRefused(t *testing.T) {
+	for name, c := range map[string]bus.StageConfig{
+		"no handler": {NoHandler: bus.NoHandlerDeadLetter},
+		"no copies":  {Delivery: bus.PubSub},
+		"block":      {NoHandler: bus.NoHandlerHold},
+		"credit":     {NoHandler: bus.NoHandlerHold, Full: bus.Credit},
+		"pull":       {Pull: true},
+	} {
+		for i := range 8 {
+			config := bus.Config{Tracer: doorTracer{}, Shards: 2 * (i % 2), Journal: []bus.Journal{nil, quietJournal{}}[i/2%2]}
+			late := []time.Duration{2 * time.Second, time.Hour}[i/4] // while it drains, and after its end
+			t.Run(fmt.Sprint(name, i), func(t *testing.T) {
+				bustest.Run(t, config, func(t *testing.T, b *bus.Bus) {
+					s := bustest.Stage(t, b, "s", c, nil)
+					busy := newSleeper(t, b, "busy", bus.StageConfig{}, time.Minute)
+					bustest.Start(t, b)
+					require.NoError(t, busy.TryPublish(&bus.Envelope{}))
+					answers := make(chan error, 3)
+					go func() { answers <- s.Publish(t.Context(), &bus.Envelope{Payload: late}) }()
+					go func() { answers <- s.TryPublish(&bus.Envelope{Payload: late}) }()
+					go func() { answers <- s.Producer().Publish(t.Context(), &bus.Envelope{Payload: late}) }()
+					time.Sleep(time.Second)
+					bustest.Drain(t, b)
+					for range cap(answers) {
+						require.ErrorIs(t, <-answers, bus.ErrClosed)
+					}
+					require.EqualValues(t, 1, bustest.RequireBalanced(t, b).Accepted)
+				})
+			})
+		}
+	}
+}
+
+func TestAHandlerMayPublishToAStageWithoutOneDuringAShutdown(t *testing.T) {
+	onShards(t, "", 0, func(t *testing.T, b *bus.Bus) {
+		to := bustest.Stage(t, b, "to", bus.StageConfig{}, nil)
+		s := bustest.Stage(t, b, "s", bus.StageConfig{}, func(ctx context.Context, _ *bus.Envelope) error {
+			time.Sleep(time.Second)
+			return to.Publish(ctx, &bus.Envelope{})
+		})
+		require.NoError(t, s.TryPublish(&bus.Envelope{}))
+		require.EqualValues(t, 2, bustest.Drain(t, b).Stats.Accepted)
+	})
+}
