@@ -10,3 +10,13 @@ func (s *Stage) Claims() (n int) {
 	}
 	return n
 }
+
+// HoldStrays stops whoever brings an envelope from one part of s to another, as the scheduler may.
+func (s *Stage) HoldStrays() (release func()) {
+	open := make(chan struct{})
+	s.moving.Store(&open)
+	return func() {
+		s.moving.Store(nil)
+		close(open)
+	}
+}

@@ -190,6 +190,7 @@ func (s *Stage) awaitMove() {
 // handOver enters envelopes at the parts that they belong to. No lock is held; it
 // waits for the end of a move.
 func (s *Stage) handOver(strays []Envelope) {
+	defer s.bus.settled() // a shutdown cannot give up what is in no part
 	for i := range strays {
 		e := &strays[i]
 		for to := s; ; {

@@ -3,6 +3,7 @@ package bus_test
 import (
 	"context"
 	"fmt"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -63,4 +64,25 @@ func TestAHandlerMayPublishToAStageWithoutOneDuringAShutdown(t *testing.T) {
 		require.NoError(t, s.TryPublish(&bus.Envelope{}))
 		require.EqualValues(t, 2, bustest.Drain(t, b).Stats.Accepted)
 	})
+}
+
+func TestCloseAbandonsWhatIsBetweenTwoShards(t *testing.T) {
+	for _, held := range []time.Duration{time.Millisecond, time.Minute} {
+		onShards(t, held.String(), 4, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "s", bus.StageConfig{}, ack)
+			var ends atomic.Int32
+			for i := range 16 {
+				must(s.PublishAfter(t.Context(), time.Second, &bus.Envelope{Key: fmt.Sprint(i), OnDone: func(bus.Result) { ends.Add(1) }}))
+			}
+			require.NoError(t, b.Tune(func(c *bus.Config) { c.Shards = 1 }))
+			release := s.HoldStrays()
+			time.Sleep(time.Minute)
+			time.AfterFunc(held, release)
+			began := time.Now()
+			require.ErrorIs(t, b.Close(), bus.ErrNotDrained)
+			require.Equal(t, min(held, time.Second), time.Since(began))
+			time.Sleep(time.Hour)
+			require.EqualValues(t, 16, ends.Load())
+		})
+	}
 }
