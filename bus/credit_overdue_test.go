@@ -1,6 +1,7 @@
 package bus_test
 
 import (
+	"context"
 	"fmt"
 	"strconv"
 	"testing"
@@ -10,6 +11,8 @@ import (
 
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/reason"
+	"github.com/sedabus/seda/shedder"
 )
 
 const lumpService = 10 * time.Millisecond
@@ -68,6 +71,10 @@ func TestTheRoomForALumpEndsWithIt(t *testing.T) {
 		"moved": func(t *testing.T, b *bus.Bus, _ *bus.Stage) {
 			require.NoError(t, b.Tune(func(c *bus.Config) { c.Shards = 1 }))
 		},
+		"without a handler": func(t *testing.T, _ *bus.Bus, s *bus.Stage) {
+			s.RemoveHandler()
+			require.NoError(t, s.Handle(func(context.Context, *bus.Envelope) error { time.Sleep(lumpService); return nil }))
+		},
 		"another policy": func(t *testing.T, _ *bus.Bus, s *bus.Stage) {
 			require.NoError(t, s.Tune(func(c *bus.StageConfig) { c.Full = bus.Block }))
 			require.NoError(t, s.Tune(func(c *bus.StageConfig) { c.Full = bus.Credit }))
@@ -97,6 +104,46 @@ func TestWhoPublishesTooMuchForSoonIsHeldBack(t *testing.T) {
 				require.Less(t, checkCredit(t, s).Used, 80)
 			}
 			time.Sleep(time.Second)
+		})
+	}
+}
+
+func TestATimeLongPastIsSoon(t *testing.T) {
+	for _, year := range []int{1999, 1500} { // the distance to the second is beyond a Duration
+		onShards(t, fmt.Sprint(year), 0, func(t *testing.T, b *bus.Bus) {
+			s := lumpStage(t, b, bus.StageConfig{Order: bus.ByKey})
+			fallDue(t, s, 1)
+			require.Greater(t, checkCredit(t, s).Window, 400)
+			must(s.PublishAt(t.Context(), time.Date(year, 1, 1, 0, 0, 0, 0, time.UTC), &bus.Envelope{}))
+			time.Sleep(time.Second)
+			require.Less(t, checkCredit(t, s).Window, 40)
+		})
+	}
+}
+
+// highPushesOut admits the first class in place of another.
+type highPushesOut struct{ shedder.Passive }
+
+func (highPushesOut) Admit(r *shedder.Request) shedder.Verdict {
+	if r.Class == 0 {
+		return shedder.Verdict{Action: shedder.PushOut}
+	}
+	return shedder.Verdict{}
+}
+
+func TestTheRoomForALumpEndsWithWhatIsPushedOut(t *testing.T) {
+	for _, shards := range []int{0, 4} {
+		onShards(t, fmt.Sprint(shards), shards, func(t *testing.T, b *bus.Bus) {
+			s := lumpStage(t, b, bus.StageConfig{
+				Classes: []bus.Class{{Name: "high"}, {Name: "low"}}, Shedder: must(shedder.New(shedder.Config{Policy: highPushesOut{}})),
+			})
+			fallDue(t, s, 1)
+			for range 200 {
+				require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Meta: &bus.Meta{Class: "high"}}))
+			}
+			time.Sleep(time.Minute)
+			require.Less(t, checkCredit(t, s).Window, 60)
+			require.EqualValues(t, 200, bustest.Drain(t, b).Stats.Dropped[reason.PushedOut])
 		})
 	}
 }

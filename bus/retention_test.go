@@ -249,3 +249,29 @@ func TestTheOldestIsEvictedFromBehindManyHeldKeys(t *testing.T) {
 		require.EqualValues(t, 2*behind, evicted.Load())
 	})
 }
+
+func TestABatchOfDropsIsTheHooksAloneAndKeepsNothing(t *testing.T) {
+	told := 0
+	hook := func(batch []bus.DropInfo) {
+		time.Sleep(10 * time.Millisecond) // more are dropped meanwhile
+		for i := range batch {
+			assert.Equal(t, &parcel{n: told}, batch[i].Envelope.Payload)
+			told++
+		}
+		for _, stale := range batch[len(batch):cap(batch)] {
+			assert.Nil(t, stale.Envelope.Payload)
+		}
+	}
+	bustest.Run(t, bus.Config{Hooks: bus.Hooks{Drop: hook}}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{}, ack)
+		bustest.Start(t, b)
+		var all parcels
+		for i := range 200 {
+			require.True(t, s.CancelDelayed(must(s.PublishAfter(t.Context(), time.Hour, &bus.Envelope{Payload: all.next()}))))
+			time.Sleep(time.Duration(i) * 20 * time.Microsecond) // batches get smaller
+		}
+		bustest.Drain(t, b)
+		require.Equal(t, 200, told)
+		require.Zero(t, all.alive())
+	})
+}
