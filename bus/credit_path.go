@@ -268,7 +268,7 @@ func (s *Stage) waitForPath(ctx context.Context, e *Envelope, way *clog, w *path
 	var limit, overdue time.Duration
 	if w.inside {
 		limit = insideLimit(ctx, hopTimeout)
-		defer s.bus.lendLoop(ctx).resume()
+		defer s.makeWay(ctx).resume()
 	}
 	stop, timeout := s.waitLimits(e, limit)
 	defer stop()

@@ -202,7 +202,7 @@ func (s *Stage) waitInLine(ctx context.Context, w *waiter) error {
 		limit, began = insideLimit(ctx, hopTimeout), s.bus.clock.Now()
 	}
 	if w.inside {
-		defer s.bus.lendLoop(ctx).resume()
+		defer s.makeWay(ctx).resume()
 	}
 	timeout := w.after(s.waitAtMost(&w.env, limit))
 	why, cause := s.await(ctx, w, timeout)

@@ -1,6 +1,11 @@
 package bus
 
-import "github.com/sedabus/seda/internal/queue"
+import (
+	"context"
+	"slices"
+
+	"github.com/sedabus/seda/internal/queue"
+)
 
 // reservations are places of next stages that an executor holds for the
 // envelopes of its claim.
@@ -155,4 +160,38 @@ func (s *Stage) reserveAhead(ex *executor, to *Stage, n int) int {
 	}
 	ex.resv.add(to, got)
 	return got
+}
+
+// makeWay is lendLoop before a wait for room in s. If the claim of the handler that waits has reserved places
+// there, it is cut down as by the watchdog: they would stay empty until that very wait is over.
+func (s *Stage) makeWay(ctx context.Context) *executor {
+	if ex, ok := ownValue(ctx, executorKey{}).(*executor); ok {
+		ex.giveUpPlacesIn(s)
+	}
+	return s.bus.lendLoop(ctx)
+}
+
+// giveUpPlacesIn may be called by another goroutine than the handler's, and after that has returned.
+func (ex *executor) giveUpPlacesIn(to *Stage) {
+	s := ex.stage
+	s.mu.Lock()
+	if !ex.working || s.mu.topic != nil || !ex.holdsPlacesLocked(to) {
+		s.mu.Unlock()
+		return
+	}
+	j, ok := s.takeBackFrom(ex)
+	s.unlockAndStart()
+	if ok {
+		s.runJobsApart([]job{j}) // no callback runs inside of a handler
+	}
+}
+
+// holdsPlacesLocked says whether ex is in a call, and has places in any part of the stage of to.
+func (ex *executor) holdsPlacesLocked(to *Stage) bool {
+	w, ok := ex.pinLocked()
+	if !ok {
+		return false
+	}
+	defer ex.claim.Store(w)
+	return ex.inCall() && slices.ContainsFunc(ex.resv, func(r reservation) bool { return r.held > 0 && r.to.name == to.name })
 }

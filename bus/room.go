@@ -46,7 +46,7 @@ func (s *Stage) AwaitRoom(ctx context.Context) error {
 			r = s.joinRoomLineLocked()
 		}
 		s.unlockAndStart()
-		lender := s.bus.lendLoop(ctx)
+		lender := s.makeWay(ctx)
 		select {
 		case <-r.ready:
 		case <-overdue:
