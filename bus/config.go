@@ -26,6 +26,8 @@ type Config struct {
 	// none is starved by the others. When a handler returns, the stage that has fewest at work
 	// of those that want more goes next: so a stage that has got slow keeps only what others
 	// leave, or an equal part. Pull consumers do not count. Live-tunable.
+	// A handler that waits in Publish or Call does count: where handlers do that, allow at
+	// least one for each stage, or they may keep all from the stage that they wait for, until its HopTimeout.
 	MaxHandlers int
 	// DeadLetters bounds the dead-letter store. Live-tunable.
 	DeadLetters LetterBounds
