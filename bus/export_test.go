@@ -20,3 +20,18 @@ func (s *Stage) HoldStrays() (release func()) {
 		close(open)
 	}
 }
+
+// HoldCopy puts s where a subscriber is for a moment: a copy has ended its publish, and is not booked yet.
+func (s *Stage) HoldCopy(topic *Stage) (book func()) {
+	s.mu.Lock()
+	s.cameLocked(topic, EdgeCopy, 1)
+	s.mu.Unlock()
+	s.telling(1)
+	return func() {
+		s.telling(-1)
+		s.mu.Lock()
+		s.mu.count.end[1].completed++
+		s.mu.Unlock()
+		s.bus.settled()
+	}
+}

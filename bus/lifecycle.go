@@ -312,7 +312,7 @@ func (b *Bus) abandonAll(r *Report) {
 			s.abandon(r)
 		}
 		b.ReadStats(&r.Stats)
-		if r.Stats.Pending == 0 && r.Stats.Check() == nil && b.untold.Load() <= 0 && b.drops.idle() {
+		if r.Stats.Pending == 0 && r.Stats.Copies.Pending == 0 && r.Stats.Check() == nil && b.untold.Load() <= 0 && b.drops.idle() {
 			return
 		}
 		if limit == nil {

@@ -86,3 +86,12 @@ func TestCloseAbandonsWhatIsBetweenTwoShards(t *testing.T) {
 		})
 	}
 }
+
+func TestCloseWaitsUntilCopiesAreBooked(t *testing.T) {
+	onShards(t, "", 0, func(t *testing.T, b *bus.Bus) {
+		topic := bustest.Stage(t, b, "topic", bus.StageConfig{Delivery: bus.PubSub}, nil)
+		time.AfterFunc(time.Millisecond, must(topic.Subscribe("s", bus.StageConfig{}, bus.LagWait, ack)).HoldCopy(topic))
+		require.NoError(t, b.Close())
+		require.Zero(t, must(b.Shutdown(t.Context())).Stats.Copies.Pending)
+	})
+}
