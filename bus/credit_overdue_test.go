@@ -72,7 +72,7 @@ func TestTheRoomForALumpEndsWithIt(t *testing.T) {
 			require.NoError(t, b.Tune(func(c *bus.Config) { c.Shards = 1 }))
 		},
 		"without a handler": func(t *testing.T, _ *bus.Bus, s *bus.Stage) {
-			s.RemoveHandler()
+			require.NoError(t, s.RemoveHandler())
 			require.NoError(t, s.Handle(func(context.Context, *bus.Envelope) error { time.Sleep(lumpService); return nil }))
 		},
 		"another policy": func(t *testing.T, _ *bus.Bus, s *bus.Stage) {

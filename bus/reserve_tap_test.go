@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -29,6 +30,7 @@ func TestAHandlerDoesNotWaitForThePlacesOfItsOwnClaim(t *testing.T) {
 						require.NoError(t, tap.Publish(t.Context(), &bus.Envelope{Slip: bus.Via("next")}))
 					}
 					time.Sleep(count*work + 10*time.Millisecond)
+					synctest.Wait()
 					require.EqualValues(t, 2*count, bustest.RequireBalanced(t, b).Completed)
 				})
 			}
