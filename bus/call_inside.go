@@ -65,7 +65,7 @@ func (c *caller) obstructs(limit time.Duration) error {
 		return nil
 	case c.permit && b.permits.allCall():
 		return errHoldsPermit
-	case b.cfg.Shards > 0 && b.cfg.Pin != nil && !s.blocking && c.ex.holdsOthersUp(): // else the loop is lent
+	case b.cfg.Pin != nil && !s.blocking && c.ex.holdsOthersUp(): // else the loop is lent
 		return errHoldsShard
 	}
 	return c.closesRing(b.callers.ways(), limit)
