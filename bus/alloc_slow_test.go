@@ -34,10 +34,6 @@ type slowLoad struct {
 
 const slowService = 100 * time.Microsecond
 
-type idleJournal struct{}
-
-func (idleJournal) Append([]bus.Entry) error { return nil }
-
 type idleTracer struct{}
 
 func (idleTracer) Publish(context.Context, string, *bus.Envelope) {}
@@ -82,7 +78,7 @@ func slowLoads(t *testing.T) []slowLoad {
 		{name: "retry later", allocs: 1, fail: bus.RetryAfter(time.Millisecond)},
 		{name: "published for later", allocs: 1, publish: later},
 		{name: "tracer", allocs: 1, bus: bus.Config{Tracer: idleTracer{}}},
-		{name: "journal", allocs: 1, bus: bus.Config{Journal: idleJournal{}}},
+		{name: "journal", allocs: 1, bus: bus.Config{Journal: quietJournal{}}},
 		{name: "timeout and a publish", allocs: 1, stage: stage{HandlerTimeout: time.Second}, inside: (*bus.Stage).Publish},
 		{name: "call from inside", allocs: 1, inside: call},
 		{name: "call", allocs: 1, publish: call},

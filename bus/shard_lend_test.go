@@ -190,3 +190,36 @@ func TestALongCallOfAThiefGetsItsResult(t *testing.T) {
 		})
 	}
 }
+
+func TestAHandlerReceivesWhatItsOwnShardHasYetToMake(t *testing.T) {
+	onShards(t, "sharded", 1, func(t *testing.T, b *bus.Bus) {
+		out := bustest.Stage(t, b, "out", bus.StageConfig{Pull: true}, nil)
+		maker := bustest.Stage(t, b, "maker", bus.StageConfig{}, ack)
+		s := bustest.Stage(t, b, "s", bus.StageConfig{}, func(ctx context.Context, _ *bus.Envelope) error {
+			assert.NoError(t, maker.Publish(ctx, &bus.Envelope{Slip: bus.Via("out")}))
+			got, err := out.Receive(ctx)
+			return errors.Join(err, got.Ack())
+		})
+		require.NoError(t, s.TryPublish(new(bus.Envelope)))
+		time.Sleep(time.Second)
+		require.EqualValues(t, 2, bustest.RequireBalanced(t, b).Completed)
+	})
+}
+
+// The other publish is from outside, and waits for room that only the handler's shard can make.
+func TestAHandlerThatWaitsForAnotherPublishOfItsKeyLetsItsShardGoOn(t *testing.T) {
+	onShards(t, "sharded", 1, func(t *testing.T, b *bus.Bus) {
+		next := bustest.Stage(t, b, "next", bus.StageConfig{Capacity: 1, DedupWindow: 8}, ack)
+		e := &bus.Envelope{Meta: &bus.Meta{Idempotency: "once"}}
+		s := bustest.Stage(t, b, "s", bus.StageConfig{}, func(ctx context.Context, _ *bus.Envelope) error {
+			assert.NoError(t, next.TryPublish(new(bus.Envelope)))
+			time.Sleep(2 * time.Millisecond)
+			assert.ErrorIs(t, next.Publish(ctx, e), bus.ErrDuplicate)
+			return nil
+		})
+		require.NoError(t, s.TryPublish(new(bus.Envelope)))
+		time.Sleep(time.Millisecond)
+		require.NoError(t, next.Publish(t.Context(), e))
+		require.EqualValues(t, 3, bustest.Drain(t, b).Stats.Completed)
+	})
+}

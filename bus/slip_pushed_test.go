@@ -36,6 +36,7 @@ func TestAllocs_Push(t *testing.T) {
 		e.Slip = rest
 		e.Push("a")
 	})
+	require.EqualValues(t, 1, testing.AllocsPerRun(100, func() { e.Slip = bus.Via("a", "b", "c") }), "a short route that is not interned")
 }
 
 func TestPushKeepsSlipsApart(t *testing.T) {
