@@ -9,7 +9,7 @@ import (
 // In sharded mode a stage is the whole of its parts, one a shard. A part is a
 // stage by itself, with its own queue, lock and executors. What the parts of one
 // shard run, they run one after the other, on one goroutine at a time: the
-// shard's only permit passes between them.
+// shard's only permit passes between them. For the exception see shard_lend.go.
 
 // runLoop is one shard: what its permit stands for.
 type runLoop struct {
