@@ -72,6 +72,7 @@ type Bus struct {
 	looks         struct{ watchdog, crews, detector timer.Item[task] } // in the timers, each while its flag above is set
 	pullWaits     *sync.Pool                                           // of each bus, as waiters
 	journalCalls  *sync.Pool
+	workers       sync.Map // goroutine.ID to *worker
 	watchers      atomic.Pointer[[]*func(StateInfo)]
 
 	joining changeLock // one Subscribe at a time, so that no ring comes about; before mu and Stage.mu

@@ -43,8 +43,8 @@ type callers struct {
 // callerOf returns who calls s with ctx and e; the zero value if that is no handler of the bus.
 func (s *Stage) callerOf(ctx context.Context, e *Envelope, c *call) caller {
 	b := s.bus
-	ex, ok := ownValue(ctx, executorKey{}).(*executor)
-	if !ok || ex.stage.bus != b {
+	ex := b.handlerOf(ctx)
+	if ex == nil {
 		return caller{}
 	}
 	return caller{

@@ -137,7 +137,7 @@ func TestB001_OneWorkerMakesProgress(t *testing.T) {
 	})
 }
 
-// A handler that publishes with a context of its own is an outside publisher:
+// A goroutine that publishes for a handler, without its context, is an outside publisher:
 // it waits as long as that allows, but everything else still answers and a
 // shutdown frees it.
 func TestB001_ShutdownFreesHandlerThatWaitsForItself(t *testing.T) {
@@ -146,10 +146,10 @@ func TestB001_ShutdownFreesHandlerThatWaitsForItself(t *testing.T) {
 		var err error
 		s = bustest.Stage(t, b, "s", bus.StageConfig{Concurrency: 1, Capacity: 1}, func(context.Context, *bus.Envelope) error {
 			if err == nil {
-				err = s.Publish(context.Background(), &bus.Envelope{})
+				err = publishByProxy(s, context.Background(), &bus.Envelope{})
 			}
 			if err == nil {
-				err = s.Publish(context.Background(), &bus.Envelope{})
+				err = publishByProxy(s, context.Background(), &bus.Envelope{})
 			}
 			return nil
 		})

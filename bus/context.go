@@ -74,7 +74,7 @@ type waitedKey struct{}
 func (b *Bus) afterRefusal(ctx context.Context, verdict error) context.Context {
 	e, ok := verdict.(*RejectedError) //nolint:errorlint // the bus's own, never wrapped
 	full := ok && (e.keyBusy || e.Reason == reason.NoCredit || (e.Reason == reason.Full && e.Policy == Block))
-	if !full || !b.isInside(ctx) || ownValue(ctx, waitedKey{}) != nil {
+	if !full || !b.waitsInside(ctx) || ownValue(ctx, waitedKey{}) != nil {
 		return ctx
 	}
 	return context.WithValue(ctx, waitedKey{}, maxDuration)

@@ -266,7 +266,7 @@ func (s *Stage) leaveEdge() {
 
 func (s *Stage) waitForPath(ctx context.Context, e *Envelope, way *clog, w *pathWaiter, hopTimeout time.Duration) (*clog, error) {
 	var limit, overdue time.Duration
-	if w.inside {
+	if s.bus.waitsInside(ctx) {
 		limit = insideLimit(ctx, hopTimeout)
 		defer s.makeWay(ctx).resume()
 	}

@@ -50,6 +50,8 @@ func (s *Stage) crew(i int) *crew {
 // in sharded mode it is the shard's run loop.
 func (ex *executor) run() {
 	deepen()
+	w := ex.stage.bus.enrol()
+	defer ex.stage.bus.discharge(w)
 	home := ex.stage.crew(0)
 	var wake chan *executor
 	retired := false // by then ex may be at work on another goroutine
@@ -59,7 +61,7 @@ func (ex *executor) run() {
 		}
 	}()
 	for {
-		then := ex.turn().ifFor(nil)
+		then := ex.turn(w).ifFor(nil)
 		if faults.On(faults.ExecutorStays) && then == nil {
 			select {}
 		}
@@ -79,16 +81,16 @@ func (ex *executor) run() {
 
 // turn works until nothing can be started. It returns the executor to go on with, or
 // nil.
-func (ex *executor) turn() (then *executor) {
+func (ex *executor) turn(w *worker) (then *executor) {
 	ex.stage.label()
 	if ex.working { // it was started with a claim, or after a Goexit
-		ex.workOff()
+		ex.workOff(w)
 	}
-	ex.goAlong()
+	ex.goAlong(w)
 	then, ok := ex.next()
 	for ok {
-		ex.workOff()
-		ex.goAlong()
+		ex.workOff(w)
+		ex.goAlong(w)
 		then, ok = ex.next()
 	}
 	return then

@@ -52,7 +52,7 @@ func (s *Stage) takeKey(ctx context.Context, e *Envelope, at *Stage) (rest conte
 		if ctx == nil {
 			return nil, s.refuseBusyKey(full, nil)
 		}
-		if limit = insideLimit(rest, limit); !s.bus.isInside(ctx) {
+		if limit = insideLimit(rest, limit); !s.bus.waitsInside(ctx) {
 			limit = 0
 		}
 		began := s.bus.clock.Now()
@@ -99,7 +99,7 @@ func (s *Stage) refuseBusyKey(why reason.Reason, cause error) error {
 func (s *Stage) awaitOther(ctx context.Context, e *Envelope, other <-chan struct{}, limit time.Duration, full reason.Reason) (reason.Reason, error) {
 	stop, timeout := s.waitLimits(e, limit)
 	defer stop()
-	defer s.bus.lendLoop(ctx).resume()
+	defer s.bus.handlerOf(ctx).lendLoop().resume()
 	select {
 	case <-other:
 		return reason.None, nil

@@ -165,10 +165,11 @@ func (s *Stage) reserveAhead(ex *executor, to *Stage, n int) int {
 // makeWay is lendLoop before a wait for room in s. If the claim of the handler that waits has reserved places
 // there, it is cut down as by the watchdog: they would stay empty until that very wait is over.
 func (s *Stage) makeWay(ctx context.Context) *executor {
-	if ex, ok := ownValue(ctx, executorKey{}).(*executor); ok {
+	ex := s.bus.handlerOf(ctx)
+	if ex != nil {
 		ex.giveUpPlacesIn(s)
 	}
-	return s.bus.lendLoop(ctx)
+	return ex.lendLoop()
 }
 
 // giveUpPlacesIn may be called by another goroutine than the handler's, and after that has returned.

@@ -161,8 +161,8 @@ func (c *call) finish(r Result) {
 // deadline becomes the envelope's, if that has none. If ctx ends first, its
 // error is returned and the envelope lives on.
 //
-// A handler that calls keeps what it has, which the envelope may need. With the handler's
-// context the wait therefore ends after the HopTimeout of s, or a multiple of it, with an
+// A handler that calls keeps what it has, which the envelope may need. On the handler's goroutine,
+// or with its context, the wait therefore ends after the HopTimeout of s, or a multiple of it, with an
 // error that matches context.DeadlineExceeded,
 //
 //   - if the envelope, or a copy, is to visit the handler's own stage, or one whose handlers wait in Calls that lead
@@ -203,7 +203,7 @@ func (s *Stage) awaitResult(ctx context.Context, done chan Result, from caller) 
 	defer from.list(false)
 	var w *waiter // for its timer
 	if from.ex != nil {
-		defer s.bus.lendLoop(ctx).resume()
+		defer from.ex.lendLoop().resume()
 		w, _ = s.bus.waiters.Get().(*waiter)
 		defer func() {
 			w.timer.Stop()

@@ -15,7 +15,7 @@ import (
 // ErrPaused while admission is paused, and ErrClosed once the bus takes nothing in any more.
 //
 // With a handler's context it goes on through a pause and to the end of a shutdown. But the
-// room may be that handler's to make: after the HopTimeout it returns ErrFull, or ErrNoCredit,
+// room may be a handler's own to make: there, with any context, it returns after the HopTimeout with ErrFull, or ErrNoCredit,
 // as a publish does.
 func (s *Stage) AwaitRoom(ctx context.Context) error {
 	if ctx == nil {
@@ -26,7 +26,7 @@ func (s *Stage) AwaitRoom(ctx context.Context) error {
 	}
 	var hopTimeout time.Duration
 	inside, late := s.bus.isInside(ctx), false
-	if inside {
+	if s.bus.waitsInside(ctx) {
 		s.mu.Lock()
 		hopTimeout = s.mu.cfg.HopTimeout
 		s.mu.Unlock()
@@ -46,14 +46,7 @@ func (s *Stage) AwaitRoom(ctx context.Context) error {
 			r = s.joinRoomLineLocked()
 		}
 		s.unlockAndStart()
-		lender := s.makeWay(ctx)
-		select {
-		case <-r.ready:
-		case <-overdue:
-			late = true
-		case <-ctx.Done():
-		}
-		lender.resume()
+		late = s.sleepForRoom(ctx, r, overdue)
 	}
 	if r != nil {
 		s.mu.Lock()
@@ -61,6 +54,18 @@ func (s *Stage) AwaitRoom(ctx context.Context) error {
 		s.unlockAndStart()
 	}
 	return overBecause(ctx)
+}
+
+// sleepForRoom returns when r has to look again, and whether that is because it is overdue.
+func (s *Stage) sleepForRoom(ctx context.Context, r *receiver, overdue <-chan time.Time) bool {
+	defer s.makeWay(ctx).resume()
+	select {
+	case <-overdue:
+		return true
+	case <-r.ready:
+	case <-ctx.Done():
+	}
+	return false
 }
 
 // insistRounds bounds how often room is made for one who does not wait: siblings may borrow it back.

@@ -108,7 +108,7 @@ func (ex *executor) hostLocked(s *Stage, now int64) {
 // other. What ex has done itself is handed in before, so that a handler that blocks
 // falsifies no account. A handler's Goexit ends the goroutine; the next one goes on
 // here.
-func (ex *executor) goAlong() {
+func (ex *executor) goAlong(w *worker) {
 	if ex.along == nil {
 		return
 	}
@@ -119,7 +119,7 @@ func (ex *executor) goAlong() {
 	for g := ex.along; g != nil; g = ex.along {
 		g.stage.label()
 		g.stage.home.watch.at.Store(g)
-		g.workOff()
+		g.workOff(w)
 		if g.along != nil { // else it may be kept from before a Goexit of g's shedder
 			ex.further, g.along = g.along, nil
 		}

@@ -1,22 +1,15 @@
 package bus
 
-import (
-	"context"
-	"slices"
-)
+import "slices"
 
 // A handler that waits in the bus, for room, a credit or a Result, waits for other stages, and these may
 // need the loop that it has. So it lends the loop meanwhile: each part that would line up for it gets an executor
 // beside it, which ends with its claim once the wait is over. A stage still has one handler a shard, as Local needs.
 // A pinned loop is not lent, since its handlers are promised the thread.
 
-// lendLoop is called, without a lock, before a wait with ctx. It returns what to call resume on afterwards.
-func (b *Bus) lendLoop(ctx context.Context) *executor {
-	if b.cfg.Shards == 0 || b.cfg.Pin != nil {
-		return nil
-	}
-	ex, ok := ownValue(ctx, executorKey{}).(*executor)
-	if !ok || ex.stage.bus != b || ex.stage.blocking {
+// lendLoop is called, without a lock, before the handler of ex waits; nil is no handler. It returns what to call resume on afterwards.
+func (ex *executor) lendLoop() *executor {
+	if ex == nil || ex.stage.home == nil || ex.stage.blocking || ex.stage.bus.cfg.Pin != nil {
 		return nil
 	}
 	ex.waits.Add(1)

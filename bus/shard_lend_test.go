@@ -28,17 +28,20 @@ func callStage(next *bus.Stage, ctx context.Context, e *bus.Envelope) error { //
 	return errors.Join(err, r.Error())
 }
 
+// publishByProxy waits for a goroutine that publishes.
+func publishByProxy(next *bus.Stage, ctx context.Context, e *bus.Envelope) error { //nolint:revive // as the method expression
+	done := make(chan error)
+	go func() { done <- next.Publish(ctx, e) }()
+	return <-done
+}
+
 var innerWaits = []innerWait{
 	{name: "publish", give: (*bus.Stage).Publish},
 	{name: "credit", next: bus.StageConfig{Full: bus.Credit}, give: (*bus.Stage).Publish},
 	{name: "ordered", next: bus.StageConfig{Order: bus.ByKey}, give: (*bus.Stage).Publish},
 	{name: "serial", next: bus.StageConfig{Concurrency: 1}, give: (*bus.Stage).Publish},
 	{name: "call", give: callStage},
-	{name: "goroutine", give: func(next *bus.Stage, ctx context.Context, e *bus.Envelope) error {
-		done := make(chan error)
-		go func() { done <- next.Publish(ctx, e) }()
-		return <-done
-	}},
+	{name: "goroutine", give: publishByProxy},
 	{name: "room", give: func(next *bus.Stage, ctx context.Context, e *bus.Envelope) (err error) {
 		for err == nil && next.TryPublish(e) != nil {
 			err = next.AwaitRoom(ctx)
@@ -48,14 +51,17 @@ var innerWaits = []innerWait{
 	{name: "acquire", next: bus.StageConfig{Full: bus.Credit}, give: func(next *bus.Stage, ctx context.Context, e *bus.Envelope) error {
 		p := next.Producer()
 		defer p.Close()
-		return errors.Join(p.Acquire(ctx, 1), p.Publish(ctx, e))
+		if err := p.Acquire(ctx, 1); err != nil {
+			return err
+		}
+		return p.Publish(ctx, e)
 	}},
 }
 
 // The work comes to the splitting stage directly, or in the turn of another stage, or of the very one that it waits for.
 func TestAHandlerThatWaitsInTheBusLetsItsShardGoOn(t *testing.T) {
 	const count, pieces = 8, 40
-	for _, w := range innerWaits {
+	for _, w := range append(strangeWaits(), innerWaits...) {
 		for _, way := range [][]string{{"split"}, {"first", "split"}, {"next", "split"}} {
 			for _, shards := range []int{0, 1, 2, 8} {
 				onShards(t, fmt.Sprint(w.name, "/", way[0], "/", shards), shards, func(t *testing.T, b *bus.Bus) {

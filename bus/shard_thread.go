@@ -94,8 +94,10 @@ func (t *thread) run(ex *executor, pin bool) {
 		t.pin()
 		pin = false
 	}
+	w := t.bus.enrol()
+	defer t.bus.discharge(w)
 	for ex != nil {
-		if ex = ex.turn().ifFor(t); ex == nil {
+		if ex = ex.turn(w).ifFor(t); ex == nil {
 			ex = t.awaitWorkOrShutdown()
 		}
 	}

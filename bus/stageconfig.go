@@ -67,7 +67,8 @@ type StageConfig struct {
 	// A pub/sub stage retries nothing: each subscriber has its own.
 	Retry retry.Policy
 	// HopTimeout bounds how long an envelope that comes to this stage may wait
-	// parked for room, and how long a publish from inside a handler waits.
+	// parked for room, and how long a publish from inside a handler waits: one on its goroutine,
+	// whatever the context, or with its context.
 	// Default 5 s. Live: what is parked gets the time of a higher one and loses none
 	// by a lower one; a publish that waits keeps its limit.
 	HopTimeout time.Duration
@@ -98,8 +99,8 @@ type StageConfig struct {
 	// Default 10,000, at most 1<<24. Live.
 	MaxWaiters int
 	// Blocking says that handlers wait for something: in sharded mode they run
-	// beside the loop of their shard, which else would stand still meanwhile. A wait in the bus itself
-	// with the handler's context, as in Publish or Call, needs it with Config.Pin only.
+	// beside the loop of their shard, which else would stand still meanwhile. A wait in the bus itself,
+	// on the handler's goroutine or with its context, as in Publish or Call, needs it with Config.Pin only.
 	Blocking bool
 	// Spread lets all shards handle envelopes of the same key, at the same time and
 	// in any order: the answer to a hot key, for a stage to which keys mean nothing.

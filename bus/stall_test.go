@@ -204,12 +204,12 @@ func TestANumberOfShardsIsNotUndoneByFollowing(t *testing.T) {
 	})
 }
 
-// No hop timeout ends the wait of a handler that publishes with another context than its own.
+// No hop timeout ends the wait of a handler for a goroutine that publishes without its context.
 func TestAPublishWithAnotherContextShowsAsAStall(t *testing.T) {
 	onShards(t, "two shards", 2, func(t *testing.T, b *bus.Bus) {
 		full := bustest.Stage(t, b, "full", bus.StageConfig{Capacity: 1}, acknowledge)
 		s := bustest.Stage(t, b, "s", bus.StageConfig{}, func(context.Context, *bus.Envelope) error {
-			return full.Publish(context.Background(), &bus.Envelope{})
+			return publishByProxy(full, context.Background(), &bus.Envelope{})
 		})
 		full.Suspend(bus.Hold{})
 		put(t, full, 1)

@@ -7,15 +7,17 @@ import (
 )
 
 // workOff handles and settles ex's claim. No lock is held.
-func (ex *executor) workOff() {
+func (ex *executor) workOff(w *worker) {
 	if ex.stage.mu.topic != nil { // immutable once registered
 		ex.fanOut()
 		return
 	}
 	ex.sampling = ex.stage.shed != nil
+	w.ex = ex
 	for ex.ended = false; !ex.ended; {
 		ex.work()
 	}
+	w.ex = nil
 	ex.settle()
 }
 

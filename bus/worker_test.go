@@ -1,0 +1,91 @@
+package bus_test
+
+import (
+	"context"
+	"fmt"
+	"runtime"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+)
+
+// withContext is w for a handler that does not pass its own on.
+func (w innerWait) withContext(other context.Context) innerWait {
+	return innerWait{name: w.name + " with another context", next: w.next, give: func(next *bus.Stage, _ context.Context, e *bus.Envelope) error {
+		return w.give(next, other, e)
+	}}
+}
+
+// strangeWaits are the innerWaits on the handler's own goroutine, with a context that says nothing.
+func strangeWaits() (all []innerWait) {
+	for _, w := range innerWaits {
+		if w.name != "goroutine" {
+			all = append(all, w.withContext(context.Background()))
+		}
+	}
+	return all
+}
+
+// The handler waits for its own stage, which is full.
+func TestAHandlerWaitsNoLongerThanTheHopTimeoutWhateverItsContext(t *testing.T) {
+	batch := innerWait{name: "batch", give: func(next *bus.Stage, ctx context.Context, _ *bus.Envelope) error {
+		_, err := next.PublishBatch(ctx, make([]bus.Envelope, 10), nil)
+		return err
+	}}
+	for _, w := range append(strangeWaits(), batch.withContext(context.Background())) {
+		for i, cfg := range []bus.Config{{}, {Shards: 2}, {Shards: 2, Pin: pinAnywhere}} {
+			t.Run(fmt.Sprint(w.name, "/", i), func(t *testing.T) {
+				bustest.Run(t, cfg, func(t *testing.T, b *bus.Bus) {
+					bustest.Start(t, b)
+					w.next.Capacity, w.next.Concurrency, w.next.HopTimeout = 4, 1, time.Second
+					var s *bus.Stage
+					s = bustest.Stage(t, b, "s", w.next, func(ctx context.Context, e *bus.Envelope) error {
+						if began := time.Now(); e.Payload != nil {
+							for w.give(s, ctx, new(bus.Envelope)) == nil {
+								began = time.Now()
+							}
+							assert.Equal(t, time.Second, time.Since(began).Round(time.Microsecond))
+						}
+						return nil
+					})
+					require.NoError(t, s.TryPublish(&bus.Envelope{Payload: "first"}))
+					time.Sleep(time.Minute)
+					st := bustest.RequireBalanced(t, b)
+					require.Equal(t, st.Accepted, st.Completed)
+				})
+			})
+		}
+	}
+}
+
+// The runtime gives what a goroutine has left to the next one.
+func TestAGoroutineIsNotTakenForAHandlerThatHasEnded(t *testing.T) {
+	const count = 200
+	onShards(t, "unsharded", 0, func(t *testing.T, b *bus.Bus) {
+		exits := bustest.Stage(t, b, "exits", bus.StageConfig{Concurrency: count}, func(context.Context, *bus.Envelope) error {
+			time.Sleep(time.Second)
+			runtime.Goexit()
+			return nil
+		})
+		for range count {
+			require.NoError(t, exits.TryPublish(new(bus.Envelope)))
+		}
+		time.Sleep(time.Minute)
+		slow := bustest.Stage(t, b, "slow", bus.StageConfig{Capacity: 1, Concurrency: 1}, func(context.Context, *bus.Envelope) error {
+			time.Sleep(time.Minute)
+			return nil
+		})
+		var all sync.WaitGroup
+		for range 3 * count {
+			all.Go(func() { assert.NoError(t, slow.Publish(t.Context(), new(bus.Envelope))) })
+		}
+		all.Wait()
+		time.Sleep(time.Hour)
+	})
+}
