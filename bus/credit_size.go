@@ -239,6 +239,8 @@ func (s *Stage) sizeByLeaseLocked(l *Lease, now int64, err error) {
 func (s *Stage) tellSizerLocked(t *credit.Sample) {
 	m, z := &s.mu, s.sizerLocked()
 	t.Waiting, t.Workers = s.startableLocked(), s.workersLocked()
+	t.Behind = s.behindKeysLocked(t)
+	t.Waiting = max(t.Waiting, t.Behind)
 	t.Apart = s.whole != nil && !s.pooledLocked() && s.whole.place.Load().homes > 1
 	z.mu.Lock()
 	z.mu.Ended(*t)
@@ -250,6 +252,28 @@ func (s *Stage) tellSizerLocked(t *credit.Sample) {
 		s.repayLocked()
 		s.noteEndsLocked()
 	}
+}
+
+// behindKeysLocked is how many envelopes wait although handlers are free, in all parts that share these.
+func (s *Stage) behindKeysLocked(t *credit.Sample) int {
+	m := &s.mu
+	if (m.keyed == nil && m.locks == nil) || m.pull != nil {
+		return 0
+	}
+	waiting, running := t.Waiting, m.active
+	if s.pooledLocked() {
+		storeChanged(&s.load.waiting, waiting)
+		waiting, running = 0, s.whole.limits.out()
+		for _, p := range s.whole.parts() {
+			if !p.idle.Load() {
+				waiting += int(p.load.waiting.Load())
+			}
+		}
+	}
+	if running >= t.Workers {
+		return 0
+	}
+	return waiting
 }
 
 // starvedLocked tells the sizer of an executor that found nothing to do although

@@ -387,8 +387,11 @@ func (p *permits) count(s *Stage, on bool) (grant *Stage) {
 }
 
 // unused says that no permit is out, not even on its way to the next who gets it.
-func (p *permits) unused() bool {
+func (p *permits) unused() bool { return p.out() == 0 }
+
+// out is how many are.
+func (p *permits) out() int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.mu.running == 0
+	return p.mu.running
 }

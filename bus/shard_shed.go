@@ -10,7 +10,8 @@ import (
 // parts together. A part leaves what it has in hand where its siblings can read
 // it without its lock.
 
-// partLoad is what a part has in hand, as of the last time its lock was released.
+// partLoad is what a part has in hand, as of the last time its lock was released. Without a shedder
+// only waiting is kept, by behindKeysLocked.
 type partLoad struct {
 	waiting, busy, aside, outOfLine, delayed, starting atomic.Int32
 

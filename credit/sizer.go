@@ -66,6 +66,7 @@ type Sizer struct {
 	rare    rare
 	leaving drain.Departures
 	workers int // as last seen
+	behind  int // as last seen
 	rate    float64
 
 	tau    float64       // in ns
@@ -84,6 +85,10 @@ type Sample struct {
 	Squares float64       // and the sum of their squares, in ns²
 	Waiting int           // what waits to be started
 	Workers int           // how many work at once at most
+	// Behind is how many units wait although workers are free, as behind a busy key. The
+	// window leaves them no faster than half of what one worker gets done: else there
+	// would be no credit for the free workers until that one has worked them off.
+	Behind int
 	// Apart says that the workers have one of several queues that draw on the same credits.
 	// Rare slow units do not shrink the window then: what comes to this queue
 	// during one would soon hold all credits, and the others would run empty.
@@ -138,6 +143,7 @@ func (s *Sizer) Ended(d Sample) {
 	}
 	s.turn(d.Now)
 	s.employ(d.Workers)
+	s.behind = min(d.Behind, maxWindow)
 	w := float64(s.workers)
 	most := math.Inf(1)
 	if s.rate > 0 {
@@ -204,7 +210,11 @@ func (s *Sizer) drain() float64 {
 // credits: those were on their way for longer than the window allows for.
 func (s *Sizer) Starved(now time.Duration) {
 	s.turn(now)
-	s.leaving.Idle()
+	if s.behind <= 0 {
+		s.leaving.Idle()
+	} else if _, known := s.leaving.Rate(s.departures()); !known {
+		return // the window would grow for the rate of all workers, and a busy key would get all of that
+	}
 	if !s.hungry && !faults.On(faults.SizerDeaf) { // at most once an interval: a larger window needs time to take effect
 		s.hungry, s.due = true, true
 		s.tau = min(2*s.tau, mostTau)
@@ -265,8 +275,17 @@ func (s *Sizer) resize() {
 	}
 	next := int(min(want, maxWindow))
 	if diff := max(next-s.window, s.window-next); diff > max(1, s.window/8) || s.window <= s.workers {
-		s.window = next
+		s.window = max(next, s.leastNow())
 	}
+}
+
+// leastNow is how far the window may fall at a time, which is once or twice an interval; see Sample.Behind.
+func (s *Sizer) leastNow() int {
+	if s.behind <= 0 {
+		return 0
+	}
+	step := math.Ceil(targets * s.target() / (4 * max(1, s.mean())))
+	return int(max(0, min(float64(s.window)-step, float64(s.behind)+float64(s.workers))))
 }
 
 // State returns a reading.

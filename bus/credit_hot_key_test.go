@@ -1,0 +1,60 @@
+package bus_test
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"strconv"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+)
+
+// One producer takes every credit that it can get for its one key. The others have a key each, and pause.
+func TestAHotKeyNeitherBlowsTheWindowUpNorKeepsOthersFromCredits(t *testing.T) {
+	const handlers, others = 32, 24
+	for _, shards := range []int{0, 2, 4} {
+		for _, pause := range []time.Duration{5 * time.Millisecond, 100 * time.Millisecond} {
+			onShards(t, fmt.Sprint(shards, "/", pause), shards, func(t *testing.T, b *bus.Bus) {
+				cfg := bus.StageConfig{Full: bus.Credit, Order: bus.ByKey, Concurrency: handlers}
+				s := bustest.Stage(t, b, "s", cfg, func(context.Context, *bus.Envelope) error {
+					time.Sleep(time.Millisecond)
+					return nil
+				})
+				ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+				defer cancel()
+				var all sync.WaitGroup
+				for i := range 1 + others {
+					all.Go(func() {
+						longest := longestPublish(ctx, s, i, pause*time.Duration(min(i, 1)))
+						assert.Less(t, longest, 40*time.Millisecond, "producer %d", i)
+					})
+				}
+				deepest := 0
+				for ; ctx.Err() == nil; time.Sleep(10 * time.Millisecond) {
+					deepest = max(deepest, caseStats(s).Depth)
+				}
+				all.Wait()
+				assert.Less(t, deepest, 5*handlers, "the first window is four times the handlers")
+			})
+		}
+	}
+}
+
+// longestPublish publishes one key until ctx ends, with pauses of that mean.
+func longestPublish(ctx context.Context, s *bus.Stage, key int, pause time.Duration) (longest time.Duration) {
+	p, random := s.Producer(), rand.New(rand.NewPCG(uint64(key), 1))
+	defer p.Close()
+	for err := error(nil); err == nil; {
+		time.Sleep(time.Duration(random.ExpFloat64() * float64(pause)))
+		began := time.Now()
+		err = p.Publish(ctx, &bus.Envelope{Key: strconv.Itoa(key)})
+		longest = max(longest, time.Since(began))
+	}
+	return longest
+}
