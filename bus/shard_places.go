@@ -280,11 +280,27 @@ func (s *Stage) searchLocked(ctx context.Context, par *parent) bool {
 		s.askSiblingsLocked()
 	case s.free.Load() > s.mu.shut:
 	case s.mu.cfg.Full == Block && s.sated():
-		s.mu.unasked = true
+		if !s.mayStandFor(ctx) || s.borrow(s.mu.waiters.n+lendLot) == 0 {
+			s.mu.unasked = true
+			break
+		}
+		s.feedArrivalsLocked() // these come first
+		s.feedWaitersLocked()
 	default:
 		s.askSiblingsLocked()
 	}
 	return !s.shutToLocked(ctx)
+}
+
+// mayStandFor says that ctx is of a handler before whose return no place may come back to the part, sated as that is:
+// it is one of the same stage, or the part's own waits in the bus. Others do better to wait.
+func (s *Stage) mayStandFor(ctx context.Context) bool {
+	ex, ok := ownValue(ctx, executorKey{}).(*executor)
+	if !ok {
+		return false
+	}
+	own := s.home.watch.at.Load()
+	return ex.stage.whole == s.whole || (own != nil && own.stage == s && s.home.lent())
 }
 
 // askSiblingsLocked takes a free place from another part, if there is one. It releases

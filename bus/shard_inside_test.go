@@ -1,0 +1,53 @@
+package bus_test
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+)
+
+// The pages have few keys, whose shards need the places of the others. The stage is never full.
+func TestACrawlerDoesNotWaitForRoomThatOtherShardsHave(t *testing.T) {
+	const pages, links = 4096, 4
+	for _, c := range []struct {
+		name            string
+		hosts           int
+		blocking, calls bool
+	}{
+		{name: "one", hosts: 1},
+		{name: "few", hosts: 3},
+		{name: "blocking", hosts: 3, blocking: true},
+		{name: "called", hosts: 1, calls: true},
+	} {
+		for _, shards := range []int{0, 2, 8, 32} {
+			onShards(t, fmt.Sprint(c.name, "/", shards), shards, func(t *testing.T, b *bus.Bus) {
+				var found atomic.Int32
+				follow := func(ctx context.Context, _ *bus.Envelope) (err error) {
+					for i := 0; err == nil && i < links && found.Add(1) < pages; i++ {
+						err = b.Publish(ctx, "crawl", &bus.Envelope{Key: strconv.Itoa(i % c.hosts)})
+					}
+					return err
+				}
+				parse := bustest.Stage(t, b, "parse", bus.StageConfig{}, follow)
+				crawl := bustest.Stage(t, b, "crawl", bus.StageConfig{Capacity: pages, Blocking: c.blocking}, func(ctx context.Context, e *bus.Envelope) error {
+					if c.calls {
+						return callStage(parse, ctx, &bus.Envelope{Key: e.Key})
+					}
+					return follow(ctx, e)
+				})
+				require.NoError(t, crawl.TryPublish(&bus.Envelope{Key: "0"}))
+				synctest.Wait()
+				st := bustest.RequireBalanced(t, b)
+				require.Equal(t, st.Accepted, st.Completed)
+			})
+		}
+	}
+}
