@@ -7,7 +7,9 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/sedabus/seda/bus"
@@ -50,4 +52,31 @@ func TestACrawlerDoesNotWaitForRoomThatOtherShardsHave(t *testing.T) {
 			})
 		}
 	}
+}
+
+// The edge is clogged before the handler begins, and only its shard can clear it.
+func TestAHandlerThatWaitsForACloggedEdgeLetsItsShardGoOn(t *testing.T) {
+	const window, pieces = 64, 10
+	onShards(t, "sharded", 1, func(t *testing.T, b *bus.Bus) {
+		slow := bustest.Stage(t, b, "slow", bus.StageConfig{Capacity: 2}, ack)
+		slow.Suspend(bus.Hold{By: "test"})
+		fork := bustest.Stage(t, b, "fork", bus.StageConfig{Full: bus.Credit, Credit: bus.CreditConfig{Window: window}}, ack)
+		e := &bus.Envelope{Slip: bus.Via("slow")}
+		s := bustest.Stage(t, b, "s", bus.StageConfig{}, func(ctx context.Context, _ *bus.Envelope) error {
+			slow.Resume("test")
+			for range pieces {
+				assert.NoError(t, fork.Publish(ctx, e))
+			}
+			return nil
+		})
+		require.NoError(t, callStage(fork, t.Context(), new(bus.Envelope))) // some of its work goes another way
+		ahead := 0
+		for ; fork.TryPublish(e) == nil; ahead++ {
+			time.Sleep(time.Millisecond)
+		}
+		require.Less(t, ahead+pieces, window, "credits are left")
+		require.NoError(t, s.TryPublish(new(bus.Envelope)))
+		time.Sleep(time.Second)
+		require.EqualValues(t, 2+ahead+pieces, bustest.RequireBalanced(t, b).Completed)
+	})
 }
