@@ -268,8 +268,8 @@ func (s *Stage) waitForPath(ctx context.Context, e *Envelope, way *clog, w *path
 	var limit, overdue time.Duration
 	if s.bus.waitsInside(ctx) {
 		limit = insideLimit(ctx, hopTimeout)
-		defer s.makeWay(ctx).resume()
 	}
+	defer s.makeWay(ctx).resume()
 	stop, timeout := s.waitLimits(e, limit)
 	defer stop()
 	var why reason.Reason

@@ -82,6 +82,7 @@ func (ex *executor) run() {
 // turn works until nothing can be started. It returns the executor to go on with, or
 // nil.
 func (ex *executor) turn(w *worker) (then *executor) {
+	w.ex = ex
 	ex.stage.label()
 	if ex.working { // it was started with a claim, or after a Goexit
 		ex.workOff(w)
@@ -93,6 +94,7 @@ func (ex *executor) turn(w *worker) (then *executor) {
 		ex.goAlong(w)
 		then, ok = ex.next()
 	}
+	w.ex = nil
 	return then
 }
 

@@ -99,7 +99,7 @@ func (s *Stage) refuseBusyKey(why reason.Reason, cause error) error {
 func (s *Stage) awaitOther(ctx context.Context, e *Envelope, other <-chan struct{}, limit time.Duration, full reason.Reason) (reason.Reason, error) {
 	stop, timeout := s.waitLimits(e, limit)
 	defer stop()
-	defer s.bus.handlerOf(ctx).lendLoop().resume()
+	defer s.bus.heldBy(ctx).lendLoop().resume()
 	select {
 	case <-other:
 		return reason.None, nil

@@ -69,7 +69,7 @@ type Envelope struct {
 	// handlers of all stages, and Receive, slow down to its pace, so that memory stays bounded.
 	// Once 262,144 wait, TryReceive finds nothing, and an envelope with an OnDone is ErrFull where it would
 	// evict another, become a dead letter for want of a handler, or is published for later.
-	// Hand what takes longer to a goroutine of yours, or to a stage.
+	// Hand what takes longer, or waits in the bus as Call does, to a goroutine of yours, or to a stage.
 	// [Stats].CallbacksPending says how many wait.
 	OnDone func(Result)
 	// Meta holds what is rarely used; nil is valid.

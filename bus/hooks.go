@@ -15,7 +15,8 @@ import (
 
 // Hooks are called on changes. Every field is optional. No lock is held during
 // a call, and a panic or a runtime.Goexit in one is contained and counted. Each
-// runs on a goroutine of its own, for which the bus waits.
+// runs on a goroutine of its own, for which the bus waits. One that publishes and has to wait lets the other stages of a shard
+// go on, as a handler does, but only its context limits that wait.
 type Hooks struct {
 	// Drop gets every envelope that ended Dropped, in batches, on a goroutine
 	// of the bus that serves all drops one after the other. The slice is valid
@@ -26,6 +27,8 @@ type Hooks struct {
 	// DeadLetter is called for every dead letter, before its Result is given. While it, or the
 	// Journal, holds up 1,024 envelopes of a stage whose lease, hop or delay has run out, each
 	// further one takes a place there until it returns: a hook that publishes to that stage should not wait without a limit.
+	// Nor should one that publishes to a next stage of it: while a hop that has failed is told of, those
+	// that were handled with it keep their places there, which may be all.
 	DeadLetter func(LetterInfo)
 	// Panic is called after a handler, callback or hook panicked.
 	Panic func(PanicInfo)
@@ -150,7 +153,7 @@ func aside(f func()) {
 // survive calls f aside and counts a panic without telling anybody: it is for what
 // tells of panics.
 func (b *Bus) survive(f func()) {
-	aside(func() {
+	b.hook(func() {
 		defer func() {
 			if v := recover(); v != nil && (!faults.Enabled || !faults.On(faults.PanicUncounted)) {
 				b.panics.Add(1)
@@ -217,11 +220,11 @@ func (b *Bus) fireState(info StateInfo) { b.fireChange(matterOf(&info), info) }
 func (b *Bus) fireChange(what string, info StateInfo) {
 	b.survive(func() { b.logState(what, info) })
 	if f := b.cfg.Hooks.State; f != nil {
-		aside(func() { b.contain("hook", info.Stage, 0, func() { f(info) }) })
+		b.hook(func() { b.contain("hook", info.Stage, 0, func() { f(info) }) })
 	}
 	if all := b.watchers.Load(); all != nil {
 		for _, w := range *all {
-			aside(func() { b.contain("hook", info.Stage, 0, func() { (*w)(info) }) })
+			b.hook(func() { b.contain("hook", info.Stage, 0, func() { (*w)(info) }) })
 		}
 	}
 }
@@ -267,7 +270,7 @@ func (b *Bus) changeWatchers(change func([]*func(StateInfo)) []*func(StateInfo))
 }
 
 func (b *Bus) fireLetter(info LetterInfo) {
-	aside(func() { b.contain("hook", info.Stage, info.ID, func() { b.cfg.Hooks.DeadLetter(info) }) })
+	b.hook(func() { b.contain("hook", info.Stage, info.ID, func() { b.cfg.Hooks.DeadLetter(info) }) })
 }
 
 // Keys of log attributes.

@@ -165,7 +165,7 @@ func (s *Stage) reserveAhead(ex *executor, to *Stage, n int) int {
 // makeWay is lendLoop before a wait for room in s. If the claim of the handler that waits has reserved places
 // there, it is cut down as by the watchdog: they would stay empty until that very wait is over.
 func (s *Stage) makeWay(ctx context.Context) *executor {
-	ex := s.bus.handlerOf(ctx)
+	ex := s.bus.heldBy(ctx)
 	if ex != nil {
 		ex.giveUpPlacesIn(s)
 	}

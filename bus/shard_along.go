@@ -117,6 +117,7 @@ func (ex *executor) goAlong(w *worker) {
 		ex.handIn()
 	}
 	for g := ex.along; g != nil; g = ex.along {
+		w.ex = g
 		g.stage.label()
 		g.stage.home.watch.at.Store(g)
 		g.workOff(w)
@@ -129,6 +130,7 @@ func (ex *executor) goAlong(w *worker) {
 		}
 		ex.along, ex.further = ex.further, nil
 	}
+	w.ex = ex
 	ex.stage.label()
 	ex.shard().watch.at.Store(ex)
 }

@@ -292,11 +292,11 @@ func (s *Stage) searchLocked(ctx context.Context, par *parent) bool {
 	return !s.shutToLocked(ctx)
 }
 
-// mayStandFor says that ctx is of a handler before whose return no place may come back to the part, sated as that is:
+// mayStandFor says that the caller is a handler before whose return no place may come back to the part, sated as that is:
 // it is one of the same stage, or the part's own waits in the bus. Others do better to wait.
 func (s *Stage) mayStandFor(ctx context.Context) bool {
-	ex, ok := ownValue(ctx, executorKey{}).(*executor)
-	if !ok {
+	ex := s.bus.heldBy(ctx)
+	if ex == nil {
 		return false
 	}
 	own := s.home.watch.at.Load()

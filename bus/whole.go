@@ -259,7 +259,7 @@ func (s *Stage) awaitPull(ctx context.Context, again uint32) error {
 	if s.mu.pull.timesAgain() != again {
 		ready <- struct{}{}
 	}
-	defer s.bus.handlerOf(ctx).lendLoop().resume()
+	defer s.bus.heldBy(ctx).lendLoop().resume()
 	var err error
 	select {
 	case <-ready:

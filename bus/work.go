@@ -13,11 +13,11 @@ func (ex *executor) workOff(w *worker) {
 		return
 	}
 	ex.sampling = ex.stage.shed != nil
-	w.ex = ex
+	w.handles = true
 	for ex.ended = false; !ex.ended; {
 		ex.work()
 	}
-	w.ex = nil
+	w.handles = false
 	ex.settle()
 }
 

@@ -3,6 +3,7 @@ package bus
 import (
 	"context"
 
+	faults "github.com/sedabus/seda/internal/fault"
 	"github.com/sedabus/seda/internal/goroutine"
 )
 
@@ -10,11 +11,12 @@ import (
 // it often calls code that has none, or an own one. So the bus also knows the goroutines on which it runs handlers.
 // Only waits ask: what is let in during a pause or a shutdown goes by the context alone.
 
-// worker is such a goroutine. Nobody else reads or writes it.
+// worker is such a goroutine, or that of a hook for which one waits. Nobody else reads or writes it.
 type worker struct {
-	id goroutine.ID
-	ex *executor // whose handler it calls now; nil is none
-	_  [48]byte  // the next one is another processor's
+	id      goroutine.ID
+	ex      *executor // that stands while it does; nil is none
+	handles bool      // it calls the handler of ex
+	_       [47]byte  // the next one is another processor's
 }
 
 // enrol makes the caller a worker, until it calls discharge.
@@ -26,12 +28,47 @@ func (b *Bus) enrol() *worker {
 
 func (b *Bus) discharge(w *worker) { b.workers.Delete(w.id) }
 
-// handlerOf returns the executor of the bus whose handler is the caller, or else has given it ctx; or nil.
-func (b *Bus) handlerOf(ctx context.Context) *executor {
+// worker returns the caller's, or nil.
+func (b *Bus) worker() *worker {
 	known, _ := b.workers.Load(goroutine.Current())
-	if w, ok := known.(*worker); ok && w.ex != nil {
+	w, _ := known.(*worker)
+	return w
+}
+
+// hook is aside for what may publish: if that has to wait, it is known which executor waits with it.
+func (b *Bus) hook(f func()) {
+	by := b.worker()
+	if by == nil || faults.On(faults.HookInline) {
+		aside(f)
+		return
+	}
+	ex := by.ex
+	aside(func() {
+		w := b.enrol()
+		defer b.discharge(w)
+		w.ex = ex
+		f()
+	})
+}
+
+// heldBy returns the executor that stands while the caller waits with ctx, or nil.
+func (b *Bus) heldBy(ctx context.Context) *executor {
+	if w := b.worker(); w != nil {
 		return w.ex
 	}
+	return b.executorOf(ctx)
+}
+
+// handlerOf is heldBy for handlers only.
+func (b *Bus) handlerOf(ctx context.Context) *executor {
+	if w := b.worker(); w != nil && w.handles {
+		return w.ex
+	}
+	return b.executorOf(ctx)
+}
+
+// executorOf returns the one of the bus from whose context ctx is derived, or nil.
+func (b *Bus) executorOf(ctx context.Context) *executor {
 	if ex, ok := ownValue(ctx, executorKey{}).(*executor); ok && ex.stage.bus == b {
 		return ex
 	}

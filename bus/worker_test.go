@@ -89,3 +89,53 @@ func TestAGoroutineIsNotTakenForAHandlerThatHasEnded(t *testing.T) {
 		time.Sleep(time.Hour)
 	})
 }
+
+// Every third envelope fails. The others end, or go on to the stage to which the hook reports.
+func TestAHookThatWaitsInTheBusLetsTheShardGoOn(t *testing.T) {
+	const count, reports = 120, 6
+	for _, w := range strangeWaits() {
+		for _, way := range [][]string{{"s"}, {"next", "s"}, {"s", "next"}} {
+			for _, shards := range []int{0, 1, 4} {
+				t.Run(fmt.Sprint(w.name, "/", way, "/", shards), func(t *testing.T) {
+					var next *bus.Stage
+					report := func() {
+						for range reports {
+							assert.NoError(t, w.give(next, context.Background(), new(bus.Envelope)))
+						}
+					}
+					hooks := bus.Hooks{DeadLetter: func(bus.LetterInfo) { report() }, Panic: func(bus.PanicInfo) { report() }}
+					bustest.Run(t, bus.Config{Shards: shards, Hooks: hooks}, func(t *testing.T, b *bus.Bus) {
+						bustest.Start(t, b)
+						w.next.Capacity = 4
+						next = bustest.Stage(t, b, "next", w.next, ack)
+						bustest.Stage(t, b, "s", bus.StageConfig{}, failAsTold)
+						go func() {
+							for i := range count {
+								assert.NoError(t, b.Publish(t.Context(), way[0], &bus.Envelope{Payload: i % 9, Slip: bus.Via(way[1:]...)}))
+							}
+						}()
+						time.Sleep(time.Second)
+						st := bustest.RequireBalanced(t, b)
+						require.Zero(t, st.Pending)
+						require.GreaterOrEqual(t, st.Completed, uint64(count/3*(2+reports)))
+					})
+				})
+			}
+		}
+	}
+}
+
+func failAsTold(_ context.Context, e *bus.Envelope) error {
+	switch e.Payload {
+	case 0:
+		return bus.DeadLetter("as told")
+	case 3:
+		if e.Slip.Len() > 0 { // else the hook would wait for the places of the others, see Hooks.DeadLetter
+			return bus.DeadLetter("as told")
+		}
+		e.Slip = bus.Via("nowhere") // found out at the end of the claim
+	case 6:
+		panic("as told")
+	}
+	return nil
+}
