@@ -72,7 +72,7 @@ type Bus struct {
 	looks         struct{ watchdog, crews, detector timer.Item[task] } // in the timers, each while its flag above is set
 	pullWaits     *sync.Pool                                           // of each bus, as waiters
 	journalCalls  *sync.Pool
-	workers       sync.Map // goroutine.ID to *worker
+	workers       sync.Map //nolint:forbidigo // goroutine.ID to *worker: read without a lock before each wait, and rarely written
 	watchers      atomic.Pointer[[]*func(StateInfo)]
 
 	joining changeLock // one Subscribe at a time, so that no ring comes about; before mu and Stage.mu

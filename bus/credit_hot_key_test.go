@@ -20,27 +20,30 @@ func TestAHotKeyNeitherBlowsTheWindowUpNorKeepsOthersFromCredits(t *testing.T) {
 	const handlers, others = 32, 24
 	for _, shards := range []int{0, 2, 4} {
 		for _, pause := range []time.Duration{5 * time.Millisecond, 100 * time.Millisecond} {
-			onShards(t, fmt.Sprint(shards, "/", pause), shards, func(t *testing.T, b *bus.Bus) {
-				cfg := bus.StageConfig{Full: bus.Credit, Order: bus.ByKey, Concurrency: handlers}
-				s := bustest.Stage(t, b, "s", cfg, func(context.Context, *bus.Envelope) error {
-					time.Sleep(time.Millisecond)
-					return nil
-				})
-				ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-				defer cancel()
-				var all sync.WaitGroup
-				for i := range 1 + others {
-					all.Go(func() {
-						longest := longestPublish(ctx, s, i, pause*time.Duration(min(i, 1)))
-						assert.Less(t, longest, 40*time.Millisecond, "producer %d", i)
+			t.Run(fmt.Sprint(shards, "/", pause), func(t *testing.T) {
+				bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+					bustest.Start(t, b)
+					cfg := bus.StageConfig{Full: bus.Credit, Order: bus.ByKey, Concurrency: handlers}
+					s := bustest.Stage(t, b, "s", cfg, func(context.Context, *bus.Envelope) error {
+						time.Sleep(time.Millisecond)
+						return nil
 					})
-				}
-				deepest := 0
-				for ; ctx.Err() == nil; time.Sleep(10 * time.Millisecond) {
-					deepest = max(deepest, caseStats(s).Depth)
-				}
-				all.Wait()
-				assert.Less(t, deepest, 5*handlers, "the first window is four times the handlers")
+					ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+					defer cancel()
+					var all sync.WaitGroup
+					for i := range 1 + others {
+						all.Go(func() {
+							longest := longestPublish(ctx, s, i, pause*time.Duration(min(i, 1)))
+							assert.Less(t, longest, 40*time.Millisecond, "producer %d", i)
+						})
+					}
+					deepest := 0
+					for ; ctx.Err() == nil; time.Sleep(10 * time.Millisecond) {
+						deepest = max(deepest, caseStats(s).Depth)
+					}
+					all.Wait()
+					assert.Less(t, deepest, 5*handlers, "the first window is four times the handlers")
+				})
 			})
 		}
 	}

@@ -16,7 +16,7 @@ type ID uint64
 // than amd64 and arm64 it takes as long as a stack trace.
 func Current() ID { return current() }
 
-var heads = sync.Pool{New: func() any { return new([32]byte) }}
+var heads = sync.Pool{New: func() any { return new([32]byte) }} //nolint:gochecknoglobals // they carry no state between uses
 
 // traced reads the number with which the caller's stack trace begins.
 func traced() (id ID) {
