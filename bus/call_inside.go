@@ -17,6 +17,7 @@ import (
 // caller is a handler that waits in a Call.
 type caller struct {
 	ex      *executor
+	held    *executor // that stands meanwhile: ex, or one that waits for the hook that calls
 	call    *call
 	way     callWay
 	keyless bool // the envelope has no key, nor a hop at which it could get one
@@ -40,15 +41,19 @@ type callers struct {
 	byWay map[callWay]int
 }
 
-// callerOf returns who calls s with ctx and e; the zero value if that is no handler of the bus.
+// callerOf returns who calls s with ctx and e; its ex is nil if that is no handler of the bus.
 func (s *Stage) callerOf(ctx context.Context, e *Envelope, c *call) caller {
 	b := s.bus
-	ex := b.handlerOf(ctx)
-	if ex == nil {
+	held := b.heldBy(ctx)
+	if held == nil {
 		return caller{}
 	}
+	ex := b.handlerOf(ctx)
+	if ex == nil {
+		return caller{held: held}
+	}
 	return caller{
-		ex: ex, call: c, way: callWay{from: cmp.Or(ex.stage.whole, ex.stage), to: s, slip: e.Slip},
+		ex: ex, held: held, call: c, way: callWay{from: cmp.Or(ex.stage.whole, ex.stage), to: s, slip: e.Slip},
 		keyless: e.Key == "" && e.Slip.Len() == 0, permit: b.cfg.Shards == 0 || b.permits.limited.Load(),
 	}
 }

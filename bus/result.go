@@ -201,7 +201,7 @@ func (s *Stage) Call(ctx context.Context, e *Envelope) (Result, error) {
 // awaitResult is the wait of a Call.
 func (s *Stage) awaitResult(ctx context.Context, done chan Result, from caller) (Result, error) {
 	defer from.list(false)
-	defer s.bus.heldBy(ctx).lendLoop().resume()
+	defer from.held.lendLoop().resume()
 	var w *waiter // for its timer
 	if from.ex != nil {
 		w, _ = s.bus.waiters.Get().(*waiter)
