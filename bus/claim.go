@@ -460,16 +460,6 @@ func (s *Stage) takeBackLocked() (jobs []job) {
 	return jobs
 }
 
-// job is a finished part of a claim that somebody else settles because the
-// executor is held up in a handler.
-// Until it is done the executor does not settle what came after.
-type job struct {
-	c    *chunk
-	resv reservations
-	done chan struct{}
-	keep *executor // whose slot others may go on with then, or nil
-}
-
 // takeBackFrom leaves ex only the envelope that is in its handler.
 func (s *Stage) takeBackFrom(ex *executor) (j job, ok bool) {
 	w, ok := ex.pinLocked()
@@ -498,9 +488,8 @@ func (s *Stage) takeBackFrom(ex *executor) (j job, ok bool) {
 	j.c.Append(ex.c, settled, finished)
 	clear(ex.c.Items[settled:finished]) // the handler may never return
 	j.resv, ex.resv = ex.resv, nil
-	j.done = make(chan struct{})
+	j.done, j.of, j.keep = make(chan struct{}), ex, keep
 	if keep {
-		j.keep = ex
 		ex.key = ex.c.Items[cur-1].Key
 	}
 	ex.jobDone = j.done
@@ -525,29 +514,4 @@ func (s *Stage) putBackLocked(ex *executor, a, b int) {
 	m.claimed -= ex.size - ex.counted
 	ex.size, ex.counted = started, min(ex.counted, started)
 	m.claimed += ex.size - ex.counted
-}
-
-// runJobs settles what takeBackLocked has taken. No lock is held.
-func (s *Stage) runJobs(jobs []job) {
-	for i := range jobs {
-		j := &jobs[i]
-		if j.c == nil {
-			j.resv.giveBack()
-			continue
-		}
-		var t tally
-		s.settleChunk(nil, j.c, 0, j.c.N, &j.resv, &t)
-		j.resv.giveBack()
-		s.mu.Lock()
-		s.mu.count.take(&t)
-		s.mu.pool.Put(j.c)
-		if j.keep != nil && !j.keep.retries && j.keep.slot != nil {
-			s.mu.keyed.keepOnlyKey(j.keep, j.keep.key)
-		}
-		close(j.done)
-		s.unlockAndStart()
-	}
-	if len(jobs) > 0 {
-		s.bus.settled()
-	}
 }

@@ -1,7 +1,7 @@
 package bus
 
 import (
-	"slices"
+	"reflect"
 
 	faults "github.com/sedabus/seda/internal/fault"
 	"github.com/sedabus/seda/reason"
@@ -10,9 +10,17 @@ import (
 // departure takes acknowledged envelopes to their next stages. Reservations and tally are no
 // fields: they would escape to the heap with the others.
 type departure struct {
-	from *Stage
-	by   *executor // that has handled them, or nil
-	out  *chunk    // those of one way
+	from   *Stage
+	by     *executor // that has handled them, and may go on with them; nil is none
+	out    *chunk    // those of one way
+	failed []failedHop
+}
+
+// failedHop is one that will be a dead letter once the others have left. That may take long, and
+// the hook may wait for a next stage: neither a place nor a claim there must be waiting for it.
+type failedHop struct {
+	env Envelope
+	why reason.Reason
 }
 
 // send takes those of c that have these indices.
@@ -42,9 +50,10 @@ func (d *departure) sendSorted(c *chunk, hops []uint8, resv *reservations, t *ta
 		}
 		ways = sorter{}
 	}
-	first := max(0, slices.Index(ways.to[:ways.n], nil)) // letters may take long: not while a claim waits for d.by
-	for k := range ways.n {
-		w := (first + k) % ways.n
+	if d.by != nil && d.from.bus.tellsOfEnds() && ways.mayFailLate(c) {
+		d.by = nil
+	}
+	for w := range ways.n {
 		for i := range ways.on(w) {
 			d.load(&c.Items[i])
 		}
@@ -62,8 +71,7 @@ func (d *departure) unload(to *Stage, resv *reservations, t *tally) {
 	switch {
 	case to == nil:
 		for i := range d.out.N {
-			e := &d.out.Items[i]
-			d.from.letterHop(e, e.Slip.next(), reason.NoStage, d.by, t)
+			d.fail(&d.out.Items[i], reason.NoStage)
 		}
 	case faults.On(faults.HopIsPublish) && gates(to.gates.Load())&gatesOfBus != 0:
 		t.hopped += uint64(d.out.N)
@@ -83,15 +91,89 @@ func (d *departure) enter(to *Stage, resv *reservations, t *tally) {
 	if s.home != nil && held < n && to.info.Load().Full == DropOldest {
 		held += resv.bring(to, n-held) // else they would evict beside their own places
 	}
-	whole := held == n && to.takesAll(d.out.Items[:n])
-	parked := 0
-	if whole {
-		d.out, parked, whole = to.arriveWhole(s, d.by, d.out, t)
+	all := to.takesAll(d.out.Items[:n])
+	parked, ok := 0, false
+	if all && held == n {
+		d.out, parked, ok = to.arriveWhole(s, d.by, d.out, t)
 	}
-	if !whole {
-		parked = to.arrive(s, d.by, d.out, 0, n, held, t)
+	if all && !ok {
+		parked, ok = d.enterAll(to, held, t)
+	}
+	if !ok {
+		parked = d.enterEach(to, held, !all, t)
 	}
 	if parked > 0 {
 		s.addParked(to, parked)
 	}
+}
+
+// enterAll is enter with one turn of the lock, for so many places reserved. It does nothing, and ok is false, if the stage has moved.
+func (d *departure) enterAll(to *Stage, reserved int, t *tally) (parked int, ok bool) {
+	c := d.out
+	now := to.moveOn(c, 0, c.N)
+	to.mu.Lock()
+	if to.turnsAwayLocked(c, 0, c.N) {
+		to.mu.Unlock()
+		return 0, false
+	}
+	return to.arriveLocked(d.from, d.by, c, 0, c.N, reserved, now, t), true
+}
+
+// enterEach is enter for the rare cases, one by one; with ask the stage may refuse them.
+func (d *departure) enterEach(to *Stage, reserved int, ask bool, t *tally) (parked int) {
+	c := d.out
+	for i := range c.N {
+		if ask {
+			if why := to.refusesHop(&c.Items[i]); why != reason.None {
+				d.fail(&c.Items[i], why)
+				continue
+			}
+		}
+		if other := to.lockFor(c, i); other != to { // its stage has moved meanwhile
+			if n := other.arriveLocked(d.from, nil, c, i, i+1, 0, 0, t); n > 0 {
+				d.from.addParked(other, n)
+			}
+			continue
+		}
+		follows := d.by
+		if i < c.N-1 {
+			follows = nil // a letter may still keep it
+		}
+		parked += to.arriveLocked(d.from, follows, c, i, i+1, min(reserved, 1), 0, t)
+		reserved = max(0, reserved-1)
+	}
+	if reserved > 0 { // for those that have failed
+		to.mu.Lock()
+		to.releaseAsideLocked(reserved)
+		to.unlockAndStart()
+	}
+	return parked
+}
+
+func (d *departure) fail(e *Envelope, why reason.Reason) {
+	d.failed, d.by = append(d.failed, failedHop{*e, why}), nil
+}
+
+// letterHops ends what s has acknowledged and could not send on. by has handled them, or is nil.
+func (s *Stage) letterHops(failed []failedHop, by *executor, resv *reservations, t *tally) {
+	resv.giveBack()
+	s.bookHops(by, t)
+	for i := range failed {
+		s.letterHop(&failed[i].env, failed[i].why)
+	}
+}
+
+func (s *Stage) letterHop(e *Envelope, why reason.Reason) {
+	to, attempt := e.Slip.next(), e.attempt
+	err := &HopError{From: s.name, To: to, Reason: why}
+	if why == reason.Type {
+		err.types = &typeError{have: reflect.TypeOf(e.Payload), want: s.bus.lookup(to).takes}
+	}
+	if e.flags&flagCopy != 0 { // it may go nowhere, also after a redrive
+		e.Slip, to = Slip{}, s.name
+	} else {
+		e.hop()
+		e.attempt = attempt // it ends at s
+	}
+	s.toLetter(e, letterCause{why: why, stage: to, from: s.name, err: err})
 }

@@ -15,10 +15,13 @@ type groupRun struct {
 	bits members
 }
 
-func (r *groupRun) add(s *Stage, e *Envelope) {
+func (r *groupRun) add(s *Stage, e *Envelope, resv *reservations) {
 	if r.g != e.par.group {
 		r.flush()
 		r.g, r.s = e.par.group, s
+		if r.g.tells && s.bus.cfg.Hooks.DeadLetter != nil {
+			resv.giveBack() // the hop of a publish may fail, see failedHop
+		}
 	}
 	r.bits = r.bits.with(memberOf(e))
 }
@@ -318,14 +321,4 @@ func (g *group) copyEnds(failed []Result) []Result {
 		list = append(list, r)
 	}
 	return list
-}
-
-// letterCopyHop dead-letters a copy whose handler pushed hops.
-func (s *Stage) letterCopyHop(e *Envelope) {
-	to := e.Slip.next()
-	e.Slip = Slip{}
-	s.toLetter(e, letterCause{
-		why: reason.Invalid, stage: s.name, from: s.name,
-		err: &HopError{From: s.name, To: to, Reason: reason.Invalid},
-	})
 }

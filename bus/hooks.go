@@ -27,8 +27,6 @@ type Hooks struct {
 	// DeadLetter is called for every dead letter, before its Result is given. While it, or the
 	// Journal, holds up 1,024 envelopes of a stage whose lease, hop or delay has run out, each
 	// further one takes a place there until it returns: a hook that publishes to that stage should not wait without a limit.
-	// Nor should one that publishes to a next stage of it: while a hop that has failed is told of, those
-	// that were handled with it keep their places there, which may be all.
 	DeadLetter func(LetterInfo)
 	// Panic is called after a handler, callback or hook panicked.
 	Panic func(PanicInfo)

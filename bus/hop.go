@@ -3,7 +3,6 @@ package bus
 import (
 	"cmp"
 	"math"
-	"reflect"
 	"time"
 
 	faults "github.com/sedabus/seda/internal/fault"
@@ -36,51 +35,6 @@ type note struct {
 	lend   bool     // up is a sibling of to, which has places to lend
 	fit    bool     // no up: the windows of to and its siblings are to be fitted, see fitWindows
 	recall bool     // no up: the siblings of to are to give back what they hold and do not use
-}
-
-// arrive moves c.Items[a:b], which from has acknowledged, into s; up to
-// reserved of them have a place. It returns how many were parked, and counts
-// those that entered in t. The executor that brings them may go on
-// with them here; nil is none.
-func (s *Stage) arrive(from *Stage, by *executor, c *chunk, a, b, reserved int, t *tally) (parked int) {
-	all := s.takesAll(c.Items[a:b])
-	if all {
-		now := s.moveOn(c, a, b)
-		s.mu.Lock()
-		if !s.turnsAwayLocked(c, a, b) {
-			return s.arriveLocked(from, by, c, a, b, reserved, now, t)
-		}
-		s.mu.Unlock()
-	}
-	// The rare checks, one by one.
-	for i := a; i < b; i++ {
-		e := &c.Items[i]
-		if !all {
-			if why := s.refusesHop(e); why != reason.None {
-				from.letterHop(e, s.name, why, by, t)
-				continue
-			}
-		}
-		to := s.lockFor(c, i)
-		if to != s { // its stage has moved meanwhile
-			if n := to.arriveLocked(from, nil, c, i, i+1, 0, 0, t); n > 0 {
-				from.addParked(to, n)
-			}
-			continue
-		}
-		follows := by
-		if i < b-1 {
-			follows = nil // a letter may still keep it
-		}
-		parked += s.arriveLocked(from, follows, c, i, i+1, min(reserved, 1), 0, t)
-		reserved = max(0, reserved-1)
-	}
-	if reserved > 0 { // for those that were lettered
-		s.mu.Lock()
-		s.releaseAsideLocked(reserved)
-		s.unlockAndStart()
-	}
-	return parked
 }
 
 // takesAll says whether none of these hops or copies can be refused.
@@ -214,7 +168,7 @@ func (s *Stage) evictedForHops(from *Stage, by *executor, t *tally, victims []le
 }
 
 // arriveWhole moves all of c in, which has a place for each, and returns an
-// empty chunk for it. If others wait, who come first, it does as arrive and
+// empty chunk for it. If others wait, who come first, it does as arriveLocked and
 // returns c, and how many of its envelopes were parked. In sharded mode it may do
 // nothing, and ok is false. It counts those that entered in t. The executor that brings
 // them may go on with them here; nil is none.
@@ -571,18 +525,4 @@ func (s *Stage) bookHops(by *executor, t *tally) {
 	s.mu.count.hopped += t.hopped
 	t.hopped = 0
 	s.mu.Unlock()
-}
-
-// letterHop dead-letters e, which s has acknowledged but the next stage cannot
-// take.
-func (s *Stage) letterHop(e *Envelope, to string, why reason.Reason, by *executor, t *tally) {
-	s.bookHops(by, t)
-	attempt := e.attempt
-	e.hop()
-	e.attempt = attempt // it ends at s
-	err := &HopError{From: s.name, To: to, Reason: why}
-	if why == reason.Type {
-		err.types = &typeError{have: reflect.TypeOf(e.Payload), want: s.bus.lookup(to).takes}
-	}
-	s.toLetter(e, letterCause{why: why, stage: to, from: s.name, err: err})
 }

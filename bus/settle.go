@@ -128,6 +128,7 @@ func (s *Stage) settleChunk(by *executor, c *chunk, a, b int, resv *reservations
 		}
 	}
 	hops := make([]uint8, 0, queue.Len)
+	leaving := departure{from: s, by: by}
 	var group groupRun
 	var done gathered
 	for i := a; i < b; i++ {
@@ -136,11 +137,11 @@ func (s *Stage) settleChunk(by *executor, c *chunk, a, b int, resv *reservations
 		case e.disp == dispGone:
 		case e.flags&flagCopy != 0:
 			if e.Slip.route != nil {
-				s.letterCopyHop(e)
+				leaving.fail(e, reason.Invalid)
 				continue
 			}
 			t.completed[1]++
-			group.add(s, e)
+			group.add(s, e, resv)
 		case e.Slip.route == nil:
 			t.completed[0]++
 			if (e.OnDone != nil || e.par != nil) && !faults.On(faults.AckSilent) {
@@ -152,9 +153,12 @@ func (s *Stage) settleChunk(by *executor, c *chunk, a, b int, resv *reservations
 	}
 	group.flush()
 	if len(hops) > 0 {
-		(&departure{from: s, by: by}).send(c, hops, resv, t)
+		leaving.send(c, hops, resv, t)
 	}
 	done.flush(s.bus)
+	if leaving.failed != nil {
+		s.letterHops(leaving.failed, by, resv, t)
+	}
 }
 
 // completed ends e, which is not a copy, as completed.

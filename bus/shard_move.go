@@ -123,7 +123,7 @@ func (mv *move) settleApart(p *Stage, jobs []job) {
 		return
 	}
 	for i := range jobs {
-		jobs[i].keep = nil // its key is held by a pass
+		jobs[i].keep = false // its key is held by a pass
 	}
 	mv.whole.gate.Add(1)
 	go func() { // ends when they are settled

@@ -113,6 +113,18 @@ func (o *sorter) nth(w, n int) int {
 	return int(i)
 }
 
+// mayFailLate says whether one of c may be refused on another way than the first.
+func (o *sorter) mayFailLate(c *chunk) bool {
+	for w := 1; w < o.n; w++ {
+		for i := range o.on(w) {
+			if o.to[w] == nil || !o.to[w].takesAll(c.Items[i:i+1]) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
 // stale says whether a next stage has moved meanwhile, so that a key may be on two ways.
 func (o *sorter) stale() bool {
 	ages := 0

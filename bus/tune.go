@@ -40,13 +40,6 @@ func (l *changeLock) afterwards(f func()) { l.then = append(l.then, f) }
 // changing says whether somebody, perhaps the caller, holds one of them.
 func (b *Bus) changing() bool { return b.tuning.held.Load() || b.joining.held.Load() }
 
-// runJobsApart is runJobs for who holds one, or else must not wait for a hook or the journal.
-func (s *Stage) runJobsApart(jobs []job) {
-	if len(jobs) > 0 {
-		go s.runJobs(jobs) // ends when they are settled
-	}
-}
-
 // Tune changes live settings: change gets a copy of those in force and writes
 // to it. All of it takes effect before Tune returns, or nothing does: values
 // out of their bounds are ErrInvalid, all at once, and changes of settings that

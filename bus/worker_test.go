@@ -130,12 +130,77 @@ func failAsTold(_ context.Context, e *bus.Envelope) error {
 	case 0:
 		return bus.DeadLetter("as told")
 	case 3:
-		if e.Slip.Len() > 0 { // else the hook would wait for the places of the others, see Hooks.DeadLetter
-			return bus.DeadLetter("as told")
-		}
 		e.Slip = bus.Via("nowhere") // found out at the end of the claim
 	case 6:
 		panic("as told")
 	}
 	return nil
+}
+
+// The hook calls the stage to which the others of the claim go.
+func TestAHookMayWaitForTheNextStageWhenAHopHasFailed(t *testing.T) {
+	const count = 600
+	for name, spoil := range map[string]func(*bus.Envelope){
+		"no stage":   func(e *bus.Envelope) { e.Slip = bus.Via("nowhere") },
+		"no handler": func(e *bus.Envelope) { e.Slip = bus.Via("unhandled") },
+		"type":       func(e *bus.Envelope) { e.Payload = "no int" },
+	} {
+		for _, capacity := range []int{4, 1024} {
+			for _, shards := range []int{0, 1, 4} {
+				t.Run(fmt.Sprint(name, "/", capacity, "/", shards), func(t *testing.T) {
+					var next *bus.Stage
+					hooks := bus.Hooks{DeadLetter: func(bus.LetterInfo) {
+						assert.NoError(t, callStage(next, context.Background(), &bus.Envelope{Payload: 0}))
+					}}
+					bustest.Run(t, bus.Config{Shards: shards, Hooks: hooks}, func(t *testing.T, b *bus.Bus) {
+						bustest.Start(t, b)
+						next = bustest.Stage(t, b, "next", bus.StageConfig{Capacity: capacity, Accepts: bus.TypeOf[int]()}, ack)
+						bustest.Stage(t, b, "unhandled", bus.StageConfig{}, nil)
+						s := bustest.Stage(t, b, "s", bus.StageConfig{}, func(_ context.Context, e *bus.Envelope) error {
+							if e.Payload == 4 {
+								spoil(e)
+							}
+							return nil
+						})
+						for i := range count {
+							require.NoError(t, s.TryPublish(&bus.Envelope{Payload: i % 5, Slip: bus.Via("next")}))
+						}
+						time.Sleep(time.Second)
+						st := bustest.RequireBalanced(t, b)
+						require.EqualValues(t, count/5, st.DeadLettered)
+						require.EqualValues(t, count, st.Completed)
+					})
+				})
+			}
+		}
+	}
+}
+
+// The stage that ends the last copy of a publish has hops of its own in hand.
+func TestAHookMayWaitForTheNextStageOfASubscriber(t *testing.T) {
+	const count = 300
+	for _, shards := range []int{0, 1, 4} {
+		t.Run(fmt.Sprint(shards), func(t *testing.T) {
+			var next *bus.Stage
+			hooks := bus.Hooks{DeadLetter: func(bus.LetterInfo) { assert.NoError(t, callStage(next, context.Background(), new(bus.Envelope))) }}
+			bustest.Run(t, bus.Config{Shards: shards, Hooks: hooks}, func(t *testing.T, b *bus.Bus) {
+				bustest.Start(t, b)
+				next = bustest.Stage(t, b, "next", bus.StageConfig{Capacity: 2}, ack)
+				bustest.Stage(t, b, "unhandled", bus.StageConfig{}, nil)
+				topic := bustest.Stage(t, b, "topic", bus.StageConfig{Delivery: bus.PubSub}, nil)
+				s := bustest.Stage(t, b, "s", bus.StageConfig{NoHandler: bus.NoHandlerHold}, nil)
+				require.NoError(t, topic.SubscribeStage(s, bus.LagWait))
+				for range count {
+					require.NoError(t, s.TryPublish(&bus.Envelope{Slip: bus.Via("next")}))
+					require.NoError(t, topic.TryPublish(&bus.Envelope{Slip: bus.Via("unhandled")}))
+					time.Sleep(time.Microsecond)
+				}
+				require.NoError(t, s.Handle(ack))
+				time.Sleep(time.Second)
+				st := bustest.RequireBalanced(t, b)
+				require.EqualValues(t, count, st.DeadLettered)
+				require.Zero(t, st.Pending)
+			})
+		})
+	}
 }
