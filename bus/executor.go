@@ -87,6 +87,7 @@ type executor struct {
 	permitRun int64   // claims since the permit was taken
 	chases    bool    // it has caught up with a lone publisher
 	feeds     bool    // it keeps its loop for another claim, see feedsLocked
+	first     bool    // or because it has had less of it than who waits, see charge
 
 	relieved  bool         // see relieveHost; guarded by stage.mu
 	waits     atomic.Int32 // of its handler in the bus, see lendLoop
@@ -143,6 +144,7 @@ func (ex *executor) next() (then *executor, ok bool) {
 	if ex.relieved {
 		return ex.comeBackLocked(), false
 	}
+	ex.first = ex.charge(end)
 	if ex.single && s.slow.Load() {
 		if served, ok := ex.goOnLocked(end, now); ok {
 			s.unlockBusy()
@@ -431,7 +433,7 @@ func (s *Stage) mustYieldLocked(ex *executor) bool {
 		return true
 	}
 	owed := ex.permit
-	if ex.feeds {
+	if ex.feeds || ex.first {
 		owed.shard = nil
 	}
 	return ex.permitRun > ex.claimsATurnLocked() && owed.wanted(s, ex.seq%uint64(1+s.mu.active/wholeTurns) == 0)

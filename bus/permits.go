@@ -280,6 +280,9 @@ func (p *permits) dequeueLocked(i int) *Stage {
 
 // nextLocked is the place of the next in line that may have a permit, or -1.
 func (p *permits) nextLocked() int {
+	if p.loop != nil && p.mu.running == 0 && len(p.mu.queue) > 0 {
+		return p.loop.fair.next(p.mu.queue)
+	}
 	next := -1
 	for i, s := range p.mu.queue {
 		if !p.freeLocked(s) {

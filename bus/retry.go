@@ -111,6 +111,7 @@ func (s *Stage) refuseLocked(ex *executor, e *Envelope, err error, o outcome, ca
 // a next claim: there may be no end of such retries, and limits and other stages cannot wait for one.
 func (ex *executor) mayRepeatLocked() bool {
 	s, w := ex.stage, ex.claim.Load()
+	ex.first = false // that was before this call
 	return s.runnableLocked() && (claimCur(w) < claimLim(w) || !s.mustYieldLocked(ex))
 }
 

@@ -18,6 +18,7 @@ type runLoop struct {
 	permits permits
 	holder  *Stage // see permits.heldBy; guarded by permits.mu
 	watch   loopWatch
+	fair    fairClock
 	_       [64]byte // the next one is another processor's
 }
 

@@ -19,6 +19,7 @@ func (ex *executor) lendLoop() *executor {
 	if loop.watch.at.Load() != ex {
 		return ex
 	}
+	loop.fair.shared.Store(true)
 	if guest {
 		loop.relieveHost(ex)
 	}

@@ -1,0 +1,107 @@
+package bus_test
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+)
+
+const shortCall, longCall = 100 * time.Microsecond, 4 * time.Millisecond
+
+// timeUsed is for how long the handlers of s have run, if each call takes so long.
+func timeUsed(s *sleeper, call time.Duration) time.Duration {
+	synctest.Wait()
+	calls, _ := s.counts()
+	return time.Duration(calls) * call
+}
+
+// The first has had the shard to itself before, which gives the others no claim to more.
+func TestStagesWithABacklogShareTheTimeOfAShard(t *testing.T) {
+	onShards(t, "one shard", 1, func(t *testing.T, b *bus.Bus) {
+		calls := []time.Duration{longCall, shortCall, time.Millisecond}
+		var all []*sleeper
+		for i, d := range calls {
+			all = append(all, newSleeper(t, b, fmt.Sprint("s", i), bus.StageConfig{Capacity: 16}, d))
+		}
+		saturate(all[0].Publish, 0)
+		time.Sleep(time.Second)
+		saturate(all[1].Publish, 0)
+		saturate(all[2].Publish, 8)
+		time.Sleep(300 * time.Millisecond)
+		for i, want := range []int{1100, 100, 100} {
+			require.InDelta(t, time.Duration(want)*time.Millisecond, timeUsed(all[i], calls[i]), float64(2*longCall))
+		}
+	})
+}
+
+func TestAnOverloadedStageLeavesAQuickOneWhatItNeeds(t *testing.T) {
+	for _, shards := range []int{1, 4} {
+		onShards(t, fmt.Sprint(shards), shards, func(t *testing.T, b *bus.Bus) {
+			saturate(newSleeper(t, b, "slow", bus.StageConfig{}, longCall).Publish, 64)
+			quick := newSleeper(t, b, "quick", bus.StageConfig{Capacity: 128, Full: bus.Reject}, 0)
+			for i := range 1000 {
+				require.NoError(t, quick.TryPublish(&bus.Envelope{Key: strconv.Itoa(i), Payload: nap{d: shortCall, at: time.Now()}}))
+				time.Sleep(5 * shortCall / time.Duration(shards))
+			}
+			require.LessOrEqual(t, quick.waited(0.99), longCall+time.Millisecond)
+		})
+	}
+}
+
+func TestThePiecesOfASlowSplitterAreHandledBetweenItsCalls(t *testing.T) {
+	const count, pieces = 50, 20
+	onShards(t, "two shards", 2, func(t *testing.T, b *bus.Bus) {
+		next := newSleeper(t, b, "next", bus.StageConfig{Capacity: 256, Full: bus.Reject}, shortCall)
+		split := bustest.Stage(t, b, "split", bus.StageConfig{}, func(ctx context.Context, _ *bus.Envelope) (err error) {
+			time.Sleep(longCall)
+			for i := 0; i < pieces && err == nil; i++ {
+				err = next.Publish(ctx, new(bus.Envelope))
+			}
+			return err
+		})
+		for range count {
+			require.NoError(t, split.TryPublish(new(bus.Envelope)))
+		}
+		time.Sleep(time.Second)
+		require.Equal(t, count*pieces*shortCall, timeUsed(next, shortCall))
+	})
+}
+
+func TestAStagePaysForACallThatHungNoLongerThanTheStallLimit(t *testing.T) {
+	onShards(t, "one shard", 1, func(t *testing.T, b *bus.Bus) {
+		saturate(newSleeper(t, b, "busy", bus.StageConfig{Capacity: 16}, time.Millisecond).Publish, 0)
+		s := newSleeper(t, b, "s", bus.StageConfig{}, 0)
+		for _, d := range []time.Duration{time.Second, 0} {
+			require.NoError(t, s.TryPublish(&bus.Envelope{Payload: nap{d: d, at: time.Now()}}))
+		}
+		time.Sleep(3 * time.Second)
+		require.InDelta(t, time.Second+b.Config().Stall, s.waited(1), float64(longCall))
+	})
+}
+
+func TestAStageDoesNotPayForTheTimeThatItHasLent(t *testing.T) {
+	const remote = 20 * time.Millisecond
+	onShards(t, "one shard", 1, func(t *testing.T, b *bus.Bus) {
+		saturate(newSleeper(t, b, "busy", bus.StageConfig{Capacity: 16}, 700*time.Microsecond).Publish, 0)
+		far := newSleeper(t, b, "far", bus.StageConfig{Blocking: true}, remote)
+		s := bustest.Stage(t, b, "s", bus.StageConfig{}, func(ctx context.Context, _ *bus.Envelope) error {
+			assert.NoError(t, callStage(far.Stage, ctx, new(bus.Envelope)))
+			time.Sleep(time.Millisecond) // the other one lines up
+			return nil
+		})
+		for range 40 {
+			require.NoError(t, s.TryPublish(new(bus.Envelope)))
+		}
+		time.Sleep(time.Second)
+		require.Equal(t, 40*remote, timeUsed(far, remote))
+	})
+}
