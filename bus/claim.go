@@ -371,7 +371,7 @@ func (s *Stage) startClaimLocked(ex *executor, now int64) {
 	s.noteHotLocked(c)
 	s.noteKeyLocked(&c.Items[c.Rd])
 	ex.size, ex.released, ex.counted = c.Size(), 0, 0
-	ex.single = ex.size == 1
+	ex.single, ex.claimed = ex.size == 1, ex.size
 	ex.start, ex.waited = now, max(0, now-c.Items[c.Rd].entered)
 	ex.feeds = s.home != nil && ex.claimsFewLocked() && ex.feedsLocked(&c.Items[c.Rd], now)
 	if s.shed != nil {
@@ -514,4 +514,5 @@ func (s *Stage) putBackLocked(ex *executor, a, b int) {
 	m.claimed -= ex.size - ex.counted
 	ex.size, ex.counted = started, min(ex.counted, started)
 	m.claimed += ex.size - ex.counted
+	ex.claimed = started
 }

@@ -78,7 +78,7 @@ func (s *Stage) adaptiveWindowLocked() int {
 	case s.whole != nil:
 		window = s.likeSiblingsLocked(window, st.Warm)
 	}
-	window = max(window, s.claimsRoomLocked(&st)) + s.recordingRoomLocked(st.Service)
+	window = max(window, s.claimsRoomLocked(&st)) + s.recordingRoomLocked(st.Service) + s.turnRoomLocked()
 	aside := max(min(s.cloggedLocked(), asideWindows*window), s.followLumpsLocked())
 	s.mu.desk.aside = min(aside, max(0, s.mu.cfg.Capacity-window))
 	return min(window+s.mu.desk.aside, s.mu.cfg.Capacity)

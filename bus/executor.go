@@ -72,6 +72,7 @@ type executor struct {
 	waited    int64  // how long its first envelope had waited
 	seq       uint64 // number of the claim
 	size      int    // envelopes in the claim when it was made
+	claimed   int    // size, kept when the claim is handed in
 	repeats   int    // calls of the claim that were retries at once
 	unstarted int    // envelopes of the claim that were dropped instead of handled; in a topic guarded by stage.mu
 	released  int    // places given back so far
@@ -87,7 +88,7 @@ type executor struct {
 	permitRun int64   // claims since the permit was taken
 	chases    bool    // it has caught up with a lone publisher
 	feeds     bool    // it keeps its loop for another claim, see feedsLocked
-	first     bool    // or because it has had less of it than who waits, see charge
+	first     bool    // or because it has had less of it than who waits, see chargeLocked
 
 	relieved  bool         // see relieveHost; guarded by stage.mu
 	waits     atomic.Int32 // of its handler in the bus, see lendLoop
@@ -144,7 +145,7 @@ func (ex *executor) next() (then *executor, ok bool) {
 	if ex.relieved {
 		return ex.comeBackLocked(), false
 	}
-	ex.first = ex.charge(end)
+	ex.first = ex.chargeLocked(end)
 	if ex.single && s.slow.Load() {
 		if served, ok := ex.goOnLocked(end, now); ok {
 			s.unlockBusy()

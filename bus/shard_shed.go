@@ -190,13 +190,14 @@ func (s *Stage) busyInSiblingsLocked() int {
 	return max(0, p.mu.running-s.mu.active)
 }
 
-// gatheredLocked is Request.Gathered for a narrow stage that takes turns with a slow next one: two for each shard
-// that it feeds. Else it would pass on few in each turn, look slow for that, and be allowed fewer still.
+// gatheredLocked is Request.Gathered: a turnSize for each handler, or, for a narrow stage that takes turns with a slow next one,
+// two for each shard that it feeds.
 func (s *Stage) gatheredLocked(r *shedder.Request) int {
-	if r.Key != "" || s.home == nil || s.mu.count.hopped == 0 || !s.takesTurnsLocked(int64(r.Now)) {
-		return 0
+	n := s.turnRoomLocked() * r.Concurrency
+	if r.Key == "" && s.home != nil && s.mu.count.hopped > 0 && s.takesTurnsLocked(int64(r.Now)) {
+		n = max(n, 2*(s.whole.place.Load().n-r.Concurrency))
 	}
-	return max(0, min(2*(s.whole.place.Load().n-r.Concurrency), r.Waiting-1))
+	return max(0, min(n, r.Waiting-1))
 }
 
 // takesTurnsLocked says whether a slow handler of another stage has the loop that s needs, or s makes up for that now.

@@ -3,6 +3,7 @@ package bus
 import (
 	"slices"
 	"sync/atomic"
+	"time"
 )
 
 // The stages that want a loop share its time evenly. By turns alone a stage with a backlog of long calls would
@@ -11,9 +12,14 @@ import (
 
 // fairClock is the virtual time of a loop, in nanoseconds. It belongs to who has the loop's permit, as do the tags.
 type fairClock struct {
-	now    int64       // the tag of the last claim
-	latest int64       // the highest tag
-	shared atomic.Bool // the loop was lent during the claim
+	now     int64       // the tag of the last claim
+	latest  int64       // the highest tag
+	shared  atomic.Bool // the loop was lent during the claim
+	slowest struct {    // the part whose calls take longest of late
+		part  *Stage
+		call  time.Duration // in the mean
+		until int64         // bus clock
+	}
 }
 
 // leastCharge is what a claim counts for however short it was: quick stages simply take turns, and no clock that stands
@@ -23,9 +29,9 @@ const leastCharge = int64(slowHandler)
 // tagOf is the tag of a part. What it has left unused is not saved up.
 func (c *fairClock) tagOf(s *Stage) int64 { return max(c.now, s.tag) }
 
-// charge books the claim of ex that was over at end, with what has run in its turn. It reports whether its
+// chargeLocked books the claim of ex that was over at end, with what has run in its turn. It reports whether its
 // stage still comes before all that wait for the loop. A thief has only time that nobody wanted.
-func (ex *executor) charge(end int64) (first bool) {
+func (ex *executor) chargeLocked(end int64) (first bool) {
 	if !ex.permit.loops() || ex.away != nil || ex.permitRun == 0 {
 		return false
 	}
@@ -33,6 +39,9 @@ func (ex *executor) charge(end int64) (first bool) {
 	took := min(end-ex.start, int64(s.bus.cfg.Stall)) // a call that hung is not followed by as long a pause
 	if c.shared.Load() && c.shared.Swap(false) {
 		took = 0
+	}
+	if took >= leastCharge*int64(ex.claimed) || c.slowest.part != nil {
+		c.compareLocked(s, max(1, ex.claimed), time.Duration(took), end)
 	}
 	c.now = c.tagOf(s)
 	s.tag = c.now + max(leastCharge, took)
@@ -58,4 +67,41 @@ func (c *fairClock) next(line []*Stage) (at int) {
 		}
 	}
 	return at
+}
+
+// turnSize is how many envelopes a part can handle in the time that it gets for one call of the slowest of its shard. So many
+// have to be allowed to wait during that call. Else the part would get little done, look slow for that, and be allowed fewer still.
+type turnSize struct {
+	each  pace // of the loop's time, with the next stages that run along
+	n     int
+	until int64 // bus clock
+}
+
+// slowestKept is for how many of its calls the slowest is expected back.
+const slowestKept = 16
+
+// compareLocked takes in that n envelopes of s have taken so much of the loop's time.
+func (c *fairClock) compareLocked(s *Stage, n int, took time.Duration, now int64) {
+	t, o := &s.mu.turn, &c.slowest
+	if t.each.add(took/time.Duration(n), now); now > o.until || o.part == s {
+		o.part, o.call = nil, 0
+	}
+	own := max(1, t.each.mean)
+	if own >= max(slowHandler, o.call) {
+		o.part, o.call, o.until = s, own, now+slowestKept*int64(own)
+	}
+	if s.sentLocked()+s.heldLocked() > 0 {
+		t.n /= 2 // more would only wait for a next stage
+	} else {
+		t.n += n
+	}
+	t.n, t.until = max(0, min(t.n, int(min(o.call/own, maxCapacity))-1)), o.until
+}
+
+// turnRoomLocked is how many may wait for a turn of s, beyond those that would where it had the shard to itself.
+func (s *Stage) turnRoomLocked() int {
+	if t := &s.mu.turn; t.n > 0 && s.needsLoop() && s.bus.clock.Coarse() < t.until {
+		return t.n
+	}
+	return 0
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/shedder"
 )
 
 const shortCall, longCall = 100 * time.Microsecond, 4 * time.Millisecond
@@ -104,4 +105,51 @@ func TestAStageDoesNotPayForTheTimeThatItHasLent(t *testing.T) {
 		time.Sleep(time.Second)
 		require.Equal(t, 40*remote, timeUsed(far, remote))
 	})
+}
+
+// It asks for a third of the shards' time.
+func TestAQuickStageRefusesNothingThatFitsIntoItsTurns(t *testing.T) {
+	const shards = 4
+	for _, door := range []string{"shedder", "credit"} {
+		for _, keyed := range []bool{false, true} {
+			onShards(t, fmt.Sprint(door, "/", keyed), shards, func(t *testing.T, b *bus.Bus) {
+				c := bus.StageConfig{Full: bus.Credit}
+				if door == "shedder" {
+					law, err := shedder.New(shedder.Config{})
+					require.NoError(t, err)
+					c = bus.StageConfig{Shedder: law}
+				}
+				saturate(newSleeper(t, b, "slow", bus.StageConfig{}, 3*longCall).Publish, 0)
+				quick := newSleeper(t, b, "quick", c, shortCall)
+				for i := range 4000 {
+					var e bus.Envelope
+					if keyed {
+						e.Key = strconv.Itoa(i)
+					}
+					if err := quick.TryPublish(&e); i >= 2000 {
+						require.NoError(t, err)
+					}
+					time.Sleep(3 * shortCall / shards)
+				}
+			})
+		}
+	}
+}
+
+// Below the capacity all is taken; above it the room for turns makes no queue.
+func TestTheWindowOfASerialStageBeforeASlowWideOne(t *testing.T) {
+	const shards, count = 8, 3000
+	for _, percent := range []int{70, 200} {
+		onShards(t, fmt.Sprint(percent), shards, func(t *testing.T, b *bus.Bus) {
+			front := newSleeper(t, b, "front", bus.StageConfig{Full: bus.Credit, Concurrency: 1}, shortCall/2)
+			wide := newSleeper(t, b, "wide", bus.StageConfig{Full: bus.Credit}, 0)
+			for range count {
+				_ = front.TryPublish(&bus.Envelope{Payload: nap{d: longCall, at: time.Now()}, Slip: bus.Via("wide")})
+				time.Sleep(longCall / shards * 100 / time.Duration(percent))
+			}
+			calls, _ := wide.counts()
+			require.Greater(t, calls, count*95/max(100, percent))
+			require.Less(t, wide.waited(0.5), 7*longCall)
+		})
+	}
 }

@@ -289,6 +289,7 @@ type stageMu struct {
 	total      stat.Histogram
 	fedAt      int64 // when the last claim was made, if more waited then; see feedsLocked
 	feedsUntil int64
+	turn       turnSize
 }
 
 // idBlock hands out envelope ids from blocks that the bus leases.

@@ -77,8 +77,8 @@ type Request struct {
 	// Starting is how many of Waiting have woken a worker that has not taken them yet, as in a
 	// lump that comes faster than goroutines start. The bus sets it where handlers take 20 µs or more.
 	Starting int
-	// Gathered is how many of Waiting it takes to keep a wider next stage at work, with which this one
-	// takes turns at a shard. [Adaptive] takes them for no queue, as far as its Budget and Guards.MaxTarget allow.
+	// Gathered is how many of Waiting it takes to use the stage's turns at shards that it shares with a slower one, or to keep
+	// a wider next stage at work. [Adaptive] takes them for no queue, as far as its Budget and Guards.MaxTarget allow.
 	// The bus takes their time off Deadline.
 	Gathered int
 	// Behind is how many have the same key and are served before it one at a time, however many
