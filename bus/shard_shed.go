@@ -1,7 +1,9 @@
 package bus
 
 import (
+	"slices"
 	"sync/atomic"
+	"time"
 
 	"github.com/sedabus/seda/shedder"
 )
@@ -190,14 +192,44 @@ func (s *Stage) busyInSiblingsLocked() int {
 	return max(0, p.mu.running-s.mu.active)
 }
 
-// gatheredLocked is Request.Gathered: a turnSize for each handler, or, for a narrow stage that takes turns with a slow next one,
+// turnRoomForLocked is turnRoomLocked for all handlers, unless e is on its way to the slower stage: it would only wait there.
+func (s *Stage) turnRoomForLocked(e *Envelope, l *shedder.Load) int {
+	n := s.turnRoomLocked()
+	if n == 0 || slices.Contains(e.Slip.ahead(), s.mu.turn.of) {
+		return 0
+	}
+	return n * l.Concurrency
+}
+
+// gatheredLocked is Request.Gathered: that room, or, for a narrow stage that takes turns with a slow next one,
 // two for each shard that it feeds.
-func (s *Stage) gatheredLocked(r *shedder.Request) int {
-	n := s.turnRoomLocked() * r.Concurrency
+func (s *Stage) gatheredLocked(e *Envelope, r *shedder.Request) int {
+	n := s.turnRoomForLocked(e, &r.Load)
 	if r.Key == "" && s.home != nil && s.mu.count.hopped > 0 && s.takesTurnsLocked(int64(r.Now)) {
 		n = max(n, 2*(s.whole.place.Load().n-r.Concurrency))
 	}
 	return max(0, min(n, r.Waiting-1))
+}
+
+// turnAhead is what waits for a turn in the stages that a publish visits before the one that is asked.
+type turnAhead struct {
+	n    int
+	time time.Duration // of such a turn
+}
+
+// allowForTurnsLocked returns how many of these are no queue to s either, since they fit into its turn, and adds those of s.
+func (a *asking) allowForTurnsLocked(s *Stage, e *Envelope, r *shedder.Request) (fit int) {
+	t := &a.turn
+	if call := s.mu.pace.mean; t.n > 0 && call > 0 && s.needsLoop() {
+		fit = max(0, min(t.n, fitBeside(call, t.time)*r.Concurrency-r.Gathered))
+	}
+	if room := s.turnRoomForLocked(e, &r.Load); room > 0 {
+		t.n, t.time = t.n+min(r.Gathered, room), max(t.time, s.mu.turn.time)
+	}
+	if n := r.Gathered + fit; n > 0 { // s has its loops for half of the time at most
+		a.gathering = max(a.gathering, 2*s.mu.per*time.Duration(n)/time.Duration(max(1, r.Concurrency)))
+	}
+	return fit
 }
 
 // takesTurnsLocked says whether a slow handler of another stage has the loop that s needs, or s makes up for that now.

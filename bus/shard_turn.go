@@ -74,7 +74,9 @@ func (c *fairClock) next(line []*Stage) (at int) {
 type turnSize struct {
 	each  pace // of the loop's time, with the next stages that run along
 	n     int
-	until int64 // bus clock
+	time  time.Duration // of that call
+	of    string        // whose it is
+	until int64         // bus clock
 }
 
 // slowestKept is for how many of its calls the slowest is expected back.
@@ -86,7 +88,7 @@ func (c *fairClock) compareLocked(s *Stage, n int, took time.Duration, now int64
 	if t.each.add(took/time.Duration(n), now); now > o.until || o.part == s {
 		o.part, o.call = nil, 0
 	}
-	own := max(1, t.each.mean)
+	own := max(1, t.each.mean, s.mu.pace.mean)
 	if own >= max(slowHandler, o.call) {
 		o.part, o.call, o.until = s, own, now+slowestKept*int64(own)
 	}
@@ -95,7 +97,10 @@ func (c *fairClock) compareLocked(s *Stage, n int, took time.Duration, now int64
 	} else {
 		t.n += n
 	}
-	t.n, t.until = max(0, min(t.n, int(min(o.call/own, maxCapacity))-1)), o.until
+	t.n, t.time, t.until = min(t.n, fitBeside(own, o.call)), o.call, o.until
+	if t.n > 0 {
+		t.of = o.part.name
+	}
 }
 
 // turnRoomLocked is how many may wait for a turn of s, beyond those that would where it had the shard to itself.
@@ -105,3 +110,6 @@ func (s *Stage) turnRoomLocked() int {
 	}
 	return 0
 }
+
+// fitBeside is how many more calls than one fit into a turn.
+func fitBeside(call, turn time.Duration) int { return max(0, int(min(turn/call, maxCapacity))-1) }

@@ -13,7 +13,6 @@ import (
 
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/bustest"
-	"github.com/sedabus/seda/shedder"
 )
 
 const shortCall, longCall = 100 * time.Microsecond, 4 * time.Millisecond
@@ -107,22 +106,24 @@ func TestAStageDoesNotPayForTheTimeThatItHasLent(t *testing.T) {
 	})
 }
 
-// It asks for a third of the shards' time.
+// It asks for about a third of the shards' time.
 func TestAQuickStageRefusesNothingThatFitsIntoItsTurns(t *testing.T) {
 	const shards = 4
-	for _, door := range []string{"shedder", "credit"} {
+	for _, door := range []string{"shedder", "credit", "later shedder"} {
 		for _, keyed := range []bool{false, true} {
 			onShards(t, fmt.Sprint(door, "/", keyed), shards, func(t *testing.T, b *bus.Bus) {
 				c := bus.StageConfig{Full: bus.Credit}
-				if door == "shedder" {
-					law, err := shedder.New(shedder.Config{})
-					require.NoError(t, err)
-					c = bus.StageConfig{Shedder: law}
+				if door != "credit" {
+					c = bus.StageConfig{Shedder: shell(t, nil)}
 				}
 				saturate(newSleeper(t, b, "slow", bus.StageConfig{}, 3*longCall).Publish, 0)
 				quick := newSleeper(t, b, "quick", c, shortCall)
+				var way bus.Slip
+				if door == "later shedder" {
+					quick, way = newSleeper(t, b, "front", bus.StageConfig{Shedder: shell(t, nil)}, shortCall/4), bus.Via("quick")
+				}
 				for i := range 4000 {
-					var e bus.Envelope
+					e := bus.Envelope{Slip: way}
 					if keyed {
 						e.Key = strconv.Itoa(i)
 					}

@@ -38,10 +38,11 @@ type asking struct {
 	transit   time.Duration // until it arrives at the stage that is asked next
 	tail      time.Duration // how long it takes after that stage, if no later shedder counts that
 	gathering time.Duration // behind what is Gathered, which is in no wait that was predicted
-	before    int           // how much is in the stages until there
-	inFront   int           // of that: neither delayed nor of a lower class
-	later     bool          // it does not arrive now: a delayed publish, or not the first stage
-	at        *Stage        // whose shedder is being asked: at its door, but not in asked yet
+	turn      turnAhead
+	before    int    // how much is in the stages until there
+	inFront   int    // of that: neither delayed nor of a lower class
+	later     bool   // it does not arrive now: a delayed publish, or not the first stage
+	at        *Stage // whose shedder is being asked: at its door, but not in asked yet
 	asked     []question
 	n         int
 	extension extension       // that it is taken to make after the stage that was asked last
@@ -118,6 +119,7 @@ func (a *asking) begin(s *Stage) {
 	}
 	a.transit, a.before, a.later, a.late, a.n, a.pushOut = 0, 0, false, false, 0, -1
 	a.on, a.inside, a.hop, a.tail, a.gathering, a.guessed, a.inFront = wayOn{}, false, false, 0, 0, 0, 0
+	a.turn = turnAhead{}
 }
 
 // lookAhead notes what the shedders of st have to know of slip, e's way after it. The queues
@@ -300,8 +302,7 @@ func (s *Stage) describeLoad(a *asking, e *Envelope, own int32, r *shedder.Reque
 	if r.Waiting > 0 {
 		s.weighBranchesLocked(&r.Load, r.Class, a.on)
 		r.Starting = s.startingOfAllLocked()
-		r.Gathered = s.gatheredLocked(r)
-		a.gathering = max(a.gathering, 2*m.per*time.Duration(r.Gathered)) // s has its loop for half of the time at most
+		r.Gathered = s.gatheredLocked(e, r)
 	}
 	free := 0
 	if r.Waiting > 0 && (!a.later || !s.crowded()) { // hops that are parked may have got other keys on their way
@@ -310,7 +311,8 @@ func (s *Stage) describeLoad(a *asking, e *Envelope, own int32, r *shedder.Reque
 	if free > 0 {
 		a.waiting = notAlike // it is refused for those at the door with it
 	}
-	before, late := a.before+s.delayedOfAllLocked(), a.late
+	fit := a.allowForTurnsLocked(s, e, r)
+	before, late := max(0, a.before-fit)+s.delayedOfAllLocked(), a.late
 	a.leaveLocked(s, e, &r.Load)
 	a.before -= r.Gathered / gatheredSpare
 	a.extension = m.extensions.next()

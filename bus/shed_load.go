@@ -170,7 +170,7 @@ func (s *Stage) boundHopsLocked() {
 		capacity := m.cfg.Capacity
 		if s.whole != nil { // the siblings' work is within the bound, too
 			capacity = s.capacityNow()
-			bound = s.boundOfPart(bound)
+			bound = s.boundOfPart(bound) + s.turnRoomLocked()
 		}
 		slack = int64(max(0, capacity-bound-m.delayed-max(0, m.parked)))
 		if m.desk != nil {
