@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/bustest"
@@ -60,4 +61,27 @@ func longestPublish(ctx context.Context, s *bus.Stage, key int, pause time.Durat
 		longest = max(longest, time.Since(began))
 	}
 	return longest
+}
+
+// Fewer handlers run than might, for want of keys or of MaxHandlers. The backlog is not that of one key.
+func TestAWindowFallsAtThePaceOfAllBusyKeys(t *testing.T) {
+	const handlers = 32
+	for _, c := range []struct{ keys, maxHandlers int }{{keys: 16}, {keys: 1000, maxHandlers: handlers}} {
+		for _, shards := range []int{0, 4} {
+			t.Run(fmt.Sprint(c.keys, "/", shards), func(t *testing.T) {
+				bustest.Run(t, bus.Config{Shards: shards, MaxHandlers: c.maxHandlers}, func(t *testing.T, b *bus.Bus) {
+					bustest.Start(t, b)
+					bustest.Stage(t, b, "other", bus.StageConfig{}, ack) // it keeps one of MaxHandlers
+					cfg := bus.StageConfig{Full: bus.Credit, Order: bus.ByKey, Concurrency: handlers, Credit: bus.CreditConfig{TargetFactor: 50}}
+					s := newSleeper(t, b, "s", cfg, time.Millisecond)
+					saturate(s.Publish, c.keys)
+					time.Sleep(100 * time.Millisecond)
+					require.Greater(t, s.read().Depth, 20*handlers)
+					require.NoError(t, s.Tune(func(c *bus.StageConfig) { c.Credit.TargetFactor = 2 }))
+					time.Sleep(400 * time.Millisecond)
+					require.Less(t, s.read().Depth, 4*handlers)
+				})
+			})
+		}
+	}
 }

@@ -239,7 +239,7 @@ func (s *Stage) sizeByLeaseLocked(l *Lease, now int64, err error) {
 func (s *Stage) tellSizerLocked(t *credit.Sample) {
 	m, z := &s.mu, s.sizerLocked()
 	t.Waiting, t.Workers = s.startableLocked(), s.workersLocked()
-	t.Behind = s.behindKeysLocked(t)
+	t.Behind, t.Keys = s.behindKeysLocked(t)
 	t.Waiting = max(t.Waiting, t.Behind)
 	t.Apart = s.whole != nil && !s.pooledLocked() && s.whole.place.Load().homes > 1
 	z.mu.Lock()
@@ -254,26 +254,29 @@ func (s *Stage) tellSizerLocked(t *credit.Sample) {
 	}
 }
 
-// behindKeysLocked is how many envelopes wait although handlers are free, in all parts that share these.
-func (s *Stage) behindKeysLocked(t *credit.Sample) int {
+// behindKeysLocked is how many envelopes wait although handlers are free, in all parts that share these,
+// and how many keys work them off side by side. A few followers beside those of a hot key do not count as one.
+func (s *Stage) behindKeysLocked(t *credit.Sample) (waiting, keys int) {
 	m := &s.mu
 	if (m.keyed == nil && m.locks == nil) || m.pull != nil {
-		return 0
+		return 0, 0
 	}
-	waiting, running := t.Waiting, m.active
+	waiting, longest, running := t.Waiting, m.keyed.mostOfOneKey(t.Waiting), m.active
 	if s.pooledLocked() {
 		storeChanged(&s.load.waiting, waiting)
+		storeChanged(&s.followers, longest)
 		waiting, running = 0, s.whole.limits.out()
 		for _, p := range s.whole.parts() {
 			if !p.idle.Load() {
 				waiting += int(p.load.waiting.Load())
+				longest = max(longest, int(p.followers.Load()))
 			}
 		}
 	}
-	if running >= t.Workers {
-		return 0
+	if running >= t.Workers || s.bus.permits.awaited(s) {
+		return 0, 0
 	}
-	return waiting
+	return waiting, min(waiting/max(1, longest), running)
 }
 
 // starvedLocked tells the sizer of an executor that found nothing to do although

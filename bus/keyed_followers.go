@@ -98,6 +98,22 @@ func (k *keyed) oldest() (from *fifo, of *followers) {
 	return from, of
 }
 
+// mostOfOneKey is about how many of those that wait in the stage may have the same key. k may be nil.
+// There may be too many side lists to look at each: a long one is among the old ones.
+func (k *keyed) mostOfOneKey(waiting int) (n int) {
+	if k == nil {
+		return waiting
+	}
+	const few = 16
+	for _, side := range k.sides[:min(len(k.sides), few)] {
+		n = max(n, side.Len())
+	}
+	for i := range k.slots { // followers are back there after each call
+		n = max(n, k.slots[i].q.Len())
+	}
+	return max(n, waiting-k.n)
+}
+
 // evicted notes that one of side has gone.
 func (k *keyed) evicted(side *followers) {
 	if side.delayed {

@@ -110,6 +110,8 @@ type Stage struct {
 	tied atomic.Int32
 	// needs is, of such a part, how many free places it takes at least to serve anybody there.
 	needs atomic.Int32
+	// followers is, of a part, what mostOfOneKey has last said to behindKeysLocked.
+	followers atomic.Int32
 	// blockedOn is the next stage for whose room everything here waits.
 	blockedOn atomic.Pointer[Stage]
 	// upstream are the edges into this stage.

@@ -67,6 +67,7 @@ type Sizer struct {
 	leaving drain.Departures
 	workers int // as last seen
 	behind  int // as last seen
+	keys    int // as last seen
 	rate    float64
 
 	tau    float64       // in ns
@@ -89,6 +90,8 @@ type Sample struct {
 	// window leaves them no faster than half of what one worker gets done: else there
 	// would be no credit for the free workers until that one has worked them off.
 	Behind int
+	// Keys is how many workers work these off, if more than one: the window falls so many times as fast.
+	Keys int
 	// Apart says that the workers have one of several queues that draw on the same credits.
 	// Rare slow units do not shrink the window then: what comes to this queue
 	// during one would soon hold all credits, and the others would run empty.
@@ -143,7 +146,7 @@ func (s *Sizer) Ended(d Sample) {
 	}
 	s.turn(d.Now)
 	s.employ(d.Workers)
-	s.behind = min(d.Behind, maxWindow)
+	s.behind, s.keys = min(d.Behind, maxWindow), max(d.Keys, 1)
 	w := float64(s.workers)
 	most := math.Inf(1)
 	if s.rate > 0 {
@@ -284,7 +287,7 @@ func (s *Sizer) leastNow() int {
 	if s.behind <= 0 {
 		return 0
 	}
-	step := math.Ceil(targets * s.target() / (4 * max(1, s.mean())))
+	step := math.Ceil(float64(s.keys) * targets * s.target() / (4 * max(1, s.mean())))
 	return int(max(0, min(float64(s.window)-step, float64(s.behind)+float64(s.workers))))
 }
 

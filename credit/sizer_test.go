@@ -139,7 +139,7 @@ func TestSizerTakesAnyNumberAndClock(t *testing.T) {
 		for _, n := range []int{-1, 0, 1, math.MaxInt} {
 			for _, v := range []float64{math.NaN(), math.Inf(1), -1, 1e300} {
 				s.Ended(credit.Sample{Now: now, N: n, Service: now, Squares: v, Waiting: n, Workers: n})
-				s.Ended(credit.Sample{Now: now, N: 1, Service: now, Squares: v, Waiting: n, Workers: n, Behind: n})
+				s.Ended(credit.Sample{Now: now, N: 1, Service: now, Squares: v, Waiting: n, Workers: n, Behind: n, Keys: n})
 				s.Starved(now)
 				for _, w := range []int{math.MinInt, 0, 1, math.MaxInt} {
 					got := s.Window(w, 1000)
