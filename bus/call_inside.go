@@ -44,11 +44,7 @@ type callers struct {
 // callerOf returns who calls s with ctx and e; its ex is nil if that is no handler of the bus.
 func (s *Stage) callerOf(ctx context.Context, e *Envelope, c *call) caller {
 	b := s.bus
-	held := b.heldBy(ctx)
-	if held == nil {
-		return caller{}
-	}
-	ex := b.handlerOf(ctx)
+	held, ex := b.whoWaits(ctx)
 	if ex == nil {
 		return caller{held: held}
 	}

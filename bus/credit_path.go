@@ -266,10 +266,11 @@ func (s *Stage) leaveEdge() {
 
 func (s *Stage) waitForPath(ctx context.Context, e *Envelope, way *clog, w *pathWaiter, hopTimeout time.Duration) (*clog, error) {
 	var limit, overdue time.Duration
-	if s.bus.waitsInside(ctx) {
+	held, handler := s.bus.whoWaits(ctx)
+	if w.inside || handler != nil {
 		limit = insideLimit(ctx, hopTimeout)
 	}
-	defer s.makeWay(ctx).resume()
+	defer s.makeWay(held).resume()
 	stop, timeout := s.waitLimits(e, limit)
 	defer stop()
 	var why reason.Reason

@@ -198,10 +198,11 @@ func (s *Stage) waitInLine(ctx context.Context, w *waiter) error {
 	s.unlockAndStart()
 
 	limit, began := time.Duration(0), int64(0)
-	if (w.inside || s.bus.handlerOf(ctx) != nil) && !faults.On(faults.InsideWaits) {
+	held, handler := s.bus.whoWaits(ctx)
+	if (w.inside || handler != nil) && !faults.On(faults.InsideWaits) {
 		limit, began = insideLimit(ctx, hopTimeout), s.bus.clock.Now()
 	}
-	defer s.makeWay(ctx).resume()
+	defer s.makeWay(held).resume()
 	timeout := w.after(s.waitAtMost(&w.env, limit))
 	why, cause := s.await(ctx, w, timeout)
 	timedOut := false // by the limit of a publish from inside

@@ -1,7 +1,6 @@
 package bus
 
 import (
-	"context"
 	"slices"
 
 	"github.com/sedabus/seda/internal/queue"
@@ -164,8 +163,7 @@ func (s *Stage) reserveAhead(ex *executor, to *Stage, n int) int {
 
 // makeWay is lendLoop before a wait for room in s. If the claim of the handler that waits has reserved places
 // there, it is cut down as by the watchdog: they would stay empty until that very wait is over.
-func (s *Stage) makeWay(ctx context.Context) *executor {
-	ex := s.bus.heldBy(ctx)
+func (s *Stage) makeWay(ex *executor) *executor {
 	if ex != nil {
 		ex.giveUpPlacesIn(s)
 	}

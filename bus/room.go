@@ -58,7 +58,7 @@ func (s *Stage) AwaitRoom(ctx context.Context) error {
 
 // sleepForRoom returns when r has to look again, and whether that is because it is overdue.
 func (s *Stage) sleepForRoom(ctx context.Context, r *receiver, overdue <-chan time.Time) bool {
-	defer s.makeWay(ctx).resume()
+	defer s.makeWay(s.bus.heldBy(ctx)).resume()
 	select {
 	case <-overdue:
 		return true

@@ -53,18 +53,20 @@ func (b *Bus) hook(f func()) {
 
 // heldBy returns the executor that stands while the caller waits with ctx, or nil.
 func (b *Bus) heldBy(ctx context.Context) *executor {
-	if w := b.worker(); w != nil {
-		return w.ex
-	}
-	return b.executorOf(ctx)
+	held, _ := b.whoWaits(ctx)
+	return held
 }
 
-// handlerOf is heldBy for handlers only.
-func (b *Bus) handlerOf(ctx context.Context) *executor {
-	if w := b.worker(); w != nil && w.handles {
-		return w.ex
+// whoWaits is heldBy, and the executor whose handler the caller is, or nil.
+func (b *Bus) whoWaits(ctx context.Context) (held, handler *executor) {
+	w := b.worker()
+	if w != nil && w.handles {
+		return w.ex, w.ex
 	}
-	return b.executorOf(ctx)
+	if handler = b.executorOf(ctx); w != nil {
+		return w.ex, handler
+	}
+	return handler, handler
 }
 
 // executorOf returns the one of the bus from whose context ctx is derived, or nil.
@@ -77,5 +79,6 @@ func (b *Bus) executorOf(ctx context.Context) *executor {
 
 // waitsInside says whether the HopTimeout bounds a wait of the caller with ctx.
 func (b *Bus) waitsInside(ctx context.Context) bool {
-	return b.isInside(ctx) || b.handlerOf(ctx) != nil
+	_, handler := b.whoWaits(ctx)
+	return handler != nil || b.isInside(ctx)
 }
