@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/sedabus/seda/bus"
@@ -448,5 +449,36 @@ func TestReportNamesTheCallbackThatHasNotReturned(t *testing.T) {
 			require.Equal(t, want, r.StuckCallback.ID)
 			require.Equal(t, 299-stuck, r.Callbacks)
 		})
+	}
+}
+
+// So many callbacks gather behind the first that the stage which brings them is held back.
+func TestCallbacksDoNotHoldBackTheStageThatTheyWaitFor(t *testing.T) {
+	const count = 10_000
+	for _, w := range []innerWait{{name: "call", give: callStage}, {name: "publish", give: (*bus.Stage).Publish}} {
+		for _, shards := range []int{0, 1, 4} {
+			onShards(t, fmt.Sprint(w.name, "/", shards), shards, func(t *testing.T, b *bus.Bus) {
+				s := bustest.Stage(t, b, "s", bus.StageConfig{Capacity: count, Batch: 4}, ack)
+				next := bustest.Stage(t, b, "next", bus.StageConfig{Capacity: 4}, ack)
+				bustest.Stage(t, b, "last", bus.StageConfig{}, ack)
+				var done atomic.Int32
+				report := &bus.Envelope{Slip: bus.Via("last")}
+				e := &bus.Envelope{OnDone: func(bus.Result) {
+					if done.Load() == 0 {
+						time.Sleep(95 * time.Millisecond)
+					}
+					assert.NoError(t, w.give(next, context.Background(), report))
+					done.Add(1)
+				}}
+				for range count {
+					require.NoError(t, s.TryPublish(e))
+				}
+				began := time.Now()
+				for done.Load() < count {
+					time.Sleep(10 * time.Millisecond)
+				}
+				require.Less(t, time.Since(began), 150*time.Millisecond)
+			})
+		}
 	}
 }

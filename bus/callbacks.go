@@ -181,17 +181,40 @@ func (c *callbacks) throttle(done <-chan struct{}) {
 	}
 }
 
+// crowdedBy says whether more wait than should, and what is claimed may add to them. Other work
+// is not held back: it may be what the callbacks wait for.
+func (c *callbacks) crowdedBy(claim *chunk) bool { return c.crowded() && hasCallback(claim) }
+
+func hasCallback(c *chunk) bool {
+	for i := c.Rd; i < c.N; i++ {
+		if c.Items[i].OnDone != nil {
+			return true
+		}
+	}
+	return false
+}
+
+// awaitCallbacks is throttle after such a claim.
+func (ex *executor) awaitCallbacks() {
+	s := ex.stage
+	if ex.crowds = false; !s.bus.callbacks.crowded() {
+		return
+	}
+	ex.letGo()
+	s.mu.Lock()
+	s.mu.count.take(&ex.tally) // it may be a while
+	s.mu.Unlock()
+	defer ex.lendLoop().resume()
+	s.bus.callbacks.throttle(nil)
+}
+
 // giveWay lets others catch up with ex before it takes more: callbacks, or a lone
 // publisher. It returns the time then, and how long it has paused for the publisher: that is
 // no service time, or fast handlers would look slow. What callbacks take is: it limits the stage.
 func (ex *executor) giveWay() (now, paused int64) {
 	hops := ex.tally.hopped > 0
-	if callbacks := &ex.stage.bus.callbacks; callbacks.crowded() {
-		ex.letGo()
-		ex.stage.mu.Lock()
-		ex.stage.mu.count.take(&ex.tally) // it may be a while
-		ex.stage.mu.Unlock()
-		callbacks.throttle(nil)
+	if ex.crowds {
+		ex.awaitCallbacks()
 	}
 	end := ex.lookUp()
 	if !ex.chases {

@@ -372,6 +372,7 @@ func (s *Stage) startClaimLocked(ex *executor, now int64) {
 	s.noteKeyLocked(&c.Items[c.Rd])
 	ex.size, ex.released, ex.counted = c.Size(), 0, 0
 	ex.single, ex.claimed = ex.size == 1, ex.size
+	ex.crowds = s.bus.callbacks.crowdedBy(c)
 	ex.start, ex.waited = now, max(0, now-c.Items[c.Rd].entered)
 	ex.feeds = s.home != nil && ex.claimsFewLocked() && ex.feedsLocked(&c.Items[c.Rd], now)
 	if s.shed != nil {

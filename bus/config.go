@@ -49,7 +49,7 @@ type Config struct {
 	// shard for each of GOMAXPROCS; at most 1024. A stage whose Concurrency is not
 	// set has one handler a shard; handlers that wait for something hold up their
 	// shard, unless the stage is marked Blocking. But while one, or a hook, waits in the bus,
-	// as in Publish or Call, the other stages of its shard go on, beside each other, and
+	// as in Publish or Call, or a stage waits for slow OnDones, the other stages of its shard go on, beside each other, and
 	// finish what they have in hand after the wait (not with Pin). So what the handlers
 	// of different stages share needs a lock, even on one shard.
 	// Live-tunable, but not from or to 0: a change waits for no handler, keeps the

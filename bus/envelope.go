@@ -66,10 +66,10 @@ type Envelope struct {
 	// OnDone is called exactly once with the envelope's end if it was accepted,
 	// on a goroutine of the bus that serves all callbacks, one after the other.
 	// Keep it short: while one blocks no other is called, and once 8,192 wait the
-	// handlers of all stages, and Receive, slow down to its pace, so that memory stays bounded.
+	// stages that handle envelopes with an OnDone, and Receive, slow down to its pace, so that memory stays bounded.
 	// Once 262,144 wait, TryReceive finds nothing, and an envelope with an OnDone is ErrFull where it would
 	// evict another, become a dead letter for want of a handler, or is published for later.
-	// Hand what takes longer, or waits in the bus as Call does, to a goroutine of yours, or to a stage.
+	// Hand what takes longer, or waits for such a stage, to a goroutine of yours, or to another stage.
 	// [Stats].CallbacksPending says how many wait.
 	OnDone func(Result)
 	// Meta holds what is rarely used; nil is valid.

@@ -89,6 +89,7 @@ type executor struct {
 	chases    bool    // it has caught up with a lone publisher
 	feeds     bool    // it keeps its loop for another claim, see feedsLocked
 	first     bool    // or because it has had less of it than who waits, see chargeLocked
+	crowds    bool    // it waits for the callbacks after its claim, see crowdedBy
 
 	relieved  bool         // see relieveHost; guarded by stage.mu
 	waits     atomic.Int32 // of its handler in the bus, see lendLoop

@@ -46,6 +46,7 @@ func (ex *executor) goOnLocked(end, now int64) (served *waiter, ok bool) {
 	s.noteHotLocked(ex.solo)
 	s.noteKeyLocked(e)
 	ex.feeds = s.home != nil && ex.feedsLocked(e, now)
+	ex.crowds = e.OnDone != nil
 	ex.claim.Store(claimOf(0, 0, 1))
 	s.free.Add(1)
 	if s.whole != nil {

@@ -97,7 +97,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, bus: shop}
             exp_annotations:
-              summary: '9k completion callbacks of bus shop wait for a slow one, which holds up the handlers of all stages'
+              summary: '9k completion callbacks of bus shop wait for a slow one, which holds up the handlers'
               runbook: https://github.com/sedabus/seda/blob/main/docs/runbook.md#sedacallbacksbehind
   - name: 'SedaShardHeldUp: a handler that does not return fires, one that is slow now and then does not'
     interval: 1m

@@ -93,7 +93,7 @@ type Bus struct {
 	MaxHandlers int               `json:"max_handlers"` // 0 is no bound
 	Letters     int               `json:"letters"`
 	// CallbacksBehind is how many completion callbacks wait for a slow one, if so many do
-	// that the handlers of all stages wait for it, too, or are about to.
+	// that handlers wait for it, too, or are about to.
 	CallbacksBehind int     `json:"callbacks_behind,omitempty"`
 	SheddingOff     bool    `json:"shedding_off,omitempty"` // the kill switch is thrown: no stage sheds, whatever its shedder's mode
 	Shards          int     `json:"shards,omitempty"`       // 0 is none

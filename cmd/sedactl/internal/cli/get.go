@@ -90,7 +90,7 @@ func busLines(b *api.Bus) []table.Line {
 			table.Count(b.Accepted), table.Count(b.Completed), table.Count(b.Lettered), table.Count(reading.Total(b.Dropped)), table.Count(b.Abandoned), table.Count(b.Pending))},
 	}}
 	if b.CallbacksBehind > 0 {
-		lines = append(lines, table.Line{{Text: table.Count(b.CallbacksBehind) + " completion callbacks wait for a slow one, and all handlers with them", Style: table.Red}})
+		lines = append(lines, table.Line{{Text: table.Count(b.CallbacksBehind) + " completion callbacks wait for a slow one, and handlers with them", Style: table.Red}})
 	}
 	for _, st := range b.Stalled {
 		text := fmt.Sprintf("shard %d is held up by a handler of %s since %s", st.Shard, st.Stage, st.Since.Local().Format("15:04:05"))
