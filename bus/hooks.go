@@ -16,7 +16,7 @@ import (
 // Hooks are called on changes. Every field is optional. No lock is held during
 // a call, and a panic or a runtime.Goexit in one is contained and counted. Each
 // runs on a goroutine of its own, for which the bus waits. One that publishes and has to wait lets the other stages of a shard
-// go on, as a handler does, but only its context limits that wait.
+// go on, as a handler does (not with Config.Pin), but only its context limits that wait.
 type Hooks struct {
 	// Drop gets every envelope that ended Dropped, in batches, on a goroutine
 	// of the bus that serves all drops one after the other. The slice is valid
