@@ -27,6 +27,7 @@ type desk struct {
 	postponed int               // of an adaptive one: for so many publishes for later it was made
 	overdue   overdue           // among them
 	lumps     int               // and for so much of the lumps at clogged edges
+	turn      int               // and for a turnSize of so many
 	shared    int               // of it: what the edges have their shares of
 	plain     []*account        // of publishes without a Producer, one a class
 	accounts  []*account        // all that have an entry in the ledger

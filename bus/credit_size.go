@@ -78,7 +78,8 @@ func (s *Stage) adaptiveWindowLocked() int {
 	case s.whole != nil:
 		window = s.likeSiblingsLocked(window, st.Warm)
 	}
-	window = max(window, s.claimsRoomLocked(&st)) + s.recordingRoomLocked(st.Service) + s.turnRoomLocked()
+	s.mu.desk.turn = s.turnRoomLocked()
+	window = max(window, s.claimsRoomLocked(&st)) + s.recordingRoomLocked(st.Service) + s.mu.desk.turn
 	aside := max(min(s.cloggedLocked(), asideWindows*window), s.followLumpsLocked())
 	s.mu.desk.aside = min(aside, max(0, s.mu.cfg.Capacity-window))
 	return min(window+s.mu.desk.aside, s.mu.cfg.Capacity)
@@ -217,7 +218,7 @@ func (s *Stage) copiedLocked() {
 		return
 	}
 	slow := slices.ContainsFunc(*m.topic.subs.Load(), func(sub *subscription) bool { return sub.lag == LagWait && sub.to.slow.Load() })
-	if m.desk.keptUp == slow {
+	if m.desk.keptUp == slow || m.desk.turn != s.turnRoomLocked() {
 		m.desk.keptUp = !slow
 		s.setWindowLocked()
 	}

@@ -33,7 +33,7 @@ func (p *placement) spreadOut(over *spread) *Stage {
 	if p.homes == 1 {
 		return p.parts[p.first]
 	}
-	if first := p.parts[p.first]; first.slow.Load() || first.slowOnAverage.Load() {
+	if first := p.parts[p.first]; first.slow.Load() || first.dealtSingly.Load() {
 		return p.inTurn(first.whole.turns.publish.take()) // each handler is to have some
 	}
 	r, _ := over.pool.Get().(*spreadState)

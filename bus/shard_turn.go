@@ -85,10 +85,11 @@ const slowestKept = 16
 // compareLocked takes in that n envelopes of s have taken so much of the loop's time.
 func (c *fairClock) compareLocked(s *Stage, n int, took time.Duration, now int64) {
 	t, o := &s.mu.turn, &c.slowest
+	t.each.mean = max(t.each.mean, s.mu.pace.mean) // it has missed what s did in the turns of others
 	if t.each.add(took/time.Duration(n), now); now > o.until || o.part == s {
 		o.part, o.call = nil, 0
 	}
-	own := max(1, t.each.mean, s.mu.pace.mean)
+	own := max(1, t.each.mean)
 	if own >= max(slowHandler, o.call) {
 		o.part, o.call, o.until = s, own, now+slowestKept*int64(own)
 	}
@@ -109,6 +110,13 @@ func (s *Stage) turnRoomLocked() int {
 		return t.n
 	}
 	return 0
+}
+
+// besideSlowLocked says that s has to wait long for its turns. Shards are hardly idle then, and would not take
+// on what a run of publishes brings to one of them.
+func (s *Stage) besideSlowLocked() bool {
+	t := &s.mu.turn
+	return t.time >= watchAfter && s.bus.clock.Coarse() < t.until
 }
 
 // fitBeside is how many more calls than one fit into a turn.

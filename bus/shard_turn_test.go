@@ -154,3 +154,25 @@ func TestTheWindowOfASerialStageBeforeASlowWideOne(t *testing.T) {
 		})
 	}
 }
+
+// The topic is quick. What it brings is a third of the work of four shards, and more than one can do.
+func TestPublishesAreSpreadEvenlyWhileNoShardIsIdle(t *testing.T) {
+	const shards = 4
+	for _, full := range []bus.FullPolicy{bus.Reject, bus.Credit} {
+		onShards(t, full.String(), shards, func(t *testing.T, b *bus.Bus) {
+			saturate(newSleeper(t, b, "slow", bus.StageConfig{}, 3*longCall).Publish, 0)
+			quick := newSleeper(t, b, "quick", bus.StageConfig{}, shortCall)
+			topic := bustest.Stage(t, b, "topic", bus.StageConfig{Delivery: bus.PubSub, Full: full}, nil)
+			require.NoError(t, topic.SubscribeStage(quick.Stage, bus.LagWait))
+			for i := range 6000 {
+				if i < 3000 {
+					_ = topic.TryPublish(new(bus.Envelope))
+				} else {
+					require.NoError(t, topic.TryPublish(&bus.Envelope{Payload: nap{d: shortCall, at: time.Now()}}))
+				}
+				time.Sleep(3 * shortCall / shards)
+			}
+			require.Less(t, quick.waited(0.99), 4*longCall)
+		})
+	}
+}

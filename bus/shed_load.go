@@ -238,6 +238,9 @@ func (s *Stage) notePaceLocked(per time.Duration, now int64) {
 	if slow := s.mu.pace.mean >= slowHandler; slow != s.slowOnAverage.Load() { // publishers read its line
 		s.slowOnAverage.Store(slow)
 	}
+	if singly := s.mu.pace.mean >= slowHandler || s.besideSlowLocked(); singly != s.dealtSingly.Load() {
+		s.dealtSingly.Store(singly)
+	}
 }
 
 // stuckAfter is how long a handler has had its key at least when that is taken for stuck.

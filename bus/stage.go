@@ -86,6 +86,7 @@ type Stage struct {
 	home        *runLoop                      // of a part; nil is none
 	whole       *Stage                        // of a part
 	blocking    bool                          // of a part: its handlers run beside the shard's loop
+	dealtSingly atomic.Bool                   // of a part: publishes without a key are not to come in runs
 	place       atomic.Pointer[placement]     // of a whole: its parts, and who has which work
 	moving      atomic.Pointer[chan struct{}] // of a whole: closed at the end of the move under way; nil is none
 	gate        atomic.Int32                  // of a whole: reasons for which nothing of it starts
