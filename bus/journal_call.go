@@ -55,6 +55,10 @@ func (j *journalCall) run() {
 
 // record is ask for what cannot be refused any more.
 func (j *journalCall) record() {
+	if p := &j.bus.accepting.probe; len(j.entries) > 0 { // never held up, but an accept behind it is not alone
+		p.inside.Add(1)
+		defer p.leave()
+	}
 	if b, n := j.bus, len(j.entries); j.ask() != nil {
 		b.journalErrors.Add(uint64(n))
 	}

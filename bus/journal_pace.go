@@ -16,10 +16,13 @@ type acceptTime struct {
 	calls atomic.Int32 // that are under way
 	usual atomic.Int64 // see get
 	queue acceptQueue
+	probe acceptProbe
 	mu    struct {
 		sync.Mutex               // a leaf
 		mean       time.Duration // of late
+		turn       time.Duration // that mean with all waits
 		base       time.Duration // of calls that began alone, or the lowest mean since
+		queued     bool          // as the latest probe has found
 	}
 }
 
@@ -41,15 +44,46 @@ func (t *acceptTime) add(began, now int64, among int32) {
 	m.base = min(m.base, m.mean)
 	t.usual.Store(int64(m.mean))
 	t.queue.add(began, now, among, took > 2*m.base)
+	m.turn += (took - m.turn) / paceSpan
+	t.probe.add(isLong(took, m.base), 1/float64(among), m.turn)
+}
+
+// isLong says that a call took clearly more than the two flushes of a group commit.
+func isLong(took, alone time.Duration) bool { return took > 2*alone+alone/4 }
+
+// addProbe is told the time of a call for which the journal was emptied.
+func (t *acceptTime) addProbe(took time.Duration) {
+	m := &t.mu
+	m.Lock()
+	defer m.Unlock()
+	switch {
+	case isLong(m.turn, took): // a queue, or it was quick by chance
+		m.base, m.queued = min(m.base, (m.base+took)/2), true
+	case m.queued: // it may have been slow by chance: another one soon
+		m.base, m.queued, t.probe.patience = min(took, 2*m.base), false, 0
+	default:
+		m.base, t.probe.patience = min(took, m.turn), 0
+	}
+	m.mean = max(m.mean, m.base)
 }
 
 // recordAccepts asks the journal for those who wait to enter.
 func (s *Stage) recordAccepts(entries []Entry) error {
-	b := s.bus
-	began, among := b.clock.Now(), b.accepting.calls.Add(1)
+	b, t := s.bus, &s.bus.accepting
+	among := t.calls.Add(1)
+	own, held := t.probe.enter()
+	defer t.probe.leave()
+	if own != nil {
+		defer t.probe.open(own)
+	}
+	began := b.clock.Now()
 	err := b.newJournalCall(s.name, entries).ask()
-	if b.accepting.calls.Add(-1); err == nil {
-		b.accepting.add(began, b.clock.Now(), among)
+	switch t.calls.Add(-1); {
+	case err != nil:
+	case own != nil:
+		t.addProbe(time.Duration(b.clock.Now() - began))
+	case !held:
+		t.add(began, b.clock.Now(), among)
 	}
 	return err
 }
@@ -92,5 +126,9 @@ func (s *Stage) recordingRoomLocked(service time.Duration) int {
 		return 0
 	}
 	meanwhile := endedWithin(s.bus.accepting.get(), s.workersLocked(), service)
-	return min(2*coming, s.shareOfLocked(meanwhile))
+	room := s.shareOfLocked(meanwhile)
+	if p := &s.bus.accepting.probe; coming > room && !p.wanted.Load() {
+		p.wanted.Store(true)
+	}
+	return min(2*coming, room)
 }

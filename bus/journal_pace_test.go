@@ -256,3 +256,46 @@ func TestAGroupCommitThatSlowsIsNoQueueToDeadlines(t *testing.T) {
 		require.Greater(t, met, 800)
 	})
 }
+
+func TestAJournalThatWasQuickerOnceKeepsNoHandlersIdle(t *testing.T) {
+	const flush = 10 * time.Millisecond
+	for name, quick := range map[string]int32{"the first call": 1, "at first": 200} {
+		disk := func() func() {
+			var calls atomic.Int32
+			return func() {
+				if calls.Add(1) <= quick {
+					time.Sleep(flush / 100)
+				} else {
+					time.Sleep(flush)
+				}
+			}
+		}
+		t.Run(name, func(t *testing.T) {
+			overloadBehind(t, disk, func(t *testing.T, use float64, longest time.Duration) {
+				require.Greater(t, use, 0.9)
+				require.Less(t, longest, 3*flush)
+			})
+		})
+	}
+}
+
+func TestAnAcceptThatHangsHoldsOthersUpOnlyForAMoment(t *testing.T) {
+	const flush = 5 * time.Millisecond
+	disk := func() func() {
+		var calls atomic.Int32
+		return func() {
+			switch calls.Add(1) {
+			case 1: // all others are long after it, and the bus tries to time one alone
+				time.Sleep(flush / 100)
+			case 20:
+				time.Sleep(2 * time.Second)
+			default:
+				time.Sleep(flush)
+			}
+		}
+	}
+	overloadBehind(t, disk, func(t *testing.T, use float64, longest time.Duration) {
+		require.Greater(t, use, 0.2)
+		require.Less(t, longest, 12*flush)
+	})
+}

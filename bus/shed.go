@@ -519,6 +519,7 @@ func (s *Stage) refuseShed(v *shedder.Verdict, at *Stage) *RejectedError {
 	if e != nil && e.Reason == why && e.Rule == v.Rule && e.At == at.name && now-snap.at.Load() < snapshotAge {
 		return e
 	}
+	s.bus.accepting.probe.wanted.Store(true) // here it costs a flood nothing
 	e = s.describe(why)
 	e.At, e.Rule, e.Limit, e.Value, e.RetryAfter = at.name, v.Rule, v.Limit, v.Value, v.RetryAfter
 	e.remedy = at.remedy()
