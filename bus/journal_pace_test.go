@@ -299,3 +299,19 @@ func TestAnAcceptThatHangsHoldsOthersUpOnlyForAMoment(t *testing.T) {
 		require.Less(t, longest, 12*flush)
 	})
 }
+
+func TestDeadlinesAreMetBehindAJournalThatEndsEightAtATime(t *testing.T) {
+	const flush, within = 5 * time.Millisecond, 25 * time.Millisecond
+	joined := 0
+	eight := func(now, free time.Duration) time.Duration {
+		if joined++; joined < 8 && free-now >= flush {
+			return free
+		}
+		joined = 0
+		return max(now, free) + flush
+	}
+	floodJournal(t, within, eight, func(t *testing.T, took []time.Duration) {
+		met, _ := slices.BinarySearch(took, within)
+		require.Greater(t, met, 1000, "the journal does 1600")
+	})
+}

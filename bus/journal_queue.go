@@ -5,18 +5,18 @@ import (
 	"time"
 )
 
-// acceptQueue tells how long an accept takes where the journal ends them one after the other. That is for deadlines only:
-// as Transit it would be time in which the queue of a stage drains, and let in the more the longer it is.
+// acceptQueue tells how long an accept takes where the journal ends them one after the other, or a few at a time.
+// That is no Transit: as such it would be time in which the queue of a stage drains, and let in the more the longer it is.
 type acceptQueue struct {
 	each, most atomic.Int64 // for each call under way, and in all; most is 0 without a queue
 
 	// With the lock of acceptTime.
-	long  int   // calls in a row that were long, and ended one by one
+	long  int   // rises while two of three calls are long, and wait for several others to end
 	ended int64 // bus clock, when the latest did
 }
 
 const (
-	longCalls = 8   // so many in a row are no chance
+	longCalls = 8   // so many are no chance
 	together  = 256 // calls end together within that part of the usual time between two
 )
 
@@ -25,8 +25,12 @@ func (q *acceptQueue) add(began, now int64, among int32, long bool) {
 	took, mean := now-began, q.each.Load()
 	each := took / int64(among)
 	q.each.Store(min(mean+(each-mean)/longCalls, 2*each)) // a hang is forgotten at once
-	if q.long = min(q.long+1, longCalls); !long || now-q.ended < each/together {
-		q.long = 0 // a group commit takes no longer for one more
+	switch since := now - q.ended; {
+	case since < each/together: // the first speaks for all
+	case long && isLong(time.Duration(took), time.Duration(since)): // else it has waited for one flush, which takes no longer for one more
+		q.long = min(q.long+1, 4*longCalls)
+	default:
+		q.long = max(q.long-2, 0)
 	}
 	if q.ended = now; q.long < longCalls {
 		took = 0

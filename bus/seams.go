@@ -24,7 +24,7 @@ import (
 // Shedders and adaptive windows allow for the time of an accept, up to twice what it takes as the only one. If accepts take longer
 // for dozens of times their length while work is kept out, the bus holds them back for about two such times, six at most, to time one alone.
 //
-// They bound the wait for a journal that is the bottleneck itself; by deadlines only if it takes one call after the other, at less than
+// Both bound the wait for a journal that is the bottleneck itself; by deadlines only if it works at less than
 // half the rate of the handlers. A shedder leaves half of Capacity to that time at most.
 //
 // A publish to a pub/sub stage is recorded as one envelope. Of its copies only those that
