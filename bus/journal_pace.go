@@ -92,19 +92,24 @@ func (s *Stage) recordAccepts(entries []Entry) error {
 // the places at most: a shedder has to see a queue before that is full. It takes several others at the door, so that
 // a time which is out of date cannot keep all out by their deadlines.
 func (a *asking) allowForJournal(s *Stage, r *shedder.Request, others int) {
-	takes := s.bus.accepting.get()
+	t := &s.bus.accepting
+	takes := t.get()
 	if takes < slowHandler || others <= 1 || a.inside {
 		return
 	}
-	workers, service := r.Concurrency, time.Duration(s.door.pace.Load())
-	if t := &s.bus.accepting; r.Deadline != 0 {
-		queued := t.queue.takes(t.calls.Load(), service/time.Duration(max(1, workers)))
-		r.Deadline = max(1, r.Deadline-max(0, queued-takes))
-	}
+	workers, service := max(1, r.Concurrency), time.Duration(s.door.pace.Load())
+	whole, room := max(takes, t.queue.takes(t.calls.Load(), service/time.Duration(workers))), t.queue.room(takes)
 	if r.Behind > 1 { // the line of a key is worked off by one
 		workers = 1
 	}
-	n := min(r.Ahead, endedWithin(takes, workers, service), r.Capacity/2)
+	n := endedWithin(takes, workers, service)
+	if n > room { // the time as well: a later stage reckons by that
+		n, takes = room, takes/time.Duration(n)*time.Duration(room)
+	}
+	if r.Deadline != 0 {
+		r.Deadline = max(1, r.Deadline-(whole-takes))
+	}
+	n = min(n, r.Ahead, r.Capacity/2)
 	r.Transit, r.Inbound, r.Waiting, r.Ahead = r.Transit+takes, r.Inbound+n, r.Waiting-n, r.Ahead-n
 	a.waiting = notAlike
 }
@@ -125,9 +130,10 @@ func (s *Stage) recordingRoomLocked(service time.Duration) int {
 	if coming == 0 {
 		return 0
 	}
-	meanwhile := endedWithin(s.bus.accepting.get(), s.workersLocked(), service)
-	room := s.shareOfLocked(meanwhile)
-	if p := &s.bus.accepting.probe; coming > room && !p.wanted.Load() {
+	t := &s.bus.accepting
+	meanwhile := endedWithin(t.get(), s.workersLocked(), service)
+	room := s.shareOfLocked(min(meanwhile, t.queue.room(t.get()))) // too little for batches ends the queue, and so that limit
+	if p := &t.probe; coming > room && !p.wanted.Load() {
 		p.wanted.Store(true)
 	}
 	return min(2*coming, room)

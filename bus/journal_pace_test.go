@@ -315,3 +315,10 @@ func TestDeadlinesAreMetBehindAJournalThatEndsEightAtATime(t *testing.T) {
 		require.Greater(t, met, 1000, "the journal does 1600")
 	})
 }
+
+func TestTheAllowanceForAJournalWithAQueueGoesByItsPace(t *testing.T) {
+	floodJournal(t, 0, oneByOne(4*time.Millisecond), func(t *testing.T, took []time.Duration) {
+		require.Greater(t, len(took), 200, "the journal does 250")
+		require.Less(t, took[len(took)/2], 90*time.Millisecond)
+	})
+}

@@ -47,3 +47,15 @@ func (q *acceptQueue) takes(calls int32, step time.Duration) time.Duration {
 	}
 	return time.Duration(min(each*int64(calls+1), q.most.Load()))
 }
+
+// spareTurns is how many times what it ends in its usual time may be at a journal with a queue: that
+// time may be out of date, and the queue none.
+const spareTurns = 3
+
+// room is how many calls keep the journal busy, if one takes usual without a wait. It is no limit without a queue.
+func (q *acceptQueue) room(usual time.Duration) int {
+	if q.most.Load() == 0 {
+		return maxCapacity
+	}
+	return endedWithin(usual, spareTurns, time.Duration(q.each.Load()))
+}
