@@ -99,6 +99,9 @@ func (a *asking) allowForJournal(s *Stage, r *shedder.Request, others int) {
 	}
 	workers, service := max(1, r.Concurrency), time.Duration(s.door.pace.Load())
 	whole, room := max(takes, t.queue.takes(t.calls.Load(), service/time.Duration(workers))), t.queue.room(takes)
+	if r.Place > 0 { // the worker's own queue is empty, however long that of the journal is
+		r.Place += max(0, others-room) / workers
+	}
 	if r.Behind > 1 { // the line of a key is worked off by one
 		workers = 1
 	}

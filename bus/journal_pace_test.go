@@ -182,7 +182,15 @@ func acceptsTake(write func()) bus.Journal {
 // that begins at now, if the one before ends at free. judge gets the sorted times to the ends of those admitted in the third second.
 func floodJournal(t *testing.T, within time.Duration, end func(now, free time.Duration) time.Duration, judge func(*testing.T, []time.Duration)) {
 	t.Helper()
-	for _, shards := range []int{0, 2} {
+	floodJournalOn(t, []int{0, 2}, false, within, end, judge)
+}
+
+// floodJournalOn is floodJournal for each of these numbers of shards, in the order of many keys if byKey.
+func floodJournalOn(t *testing.T, counts []int, byKey bool, within time.Duration,
+	end func(now, free time.Duration) time.Duration, judge func(*testing.T, []time.Duration),
+) {
+	t.Helper()
+	for _, shards := range counts {
 		var mu sync.Mutex
 		var start time.Time
 		var free time.Duration
@@ -196,7 +204,11 @@ func floodJournal(t *testing.T, within time.Duration, end func(now, free time.Du
 		bustest.Run(t, bus.Config{Shards: shards, Journal: disk}, func(t *testing.T, b *bus.Bus) {
 			shed, err := shedder.New(shedder.Config{})
 			require.NoError(t, err)
-			s := newSleeper(t, b, "s", bus.StageConfig{Concurrency: 4, Shedder: shed}, 0)
+			c := bus.StageConfig{Concurrency: 4, Shedder: shed}
+			if byKey {
+				c.Order = bus.ByKey
+			}
+			s := newSleeper(t, b, "s", c, 0)
 			bustest.Start(t, b)
 			var all sync.WaitGroup
 			var took []time.Duration
@@ -204,6 +216,9 @@ func floodJournal(t *testing.T, within time.Duration, end func(now, free time.Du
 			for start = time.Now(); time.Since(start) < 3*time.Second; time.Sleep(125 * time.Microsecond) {
 				began := time.Now()
 				e := bus.Envelope{Payload: nap{d: time.Duration(r.ExpFloat64() * float64(time.Millisecond)), at: began}}
+				if byKey {
+					e.Key = fmt.Sprint("key", r.IntN(1000))
+				}
 				if within > 0 {
 					e.SetDeadline(began.Add(within))
 				}
@@ -320,5 +335,12 @@ func TestTheAllowanceForAJournalWithAQueueGoesByItsPace(t *testing.T) {
 	floodJournal(t, 0, oneByOne(4*time.Millisecond), func(t *testing.T, took []time.Duration) {
 		require.Greater(t, len(took), 200, "the journal does 250")
 		require.Less(t, took[len(took)/2], 90*time.Millisecond)
+	})
+}
+
+func TestKeysOnShardsGetNoLongQueueAtAJournal(t *testing.T) {
+	floodJournalOn(t, []int{4}, true, 0, oneByOne(time.Millisecond), func(t *testing.T, took []time.Duration) {
+		require.Greater(t, len(took), 900, "the journal does 1000")
+		require.Less(t, slices.Max(took), 100*time.Millisecond)
 	})
 }
