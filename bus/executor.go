@@ -143,10 +143,10 @@ func (ex *executor) next() (then *executor, ok bool) {
 	if ex.lock() {
 		now = s.bus.clock.Touch() // else the wait would count as the next claim's service time
 	}
+	ex.first = ex.chargeLocked(end)
 	if ex.relieved {
 		return ex.comeBackLocked(), false
 	}
-	ex.first = ex.chargeLocked(end)
 	if ex.single && s.slow.Load() {
 		if served, ok := ex.goOnLocked(end, now); ok {
 			s.unlockBusy()

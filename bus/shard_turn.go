@@ -14,6 +14,7 @@ import (
 type fairClock struct {
 	now     int64       // the tag of the last claim
 	latest  int64       // the highest tag
+	guests  guestTime   // of the turn that goes on
 	shared  atomic.Bool // the loop was lent during the claim
 	slowest struct {    // the part whose calls take longest of late
 		part  *Stage
@@ -21,6 +22,9 @@ type fairClock struct {
 		until int64         // bus clock
 	}
 }
+
+// guestTime is what the next stages have taken that run along. Each has a share of its own, so a turn costs only its longest claim.
+type guestTime struct{ sum, longest int64 }
 
 // leastCharge is what a claim counts for however short it was: quick stages simply take turns, and no clock that stands
 // lets one keep the loop.
@@ -32,19 +36,29 @@ func (c *fairClock) tagOf(s *Stage) int64 { return max(c.now, s.tag) }
 // chargeLocked books the claim of ex that was over at end, with what has run in its turn. It reports whether its
 // stage still comes before all that wait for the loop. A thief has only time that nobody wanted.
 func (ex *executor) chargeLocked(end int64) (first bool) {
-	if !ex.permit.loops() || ex.away != nil || ex.permitRun == 0 {
+	if !ex.permit.loops() && ex.guest == 0 {
 		return false
 	}
-	s, c := ex.stage, &ex.stage.home.fair
-	took := min(end-ex.start, int64(s.bus.cfg.Stall)) // a call that hung is not followed by as long a pause
+	s, c, took := ex.stage, &ex.shard().fair, end-ex.start
+	if ex.guest > 0 {
+		c.guests = guestTime{c.guests.sum + took, max(c.guests.longest, took)}
+		return false
+	}
+	guests := c.guests
+	if c.guests = (guestTime{}); ex.away != nil || ex.permitRun == 0 {
+		return false
+	}
+	most := int64(s.bus.cfg.Stall) // a call that hung is not followed by as long a pause
+	charge := min(max(took-guests.sum, guests.longest), most)
+	took = min(took, most)
 	if c.shared.Load() && c.shared.Swap(false) {
-		took = 0
+		took, charge = 0, 0
 	}
 	if took >= leastCharge*int64(ex.claimed) || c.slowest.part != nil {
 		c.compareLocked(s, max(1, ex.claimed), time.Duration(took), end)
 	}
 	c.now = c.tagOf(s)
-	s.tag = c.now + max(leastCharge, took)
+	s.tag = c.now + max(leastCharge, charge)
 	c.latest = max(c.latest, s.tag)
 	return s.tag < c.latest && s.home.permits.wanted() && s.home.permits.allAfter(s.tag)
 }

@@ -176,3 +176,20 @@ func TestPublishesAreSpreadEvenlyWhileNoShardIsIdle(t *testing.T) {
 		})
 	}
 }
+
+func TestStagesThatRunAlongHaveTheirOwnShares(t *testing.T) {
+	onShards(t, "one shard", 1, func(t *testing.T, b *bus.Bus) {
+		var all []*sleeper
+		for _, name := range []string{"busy", "front", "middle", "last"} {
+			all = append(all, newSleeper(t, b, name, bus.StageConfig{}, time.Millisecond))
+		}
+		for range 300 {
+			require.NoError(t, all[0].TryPublish(new(bus.Envelope)))
+			require.NoError(t, all[1].TryPublish(&bus.Envelope{Slip: bus.Via("middle", "last")}))
+		}
+		time.Sleep(400 * time.Millisecond)
+		for _, s := range all {
+			require.InDelta(t, 100*time.Millisecond, timeUsed(s, time.Millisecond), float64(longCall))
+		}
+	})
+}
