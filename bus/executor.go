@@ -93,6 +93,8 @@ type executor struct {
 
 	relieved  bool         // see relieveHost; guarded by stage.mu
 	waits     atomic.Int32 // of its handler in the bus, see lendLoop
+	lentAt    atomic.Int64 // when the first of them began
+	lentFor   atomic.Int64 // how long those of the claim have taken
 	longCalls atomic.Int32 // Calls in which its handler, or that of a guest, has waited for a HopTimeout
 	calls     int          // those of its own that keep a permit; guarded by the mu of the bus's permits
 

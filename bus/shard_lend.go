@@ -12,14 +12,15 @@ func (ex *executor) lendLoop() *executor {
 	if ex == nil || ex.stage.home == nil || ex.stage.blocking || ex.stage.bus.cfg.Pin != nil {
 		return nil
 	}
-	ex.waits.Add(1)
+	if ex.waits.Add(1) == 1 {
+		ex.lentAt.Store(ex.stage.bus.clock.Now())
+	}
 	ex.stage.mu.Lock() // this may be another goroutine than the handler's, and that may have returned
 	loop, guest := ex.shard(), ex.guest > 0
 	ex.stage.mu.Unlock()
 	if loop.watch.at.Load() != ex {
 		return ex
 	}
-	loop.fair.shared.Store(true)
 	if guest {
 		loop.relieveHost(ex)
 	}
@@ -34,8 +35,8 @@ func (ex *executor) lendLoop() *executor {
 
 // resume ends what lendLoop has begun; ex may be nil.
 func (ex *executor) resume() {
-	if ex != nil {
-		ex.waits.Add(-1)
+	if ex != nil && ex.waits.Add(-1) == 0 {
+		ex.lentFor.Add(max(0, ex.stage.bus.clock.Now()-ex.lentAt.Load()))
 	}
 }
 

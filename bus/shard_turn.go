@@ -2,7 +2,6 @@ package bus
 
 import (
 	"slices"
-	"sync/atomic"
 	"time"
 )
 
@@ -12,11 +11,10 @@ import (
 
 // fairClock is the virtual time of a loop, in nanoseconds. It belongs to who has the loop's permit, as do the tags.
 type fairClock struct {
-	now     int64       // the tag of the last claim
-	latest  int64       // the highest tag
-	guests  guestTime   // of the turn that goes on
-	shared  atomic.Bool // the loop was lent during the claim
-	slowest struct {    // the part whose calls take longest of late
+	now     int64     // the tag of the last claim
+	latest  int64     // the highest tag
+	guests  guestTime // of the turn that goes on
+	slowest struct {  // the part whose calls take longest of late
 		part  *Stage
 		call  time.Duration // in the mean
 		until int64         // bus clock
@@ -24,7 +22,7 @@ type fairClock struct {
 }
 
 // guestTime is what the next stages have taken that run along. Each has a share of its own, so a turn costs only its longest claim.
-type guestTime struct{ sum, longest int64 }
+type guestTime struct{ sum, longest, lent int64 }
 
 // leastCharge is what a claim counts for however short it was: quick stages simply take turns, and no clock that stands
 // lets one keep the loop.
@@ -36,24 +34,26 @@ func (c *fairClock) tagOf(s *Stage) int64 { return max(c.now, s.tag) }
 // chargeLocked books the claim of ex that was over at end, with what has run in its turn. It reports whether its
 // stage still comes before all that wait for the loop. A thief has only time that nobody wanted.
 func (ex *executor) chargeLocked(end int64) (first bool) {
+	lent := ex.lentFor.Load()
+	if lent != 0 {
+		ex.lentFor.Add(-lent)
+	}
 	if !ex.permit.loops() && ex.guest == 0 {
 		return false
 	}
-	s, c, took := ex.stage, &ex.shard().fair, end-ex.start
+	s, c, took := ex.stage, &ex.shard().fair, max(0, end-ex.start-lent)
 	if ex.guest > 0 {
-		c.guests = guestTime{c.guests.sum + took, max(c.guests.longest, took)}
+		c.guests = guestTime{c.guests.sum + took, max(c.guests.longest, took), c.guests.lent + lent}
 		return false
 	}
 	guests := c.guests
 	if c.guests = (guestTime{}); ex.away != nil || ex.permitRun == 0 {
 		return false
 	}
+	took = max(0, took-guests.lent)
 	most := int64(s.bus.cfg.Stall) // a call that hung is not followed by as long a pause
 	charge := min(max(took-guests.sum, guests.longest), most)
 	took = min(took, most)
-	if c.shared.Load() && c.shared.Swap(false) {
-		took, charge = 0, 0
-	}
 	if took >= leastCharge*int64(ex.claimed) || c.slowest.part != nil {
 		c.compareLocked(s, max(1, ex.claimed), time.Duration(took), end)
 	}

@@ -193,3 +193,18 @@ func TestStagesThatRunAlongHaveTheirOwnShares(t *testing.T) {
 		}
 	})
 }
+
+func TestAStageThatLendsItsShardPaysForTheRestOfItsCall(t *testing.T) {
+	onShards(t, "one shard", 1, func(t *testing.T, b *bus.Bus) {
+		far := newSleeper(t, b, "far", bus.StageConfig{Blocking: true}, shortCall/2)
+		saturate(bustest.Stage(t, b, "s", bus.StageConfig{Capacity: 16}, func(ctx context.Context, _ *bus.Envelope) error {
+			_ = callStage(far.Stage, ctx, new(bus.Envelope)) // fails at the end of the bus
+			time.Sleep(longCall)
+			return nil
+		}).Publish, 0)
+		quick := newSleeper(t, b, "quick", bus.StageConfig{Capacity: 16}, shortCall)
+		saturate(quick.Publish, 0)
+		time.Sleep(200 * time.Millisecond)
+		require.InDelta(t, 100*time.Millisecond, timeUsed(quick, shortCall), float64(2*longCall))
+	})
+}
