@@ -433,7 +433,7 @@ func (s *Stage) mustYieldLocked(ex *executor) bool {
 		return true
 	}
 	ex.permitRun++
-	if s.home != nil && s.lacksPermit(&ex.permit) {
+	if s.home != nil && s.lacksPermit(&ex.permit, ex.permitRun == 1) {
 		return true
 	}
 	owed := ex.permit

@@ -67,9 +67,10 @@ func (s *Stage) takeOwnLocked(set *permitSet) bool {
 func (s *Stage) needsLoop() bool { return !s.blocking && !s.whole.limits.beside.Load() }
 
 // lacksPermit says whether an executor of the part was started without one that it needs since a change, or since a loan is over.
-func (s *Stage) lacksPermit(set *permitSet) bool {
+// That is good for a first claim in any case: the part has left the line for it, and every wait may be over before it gets there.
+func (s *Stage) lacksPermit(set *permitSet, first bool) bool {
 	return (set.bus == nil && s.bus.permits.limited.Load()) || (set.whole == nil && s.whole.limits.limited.Load()) ||
-		(set.shard == nil && s.needsLoop() && (!set.loan || !s.home.lent()))
+		(set.shard == nil && s.needsLoop() && (!set.loan || (!first && !s.home.lent())))
 }
 
 // permitLocked adds a permit to the set, or lines s up for it.

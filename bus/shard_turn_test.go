@@ -208,3 +208,22 @@ func TestAStageThatLendsItsShardPaysForTheRestOfItsCall(t *testing.T) {
 		require.InDelta(t, 100*time.Millisecond, timeUsed(quick, shortCall), float64(2*longCall))
 	})
 }
+
+func TestWaitsThatAreOverAtOnceCostNobodyTheirTurn(t *testing.T) {
+	const count = 100
+	onShards(t, "one shard", 1, func(t *testing.T, b *bus.Bus) {
+		callee := bustest.Stage(t, b, "callee", bus.StageConfig{}, ack)
+		s := bustest.Stage(t, b, "s", bus.StageConfig{}, func(ctx context.Context, _ *bus.Envelope) error {
+			time.Sleep(longCall)
+			return callStage(callee, ctx, new(bus.Envelope))
+		})
+		other := newSleeper(t, b, "other", bus.StageConfig{}, longCall/2)
+		for range count {
+			require.NoError(t, s.TryPublish(new(bus.Envelope)))
+			require.NoError(t, other.TryPublish(new(bus.Envelope)))
+		}
+		time.Sleep(count * longCall)
+		calls, _ := other.counts()
+		require.Greater(t, calls, count*9/10)
+	})
+}
