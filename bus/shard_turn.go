@@ -28,7 +28,7 @@ type guestTime struct{ sum, longest, lent int64 }
 // lets one keep the loop.
 const leastCharge = int64(slowHandler)
 
-// tagOf is the tag of a part. What it has left unused is not saved up.
+// tagOf is the tag of a part. What it has left unused does not put it ahead.
 func (c *fairClock) tagOf(s *Stage) int64 { return max(c.now, s.tag) }
 
 // chargeLocked books the claim of ex that was over at end, with what has run in its turn. It reports whether its
@@ -57,10 +57,30 @@ func (ex *executor) chargeLocked(end int64) (first bool) {
 	if took >= leastCharge*int64(ex.claimed) || c.slowest.part != nil {
 		c.compareLocked(s, max(1, ex.claimed), time.Duration(took), end)
 	}
+	charge = s.mu.savings.cover(charge, max(0, c.now-s.tag), most)
 	c.now = c.tagOf(s)
 	s.tag = c.now + max(leastCharge, charge)
 	c.latest = max(c.latest, s.tag)
 	return s.tag < c.latest && s.home.permits.wanted() && s.home.permits.allAfter(s.tag)
+}
+
+// savings are what a part has left unused of its share. They pay for a rare long claim, after which a stage that needs little
+// would else stand until each busy one has had as long. They pay for no other, or a burst would keep the loop.
+type savings struct{ left, usual int64 }
+
+// rareClaim is how many times as long as usual such a claim is, and over about how many the usual is taken.
+const rareClaim = 8
+
+// cover adds what was unused, up to most, and returns what remains of the charge.
+func (v *savings) cover(charge, unused, most int64) int64 {
+	v.left = min(v.left+unused, most)
+	var paid int64
+	if charge > rareClaim*v.usual {
+		paid = min(charge-v.usual, v.left)
+	}
+	v.left -= paid
+	v.usual += (charge - v.usual) / rareClaim
+	return charge - paid
 }
 
 // allAfter says whether all in line for a loop have higher tags.

@@ -227,3 +227,21 @@ func TestWaitsThatAreOverAtOnceCostNobodyTheirTurn(t *testing.T) {
 		require.Greater(t, calls, count*9/10)
 	})
 }
+
+func TestAStageThatNeedsLittleDoesNotStandAfterARareLongCall(t *testing.T) {
+	onShards(t, "one shard", 1, func(t *testing.T, b *bus.Bus) {
+		for i := range 4 {
+			saturate(newSleeper(t, b, fmt.Sprint("busy", i), bus.StageConfig{Capacity: 16}, 2*shortCall).Publish, 0)
+		}
+		s := newSleeper(t, b, "s", bus.StageConfig{}, 0)
+		for i := range 100 {
+			d := shortCall
+			if i%40 == 39 {
+				d = 5 * longCall
+			}
+			require.NoError(t, s.TryPublish(&bus.Envelope{Payload: nap{d: d, at: time.Now()}}))
+			time.Sleep(longCall)
+		}
+		require.Less(t, s.waited(1), 6*longCall)
+	})
+}

@@ -293,6 +293,7 @@ type stageMu struct {
 	fedAt      int64 // when the last claim was made, if more waited then; see feedsLocked
 	feedsUntil int64
 	turn       turnSize
+	savings    savings
 }
 
 // idBlock hands out envelope ids from blocks that the bus leases.
