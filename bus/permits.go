@@ -251,6 +251,7 @@ func (p *permits) release(s *Stage) *Stage {
 	p.checkOverLocked()
 	to := p.grantLocked()
 	if to == nil && p.loop != nil {
+		p.loop.fair.now = p.loop.fair.latest // all have had what they wanted, so nobody owes anything
 		if to = s.bus.backlogs.takeFor(p.loop); to != nil {
 			p.takeLocked(to)
 		}

@@ -245,3 +245,16 @@ func TestAStageThatNeedsLittleDoesNotStandAfterARareLongCall(t *testing.T) {
 		require.Less(t, s.waited(1), 6*longCall)
 	})
 }
+
+func TestAShardThatWasIdleHasForgottenLongCalls(t *testing.T) {
+	onShards(t, "one shard", 1, func(t *testing.T, b *bus.Bus) {
+		s := newSleeper(t, b, "s", bus.StageConfig{}, 0)
+		require.NoError(t, s.TryPublish(&bus.Envelope{Payload: nap{d: 20 * longCall, at: time.Now()}}))
+		time.Sleep(time.Second)
+		saturate(newSleeper(t, b, "busy", bus.StageConfig{Capacity: 16}, time.Millisecond).Publish, 0)
+		time.Sleep(longCall)
+		require.NoError(t, s.TryPublish(&bus.Envelope{Payload: nap{at: time.Now()}}))
+		time.Sleep(time.Second)
+		require.Less(t, s.waited(1), longCall)
+	})
+}
