@@ -31,7 +31,7 @@ const leastCharge = int64(slowHandler)
 // tagOf is the tag of a part. What it has left unused does not put it ahead.
 func (c *fairClock) tagOf(s *Stage) int64 { return max(c.now, s.tag) }
 
-// chargeLocked books the claim of ex that was over at end, with what has run in its turn. It reports whether its
+// chargeLocked books the claim of ex that was over at end, but for the time that it has lent. It reports whether its
 // stage still comes before all that wait for the loop. A thief has only time that nobody wanted.
 func (ex *executor) chargeLocked(end int64) (first bool) {
 	lent := ex.lentFor.Load()

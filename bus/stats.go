@@ -40,7 +40,7 @@ type Stats struct {
 	Panics           uint64 // contained in callbacks, hooks and seams
 	JournalErrors    uint64 // entries that the journal refused after the accept
 	DropsUntold      uint64 // drops that Hooks.Drop was not told of, because it was too slow
-	CallbacksPending int    // completion callbacks not begun; from 8,192 on handlers wait for them
+	CallbacksPending int    // completion callbacks not begun; from 8,192 on work that has one waits for them
 	Letters          LetterStats
 	Stages           []StageStats
 }

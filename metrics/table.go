@@ -128,7 +128,7 @@ var busFigures = []figure[busReading]{
 	{"handlers", "Executors at work over all stages.", func(s *busReading) float64 { return number(s.Handlers) }},
 	{"max_handlers", "Limit of the executors at work; 0 is none.", func(s *busReading) float64 { return number(s.MaxHandlers) }},
 	{"shards", "Shards of the bus; 0 is a bus without.", func(s *busReading) float64 { return number(s.shards) }},
-	{"callbacks_pending", "Completion callbacks that wait to be called; from 8,192 on handlers wait for them.", func(s *busReading) float64 { return number(s.CallbacksPending) }},
+	{"callbacks_pending", "Completion callbacks that wait to be called; from 8,192 on work that has one waits for them.", func(s *busReading) float64 { return number(s.CallbacksPending) }},
 	{"letters", "Dead letters in the store.", func(s *busReading) float64 { return number(s.Letters.Count) }},
 	{"letters_bytes", "Size of the dead letters in the store.", func(s *busReading) float64 { return float64(s.Letters.Bytes) }},
 	{"letters_oldest_seconds", "Age of the oldest dead letter; 0 is none.", func(s *busReading) float64 { return seconds(s.Letters.Oldest) }},
