@@ -59,9 +59,23 @@ func (ex *executor) chargeLocked(end int64) (first bool) {
 	}
 	charge = s.mu.savings.cover(charge, max(0, c.now-s.tag), most)
 	c.now = c.tagOf(s)
-	s.tag = c.now + max(leastCharge, charge)
+	s.tag = max(c.now, s.subscribersTagLocked()) + max(leastCharge, charge)
 	c.latest = max(c.latest, s.tag)
 	return s.tag < c.latest && s.home.permits.wanted() && s.home.permits.allAfter(s.tag)
+}
+
+// subscribersTagLocked is the highest tag of the quick subscribers on the shard that drop what they have no room for,
+// or 0. A topic comes after these: with as much time as they it would make copies only to drop them.
+func (s *Stage) subscribersTagLocked() (tag int64) {
+	if s.mu.topic == nil {
+		return 0
+	}
+	for _, sub := range *s.mu.topic.subs.Load() {
+		if to := sub.to; sub.lag != LagWait && to.home == s.home && !to.slow.Load() {
+			tag = max(tag, to.tag)
+		}
+	}
+	return tag
 }
 
 // savings are what a part has left unused of its share. They pay for a rare long claim, after which a stage that needs little

@@ -258,3 +258,19 @@ func TestAShardThatWasIdleHasForgottenLongCalls(t *testing.T) {
 		require.Less(t, s.waited(1), longCall)
 	})
 }
+
+// By its time alone the topic would make copies far sooner than they are handled.
+func TestATopicDoesNotOutrunQuickSubscribersThatDrop(t *testing.T) {
+	const count = 8000
+	onShards(t, "one shard", 1, func(t *testing.T, b *bus.Bus) {
+		topic := bustest.Stage(t, b, "topic", bus.StageConfig{Delivery: bus.PubSub, Capacity: count}, nil)
+		for i := range 3 {
+			require.NoError(t, topic.SubscribeStage(newSleeper(t, b, fmt.Sprint("s", i), bus.StageConfig{}, 5*time.Microsecond).Stage, bus.LagDrop))
+		}
+		for range count {
+			require.NoError(t, topic.TryPublish(new(bus.Envelope)))
+		}
+		time.Sleep(time.Second)
+		require.EqualValues(t, count, bustest.RequireBalanced(t, b).Completed)
+	})
+}
