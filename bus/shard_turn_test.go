@@ -274,3 +274,21 @@ func TestATopicDoesNotOutrunQuickSubscribersThatDrop(t *testing.T) {
 		require.EqualValues(t, count, bustest.RequireBalanced(t, b).Completed)
 	})
 }
+
+func TestWorkForTheSlowStageItselfGetsNoRoomForATurn(t *testing.T) {
+	onShards(t, "one shard", 1, func(t *testing.T, b *bus.Bus) {
+		policy := new(asked)
+		saturate(newSleeper(t, b, "slow", bus.StageConfig{}, longCall).Publish, 0)
+		quick := newSleeper(t, b, "quick", bus.StageConfig{Shedder: shell(t, policy)}, shortCall)
+		gathered := func(way ...string) int {
+			require.NoError(t, quick.TryPublish(&bus.Envelope{Slip: bus.Via(way...)}))
+			return policy.asks[len(policy.asks)-1].Gathered
+		}
+		for range 200 {
+			gathered()
+			time.Sleep(shortCall)
+		}
+		require.Positive(t, gathered())
+		require.Zero(t, gathered("slow"))
+	})
+}
