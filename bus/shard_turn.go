@@ -133,14 +133,13 @@ const slowestKept = 16
 // compareLocked takes in that n envelopes of s have taken so much of the loop's time.
 func (c *fairClock) compareLocked(s *Stage, n int, took time.Duration, now int64) {
 	t, o := &s.mu.turn, &c.slowest
-	t.each.mean = max(t.each.mean, s.mu.pace.mean) // it has missed what s did in the turns of others
 	if t.each.add(took/time.Duration(n), now); now > o.until || o.part == s {
 		o.part, o.call = nil, 0
 	}
-	own := max(1, t.each.mean)
-	if own >= max(slowHandler, o.call) {
-		o.part, o.call, o.until = s, own, now+slowestKept*int64(own)
+	if call := t.each.mean; call >= max(slowHandler, o.call) { // not its pace, which has time that was lent, and all of a hang
+		o.part, o.call, o.until = s, call, now+slowestKept*int64(call)
 	}
+	own := max(1, t.each.mean, s.mu.pace.mean) // each misses what s does in the turns of others
 	if s.sentLocked()+s.heldLocked() > 0 {
 		t.n /= 2 // more would only wait for a next stage
 	} else {

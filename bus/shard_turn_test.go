@@ -292,3 +292,31 @@ func TestWorkForTheSlowStageItselfGetsNoRoomForATurn(t *testing.T) {
 		require.Zero(t, gathered("slow"))
 	})
 }
+
+// The other stage has slow calls, but does not keep the shard from the overloaded one.
+func TestCallsThatLendOrHaveHungLeaveNoLongQueue(t *testing.T) {
+	for _, lends := range []bool{false, true} {
+		onShards(t, fmt.Sprint(lends), 1, func(t *testing.T, b *bus.Bus) {
+			if lends {
+				far := newSleeper(t, b, "far", bus.StageConfig{Blocking: true}, 20*longCall)
+				other := bustest.Stage(t, b, "other", bus.StageConfig{}, func(ctx context.Context, _ *bus.Envelope) error {
+					time.Sleep(shortCall)
+					return callStage(far.Stage, ctx, new(bus.Envelope))
+				})
+				for range 3 {
+					require.NoError(t, callStage(other, t.Context(), new(bus.Envelope)))
+				}
+			} else {
+				other := newSleeper(t, b, "other", bus.StageConfig{}, 0)
+				for _, d := range []time.Duration{time.Minute, shortCall} {
+					require.NoError(t, callStage(other.Stage, t.Context(), &bus.Envelope{Payload: nap{d: d}}))
+				}
+				time.Sleep(2 * time.Second)
+			}
+			quick := newSleeper(t, b, "quick", bus.StageConfig{Full: bus.Credit}, shortCall)
+			saturate(quick.Publish, 0)
+			time.Sleep(100 * time.Millisecond)
+			require.Less(t, quick.read().Depth, 30)
+		})
+	}
+}
