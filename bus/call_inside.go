@@ -32,7 +32,7 @@ type caller struct {
 type callWay struct {
 	from, to *Stage // as they were registered
 	slip     Slip
-	pushed   *route // as of the latest look
+	added    *route // as of the latest look
 }
 
 // callers counts those that have waited for a HopTimeout, so that a Call that ends in time shares nothing.
@@ -59,7 +59,7 @@ func (c *caller) obstructs(limit time.Duration) error {
 	s, since := c.ex.stage, c.ex.busySince()
 	b := s.bus
 	c.waited += limit
-	c.followPushes()
+	c.followSlip()
 	c.list(since != 0 && time.Duration(b.clock.Now()-since) >= c.waited)
 	switch {
 	case !c.listed: // it has left the Call to a goroutine, and has returned
@@ -72,29 +72,33 @@ func (c *caller) obstructs(limit time.Duration) error {
 	return c.closesRing(b.callers.ways(), limit)
 }
 
-// notePushed adds the stages of s, which a handler has given the envelope, to those that it is known
-// to come to. Earlier ones stay: the handler that pushes may be of one, and wait in a Call itself.
-func (c *call) notePushed(s Slip) {
-	old := c.pushed.Load()
-	if old == nil {
-		c.pushed.Store(s.route)
+// noteNewSlip adds the stages of the slip that a handler has left e with to those that a Call knows it
+// to come to. Earlier ones stay: a retry would be at one of them.
+func (e *Envelope) noteNewSlip() {
+	if e.par == nil || e.par.call == nil {
 		return
 	}
-	names := slices.Clip(old.names)
-	for _, name := range s.ahead() {
+	added := &e.par.call.added
+	known := Slip{route: added.Load()}.ahead()
+	if known == nil && e.Slip.at == 0 {
+		added.Store(e.Slip.route)
+		return
+	}
+	names := slices.Clip(known)
+	for _, name := range e.Slip.ahead() {
 		if !slices.Contains(names, name) {
 			names = append(names, name)
 		}
 	}
-	if len(names) > len(old.names) {
-		c.pushed.Store(&route{names: names})
+	if len(names) > len(known) {
+		added.Store(&route{names: names})
 	}
 }
 
-// followPushes takes up what has been pushed since the last look.
-func (c *caller) followPushes() {
+// followSlip takes up what has been added since the last look.
+func (c *caller) followSlip() {
 	was := c.way
-	if c.way.pushed = c.call.pushed.Load(); c.way == was {
+	if c.way.added = c.call.added.Load(); c.way == was {
 		return
 	}
 	c.keyless = false
@@ -145,7 +149,7 @@ func (cs *callers) ways() []callWay {
 // appendVisits appends the stages that the envelope, or a copy of it, is known to come to.
 func (w callWay) appendVisits(dst []*Stage) []*Stage {
 	dst = w.to.appendWithSubscribers(dst)
-	for _, name := range slices.Concat(w.slip.ahead(), Slip{route: w.pushed}.ahead()) {
+	for _, name := range slices.Concat(w.slip.ahead(), Slip{route: w.added}.ahead()) {
 		dst = w.to.bus.lookup(name).appendWithSubscribers(dst)
 	}
 	return dst

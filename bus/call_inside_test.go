@@ -426,7 +426,7 @@ func TestCallOfASubscriberThatWaitsForItsOwnCopyEnds(t *testing.T) {
 }
 
 // Nobody knows when the Call is made that its envelope will come to a stage that waits for it.
-func TestCallsInARingThatAPushClosesEnd(t *testing.T) {
+func TestCallsInARingThatANewSlipClosesEnd(t *testing.T) {
 	c := bus.StageConfig{Concurrency: 1, Blocking: true}
 	for name, ring := range map[string]func(t *testing.T, b *bus.Bus, s *bus.Stage, failed chan<- error){
 		"a handler": func(t *testing.T, b *bus.Bus, _ *bus.Stage, _ chan<- error) {
@@ -448,6 +448,22 @@ func TestCallsInARingThatAPushClosesEnd(t *testing.T) {
 			go func() {
 				l := must(called.Receive(t.Context()))
 				l.Envelope().Push("s")
+				_ = l.Ack()
+			}()
+		},
+		"a handler that replaces the slip": func(t *testing.T, b *bus.Bus, _ *bus.Stage, _ chan<- error) {
+			t.Helper()
+			bustest.Stage(t, b, "called", c, func(_ context.Context, e *bus.Envelope) error {
+				e.Slip = bus.Via("s")
+				return nil
+			})
+		},
+		"a consumer that replaces the slip": func(t *testing.T, b *bus.Bus, _ *bus.Stage, _ chan<- error) {
+			t.Helper()
+			called := bustest.Stage(t, b, "called", bus.StageConfig{Pull: true}, nil)
+			go func() {
+				l := must(called.Receive(t.Context()))
+				l.Envelope().Slip = bus.Via("s")
 				_ = l.Ack()
 			}()
 		},
@@ -502,6 +518,27 @@ func TestCallThatIsPushedElsewhereWaits(t *testing.T) {
 		}
 		time.Sleep(time.Hour)
 		require.Empty(t, failed)
+		require.EqualValues(t, 4, bustest.RequireBalanced(t, b).Completed)
+	})
+}
+
+// The slip is that of the calling handler's own envelope, which has that handler's stage behind it.
+func TestCallThatGetsTheRestOfAnotherSlipWaits(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		c := bus.StageConfig{Concurrency: 1, Blocking: true}
+		called := bustest.Stage(t, b, "called", c, bus.Typed(func(_ context.Context, rest bus.Slip, e *bus.Envelope) error {
+			e.Slip = rest
+			return nil
+		}))
+		bustest.Stage(t, b, "s", c, func(ctx context.Context, e *bus.Envelope) error {
+			return callStage(called, ctx, &bus.Envelope{Payload: e.Slip})
+		})
+		bustest.Stage(t, b, "slow", c, ack).Suspend(bus.Hold{For: time.Minute})
+		first := bustest.Stage(t, b, "first", c, ack)
+		for range 2 {
+			require.NoError(t, first.TryPublish(&bus.Envelope{Slip: bus.Via("s", "slow")}))
+		}
+		time.Sleep(time.Hour)
 		require.EqualValues(t, 4, bustest.RequireBalanced(t, b).Completed)
 	})
 }

@@ -218,9 +218,6 @@ func (e *Envelope) SetHeader(name, value string) {
 func (e *Envelope) Push(stages ...string) {
 	e.checkValid()
 	e.Slip = e.Slip.push(stages)
-	if e.par != nil && e.par.call != nil {
-		e.par.call.notePushed(e.Slip)
-	}
 }
 
 // Reply sets the value that a waiting Call returns at the end of the

@@ -23,7 +23,7 @@ type Lease struct {
 	stage *Stage
 	env   Envelope // the consumer's
 	given Envelope // as it was handed out: what goes on if the consumer doesn't settle it
-	reply *call    // takes the consumer's Reply and what it pushes; nil without a Call
+	reply *call    // takes the consumer's Reply; nil without a Call
 	start int64
 	slot  *keySlot
 	key   string
@@ -56,7 +56,6 @@ func newLease(ctx context.Context, ex *executor, e *Envelope, now int64) *Lease 
 	if e.par != nil && e.par.call != nil {
 		l.reply = newCall()
 		l.reply.reply = e.par.call.reply
-		l.reply.pushed.Store(e.par.call.pushed.Load())
 		l.env.par = &l.reply.parent
 	}
 	return l
@@ -68,7 +67,9 @@ func (l *Lease) resultLocked() Envelope {
 	e.Payload, e.Headers, e.Slip, e.Meta, e.deadline = own.Payload, own.Headers, own.Slip, own.Meta, own.deadline
 	if l.reply != nil {
 		e.par.call.reply = l.reply.reply
-		e.par.call.pushed.Store(l.reply.pushed.Load())
+	}
+	if e.Slip != l.given.Slip {
+		e.noteNewSlip()
 	}
 	return e
 }

@@ -126,7 +126,7 @@ type call struct {
 	parent parent
 	reply  any // written by the handler that has the envelope
 	done   chan Result
-	pushed atomic.Pointer[route] // all stages that handlers have added to its way; written like reply, read by the caller
+	added  atomic.Pointer[route] // all stages that handlers have added to its way; written like reply, read by the caller
 }
 
 func newCall() *call {
@@ -170,8 +170,7 @@ func (c *call) finish(r Result) {
 //   - if work waits for MaxHandlers while all handlers that run have been in a Call for as long;
 //   - with [Config].Pin, if the handler has stalled a shard for which work waits: mark its stage Blocking.
 //
-// The stages that it is to visit are those of its Slip and those that handlers Push. A ring that is closed only
-// by a handler's assignment to Slip is not found out: give ctx a deadline.
+// The stages that it is to visit are those of its Slip and those that handlers have added since.
 // A Call that the handler does not wait for is best made with another context.
 func (s *Stage) Call(ctx context.Context, e *Envelope) (Result, error) {
 	if ctx == nil || e == nil {

@@ -134,6 +134,8 @@ func (ex *executor) callGuarded(e *Envelope) (err error) {
 	defer func() {
 		if e.replaces(&was) {
 			*e, err = was, errOverwritten
+		} else if e.Slip != was.Slip {
+			e.noteNewSlip()
 		}
 	}()
 	if ex.minds || e.flags&flagTimed != 0 {
