@@ -131,7 +131,7 @@ func (s Slip) known() *Stage {
 // resolve returns the next stage on b, or nil when there is none of that name.
 func (s Slip) resolve(b *Bus) *Stage {
 	cell := &s.route.stages[s.at]
-	if st := cell.Load(); st != nil && st.bus == b && !st.removed.Load() {
+	if st := cell.Load(); st != nil && st.bus == b {
 		return st
 	}
 	st := b.lookup(s.route.names[s.at])

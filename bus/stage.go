@@ -66,8 +66,7 @@ type Stage struct {
 	index int
 	takes reflect.Type // StageConfig.Accepts, read without mu
 
-	gates   atomic.Uint32
-	removed atomic.Bool
+	gates atomic.Uint32
 	// laneless says that producers must not use lanes any more.
 	laneless atomic.Bool
 	// slow says that handlers take long: times are exact, claims are single.
