@@ -9,9 +9,11 @@ import (
 // That is no Transit: as such it would be time in which the queue of a stage drains, and let in the more the longer it is.
 type acceptQueue struct {
 	each, most atomic.Int64 // for each call under way, and in all; most is 0 without a queue
+	stands     atomic.Bool  // it has outlasted a burst
 
 	// With the lock of acceptTime.
 	long  int   // rises while two of three calls are long, and wait for several others to end
+	run   int64 // calls since one began alone
 	ended int64 // bus clock, when the latest did
 }
 
@@ -32,20 +34,27 @@ func (q *acceptQueue) add(began, now int64, among int32, long bool) {
 	default:
 		q.long = max(q.long-2, 0)
 	}
+	if q.run++; among == 1 {
+		q.run = 0
+	}
+	q.stands.Store(q.run > 2*int64(among))
 	if q.ended = now; q.long < longCalls {
 		took = 0
 	}
 	q.most.Store(took * 3 / 2) // it may only have got slow, and take a burst all at once
 }
 
-// takes is the time of a call behind so many: a mean would tell of a queue only when that has been waited through.
-// It is 0 unless the journal is clearly slower than the handlers, which end one in each step: a shedder reckons by those.
-func (q *acceptQueue) takes(calls int32, step time.Duration) time.Duration {
-	each := q.each.Load()
-	if time.Duration(each) <= 2*step {
-		return 0
+// delay is what a deadline has to allow beyond the usual time for a call behind so many: a mean would tell of a queue only when that
+// has been waited through. A shedder has counted some of it already, since it takes these for a queue of its own.
+//
+// A queue that stands gets a margin, or it would grow until only the quickest work is in time: with handlers free a shedder
+// tries all that has a chance. The margin begins where calls are surely long, so that the queue is still seen.
+func (q *acceptQueue) delay(calls int32, usual, counted time.Duration) time.Duration {
+	wait := max(0, time.Duration(min(q.each.Load()*int64(calls+1), q.most.Load()))-usual)
+	if q.stands.Load() {
+		return wait + max(0, wait-usual/2)
 	}
-	return time.Duration(min(each*int64(calls+1), q.most.Load()))
+	return max(0, wait-counted)
 }
 
 // spareTurns is how many times what it ends in its usual time may be at a journal with a queue: that
