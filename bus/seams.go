@@ -24,8 +24,8 @@ import (
 // Shedders and adaptive windows allow for the time of an accept, up to twice what it takes as the only one. If accepts take longer
 // for dozens of times their length while work is kept out, the bus holds them back for about two such times, six at most, to time one alone.
 //
-// Both bound the wait for a journal that is the bottleneck itself; by deadlines only if it works at less than
-// half the rate of the handlers. A shedder leaves half of Capacity to that time at most.
+// Both bound the wait for a journal that is the bottleneck itself, and a shedder holds it against deadlines.
+// A shedder leaves half of Capacity to that time at most.
 //
 // A publish to a pub/sub stage is recorded as one envelope. Of its copies only those that
 // become dead letters are: OpAccept and OpDeadLetter in one call, before the end of the publish.

@@ -38,6 +38,7 @@ type asking struct {
 	transit   time.Duration // until it arrives at the stage that is asked next
 	tail      time.Duration // how long it takes after that stage, if no later shedder counts that
 	gathering time.Duration // behind what is Gathered, which is in no wait that was predicted
+	doubt     float64       // variance of the waits in transit that were guessed, in ns²
 	turn      turnAhead
 	before    int    // how much is in the stages until there
 	inFront   int    // of that: neither delayed nor of a lower class
@@ -119,7 +120,7 @@ func (a *asking) begin(s *Stage) {
 	}
 	a.transit, a.before, a.later, a.late, a.n, a.pushOut = 0, 0, false, false, 0, -1
 	a.on, a.inside, a.hop, a.tail, a.gathering, a.guessed, a.inFront = wayOn{}, false, false, 0, 0, 0, 0
-	a.turn = turnAhead{}
+	a.turn, a.doubt = turnAhead{}, 0
 }
 
 // lookAhead notes what the shedders of st have to know of slip, e's way after it. The queues
@@ -323,7 +324,7 @@ func (s *Stage) describeLoad(a *asking, e *Envelope, own int32, r *shedder.Reque
 	r.Waiting += others + behind
 	r.Ahead += others + behind
 	if e.deadline != 0 {
-		r.Deadline = max(1, time.Duration(e.deadline-s.bus.epoch)-a.tail-a.gathering) // 0 would be none
+		r.Deadline = max(1, time.Duration(e.deadline-s.bus.epoch)-a.tail-a.gathering-margin(waitDeviations, a.doubt)) // 0 would be none
 	}
 	a.allowForJournal(s, r, others)
 	if s.load.below != nil {

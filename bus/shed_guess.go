@@ -15,6 +15,7 @@ import (
 type stay struct {
 	took     time.Duration
 	variance float64 // of took, in ns², if service times are exponential
+	ofWait   float64 // of that variance; not for a topic
 	queues   bool    // others are in front of it
 	sheds    bool    // a shedder will say; nothing was guessed
 }
@@ -38,11 +39,18 @@ func (s *Stage) tailAfter(e *Envelope, slip Slip, now time.Duration) time.Durati
 	if !tail.queues {
 		return 0
 	}
-	return tail.took + time.Duration(min(tailDeviations*math.Sqrt(tail.variance), float64(maxDuration)))
+	return tail.took + margin(tailDeviations, tail.variance)
 }
 
-// tailDeviations is the margin for chance. Without one the queue grows until much of the work is late.
-const tailDeviations = 2
+// The margins for chance, after the last shedder and for the waits before one. Without them a queue grows until much of the work is late.
+const (
+	tailDeviations = 2
+	waitDeviations = 1.5 // that shedder adds its own
+)
+
+func margin(deviations, variance float64) time.Duration {
+	return time.Duration(min(deviations*math.Sqrt(variance), float64(maxDuration)))
+}
 
 // stayOf is that of e in s, or in the subscribers that s waits for.
 func (s *Stage) stayOf(e *Envelope, now time.Duration) (all stay) {
@@ -50,7 +58,7 @@ func (s *Stage) stayOf(e *Envelope, now time.Duration) (all stay) {
 		for _, sub := range *t.subs.Load() {
 			if sub.lag == LagWait {
 				one := sub.to.partOf(e).stayOf(e, now)
-				all = stay{max(all.took, one.took), max(all.variance, one.variance), all.queues || one.queues, all.sheds || one.sheds}
+				all = stay{max(all.took, one.took), max(all.variance, one.variance), 0, all.queues || one.queues, all.sheds || one.sheds}
 			}
 		}
 		return all
@@ -77,6 +85,7 @@ func (a *asking) guess(s *Stage, e *Envelope) {
 		return // it may be cheaper than the mean, and the handler has nothing better to do
 	}
 	a.pass(st.took)
+	a.doubt += st.ofWait
 }
 
 // guessLocked is the stay of e in s, which has no shedder: a service as of late, and
@@ -103,6 +112,7 @@ func (s *Stage) guessLocked(e *Envelope, now time.Duration) (stay, shedder.Load)
 	return stay{
 		took:     time.Duration(min(mean*(1+rounds), float64(maxDuration))),
 		variance: mean * mean * (1 + rounds/float64(workers)),
+		ofWait:   mean * mean * rounds / float64(workers),
 		queues:   ahead > 0,
 	}, l
 }

@@ -354,6 +354,7 @@ func (a *Adaptive) Undo(r *Request) {
 	}
 	if r.Deadline != 0 {
 		a.quick.undo(r)
+		a.lateFurtherOn(r)
 	}
 	if r.Later {
 		a.coming.undo()

@@ -58,6 +58,15 @@ func (a *Adaptive) late(r *Request, l *Load, v *Verdict, w wait) bool {
 	return true
 }
 
+// lateFurtherOn is told of work with a deadline that was admitted here and refused elsewhere. That spends burst budget
+// as in late: it is the last stage of an itinerary that finds work late, also for its wait at the first.
+func (a *Adaptive) lateFurtherOn(r *Request) {
+	if a.warm && !r.Full && float64(r.Ahead) >= a.low {
+		a.refused = true
+		a.spend(1)
+	}
+}
+
 // enough returns nanoseconds in which late finds no work late: at once, and for each
 // that waits and the work itself. It is the tangent to that root: √(1+x) ≤ 1 + x/2.
 func (a *Adaptive) enough() (atOnce, each float64) {

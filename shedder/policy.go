@@ -59,7 +59,7 @@ type Request struct {
 	Now time.Duration
 	// Deadline is when the work has to be done here, on the same clock; 0 is none. For the
 	// last shedder of an itinerary the bus takes off what the stages after it will need, and for
-	// each the wait in the queue of a journal.
+	// each the wait in the queue of a journal, and a margin for the waits in earlier stages that have no shedder.
 	Deadline time.Duration
 	// Transit is how long the work needs to get here: waits and service of the
 	// stages before this one on its itinerary, and the time of a journal.
