@@ -170,6 +170,11 @@ func (ex *executor) tooLate(e *Envelope, now int64) error {
 	return nil
 }
 
+// wasTooLate says that err is one of tooLate.
+func wasTooLate(err error) bool {
+	return err == errExpiredAtStart || err == errDoomed //nolint:errorlint // the bus's own, never wrapped
+}
+
 // notStarted takes an envelope off the tally that is dropped instead of handled:
 // it was counted before, and will be once more, as failed.
 func (ex *executor) notStarted() {

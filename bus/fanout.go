@@ -50,7 +50,7 @@ var groupPool = sync.Pool{New: func() any { //nolint:gochecknoglobals // groups 
 // Then it will be told when it may.
 func (s *Stage) topicStopsLocked() bool {
 	t := s.mu.topic
-	stops := t.overdrawn || len(t.unrecorded) >= mostUnrecorded || cmp.Or(s.whole, s).mu.topic.waiting.Load() >= mostEndings
+	stops := t.overdrawn || len(s.mu.unrecorded) >= mostUnrecorded || cmp.Or(s.whole, s).mu.topic.waiting.Load() >= mostEndings
 	if faults.On(faults.LaggardStopsAll) && t.lagging > 0 {
 		stops = true
 	}
@@ -184,8 +184,10 @@ func (ex *executor) dropExpired() {
 			s.mu.Lock()
 			s.endLocked(e, Dropped, reason.Expired)
 			ex.unstarted++
+			if !s.dropLaterLocked(e, reason.Expired) {
+				expired = append(expired, leftover{at: s, env: *e})
+			}
 			s.mu.Unlock()
-			expired = append(expired, leftover{at: s, env: *e})
 			continue
 		}
 		if kept != i {

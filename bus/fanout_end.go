@@ -258,50 +258,13 @@ func (g *group) endFailed(e *Envelope, failed []Result) {
 	s.endLocked(e, r.End, r.Reason)
 	t.out--
 	if s.bus.cfg.Journal != nil && e.flags&flagCopy == 0 {
-		if t.unrecorded = append(t.unrecorded, failure{*e, r}); len(t.unrecorded) == 1 {
-			go s.recordFailures() // ends when none is left
-		}
+		s.recordLaterLocked(e, r)
 		s.mu.Unlock()
 		return
 	}
 	s.mu.Unlock()
 	s.bus.finish(e, r)
 	s.bus.told()
-}
-
-// failure is a publish that has ended by the failure of copies.
-type failure struct {
-	env    Envelope
-	result Result
-}
-
-// mostUnrecorded is how many may wait for the journal before the topic makes no more copies.
-const mostUnrecorded = 1024
-
-// recordFailures tells the journal of them, of all that wait at once, and then gives their Results. Copies
-// fail one by one, and who ends one has others to end, or to make.
-func (s *Stage) recordFailures() {
-	t := s.mu.topic
-	s.mu.Lock()
-	for len(t.unrecorded) > 0 {
-		batch := t.unrecorded
-		s.unlockAndStart()
-		entries := make([]Entry, len(batch))
-		for i := range batch {
-			f := &batch[i]
-			entries[i] = Entry{Op: OpSettle, Stage: s.name, Envelope: &f.env, End: f.result.End, Reason: f.result.Reason}
-		}
-		s.record(entries)
-		for i := range batch {
-			s.bus.finish(&batch[i].env, batch[i].result)
-			s.bus.told()
-		}
-		s.mu.Lock()
-		t.held = t.held && len(t.unrecorded) < mostUnrecorded
-		t.unrecorded = slices.Delete(t.unrecorded, 0, len(batch))
-	}
-	t.unrecorded = nil
-	s.unlockAndStart()
 }
 
 // weight says which of the ends of its copies becomes that of a publish.

@@ -98,8 +98,11 @@ func (a *asking) allowForJournal(s *Stage, r *shedder.Request, others int) {
 		return
 	}
 	workers, service := max(1, r.Concurrency), time.Duration(s.door.pace.Load())
-	counted := service / time.Duration(workers) * time.Duration(r.Ahead)
-	whole, room := takes+t.queue.delay(t.calls.Load(), takes, counted), t.queue.room(takes)
+	var counted time.Duration
+	if s.shed.Bound() > 0 { // else it knows too little to predict a wait
+		counted = service / time.Duration(workers) * time.Duration(r.Ahead)
+	}
+	whole, room := takes+t.queue.delay(t.calls.Load(), a.n, takes, counted), t.queue.room(takes)
 	if r.Place > 0 { // the worker's own queue is empty, however long that of the journal is
 		r.Place += max(0, others-room) / workers
 	}

@@ -49,12 +49,14 @@ func (q *acceptQueue) add(began, now int64, among int32, long bool) {
 //
 // A queue that stands gets a margin, or it would grow until only the quickest work is in time: with handlers free a shedder
 // tries all that has a chance. The margin begins where calls are surely long, so that the queue is still seen.
-func (q *acceptQueue) delay(calls int32, usual, counted time.Duration) time.Duration {
-	wait := max(0, time.Duration(min(q.each.Load()*int64(calls+1), q.most.Load()))-usual)
-	if q.stands.Load() {
-		return wait + max(0, wait-usual/2)
+// It counts once more for each of the hops, whose records wait there, too.
+func (q *acceptQueue) delay(calls int32, hops int, usual, counted time.Duration) time.Duration {
+	all, most := time.Duration(q.each.Load()*int64(calls+1)), time.Duration(q.most.Load())
+	if !q.stands.Load() {
+		return max(0, min(all-counted, most)-usual)
 	}
-	return max(0, wait-counted)
+	wait := max(0, min(all, most)-usual)
+	return wait + time.Duration(1+hops)*max(0, wait-usual/2)
 }
 
 // spareTurns is how many times what it ends in its usual time may be at a journal with a queue: that

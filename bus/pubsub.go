@@ -21,18 +21,17 @@ import (
 // which a subscriber with LagWait has no room wait parked at it and hold places
 // of the topic, so that its publishers are held back in the end.
 type topic struct {
-	endings    []ending                        // the first is being ended, see endInTurn; guarded by Stage.mu
-	waiting    atomic.Int32                    // their number
-	endRest    func()                          // Stage.endRest, bound once: go would allocate for that each time
-	unrecorded []failure                       // the first are being recorded, see recordFailures; guarded by Stage.mu
-	made       map[*Stage]bool                 // stages made by Subscribe; guarded by Bus.joining
-	subs       atomic.Pointer[[]*subscription] // replaced, never changed
-	last       atomic.Pointer[[]*subscription] // the latest subs that were not empty
-	held       bool                            // waits for a subscriber to make room; guarded by Stage.mu
-	overdrawn  bool                            // a subscriber has come back with more parked copies than there was room for; guarded by Stage.mu
-	lagging    int                             // parked copies that hold places; guarded by Stage.mu
-	behind     map[*Stage]arrears              // all parked copies, by subscriber (no part); guarded by Stage.mu
-	out        int                             // publishes whose copies have not all ended; guarded by Stage.mu
+	endings   []ending                        // the first is being ended, see endInTurn; guarded by Stage.mu
+	waiting   atomic.Int32                    // their number
+	endRest   func()                          // Stage.endRest, bound once: go would allocate for that each time
+	made      map[*Stage]bool                 // stages made by Subscribe; guarded by Bus.joining
+	subs      atomic.Pointer[[]*subscription] // replaced, never changed
+	last      atomic.Pointer[[]*subscription] // the latest subs that were not empty
+	held      bool                            // waits for a subscriber to make room; guarded by Stage.mu
+	overdrawn bool                            // a subscriber has come back with more parked copies than there was room for; guarded by Stage.mu
+	lagging   int                             // parked copies that hold places; guarded by Stage.mu
+	behind    map[*Stage]arrears              // all parked copies, by subscriber (no part); guarded by Stage.mu
+	out       int                             // publishes whose copies have not all ended; guarded by Stage.mu
 }
 
 // arrears are the copies that are parked at one subscriber.

@@ -342,7 +342,7 @@ func (s *Stage) tryReceive(ctx context.Context, dst []*Lease) (n int, err error)
 	return n, err
 }
 
-// handOut is tryReceive that stops at an expired envelope if a journal is to hear of it: leases and deadlines
+// handOut is tryReceive that stops at an expired envelope if it has to tell a journal of that itself: leases and deadlines
 // would run meanwhile. If it has nothing then, behind is how many are left to be looked at.
 func (s *Stage) handOut(ctx context.Context, dst []*Lease) (n, behind int, err error) {
 	now := s.bus.clock.Touch()
@@ -358,7 +358,7 @@ func (s *Stage) handOut(ctx context.Context, dst []*Lease) (n, behind int, err e
 				continue
 			}
 			s.heldLessLocked()
-			if l == nil || s.bus.cfg.Journal != nil {
+			if l == nil || (len(expired) > 0 && s.bus.cfg.Journal != nil) {
 				break
 			}
 		}
@@ -394,7 +394,9 @@ func (s *Stage) leaseLocked(ctx context.Context, now int64, expired *[]leftover)
 		s.endLocked(&l.given, Dropped, reason.Expired)
 		s.releaseKeyLocked(l)
 		s.releaseKeptLocked(l)
-		*expired = append(*expired, leftover{at: s, env: l.given})
+		if !s.dropLaterLocked(&l.given, reason.Expired) {
+			*expired = append(*expired, leftover{at: s, env: l.given})
+		}
 		return &Lease{}
 	}
 	m.count.delivered++

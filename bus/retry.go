@@ -96,8 +96,10 @@ func (s *Stage) refuseLocked(ex *executor, e *Envelope, err error, o outcome, ca
 		s.endLocked(e, v.end(), v.why)
 		end := *e
 		e.disp = dispGone
-		s.unlockAndStart()
-		s.endedAfter(&end, v, err)
+		later := wasTooLate(err) && s.dropLaterLocked(&end, v.why)
+		if s.unlockAndStart(); !later {
+			s.endedAfter(&end, v, err)
+		}
 	case judgeLetter:
 		end := *e
 		e.disp = dispGone

@@ -200,7 +200,7 @@ func (s *Stage) dropped(e *Envelope, why reason.Reason) {
 // droppedAfter is dropped for an envelope whose handler has returned err, unless it was
 // not called for lack of time.
 func (s *Stage) droppedAfter(e *Envelope, why reason.Reason, err error) {
-	if err == errExpiredAtStart || err == errDoomed { //nolint:errorlint // the bus's own, never wrapped
+	if wasTooLate(err) {
 		e.notDelivered()
 		err = nil
 	}

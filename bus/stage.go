@@ -293,6 +293,8 @@ type stageMu struct {
 	feedsUntil int64
 	turn       turnSize
 	savings    savings
+
+	unrecorded []failure // the first are being recorded, see recordFailures
 }
 
 // idBlock hands out envelope ids from blocks that the bus leases.

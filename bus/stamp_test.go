@@ -96,8 +96,11 @@ func TestLeaseBehindWhatHasExpired(t *testing.T) {
 	})
 	for _, shards := range []int{0, 1} {
 		bustest.Run(t, bus.Config{Journal: &journal, Shards: shards}, func(t *testing.T, b *bus.Bus) {
-			s := bustest.Stage(t, b, "s", bus.StageConfig{Pull: true, Lease: time.Second / 2}, nil)
+			s := bustest.Stage(t, b, "s", bus.StageConfig{Pull: true, Lease: time.Second / 2, Capacity: 2048}, nil)
 			bustest.Start(t, b)
+			for range 1024 { // for so many the consumer does not wait
+				require.NoError(t, s.TryPublish(due(time.Second, nil, nil)))
+			}
 			for _, d := range []time.Duration{time.Second, time.Second, 2 * time.Second, time.Hour} {
 				e := bus.Envelope{Payload: d}
 				e.SetDeadline(time.Now().Add(d))
