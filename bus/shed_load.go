@@ -116,6 +116,7 @@ func (s *Stage) mayRetryLocked(now int64) bool {
 		return true
 	}
 	l := s.loadLocked()
+	l.Waiting = max(0, l.Waiting-s.turnRoomLocked()*l.Concurrency) // these wait for a slower stage, however little s has to do
 	m.slack.failed(&l)
 	over := l.Waiting > 2*l.Concurrency || s.shed.Overloaded(time.Duration(now))
 	if !over && (!m.sparing || m.again >= retriesAtMost) {
