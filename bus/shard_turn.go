@@ -57,7 +57,9 @@ func (ex *executor) chargeLocked(end int64) (first bool) {
 	if took >= leastCharge*int64(ex.claimed) || c.slowest.part != nil {
 		c.compareLocked(s, max(1, ex.claimed), time.Duration(took), end)
 	}
-	charge = s.mu.savings.cover(charge, max(0, c.now-s.tag), most)
+	v := &s.mu.savings
+	lone := charge > leastCharge && ex.start-v.ended >= charge && s.backlogLocked() == 0
+	charge, v.ended = v.cover(charge, max(0, c.now-s.tag), most, lone), end
 	c.now = c.tagOf(s)
 	s.tag = max(c.now, s.subscribersTagLocked()) + max(leastCharge, charge)
 	c.latest = max(c.latest, s.tag)
@@ -79,17 +81,23 @@ func (s *Stage) subscribersTagLocked() (tag int64) {
 }
 
 // savings are what a part has left unused of its share. They pay for a rare long claim, after which a stage that needs little
-// would else stand until each busy one has had as long. They pay for no other, or a burst would keep the loop.
-type savings struct{ left, usual int64 }
+// would else stand until each busy one has had as long. So they do for a lone one, which follows a pause of its own length
+// and leaves nothing waiting. They pay for no other, or a burst would keep the loop.
+type savings struct {
+	left, usual int64
+	ended       int64 // the last claim, by the bus clock
+}
 
 // rareClaim is how many times as long as usual such a claim is, and over about how many the usual is taken.
 const rareClaim = 8
 
 // cover adds what was unused, up to most, and returns what remains of the charge.
-func (v *savings) cover(charge, unused, most int64) int64 {
+func (v *savings) cover(charge, unused, most int64, lone bool) int64 {
 	v.left = min(v.left+unused, most)
 	var paid int64
-	if charge > rareClaim*v.usual {
+	if lone {
+		paid = min(charge, v.left)
+	} else if charge > rareClaim*v.usual {
 		paid = min(charge-v.usual, v.left)
 	}
 	v.left -= paid

@@ -320,3 +320,20 @@ func TestCallsThatLendOrHaveHungLeaveNoLongQueue(t *testing.T) {
 		})
 	}
 }
+
+// The calls come in pairs, far enough apart for the others to have had as long.
+func TestAStageOfFewLongCallsDoesNotStandAfterEach(t *testing.T) {
+	onShards(t, "one shard", 1, func(t *testing.T, b *bus.Bus) {
+		for i := range 8 {
+			saturate(newSleeper(t, b, fmt.Sprint("busy", i), bus.StageConfig{Capacity: 16}, 2*shortCall).Publish, 0)
+		}
+		s := newSleeper(t, b, "s", bus.StageConfig{}, 0)
+		for range 8 {
+			for _, pause := range []time.Duration{30 * longCall, 3 * longCall} {
+				time.Sleep(pause)
+				require.NoError(t, s.TryPublish(&bus.Envelope{Payload: nap{d: longCall, at: time.Now()}}))
+			}
+		}
+		require.Less(t, s.waited(1), longCall)
+	})
+}
