@@ -193,18 +193,24 @@ func (s *Stage) busyInSiblingsLocked() int {
 }
 
 // turnRoomForLocked is turnRoomLocked for all handlers, unless e is on its way to the slower stage: it would only wait there.
-func (s *Stage) turnRoomForLocked(e *Envelope, l *shedder.Load) int {
+func (s *Stage) turnRoomForLocked(e *Envelope, r *shedder.Request) int {
 	n := s.turnRoomLocked()
 	if n == 0 || slices.Contains(e.Slip.ahead(), s.mu.turn.of) {
 		return 0
 	}
-	return n * l.Concurrency
+	if r.Place > ownTurns*(n+1) {
+		return n // a key cannot use the turns of other shards
+	}
+	return n * r.Concurrency
 }
+
+// ownTurns is for how many turns work may wait on the shard of its key, and still have the room of all.
+const ownTurns = 2
 
 // gatheredLocked is Request.Gathered: that room, or, for a narrow stage that takes turns with a slow next one,
 // two for each shard that it feeds.
 func (s *Stage) gatheredLocked(e *Envelope, r *shedder.Request) int {
-	n := s.turnRoomForLocked(e, &r.Load)
+	n := s.turnRoomForLocked(e, r)
 	if r.Key == "" && s.home != nil && s.mu.count.hopped > 0 && s.takesTurnsLocked(int64(r.Now)) {
 		n = max(n, 2*(s.whole.place.Load().n-r.Concurrency))
 	}
@@ -223,7 +229,7 @@ func (a *asking) allowForTurnsLocked(s *Stage, e *Envelope, r *shedder.Request) 
 	if call := s.mu.pace.mean; t.n > 0 && call > 0 && s.needsLoop() {
 		fit = max(0, min(t.n, fitBeside(call, t.time)*r.Concurrency-r.Gathered))
 	}
-	if room := s.turnRoomForLocked(e, &r.Load); room > 0 {
+	if room := s.turnRoomForLocked(e, r); room > 0 {
 		t.n, t.time = t.n+min(r.Gathered, room), max(t.time, s.mu.turn.time)
 	}
 	if n := r.Gathered + fit; n > 0 { // s has its loops for half of the time at most

@@ -337,3 +337,15 @@ func TestAStageOfFewLongCallsDoesNotStandAfterEach(t *testing.T) {
 		require.Less(t, s.waited(1), longCall)
 	})
 }
+
+func TestAHotKeyDoesNotGetTheRoomForTheTurnsOfAllShards(t *testing.T) {
+	onShards(t, "sixteen shards", 16, func(t *testing.T, b *bus.Bus) {
+		saturate(newSleeper(t, b, "slow", bus.StageConfig{}, 3*longCall).Publish, 0)
+		quick := newSleeper(t, b, "quick", bus.StageConfig{Shedder: shell(t, nil)}, 5*shortCall)
+		for range 6000 {
+			_ = quick.TryPublish(&bus.Envelope{Key: "hot"})
+			time.Sleep(5 * shortCall)
+		}
+		require.Less(t, quick.read().Depth, 100)
+	})
+}
