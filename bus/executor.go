@@ -44,6 +44,7 @@ type executor struct {
 	along    *executor // of a next stage, to run in this one's turn; see goAlong
 	further  *executor // the one after along, while that ends
 	onward   *executor // of a next stage, started and still without a goroutine; see unlockAndFollow
+	owner    *executor // of the turn, if this one is a guest
 	guest    int       // runs in another one's turn: the hops since that began
 	clock    int64     // a look at it after the end of the claim; 0 is none
 	timed    bool      // read the clock for each envelope
@@ -71,6 +72,7 @@ type executor struct {
 	start     int64  // bus clock when the claim was made
 	waited    int64  // how long its first envelope had waited
 	seq       uint64 // number of the claim
+	handled   uint64 // calls of the stage before it
 	size      int    // envelopes in the claim when it was made
 	claimed   int    // size, kept when the claim is handed in
 	repeats   int    // calls of the claim that were retries at once

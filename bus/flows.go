@@ -26,6 +26,8 @@ type source struct {
 	from  *Stage
 	kind  EdgeKind
 	count uint64
+
+	branches map[*Stage]branch // by the part in whose turn they came
 }
 
 // cameLocked counts n hops or copies that have entered from another stage: once
@@ -60,7 +62,7 @@ func (s *Stage) sourceLocked(from *Stage, kind EdgeKind, n int) {
 			return
 		}
 	}
-	m.sources = append(m.sources, source{from, kind, uint64(n)})
+	m.sources = append(m.sources, source{from: from, kind: kind, count: uint64(n)})
 }
 
 // AppendEdges appends all edges over which something has come to dst, by stage

@@ -141,12 +141,7 @@ func (s *Stage) arriveLocked(from *Stage, by *executor, c *chunk, a, b, reserved
 	if parked > 0 && m.round.ring != nil {
 		s.feedArrivalsLocked()
 	}
-	if entered > 0 {
-		s.hoppedLocked(from, entered)
-		if by != nil {
-			by.inviteLocked(s, now)
-		}
-	}
+	s.welcomeLocked(from, by, entered, now)
 	displaces := s.hopDisplacesLocked()
 	s.unlockAndFollow(by, now)
 	t.hopped += uint64(entered)
@@ -154,6 +149,16 @@ func (s *Stage) arriveLocked(from *Stage, by *executor, c *chunk, a, b, reserved
 		s.evictedForHops(from, by, t, victims, displaces)
 	}
 	return parked
+}
+
+// welcomeLocked counts the hops that have entered, and lets by, which may be nil, go on here.
+func (s *Stage) welcomeLocked(from *Stage, by *executor, entered int, now int64) {
+	if entered > 0 {
+		s.hoppedLocked(from, entered)
+	}
+	if by != nil && (entered > 0 || s.overrunLocked()) {
+		by.inviteLocked(s, now)
+	}
 }
 
 // evictedForHops ends the victims of the hops in t, and with more lets those evict that were parked.

@@ -21,15 +21,16 @@ func (ex *executor) inviteLocked(s *Stage, now int64) {
 	if ex.size >= scattered && 2*s.queuedLocked() <= ex.size {
 		return // its envelopes have gone several ways: more will come together here
 	}
-	if ex.mayHostLocked(s) {
+	if ex.mayHostLocked(s, now) {
 		ex.hostLocked(s, now)
 	}
 }
 
 // mayHostLocked says whether s, which is locked, may have a claim in ex's turn.
-func (ex *executor) mayHostLocked(s *Stage) bool {
+func (ex *executor) mayHostLocked(s *Stage, now int64) bool {
 	return ex.along == nil && !ex.feeds && (ex.permit.loops() || ex.guest > 0) && ex.guest < maxAlong && s.home == ex.shard() && !s.blocking &&
-		s.mu.active == 0 && !s.whole.limits.beside.Load() && !s.bus.permits.limited.Load() && s.runnableLocked() && s.handledLocked()
+		s.mu.active == 0 && !s.whole.limits.beside.Load() && !s.bus.permits.limited.Load() && s.runnableLocked() && s.handledLocked() &&
+		(s.mu.pace.mean < slowHandler || !s.slowBranchLocked(ex, now))
 }
 
 // claimsFewLocked says that the claim of ex is small although more may wait: all are, or it has only contemporaries.
@@ -74,7 +75,7 @@ func (s *Stage) hasLoopToFeed(n int) bool {
 
 // hostWithLocked is startWithLocked for a part: the executor runs in ex's turn.
 func (ex *executor) hostWithLocked(s *Stage, e *Envelope, now int64) bool {
-	if s.mu.moved || !ex.mayHostLocked(s) || !s.bareLocked() || s.takeForHops(1, 1) == 0 {
+	if s.mu.moved || !ex.mayHostLocked(s, now) || !s.bareLocked() || s.takeForHops(1, 1) == 0 {
 		return false
 	}
 	var set permitSet
@@ -83,7 +84,7 @@ func (ex *executor) hostWithLocked(s *Stage, e *Envelope, now int64) bool {
 		return false
 	}
 	ex.along = s.startLocked(set)
-	ex.along.guest = ex.guest + 1
+	ex.along.guest, ex.along.owner = ex.guest+1, ex.turnOwner()
 	ex.along.claimHopLocked(ex.stage, e, now)
 	return true
 }
@@ -95,7 +96,7 @@ func (ex *executor) hostLocked(s *Stage, now int64) {
 		return
 	}
 	g := s.startLocked(set)
-	g.guest = ex.guest + 1
+	g.guest, g.owner = ex.guest+1, ex.turnOwner()
 	if s.claimLocked(g, now, false) {
 		ex.along, ex.clock = g, now
 		return

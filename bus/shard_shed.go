@@ -193,9 +193,10 @@ func (s *Stage) busyInSiblingsLocked() int {
 }
 
 // turnRoomForLocked is turnRoomLocked for all handlers, unless e is on its way to the slower stage: it would only wait there.
+// But where that is one branch of several, the queue here is that of the others, and no reason to refuse e.
 func (s *Stage) turnRoomForLocked(e *Envelope, r *shedder.Request) int {
 	n := s.turnRoomLocked()
-	if n == 0 || slices.Contains(e.Slip.ahead(), s.mu.turn.of) {
+	if n == 0 || (slices.Contains(e.Slip.ahead(), s.mu.turn.of) && !s.branches.Load()) {
 		return 0
 	}
 	if r.Place > ownTurns*(n+1) {

@@ -187,6 +187,8 @@ type Stage struct {
 	sizer   *sizer   // of a whole: what its parts know together of their windows
 	arbiter *arbiter // of a whole: whose turn it is at credits
 	tag     int64    // of a part: see fairClock
+
+	branches atomic.Bool // of a part: much of its work passes a slow next stage by, see slowBranchLocked
 }
 
 // stageMu is what Stage.mu guards. Lock order: Bus.mu, Stage.mu, then the
