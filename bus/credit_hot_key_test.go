@@ -85,3 +85,33 @@ func TestAWindowFallsAtThePaceOfAllBusyKeys(t *testing.T) {
 		}
 	}
 }
+
+// The hot key has the large first window when, for a moment, no handler is free.
+func TestAWindowThatFellBelowTheLineOfAHotKeyComesBack(t *testing.T) {
+	const handlers = 256
+	for _, shards := range []int{0, 2} {
+		t.Run(fmt.Sprint(shards), func(t *testing.T) {
+			bustest.Run(t, bus.Config{Shards: shards, MaxHandlers: handlers}, func(t *testing.T, b *bus.Bus) {
+				bustest.Start(t, b)
+				s := newSleeper(t, b, "s", bus.StageConfig{Full: bus.Credit, Order: bus.ByKey, Concurrency: handlers}, time.Millisecond)
+				other := newSleeper(t, b, "other", bus.StageConfig{Concurrency: handlers}, 20*time.Millisecond)
+				ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+				defer cancel()
+				var all sync.WaitGroup
+				for i := range 25 {
+					all.Go(func() {
+						longest := longestPublish(ctx, s.Stage, i, 10*time.Millisecond*time.Duration(min(i, 1)))
+						assert.Less(t, longest, 80*time.Millisecond, "producer %d", i)
+					})
+				}
+				for range 3 {
+					time.Sleep(300 * time.Millisecond)
+					for range handlers {
+						require.NoError(t, other.TryPublish(new(bus.Envelope)))
+					}
+				}
+				all.Wait()
+			})
+		})
+	}
+}

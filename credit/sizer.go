@@ -74,6 +74,7 @@ type Sizer struct {
 	ends   time.Duration // of the interval under way
 	hungry bool          // something starved in it
 	window int           // as last said
+	gentle int           // what it would be had it never fallen by more than a step
 	due    bool          // it is to be found anew
 }
 
@@ -277,6 +278,10 @@ func (s *Sizer) resize() {
 		want = max(w+math.Ceil(s.rate*s.target())+math.Ceil(s.rate*s.tau), w+1)
 	}
 	next := int(min(want, maxWindow))
+	if s.behind > s.window { // it has fallen in a moment in which no worker was free
+		s.window = max(s.window, s.asNeeded(s.gentle))
+	}
+	s.gentle = s.stepBelow(max(s.gentle, s.window))
 	if diff := max(next-s.window, s.window-next); diff > max(1, s.window/8) || s.window <= s.workers {
 		s.window = max(next, s.leastNow())
 	}
@@ -287,8 +292,15 @@ func (s *Sizer) leastNow() int {
 	if s.behind <= 0 {
 		return 0
 	}
+	return s.asNeeded(s.stepBelow(s.window))
+}
+
+// asNeeded cuts a window down to what is behind keys, and one for each worker.
+func (s *Sizer) asNeeded(window int) int { return s.workers + min(window-s.workers, s.behind) }
+
+func (s *Sizer) stepBelow(window int) int {
 	step := math.Ceil(float64(s.keys) * targets * s.target() / (4 * max(1, s.mean())))
-	return int(max(0, min(float64(s.window)-step, float64(s.behind)+float64(s.workers))))
+	return int(max(0, float64(window)-step))
 }
 
 // State returns a reading.
