@@ -165,7 +165,7 @@ func (s *Stage) finishLocked(ex *executor, now int64) {
 	if s.shed != nil && ex.working && ex.tally.delivered > 0 && !faults.On(faults.EndsUntold) {
 		ex.feedLocked(now)
 	}
-	if m.desk != nil && ex.working && ex.tally.delivered > 0 {
+	if m.desk != nil && ex.working {
 		s.sizeWindowLocked(ex, now)
 	}
 	ex.tally = tally{}

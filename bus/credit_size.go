@@ -192,6 +192,12 @@ func (s *Stage) sizeWindowLocked(ex *executor, now int64) {
 		s.free.Add(-1)
 	}
 	n := int(ex.tally.delivered)
+	if n == 0 { // all may have expired for want of room for a turn
+		if s.mu.cfg.Credit.Window == 0 && s.mu.desk.turn != s.turnRoomLocked() {
+			s.setWindowLocked()
+		}
+		return
+	}
 	took := time.Duration(max(0, now-ex.start))
 	t := &ex.sized // its own: what producers read of the desk stays in their caches
 	t.N += n

@@ -233,6 +233,9 @@ func (a *asking) allowForTurnsLocked(s *Stage, e *Envelope, r *shedder.Request) 
 	if room := s.turnRoomForLocked(e, r); room > 0 {
 		t.n, t.time = t.n+min(r.Gathered, room), max(t.time, s.mu.turn.time)
 	}
+	if e.deadline != 0 && s.bus.timeLeft(e, int64(a.now)) < t.time {
+		return fit // what came early in the slow call expires, and takes no time: it is the latest that can be in time
+	}
 	if n := r.Gathered + fit; n > 0 { // s has its loops for half of the time at most
 		a.gathering = max(a.gathering, 2*s.mu.per*time.Duration(n)/time.Duration(max(1, r.Concurrency)))
 	}

@@ -55,7 +55,7 @@ func (ex *executor) chargeLocked(end int64) (first bool) {
 	charge := min(max(took-guests.sum, guests.longest), most)
 	took = min(took, most)
 	if took >= leastCharge*int64(ex.claimed) || c.slowest.part != nil {
-		c.compareLocked(s, max(1, ex.claimed), time.Duration(took), end)
+		c.compareLocked(s, max(1, ex.claimed), ex.unstarted, time.Duration(took), end)
 	}
 	v := &s.mu.savings
 	lone := charge > leastCharge && ex.start-v.ended >= charge && s.backlogLocked() == 0
@@ -138,8 +138,8 @@ type turnSize struct {
 // slowestKept is for how many of its calls the slowest is expected back.
 const slowestKept = 16
 
-// compareLocked takes in that n envelopes of s have taken so much of the loop's time.
-func (c *fairClock) compareLocked(s *Stage, n int, took time.Duration, now int64) {
+// compareLocked takes in that n envelopes of s have taken so much of the loop's time. So many of them were dropped for their deadlines.
+func (c *fairClock) compareLocked(s *Stage, n, dropped int, took time.Duration, now int64) {
 	t, o := &s.mu.turn, &c.slowest
 	if t.each.add(took/time.Duration(n), now); now > o.until || o.part == s {
 		o.part, o.call = nil, 0
@@ -148,12 +148,16 @@ func (c *fairClock) compareLocked(s *Stage, n int, took time.Duration, now int64
 		o.part, o.call, o.until = s, call, now+slowestKept*int64(call)
 	}
 	own := max(1, t.each.mean, s.mu.pace.mean) // each misses what s does in the turns of others
+	fit := fitBeside(own, o.call)
+	if dropped == n && fit > 0 { // these take no time, and while they fill the room nothing gets in that is in time at the next turn
+		fit = s.whole.info.Load().Capacity
+	}
 	if s.sentLocked()+s.heldLocked() > 0 {
 		t.n /= 2 // more would only wait for a next stage
 	} else {
 		t.n += n
 	}
-	t.n, t.time, t.until = min(t.n, fitBeside(own, o.call)), o.call, o.until
+	t.n, t.time, t.until = min(t.n, fit), o.call, o.until
 	if t.n > 0 {
 		t.of = o.part.name
 	}

@@ -349,3 +349,37 @@ func TestAHotKeyDoesNotGetTheRoomForTheTurnsOfAllShards(t *testing.T) {
 		require.Less(t, quick.read().Depth, 100)
 	})
 }
+
+// What comes early in a slow call expires. It must not keep out what comes late enough.
+func TestDeadlinesShorterThanASlowCallAreNotAllMissed(t *testing.T) {
+	const count = 4000
+	for _, shards := range []int{1, 4} {
+		for _, full := range []bus.FullPolicy{bus.Reject, bus.Credit} {
+			for load, inTime := range map[time.Duration]int{50: 30, 200: 10} { // per cent
+				onShards(t, fmt.Sprint(shards, "/", full, "/", int(load)), shards, func(t *testing.T, b *bus.Bus) {
+					c := bus.StageConfig{Full: full}
+					if full == bus.Reject {
+						c.Shedder = shell(t, nil)
+					}
+					quick := newSleeper(t, b, "quick", c, 2*shortCall)
+					for range 100 * shards {
+						require.NoError(t, callStage(quick.Stage, t.Context(), new(bus.Envelope)))
+					}
+					saturate(newSleeper(t, b, "slow", bus.StageConfig{}, 3*longCall).Publish, 0)
+					offer := func() int {
+						for range count {
+							var e bus.Envelope
+							e.SetDeadline(time.Now().Add(longCall))
+							_ = quick.TryPublish(&e)
+							time.Sleep(2 * shortCall * 100 / load / time.Duration(shards))
+						}
+						calls, _ := quick.counts()
+						return calls
+					}
+					before := offer()
+					require.Greater(t, offer()-before, count*inTime/100)
+				})
+			}
+		}
+	}
+}

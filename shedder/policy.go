@@ -79,7 +79,7 @@ type Request struct {
 	Starting int
 	// Gathered is how many of Waiting it takes to use the stage's turns at shards that it shares with a slower one, or to keep
 	// a wider next stage at work. [Adaptive] takes them for no queue, as far as its Budget and Guards.MaxTarget allow.
-	// The bus takes their time off Deadline.
+	// The bus takes their time off Deadline, unless that is nearer than such a turn at a shard is long.
 	Gathered int
 	// Behind is how many have the same key and are served before it one at a time, however many
 	// workers are free: of Waiting, or of Aside behind a retry. 0 where that is not known. The bus
