@@ -249,6 +249,9 @@ func (s *Stage) tellSizerLocked(t *credit.Sample) {
 	t.Behind, t.Keys = s.behindKeysLocked(t)
 	t.Waiting = max(t.Waiting, t.Behind)
 	t.Apart = s.whole != nil && !s.pooledLocked() && s.whole.place.Load().homes > 1
+	if t.Extra, _ = s.shortfallLocked(); t.Apart {
+		t.Extra /= s.whole.place.Load().homes
+	}
 	z.mu.Lock()
 	z.mu.Ended(*t)
 	z.mu.Unlock()

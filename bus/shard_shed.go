@@ -208,10 +208,13 @@ func (s *Stage) turnRoomForLocked(e *Envelope, r *shedder.Request) int {
 // ownTurns is for how many turns work may wait on the shard of its key, and still have the room of all.
 const ownTurns = 2
 
-// gatheredLocked is Request.Gathered: that room, or, for a narrow stage that takes turns with a slow next one,
+// gatheredLocked is Request.Gathered: that room, that for a shortfall, or, for a narrow stage that takes turns with a slow next one,
 // two for each shard that it feeds.
 func (s *Stage) gatheredLocked(e *Envelope, r *shedder.Request) int {
 	n := s.turnRoomForLocked(e, r)
+	if owed, by := s.shortfallLocked(); owed > n && !slices.Contains(e.Slip.ahead(), by) {
+		n = owed
+	}
 	if r.Key == "" && s.home != nil && s.mu.count.hopped > 0 && s.takesTurnsLocked(int64(r.Now)) {
 		n = max(n, 2*(s.whole.place.Load().n-r.Concurrency))
 	}

@@ -168,6 +168,8 @@ func (s *Stage) boundHopsLocked() {
 		if s.waitsForKeysLocked() {
 			bound *= 2 // room for those of other keys
 		}
+		owed, _ := s.shortfallLocked()
+		bound += owed
 		capacity := m.cfg.Capacity
 		if s.whole != nil { // the siblings' work is within the bound, too
 			capacity = s.capacityNow()
@@ -231,6 +233,9 @@ func (p *pace) add(per time.Duration, now int64) {
 // notePaceLocked takes a service time into the stage's pace.
 func (s *Stage) notePaceLocked(per time.Duration, now int64) {
 	s.mu.pace.add(per, now)
+	if s.mu.pace.mean >= watchAfter && s.bus.permits.wanted() {
+		s.noteShortfallLocked(now)
+	}
 	if s.shed != nil && s.bus.cfg.Journal != nil {
 		// Not the pace itself: where a slow journal lets little through, that begins anew with each quick call.
 		mean := cmp.Or(time.Duration(s.door.pace.Load()), per)

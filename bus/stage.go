@@ -189,6 +189,7 @@ type Stage struct {
 	tag     int64    // of a part: see fairClock
 
 	branches atomic.Bool // of a part: much of its work passes a slow next stage by, see slowBranchLocked
+	shortfall shortfall // in sharded mode that of the whole counts
 }
 
 // stageMu is what Stage.mu guards. Lock order: Bus.mu, Stage.mu, then the

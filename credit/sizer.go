@@ -68,6 +68,7 @@ type Sizer struct {
 	workers int // as last seen
 	behind  int // as last seen
 	keys    int // as last seen
+	extra   int // as last seen
 	rate    float64
 
 	tau    float64       // in ns
@@ -93,6 +94,8 @@ type Sample struct {
 	Behind int
 	// Keys is how many workers work these off, if more than one: the window falls so many times as fast.
 	Keys int
+	// Extra is for how many more units the window is to have room, as while workers are lent to others.
+	Extra int
 	// Apart says that the workers have one of several queues that draw on the same credits.
 	// Rare slow units do not shrink the window then: what comes to this queue
 	// during one would soon hold all credits, and the others would run empty.
@@ -148,6 +151,7 @@ func (s *Sizer) Ended(d Sample) {
 	s.turn(d.Now)
 	s.employ(d.Workers)
 	s.behind, s.keys = min(d.Behind, maxWindow), max(d.Keys, 1)
+	s.extra = max(d.Extra, 0)
 	w := float64(s.workers)
 	most := math.Inf(1)
 	if s.rate > 0 {
@@ -277,7 +281,7 @@ func (s *Sizer) resize() {
 	if s.rate > 0 {
 		want = max(w+math.Ceil(s.rate*s.target())+math.Ceil(s.rate*s.tau), w+1)
 	}
-	next := int(min(want, maxWindow))
+	next := int(min(want+float64(s.extra), maxWindow))
 	if s.behind > s.window { // it has fallen in a moment in which no worker was free
 		s.window = max(s.window, s.asNeeded(s.gentle))
 	}
