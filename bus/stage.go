@@ -188,8 +188,8 @@ type Stage struct {
 	arbiter *arbiter // of a whole: whose turn it is at credits
 	tag     int64    // of a part: see fairClock
 
-	branches atomic.Bool // of a part: much of its work passes a slow next stage by, see slowBranchLocked
-	shortfall shortfall // in sharded mode that of the whole counts
+	branches  atomic.Bool // of a part: much of its work passes a slow next stage by, see slowBranchLocked
+	shortfall shortfall   // in sharded mode that of the whole counts
 }
 
 // stageMu is what Stage.mu guards. Lock order: Bus.mu, Stage.mu, then the
