@@ -59,6 +59,9 @@ func (q *acceptQueue) delay(calls int32, hops int, usual, counted time.Duration)
 	return wait + time.Duration(1+hops)*max(0, wait-usual/2)
 }
 
+// overloaded says that there is a queue, and that it stands.
+func (q *acceptQueue) overloaded() bool { return q.stands.Load() && q.most.Load() > 0 }
+
 // spareTurns is how many times what it ends in its usual time may be at a journal with a queue: that
 // time may be out of date, and the queue none.
 const spareTurns = 3

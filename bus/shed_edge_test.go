@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -15,48 +16,88 @@ import (
 	"github.com/sedabus/seda/shedder"
 )
 
-// The slowest stages end one each millisecond, and twice that is offered. The deadline is four times the way without waits.
-func TestNoQueueOfAPipelineStandsAtTheEdgeOfTheDeadlines(t *testing.T) {
-	const ms, handlers, offers = time.Millisecond, 16, 3000
-	type step struct {
-		service time.Duration
-		sheds   bool
+// timedStep is a stage whose calls take from half to one and a half times service.
+type timedStep struct {
+	service       time.Duration
+	sheds, pushes bool // the next one, which is on no slip then
+}
+
+// goodputOf offers a line of stages load times one envelope a millisecond for three seconds, with three times the way without
+// waits as the deadline. It returns how many a millisecond of the second half were in time.
+func goodputOf(t *testing.T, b *bus.Bus, handlers, load int, steps ...timedStep) float64 {
+	t.Helper()
+	const half = 1500
+	names := []string{"a", "b", "c"}[:len(steps)]
+	slip, within := bus.Via(names[1:]...), time.Duration(0)
+	for i, st := range steps {
+		c := bus.StageConfig{Concurrency: handlers, Blocking: true}
+		if within += 3 * st.service; st.sheds {
+			c.Shedder = must(shedder.New(shedder.Config{}))
+		}
+		if st.pushes {
+			slip = bus.Slip{}
+		}
+		bustest.Stage(t, b, names[i], c, bus.Typed(func(_ context.Context, luck [3]float64, e *bus.Envelope) error {
+			if time.Sleep(time.Duration((0.5 + luck[i]) * float64(st.service))); st.pushes {
+				e.Push(names[i+1])
+			}
+			return nil
+		}))
 	}
-	for name, steps := range map[string][]step{
-		"equally slow":               {{16 * ms, true}, {16 * ms, true}, {16 * ms, true}},
-		"the slowest has no shedder": {{16 * ms, false}, {2 * ms, true}},
+	first, _ := b.Lookup("a")
+	var all sync.WaitGroup
+	var met atomic.Int32
+	r := rand.New(rand.NewPCG(1, 2))
+	for k := range 2 * half * load {
+		time.Sleep(time.Duration(r.ExpFloat64() * float64(time.Millisecond) / float64(load)))
+		e, due := bus.Envelope{Slip: slip, Payload: [3]float64{r.Float64(), r.Float64(), r.Float64()}}, time.Now().Add(within)
+		e.SetDeadline(due)
+		e.OnDone = func(r bus.Result) {
+			if k >= half*load && r.End == bus.Completed && !time.Now().After(due) {
+				met.Add(1)
+			}
+		}
+		all.Go(func() { _ = first.TryPublish(&e) }) // a refusal is no deadline met
+	}
+	all.Wait()
+	bustest.Drain(t, b)
+	return float64(met.Load()) / half
+}
+
+func TestNoQueueOfAPipelineStandsAtTheEdgeOfTheDeadlines(t *testing.T) {
+	slow := timedStep{service: 16 * time.Millisecond, sheds: true}
+	for name, steps := range map[string][]timedStep{
+		"equally slow":               {slow, slow, slow},
+		"the slowest has no shedder": {{service: slow.service}, {service: slow.service / 8, sheds: true}},
 	} {
 		for _, shards := range []int{0, 4} {
 			onShards(t, fmt.Sprint(name, "/", shards), shards, func(t *testing.T, b *bus.Bus) {
-				names := []string{"a", "b", "c"}[:len(steps)]
-				var within time.Duration
-				for i, st := range steps {
-					c := bus.StageConfig{Concurrency: handlers, Blocking: true}
-					if within += 4 * st.service; st.sheds {
-						c.Shedder = must(shedder.New(shedder.Config{}))
-					}
-					bustest.Stage(t, b, names[i], c, bus.Typed(func(_ context.Context, luck [3]float64, _ *bus.Envelope) error {
-						time.Sleep(time.Duration((0.5 + luck[i]) * float64(st.service)))
-						return nil
-					}))
-				}
-				first, _ := b.Lookup("a")
-				var met atomic.Int32
-				r, slip := rand.New(rand.NewPCG(1, 2)), bus.Via(names[1:]...)
-				for k := range 2 * offers {
-					time.Sleep(ms / 2)
-					e, due := bus.Envelope{Slip: slip, Payload: [3]float64{r.Float64(), r.Float64(), r.Float64()}}, time.Now().Add(within)
-					e.SetDeadline(due)
-					e.OnDone = func(r bus.Result) {
-						if k >= offers && r.End == bus.Completed && !time.Now().After(due) {
-							met.Add(1)
-						}
-					}
-					_ = first.TryPublish(&e) // a refusal is no deadline met
-				}
-				bustest.Drain(t, b)
-				require.Greater(t, float64(met.Load())/(offers/2), 0.9)
+				require.Greater(t, goodputOf(t, b, 16, 2, steps...), 0.9)
 			})
 		}
 	}
+}
+
+func TestAGuessedWaitCountsTheTurnsOfOtherShards(t *testing.T) {
+	const service = 8 * time.Millisecond
+	onShards(t, "a flood", 8, func(t *testing.T, b *bus.Bus) {
+		require.Greater(t, goodputOf(t, b, 8, 8, timedStep{service: service}, timedStep{service: service, sheds: true}), 0.9)
+	})
+}
+
+// The journal can record a third of one a millisecond.
+func TestAPushedStageIsAskedWhileTheJournalIsOverloaded(t *testing.T) {
+	var turn chan struct{}
+	disk := journalFunc(func([]bus.Entry) error {
+		turn <- struct{}{}
+		time.Sleep(time.Millisecond)
+		<-turn
+		return nil
+	})
+	bustest.Run(t, bus.Config{Journal: &disk}, func(t *testing.T, b *bus.Bus) {
+		turn = make(chan struct{}, 1)
+		bustest.Start(t, b)
+		router := timedStep{service: time.Millisecond, sheds: true, pushes: true}
+		require.Greater(t, 3*goodputOf(t, b, 32, 1, router, timedStep{service: 40 * time.Millisecond, sheds: true}), 0.8)
+	})
 }

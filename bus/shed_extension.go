@@ -107,7 +107,7 @@ func (s *Stage) toBacklog() int32 {
 			}
 		}
 	case s.shed == nil:
-	case s.door.backlog.Load():
+	case s.door.backlog.Load(), s.bus.accepting.queue.overloaded(): // there it waits on its way
 		return 0
 	case s.door.extended.Load():
 		return s.door.toBacklog.Load()

@@ -105,6 +105,8 @@ func (s *Stage) guessLocked(e *Envelope, now time.Duration) (stay, shedder.Load)
 	case s.whole == nil:
 	case m.pull != nil: // consumers serve all parts
 		ahead = min(ahead*s.whole.place.Load().homes, max(ahead, s.whole.placesTaken()))
+	case s.whole.limits.wanted(): // the parts in line take turns at the handlers
+		ahead = (ahead+1)*int(max(1, s.whole.limits.waits.Load())) - 1
 	case m.active > 0:
 		workers = m.active
 	}
