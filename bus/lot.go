@@ -220,8 +220,8 @@ func (a *allowance) visit(s *Stage, e *Envelope, now int64) int {
 	a.stops = a.stops[:0]
 	q, _ := s.bus.askings.Get().(*asking)
 	defer s.bus.askings.Put(q)
-	q.now, q.transit, q.before, q.later, q.late, q.n, q.pushOut = time.Duration(now), 0, 0, false, false, 0, -1
-	q.on, q.tail, q.gathering = wayOn{}, 0, 0
+	q.now = time.Duration(now)
+	q.reset()
 	n := queue.Len
 	for st, slip := s, e.Slip; st != nil; q.later = true {
 		switch {

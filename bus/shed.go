@@ -118,6 +118,11 @@ func (a *asking) begin(s *Stage) {
 	if s.idle.Load() {
 		a.now = time.Duration(s.bus.clock.Tick()) // no executor has looked at it of late
 	}
+	a.reset()
+}
+
+// reset forgets the way of the publish before.
+func (a *asking) reset() {
 	a.transit, a.before, a.later, a.late, a.n, a.pushOut = 0, 0, false, false, 0, -1
 	a.on, a.inside, a.hop, a.tail, a.gathering, a.guessed, a.inFront = wayOn{}, false, false, 0, 0, 0, 0
 	a.turn, a.doubt = turnAhead{}, 0
