@@ -225,7 +225,7 @@ func (a *allowance) visit(s *Stage, e *Envelope, now int64) int {
 	n := queue.Len
 	for st, slip := s, e.Slip; st != nil; q.later = true {
 		switch {
-		case st.mu.topic != nil || len(a.stops) == askedStages || (st.shed != nil && st.door.extended.Load()):
+		case st.mu.topic != nil || len(a.stops) == askedStages || (st.shed != nil && st.door.looksFurther()):
 			return 0 // these are asked one by one
 		case st.shed != nil:
 			var way shedder.Verdict

@@ -325,6 +325,22 @@ func (p *permits) awaited(s *Stage) bool {
 	return p.book(s).queued
 }
 
+// rivals is how many parts of the stage of s, or whether that itself, is in line for the bus's permits, and how many it holds.
+func (p *permits) rivals(s *Stage) (parts, held int) {
+	if p.waits.Load() == 0 {
+		return 0, 0
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	own := p.share(s)
+	for _, o := range p.mu.queue {
+		if p.share(o) == own {
+			parts++
+		}
+	}
+	return parts, own.held
+}
+
 // line returns the stages that wait for a permit.
 func (p *permits) line() []*Stage {
 	p.mu.Lock()

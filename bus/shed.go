@@ -26,6 +26,7 @@ type door struct {
 	standing  standing
 	backlog   atomic.Bool  // work had to wait, as of the last that has ended
 	extended  atomic.Bool  // publishes are asked about along the stage's extensions
+	tailed    atomic.Bool  // deadlines are held against the queues of extensions without a shedder
 	toBacklog atomic.Int32 // while they are: see Stage.toBacklog
 
 	_ [64]byte
@@ -37,6 +38,7 @@ type asking struct {
 	now       time.Duration
 	transit   time.Duration // until it arrives at the stage that is asked next
 	tail      time.Duration // how long it takes after that stage, if no later shedder counts that
+	tails     bool          // that counts for this publish
 	gathering time.Duration // behind what is Gathered, which is in no wait that was predicted
 	doubt     float64       // variance of the waits in transit that were guessed, in ns²
 	turn      turnAhead
@@ -125,15 +127,15 @@ func (a *asking) begin(s *Stage) {
 func (a *asking) reset() {
 	a.transit, a.before, a.later, a.late, a.n, a.pushOut = 0, 0, false, false, 0, -1
 	a.on, a.inside, a.hop, a.tail, a.gathering, a.guessed, a.inFront = wayOn{}, false, false, 0, 0, 0, 0
-	a.turn, a.doubt = turnAhead{}, 0
+	a.turn, a.doubt, a.tails = turnAhead{}, 0, false
 }
 
 // lookAhead notes what the shedders of st have to know of slip, e's way after it. The queues
 // there say nothing about a publish that is delayed.
 func (a *asking) lookAhead(st *Stage, e *Envelope, slip Slip, delayed bool) {
 	a.on, a.tail = slip.wayOn(st.bus), 0
-	if e.deadline != 0 && !delayed && (st.shed != nil || st.mu.topic != nil) {
-		a.tail = st.tailAfter(e, slip, a.now)
+	if a.tails = e.deadline != 0 && !delayed; a.tails && (st.shed != nil || st.mu.topic != nil) {
+		a.tail = st.tailAfter(e, extension{slip, slip.Len()}, a.now)
 	}
 }
 
@@ -321,7 +323,8 @@ func (s *Stage) describeLoad(a *asking, e *Envelope, own int32, r *shedder.Reque
 	before, late := max(0, a.before-fit)+s.delayedOfAllLocked(), a.late
 	a.leaveLocked(s, e, &r.Load)
 	a.before -= r.Gathered / gatheredSpare
-	a.extension = m.extensions.next()
+	var unasked extension
+	a.extension, unasked = m.extensions.next(a.tails)
 	s.mu.Unlock()
 	r.Inbound = s.inbound(a, before, late)
 	others := int(s.door.asking.Add(1) - 1 - own) // at the door together: each counts for the next
@@ -329,7 +332,8 @@ func (s *Stage) describeLoad(a *asking, e *Envelope, own int32, r *shedder.Reque
 	r.Waiting += others + behind
 	r.Ahead += others + behind
 	if e.deadline != 0 {
-		r.Deadline = max(1, time.Duration(e.deadline-s.bus.epoch)-a.tail-a.gathering-margin(waitDeviations, a.doubt)) // 0 would be none
+		needed := a.tail + s.tailAfter(e, unasked, a.now) + a.gathering + margin(waitDeviations, a.doubt)
+		r.Deadline = max(1, time.Duration(e.deadline-s.bus.epoch)-needed) // 0 would be none
 	}
 	a.allowForJournal(s, r, others)
 	if s.load.below != nil {

@@ -30,7 +30,7 @@ func goodputOf(t *testing.T, b *bus.Bus, handlers, load int, steps ...timedStep)
 	names := []string{"a", "b", "c"}[:len(steps)]
 	slip, within := bus.Via(names[1:]...), time.Duration(0)
 	for i, st := range steps {
-		c := bus.StageConfig{Concurrency: handlers, Blocking: true}
+		c := bus.StageConfig{Concurrency: handlers, Blocking: handlers > 0}
 		if within += 3 * st.service; st.sheds {
 			c.Shedder = must(shedder.New(shedder.Config{}))
 		}
@@ -69,6 +69,7 @@ func TestNoQueueOfAPipelineStandsAtTheEdgeOfTheDeadlines(t *testing.T) {
 	for name, steps := range map[string][]timedStep{
 		"equally slow":               {slow, slow, slow},
 		"the slowest has no shedder": {{service: slow.service}, {service: slow.service / 8, sheds: true}},
+		"nor is it on the slip":      {{service: slow.service / 8, sheds: true, pushes: true}, {service: slow.service}},
 	} {
 		for _, shards := range []int{0, 4} {
 			onShards(t, fmt.Sprint(name, "/", shards), shards, func(t *testing.T, b *bus.Bus) {
@@ -82,6 +83,36 @@ func TestAGuessedWaitCountsTheTurnsOfOtherShards(t *testing.T) {
 	const service = 8 * time.Millisecond
 	onShards(t, "a flood", 8, func(t *testing.T, b *bus.Bus) {
 		require.Greater(t, goodputOf(t, b, 8, 8, timedStep{service: service}, timedStep{service: service, sheds: true}), 0.9)
+	})
+}
+
+// Both stages together have eight handlers.
+func TestAGuessedWaitCountsWhatTheNextStageTakesOfTheHandlers(t *testing.T) {
+	const service = 4 * time.Millisecond
+	for _, c := range []bus.Config{{MaxHandlers: 8}, {MaxHandlers: 8, Shards: 4}, {Shards: 8}} {
+		t.Run(fmt.Sprint(c.MaxHandlers, "/", c.Shards), func(t *testing.T) {
+			bustest.Run(t, c, func(t *testing.T, b *bus.Bus) {
+				bustest.Start(t, b)
+				require.Greater(t, goodputOf(t, b, 2*c.MaxHandlers, 4, timedStep{service: service}, timedStep{service: service, sheds: true}), 0.9)
+			})
+		})
+	}
+}
+
+func TestASmallPushedBranchWithoutAShedderGetsNoOtherWorkRefused(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		c := bus.StageConfig{Concurrency: 4, Blocking: true}
+		newSleeper(t, b, "usual", c, time.Millisecond)
+		newSleeper(t, b, "rare", c, 40*time.Millisecond)
+		router := bustest.Stage(t, b, "router", bus.StageConfig{Shedder: shell(t, nil)}, bus.Typed(func(_ context.Context, to string, e *bus.Envelope) error {
+			time.Sleep(shortCall)
+			e.Push(to)
+			return nil
+		}))
+		for k := range 1000 {
+			require.NoError(t, router.TryPublish(due(100*time.Millisecond, []string{"rare", "usual"}[min(1, k%5)], nil)))
+			time.Sleep(time.Millisecond)
+		}
 	})
 }
 

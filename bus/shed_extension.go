@@ -1,6 +1,7 @@
 package bus
 
 import (
+	"cmp"
 	"math/bits"
 	"time"
 
@@ -24,6 +25,7 @@ type extension struct {
 type extensions struct {
 	ring       [extensionSamples]extension
 	backlogged uint32 // a bit for each that led to a backlog
+	unasked    uint32 // and for each that led to one in a stage without a shedder
 	put, taken int
 }
 
@@ -66,22 +68,57 @@ func (s *Stage) sampleLocked(x extension) {
 			s.door.toBacklog.Store(far + 1)
 		}
 	}
-	if is := all.followed(); is != s.door.extended.Load() {
+	if all.unasked &^= 1 << all.put; x.queuesUnasked(s) {
+		all.unasked |= 1 << all.put
+	}
+	if is := mostOf(all.backlogged); is != s.door.extended.Load() {
 		s.door.extended.Store(is)
 	}
-}
-
-func (l *extensions) followed() bool {
-	return l != nil && 4*bits.OnesCount32(l.backlogged) >= 3*extensionSamples
-}
-
-// next returns the one that the next publish is taken to make.
-func (l *extensions) next() extension {
-	if !l.followed() {
-		return extension{}
+	if is := mostOf(all.unasked); is != s.door.tailed.Load() {
+		s.door.tailed.Store(is)
 	}
-	l.taken = (l.taken + 1) % extensionSamples
-	return l.ring[l.taken]
+}
+
+func mostOf(samples uint32) bool { return 4*bits.OnesCount32(samples) >= 3*extensionSamples }
+
+// looksFurther says that the answer for a publish depends on an extension.
+func (d *door) looksFurther() bool { return d.extended.Load() || d.tailed.Load() }
+
+// next returns the one that the next publish is taken to make: to ask along, or else, with tails, to hold against its deadline.
+func (l *extensions) next(tails bool) (asked, unasked extension) {
+	if l == nil {
+		return asked, unasked
+	}
+	switch l.taken = (l.taken + 1) % extensionSamples; {
+	case mostOf(l.backlogged):
+		asked = l.ring[l.taken]
+	case tails && mostOf(l.unasked):
+		unasked = l.ring[l.taken]
+	}
+	return asked, unasked
+}
+
+// queuesUnasked says that a stage of x has no shedder, slow handlers, and a backlog.
+func (x extension) queuesUnasked(from *Stage) bool {
+	for slip := x.slip; x.n > 0; x.n, slip = x.n-1, slip.rest() {
+		if st := from.sibling(slip.resolve(from.bus)); st != nil && st.shed == nil && st.slow.Load() && cmp.Or(st.whole, st).hasBacklog() {
+			return true
+		}
+	}
+	return false
+}
+
+// hasBacklog says that more waits at s, which is no part, than what has just come. It takes no lock.
+func (s *Stage) hasBacklog() bool {
+	taken := s.taken()
+	if s.parts() != nil {
+		taken = s.placesTaken()
+	}
+	c := s.info.Load()
+	if c.Full == Credit { // what is in handlers keeps its place
+		taken -= c.Concurrency
+	}
+	return taken > max(1, c.Concurrency/8)
 }
 
 // toBacklog is that of the stage of x that is nearest to one.

@@ -20,12 +20,12 @@ type stay struct {
 	sheds    bool    // a shedder will say; nothing was guessed
 }
 
-// tailAfter is how long e takes along slip, its way after s; 0 if a shedder there will count that.
+// tailAfter is how long e takes along x, its way after s; 0 if a shedder there will count that.
 // It is 0 as well while e would queue nowhere: else one slow call could get all work refused,
 // and none would come to show that it is over.
-func (s *Stage) tailAfter(e *Envelope, slip Slip, now time.Duration) time.Duration {
+func (s *Stage) tailAfter(e *Envelope, x extension, now time.Duration) time.Duration {
 	var tail stay
-	for st := s; slip.Len() > 0; slip = slip.rest() {
+	for st, slip := s, x.slip; x.n > 0; x.n, slip = x.n-1, slip.rest() {
 		if st = st.partAsked(slip.resolve(s.bus), e); st == nil {
 			break
 		}
@@ -100,23 +100,36 @@ func (s *Stage) guessLocked(e *Envelope, now time.Duration) (stay, shedder.Load)
 	if l.Waiting > 0 && s.freeForLocked(e.Key, &l) <= 0 {
 		ahead += max(0, s.inFrontOfLocked(e, l.Waiting)-s.startingLocked())
 	}
-	workers := l.Concurrency
-	switch { // without a shedder a part knows only its own queue
-	case s.whole == nil:
-	case m.pull != nil: // consumers serve all parts
-		ahead = min(ahead*s.whole.place.Load().homes, max(ahead, s.whole.placesTaken()))
-	case s.whole.limits.wanted(): // the parts in line take turns at the handlers
-		ahead = (ahead+1)*int(max(1, s.whole.limits.waits.Load())) - 1
-	case m.active > 0:
-		workers = m.active
-	}
+	ahead, workers := s.lineLocked(ahead, l.Concurrency)
 	mean, rounds := float64(m.pace.mean), max(float64(ahead)/float64(workers), float64(m.keyed.followersOf(e.Key)))
+	if t := &m.turn; mean > 0 && int64(now) < t.until && s.needsLoop() { // each round is longer by the next stages that run along
+		rounds *= max(1, float64(t.each.mean)/mean)
+	}
 	return stay{
 		took:     time.Duration(min(mean*(1+rounds), float64(maxDuration))),
 		variance: mean * mean * (1 + rounds/float64(workers)),
 		ofWait:   mean * mean * rounds / float64(workers),
 		queues:   ahead > 0,
 	}, l
+}
+
+// lineLocked is how many are served before work that has so many ahead in s, and by how many of the most workers. Without a
+// shedder a part knows only its own queue.
+func (s *Stage) lineLocked(ahead, most int) (before, workers int) {
+	m := &s.mu
+	if parts, held := s.bus.permits.rivals(s); parts > 0 {
+		return (ahead+1)*parts - 1, max(1, held)
+	}
+	switch {
+	case s.whole == nil:
+	case m.pull != nil: // consumers serve all parts
+		return min(ahead*s.whole.place.Load().homes, max(ahead, s.whole.placesTaken())), most
+	case s.whole.limits.wanted(): // the parts in line take turns at the handlers
+		return (ahead+1)*int(max(1, s.whole.limits.waits.Load())) - 1, most
+	case m.active > 0:
+		return ahead, m.active
+	}
+	return ahead, most
 }
 
 // placesTaken is about how many places of its parts are not free. It takes no lock.
