@@ -231,6 +231,8 @@ func (e *RejectedError) describeShed(b *strings.Builder) {
 	switch {
 	case e.Rule == shedder.RuleKey:
 		b.WriteString("; publish less with that key, whose work is done one at a time")
+	case e.Rule == shedder.RuleCongested:
+		b.WriteString("; handlers are late when more run at once: publish less, or enlarge what they wait for")
 	case e.Reason == reason.ShedDeadline:
 		fmt.Fprintf(b, "; allow more time, publish less or %s", e.remedy)
 	case e.Reason == reason.Shed:

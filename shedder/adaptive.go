@@ -31,6 +31,9 @@ import (
 //     takes it if the quickest service of late would be in time; if it has to wait, it is judged
 //     by what such work took ([Done.Urgent]). While neither is known, one is tried in 16
 //     service times ([RuleTrial]).
+//   - If three in four are late by their service alone, workers may be in each other's way, as at a pool of
+//     connections. Work with a deadline is then let in only while so few are in hand that nearly all is
+//     in time ([RuleCongested]), low classes fewest. That ends with the overload, or if it does not help.
 //   - Once the bound was reached, low classes are refused first, and may be
 //     pushed out. Before that there is room for every class.
 //   - If the queue itself refuses in an overload, because it is shorter than the bound,
@@ -127,6 +130,8 @@ type Adaptive struct {
 	counted time.Duration
 	classes [classSlots]class
 	fair    fair
+
+	congestion congestion
 }
 
 // NewAdaptive returns an Adaptive, or an error that names every field of c
@@ -182,9 +187,11 @@ func (a *Adaptive) admit(r *Request, v *Verdict) {
 	}
 	a.coming.take(r)
 	c := a.ask(r, l)
-	if !a.warm {
+	switch {
+	case a.congestion.window > 0 && a.congested(r, l, c, v):
+	case !a.warm:
 		a.cold(r, v)
-	} else {
+	default:
 		a.judge(r, l, c, v)
 	}
 	if r.Deadline != 0 && v.Action != Refuse && a.probes(r, l) {
@@ -384,6 +391,9 @@ func (a *Adaptive) Done(d *Done) {
 	l := a.advance(d.Now, &d.Load)
 	a.verify(d)
 	a.learnQuick(d)
+	if d.Allowed > 0 {
+		a.congestion.learn(a.now, d)
+	}
 	service, squares := a.resume(d, l, busy)
 	a.ended = a.now
 	a.idles = min(a.idles+float64(d.N)*a.k.idleOften, a.k.idleMost)

@@ -176,6 +176,7 @@ type class struct {
 	held   float64 // admitted on it and, by the share, not started
 	late   float64 // the same, if each is a turn late
 	share  float64
+	passed float64 // congestion.ends when that window let one in last
 	filled time.Duration
 	came   time.Duration // its latest request
 	shedAt time.Duration

@@ -100,6 +100,10 @@ func (a *Adaptive) mayBeQuick(r *Request, l *Load, v *Verdict, w wait, left floa
 			v.Service = toDuration(q.time())
 			return true
 		}
+		if a.congestion.window > 0 { // the times that are known were those of a crowd
+			v.Service, v.Rule = 0, RuleTrial
+			return true
+		}
 		return a.tries(r, l, v)
 	}
 	if !a.hopeless(left) || a.needs(w, 0, 0) > left {

@@ -140,6 +140,7 @@ const (
 	RuleNone      Rule = ""
 	RuleBound     Rule = "bound"      // more waits than the drain rate allows for
 	RuleDeadline  Rule = "deadline"   // the deadline would be missed
+	RuleCongested Rule = "congested"  // with more at work at once, deadlines were missed
 	RuleFair      Rule = "fair_share" // the sender has more than its share
 	RuleKey       Rule = "key"        // too much waits for its key, or for the one worker that can serve it
 	RuleFixed     Rule = "fixed"      // the fixed limit is reached

@@ -1,0 +1,124 @@
+package bus_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/shedder"
+)
+
+// pooled is a stage of 256 handlers that share a pool of connections, and keep one for 4 to 12 ms times the slowdown.
+type pooled struct {
+	*bus.Stage
+
+	rand      *rand.Rand
+	slowdown  float64
+	within    time.Duration
+	met       atomic.Int32
+	congested map[string]int // refusals by that rule, for each class
+}
+
+func newPooled(t *testing.T, b *bus.Bus, connections int, within time.Duration, classes ...bus.Class) *pooled {
+	t.Helper()
+	p, pool := &pooled{rand: rand.New(rand.NewPCG(1, 2)), slowdown: 1, within: within}, make(chan struct{}, connections)
+	c := bus.StageConfig{Concurrency: 256, Blocking: true, Classes: classes, Shedder: shell(t, nil)}
+	p.Stage = bustest.Stage(t, b, "s", c, bus.Typed(func(ctx context.Context, d time.Duration, _ *bus.Envelope) error {
+		select {
+		case pool <- struct{}{}:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+		time.Sleep(d)
+		if <-pool; ctx.Err() == nil {
+			p.met.Add(1)
+		}
+		return ctx.Err()
+	}))
+	return p
+}
+
+// offer publishes load envelopes a millisecond for so many, each tenth of the class "high". It returns how many a millisecond were in time.
+func (p *pooled) offer(load float64, ms int) float64 {
+	p.congested = map[string]int{}
+	p.met.Store(0)
+	for k := range int(load * float64(ms)) {
+		time.Sleep(time.Duration(p.rand.ExpFloat64() / load * 1e6))
+		e := due(p.within, time.Duration((4+8*p.rand.Float64())*p.slowdown*1e6), nil)
+		e.Meta = &bus.Meta{Class: []string{"high", "low"}[min(1, k%10)]}
+		if r, ok := errors.AsType[*bus.RejectedError](p.TryPublish(e)); ok && r.Rule == shedder.RuleCongested {
+			p.congested[e.Meta.Class]++
+		}
+	}
+	return float64(p.met.Load()) / float64(ms)
+}
+
+// Eight connections serve one a millisecond.
+func TestHandlersThatQueueAtAPoolKeepTheirGoodput(t *testing.T) {
+	for _, shards := range []int{0, 4} {
+		for _, load := range []float64{1.3, 4} {
+			onShards(t, fmt.Sprint(shards, "/", load), shards, func(t *testing.T, b *bus.Bus) {
+				p := newPooled(t, b, 8, 50*time.Millisecond)
+				p.offer(0.5, 1000)
+				p.offer(load, 1000)
+				require.Greater(t, p.offer(load, 1000), 0.9)
+				require.NoError(t, p.TryPublish(&bus.Envelope{Payload: time.Duration(0)}), "work without a deadline")
+				p.offer(0.5, 1000)
+				for range 100 {
+					require.NoError(t, p.TryPublish(due(time.Second, time.Millisecond, nil)), "a burst after the overload")
+				}
+				bustest.Drain(t, b)
+			})
+		}
+	}
+}
+
+func TestAHighClassPassesHandlersThatQueueAtAPool(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		p := newPooled(t, b, 8, 50*time.Millisecond, bus.Class{Name: "high"}, bus.Class{Name: "low", MinShare: 10})
+		p.offer(2, 1000)
+		require.Greater(t, p.offer(2, 1000), 0.9)
+		require.Less(t, p.congested["high"], 10, "of 200")
+		p.offer(20, 300)
+		require.Greater(t, p.offer(20, 500), 0.85, "the high class alone is too much")
+		require.InDelta(t, 50, 9000-p.congested["low"], 15, "the share of the low one")
+		bustest.Drain(t, b)
+	})
+}
+
+// There is no want of connections, and a tenth is late however few are at work.
+func TestAnOutageIsNotTakenForAQueueAtAPoolForLong(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		p := newPooled(t, b, 256, 11200*time.Microsecond)
+		before := p.offer(4, 600)
+		p.slowdown = 1.9
+		p.offer(4, 60)
+		require.NotEmpty(t, p.congested)
+		p.slowdown = 1
+		require.Greater(t, p.offer(4, 500), 0.85*before)
+		p.offer(4, 200)
+		require.Empty(t, p.congested)
+		bustest.Drain(t, b)
+	})
+}
+
+func TestCallsWithoutADeadlineKeepNoOthersOutAfterAQueueAtAPool(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		p := newPooled(t, b, 8, 50*time.Millisecond)
+		p.offer(2, 1000)
+		for range 100 {
+			require.NoError(t, p.TryPublish(&bus.Envelope{Payload: time.Second}))
+		}
+		p.offer(0.01, 500)
+		require.NoError(t, p.TryPublish(due(time.Hour, time.Millisecond, nil)))
+		bustest.Drain(t, b)
+	})
+}

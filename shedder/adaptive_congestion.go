@@ -1,0 +1,124 @@
+package shedder
+
+import (
+	"time"
+
+	"github.com/sedabus/seda/reason"
+)
+
+// Workers may have a queue that the law cannot see: at a pool of connections, a lock, or the processors. Each more at
+// work then makes all slower, and with enough of them all are late although some are free. So when nearly all is late
+// by its service alone, and there is little to lose, less is let in, as by the congestion window of TCP (RFC 5681) with
+// a missed deadline for a loss. If that is of no use down to as many as were at work in better times, the work is just slow, and the window goes.
+
+// congestion is that window. All of it is about work with a deadline.
+type congestion struct {
+	window  float64 // how many may be in hand for such work to be let in; 0 is any number
+	late    float64 // the part that was, in a moving mean
+	allowed float64 // ns from arrival to deadline, likewise
+	usual   float64 // workers that were busy while work was in time without a window, in a long mean
+	inVain  float64 // rounds that were late although hardly more than those were
+	ends    float64 // how many have ended
+	futile  bool    // a window has not helped, and much is late still
+
+	ended   time.Duration // when work did last
+	refused time.Duration // when the window did, or began
+}
+
+const (
+	lateSpan      = 32 // units over which the means move
+	usualSpan     = 1024
+	congestedFrom = 0.75 // the part that is late
+	congestedBusy = 4    // workers at least
+	futileRounds  = 2
+	nearUsual     = 1.25
+	lowestClass   = 0.75 // has that part of the window
+)
+
+// By how much a round changes the window, in parts of it.
+const (
+	lateShrinks = 0.5
+	inTimeGrows = 0.03 // so that it rests with a seventeenth late
+	quickGrows  = 0.5  // if it took a quarter of its time at most
+)
+
+// After how many deadlines something is forgotten.
+const (
+	quietDeadlines  = 2   // the window, without an end: other work fills it
+	freeDeadlines   = 16  // the window, without a refusal: the overload is over
+	futileDeadlines = 256 // that it has not helped
+)
+
+// over says that more than so many deadlines lie between two times.
+func (c *congestion) over(since, now time.Duration, deadlines float64) bool {
+	return float64((now - since).Abs()) > deadlines*c.allowed
+}
+
+// learn is told of d, which had a deadline.
+func (c *congestion) learn(now time.Duration, d *Done) {
+	late, n := d.Urgent >= d.Allowed-d.Wait && d.Urgent > d.Wait, min(float64(d.N), lateSpan/4) // one speaks for all
+	if c.late -= c.late * n / lateSpan; late {
+		c.late += n / lateSpan
+	}
+	c.ends += float64(d.N)
+	c.allowed += (float64(d.Allowed) - c.allowed) * n / lateSpan
+	c.ended, c.futile = now, c.futile && c.late > congestedFrom/2 && !c.over(c.refused, now, futileDeadlines)
+	switch busy := float64(d.Busy); {
+	case c.window > 0 && late:
+		c.shrink(float64(d.N), busy)
+	case c.window > 0:
+		c.grow(now, d)
+	case !late:
+		c.usual += (busy - c.usual) * n / usualSpan
+	case c.late > congestedFrom && !c.futile && busy >= max(congestedBusy, c.usual):
+		c.window, c.inVain, c.refused = busy, 0, now
+	}
+}
+
+// shrink is told of n that were late, beside so many at work.
+func (c *congestion) shrink(n, busy float64) {
+	rounds, least := n/max(c.window, n+busy), max(1, c.usual)
+	if c.window = max(least, c.window*(1-lateShrinks*rounds)); max(c.window, busy) > nearUsual*least {
+		return
+	}
+	if c.inVain += rounds; c.inVain >= futileRounds {
+		c.window, c.futile = 0, true
+	}
+}
+
+// grow is told of d, which was in time.
+func (c *congestion) grow(now time.Duration, d *Done) {
+	switch {
+	case c.over(c.refused, now, 1): // the window is not what limits the work
+	case d.Urgent <= d.Allowed/4:
+		c.window += float64(d.N) * quickGrows
+	default:
+		c.window += float64(d.N) * inTimeGrows
+	}
+}
+
+// congested says whether the window keeps r out, and completes v if so. of is its class, or nil.
+func (a *Adaptive) congested(r *Request, l *Load, of *class, v *Verdict) bool {
+	c := &a.congestion
+	if c.over(c.ended, a.now, quietDeadlines) || c.over(c.refused, a.now, freeDeadlines) {
+		c.window = 0
+		return false
+	}
+	inHand, limit := float64(l.Busy)+float64(l.Ahead)+float64(l.Inbound), c.window
+	if of != nil {
+		limit *= 1 - (1-lowestClass)*clampTo(float64(r.Class)/float64(r.Classes-1), 0, 1)
+	}
+	if r.Deadline == 0 || a.coming.here {
+		return false
+	}
+	if inHand < limit || (of != nil && (c.ends-of.passed)*of.share >= 1) { // not by its tokens, which go by all workers
+		if of != nil {
+			of.passed = c.ends
+		}
+		return false
+	}
+	c.refused, a.refused = a.now, true
+	v.Action, v.Rule, v.Reason = Refuse, RuleCongested, reason.ShedDeadline
+	v.Limit, v.Value = limit, inHand
+	return true
+}
