@@ -257,7 +257,7 @@ func (s *Stage) pickLocked(ex *executor, force bool) bool {
 // prepareLocked gives ex the settings for its next claim.
 func (s *Stage) prepareLocked(ex *executor) {
 	m := &s.mu
-	ex.handler, ex.timeout, ex.handled = m.handler, m.cfg.HandlerTimeout, m.count.delivered
+	ex.handler, ex.timeout, ex.handled = m.handler, m.cfg.HandlerTimeout, m.count.acked()
 	ex.timed = m.cfg.ExactTiming && m.pull == nil && m.topic == nil // these have no calls to time
 	ex.minds = ex.timed || ex.timeout > 0
 	ex.patient = m.batch > 1 && len(m.lanes)+len(m.sources) > 0

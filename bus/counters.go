@@ -48,6 +48,9 @@ func (c *counters) take(t *tally) {
 // left is how many envelopes have left the stage.
 func (c *counters) left() uint64 { return c.hopped + c.end[0].total() + c.end[1].total() }
 
+// acked is how many of them were acknowledged.
+func (c *counters) acked() uint64 { return c.hopped + c.end[0].completed + c.end[1].completed }
+
 // here is how many have not.
 func (c *counters) here() int { return int(c.entered-c.left()) + int(c.moved) }
 

@@ -72,7 +72,7 @@ type executor struct {
 	start     int64  // bus clock when the claim was made
 	waited    int64  // how long its first envelope had waited
 	seq       uint64 // number of the claim
-	handled   uint64 // calls of the stage before it
+	handled   uint64 // envelopes that the stage had acknowledged by then: a retry is no work that goes another way
 	size      int    // envelopes in the claim when it was made
 	claimed   int    // size, kept when the claim is handed in
 	repeats   int    // calls of the claim that were retries at once

@@ -84,3 +84,18 @@ func TestHopsThatArePushedToAFullSlowBranchDoNotPileUp(t *testing.T) {
 		require.Zero(t, st.DeadLettered)
 	})
 }
+
+// All work goes on to the slow stage, after two calls each. So the queue forms where the shedder is.
+func TestRetriesMakeNoBranchOfALine(t *testing.T) {
+	onShards(t, "two shards", 2, func(t *testing.T, b *bus.Bus) {
+		slow := newSleeper(t, b, "slow", bus.StageConfig{}, longCall)
+		front := bustest.Stage(t, b, "front", bus.StageConfig{Shedder: shell(t, nil)}, func(_ context.Context, e *bus.Envelope) error {
+			if time.Sleep(shortCall / 2); e.Attempt() == 1 {
+				return bus.RetryAfter(0)
+			}
+			return nil
+		})
+		offerKeys(front, 3000, longCall/4, func(int) bus.Envelope { return bus.Envelope{Slip: bus.Via("slow")} })
+		require.Less(t, slow.read().Depth, 10)
+	})
+}
