@@ -28,8 +28,9 @@ func (s *Stage) recordLaterLocked(e *Envelope, r Result) {
 }
 
 // dropLaterLocked does so for e, which was too late for its start, and reports whether it has.
+// Batch 1 is for a journal to which a batch saves nothing: one goroutine would do the work of all executors.
 func (s *Stage) dropLaterLocked(e *Envelope, why reason.Reason) bool {
-	if s.bus.cfg.Journal == nil || e.flags&flagCopy != 0 || len(s.mu.unrecorded) >= mostUnrecorded {
+	if s.bus.cfg.Journal == nil || e.flags&flagCopy != 0 || s.mu.cfg.Batch == 1 || len(s.mu.unrecorded) >= mostUnrecorded {
 		return false
 	}
 	e.notDelivered()

@@ -138,3 +138,27 @@ func consumedAs(t *testing.T, b *bus.Bus, kind string, capacity int) (s *bus.Sta
 	}
 	return s
 }
+
+// Each entry takes a time of its own, and calls run side by side: one batch would take longer than Close waits.
+func TestWithBatchOneWhatHasExpiredIsRecordedByAllHandlers(t *testing.T) {
+	const count, each = 500, 10 * time.Millisecond
+	disk := journalFunc(func(entries []bus.Entry) error {
+		if entries[0].Reason == reason.Expired {
+			time.Sleep(each * time.Duration(len(entries)))
+		}
+		return nil
+	})
+	for _, shards := range []int{0, 2} {
+		bustest.Run(t, bus.Config{Shards: shards, Journal: &disk}, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "s", bus.StageConfig{Concurrency: 50, Blocking: true, Batch: 1}, ack)
+			bustest.Start(t, b)
+			s.Suspend(bus.Hold{For: time.Second})
+			for range count {
+				require.NoError(t, s.TryPublish(due(time.Millisecond, nil, nil)))
+			}
+			time.Sleep(time.Second + 20*each)
+			assert.NoError(t, b.Close())
+			time.Sleep(count * each)
+		})
+	}
+}
