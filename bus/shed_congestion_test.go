@@ -122,3 +122,52 @@ func TestCallsWithoutADeadlineKeepNoOthersOutAfterAQueueAtAPool(t *testing.T) {
 		bustest.Drain(t, b)
 	})
 }
+
+func TestWorkWithAmpleTimePassesHandlersThatQueueAtAPool(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		p := newPooled(t, b, 8, 50*time.Millisecond)
+		p.offer(2, 1000)
+		for range 20 {
+			p.offer(2, 10)
+			require.NoError(t, p.TryPublish(due(time.Hour, time.Millisecond, nil)))
+			_, err := p.PublishAfter(t.Context(), 2*time.Second, due(2*time.Second+p.within, time.Millisecond, nil))
+			require.NoError(t, err)
+		}
+		p.offer(0.1, 1000)
+		p.offer(100, 1)
+		require.Empty(t, p.congested, "long deadlines do not prolong the window")
+		time.Sleep(2 * time.Second)
+		bustest.Drain(t, b)
+	})
+}
+
+// Nine in ten are late however few are at work, and the long calls alone fill any window.
+func TestLateWorkBesideLongCallsIsNotTakenForAQueueAtAPoolForGood(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		p := newPooled(t, b, 256, 4800*time.Microsecond)
+		p.offer(0.1, 200)
+		for range 100 {
+			require.NoError(t, p.TryPublish(&bus.Envelope{Payload: time.Minute}))
+		}
+		p.offer(2, 300)
+		p.offer(2, 300)
+		require.Empty(t, p.congested)
+		time.Sleep(time.Minute)
+		bustest.Drain(t, b)
+	})
+}
+
+// As many are late by themselves as the window takes for the right size.
+func TestAFewLateCallsDoNotKeepTheWindowOfAnOutage(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		p := newPooled(t, b, 256, 11550*time.Microsecond)
+		p.offer(1, 1000)
+		p.slowdown = 2.2
+		p.offer(4, 60)
+		require.NotEmpty(t, p.congested)
+		p.slowdown = 1
+		p.offer(4, 1000)
+		require.Greater(t, p.offer(4, 200), 3.5)
+		bustest.Drain(t, b)
+	})
+}

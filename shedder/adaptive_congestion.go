@@ -15,7 +15,7 @@ import (
 type congestion struct {
 	window  float64 // how many may be in hand for such work to be let in; 0 is any number
 	late    float64 // the part that was, in a moving mean
-	allowed float64 // ns from arrival to deadline, likewise
+	allowed float64 // ns from arrival to deadline, likewise, without what was ample
 	usual   float64 // workers that were busy while work was in time without a window, in a long mean
 	inVain  float64 // rounds that were late although hardly more than those were
 	ends    float64 // how many have ended
@@ -23,29 +23,34 @@ type congestion struct {
 
 	ended   time.Duration // when work did last
 	refused time.Duration // when the window did, or began
+	proven  time.Duration // when much was late
 }
 
 const (
-	lateSpan      = 32 // units over which the means move
-	usualSpan     = 1024
-	congestedFrom = 0.75 // the part that is late
-	congestedBusy = 4    // workers at least
-	futileRounds  = 2
-	nearUsual     = 1.25
-	lowestClass   = 0.75 // has that part of the window
+	lateSpan       = 32 // units over which the means move
+	usualSpan      = 1024
+	congestedFrom  = 0.75 // the part that is late
+	muchLate       = congestedFrom / 2
+	congestedBusy  = 4 // workers at least
+	futileRounds   = 2
+	nearUsual      = 1.25
+	ampleDeadlines = 8
+	lowestClass    = 0.75 // has that part of the window
 )
 
 // By how much a round changes the window, in parts of it.
 const (
 	lateShrinks = 0.5
-	inTimeGrows = 0.03 // so that it rests with a seventeenth late
-	quickGrows  = 0.5  // if it took a quarter of its time at most
+	inTimeGrows = 0.03  // so that it rests with a seventeenth late
+	doubtGrows  = 0.125 // if it is not proven
+	quickGrows  = 0.5   // if it took a quarter of its time at most
 )
 
 // After how many deadlines something is forgotten.
 const (
 	quietDeadlines  = 2   // the window, without an end: other work fills it
 	freeDeadlines   = 16  // the window, without a refusal: the overload is over
+	provenDeadlines = 64  // that the window is needed. It grows until that shows again: a few may be late whatever it is
 	futileDeadlines = 256 // that it has not helped
 )
 
@@ -54,17 +59,32 @@ func (c *congestion) over(since, now time.Duration, deadlines float64) bool {
 	return float64((now - since).Abs()) > deadlines*c.allowed
 }
 
+// ample says that so much time is far more than the work has that is in danger. The window leaves such work alone, until it is late too.
+func (c *congestion) ample(d time.Duration) bool { return float64(d) > ampleDeadlines*c.allowed }
+
 // learn is told of d, which had a deadline.
 func (c *congestion) learn(now time.Duration, d *Done) {
 	late, n := d.Urgent >= d.Allowed-d.Wait && d.Urgent > d.Wait, min(float64(d.N), lateSpan/4) // one speaks for all
+	if late || !c.ample(d.Allowed) {
+		c.allowed += (float64(d.Allowed) - c.allowed) * n / lateSpan
+	} else if c.window > 0 {
+		return
+	}
 	if c.late -= c.late * n / lateSpan; late {
 		c.late += n / lateSpan
 	}
+	if c.late > muchLate {
+		c.proven = now
+	}
 	c.ends += float64(d.N)
-	c.allowed += (float64(d.Allowed) - c.allowed) * n / lateSpan
-	c.ended, c.futile = now, c.futile && c.late > congestedFrom/2 && !c.over(c.refused, now, futileDeadlines)
+	c.ended, c.futile = now, c.futile && c.late > muchLate && !c.over(c.refused, now, futileDeadlines)
+	c.resize(now, d, late, n)
+}
+
+// resize opens or changes the window for d, which weighs n in the means.
+func (c *congestion) resize(now time.Duration, d *Done, late bool, n float64) {
 	switch busy := float64(d.Busy); {
-	case c.window > 0 && late:
+	case c.window > 0 && late && !c.over(c.proven, now, provenDeadlines):
 		c.shrink(float64(d.N), busy)
 	case c.window > 0:
 		c.grow(now, d)
@@ -86,12 +106,14 @@ func (c *congestion) shrink(n, busy float64) {
 	}
 }
 
-// grow is told of d, which was in time.
+// grow is told of d, which does not speak against more.
 func (c *congestion) grow(now time.Duration, d *Done) {
 	switch {
 	case c.over(c.refused, now, 1): // the window is not what limits the work
 	case d.Urgent <= d.Allowed/4:
 		c.window += float64(d.N) * quickGrows
+	case c.over(c.proven, now, provenDeadlines):
+		c.window += float64(d.N) * doubtGrows
 	default:
 		c.window += float64(d.N) * inTimeGrows
 	}
@@ -101,14 +123,20 @@ func (c *congestion) grow(now time.Duration, d *Done) {
 func (a *Adaptive) congested(r *Request, l *Load, of *class, v *Verdict) bool {
 	c := &a.congestion
 	if c.over(c.ended, a.now, quietDeadlines) || c.over(c.refused, a.now, freeDeadlines) {
-		c.window = 0
+		c.window, c.futile = 0, float64(l.Busy) >= c.window // other work would fill the next one too
 		return false
 	}
 	inHand, limit := float64(l.Busy)+float64(l.Ahead)+float64(l.Inbound), c.window
+	if r.Passes { // what waits does so for its keys
+		inHand -= float64(l.Ahead)
+	}
+	if r.Transit > 0 { // they are spread over the way, and only so many are at work at once
+		inHand *= a.mean / (a.mean + float64(r.Transit))
+	}
 	if of != nil {
 		limit *= 1 - (1-lowestClass)*clampTo(float64(r.Class)/float64(r.Classes-1), 0, 1)
 	}
-	if r.Deadline == 0 || a.coming.here {
+	if r.Deadline == 0 || a.coming.here || c.ample(r.Deadline-a.now) {
 		return false
 	}
 	if inHand < limit || (of != nil && (c.ends-of.passed)*of.share >= 1) { // not by its tokens, which go by all workers

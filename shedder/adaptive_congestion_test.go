@@ -1,0 +1,35 @@
+package shedder_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/shedder"
+)
+
+func TestTheWindowCountsOnlyWhatIsAtWorkTogether(t *testing.T) {
+	const took = 10 * time.Millisecond
+	for name, c := range map[string]struct {
+		shedder.Request
+
+		congested bool
+	}{
+		"at work":        {shedder.Request{Load: shedder.Load{Busy: 60}}, true},
+		"behind a key":   {shedder.Request{Passes: true, Load: shedder.Load{Waiting: 60, Ahead: 60}}, false},
+		"on a short way": {shedder.Request{Later: true, Transit: took / 10, Load: shedder.Load{Inbound: 60}}, true},
+		"on a long way":  {shedder.Request{Later: true, Transit: 3 * took, Load: shedder.Load{Inbound: 60}}, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			a, err := shedder.NewAdaptive(shedder.AdaptiveConfig{})
+			require.NoError(t, err)
+			for range 50 {
+				c.Now += took / 40
+				a.Done(&shedder.Done{Now: c.Now, N: 1, Service: took, Allowed: took, Urgent: took, Load: shedder.Load{Busy: 40, Concurrency: 256}})
+			}
+			c.Deadline, c.Concurrency = c.Now+c.Transit+2*took, 256
+			require.Equal(t, c.congested, a.Admit(&c.Request).Rule == shedder.RuleCongested)
+		})
+	}
+}
