@@ -16,6 +16,8 @@ import (
 	"github.com/sedabus/seda/shedder"
 )
 
+// All of this is in the virtual time of bustest.Run, by onShards and inBothModes.
+
 // pooled is a stage of 256 handlers that share a pool of connections, and keep one for 4 to 12 ms times the slowdown.
 type pooled struct {
 	*bus.Stage
