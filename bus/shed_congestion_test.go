@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -15,8 +16,6 @@ import (
 	"github.com/sedabus/seda/bustest"
 	"github.com/sedabus/seda/shedder"
 )
-
-// All of this is in the virtual time of bustest.Run, by onShards and inBothModes.
 
 // pooled is a stage of 256 handlers that share a pool of connections, and keep one for 4 to 12 ms times the slowdown.
 type pooled struct {
@@ -60,6 +59,7 @@ func (p *pooled) offer(load float64, ms int) float64 {
 			p.congested[e.Meta.Class]++
 		}
 	}
+	synctest.Wait()
 	return float64(p.met.Load()) / float64(ms)
 }
 
