@@ -21,25 +21,27 @@ import (
 type pooled struct {
 	*bus.Stage
 
+	pool      chan struct{}
 	rand      *rand.Rand
 	slowdown  float64
 	within    time.Duration
+	senders   bool // each class is one
 	met       atomic.Int32
 	congested map[string]int // refusals by that rule, for each class
 }
 
 func newPooled(t *testing.T, b *bus.Bus, connections int, within time.Duration, classes ...bus.Class) *pooled {
 	t.Helper()
-	p, pool := &pooled{rand: rand.New(rand.NewPCG(1, 2)), slowdown: 1, within: within}, make(chan struct{}, connections)
+	p := &pooled{pool: make(chan struct{}, connections), rand: rand.New(rand.NewPCG(1, 2)), slowdown: 1, within: within}
 	c := bus.StageConfig{Concurrency: 256, Blocking: true, Classes: classes, Shedder: shell(t, nil)}
 	p.Stage = bustest.Stage(t, b, "s", c, bus.Typed(func(ctx context.Context, d time.Duration, _ *bus.Envelope) error {
 		select {
-		case pool <- struct{}{}:
+		case p.pool <- struct{}{}:
 		case <-ctx.Done():
 			return ctx.Err()
 		}
 		time.Sleep(d)
-		if <-pool; ctx.Err() == nil {
+		if <-p.pool; ctx.Err() == nil {
 			p.met.Add(1)
 		}
 		return ctx.Err()
@@ -55,6 +57,9 @@ func (p *pooled) offer(load float64, ms int) float64 {
 		time.Sleep(time.Duration(p.rand.ExpFloat64() / load * 1e6))
 		e := due(p.within, time.Duration((4+8*p.rand.Float64())*p.slowdown*1e6), nil)
 		e.Meta = &bus.Meta{Class: []string{"high", "low"}[min(1, k%10)]}
+		if p.senders {
+			e.Meta.Sender = e.Meta.Class
+		}
 		if r, ok := errors.AsType[*bus.RejectedError](p.TryPublish(e)); ok && r.Rule == shedder.RuleCongested {
 			p.congested[e.Meta.Class]++
 		}
@@ -170,6 +175,58 @@ func TestAFewLateCallsDoNotKeepTheWindowOfAnOutage(t *testing.T) {
 		p.slowdown = 1
 		p.offer(4, 1000)
 		require.Greater(t, p.offer(4, 200), 3.5)
+		bustest.Drain(t, b)
+	})
+}
+
+// lose takes n connections away, and returns what brings them back.
+func (p *pooled) lose(n int) (restore func()) {
+	for range n {
+		p.pool <- struct{}{}
+	}
+	return func() {
+		for range n {
+			<-p.pool
+		}
+	}
+}
+
+// More were at work in good times than can be in time now.
+func TestLessIsLetInAtAPoolThatHasShrunk(t *testing.T) {
+	for _, within := range []time.Duration{16 * time.Millisecond, 24 * time.Millisecond} {
+		onShards(t, within.String(), 0, func(t *testing.T, b *bus.Bus) {
+			p := newPooled(t, b, 64, within)
+			p.offer(4, 600)
+			p.lose(56)
+			p.offer(4, 800)
+			require.Greater(t, p.offer(4, 400), 0.8)
+			bustest.Drain(t, b)
+		})
+	}
+}
+
+func TestGoodputAtAPoolIsBackAfterAnOutage(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		p := newPooled(t, b, 8, 24*time.Millisecond)
+		p.offer(3, 400)
+		restore := p.lose(8)
+		p.offer(3, 500)
+		restore()
+		p.offer(3, 400)
+		require.Greater(t, p.offer(3, 400), 0.8)
+		bustest.Drain(t, b)
+	})
+}
+
+func TestAModestSenderPassesAtAPool(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		p := newPooled(t, b, 8, 50*time.Millisecond)
+		p.senders = true
+		p.offer(2, 700)
+		require.Greater(t, p.offer(2, 500), 0.85)
+		require.Less(t, p.congested["high"], 10, "of 100")
+		require.True(t, p.Shedder().Overloaded(p.ShedderState().At), "for the budget of retries")
+		require.Positive(t, p.ShedderState().Last.RetryAfter)
 		bustest.Drain(t, b)
 	})
 }

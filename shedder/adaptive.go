@@ -33,7 +33,9 @@ import (
 //     service times ([RuleTrial]).
 //   - If three in four are late by their service alone, workers may be in each other's way, as at a pool of
 //     connections. Work with a deadline is then let in only while so few are in hand that nearly all is
-//     in time ([RuleCongested]), low classes fewest. That ends with the overload, or if it does not help.
+//     in time ([RuleCongested]), low classes and senders above their share fewest. That ends with the overload, or if it does not help.
+//   - If most callers leave in service after a wait, see [Promise.Done], the queue is cut to half a round of the
+//     workers until most stay ([RuleDeserted]). The law hears of that alone or in a [Chain], not inside another policy.
 //   - Once the bound was reached, low classes are refused first, and may be
 //     pushed out. Before that there is room for every class.
 //   - If the queue itself refuses in an overload, because it is shorter than the bound,
@@ -49,7 +51,7 @@ import (
 //     more than it asks for.
 //
 // A stage with a free worker and nothing waiting never refuses but for a
-// deadline or such a line, nor does one of which too little has ended to know it. One that is
+// deadline or such a line, nor does one of which too little has ended to know it, unless its callers leave. One that is
 // held refuses nothing at all: its queue knows its own capacity.
 //
 // Failed work counts like any other: it took a worker for as long as it did. Only
@@ -86,7 +88,7 @@ type Adaptive struct {
 	ended   time.Duration // when work ended last, or could not because the stage was held
 	frozen  bool          // mean is Guards.Baseline
 	apart   bool          // workers have been seen to have queues of their own
-	guarded bool          // a guard rail changed something
+	guarded bool          // a guard rail changed something, or desertion
 
 	// what follows from them
 	each      float64 // ns a unit, 1/drain
@@ -114,7 +116,7 @@ type Adaptive struct {
 	lot       float64 // units that end at once: the most of late
 	excused   float64 // by how much that burst led what can be done
 	trueLow   float64 // low without the guard rails
-	cap       float64 // Guards.MaxTarget in units; +Inf is none
+	cap       float64 // Guards.MaxTarget in units, or less for desertion; +Inf is none
 	burst     float64 // X: the part of high-low that is left, 0 to 1
 
 	ends    time.Duration // end of the interval under way
@@ -132,6 +134,7 @@ type Adaptive struct {
 	fair    fair
 
 	congestion congestion
+	desertion  desertion
 }
 
 // NewAdaptive returns an Adaptive, or an error that names every field of c
@@ -335,6 +338,8 @@ func (a *Adaptive) rule(queue float64) Rule {
 		return RuleBound
 	}
 	switch {
+	case a.desertion.on && queue >= a.whileDeserted():
+		return RuleDeserted
 	case a.bound() > a.cap && queue < a.bound():
 		return RuleTarget
 	case a.frozen && queue < a.trueLow+a.burst*(a.high-a.low):
@@ -394,6 +399,9 @@ func (a *Adaptive) Done(d *Done) {
 	if d.Allowed > 0 {
 		a.congestion.learn(a.now, d)
 	}
+	if a.desertion.part > 0 {
+		a.stayed(d.N)
+	}
 	service, squares := a.resume(d, l, busy)
 	a.ended = a.now
 	a.idles = min(a.idles+float64(d.N)*a.k.idleOften, a.k.idleMost)
@@ -419,7 +427,7 @@ func (a *Adaptive) Bound() int {
 }
 
 // Inspect fills in what the policy knows.
-func (a *Adaptive) Inspect(_ time.Duration, st *State) {
+func (a *Adaptive) Inspect(now time.Duration, st *State) {
 	if a.spares.n > 0 {
 		a.countSpares()
 	}
@@ -435,6 +443,9 @@ func (a *Adaptive) Inspect(_ time.Duration, st *State) {
 		st.Target = toDuration(min(a.low, a.cap) / a.drain)
 	}
 	st.Bound = a.Bound()
+	if a.congestion.limits(now) {
+		st.Window = int(math.Ceil(min(a.congestion.window, 1<<30)))
+	}
 	st.Burst = a.burst
 	st.Load = a.load
 }

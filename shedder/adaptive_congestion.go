@@ -10,6 +10,7 @@ import (
 // work then makes all slower, and with enough of them all are late although some are free. So when nearly all is late
 // by its service alone, and there is little to lose, less is let in, as by the congestion window of TCP (RFC 5681) with
 // a missed deadline for a loss. If that is of no use down to as many as were at work in better times, the work is just slow, and the window goes.
+// But while nothing at all is in time, what is behind may bear less than it did: then the window is shut until a probe is.
 
 // congestion is that window. All of it is about work with a deadline.
 type congestion struct {
@@ -20,9 +21,12 @@ type congestion struct {
 	inVain  float64 // rounds that were late although hardly more than those were
 	ends    float64 // how many have ended
 	futile  bool    // a window has not helped, and much is late still
+	shut    bool    // nothing was in time at the least window
+	probing bool    // the latest that was let in was so beyond the window
+	passed  counter // what the window let in
 
-	ended   time.Duration // when work did last
-	refused time.Duration // when the window did, or began
+	opened  time.Duration // when the window let work in, or began
+	refused time.Duration // when it kept some out, or began
 	proven  time.Duration // when much was late
 }
 
@@ -31,10 +35,13 @@ const (
 	usualSpan      = 1024
 	congestedFrom  = 0.75 // the part that is late
 	muchLate       = congestedFrom / 2
+	allLate        = 0.98
+	usualDoubted   = 4 // what usual is divided by then
 	congestedBusy  = 4 // workers at least
 	futileRounds   = 2
 	nearUsual      = 1.25
 	ampleDeadlines = 8
+	modestSender   = 1.25 // has so many times the window
 	lowestClass    = 0.75 // has that part of the window
 )
 
@@ -48,7 +55,7 @@ const (
 
 // After how many deadlines something is forgotten.
 const (
-	quietDeadlines  = 2   // the window, without an end: other work fills it
+	quietDeadlines  = 2   // the window, without a request: lumps of work would take a round each to widen it
 	freeDeadlines   = 16  // the window, without a refusal: the overload is over
 	provenDeadlines = 64  // that the window is needed. It grows until that shows again: a few may be late whatever it is
 	futileDeadlines = 256 // that it has not helped
@@ -70,28 +77,45 @@ func (c *congestion) learn(now time.Duration, d *Done) {
 	} else if c.window > 0 {
 		return
 	}
+	c.ends += float64(d.N)
+	c.weigh(now, late, n)
+	switch busy := float64(d.Busy); {
+	case c.window > 0:
+		c.resize(now, d, late)
+	case !late:
+		c.usual += (busy - c.usual) * n / usualSpan
+	case c.late > congestedFrom && !c.futile && busy >= max(congestedBusy, c.usual):
+		c.window, c.inVain, c.shut, c.probing, c.opened, c.refused = busy, 0, false, false, now, now
+	}
+}
+
+// weigh takes n that were late or not into the mean, and into what follows from it.
+func (c *congestion) weigh(now time.Duration, late bool, n float64) {
 	if c.late -= c.late * n / lateSpan; late {
 		c.late += n / lateSpan
 	}
 	if c.late > muchLate {
 		c.proven = now
 	}
-	c.ends += float64(d.N)
-	c.ended, c.futile = now, c.futile && c.late > muchLate && !c.over(c.refused, now, futileDeadlines)
-	c.resize(now, d, late, n)
+	if c.futile && c.late > allLate { // so the window did help, and a smaller one may help more
+		c.futile, c.usual = false, c.usual/usualDoubted
+	}
+	c.futile = c.futile && c.late > muchLate && !c.over(c.refused, now, futileDeadlines)
 }
 
-// resize opens or changes the window for d, which weighs n in the means.
-func (c *congestion) resize(now time.Duration, d *Done, late bool, n float64) {
+// resize changes or ends the window for d.
+func (c *congestion) resize(now time.Duration, d *Done, late bool) {
 	switch busy := float64(d.Busy); {
-	case c.window > 0 && late && !c.over(c.proven, now, provenDeadlines):
+	case c.shut:
+		if !late { // the outage may be over: else the window will be back
+			c.window, c.late, c.usual = 0, 0, c.usual/usualDoubted
+		}
+	case c.probing && !late && busy >= c.window: // other work fills it, and would fill the next one
+		c.window, c.futile = 0, true
+	case late && !c.over(c.proven, now, provenDeadlines):
 		c.shrink(float64(d.N), busy)
-	case c.window > 0:
+	default:
 		c.grow(now, d)
-	case !late:
-		c.usual += (busy - c.usual) * n / usualSpan
-	case c.late > congestedFrom && !c.futile && busy >= max(congestedBusy, c.usual):
-		c.window, c.inVain, c.refused = busy, 0, now
 	}
 }
 
@@ -101,7 +125,11 @@ func (c *congestion) shrink(n, busy float64) {
 	if c.window = max(least, c.window*(1-lateShrinks*rounds)); max(c.window, busy) > nearUsual*least {
 		return
 	}
-	if c.inVain += rounds; c.inVain >= futileRounds {
+	switch c.inVain += rounds; {
+	case c.inVain < futileRounds:
+	case c.late > allLate:
+		c.window, c.shut = 1, true
+	default:
 		c.window, c.futile = 0, true
 	}
 }
@@ -109,7 +137,7 @@ func (c *congestion) shrink(n, busy float64) {
 // grow is told of d, which does not speak against more.
 func (c *congestion) grow(now time.Duration, d *Done) {
 	switch {
-	case c.over(c.refused, now, 1): // the window is not what limits the work
+	case !c.limits(now):
 	case d.Urgent <= d.Allowed/4:
 		c.window += float64(d.N) * quickGrows
 	case c.over(c.proven, now, provenDeadlines):
@@ -119,27 +147,24 @@ func (c *congestion) grow(now time.Duration, d *Done) {
 	}
 }
 
+// limits says that the window, if there is one, is what limits the work.
+func (c *congestion) limits(now time.Duration) bool { return !c.over(c.refused, now, 1) }
+
 // congested says whether the window keeps r out, and completes v if so. of is its class, or nil.
 func (a *Adaptive) congested(r *Request, l *Load, of *class, v *Verdict) bool {
 	c := &a.congestion
-	if c.over(c.ended, a.now, quietDeadlines) || c.over(c.refused, a.now, freeDeadlines) {
-		c.window, c.futile = 0, float64(l.Busy) >= c.window // other work would fill the next one too
+	if c.over(c.refused, a.now, freeDeadlines) || c.over(max(c.opened, c.refused), a.now, quietDeadlines) {
+		c.window = 0
 		return false
-	}
-	inHand, limit := float64(l.Busy)+float64(l.Ahead)+float64(l.Inbound), c.window
-	if r.Passes { // what waits does so for its keys
-		inHand -= float64(l.Ahead)
-	}
-	if r.Transit > 0 { // they are spread over the way, and only so many are at work at once
-		inHand *= a.mean / (a.mean + float64(r.Transit))
-	}
-	if of != nil {
-		limit *= 1 - (1-lowestClass)*clampTo(float64(r.Class)/float64(r.Classes-1), 0, 1)
 	}
 	if r.Deadline == 0 || a.coming.here || c.ample(r.Deadline-a.now) {
 		return false
 	}
-	if inHand < limit || (of != nil && (c.ends-of.passed)*of.share >= 1) { // not by its tokens, which go by all workers
+	inHand, limit := a.inHand(r, l), a.windowFor(r, of)
+	fits := inHand < limit || (of != nil && (c.ends-of.passed)*of.share >= 1) // not by its tokens, which go by all workers
+	if fits || c.over(c.opened, a.now, 1) {                                   // else calls that hang would keep all out
+		c.opened, c.probing = a.now, !fits
+		c.passed.add(a.epoch)
 		if of != nil {
 			of.passed = c.ends
 		}
@@ -147,6 +172,30 @@ func (a *Adaptive) congested(r *Request, l *Load, of *class, v *Verdict) bool {
 	}
 	c.refused, a.refused = a.now, true
 	v.Action, v.Rule, v.Reason = Refuse, RuleCongested, reason.ShedDeadline
-	v.Limit, v.Value = limit, inHand
+	v.Limit, v.Value, v.RetryAfter = limit, inHand, quantise(toDuration(c.allowed/c.window))
 	return true
+}
+
+// inHand is how many would be at work beside r.
+func (a *Adaptive) inHand(r *Request, l *Load) float64 {
+	n := float64(l.Busy) + float64(l.Inbound)
+	if !r.Passes { // else what waits does so for its keys
+		n += float64(l.Ahead)
+	}
+	if r.Transit > 0 { // they are spread over the way, and only so many are at work at once
+		n *= a.mean / (a.mean + float64(r.Transit))
+	}
+	return n
+}
+
+// windowFor is the window for the class and the sender of r, whom it counts.
+func (a *Adaptive) windowFor(r *Request, of *class) float64 {
+	limit := a.congestion.window
+	if of != nil {
+		limit *= 1 - (1-lowestClass)*clampTo(float64(r.Class)/float64(r.Classes-1), 0, 1)
+	}
+	if r.Sender != "" && a.fair.modest(a, r.Sender, a.congestion.passed.count(a.epoch, a.part())) {
+		limit *= modestSender
+	}
+	return limit
 }

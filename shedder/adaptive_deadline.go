@@ -75,8 +75,12 @@ func (a *Adaptive) enough() (atOnce, each float64) {
 }
 
 // cold decides while too little is known: only work that is late already is
-// refused.
+// refused, or would wait where callers leave for that.
 func (a *Adaptive) cold(r *Request, v *Verdict) {
+	if ahead := float64(a.load.Ahead); a.desertion.on && ahead >= a.cap {
+		a.refuse(v, RuleDeserted, a.cap, ahead)
+		return
+	}
 	start := max(r.Now, 0) + min(max(r.Transit, 0), math.MaxInt64/2)
 	v.Service = a.service0
 	if r.Deadline != 0 { // one slow call among so few must not make later stages refuse the work that would tell

@@ -144,7 +144,10 @@ func (a *Adaptive) noise(n float64) float64 {
 // guard takes over the guard rails in force.
 func (a *Adaptive) guard(g *Guards) {
 	a.cap = math.Inf(1)
-	a.guarded = g != nil && (g.Baseline > 0 || g.MaxTarget > 0)
+	if a.desertion.on {
+		a.cap = a.whileDeserted()
+	}
+	a.guarded = a.desertion.on || g.measured()
 	if g == nil {
 		if a.frozen {
 			a.frozen = false
@@ -161,7 +164,7 @@ func (a *Adaptive) guard(g *Guards) {
 		a.derive()
 	}
 	if g.MaxTarget > 0 && a.drain > 0 {
-		a.cap = max(a.drain*float64(g.MaxTarget), 1)
+		a.cap = min(a.cap, max(a.drain*float64(g.MaxTarget), 1))
 	}
 }
 

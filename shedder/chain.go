@@ -99,6 +99,14 @@ func (c *Chain) doneOne(d *Done, i int) {
 	fine = true
 }
 
+func (c *Chain) deserted() {
+	for _, p := range c.policies {
+		if p, ok := p.(deserted); ok {
+			p.deserted()
+		}
+	}
+}
+
 // Bound returns the smallest bound that one of them gives.
 func (c *Chain) Bound() int {
 	least := 0

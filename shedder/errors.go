@@ -66,7 +66,11 @@ func (e *RefusedError) Error() string {
 	case reason.ShedDeadline:
 		b.WriteString(": its deadline cannot be met")
 		e.figures(&b)
-		b.WriteString("; allow more time or send less")
+		if e.Rule == RuleCongested {
+			b.WriteString("; work is late when more runs at once: send less, or enlarge what it waits for")
+		} else {
+			b.WriteString("; allow more time or send less")
+		}
 	case reason.PushedOut:
 		b.WriteString(": work of a higher class took its place in the queue; try again later or send less")
 	default:

@@ -26,6 +26,7 @@ type fair struct {
 type sender struct {
 	name   string
 	asked  counter
+	tried  counter // at the window of congestion
 	credit float64
 }
 
@@ -60,6 +61,17 @@ func (f *fair) admit(a *Adaptive, name string, queue float64) (ok, modest bool) 
 		f.asked = rate
 	}
 	return ok, weight == 1
+}
+
+// modest counts a request of name, and says whether that asks for no more than an equal share of so many in an epoch.
+func (f *fair) modest(a *Adaptive, name string, all float64) bool {
+	if f.swept != a.epoch && len(f.senders) > 0 {
+		f.sweep(a.epoch)
+	}
+	s := f.find(a, name)
+	s.tried.add(a.epoch)
+	s.asked.roll(a.epoch) // or it would be swept
+	return s.tried.count(a.epoch, a.part())*float64(len(f.index)) <= all
 }
 
 // pass counts work that was let in without asking: others get less.

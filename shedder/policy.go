@@ -141,6 +141,7 @@ const (
 	RuleBound     Rule = "bound"      // more waits than the drain rate allows for
 	RuleDeadline  Rule = "deadline"   // the deadline would be missed
 	RuleCongested Rule = "congested"  // with more at work at once, deadlines were missed
+	RuleDeserted  Rule = "deserted"   // with more waiting, most callers left before their work was done
 	RuleFair      Rule = "fair_share" // the sender has more than its share
 	RuleKey       Rule = "key"        // too much waits for its key, or for the one worker that can serve it
 	RuleFixed     Rule = "fixed"      // the fixed limit is reached
@@ -172,7 +173,7 @@ type Verdict struct {
 }
 
 // Done tells a policy of units of work that ended. Those that were cancelled or
-// whose caller went away are not told: they must not teach anything.
+// whose caller went away are not told, unless that was at their deadline: their times say nothing.
 type Done struct {
 	Now time.Duration
 	// N is how many ended, of which Failed failed.
@@ -207,6 +208,7 @@ type State struct {
 	ServiceRatio float64       // recent mean against the long-term one: above 1 what is behind got slow
 	Target       time.Duration // wait that the bound is made for
 	Bound        int           // how many may wait
+	Window       int           // how many may be in hand while [RuleCongested] refuses; else 0
 	Burst        float64       // part of the burst budget that is left, 0 to 1
 	Warm         bool          // enough has ended to know the service time
 

@@ -23,33 +23,48 @@ type Promise struct {
 // Pass says that the work was done.
 //
 // hot: 0 allocs, one lock, one clock reading
-func (p Promise) Pass() { p.settle(false, false) }
+func (p Promise) Pass() { p.settle(endPassed) }
 
 // Fail says that the work was tried and failed. Its time in service counts as
 // that of work that was done.
-func (p Promise) Fail() { p.settle(true, false) }
+func (p Promise) Fail() { p.settle(endFailed) }
 
-// Drop gives the place back and teaches nothing: the work was cancelled, its
-// caller went away, or it was not tried.
-func (p Promise) Drop() { p.settle(false, true) }
+// Drop gives the place back and teaches nothing: the work was not tried, or goes on
+// elsewhere. For a caller that went away use [Promise.Done].
+func (p Promise) Drop() { p.settle(endDropped) }
 
 // Done settles by the work's error: nil passes; one that matches
-// context.Canceled or [ErrShed] drops, because the work was not worked off;
-// any other fails.
+// [ErrShed] drops, because the work was not worked off; any other fails.
+//
+// But context.Canceled says that the caller went away. In the last eighth of the time to its
+// deadline, or later, that is the caller's own timer, and fails. Else no service time is
+// learnt, though [Adaptive] lets little wait while most callers leave after a wait.
 func (p Promise) Done(err error) {
 	switch {
 	case err == nil:
 		p.Pass()
-	case errors.Is(err, context.Canceled), errors.Is(err, ErrShed):
+	case errors.Is(err, context.Canceled):
+		p.settle(endCanceled)
+	case errors.Is(err, ErrShed):
 		p.Drop()
 	default:
 		p.Fail()
 	}
 }
 
+// ending is how a promise is settled.
+type ending uint8
+
+const (
+	endPassed ending = iota
+	endFailed
+	endDropped
+	endCanceled
+)
+
 // settle ends a unit of work: it gives the slot back, lets the next one start,
 // and tells the policy.
-func (p Promise) settle(failed, drop bool) {
+func (p Promise) settle(end ending) {
 	s := p.s
 	if s == nil {
 		return
@@ -78,10 +93,34 @@ func (p Promise) settle(failed, drop bool) {
 	} else {
 		service, wait, known = s.departLocked(p.slot, now)
 	}
-	if !drop && known {
-		s.gatherLocked(now, service, wait, allowed, failed)
+	switch {
+	case end == endDropped || !known:
+	case end == endCanceled:
+		s.canceledLocked(now, service, wait, allowed)
+	default:
+		s.gatherLocked(now, service, wait, allowed, end == endFailed)
 	}
 	s.mu.Unlock()
+}
+
+const (
+	// earlyPart is the part of its time by which a caller's timer may be ahead of the deadline here: it began before the request was sent.
+	earlyPart = 8
+	// waitPart is the part of the service from which a wait may be why a caller has left.
+	waitPart = 3
+)
+
+// canceledLocked is told of a unit whose caller went away while it was in service.
+func (s *Shedder) canceledLocked(now, service, wait, allowed time.Duration) {
+	if age := wait + service; allowed > 0 && age >= allowed-allowed/earlyPart {
+		s.gatherLocked(now, service, wait, min(allowed, age), true)
+	} else if p, ok := s.mu.policy.(deserted); ok && wait > service/waitPart {
+		s.tellGatheredLocked() // these were before it
+		defer s.contain()
+		s.mu.asking = true
+		p.deserted()
+		s.mu.asking = false
+	}
 }
 
 // gatherMost is the most that is told at once, and a part of the unit of time

@@ -209,7 +209,7 @@ func (s *Shedder) refuseLocked(r *Request, v *Verdict) {
 		v.Action = Admit
 		return
 	}
-	if v.Reason == reason.Shed || v.Reason == reason.ShedDeadline && r.Waiting > 0 {
+	if v.Reason == reason.Shed || v.Reason == reason.ShedDeadline && (r.Waiting > 0 || v.Rule == RuleCongested) {
 		s.overloadedAt(r.Now)
 	}
 }
@@ -369,7 +369,7 @@ func (s *Shedder) Doomed(now, deadline time.Duration) bool {
 
 // Overloaded says whether something was shed within the last unit of time, see
 // [Shedder.Unit]. A refusal for a rate, or for a deadline that could not be met
-// although nothing waited, is no sign of overload.
+// although nothing waited, is no sign of overload, but for [RuleCongested].
 //
 // hot: 0 allocs, no locks, no clock
 func (s *Shedder) Overloaded(now time.Duration) bool {

@@ -23,8 +23,9 @@
 // trailer grpc-retry-pushback-ms that clients with a retry policy obey, say when
 // another try may do better; where that is not known they are left out.
 //
-// A place is given back, and nothing is learnt from the call, when the client
-// goes away and when the handler panics; the panic goes on. A stream takes a
+// A place is given back, and nothing is learnt from the call, when the handler
+// panics; the panic goes on. A client that goes away counts as
+// [shedder.Promise.Done] says of context.Canceled. A stream takes a
 // place until its handler returns: leave long-lived ones to [Config.Skip].
 package shedgrpc
 
@@ -168,7 +169,7 @@ func (i *Interceptors) serve(ctx context.Context, method string, handle func() e
 	returned = true
 	switch {
 	case errors.Is(ctx.Err(), context.Canceled):
-		p.Drop()
+		p.Done(context.Canceled)
 	case err != nil && i.cfg.Failed(err):
 		p.Fail()
 	default:

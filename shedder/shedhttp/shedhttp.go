@@ -26,11 +26,14 @@
 // least 1. All have a body of the type application/problem+json (RFC 9457) with
 // the members of [Problem]: what decided, its limit, and what stood against it.
 //
-// A place is given back, and nothing is learnt from the request, when the client
-// goes away, when the handler panics (the panic goes on), and when the
-// connection is hijacked: then at that moment, because from then on the server
-// does not serve it any more. A client that goes away is noticed as net/http
-// does: not before the body of its request was read.
+// A place is given back, and nothing is learnt from the request, when the handler
+// panics (the panic goes on), and when the connection is hijacked: then at that
+// moment, because from then on the server does not serve it any more.
+//
+// A client that goes away at its deadline counts as a failure. From one that does
+// earlier no service time is learnt, but the queue is cut while most do; see
+// [shedder.Promise.Done]. It is noticed as net/http does: not before the body of
+// its request was read.
 //
 // Leave long polls and streams out with [Config.Skip], or give them a Middleware
 // with a Shedder of their own. Each holds a place, and the time that it waits
@@ -219,7 +222,7 @@ func (m *Middleware) serve(h http.Handler, w http.ResponseWriter, r *http.Reques
 	switch {
 	case rec.released.Load():
 	case errors.Is(r.Context().Err(), context.Canceled):
-		rec.release()
+		p.Done(context.Canceled)
 	case rec.status >= http.StatusInternalServerError && !m.cfg.ServerErrorsPass,
 		r.Context().Err() != nil: // its time was over
 		p.Fail()
