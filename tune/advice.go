@@ -109,6 +109,8 @@ func (a *API) heldUp(s *bus.StageStats) (text string) {
 		text += fmt.Sprintf("; it would start more, but max_handlers of the bus is %d", a.bus.Config().MaxHandlers)
 	case api.WaitsForConsumers:
 		text += "; it waits for consumers to ask, so that a higher bound does not help"
+	case api.WaitsForDependency:
+		text += "; its handlers are late for something that they use, so that more of them do not help"
 	case api.WaitsForKeys:
 		text += "; it waits for keys that are being handled, so that more handlers do not help"
 	}
@@ -126,6 +128,8 @@ func (a *API) waitsFor(s *bus.StageStats) string {
 		return api.WaitsForResume
 	case topic && s.Lagging > 0:
 		return api.WaitsForSubscribers
+	case a.congested(s.Name):
+		return api.WaitsForDependency
 	case !topic && s.InFlight >= s.Concurrency:
 		return ""
 	case s.Parked > 0:
@@ -140,6 +144,12 @@ func (a *API) waitsFor(s *bus.StageStats) string {
 		return api.WaitsForKeys
 	}
 	return ""
+}
+
+// congested says that the shedder of that stage keeps handlers idle, since more at work were late.
+func (a *API) congested(stage string) bool {
+	s, ok := a.bus.Lookup(stage)
+	return ok && s.ShedderState().Window > 0 && s.Shedder().Sheds()
 }
 
 // lacksKeys says of work that waits beside a free handler that its keys are taken. With no more

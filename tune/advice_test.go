@@ -10,6 +10,7 @@ import (
 
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/shedder"
 	"github.com/sedabus/seda/tune"
 	"github.com/sedabus/seda/tune/api"
 )
@@ -123,6 +124,33 @@ func TestAdviceAsksForTheHandlerOfAStageThatStartsNothing(t *testing.T) {
 		require.Contains(t, why, "has it a handler?")
 		require.NotContains(t, why, "ask again")
 		require.NoError(t, s.Handle(func(context.Context, *bus.Envelope) error { return nil }))
+		bustest.Drain(t, b)
+	})
+}
+
+func TestAStageSaysThatItsHandlersWaitForADependency(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		shed, err := shedder.New(shedder.Config{})
+		require.NoError(t, err)
+		pool := make(chan struct{}, 4)
+		s := bustest.Stage(t, b, "query", bus.StageConfig{Concurrency: 128, Shedder: shed}, func(ctx context.Context, e *bus.Envelope) error {
+			pool <- struct{}{}
+			defer func() { <-pool }()
+			return tenthOfASecond(ctx, e)
+		})
+		bustest.Start(t, b)
+		a := newAPI(t, b, tune.Options{})
+		defer a.Close()
+		for range 1000 {
+			var e bus.Envelope
+			e.SetDeadline(time.Now().Add(time.Second / 2))
+			_ = s.TryPublish(&e) // half are refused
+			time.Sleep(time.Second / 80)
+		}
+		require.Equal(t, api.WaitsForDependency, fetch[api.Stages](t, a, "/v1/stages").Stages[0].WaitsFor)
+		require.Contains(t, fetch[api.Advice](t, a, "/v1/stages/query/advice").Why, "more of them do not help")
+		time.Sleep(2 * time.Second)
+		require.Empty(t, fetch[api.Stages](t, a, "/v1/stages").Stages[0].WaitsFor)
 		bustest.Drain(t, b)
 	})
 }
