@@ -142,8 +142,8 @@ func (a *asking) lookAhead(st *Stage, e *Envelope, slip Slip, delayed bool) {
 // visit asks st, or the subscribers that it waits for, and adds the time that
 // the work spends there. at is the stage that refuses, or nil.
 func (a *asking) visit(st *Stage, e *Envelope, goesOn bool) (v shedder.Verdict, at *Stage) {
-	if t := st.mu.topic; t != nil {
-		return a.visitSubscribers(t, e)
+	if st.mu.topic != nil {
+		return a.visitSubscribers(st, e, goesOn)
 	}
 	if st.shed == nil {
 		if goesOn {
@@ -179,22 +179,6 @@ func (a *asking) visit(st *Stage, e *Envelope, goesOn bool) (v shedder.Verdict, 
 	if a.extension.n > 0 && !a.inside {
 		return a.follow(st, a.extension, e)
 	}
-	return v, nil
-}
-
-func (a *asking) visitSubscribers(t *topic, e *Envelope) (v shedder.Verdict, at *Stage) {
-	begin, longest := a.transit, a.transit
-	for _, sub := range *t.subs.Load() {
-		if sub.lag != LagWait {
-			continue // it holds nobody up
-		}
-		a.transit, a.later = begin, true
-		if v, at = a.visit(sub.to.partOf(e), e, true); at != nil {
-			return v, at
-		}
-		longest = max(longest, a.transit)
-	}
-	a.transit = longest
 	return v, nil
 }
 
@@ -365,10 +349,12 @@ func (a *asking) keyOf(e *Envelope) string {
 // inbound is how many of those in the stages before will be at s sooner than the publish.
 func (s *Stage) inbound(a *asking, before int, late bool) int {
 	switch {
-	case a.transit <= 0:
+	case !a.later:
 		return 0
 	case s.hopRoom() <= 0 || late:
 		return before // nothing before gets on while hops find no room here
+	case a.transit <= 0:
+		return 0
 	}
 	return min(s.door.coming.count(a.now, a.transit), before)
 }

@@ -1,0 +1,48 @@
+package bus_test
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+)
+
+// The bottleneck has fewer places than its bound, so that its queue stands in the stage before.
+func TestTheBacklogBeforeAFullStageCountsForItsShedder(t *testing.T) {
+	instant := func(context.Context, *bus.Envelope) error { return nil }
+	for _, way := range []string{"as a subscriber", "after a topic", "after a stage that takes no time"} {
+		for _, c := range []bus.StageConfig{{Capacity: 4}, {Full: bus.Credit}} {
+			for _, shards := range []int{0, 4} {
+				onShards(t, fmt.Sprint(way, "/", c.Full, "/", shards), shards, func(t *testing.T, b *bus.Bus) {
+					c.Concurrency, c.Blocking, c.Shedder = 2, true, shell(t, nil)
+					slow, slip := newSleeper(t, b, "slow", c, 0), bus.Via("slow")
+					front := bustest.Stage(t, b, "topic", bus.StageConfig{Delivery: bus.PubSub}, nil)
+					_, err := front.Subscribe("quick", bus.StageConfig{}, bus.LagWait, instant)
+					require.NoError(t, err)
+					switch way {
+					case "as a subscriber":
+						require.NoError(t, front.SubscribeStage(slow.Stage, bus.LagWait))
+						slip = bus.Slip{}
+					case "after a stage that takes no time":
+						front = bustest.Stage(t, b, "front", bus.StageConfig{}, instant)
+					}
+					for range 600 {
+						_ = front.TryPublish(&bus.Envelope{Slip: slip, Payload: nap{d: 4 * time.Millisecond, at: time.Now()}})
+						time.Sleep(time.Millisecond)
+					}
+					synctest.Wait()
+					calls, _ := slow.counts()
+					require.Greater(t, calls, 285, "of 300")
+					require.Less(t, slow.waited(0.5), 40*time.Millisecond)
+					bustest.Drain(t, b)
+				})
+			}
+		}
+	}
+}
