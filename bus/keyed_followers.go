@@ -114,6 +114,17 @@ func (k *keyed) mostOfOneKey(waiting int) (n int) {
 	return max(n, waiting-k.n)
 }
 
+// beginsWithLine says that the first two of slot have one key, as followers have that are back between two calls.
+func (slot *keySlot) beginsWithLine() bool {
+	first := slot.q.Front()
+	for e := range slot.q.All {
+		if e != first {
+			return e.Key == first.Key && e.Key != ""
+		}
+	}
+	return false
+}
+
 // evicted notes that one of side has gone.
 func (k *keyed) evicted(side *followers) {
 	if side.delayed {

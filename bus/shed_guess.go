@@ -98,7 +98,7 @@ func (s *Stage) guessLocked(e *Envelope, now time.Duration) (stay, shedder.Load)
 		return stay{}, l
 	}
 	if l.Waiting > 0 && s.freeForLocked(e.Key, &l) <= 0 {
-		ahead += max(0, s.inFrontOfLocked(e, l.Waiting)-s.startingLocked())
+		ahead += max(0, s.inFrontOfLocked(e, l.Waiting)-s.startingLocked()-s.passedByLocked(e.Key))
 	}
 	ahead, workers := s.lineLocked(ahead, l.Concurrency)
 	mean, rounds := float64(m.pace.mean), max(float64(ahead)/float64(workers), float64(m.keyed.followersOf(e.Key)))
@@ -111,6 +111,24 @@ func (s *Stage) guessLocked(e *Envelope, now time.Duration) (stay, shedder.Load)
 		ofWait:   mean * mean * rounds / float64(workers),
 		queues:   ahead > 0,
 	}, l
+}
+
+// passedByLocked is how many of those that wait start later than an envelope with that key which comes now. Slots take
+// turns, and a key that is held has one handler: of a longer line than its own, only as many come first.
+func (s *Stage) passedByLocked(key string) int {
+	k := s.mu.keyed
+	if k == nil || len(k.slots) == 1 || s.mu.executed < 2 || !s.slowOnAverage.Load() {
+		return 0
+	}
+	k.followAll(&s.mu.pool)
+	turns := k.slotOf(key).q.Len() + k.followersOf(key) + 1
+	n := max(0, k.n-k.aside-k.inSlots()-turns*min(len(k.sides), s.mu.executed))
+	for i := range k.slots {
+		if slot := &k.slots[i]; slot.q.Len() > turns && slot.beginsWithLine() {
+			n += slot.q.Len() - turns
+		}
+	}
+	return n
 }
 
 // lineLocked is how many are served before work that has so many ahead in s, and by how many of the most workers. Without a

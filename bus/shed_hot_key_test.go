@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/sedabus/seda/bus"
@@ -76,6 +77,37 @@ func TestAKeyThatHangsLeavesPlacesForOthers(t *testing.T) {
 			close(over)
 			bustest.Drain(t, b)
 			require.Zero(t, refused, "of 4,200")
+		})
+	}
+}
+
+// All handlers are busy whenever the last key of a round comes, but only for a moment.
+func TestTheLineOfAHotKeyAfterTheLastShedderIsNotHeldAgainstOthers(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+			entry := entryWithShedder(t, b)
+			store := bustest.Stage(t, b, "store", bus.StageConfig{Concurrency: 4, Order: bus.ByKey, Blocking: true}, pause(storeTakes))
+			bustest.Start(t, b)
+			for range 450 {
+				require.NoError(t, store.TryPublish(&bus.Envelope{Key: "hot"}))
+			}
+			try := func(key string) error {
+				e := dueIn(15*storeTakes, bus.Via("store"))
+				e.Key = key
+				return entry.TryPublish(e)
+			}
+			refused := 0
+			for i := range 100 {
+				time.Sleep(2*storeTakes + 1)
+				for k := range 4 {
+					if time.Sleep(storeTakes / 7); try(fmt.Sprint(i, " ", k)) != nil {
+						refused++
+					}
+				}
+				require.ErrorIs(t, try("hot"), bus.ErrShed)
+			}
+			require.EqualValues(t, 850-refused, bustest.Drain(t, b).Stats.Completed)
+			assert.Less(t, refused, 4, "of 400, on %d shards", shards)
 		})
 	}
 }
