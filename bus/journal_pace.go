@@ -1,10 +1,12 @@
 package bus
 
 import (
+	"context"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/sedabus/seda/internal/clock"
 	"github.com/sedabus/seda/shedder"
 )
 
@@ -29,6 +31,9 @@ type acceptTime struct {
 // get is that time without any wait behind other calls; 0 is not known. An overloaded journal takes the longer the more
 // is let in, which would have no end. Twice the base is what a group commit takes at most.
 func (t *acceptTime) get() time.Duration { return time.Duration(t.usual.Load()) }
+
+// waitIn is how much of a call that took so long was spent behind others.
+func (t *acceptTime) waitIn(took time.Duration) time.Duration { return max(0, took-t.get()) }
 
 func (t *acceptTime) add(began, now int64, among int32) {
 	m, took, alone := &t.mu, time.Duration(now-began), among == 1
@@ -99,10 +104,11 @@ func (a *asking) allowForJournal(s *Stage, r *shedder.Request, others int) {
 	}
 	workers, service := max(1, r.Concurrency), time.Duration(s.door.pace.Load())
 	var counted time.Duration
-	if s.shed.Bound() > 0 { // else it knows too little to predict a wait
+	cold := s.shed.Bound() == 0 // it knows too little to predict a wait
+	if !cold {
 		counted = service / time.Duration(workers) * time.Duration(r.Ahead)
 	}
-	whole, room := takes+t.queue.delay(t.calls.Load(), a.n, takes, counted), t.queue.room(takes)
+	whole, room := takes+t.queue.delay(t.calls.Load(), a.n, takes, counted, cold), t.queue.room(takes)
 	if r.Place > 0 { // the worker's own queue is empty, however long that of the journal is
 		r.Place += max(0, others-room) / workers
 	}
@@ -113,12 +119,26 @@ func (a *asking) allowForJournal(s *Stage, r *shedder.Request, others int) {
 	if n > room { // the time as well: a later stage reckons by that
 		n, takes = room, takes/time.Duration(n)*time.Duration(room)
 	}
-	if r.Deadline != 0 {
+	if r.Deadline != 0 && !a.nested {
 		r.Deadline = max(1, r.Deadline-(whole-takes))
 	}
 	n = min(n, r.Ahead, r.Capacity/2)
 	r.Transit, r.Inbound, r.Waiting, r.Ahead = r.Transit+takes, r.Inbound+n, r.Waiting-n, r.Ahead-n
 	a.waiting = notAlike
+}
+
+// nested says that e is the Call of a handler whose own work a shedder has let in, with no later deadline. The queue of the journal
+// is not held against it. It has less time left than new work, which would take its place, only to fail at its own Call.
+func (b *Bus) nested(ctx context.Context, e *Envelope, par *parent) bool {
+	if e.deadline == 0 || ctx == nil || par == nil || par.call == nil {
+		return false
+	}
+	ex, _ := ownValue(ctx, executorKey{}).(*executor)
+	if ex == nil || ex.stage.bus != b || ex.stage.shed == nil {
+		return false
+	}
+	outer, limited := ctx.Deadline()
+	return limited && clock.Steady(outer) <= e.deadline
 }
 
 // endedWithin is how many envelopes so many workers end within d; none while their service time is not known.

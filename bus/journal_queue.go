@@ -50,9 +50,12 @@ func (q *acceptQueue) add(began, now int64, among int32, long bool) {
 // A queue that stands gets a margin, or it would grow until only the quickest work is in time: with handlers free a shedder
 // tries all that has a chance. The margin begins where calls are surely long, so that the queue is still seen.
 // It counts once more for each of the hops, whose records wait there, too.
-func (q *acceptQueue) delay(calls int32, hops int, usual, counted time.Duration) time.Duration {
+func (q *acceptQueue) delay(calls int32, hops int, usual, counted time.Duration, cold bool) time.Duration {
 	all, most := time.Duration(q.each.Load()*int64(calls+1)), time.Duration(q.most.Load())
 	if !q.stands.Load() {
+		if cold && most > 0 { // no bound stops a flood, which would be many deadlines long before a call has taken one
+			most = all
+		}
 		return max(0, min(all-counted, most)-usual)
 	}
 	wait := max(0, min(all, most)-usual)

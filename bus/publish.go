@@ -328,7 +328,7 @@ func (s *Stage) publishOnce(ctx context.Context, v *Envelope, par *parent, g gat
 func (s *Stage) publishChecked(ctx context.Context, v *Envelope, par *parent, g gates) (err error) {
 	var asked *asking
 	if g&gateShed != 0 {
-		if asked, err = s.ask(v, par); err != nil {
+		if asked, err = s.ask(v, par, g&gateJournal != 0 && s.bus.nested(ctx, v, par)); err != nil {
 			return err
 		}
 	}

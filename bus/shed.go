@@ -55,6 +55,7 @@ type asking struct {
 	on        wayOn           // after the stage that is asked
 	inside    bool            // the work was accepted before: fairness by sender is over
 	hop       bool            // and it comes from another stage
+	nested    bool            // see Bus.nested
 	pushOut   int             // take the place of the newest below this class; -1 is no
 	noted     bool            // changes of the first stage's load are, since before it was asked; see standing
 	waiting   int             // at the stage that was asked last, or notAlike
@@ -77,12 +78,13 @@ func newAskings() *sync.Pool {
 // admits without any account. The caller ends it with settle.
 //
 // hot: 0 allocs
-func (s *Stage) ask(e *Envelope, par *parent) (*asking, error) {
+func (s *Stage) ask(e *Envelope, par *parent, nested bool) (*asking, error) {
 	if s.shed == nil && e.Slip.route == nil && s.mu.topic == nil {
 		return nil, nil //nolint:nilnil // nobody to ask is the common case
 	}
 	a, _ := s.bus.askings.Get().(*asking)
 	a.begin(s)
+	a.nested = nested
 	a.noted = s.shed != nil && s.door.standing.state.Load() != standsNot
 	delayed := par != nil && par.later != nil
 	if delayed {
@@ -127,7 +129,7 @@ func (a *asking) begin(s *Stage) {
 func (a *asking) reset() {
 	a.transit, a.before, a.later, a.late, a.n, a.pushOut = 0, 0, false, false, 0, -1
 	a.on, a.inside, a.hop, a.tail, a.gathering, a.guessed, a.inFront = wayOn{}, false, false, 0, 0, 0, 0
-	a.turn, a.doubt, a.tails = turnAhead{}, 0, false
+	a.turn, a.doubt, a.tails, a.nested = turnAhead{}, 0, false, false
 }
 
 // lookAhead notes what the shedders of st have to know of slip, e's way after it. The queues
@@ -497,9 +499,11 @@ func (s *Stage) pushOutHere(class int) bool {
 }
 
 // doomed says whether e, which starts at now, cannot meet its deadline any
-// more.
+// more. The first few calls behind an overloaded journal do not tell: what they published has waited
+// there behind all that was let in meanwhile, and what is dropped would teach nothing better.
 func (s *Stage) doomed(e *Envelope, now int64) bool {
-	return s.shed.Doomed(time.Duration(now), time.Duration(e.deadline-s.bus.epoch))
+	return s.shed.Doomed(time.Duration(now), time.Duration(e.deadline-s.bus.epoch)) &&
+		(s.shed.Bound() > 0 || !s.bus.accepting.queue.overloaded())
 }
 
 // refuseShed counts and returns a refusal of the shedder of at, a stage on the

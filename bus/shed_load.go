@@ -20,6 +20,9 @@ func (ex *executor) feedLocked(now int64) {
 		Now: time.Duration(now), N: n, Failed: min(int(ex.tally.failed), n), Service: took,
 		Squares: float64(took) * float64(each), Shortest: each, Longest: each, Wait: time.Duration(ex.least),
 	}
+	if ex.recording > 0 { // a queue at the journal must not doom work when it is long gone
+		ex.fed.Shortest = max(0, took-ex.stage.bus.accepting.waitIn(ex.recording)) / time.Duration(n)
+	}
 	if ex.single {
 		ex.fed.Allowed, ex.fed.Urgent = ex.allowed, each
 	}
