@@ -280,7 +280,7 @@ func (s *Stage) describeLoad(a *asking, e *Envelope, own int32, r *shedder.Reque
 	m, key := &s.mu, a.keyOf(e)
 	s.mu.Lock()
 	behind := s.behindStuckLocked(key, int64(a.now))
-	*r = shedder.Request{Now: a.now, Transit: a.transit, Later: a.later, Hop: a.hop, Key: key, Load: s.loadLocked()}
+	*r = shedder.Request{Now: a.now, Transit: a.transit, Later: a.later, Again: own > 0, Hop: a.hop, Key: key, Load: s.loadLocked()}
 	if a.waiting = notAlike; a.noted && !a.later {
 		a.waiting = s.waitingForAnyLocked(&r.Load)
 	}

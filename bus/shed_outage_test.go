@@ -382,3 +382,38 @@ func TestAStageTakesWorkSoonAfterAnOutageBesideCallsThatLast(t *testing.T) {
 		}
 	}
 }
+
+// A probe must not be refused for its own next visit.
+func TestASlipThatComesBackIsTakenSoonAfterAnOutage(t *testing.T) {
+	const service, deadline, gap = 5 * time.Millisecond, 100 * time.Millisecond, 20 * time.Millisecond
+	for _, via := range [][]string{{"s"}, {"s", "s"}} {
+		for _, polls := range []int{0, 1} { // beside a call that lasts there are trials in place of probes
+			sheddingEverywhere(t, fmt.Sprint(via, polls), func(t *testing.T, b *bus.Bus) {
+				s := bustest.Stage(t, b, "s", bus.StageConfig{Concurrency: 8, Blocking: true}, func(_ context.Context, e *bus.Envelope) error {
+					takes, _ := e.Payload.(time.Duration)
+					time.Sleep(takes)
+					return nil
+				})
+				offer := func(n int, takes time.Duration) (taken int) {
+					for range n {
+						e := bus.Envelope{Slip: bus.Via(via...), Payload: takes}
+						if e.SetDeadline(time.Now().Add(deadline)); s.TryPublish(&e) == nil {
+							taken++
+						}
+						time.Sleep(gap)
+					}
+					return taken
+				}
+				offer(200, service)
+				for range polls {
+					require.NoError(t, s.TryPublish(&bus.Envelope{Payload: 8 * time.Second}))
+				}
+				offer(200, 5*deadline)
+				offer(40, service)
+				taken := offer(50, service)
+				bustest.Drain(t, b)
+				require.Equal(t, 50, taken)
+			})
+		}
+	}
+}

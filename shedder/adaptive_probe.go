@@ -65,6 +65,9 @@ func (a *Adaptive) probes(r *Request, l *Load) bool {
 	if !spare(l) {
 		return false
 	}
+	if r.Again && a.doubt.within > 0 && a.doubt.tried == r.Now { // a probe is one at each of its visits
+		return true
+	}
 	pause := a.probeAfter(r)
 	if l.Busy == 0 && !a.frozen {
 		pause = min(pause, a.earlyPause())

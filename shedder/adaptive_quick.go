@@ -126,10 +126,13 @@ func (a *Adaptive) tries(r *Request, l *Load, v *Verdict) bool {
 	if !q.refusing && !r.Later { // or the waits for a first trial would add up along an itinerary
 		q.refusing, q.tried, q.again = true, a.now, a.now
 	}
-	if float64((a.now-q.tried).Abs()) <= a.probeAfter(r) && !a.triesEarly(r, l) {
+	switch {
+	case r.Again && q.tried == r.Now: // the same trial
+	case float64((a.now-q.tried).Abs()) > a.probeAfter(r) || a.triesEarly(r, l):
+		q.tried, q.again = a.now, q.tried
+	default:
 		return false
 	}
-	q.tried, q.again = a.now, q.tried
 	v.Service, v.Rule = 0, RuleTrial
 	return true
 }

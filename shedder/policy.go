@@ -67,6 +67,8 @@ type Request struct {
 	// Later says that this is not the first stage of the itinerary: the work
 	// does not arrive now, it is asked whether it will find room.
 	Later bool
+	// Again says, with Later, that the itinerary comes back: the same work has just been admitted for an earlier visit.
+	Again bool
 	// Hop says that the work was accepted before and comes from another stage now. The
 	// bus asks about it only with ShedInside, and may have asked with Later before.
 	Hop bool
@@ -182,7 +184,7 @@ type Done struct {
 	// in square nanoseconds. Service is apart from the wait.
 	Service time.Duration
 	Squares float64
-	// Shortest and Longest are the extremes of the service times.
+	// Shortest and Longest are the extremes of the service times. The bus leaves the wait in the queue of a journal out of Shortest.
 	Shortest, Longest time.Duration
 	// Wait is the shortest of their waits.
 	Wait time.Duration
