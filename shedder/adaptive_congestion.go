@@ -157,7 +157,7 @@ func (a *Adaptive) congested(r *Request, l *Load, of *class, v *Verdict) bool {
 		c.window = 0
 		return false
 	}
-	if r.Deadline == 0 || a.coming.here || c.ample(r.Deadline-a.now) {
+	if r.Deadline == 0 || a.coming.here || r.Again || c.ample(r.Deadline-a.now) {
 		return false
 	}
 	inHand, limit := a.inHand(r, l), a.windowFor(r, of)
