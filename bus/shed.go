@@ -363,13 +363,19 @@ func (s *Stage) inbound(a *asking, before int, late bool) int {
 
 // leaveLocked notes how much may still go on from s, with l in hand.
 func (a *asking) leaveLocked(s *Stage, e *Envelope, l *shedder.Load) {
-	own := l.Waiting + l.Busy + s.outOfLineLocked()
-	all := own + s.inSiblingsLocked(own)
-	if a.before += all; own > 0 {
-		_, below := s.belowLocked(e)
-		a.inFront += int(int64(all) * int64(max(0, own-below-s.mu.delayed)) / int64(own)) // siblings are taken to be alike
-	}
+	all, inFront := s.goOnLocked(e, l)
+	a.before, a.inFront = a.before+all, a.inFront+inFront
 	a.late = a.late || s.behindSlowLocked()
+}
+
+// goOnLocked is how many those are, and how many of them are neither delayed nor of a lower class than e.
+func (s *Stage) goOnLocked(e *Envelope, l *shedder.Load) (all, inFront int) {
+	own := l.Waiting + l.Busy + s.outOfLineLocked()
+	if all = own + s.inSiblingsLocked(own); own > 0 {
+		_, below := s.belowLocked(e)
+		inFront = int(int64(all) * int64(max(0, own-below-s.mu.delayed)) / int64(own)) // siblings are taken to be alike
+	}
+	return all, inFront
 }
 
 // outOfLineLocked is how many are still to go on from s that are not in its Load.

@@ -18,6 +18,18 @@ type stay struct {
 	ofWait   float64 // of that variance; not for a topic
 	queues   bool    // others are in front of it
 	sheds    bool    // a shedder will say; nothing was guessed
+	holds    int     // how many go on from there before it
+	each     float64 // ns from one start to the next, if work is parked at the stage; else 0
+}
+
+// behind adds the wait for n that are still outside, of whom some get in during the time of the way there.
+// While work is parked at a stage, all in those before get on as it does, however quick they are otherwise.
+func (st stay) behind(n int, way time.Duration) stay {
+	if wait := st.each*float64(n) - float64(way); wait > 0 {
+		st.took = time.Duration(min(float64(st.took)+wait, float64(maxDuration)))
+		st.variance, st.ofWait, st.queues = st.variance+wait*st.each, st.ofWait+wait*st.each, true
+	}
+	return st
 }
 
 // tailAfter is how long e takes along x, its way after s; 0 if a shedder there will count that.
@@ -29,17 +41,29 @@ func (s *Stage) tailAfter(e *Envelope, x extension, now time.Duration) time.Dura
 		if st = st.partAsked(slip.resolve(s.bus), e); st == nil {
 			break
 		}
-		next := st.stayOf(e, now)
+		if slip.Len() == x.slip.Len() && st.shed == nil {
+			tail.holds = s.heldUpBy(st, e)
+		}
+		next := st.stayOf(e, now, tail)
 		if next.sheds {
 			return 0
 		}
 		tail.took, tail.queues = min(tail.took+next.took, maxDuration), tail.queues || next.queues
-		tail.variance += next.variance
+		tail.variance, tail.holds = tail.variance+next.variance, tail.holds+next.holds
 	}
 	if !tail.queues {
 		return 0
 	}
 	return tail.took + margin(tailDeviations, tail.variance)
+}
+
+// heldUpBy is how many of s wait for room in next, and are in the queue of no shedder.
+func (s *Stage) heldUpBy(next *Stage, e *Envelope) int {
+	n := s.parkedAt(next)
+	if n > 0 && s.mu.topic != nil {
+		return s.inTopic(e)
+	}
+	return n
 }
 
 // The margins for chance, after the last shedder and for the waits before one. Without them a queue grows until much of the work is late.
@@ -52,33 +76,26 @@ func margin(deviations, variance float64) time.Duration {
 	return time.Duration(min(deviations*math.Sqrt(variance), float64(maxDuration)))
 }
 
-// stayOf is that of e in s, or in the subscribers that s waits for.
-func (s *Stage) stayOf(e *Envelope, now time.Duration) (all stay) {
-	if t := s.mu.topic; t != nil {
-		for _, sub := range *t.subs.Load() {
-			if sub.lag == LagWait {
-				one := sub.to.partOf(e).stayOf(e, now)
-				all = stay{max(all.took, one.took), max(all.variance, one.variance), 0, all.queues || one.queues, all.sheds || one.sheds}
-			}
-		}
-		return all
+// stayOf is that of e in s, or in the subscribers that s waits for, after way.
+func (s *Stage) stayOf(e *Envelope, now time.Duration, way stay) stay {
+	if s.mu.topic != nil {
+		return s.stayInTopic(e, now, way)
 	}
 	if s.shed != nil {
 		return stay{sheds: true}
 	}
 	s.mu.Lock()
-	all, _ = s.guessLocked(e, now)
+	st, l := s.guessLocked(e, now)
+	_, st.holds = s.goOnLocked(e, &l)
 	s.mu.Unlock()
-	return all
+	return st.behind(way.holds, way.took)
 }
 
 // guess passes a stage without a shedder.
 func (a *asking) guess(s *Stage, e *Envelope) {
 	s.mu.Lock()
 	st, l := s.guessLocked(e, a.now)
-	if s.crowded() { // all in the stages before get on as s does, however quick they are otherwise
-		a.pass(time.Duration(min(float64(s.mu.pace.mean)*float64(a.inFront)/float64(l.Concurrency), float64(maxDuration))) - a.transit)
-	}
+	st = st.behind(a.inFront, a.transit)
 	a.leaveLocked(s, e, &l)
 	s.mu.Unlock()
 	if !st.queues && l.Busy < l.Concurrency && st.took > s.bus.timeLeft(e, int64(a.now)) {
@@ -105,12 +122,16 @@ func (s *Stage) guessLocked(e *Envelope, now time.Duration) (stay, shedder.Load)
 	if t := &m.turn; mean > 0 && int64(now) < t.until && s.needsLoop() { // each round is longer by the next stages that run along
 		rounds *= max(1, float64(t.each.mean)/mean)
 	}
-	return stay{
+	st := stay{
 		took:     time.Duration(min(mean*(1+rounds), float64(maxDuration))),
 		variance: mean * mean * (1 + rounds/float64(workers)),
 		ofWait:   mean * mean * rounds / float64(workers),
 		queues:   ahead > 0,
-	}, l
+	}
+	if m.arrivals.Len() > 0 {
+		st.each = mean / float64(l.Concurrency)
+	}
+	return st, l
 }
 
 // passedByLocked is how many of those that wait start later than an envelope with that key which comes now. Slots take

@@ -1,24 +1,30 @@
 package bus
 
-import "github.com/sedabus/seda/shedder"
+import (
+	"time"
+
+	"github.com/sedabus/seda/shedder"
+)
 
 // visitSubscribers is visit for the topic s. They work side by side, so that what one has is not
 // on its way to another, and the way on is as long and as full as that through the worst.
 func (a *asking) visitSubscribers(s *Stage, e *Envelope, goesOn bool) (v shedder.Verdict, at *Stage) {
 	begin, longest := a.transit, a.transit
 	before, most := a.before, a.before
+	inFront, mostInFront := a.inFront, a.inFront
 	for _, sub := range *s.mu.topic.subs.Load() {
 		if sub.lag != LagWait {
 			continue // it holds nobody up
 		}
 		to := sub.to.partOf(e)
-		a.transit, a.before, a.later = begin, before+s.copiesParkedAt(to), true
+		parked := s.parkedAt(to)
+		a.transit, a.before, a.inFront, a.later = begin, before+parked, inFront+parked, true
 		if v, at = a.visit(to, e, true); at != nil {
 			return v, at
 		}
-		longest, most = max(longest, a.transit), max(most, a.before)
+		longest, most, mostInFront = max(longest, a.transit), max(most, a.before), max(mostInFront, a.inFront)
 	}
-	a.transit, a.before = longest, most
+	a.transit, a.before, a.inFront = longest, most, mostInFront
 	if goesOn {
 		s.mu.Lock()
 		l := s.loadLocked()
@@ -28,9 +34,34 @@ func (a *asking) visitSubscribers(s *Stage, e *Envelope, goesOn bool) (v shedder
 	return v, nil
 }
 
-// copiesParkedAt is about how many wait for room in to, a subscriber of s. With Credit or a
+// stayInTopic is stayOf for the topic s.
+func (s *Stage) stayInTopic(e *Envelope, now time.Duration, way stay) (all stay) {
+	for _, sub := range *s.mu.topic.subs.Load() {
+		if sub.lag != LagWait {
+			continue
+		}
+		to := sub.to.partOf(e)
+		parked := s.parkedAt(to)
+		one := to.stayOf(e, now, stay{took: way.took, holds: way.holds + parked})
+		all.took, all.variance, all.holds = max(all.took, one.took), max(all.variance, one.variance), max(all.holds, one.holds+parked)
+		all.queues, all.sheds = all.queues || one.queues, all.sheds || one.sheds
+	}
+	all.holds += s.inTopic(e)
+	return all
+}
+
+// inTopic is how many go on from the topic s before e, but for those that subscribers have.
+func (s *Stage) inTopic(e *Envelope) int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	l := s.loadLocked()
+	_, n := s.goOnLocked(e, &l)
+	return n
+}
+
+// parkedAt is about how many wait for room in to, a subscriber or the next stage of s. With Credit or a
 // small capacity they are most of its queue. Its siblings are taken to be alike.
-func (s *Stage) copiesParkedAt(to *Stage) int {
+func (s *Stage) parkedAt(to *Stage) int {
 	if to.hopRoom() > 0 {
 		return 0
 	}

@@ -3,6 +3,7 @@ package bus_test
 import (
 	"context"
 	"fmt"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -43,6 +44,41 @@ func TestTheBacklogBeforeAFullStageCountsForItsShedder(t *testing.T) {
 					bustest.Drain(t, b)
 				})
 			}
+		}
+	}
+}
+
+// The bottleneck has no shedder and few places. "around" is a topic to which it subscribes, "sheds" one whose subscriber has a shedder.
+func TestTheBacklogBeforeAFullStageCountsAgainstDeadlines(t *testing.T) {
+	quick := func(context.Context, *bus.Envelope) error { time.Sleep(time.Microsecond); return nil }
+	for _, way := range [][]string{{"shed", "plain", "slow"}, {"shed", "topic", "slow"}, {"shed", "around"}, {"around", "shed"}, {"sheds", "slow"}} {
+		for _, shards := range []int{0, 4} {
+			onShards(t, fmt.Sprint(way, shards), shards, func(t *testing.T, b *bus.Bus) {
+				var met atomic.Int32
+				slow := bustest.Stage(t, b, "slow", bus.StageConfig{Concurrency: 2, Capacity: 4, Blocking: true}, func(ctx context.Context, _ *bus.Envelope) error {
+					if time.Sleep(4 * time.Millisecond); ctx.Err() == nil {
+						met.Add(1)
+					}
+					return nil
+				})
+				bustest.Stage(t, b, "shed", bus.StageConfig{Shedder: shell(t, nil)}, quick)
+				bustest.Stage(t, b, "plain", bus.StageConfig{}, quick)
+				topic := bus.StageConfig{Delivery: bus.PubSub}
+				_, err := bustest.Stage(t, b, "topic", topic, nil).Subscribe("quick", bus.StageConfig{}, bus.LagWait, quick)
+				require.NoError(t, err)
+				require.NoError(t, bustest.Stage(t, b, "around", topic, nil).SubscribeStage(slow, bus.LagWait))
+				_, err = bustest.Stage(t, b, "sheds", topic, nil).Subscribe("quick", bus.StageConfig{Shedder: shell(t, nil)}, bus.LagWait, quick)
+				require.NoError(t, err)
+				front, _ := b.Lookup(way[0])
+				for range 1200 {
+					e := due(48*time.Millisecond, 0, nil)
+					e.Slip = bus.Via(way[1:]...)
+					_ = front.TryPublish(e)
+					time.Sleep(time.Millisecond / 2)
+				}
+				require.Greater(t, int(met.Load()), 240, "of 300")
+				bustest.Drain(t, b)
+			})
 		}
 	}
 }
