@@ -218,7 +218,24 @@ func (s *Stage) gatheredLocked(e *Envelope, r *shedder.Request) int {
 	if r.Key == "" && s.home != nil && s.mu.count.hopped > 0 && s.takesTurnsLocked(int64(r.Now)) {
 		n = max(n, 2*(s.whole.place.Load().n-r.Concurrency))
 	}
+	if n >= r.Waiting && s.firstExpiresLocked(e, int64(r.Now)) {
+		return r.Waiting
+	}
 	return max(0, min(n, r.Waiting-1))
+}
+
+// firstExpiresLocked says that the first in line is unlikely to be handled, if its deadline is like that of e: shorter than
+// the slow call, and more than half gone. Were it counted, it could keep out all that comes late enough in that call.
+func (s *Stage) firstExpiresLocked(e *Envelope, now int64) bool {
+	if e.deadline == 0 {
+		return false
+	}
+	left := s.bus.timeLeft(e, now)
+	if left >= s.mu.turn.time {
+		return false
+	}
+	first := s.oldestLocked()
+	return first != 0 && time.Duration(now-first) > left/2
 }
 
 // turnAhead is what waits for a turn in the stages that a publish visits before the one that is asked.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"strconv"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -381,5 +382,31 @@ func TestDeadlinesShorterThanASlowCallAreNotAllMissed(t *testing.T) {
 				})
 			}
 		}
+	}
+}
+
+// The deadline leaves no time to wait for another call of the stage. But the one ahead will expire, and take none.
+func TestOneThatWillExpireDuringASlowCallKeepsNoOtherOut(t *testing.T) {
+	const count, call = 2000, 2 * time.Millisecond
+	for _, shards := range []int{1} {
+		onShards(t, fmt.Sprint(shards), shards, func(t *testing.T, b *bus.Bus) {
+			s := newSleeper(t, b, "s", bus.StageConfig{Shedder: shell(t, nil)}, call)
+			for range 100 * shards {
+				require.NoError(t, callStage(s.Stage, t.Context(), new(bus.Envelope)))
+			}
+			saturate(newSleeper(t, b, "slow", bus.StageConfig{Capacity: 16}, 15*call).Publish, 0)
+			var inTime atomic.Int32
+			offerKeys(s.Stage, count, 2*call/time.Duration(shards)+time.Microsecond, func(i int) (e bus.Envelope) {
+				deadline := time.Now().Add(call * 11 / 4)
+				e.SetDeadline(deadline)
+				e.OnDone = func(r bus.Result) {
+					if i >= count/2 && r.End == bus.Completed && time.Now().Before(deadline) {
+						inTime.Add(1)
+					}
+				}
+				return e
+			})
+			require.Greater(t, int(inTime.Load()), count/2/10)
+		})
 	}
 }
