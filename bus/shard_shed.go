@@ -208,6 +208,15 @@ func (s *Stage) turnRoomForLocked(e *Envelope, r *shedder.Request) int {
 // ownTurns is for how many turns work may wait on the shard of its key, and still have the room of all.
 const ownTurns = 2
 
+// describeGatheredLocked tells r, for which some wait, how many of these are no queue. The wait of a key is
+// predicted from its Place alone, so a line that is expiring is taken off that, too, if it fits into one turn.
+func (s *Stage) describeGatheredLocked(e *Envelope, r *shedder.Request) {
+	r.Gathered = s.gatheredLocked(e, r)
+	if r.Gathered == r.Waiting && r.Place > 0 && r.Place <= s.turnRoomLocked()+1 {
+		r.Place = max(1, r.Place-s.startableLocked())
+	}
+}
+
 // gatheredLocked is Request.Gathered: that room, that for a shortfall, or, for a narrow stage that takes turns with a slow next one,
 // two for each shard that it feeds.
 func (s *Stage) gatheredLocked(e *Envelope, r *shedder.Request) int {

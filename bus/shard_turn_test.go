@@ -388,7 +388,7 @@ func TestDeadlinesShorterThanASlowCallAreNotAllMissed(t *testing.T) {
 // The deadline leaves no time to wait for another call of the stage. But the one ahead will expire, and take none.
 func TestOneThatWillExpireDuringASlowCallKeepsNoOtherOut(t *testing.T) {
 	const count, call = 2000, 2 * time.Millisecond
-	for _, shards := range []int{1} {
+	for _, shards := range []int{1, 2, 8} {
 		onShards(t, fmt.Sprint(shards), shards, func(t *testing.T, b *bus.Bus) {
 			s := newSleeper(t, b, "s", bus.StageConfig{Shedder: shell(t, nil)}, call)
 			for range 100 * shards {

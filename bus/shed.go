@@ -296,7 +296,7 @@ func (s *Stage) describeLoad(a *asking, e *Envelope, own int32, r *shedder.Reque
 	if r.Waiting > 0 {
 		s.weighBranchesLocked(&r.Load, r.Class, a.on)
 		r.Starting = s.startingOfAllLocked()
-		r.Gathered = s.gatheredLocked(e, r)
+		s.describeGatheredLocked(e, r)
 	}
 	free := 0
 	if r.Waiting > 0 && (!a.later || !s.crowded()) { // hops that are parked may have got other keys on their way
