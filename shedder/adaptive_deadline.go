@@ -85,6 +85,9 @@ func (a *Adaptive) cold(r *Request, v *Verdict) {
 	v.Service = a.service0
 	if r.Deadline != 0 { // one slow call among so few must not make later stages refuse the work that would tell
 		v.Service = min(v.Service, toDuration(a.quick.time()))
+		if v.Service > r.Deadline-start && a.load.Busy == 0 && spare(&a.load) { // all of them may have hung
+			v.Service, v.Rule = 0, RuleTrial
+		}
 	}
 	if r.Deadline == 0 || start <= r.Deadline || start < 0 {
 		return

@@ -106,6 +106,9 @@ func (a *Adaptive) probeAfter(r *Request) float64 {
 	return min(drain.StaleMeans*a.mean, max(float64(drain.StaleAfter), probeDeadlines*float64(r.Deadline-a.now)))
 }
 
+// triflePart is the part of a deadline below which a service time is not why work was refused.
+const triflePart = 64
+
 // verify holds d against the mean, and forgets one that a probe has shown to be wrong:
 // from one probe to the next it would take hours to follow.
 func (a *Adaptive) verify(d *Done) {
@@ -115,7 +118,7 @@ func (a *Adaptive) verify(d *Done) {
 		if d.Failed < d.N && (d.Allowed == 0 || d.Wait+d.Urgent < d.Allowed) {
 			a.useful.note(a.now, took/n)
 		}
-	case a.doubt.costly && took < float64(a.doubt.within)*n:
+	case a.doubt.costly && took < float64(a.doubt.within)*n && (a.mean+a.deviation)*triflePart > float64(a.doubt.within):
 		a.service = drain.Service{}
 		a.leaving.Reset()
 	default:
