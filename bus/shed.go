@@ -218,10 +218,15 @@ func (a *asking) stepAside() {
 	}
 }
 
-// noteRefusal tells the first stage's shedder if its queue has refused the publish.
+// noteRefusal tells the first stage's shedder if its queue has refused the publish, and those of later stages that are full, too.
 func (a *asking) noteRefusal(err error) {
-	if r, ok := err.(*RejectedError); ok && a != nil && a.n > 0 && !a.asked[0].req.Later { //nolint:errorlint // the bus's own, never wrapped
-		a.asked[0].req.Full = r.Reason == reason.Full || r.Reason == reason.NoCredit || r.Reason == reason.Newest
+	r, ok := err.(*RejectedError) //nolint:errorlint // the bus's own, never wrapped
+	if !ok || a == nil || (r.Reason != reason.Full && r.Reason != reason.NoCredit && r.Reason != reason.Newest) {
+		return
+	}
+	for i := range a.asked[:a.n] {
+		q := &a.asked[i]
+		q.req.Full = !q.req.Later || (q.stage.crowded() && q.stage.hopRoom() <= 0)
 	}
 }
 

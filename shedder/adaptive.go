@@ -284,7 +284,7 @@ func (a *Adaptive) decide(r *Request, l *Load, c *class, v *Verdict, queue, ahea
 	}
 	if c == nil || queue < room && !a.shed { // there is room for every class
 		own = room
-	} else if own = a.leave(c, max(own, room-bound), ahead); ahead >= own {
+	} else if own = a.leave(c, own+room-bound, ahead); ahead >= own {
 		a.classFull(r, l, c, v, own, ahead)
 		return
 	}

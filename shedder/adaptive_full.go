@@ -20,13 +20,18 @@ const ceilingEpochs = 8
 
 // foundFull is told of r, which was admitted and got no place.
 func (a *Adaptive) foundFull(r *Request) {
-	if !a.warm || r.Later || r.Waiting < 1 || (r.Classes <= 1 && r.Sender == "") {
+	if !a.warm || r.Waiting < 1 || (r.Classes <= 1 && r.Sender == "") {
 		return
 	}
 	if a.demand.beyond() <= a.k.standingAt { // a small queue is full by chance now and then
 		return
 	}
-	a.ceiling = ceiling{float64(r.Waiting), a.now + toDuration(ceilingEpochs*a.span)}
+	waiting := float64(r.Waiting)
+	if r.Later { // the queue goes on in the stages before
+		meets, _, _ := a.later(r, &r.Load)
+		waiting = max(waiting, meets)
+	}
+	a.ceiling = ceiling{waiting, a.now + toDuration(ceilingEpochs*a.span)}
 	a.refused, a.shed, a.shedAt = true, true, a.now
 }
 

@@ -250,7 +250,7 @@ func (a *Adaptive) classBound(c *class, bound float64) (own float64, served bool
 	}
 	whole := max(a.could.count(a.epoch, part), a.whole)
 	if above+c.asked.count(a.epoch, part) < servedLoad*whole {
-		return min(a.high, a.cap), true
+		return min(max(a.high, 2*a.low), a.cap), true // a service that got slow has no burst, and work for later pushes nothing out
 	}
 	left := 1 - above/whole
 	if left < leastLeft {
@@ -316,7 +316,8 @@ func (a *Adaptive) closed(c *class) bool {
 func (a *Adaptive) fill(c *class) {
 	if a.now > c.filled {
 		owed := c.share * a.drain * float64(a.now-c.filled)
-		c.tokens = min(c.tokens+shareMargin*owed, max(c.tokens, a.saved(c)))
+		kept := min(c.tokens, c.share*min(a.high, a.cap)) // they may be of a time when calls failed at once
+		c.tokens = min(c.tokens+shareMargin*owed, max(kept, a.saved(c)))
 		c.held, c.late = max(c.held-owed, 0), max(c.late-owed, 0)
 	}
 	c.filled = a.now

@@ -101,6 +101,7 @@ type Request struct {
 	// Sender and Key are for policies that are fair to, or limit, each of them.
 	Sender, Key string
 	// Full is set for Undo if it was the queue that refused the work, for want of a place.
+	// With Later that is the queue of the first stage, while this one is full as well.
 	Full bool
 	// Guards are the guard rails in force; the shedder sets it.
 	Guards *Guards
