@@ -166,18 +166,19 @@ func (s *Stage) addSiblings(l *shedder.Load) {
 }
 
 // inSiblingsLocked is how many the other parts have beyond the Load of s, which has own. Without a shedder they
-// leave nothing to read: they are taken to have as many each, as far as their places are taken.
+// leave nothing to read: they are taken to have as many each, as far as their places are taken. What is postponed is left out.
 func (s *Stage) inSiblingsLocked(own int) int {
+	postponed := s.postponedOfAll() - int(s.postponed.Load())
 	switch {
 	case s.whole == nil:
 		return 0
 	case s.shed == nil && own == 0:
 		return s.busyInSiblingsLocked()
 	case s.shed == nil:
-		taken := s.whole.placesTaken() - s.taken()
+		taken := s.whole.placesTaken() - s.taken() - postponed
 		return max(0, min(taken, own*(s.whole.place.Load().homes-1))) + s.busyInSiblingsLocked()
 	}
-	return s.ofSiblings(func(l *partLoad) int32 { return l.outOfLine.Load() })
+	return max(0, s.ofSiblings(func(l *partLoad) int32 { return l.outOfLine.Load() })-postponed)
 }
 
 // busyInSiblingsLocked is how many slow handlers the other parts run, where the stage counts them. What

@@ -44,6 +44,8 @@ type asking struct {
 	turn      turnAhead
 	before    int    // how much is in the stages until there
 	inFront   int    // of that: neither delayed nor of a lower class
+	postponed int    // what is published for later there, and not in before
+	delayed   bool   // so is this publish
 	later     bool   // it does not arrive now: a delayed publish, or not the first stage
 	at        *Stage // whose shedder is being asked: at its door, but not in asked yet
 	asked     []question
@@ -88,7 +90,7 @@ func (s *Stage) ask(e *Envelope, par *parent, nested bool) (*asking, error) {
 	a.noted = s.shed != nil && s.door.standing.state.Load() != standsNot
 	delayed := par != nil && par.later != nil
 	if delayed {
-		a.transit, a.later = max(0, time.Duration(par.later.when)-a.now), true
+		a.transit, a.later, a.delayed = max(0, time.Duration(par.later.when)-a.now), true, true
 	}
 	answered := false
 	defer func() {
@@ -129,7 +131,7 @@ func (a *asking) begin(s *Stage) {
 func (a *asking) reset() {
 	a.transit, a.before, a.later, a.late, a.n, a.pushOut = 0, 0, false, false, 0, -1
 	a.on, a.inside, a.hop, a.tail, a.gathering, a.guessed, a.inFront = wayOn{}, false, false, 0, 0, 0, 0
-	a.turn, a.doubt, a.tails, a.nested = turnAhead{}, 0, false, false
+	a.turn, a.doubt, a.tails, a.nested, a.postponed, a.delayed = turnAhead{}, 0, false, false, 0, false
 }
 
 // lookAhead notes what the shedders of st have to know of slip, e's way after it. The queues
@@ -311,13 +313,15 @@ func (s *Stage) describeLoad(a *asking, e *Envelope, own int32, r *shedder.Reque
 		a.waiting = notAlike // it is refused for those at the door with it
 	}
 	fit := a.allowForTurnsLocked(s, e, r)
-	before, late := max(0, a.before-fit)+s.delayedOfAllLocked(), a.late
+	delayed := s.delayedOfAllLocked()
+	retries := max(0, delayed-s.postponedOfAll())
+	before, postponed, late := max(0, a.before-fit)+retries, a.postponed+delayed-retries, a.late
 	a.leaveLocked(s, e, &r.Load)
 	a.before -= r.Gathered / gatheredSpare
 	var unasked extension
 	a.extension, unasked = m.extensions.next(a.tails)
 	s.mu.Unlock()
-	r.Inbound = s.inbound(a, before, late)
+	r.Inbound = s.inbound(a, before, postponed, late)
 	others := int(s.door.asking.Add(1) - 1 - own) // at the door together: each counts for the next
 	r.Passes = others < free
 	r.Waiting += others + behind
@@ -352,39 +356,6 @@ func (a *asking) keyOf(e *Envelope) string {
 	}
 	return e.Key
 }
-
-// inbound is how many of those in the stages before will be at s sooner than the publish.
-func (s *Stage) inbound(a *asking, before int, late bool) int {
-	switch {
-	case !a.later:
-		return 0
-	case s.hopRoom() <= 0 || late:
-		return before // nothing before gets on while hops find no room here
-	case a.transit <= 0:
-		return 0
-	}
-	return min(s.door.coming.count(a.now, a.transit), before)
-}
-
-// leaveLocked notes how much may still go on from s, with l in hand.
-func (a *asking) leaveLocked(s *Stage, e *Envelope, l *shedder.Load) {
-	all, inFront := s.goOnLocked(e, l)
-	a.before, a.inFront = a.before+all, a.inFront+inFront
-	a.late = a.late || s.behindSlowLocked()
-}
-
-// goOnLocked is how many those are, and how many of them are neither delayed nor of a lower class than e.
-func (s *Stage) goOnLocked(e *Envelope, l *shedder.Load) (all, inFront int) {
-	own := l.Waiting + l.Busy + s.outOfLineLocked()
-	if all = own + s.inSiblingsLocked(own); own > 0 {
-		_, below := s.belowLocked(e)
-		inFront = int(int64(all) * int64(max(0, own-below-s.mu.delayed)) / int64(own)) // siblings are taken to be alike
-	}
-	return all, inFront
-}
-
-// outOfLineLocked is how many are still to go on from s that are not in its Load.
-func (s *Stage) outOfLineLocked() int { return s.mu.delayed + max(0, s.mu.parked) }
 
 // loadLocked is what the stage has in hand.
 func (s *Stage) loadLocked() shedder.Load {

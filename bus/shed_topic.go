@@ -71,5 +71,5 @@ func (s *Stage) parkedAt(to *Stage) int {
 	if n == 0 || s.whole == nil || to.whole == nil {
 		return n
 	}
-	return min(n*to.whole.place.Load().homes, max(n, s.whole.placesTaken()))
+	return min(n*to.whole.place.Load().homes, max(n, s.whole.placesTaken()-s.postponedOfAll()))
 }

@@ -82,3 +82,33 @@ func TestTheBacklogBeforeAFullStageCountsAgainstDeadlines(t *testing.T) {
 		}
 	}
 }
+
+func TestWhatIsPostponedIsNoBacklogBeforeAFullStage(t *testing.T) {
+	instant := func(context.Context, *bus.Envelope) error { return nil }
+	for _, in := range []string{"topic", "front", "slow"} {
+		for _, shards := range []int{0, 4} {
+			onShards(t, fmt.Sprint(in, "/", shards), shards, func(t *testing.T, b *bus.Bus) {
+				c := bus.StageConfig{Full: bus.Credit, Concurrency: 4, Blocking: true, Shedder: shell(t, nil)}
+				newSleeper(t, b, "slow", c, 0)
+				bustest.Stage(t, b, "front", bus.StageConfig{}, instant)
+				topic := bustest.Stage(t, b, "topic", bus.StageConfig{Delivery: bus.PubSub}, nil)
+				_, err := topic.Subscribe("quick", bus.StageConfig{}, bus.LagWait, instant)
+				require.NoError(t, err)
+				holder, _ := b.Lookup(in)
+				for range 300 {
+					_, err = holder.PublishAfter(t.Context(), 2*time.Second, &bus.Envelope{Payload: nap{}})
+					require.NoError(t, err)
+				}
+				for range 10 {
+					for range 24 {
+						require.NoError(t, topic.TryPublish(&bus.Envelope{Slip: bus.Via("front", "slow"), Payload: nap{d: 4 * time.Millisecond}}))
+						synctest.Wait()
+					}
+					time.Sleep(100 * time.Millisecond)
+				}
+				time.Sleep(2 * time.Second)
+				bustest.Drain(t, b)
+			})
+		}
+	}
+}

@@ -1,0 +1,46 @@
+package bus
+
+import (
+	"cmp"
+
+	"github.com/sedabus/seda/shedder"
+)
+
+// inbound is how many of those in the stages before will be at s sooner than the publish.
+// What is postponed may be so for hours: only the forecast holds it against work that is not.
+func (s *Stage) inbound(a *asking, before, postponed int, late bool) (n int) {
+	if a.delayed {
+		before, postponed = before+postponed, 0
+	}
+	if a.later && (s.hopRoom() <= 0 || late) {
+		n = before // nothing before gets on while hops find no room here
+	}
+	if a.transit > 0 && n < before+postponed {
+		n = max(n, min(s.door.coming.count(a.now, a.transit), before+postponed))
+	}
+	return n
+}
+
+// postponedOfAll is how many publishes for later wait in s and its siblings.
+func (s *Stage) postponedOfAll() int { return int(cmp.Or(s.whole, s).postponed.Load()) }
+
+// leaveLocked notes how much may still go on from s, with l in hand.
+func (a *asking) leaveLocked(s *Stage, e *Envelope, l *shedder.Load) {
+	all, inFront := s.goOnLocked(e, l)
+	a.before, a.inFront = a.before+all, a.inFront+inFront
+	a.postponed += s.postponedOfAll()
+	a.late = a.late || s.behindSlowLocked()
+}
+
+// goOnLocked is how many those are, and how many of them are neither delayed nor of a lower class than e.
+func (s *Stage) goOnLocked(e *Envelope, l *shedder.Load) (all, inFront int) {
+	own := l.Waiting + l.Busy + s.outOfLineLocked() - s.mu.postponed
+	if all = own + s.inSiblingsLocked(own+s.mu.postponed); own > 0 {
+		_, below := s.belowLocked(e)
+		inFront = int(int64(all) * int64(max(0, own-below-s.mu.delayed+s.mu.postponed)) / int64(own)) // siblings are taken to be alike
+	}
+	return all, inFront
+}
+
+// outOfLineLocked is how many are still to go on from s that are not in its Load.
+func (s *Stage) outOfLineLocked() int { return s.mu.delayed + max(0, s.mu.parked) }
