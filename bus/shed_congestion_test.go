@@ -230,3 +230,57 @@ func TestAModestSenderPassesAtAPool(t *testing.T) {
 		bustest.Drain(t, b)
 	})
 }
+
+func TestOneLateLumpDoesNotCutTheNext(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		p := newPooled(t, b, 256, 30*time.Millisecond)
+		for _, p.slowdown = range []float64{1, 1, 1, 8, 1} {
+			p.offer(100, 1)
+			require.Empty(t, p.congested)
+			time.Sleep(5 * p.within)
+		}
+		bustest.Drain(t, b)
+	})
+}
+
+func TestTheFewCallsThatAnOutageSparesAreNotShutOut(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		p := newPooled(t, b, 256, 20*time.Millisecond)
+		p.offer(1, 500)
+		time.Sleep(p.within)
+		p.met.Store(0)
+		for range 50 {
+			for range 60 {
+				_ = p.TryPublish(due(p.within, p.within+time.Millisecond, nil))
+				time.Sleep(time.Millisecond)
+			}
+			_ = p.TryPublish(due(4*p.within, time.Millisecond, nil))
+		}
+		bustest.Drain(t, b)
+		require.Greater(t, int(p.met.Load()), 40, "of 50")
+	})
+}
+
+// The first visit takes the one probe of a window that is full.
+func TestASlipThatComesBackPassesAShutWindow(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		p := newPooled(t, b, 8, 50*time.Millisecond)
+		p.offer(2, 300)
+		restore := p.lose(8)
+		p.offer(2, 2000)
+		require.Equal(t, 1, p.ShedderState().Window)
+		for range 4 {
+			require.NoError(t, p.TryPublish(&bus.Envelope{Payload: time.Second}))
+		}
+		time.Sleep(p.within) // the last probe ends
+		restore()
+		for range 50 {
+			e := due(p.within, time.Millisecond, nil)
+			e.Slip = bus.Via("s")
+			_ = p.TryPublish(e)
+			time.Sleep(10 * time.Millisecond)
+		}
+		require.Greater(t, int(p.met.Load()), 80, "of 100 visits")
+		bustest.Drain(t, b)
+	})
+}

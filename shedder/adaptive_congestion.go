@@ -35,7 +35,8 @@ const (
 	usualSpan      = 1024
 	congestedFrom  = 0.75 // the part that is late
 	muchLate       = congestedFrom / 2
-	allLate        = 0.98
+	allLate        = 0.9999 // about 300 in a row: a few in a hundred may not need what is out
+	notAllLate     = 0.9
 	usualDoubted   = 4 // what usual is divided by then
 	congestedBusy  = 4 // workers at least
 	futileRounds   = 2
@@ -78,6 +79,9 @@ func (c *congestion) learn(now time.Duration, d *Done) {
 		return
 	}
 	c.ends += float64(d.N)
+	if 0 < d.Failed && d.Failed < d.N { // the most urgent of a lot does not show that nothing is in time
+		c.late = min(c.late, notAllLate)
+	}
 	c.weigh(now, late, n)
 	switch busy := float64(d.Busy); {
 	case c.window > 0:

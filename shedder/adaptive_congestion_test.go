@@ -1,7 +1,9 @@
 package shedder_test
 
 import (
+	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -32,4 +34,29 @@ func TestTheWindowCountsOnlyWhatIsAtWorkTogether(t *testing.T) {
 			require.Equal(t, c.congested, a.Admit(&c.Request).Rule == shedder.RuleCongested)
 		})
 	}
+}
+
+// The law is told in lots, and the most urgent of each is late.
+func TestAnOutageOfUrgentWorkDoesNotShutOutTheRest(t *testing.T) {
+	const urgent = 200 * time.Millisecond
+	synctest.Test(t, func(t *testing.T) {
+		s := newShedder(t, shedder.Config{Concurrency: 1024})
+		var all sync.WaitGroup
+		refused := 0
+		for i := range 18000 {
+			time.Sleep(time.Second / 3000)
+			within, takes, end := 3*urgent, urgent/10, shedder.Promise.Pass
+			if i > 3000 && i%3 == 0 {
+				within, takes, end = urgent, urgent, shedder.Promise.Fail
+			}
+			if p, err := s.AllowRequest(shedder.Request{Deadline: s.Now() + within}); err == nil {
+				all.Go(func() { time.Sleep(takes); end(p) })
+			} else if within > urgent {
+				refused++
+			}
+		}
+		all.Wait()
+		requireAccount(t, s.State(s.Now()))
+		require.Less(t, refused, 1000, "of 10,000")
+	})
 }
