@@ -400,7 +400,7 @@ func (a *Adaptive) Done(d *Done) {
 		a.congestion.learn(a.now, d)
 	}
 	if a.desertion.part > 0 {
-		a.stayed(d.N)
+		a.stayed(d)
 	}
 	service, squares := a.resume(d, l, busy)
 	a.ended = a.now

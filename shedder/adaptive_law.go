@@ -144,7 +144,7 @@ func (a *Adaptive) noise(n float64) float64 {
 // guard takes over the guard rails in force.
 func (a *Adaptive) guard(g *Guards) {
 	a.cap = math.Inf(1)
-	if a.desertion.on {
+	if a.forgetDesertion(a.now); a.desertion.on {
 		a.cap = a.whileDeserted()
 	}
 	a.guarded = a.desertion.on || g.measured()

@@ -99,10 +99,10 @@ func (c *Chain) doneOne(d *Done, i int) {
 	fine = true
 }
 
-func (c *Chain) deserted() {
+func (c *Chain) deserted(now, age time.Duration) {
 	for _, p := range c.policies {
 		if p, ok := p.(deserted); ok {
-			p.deserted()
+			p.deserted(now, age)
 		}
 	}
 }

@@ -118,7 +118,7 @@ func (s *Shedder) canceledLocked(now, service, wait, allowed time.Duration) {
 		s.tellGatheredLocked() // these were before it
 		defer s.contain()
 		s.mu.asking = true
-		p.deserted()
+		p.deserted(now, age)
 		s.mu.asking = false
 	}
 }
