@@ -80,6 +80,9 @@ func (s *Stage) allowedAlike(ex *executor, e *Envelope, next, to *Stage, n int) 
 func (s *Stage) allowedMixed(ex *executor, c *chunk, n int) int {
 	var ways sorter
 	n = s.sortAhead(ex, &ways, c.Items[c.Rd:c.Rd+n])
+	if ways.stale() { // a key that is set aside may have joined a way that was found free before the move
+		n = 0
+	}
 	for w, to := range ways.to[:ways.n] { // in this order a claim that fails holds no place
 		if want := ways.before(w, n); want > 0 && to != nil {
 			to.growTo(min(min(ways.n, quickTurn)*want, queue.Len)) // one of several does not run before the end of this turn

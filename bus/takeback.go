@@ -82,21 +82,27 @@ func (s *Stage) returnLocked(c *chunk, a, b int) {
 			m.back.PushFrontRange(&m.pool, c, a, b)
 		}
 	}
-	if slices.ContainsFunc(m.edges, func(e *edge) bool { return e.held.Len() > 0 && e.staleLocked() }) {
-		s.callBackLocked(nil) // these come before it, whichever way it goes
-	}
 	if s.heldLocked() == 0 {
 		front(a, b)
 		return
 	}
 	for i := b - 1; i >= a; i-- {
-		if e := s.heldEdge(&c.Items[i]); e != nil {
+		switch e := s.heldEdge(&c.Items[i]); {
+		case s.heldIsStaleLocked(): // after each look at a way: the next stage moves without this lock
+			s.callBackLocked(nil) // these come before it, whichever way it goes
+			front(a, i+1)
+			return
+		case e != nil:
 			e.held[s.classOf(&c.Items[i])].PushFrontRange(&m.pool, c, i, i+1)
 			e.feelLocked()
-		} else {
+		default:
 			front(i, i+1)
 		}
 	}
+}
+
+func (s *Stage) heldIsStaleLocked() bool {
+	return slices.ContainsFunc(s.mu.edges, func(e *edge) bool { return e.held.Len() > 0 && e.staleLocked() })
 }
 
 // heldEdge returns e's edge if others are set aside there, or nil.
