@@ -284,3 +284,18 @@ func TestASlipThatComesBackPassesAShutWindow(t *testing.T) {
 		bustest.Drain(t, b)
 	})
 }
+
+func TestRareWorkWithMoreTimePassesAnOutageAtAPool(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		p := newPooled(t, b, 256, 20*time.Millisecond)
+		p.offer(2, 300)
+		p.slowdown = 6
+		p.offer(2, 900)
+		require.Equal(t, 1, p.ShedderState().Window)
+		for range 10 {
+			p.offer(2, 15)
+			require.NoError(t, p.TryPublish(due(7*p.within, time.Millisecond, nil)))
+		}
+		bustest.Drain(t, b)
+	})
+}

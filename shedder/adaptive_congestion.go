@@ -42,6 +42,7 @@ const (
 	futileRounds   = 2
 	nearUsual      = 1.25
 	ampleDeadlines = 8
+	ampleWhenShut  = 1.5  // it may be other work, which does not need what is out
 	modestSender   = 1.25 // has so many times the window
 	lowestClass    = 0.75 // has that part of the window
 )
@@ -68,7 +69,12 @@ func (c *congestion) over(since, now time.Duration, deadlines float64) bool {
 }
 
 // ample says that so much time is far more than the work has that is in danger. The window leaves such work alone, until it is late too.
-func (c *congestion) ample(d time.Duration) bool { return float64(d) > ampleDeadlines*c.allowed }
+func (c *congestion) ample(d time.Duration) bool {
+	if c.shut && c.window > 0 {
+		return float64(d) > ampleWhenShut*c.allowed
+	}
+	return float64(d) > ampleDeadlines*c.allowed
+}
 
 // learn is told of d, which had a deadline.
 func (c *congestion) learn(now time.Duration, d *Done) {
