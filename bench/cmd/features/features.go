@@ -65,7 +65,7 @@ func senders(names []string) (all []*bus.Meta) {
 func unique(e *bus.Envelope, i int) { e.Meta = &bus.Meta{Idempotency: strconv.Itoa(i)} }
 
 // start starts a bus with one stage that has the feature.
-func (f feature) start(shards int) (*bus.Bus, *bus.Stage, error) {
+func (f *feature) start(shards int) (*bus.Bus, *bus.Stage, error) {
 	b, err := bus.New(bus.Config{Shards: shards})
 	if err != nil {
 		return nil, nil, err
@@ -90,10 +90,14 @@ func (f feature) start(shards int) (*bus.Bus, *bus.Stage, error) {
 }
 
 // publish is the publisher number who: until the end, one message after the other.
-func (f feature) publish(s *bus.Stage, w way, who int, end time.Time) error {
+func (f *feature) publish(s *bus.Stage, w way, who int, end time.Time) error {
 	ctx := context.Background()
 	publish := s.Publish
 	switch {
+	case w.batch && w.handle:
+		return f.publishInPlace(s.Producer(), who, end)
+	case w.batch:
+		return f.publishSlices(s, who, end)
 	case f.call:
 		publish = func(ctx context.Context, e *bus.Envelope) error { _, err := s.Call(ctx, e); return err }
 	case w.handle:
@@ -103,12 +107,42 @@ func (f feature) publish(s *bus.Stage, w way, who int, end time.Time) error {
 	}
 	var e bus.Envelope // one for all: through a function value each would be allocated
 	for i := 0; i%perLook != 0 || time.Now().Before(end); i++ {
-		if f.fill != nil {
-			f.fill(&e, i*publishers+who)
-		}
+		f.prepare(&e, i, who)
 		if err := publish(ctx, &e); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// prepare makes e the i-th envelope of a publisher.
+func (f *feature) prepare(e *bus.Envelope, i, who int) {
+	if f.fill != nil {
+		f.fill(e, i*publishers+who)
+	}
+}
+
+// publishSlices is publish by Stage.PublishBatch.
+func (f *feature) publishSlices(s *bus.Stage, who int, end time.Time) (err error) {
+	es := make([]bus.Envelope, perLook)
+	for sent := 0; err == nil && time.Now().Before(end); sent += perLook {
+		for i := range es {
+			f.prepare(&es[i], sent+i, who)
+		}
+		_, err = s.PublishBatch(context.Background(), es, nil)
+	}
+	return err
+}
+
+// publishInPlace is publish by the batches of p, which it closes.
+func (f *feature) publishInPlace(p *bus.Producer, who int, end time.Time) (err error) {
+	defer p.Close()
+	for sent := 0; err == nil && time.Now().Before(end); sent += perLook {
+		b := p.Begin(perLook)
+		for i := range perLook {
+			f.prepare(b.Next(), sent+i, who)
+		}
+		_, err = b.Publish(context.Background())
+	}
+	return err
 }

@@ -20,7 +20,7 @@ func TestEveryFeatureIsMeasured(t *testing.T) {
 		missing := strings.Count(lines[4+i], "–")
 		require.Contains(t, lines[4+i], f.name)
 		if f.call {
-			require.Equal(t, 2, missing)
+			require.Equal(t, len(ways)-2, missing)
 		} else {
 			require.Zero(t, missing, lines[4+i])
 		}

@@ -43,13 +43,18 @@ type way struct {
 	name   string
 	shards int
 	handle bool
+	batch  bool
 }
 
 var ways = []way{
-	{"publish", 0, false},
-	{"handle", 0, true},
-	{"sharded publish", bus.AutoShards, false},
-	{"sharded handle", bus.AutoShards, true},
+	{name: "publish"},
+	{name: "handle", handle: true},
+	{name: "`PublishBatch`", batch: true},
+	{name: "`Batch`", handle: true, batch: true},
+	{name: "sharded publish", shards: bus.AutoShards},
+	{name: "sharded handle", shards: bus.AutoShards, handle: true},
+	{name: "sharded `PublishBatch`", shards: bus.AutoShards, batch: true},
+	{name: "sharded `Batch`", shards: bus.AutoShards, handle: true, batch: true},
 }
 
 func run(out io.Writer, rounds int, dur time.Duration, only string) error {
@@ -127,14 +132,14 @@ func rows(chosen []feature, took [][][]float64) [][]string {
 const (
 	publishers = 8
 	handlers   = 2
-	perLook    = 64 // messages between two looks at the clock
+	perLook    = 64 // messages between two looks at the clock, and of a batch
 )
 
 // measure returns the processor time of a message in nanoseconds, or 0 where the feature
 // has no such way.
 func measure(f feature, w way, dur time.Duration) (float64, error) {
-	if f.call && w.handle {
-		return 0, nil // a Producer makes no calls
+	if f.call && (w.handle || w.batch) {
+		return 0, nil // only a stage makes calls, and one at a time
 	}
 	runtime.GC()
 	b, s, err := f.start(w.shards)
