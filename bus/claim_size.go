@@ -100,6 +100,7 @@ func (m *stageMu) slotsSuffice() bool {
 // adaptLocked chooses the claim size from the service time of n envelopes, up to ifSlow if that is long.
 func (s *Stage) adaptLocked(per time.Duration, n, ifSlow int) {
 	m := &s.mu
+	per = m.weighed(per, n)
 	m.per = per
 	if m.topic != nil { // or one with many subscribers is slow for its claims of one, and stays so
 		per /= time.Duration(max(1, len(*m.topic.subs.Load())/copiesACall))
@@ -120,6 +121,16 @@ func (s *Stage) adaptLocked(per time.Duration, n, ifSlow int) {
 	} else {
 		s.becomeFastLocked() // also if the claim was not full: none may ever be
 	}
+}
+
+// weighed is the service time to go by after a claim of n that took so long for each. With quick handlers a small
+// claim takes what the bus does for it, and would have the next ones shared, halved and called the long way.
+func (m *stageMu) weighed(per time.Duration, n int) time.Duration {
+	const telling = 32 // envelopes, from which a claim counts in full
+	if n >= telling || !m.quick() || per <= m.per || per*time.Duration(n) >= slowHandler {
+		return per
+	}
+	return m.per + (per-m.per)*time.Duration(n)/telling
 }
 
 // becomeSlowLocked takes the stage's handlers for slow from now on: nobody
