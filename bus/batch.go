@@ -112,6 +112,7 @@ func (b *Batch) Publish(ctx context.Context) (accepted int, err error) {
 			refused++
 			ctx = b.stage.bus.afterRefusal(ctx, verdict) //nolint:fatcontext // once
 		}
+		b.c.Items[b.c.Rd] = Envelope{}
 		b.c.Rd++
 	}
 	if err != nil {
@@ -252,6 +253,7 @@ func (b *Batch) moveInLocked(k int) {
 	part := m.pool.Get()
 	part.Append(b.c, b.c.Rd, b.c.Rd+k)
 	part.Alike = b.c.Alike
+	clear(b.c.Items[b.c.Rd : b.c.Rd+k])
 	b.c.Rd += k
 	m.pool.Put(b.moveLocked(part))
 }

@@ -127,6 +127,7 @@ func (c *callbacks) fill() bool {
 		return true
 	}
 	if c.cur != nil {
+		c.cur.Rd = 0 // they were left in place, for current
 		c.mu.pool.Put(c.cur)
 		c.cur = nil
 	}

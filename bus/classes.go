@@ -64,10 +64,23 @@ func (l *lanes) run(c *chunk, i int) (class, end int) {
 func (l *lanes) pushAll(p *queue.Pool[Envelope], q *fifo) {
 	for q.Len() > 0 {
 		c := q.TakeHead()
-		for i := c.Rd; i < c.N; i++ {
-			l.push(p, &c.Items[i])
-		}
+		l.pushEach(p, c.Items[c.Rd:c.N])
 		p.Put(c)
+	}
+}
+
+// pushEach is push for each of them, without a call for most.
+func (l *lanes) pushEach(p *queue.Pool[Envelope], items []Envelope) {
+	l.n += len(items)
+	for i := range items {
+		e := &items[i]
+		q := &l.q[l.classOf(e)]
+		if c := q.Open(); c != nil {
+			c.Alike = false
+			*q.Extend() = *e
+		} else {
+			q.Push(p, e)
+		}
 	}
 }
 

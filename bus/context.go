@@ -142,18 +142,6 @@ func (s *Stage) recordCall(entered, start int64) {
 	s.adaptLocked(time.Duration(end-start), s.mu.batch, 1)
 }
 
-// farLimit is the time by which the call for e has to end, if the coarse clock is good enough for that
-// and nothing else is to be done for the call. Else it is 0.
-func (ex *executor) farLimit(e *Envelope) int64 {
-	s := ex.stage
-	now := s.bus.clock.Coarse()
-	limit := ex.timeLimit(e, now)
-	if limit < soon || s.slow.Load() || e.flags&flagApart != 0 || (e.deadline != 0 && s.shed != nil && s.doomed(e, now)) {
-		return 0
-	}
-	return now + int64(limit)
-}
-
 // tooLate says why e, whose turn it is, is not handled any more, or returns nil.
 func (ex *executor) tooLate(e *Envelope, now int64) error {
 	s := ex.stage

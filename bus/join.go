@@ -17,7 +17,7 @@ func (s *Stage) joinLocked(e *Envelope, now int64) bool {
 		}
 	}
 	c := q.Open()
-	if c == nil || !m.staffed() || !m.admitsAtOnce() || s.shed != nil || s.free.Load() <= m.shut {
+	if c == nil || !m.staffed() || !m.admitsAtOnce() || s.free.Load() <= m.shut {
 		return false
 	}
 	alike := staysAlike(c, e)

@@ -508,9 +508,7 @@ func (l *lane) sortLocked() {
 	case m.keyed == nil && m.classes == nil:
 		m.q.PushRange(&m.pool, c, c.Rd, n)
 	case m.classes != nil:
-		for i := c.Rd; i < n; i++ {
-			m.classes.push(&m.pool, &c.Items[i])
-		}
+		m.classes.pushEach(&m.pool, c.Items[c.Rd:n])
 	default:
 		m.keyed.pushRange(&m.pool, c, c.Rd, n)
 	}

@@ -36,6 +36,11 @@ func (s *Stage) enterByLot(e *Envelope, left time.Duration, now int64) bool {
 	s.mu.LockAmong(&s.entering)
 	a := s.lotLocked(e, now)
 	entered := a != nil && left >= soon+a.way && a.take(e)
+	if entered && s.joinLocked(e, now) {
+		s.door.standing.end()
+		s.mu.Unlock()
+		return true
+	}
 	if entered && !s.takePlaceLocked(e, nil) {
 		a.giveBack(e)
 		entered = false

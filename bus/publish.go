@@ -100,7 +100,7 @@ func (s *Stage) enter(ctx context.Context, e *Envelope, par *parent) error {
 	if !s.mu.TryLock() {
 		s.mu.LockAmong(&s.entering)
 	}
-	if !slow && (par == nil || s.anonymousLocked(par)) && s.joinLocked(e, now) {
+	if !slow && s.shed == nil && (par == nil || s.anonymousLocked(par)) && s.joinLocked(e, now) {
 		s.mu.Unlock()
 		return nil
 	}

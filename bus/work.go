@@ -2,6 +2,7 @@ package bus
 
 import (
 	"runtime/debug"
+	"time"
 
 	faults "github.com/sedabus/seda/internal/fault"
 )
@@ -76,14 +77,13 @@ func (ex *executor) callPlain(e *Envelope) *Envelope {
 // callLimited is callPlain for calls whose time limits are far away. They share one context
 // until somebody asks it, and nothing is written to it while their limit is the same.
 func (ex *executor) callLimited(e *Envelope) *Envelope {
-	if ex.single || ex.timed || ex.fetches {
+	s := ex.stage
+	now := s.bus.clock.Coarse()
+	limit := ex.timeLimit(e, now)
+	if !ex.mayShareContext(now) || !ex.isFar(e, limit) {
 		return e
 	}
-	until := ex.farLimit(e)
-	if until == 0 || ex.canceled.Load() != 0 {
-		return e
-	}
-	ctx, items := ex.timedContextFor(until), ex.c.Items
+	ctx, items, clock := ex.timedContextFor(now+int64(limit)), ex.c.Items, s.bus.clock
 	defer ctx.end()
 	for w := ex.claim.Load(); ; w += claimStep {
 		ex.tally.delivered++
@@ -95,11 +95,23 @@ func (ex *executor) callLimited(e *Envelope) *Envelope {
 		if ctx.asked() || !ex.advance(w) {
 			return nil
 		}
-		e = &items[claimCur(w)]
-		if until = ex.farLimit(e); until == 0 || ex.canceled.Load() != 0 || !ctx.serve(until) {
+		e, now = &items[claimCur(w)], clock.Coarse()
+		if limit = ex.timeLimit(e, now); !ex.isFar(e, limit) || !ctx.serve(now+int64(limit)) {
 			return e
 		}
 	}
+}
+
+// mayShareContext says whether the claim is one for callLimited. The shedder is asked once, about the nearest
+// deadline that is far: what it does not doom, it dooms no later one either.
+func (ex *executor) mayShareContext(now int64) bool {
+	shed := ex.stage.shed
+	return !ex.single && !ex.timed && !ex.fetches && (shed == nil || !shed.Doomed(time.Duration(now), time.Duration(now)+soon))
+}
+
+// isFar says that the coarse clock is good enough for the time limit of e, and nothing else is to be done for its call.
+func (ex *executor) isFar(e *Envelope, limit time.Duration) bool {
+	return limit >= soon && e.flags&flagApart == 0 && ex.canceled.Load() == 0 && !ex.stage.slow.Load()
 }
 
 // again is refused that returns e if it is to be handled once more, else nil.

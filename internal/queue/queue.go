@@ -15,8 +15,8 @@ const (
 	Small = 16
 )
 
-// Chunk is an array of values of which Items[Rd:N] are present. Mark is for an
-// owner that shares a chunk while it is filled.
+// Chunk is an array of values of which Items[Rd:N] are present, and all others zero:
+// who moves Rd or N past a value clears it. Mark is for an owner that shares a chunk while it is filled.
 type Chunk[T any] struct {
 	next  *Chunk[T]
 	run   *run[T] // that begins here, unless it is over
@@ -39,7 +39,7 @@ func (c *Chunk[T]) Size() int { return c.N - c.Rd }
 
 // Reset forgets the values, so that nothing stays reachable through c.
 func (c *Chunk[T]) Reset() {
-	clear(c.Items[:c.N])
+	clear(c.Items[c.Rd:c.N])
 	c.Rd, c.N, c.Alike, c.next = 0, 0, false, nil
 	c.endRun()
 }
@@ -225,13 +225,13 @@ func (q *FIFO[T]) Pop(p *Pool[T], dst *T) {
 // Skip removes the first n values, which must be in the first chunk.
 func (q *FIFO[T]) Skip(p *Pool[T], n int) {
 	h := q.head
+	if n == h.Size() {
+		p.Put(q.TakeHead())
+		return
+	}
 	clear(h.Items[h.Rd : h.Rd+n])
 	h.Rd += n
 	q.n -= n
-	if h.Rd == h.N {
-		q.unlinkHead()
-		p.Put(h)
-	}
 }
 
 // TakeHead unlinks the first chunk; there must be one.
@@ -248,14 +248,8 @@ func (q *FIFO[T]) PopInto(p *Pool[T], dst *Chunk[T], limit int) {
 		h := q.head
 		k := min(limit, h.Size(), dst.room())
 		dst.Append(h, h.Rd, h.Rd+k)
-		clear(h.Items[h.Rd : h.Rd+k])
-		h.Rd += k
-		q.n -= k
+		q.Skip(p, k)
 		limit -= k
-		if h.Rd == h.N {
-			q.unlinkHead()
-			p.Put(h)
-		}
 	}
 }
 
