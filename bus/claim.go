@@ -261,6 +261,9 @@ func (s *Stage) prepareLocked(ex *executor) {
 	ex.timed = m.cfg.ExactTiming && m.pull == nil && m.topic == nil // these have no calls to time
 	ex.minds = ex.timed || ex.timeout > 0
 	ex.patient = m.batch > 1 && len(m.lanes)+len(m.sources) > 0
+	if s.whole != nil {
+		ex.place = s.whole.place.Load()
+	}
 }
 
 // followMovesLocked looks whether keys have other shards than at the last claim.

@@ -176,7 +176,7 @@ func (l *lanes) claim(s *Stage, ex *executor, force bool) bool {
 	l.most = owedAtMost + (s.mu.batch-1)*wholeOne
 	l.saves = s.shareSaved()
 	l.takeBackHeld(s)
-	if l.noteHeld(s); !force && l.held == 0 && s.mu.locks == nil && l.claimMixed(s, ex) {
+	if l.noteHeld(s); !force && l.held == 0 && s.mu.locks.unused() && l.claimMixed(s, ex) {
 		return true
 	}
 	var skip uint32

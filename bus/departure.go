@@ -38,6 +38,9 @@ func (d *departure) send(c *chunk, hops []uint8, resv *reservations, t *tally) {
 func (d *departure) sendSorted(c *chunk, hops []uint8, resv *reservations, t *tally) {
 	var ways sorter
 	for {
+		if d.by != nil {
+			ways.here = d.by.place
+		}
 		for _, i := range hops {
 			w := ways.known(c.Items, &c.Items[i])
 			if w < 0 {
@@ -94,7 +97,7 @@ func (d *departure) enter(to *Stage, resv *reservations, t *tally) {
 	all := to.takesAll(d.out.Items[:n])
 	parked, ok := 0, false
 	if all && held == n {
-		d.out, parked, ok = to.arriveWhole(s, d.by, d.out, t)
+		d.out, parked, ok = to.arriveWhole(s, d.by, d.out, nil, t)
 	}
 	if all && !ok {
 		parked, ok = d.enterAll(to, held, t)

@@ -230,12 +230,12 @@ func (s *Stage) allowedLocked(ex *executor, c *chunk, n int, force bool) int {
 		return n * s.allowedOne(ex, &c.Items[c.Rd], false)
 	}
 	if e := &c.Items[c.Rd]; c.Alike || goingAlike(c.Items[c.Rd:c.Rd+n]) == n {
-		var ahead ahead
 		if e.Slip.route == nil {
 			return n
 		}
-		if ahead.follow(s, e); ahead.next == nil || ahead.to != nil {
-			return s.allowedAlike(ex, e, ahead.next, ahead.to, n)
+		next := e.Slip.resolve(s.bus)
+		if to, _ := ex.partOfAll(next, c.Items[c.Rd:c.Rd+n]); next == nil || to != nil {
+			return s.allowedAlike(ex, e, next, to, n)
 		}
 	}
 	return s.allowedMixed(ex, c, n)
@@ -302,9 +302,10 @@ func (s *Stage) brisk() bool { return s.atWork.Load() && !s.slow.Load() && !s.cr
 // some would wait for ever beside a stage whose handlers push their hops.
 func (s *Stage) crowded() bool { return s.lastHop.Load() > 0 }
 
-// noteWorkLocked notes that a claim was made here, if handlers have proved fast.
+// noteWorkLocked notes that a claim was made here, if handlers have proved fast. Not in a part that needs
+// its loop: who wants room there takes turns with it.
 func (s *Stage) noteWorkLocked() {
-	if s.mu.batch >= worthMoving && s.home == nil && !s.atWork.Load() {
+	if s.mu.batch >= worthMoving && (s.home == nil || !s.needsLoop()) && !s.atWork.Load() {
 		s.atWork.Store(true)
 	}
 }

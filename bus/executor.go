@@ -38,7 +38,8 @@ type executor struct {
 	timeout  time.Duration
 	deadline int64 // of the envelope before its call, if that is timed
 
-	pass     *passage // its stage has moved since it began; guarded by stage.mu
+	pass     *passage   // its stage has moved since it began; guarded by stage.mu
+	place    *placement // of its stage when the claim was made: the keys are its part's by that; nil without shards
 	permit   permitSet
 	away     *runLoop  // of a thief: where it runs; else nil
 	along    *executor // of a next stage, to run in this one's turn; see goAlong

@@ -172,16 +172,16 @@ func (s *Stage) evictedForHops(from *Stage, by *executor, t *tally, victims []le
 	s.droppedAll(victims, reason.Evicted)
 }
 
-// arriveWhole moves all of c in, which has a place for each, and returns an
-// empty chunk for it. If others wait, who come first, it does as arriveLocked and
+// arriveWhole moves all of c in, which has a place for each, and returns a
+// chunk for it, to be reset. If others wait, who come first, it does as arriveLocked and
 // returns c, and how many of its envelopes were parked. In sharded mode it may do
 // nothing, and ok is false. It counts those that entered in t. The executor that brings
-// them may go on with them here; nil is none.
-func (s *Stage) arriveWhole(from *Stage, by *executor, c *chunk, t *tally) (empty *chunk, parked int, ok bool) {
+// them may go on with them here; nil is none. For chosen see turnsAnyAwayLocked.
+func (s *Stage) arriveWhole(from *Stage, by *executor, c *chunk, chosen *placement, t *tally) (spare *chunk, parked int, ok bool) {
 	now := s.moveOn(c, c.Rd, c.N)
 	s.mu.LockPatiently()
 	m := &s.mu
-	if m.arrivals.Len() > 0 || (m.keyed != nil && !m.keyed.whole()) || s.turnsAwayLocked(c, c.Rd, c.N) {
+	if m.arrivals.Len() > 0 || s.turnsAnyAwayLocked(c, chosen) {
 		if now != 0 {
 			return c, s.arriveLocked(from, by, c, c.Rd, c.N, c.Size(), now, t), true
 		}

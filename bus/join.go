@@ -17,7 +17,7 @@ func (s *Stage) joinLocked(e *Envelope, now int64) bool {
 		}
 	}
 	c := q.Open()
-	if c == nil || !m.staffed() || !m.admitsAtOnce() || s.free.Load() <= m.shut {
+	if c == nil || !m.staffed() || !m.admitsAtOnce() || s.free.Load() <= m.shut || (m.moved && s.strayKeyLocked(e.Key)) {
 		return false
 	}
 	alike := staysAlike(c, e)
@@ -59,7 +59,7 @@ func (m *stageMu) staffed() bool {
 
 // admitsAtOnce says that a publish needs nothing but a place to get into the queue.
 func (m *stageMu) admitsAtOnce() bool {
-	return m.waiters.n == 0 && m.arrivals.Len() == 0 && !m.draining && !m.closed && !m.moved && !m.holds.any()
+	return m.waiters.n == 0 && m.arrivals.Len() == 0 && !m.draining && !m.closed && !m.holds.any()
 }
 
 // queueOf is the queue of e's key or class, and the count of all these queues; nil if it has to be

@@ -177,22 +177,27 @@ func (k *keyed) place(p *queue.Pool[Envelope], slot *keySlot) *Envelope {
 
 // pushAll empties q into the slots.
 func (k *keyed) pushAll(p *queue.Pool[Envelope], q *fifo) {
-	if len(k.slots) == 1 {
-		k.n += q.Len()
-		k.slots[0].q.AppendDensely(p, q)
-		k.offer(&k.slots[0])
-		return
-	}
 	for q.Len() > 0 {
 		c := q.TakeHead()
-		k.pushRange(p, c, c.Rd, c.N)
-		p.Put(c)
+		if !k.allInFirst(c.Items[c.Rd:c.N]) {
+			k.pushRange(p, c, c.Rd, c.N)
+			p.Put(c)
+			continue
+		}
+		k.n += c.Size()
+		k.slots[0].q.Append(p, c)
+		k.offer(&k.slots[0])
 	}
+}
+
+// allInFirst says that the envelopes belong to the first slot, so that they need not be spread.
+func (k *keyed) allInFirst(items []Envelope) bool {
+	return len(k.slots) == 1 || (k.loose && keyless(items) == len(items))
 }
 
 // pushRange copies c.Items[a:b] into the slots.
 func (k *keyed) pushRange(p *queue.Pool[Envelope], c *chunk, a, b int) {
-	if len(k.slots) == 1 {
+	if k.allInFirst(c.Items[a:b]) {
 		k.n += b - a
 		k.slots[0].q.PushRange(p, c, a, b)
 		k.offer(&k.slots[0])
@@ -213,8 +218,12 @@ func (k *keyed) pushRange(p *queue.Pool[Envelope], c *chunk, a, b int) {
 // whole says whether chunks move in and out whole.
 func (k *keyed) whole() bool { return len(k.slots) == 1 && !k.loose }
 
-// pushChunk moves all of c in and returns an empty chunk for it. There is one slot.
+// pushChunk moves all of c in and returns a chunk for it, which the caller resets when it has released the lock.
 func (k *keyed) pushChunk(p *queue.Pool[Envelope], c *chunk) *chunk {
+	if !k.allInFirst(c.Items[c.Rd:c.N]) {
+		k.pushRange(p, c, c.Rd, c.N)
+		return c
+	}
 	k.n += c.Size()
 	c = k.slots[0].q.PushChunk(p, c)
 	k.offer(&k.slots[0])

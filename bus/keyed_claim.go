@@ -58,7 +58,7 @@ func (k *keyed) claimSlot(s *Stage, ex *executor, slot *keySlot, force bool) boo
 
 // own gives ex the slot of its claim, unless others may be handled beside that.
 func (k *keyed) own(ex *executor, slot *keySlot) {
-	if n := ex.c.Size(); k.loose && !k.brief && keyless(ex.c, n) == n {
+	if c := ex.c; k.loose && !k.brief && keyless(c.Items[c.Rd:c.N]) == c.Size() {
 		k.take(ex, slot, "")
 		k.offer(slot)
 		return
@@ -85,7 +85,7 @@ func (k *keyed) mostAside(s *Stage, c *chunk, n int) int {
 	}
 	items := c.Items[c.Rd : c.Rd+n]
 	if items[0].Key == "" {
-		return keyless(c, n)
+		return keyless(items)
 	}
 	slot := k.slotOf(items[0].Key)
 	if len(slot.held) > 0 {
@@ -108,14 +108,14 @@ func (k *keyed) mostOf(s *Stage, c *chunk) int {
 	return min(s.mu.batch, c.Size())
 }
 
-// keyless returns how many of the first n of c come before any with a key.
-func keyless(c *chunk, n int) int {
-	for i := range n {
-		if c.Items[c.Rd+i].Key != "" {
+// keyless returns how many of the envelopes come before any with a key.
+func keyless(items []Envelope) int {
+	for i := range items {
+		if items[i].Key != "" {
 			return i
 		}
 	}
-	return n
+	return len(items)
 }
 
 // claimOne claims the first envelope whose key is not held, and its key.

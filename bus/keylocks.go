@@ -12,6 +12,7 @@ type keyLocks struct {
 	behind  []int        // followers by class
 	sides   []sideLists  // by class: the lists of its followers
 	retries int          // that are due, and wait for their keys
+	recent  int          // claims without a key that it takes to be unused
 	spare   sync.Pool    // *keyLock
 }
 
@@ -159,7 +160,7 @@ func (k *keyLocks) claim(s *Stage, ex *executor, class, limit int, force bool) b
 	}
 	all, p := s.mu.classes, &s.mu.pool
 	all.serving = class
-	for q := &all.q[class]; q.Len() > 0; all.n-- {
+	for q := &all.q[class]; q.Len() > 0; {
 		head, e := q.Head(), q.Front()
 		if k.busy(e.Key) {
 			side := &k.byKey[e.Key].followers[class]
@@ -167,6 +168,7 @@ func (k *keyLocks) claim(s *Stage, ex *executor, class, limit int, force bool) b
 			k.sides[class].fix(side)
 			k.behind[class]++
 			q.Skip(p, 1)
+			all.n--
 			continue
 		}
 		if n := s.allowedLocked(ex, head, ex.mayClaimLocked(head, min(limit, head.Size())), force); n > 0 {
@@ -174,7 +176,9 @@ func (k *keyLocks) claim(s *Stage, ex *executor, class, limit int, force bool) b
 			all.n -= n
 			return true
 		}
-		s.setSomeAsideLocked(q, 1) // the next one may have to follow a lock
+		before := q.Len()
+		s.setSomeAsideLocked(q, max(1, keyless(head.Items[head.Rd:head.N]))) // one with a key may have to follow a lock
+		all.n -= before - q.Len()
 	}
 	return false
 }
@@ -247,7 +251,17 @@ func (k *keyLocks) recallClass(s *Stage, l *keyLock, class int) {
 
 // lockKeyLocked locks the key of the claim that ex has just made, if it has one.
 func (s *Stage) lockKeyLocked(ex *executor) {
+	k := s.mu.locks
 	if key := ex.c.Items[ex.c.Rd].Key; key != "" {
-		ex.locked = s.mu.locks.lock(s, key)
+		ex.locked, k.recent = k.lock(s, key), keysRecent
+	} else if k.recent > 0 {
+		k.recent--
 	}
 }
+
+// keysRecent is for how many claims after one with a key more of these are expected.
+const keysRecent = 64
+
+// unused says that no key is locked, waited for or expected: a claim of several classes would be copied
+// together, and all from the first key on put back. k may be nil.
+func (k *keyLocks) unused() bool { return k == nil || (k.recent == 0 && len(k.byKey) == 0) }

@@ -78,7 +78,7 @@ func (s *Stage) allowedAlike(ex *executor, e *Envelope, next, to *Stage, n int) 
 // allowedMixed is allowedLocked for n envelopes that may go different ways. They are counted
 // before places are taken: others would be refused, or evict, for those that stay unused.
 func (s *Stage) allowedMixed(ex *executor, c *chunk, n int) int {
-	var ways sorter
+	ways := sorter{here: ex.place}
 	n = s.sortAhead(ex, &ways, c.Items[c.Rd:c.Rd+n])
 	if ways.stale() { // a key that is set aside may have joined a way that was found free before the move
 		n = 0

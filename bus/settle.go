@@ -29,9 +29,14 @@ func (ex *executor) settleWhole() bool {
 	if c.Items[c.Rd].Slip.route == nil {
 		return ex.endWhole(c.Items[c.Rd:c.N])
 	}
-	to, alike := ex.stage.sameNext(c)
-	c.Alike = alike
-	return to != nil && ex.passWhole(to)
+	items := c.Items[c.Rd:c.N]
+	if c.Alike = goingAlike(items) == len(items); c.Alike {
+		if to, there := ex.partOfAll(items[0].Slip.resolve(ex.stage.bus), items); to != nil {
+			return ex.passWhole(to, there)
+		}
+	}
+	to := ex.sameNext(items)
+	return to != nil && ex.passWhole(to, nil)
 }
 
 // endWhole completes the envelopes if all were acknowledged at the end of their way, and
@@ -55,8 +60,8 @@ func (ex *executor) endWhole(items []Envelope) bool {
 }
 
 // passWhole hands the whole chunk to the next stage if it holds a place there
-// for each envelope.
-func (ex *executor) passWhole(to *Stage) bool {
+// for each envelope. chosen is the placement by which they go there; nil is unknown.
+func (ex *executor) passWhole(to *Stage, chosen *placement) bool {
 	n := ex.c.Size()
 	if !to.takesAll(ex.c.Items[ex.c.Rd:ex.c.N]) {
 		return false
@@ -66,7 +71,7 @@ func (ex *executor) passWhole(to *Stage) bool {
 		ex.resv.add(to, got)
 		return false
 	}
-	c, parked, ok := to.arriveWhole(ex.stage, ex, ex.c, &ex.tally)
+	c, parked, ok := to.arriveWhole(ex.stage, ex, ex.c, chosen, &ex.tally)
 	if !ok {
 		ex.resv.add(to, got)
 		return false
@@ -78,29 +83,26 @@ func (ex *executor) passWhole(to *Stage) bool {
 	return true
 }
 
-// sameNext returns the next stage if every envelope of c was acknowledged and goes to
-// the same one as the first, else nil; alike says that they have the same slip.
-func (s *Stage) sameNext(c *chunk) (to *Stage, alike bool) {
-	items := c.Items[c.Rd:c.N]
-	var ahead ahead
-	ahead.follow(s, &items[0])
-	to = ahead.of(s, &items[0])
-	if ahead.to != nil {
-		items = items[goingAlike(items):]
+// sameNext returns the next stage if each of the envelopes was acknowledged and goes to
+// the same one, else nil.
+func (ex *executor) sameNext(items []Envelope) *Stage {
+	s, slip := ex.stage, items[0].Slip
+	next := slip.resolve(s.bus)
+	to := s.partAhead(next, &items[0])
+	if to == nil {
+		return nil
 	}
+	stays := ex.place != nil && !items[0].rekeyed() && ex.place.staysIn(next.place.Load())
 	for i := range items {
 		e := &items[i]
-		if e.disp != dispAck || e.flags&flagCopy != 0 || e.Slip.route == nil {
-			return nil, false
+		if e.disp != dispAck || e.flags&flagCopy != 0 || e.Slip.route == nil || (e.Slip != slip && e.Slip.resolve(s.bus) != next) {
+			return nil
 		}
-		if e.Slip != ahead.slip {
-			ahead.follow(s, e)
-		}
-		if ahead.of(s, e) != to {
-			return nil, false
+		if slip = e.Slip; ex.place != nil && (!stays || e.rekeyed()) && s.partAhead(next, e) != to {
+			return nil
 		}
 	}
-	return to, len(items) == 0
+	return to
 }
 
 // goingAlike returns how many of the envelopes, from the first on, were acknowledged and

@@ -171,44 +171,24 @@ func (s *Stage) partIn(there *placement, e *Envelope) *Stage {
 	if there.spread && !s.funnels.Load() {
 		return there.at(there.outOfStep(int(e.id))) // they may all come from the shard of a hot key
 	}
-	here := s.whole.place.Load()
+	here := s.whole.place.Load().ifFirst()
 	if !there.keyed(e.Key) || (here.alignedWith(there) && (e.Key != "" || here.gathers(there))) {
 		return there.at(s.home.index)
 	}
 	return there.ofKey(e.Key)
 }
 
-// ahead is where envelopes with one slip go from a stage. Most that are looked at in
-// a row have the same, and are not asked for more than that.
-type ahead struct {
-	slip Slip
-	next *Stage // nil is unknown
-	to   *Stage // of all but those with a new key, if that is so; else nil
-}
-
-func (a *ahead) follow(s *Stage, e *Envelope) {
-	a.slip, a.next, a.to = e.Slip, e.Slip.resolve(s.bus), nil
-	if s.home == nil || a.next == nil {
-		a.to = a.next
-		return
+// partOfAll is partAhead for envelopes of ex's claim that keep their keys, and the placement that says so. It is nil
+// if each has to be asked.
+func (ex *executor) partOfAll(next *Stage, items []Envelope) (*Stage, *placement) {
+	if ex.place == nil || next == nil {
+		return next, nil
 	}
-	if there := a.next.place.Load(); s.keepsShardIn(there) {
-		a.to = there.at(s.home.index)
+	there := next.place.Load()
+	if ex.place.staysIn(there) || (!there.spread && !there.empty && keyless(items) == len(items)) {
+		return there.at(ex.stage.home.index), there
 	}
-}
-
-// keepsShardIn says that in a next stage with that placement keys do not matter: all without a new one go to the same part.
-func (s *Stage) keepsShardIn(there *placement) bool {
-	here := s.whole.place.Load()
-	return here.alignedWith(there) && here.gathers(there)
-}
-
-// of is the next stage, or part of one, of an envelope with that slip.
-func (a *ahead) of(s *Stage, e *Envelope) *Stage {
-	if a.to != nil && (!e.rekeyed() || s.home == nil) {
-		return a.to
-	}
-	return s.partAhead(a.next, e)
+	return nil, nil
 }
 
 // spreadRun is how many envelopes that have lost their key go to the same shard in

@@ -75,7 +75,7 @@ func (s *Stage) hasLoopToFeed(n int) bool {
 
 // hostWithLocked is startWithLocked for a part: the executor runs in ex's turn.
 func (ex *executor) hostWithLocked(s *Stage, e *Envelope, now int64) bool {
-	if s.mu.moved || !ex.mayHostLocked(s, now) || !s.bareLocked() || s.takeForHops(1, 1) == 0 {
+	if s.strayKeyLocked(e.nextKey()) || !ex.mayHostLocked(s, now) || !s.bareLocked() || s.takeForHops(1, 1) == 0 {
 		return false
 	}
 	var set permitSet

@@ -44,9 +44,31 @@ func (p *placement) at(i int) *Stage {
 // ofKey is the part of those with that key.
 func (p *placement) ofKey(key string) *Stage { return p.at(p.keys.Of(layout.Hash(key))) }
 
-// alignedWith says whether every key has its work on the same shard in both.
+// keeps says whether what has that key, and is no Producer's, may enter the part.
+func (p *placement) keeps(key string, part *Stage) bool {
+	if p.keyed(key) {
+		return p.ofKey(key) == part
+	}
+	return p.hasHome(part)
+}
+
+// alignedWith says whether every key has its work on the same shard in both. p may be nil.
 func (p *placement) alignedWith(o *placement) bool {
-	return p.keys == o.keys && p.homes == p.n && p.age == 0 && !p.spread && !o.spread
+	return p != nil && p.keys == o.keys && p.homes == p.n && !p.spread && !o.spread
+}
+
+// ifFirst is p if its stage has never moved, else nil: what is in handlers may have come by an earlier one.
+func (p *placement) ifFirst() *placement {
+	if p.age > 0 {
+		return nil
+	}
+	return p
+}
+
+// staysIn says that keys do not matter on the way to a next stage: all that have come to a part by p, and get
+// no new one, go to the same part there. p may be nil.
+func (p *placement) staysIn(there *placement) bool {
+	return there.homes == 1 || (p.alignedWith(there) && p.gathers(there))
 }
 
 // gathers says whether what has no key is on one shard in p if it has to be in o.

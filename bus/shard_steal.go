@@ -251,13 +251,13 @@ func (ex *executor) mayClaimLocked(c *chunk, n int) int {
 	m := &ex.stage.mu
 	switch {
 	case m.locks != nil:
-		return max(1, keyless(c, n))
+		return max(1, keyless(c.Items[c.Rd:c.Rd+n]))
 	case ex.away == nil || m.cfg.Spread:
 		return n
 	case m.keyAhead:
 		return 0
 	}
-	n = keyless(c, n)
+	n = keyless(c.Items[c.Rd : c.Rd+n])
 	m.keyAhead = n == 0
 	return n
 }

@@ -16,6 +16,11 @@ func (s *Stage) strayLocked(e *Envelope) bool {
 	return s.mu.emptied || s.whole.place.Load().of(e, s) != s
 }
 
+// strayKeyLocked is strayLocked, in any stage, for one with that key that is not a Producer's.
+func (s *Stage) strayKeyLocked(key string) bool {
+	return s.mu.moved && (s.mu.emptied || !s.whole.place.Load().keeps(key, s))
+}
+
 // anyStrayLocked says whether one of the copies in c does, which a topic brings. Its keys may have other
 // shards; and copies without a key come from all, and belong to one in an ordered stage.
 func (s *Stage) anyStrayLocked(topic *Stage, c *chunk) bool {
@@ -23,12 +28,15 @@ func (s *Stage) anyStrayLocked(topic *Stage, c *chunk) bool {
 		return false
 	}
 	from, here := topic.whole.place.Load(), s.whole.place.Load()
-	aligned := !s.mu.moved && (here.homes == 1 || from.alignedWith(here))
+	aligned := !s.mu.moved && (here.homes == 1 || from.ifFirst().alignedWith(here))
 	if aligned && (!s.ordered || here.ofKey("") == s) {
 		return false
 	}
-	for i := c.Rd; i < c.N; i++ {
-		if e := &c.Items[i]; (!aligned || e.Key == "") && s.strayLocked(e) {
+	if s.mu.emptied {
+		return true
+	}
+	for i, keyless := c.Rd, here.keeps("", s); i < c.N; i++ {
+		if key := c.Items[i].Key; (key == "" && !keyless) || (key != "" && !aligned && !here.keeps(key, s)) {
 			return true
 		}
 	}
@@ -119,11 +127,16 @@ func (s *Stage) turnsAwayLocked(c *chunk, a, b int) bool {
 		return false
 	}
 	for i := a; i < b; i++ {
-		if s.strayLocked(&Envelope{Key: c.Items[i].keyAhead()}) {
+		if s.strayKeyLocked(c.Items[i].nextKey()) {
 			return true
 		}
 	}
 	return false
+}
+
+// turnsAnyAwayLocked is turnsAwayLocked for all of c, whose way was chosen by that placement; nil is unknown.
+func (s *Stage) turnsAnyAwayLocked(c *chunk, chosen *placement) bool {
+	return s.mu.moved && (s.mu.emptied || chosen != s.whole.place.Load()) && s.turnsAwayLocked(c, c.Rd, c.N)
 }
 
 // lockFor locks the part that the arriving hop c.Items[i] belongs to.
@@ -135,16 +148,8 @@ func (s *Stage) lockFor(c *chunk, i int) *Stage {
 		}
 		to.mu.Unlock()
 		s.awaitMove()
-		to = s.whole.place.Load().of(&Envelope{Key: c.Items[i].keyAhead()}, to)
+		to = s.whole.place.Load().of(&Envelope{Key: c.Items[i].nextKey()}, to)
 	}
-}
-
-// keyAhead is the key that e has at its next stage.
-func (e *Envelope) keyAhead() string {
-	if e.rekeyed() {
-		return e.Meta.newKey
-	}
-	return e.Key
 }
 
 // copyApart enters copies, some of which belong to other parts: those of one part after another.

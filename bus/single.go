@@ -80,7 +80,7 @@ func (ex *executor) plain() bool {
 // ask for the next envelope, nor anybody to tell of the room that it leaves.
 func (s *Stage) plainLocked() bool {
 	m := &s.mu
-	if s.home != nil && (m.moves != s.bus.moves.Load() || m.moved || s.whole.gate.Load() > 0 || s.whole.owed.Load() > 0) {
+	if s.home != nil && (m.moves != s.bus.moves.Load() || s.whole.gate.Load() > 0 || s.whole.owed.Load() > 0) {
 		return false
 	}
 	return m.batch == 1 && s.slow.Load() && (m.keyed == nil || !m.keyed.brief) && !m.closed && !m.holds.any() &&

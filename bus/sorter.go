@@ -11,6 +11,7 @@ import (
 // What costs a lock or an atomic is then done once for each way, however many there are. It lives
 // on the stack, and knows envelopes by their index.
 type sorter struct {
+	here  *placement        // by which they have come to their part; nil is unknown
 	n     int               // ways, in the order of their first envelopes
 	ages  int               // sum over them: how often the stage had moved at that time
 	to    [queue.Len]*Stage // nil is the way of all whose stage is unknown
@@ -51,7 +52,7 @@ func (o *sorter) find(s *Stage, e *Envelope, i int) (w int) {
 	}
 	if o.there == nil {
 		w = o.wayTo(o.stage, 0)
-	} else if w = o.wayTo(s.partIn(o.there, e), o.there.age); e.rekeyed() || !s.keepsShardIn(o.there) {
+	} else if w = o.wayTo(s.partIn(o.there, e), o.there.age); e.rekeyed() || !o.here.staysIn(o.there) {
 		return w
 	}
 	o.bySlip[hashOf(unsafe.Pointer(e.Slip.route))], o.of[i] = uint8(i+1), uint8(w) //nolint:gosec // only hashed
