@@ -314,6 +314,7 @@ func (s *Stage) startLocked(p permitSet) *executor {
 	m := &s.mu
 	if m.active++; m.active == 1 {
 		s.idle.Store(false)
+		s.expectWorkLocked()
 	}
 	var ex *executor
 	if n := len(m.idle); n > 0 {

@@ -154,7 +154,7 @@ type Stage struct {
 	permits [permitKinds]permitBook
 	// idle says that no executor is at work.
 	idle atomic.Bool
-	// atWork says that one of fast handlers has made a claim since it was started.
+	// atWork says that one of fast handlers has made a claim since it was started, or is expected to.
 	atWork atomic.Bool
 	// entering counts publishers that try to get the lock.
 	entering atomic.Int32
@@ -208,6 +208,7 @@ type stageMu struct {
 	given       bool  // the places that are being released come from a sibling
 	unasked     bool  // somebody has come to want room, and the siblings have not been called back for that
 	keyAhead    bool  // of a part: what is next to be started is taken to have a key
+	worked      bool  // a claim was made since the stage was last without an executor
 	watched     int32 // of those at work: whose claim keeps more than the envelope in the handler
 	executed    int   // executors inside a claim
 	claimed     int   // unstarted envelopes in claims of more than one
