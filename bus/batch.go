@@ -297,18 +297,19 @@ func (b *Batch) moveLocked(c *chunk) *chunk {
 		l.listLocked()
 		return c
 	}
+	return m.admitChunk(c)
+}
+
+// admitChunk enters all of c, which are new and have places, into the account and the queue, and returns an empty chunk.
+func (m *stageMu) admitChunk(c *chunk) *chunk {
 	m.count.accepted += uint64(c.Size())
 	m.count.entered += uint64(c.Size())
 	if m.keyed == nil && m.classes == nil {
-		return m.q.PushChunk(&m.pool, c)
+		return pushAlike(&m.q, &m.pool, c)
 	}
 	var one fifo
 	c = one.PushChunk(&m.pool, c)
-	if m.keyed != nil {
-		m.keyed.pushAll(&m.pool, &one)
-	} else {
-		m.classes.pushAll(&m.pool, &one)
-	}
+	m.enqueueAll(&one)
 	return c
 }
 

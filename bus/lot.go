@@ -129,7 +129,7 @@ func (l *lane) cleared(e *Envelope) bool {
 	if left < soon {
 		return false
 	}
-	if g&gateShed == 0 || (s.shed == nil && e.Slip.route == nil && s.mu.topic == nil) {
+	if !s.asksShedders(e, g) {
 		return true
 	}
 	a, lasts := l.lots.pick(e, now)

@@ -11,7 +11,7 @@ import (
 //
 // hot: 0 allocs, no time while a lot lasts and handlers are fast
 func (s *Stage) publishCleared(ctx context.Context, e *Envelope, g gates) (done bool, err error) {
-	asks := g&gateShed != 0 && (s.shed != nil || e.Slip.route != nil || s.mu.topic != nil)
+	asks := s.asksShedders(e, g)
 	if s.bus.mustCheckWay(e) || (asks && !s.usesLots()) {
 		return false, nil
 	}
@@ -24,6 +24,11 @@ func (s *Stage) publishCleared(ctx context.Context, e *Envelope, g gates) (done 
 		return true, s.enter(ctx, e, nil)
 	}
 	return s.enterByLot(e, left, now), nil
+}
+
+// asksShedders says whether there may be one on the way of e, by the gates of s.
+func (s *Stage) asksShedders(e *Envelope, g gates) bool {
+	return g&gateShed != 0 && (s.shed != nil || e.Slip.route != nil || s.mu.topic != nil)
 }
 
 // usesLots says whether s has common lots. Slow and idle stages use none: publishes come too

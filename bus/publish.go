@@ -2,7 +2,6 @@ package bus
 
 import (
 	"context"
-	"fmt"
 
 	faults "github.com/sedabus/seda/internal/fault"
 	"github.com/sedabus/seda/reason"
@@ -53,32 +52,6 @@ func (s *Stage) TryPublish(e *Envelope) error {
 		return to.publishSlow(nil, e, nil) //nolint:staticcheck // no context: never waits
 	}
 	return to.enter(nil, e, nil) //nolint:staticcheck // no context: never waits
-}
-
-// PublishBatch publishes es in order and returns how many were accepted. It is
-// not atomic: each envelope has its own verdict in verdicts, which may be nil
-// or must be as long as es. err is the first refusal. From inside a handler none waits
-// any more once one was refused for want of room, or for another publish of its idempotency key.
-func (s *Stage) PublishBatch(ctx context.Context, es []Envelope, verdicts []error) (accepted int, err error) {
-	if verdicts != nil && len(verdicts) != len(es) {
-		return 0, fault(s.where(), "len(verdicts)", len(verdicts), fmt.Sprintf("must be %d, the number of envelopes, or verdicts nil", len(es)))
-	}
-	var ahead []error
-	for i := range es {
-		verdict := s.publishFirst(ctx, es[i:], nil, &ahead)
-		if verdicts != nil {
-			verdicts[i] = verdict
-		}
-		if verdict == nil {
-			accepted++
-			continue
-		}
-		if err == nil {
-			err = verdict
-		}
-		ctx = s.bus.afterRefusal(ctx, verdict) //nolint:fatcontext // once
-	}
-	return accepted, err
 }
 
 // needsOnlyAPlace says that no check but that for room concerns e.

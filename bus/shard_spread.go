@@ -33,8 +33,8 @@ func (p *placement) spreadOut(over *spread) *Stage {
 	if p.homes == 1 {
 		return p.parts[p.first]
 	}
-	if first := p.parts[p.first]; first.slow.Load() || first.dealtSingly.Load() {
-		return p.inTurn(first.whole.turns.publish.take()) // each handler is to have some
+	if p.dealsSingly() {
+		return p.inTurn(p.parts[0].whole.turns.publish.take()) // each handler is to have some
 	}
 	r, _ := over.pool.Get().(*spreadState)
 	to := p.at(r.to)
@@ -44,6 +44,19 @@ func (p *placement) spreadOut(over *spread) *Stage {
 	}
 	over.pool.Put(r)
 	return to
+}
+
+// dealsSingly says that handlers take too long for runs.
+func (p *placement) dealsSingly() bool {
+	first := p.parts[p.first]
+	return first.slow.Load() || first.dealtSingly.Load()
+}
+
+// count takes n more off the processor's run.
+func (s *spread) count(n int) {
+	r, _ := s.pool.Get().(*spreadState)
+	r.left -= n
+	s.pool.Put(r)
 }
 
 // inTurn is the part whose turn it is, or another one if that has less. Turns alone let the lengths
