@@ -101,7 +101,9 @@ func (m *stageMu) slotsSuffice() bool {
 func (s *Stage) adaptLocked(per time.Duration, n, ifSlow int) {
 	m := &s.mu
 	per = m.weighed(per, n)
-	m.per = per
+	if m.per = per; m.keyed != nil {
+		m.keyed.noteClaim(per, n)
+	}
 	if m.topic != nil { // or one with many subscribers is slow for its claims of one, and stays so
 		per /= time.Duration(max(1, len(*m.topic.subs.Load())/copiesACall))
 	}

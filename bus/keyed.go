@@ -5,6 +5,7 @@ import (
 	"hash/maphash"
 	"runtime"
 	"slices"
+	"time"
 
 	faults "github.com/sedabus/seda/internal/fault"
 	"github.com/sedabus/seda/internal/invariant"
@@ -19,9 +20,10 @@ import (
 // key, so that the other keys of the slot pass.
 type keyed struct {
 	slots  []keySlot
-	serial bool // all keys are one; immutable
-	swift  bool // one executor does best, see keyed_width.go
-	votes  int  // for that, 0 to swiftVotes
+	serial bool          // all keys are one; immutable
+	swift  bool          // one executor does best, see keyed_width.go
+	votes  int           // for that, 0 to swiftVotes
+	net    time.Duration // the service time that votes next
 	seed   maphash.Seed
 	marked bool // envelopes may have marks; in sharded mode the field has another use
 	ready  slotList

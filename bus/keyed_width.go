@@ -18,6 +18,8 @@ const (
 	swiftVotes = 16
 	// swiftBacklog is how many may wait at most for that: each change copies them all.
 	swiftBacklog = 1024
+	// claimCost is about what a claim takes without its handlers, if another processor has made the last one.
+	claimCost = 2 * time.Microsecond
 )
 
 // fitSlotsLocked gives the stage the slots that suit it, at a moment when nobody owns one.
@@ -29,7 +31,7 @@ func (s *Stage) fitSlotsLocked() {
 	// Else keys are held by others than its executors, too.
 	own := s.home == nil && m.pull == nil
 	if own {
-		k.vote(m.per, s.slow.Load())
+		k.vote(k.net, s.slow.Load())
 	}
 	switch {
 	case k.swift == k.whole() || slices.ContainsFunc(k.slots, func(slot keySlot) bool { return slot.busy }):
@@ -37,6 +39,14 @@ func (s *Stage) fitSlotsLocked() {
 		s.reslotLocked(1)
 	case own || !k.holds():
 		s.reslotLocked(keySlots())
+	}
+}
+
+// noteClaim notes the service time of a claim of n. Several slots make small claims, whose own cost would
+// keep up the vote for several.
+func (k *keyed) noteClaim(per time.Duration, n int) {
+	if k.net = per; per > 0 && per < worthSharing {
+		k.net = max(1, per-claimCost/time.Duration(n))
 	}
 }
 

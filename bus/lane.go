@@ -518,10 +518,11 @@ func (l *lane) sortLocked() {
 
 // spreadLanes moves what lanes have to the slots of an ordered stage, until
 // those hold enough for claims of a good size. It moves one lane in any case:
-// a lane that is listed counts as something to claim.
+// a lane that is listed counts as something to claim. Two rounds get all that was there; further
+// ones would run after a producer, for an envelope or two each.
 func (s *Stage) spreadLanes() {
 	k := s.mu.keyed
-	for first := true; s.mu.ready.n > 0 && (first || k.n < len(k.slots)*queue.Len/2); first = false {
+	for i, most := 0, 2*s.mu.ready.n; s.mu.ready.n > 0 && (i == 0 || (i < most && k.n < len(k.slots)*queue.Len/2)); i++ {
 		l := s.mu.ready.pop()
 		if l.full.Len() > 0 {
 			l.spillLocked() // the open chunk may be full by its next turn, and need no copy
