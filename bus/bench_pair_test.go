@@ -3,6 +3,7 @@ package bus_test
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"strconv"
@@ -24,12 +25,15 @@ type stagePair struct {
 	producers   int  // 0 is 4
 	keys        bool // 1,024 of them
 	paused      int  // other keys whose retries wait throughout
+	retuned     bool // both have had another Concurrency
 	shedder     bool // at the first stage, with a slip made for each publish
 }
 
 var stagePairs = []stagePair{
 	{name: "plain"},
 	{name: "typed", first: bus.StageConfig{Accepts: bus.TypeOf[*string]()}, next: bus.StageConfig{Accepts: bus.TypeOf[*string]()}},
+	{name: "retuned", retuned: true},
+	{name: "wide", first: bus.StageConfig{Concurrency: 64}, next: bus.StageConfig{Concurrency: 64}},
 	{name: "blocking", first: bus.StageConfig{Blocking: true}},
 	{name: "blocking with keys", first: bus.StageConfig{Blocking: true}, keys: true},
 	{name: "ordered", first: bus.StageConfig{Order: bus.ByKey}, keys: true},
@@ -77,8 +81,14 @@ func (p *stagePair) build(b *testing.B, on *bus.Bus) *bus.Stage {
 		}
 		return nil
 	})
-	bustest.Stage(b, on, "next", p.next, ack)
+	next := bustest.Stage(b, on, "next", p.next, ack)
 	bustest.Start(b, on)
+	if p.retuned {
+		for _, by := range []int{1, -1} {
+			change := func(c *bus.StageConfig) { c.Concurrency += by }
+			require.NoError(b, errors.Join(first.Tune(change), next.Tune(change)))
+		}
+	}
 	for i := range p.paused {
 		require.NoError(b, first.TryPublish(&bus.Envelope{Key: fmt.Sprint("paused", i)}))
 	}

@@ -150,3 +150,50 @@ func TestTellingTheShedderIsNoServiceTime(t *testing.T) {
 		require.Equal(t, 64, st.Batch)
 	})
 }
+
+func TestOneSmallClaimDoesNotHalveThoseOfQuickHandlers(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Concurrency: 1}, bus.Typed(func(_ context.Context, d time.Duration, _ *bus.Envelope) error {
+			time.Sleep(d)
+			return nil
+		}))
+		bustest.Start(t, b)
+		claimAfter := func(n int, takes, pause time.Duration) int {
+			for range n {
+				require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Payload: takes}))
+				time.Sleep(pause)
+			}
+			time.Sleep(time.Minute)
+			var st bus.StageStats
+			s.ReadStats(&st)
+			return st.Batch
+		}
+		require.Equal(t, 128, claimAfter(1000, quickCall, 0))
+		require.Equal(t, 128, claimAfter(1, 5*time.Microsecond, 0))
+		require.Equal(t, 64, claimAfter(5, 5*time.Microsecond, time.Second), "several do")
+	})
+}
+
+// An autoscaler sets any Concurrency, whatever the number of shards is.
+func TestClaimsStayLargeWithMoreHandlersThanShards(t *testing.T) {
+	const n = 10_000
+	metas := []*bus.Meta{{Class: "high"}, {Class: "low"}}
+	for name, classes := range map[string][]bus.Class{"plain": nil, "classes": {{Name: "high", MinShare: 40}, {Name: "low", MinShare: 20}}} {
+		t.Run(name, func(t *testing.T) {
+			bustest.Run(t, bus.Config{Shards: 2}, func(t *testing.T, b *bus.Bus) {
+				first := newSleeper(t, b, "first", bus.StageConfig{Concurrency: 16, Classes: classes}, quickCall)
+				newSleeper(t, b, "next", bus.StageConfig{Concurrency: 4}, 4*quickCall)
+				bustest.Start(t, b)
+				slip, before := bus.Via("next"), 0
+				for range 2 { // the first time the handlers are not known yet
+					before = first.Claims()
+					for i := range n {
+						require.NoError(t, first.Publish(t.Context(), &bus.Envelope{Slip: slip, Meta: metas[i%2]}))
+					}
+					time.Sleep(time.Second)
+				}
+				require.Less(t, first.Claims()-before, n/20)
+			})
+		})
+	}
+}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -91,16 +92,16 @@ func (r *rush) work(stage int) error {
 	return nil
 }
 
-// produce publishes n messages: plain, by a handle or in batches.
+// produce publishes n messages: plain, by a handle or in either kind of batches.
 func (r *rush) produce(s *bus.Stage, slip bus.Slip, producer, how, n int) {
 	ctx, p := r.t.Context(), s.Producer()
 	defer p.Close()
-	seq := 0
+	seq, metas := 0, []*bus.Meta{nil, {Class: "high"}}
 	next := func() bus.Envelope {
 		seq++
 		m := rusher{producer, seq * 7 % rushKeys, seq}
 		if !r.ordered {
-			return bus.Envelope{Payload: m, Slip: slip}
+			return bus.Envelope{Payload: m, Slip: slip, Meta: metas[seq%2]}
 		}
 		return bus.Envelope{Payload: m, Slip: slip, Key: rushKey(m.key)}
 	}
@@ -110,6 +111,12 @@ func (r *rush) produce(s *bus.Stage, slip bus.Slip, producer, how, n int) {
 			err = s.Publish(ctx, new(next()))
 		case 1:
 			err = p.Publish(ctx, new(next()))
+		case 2:
+			es := make([]bus.Envelope, min(90, n-seq))
+			for i := range es {
+				es[i] = next()
+			}
+			_, err = s.PublishBatch(ctx, es, nil)
 		default:
 			batch := p.Begin(min(20, n-seq))
 			for e := batch.Next(); e != nil; e = batch.Next() {
@@ -133,18 +140,23 @@ func (r *rush) run(each int) {
 		}
 		if r.ordered {
 			c.Order = bus.ByKey
+		} else if rnd.IntN(3) == 0 {
+			c.Classes = []bus.Class{{Name: "high"}, {Name: "low", MinShare: 20}}
 		}
 		stages = append(stages, addStage(t, b, fmt.Sprint("s", i), c, r.handler(i)))
 	}
 	bustest.Start(t, b)
 	var all sync.WaitGroup
 	for producer := range rushProducers {
-		how := pick(0, 1, 1, 2)
+		how := pick(0, 1, 1, 2, 3)
 		all.Go(func() { r.produce(stages[0], bus.Via("s1", "s2"), producer, how, each) })
 	}
 	for range 4 {
 		time.Sleep(time.Duration(pick(30, 200, 3000)) * time.Microsecond)
 		require.NoError(t, stages[rnd.IntN(rushStages)].Tune(func(c *bus.StageConfig) { c.Concurrency = pick(1, 3, 8) }))
+		if b.Shards() > 0 && rnd.IntN(2) == 0 {
+			require.NoError(t, b.Tune(func(c *bus.Config) { c.Shards = pick(2, 3, 8) }))
+		}
 	}
 	all.Wait()
 	time.Sleep(time.Second)
@@ -166,5 +178,26 @@ func TestQuickHandlersKeepAllPromises(t *testing.T) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { (&rush{t: t, seed: seed}).run(1200) })
 		})
+	}
+}
+
+// Each stage waits for a quick next one that is at work, or about to be, without parking anything there.
+func TestAFullRingOfQuickHandlersGoesRound(t *testing.T) {
+	const n = 600
+	for _, shards := range []int{0, 2} {
+		for _, ring := range [][]string{{"a"}, {"b", "a"}, {"b", "c", "a"}} {
+			onShards(t, fmt.Sprint(shards, ring), shards, func(t *testing.T, b *bus.Bus) {
+				var entry *sleeper
+				for _, name := range ring {
+					entry = newSleeper(t, b, name, bus.StageConfig{Capacity: 128, Concurrency: 4}, quickCall)
+				}
+				slip := bus.Via(slices.Repeat(ring, 3)...)
+				for range n {
+					require.NoError(t, entry.Publish(t.Context(), &bus.Envelope{Slip: slip}))
+				}
+				time.Sleep(time.Second)
+				require.EqualValues(t, n, bustest.RequireBalanced(t, b).Completed)
+			})
+		}
 	}
 }

@@ -275,3 +275,29 @@ func TestABatchOfDropsIsTheHooksAloneAndKeepsNothing(t *testing.T) {
 		require.Zero(t, all.alive())
 	})
 }
+
+func TestChunksThatAreUsedAgainKeepNothing(t *testing.T) {
+	onShards(t, "callbacks", 0, func(t *testing.T, b *bus.Bus) {
+		var all parcels
+		s := newSleeper(t, b, "s", bus.StageConfig{}, quickCall)
+		for range 300 {
+			p := all.next()
+			require.NoError(t, s.Publish(t.Context(), &bus.Envelope{OnDone: func(bus.Result) { p.n++ }}))
+		}
+		time.Sleep(time.Minute)
+		require.Zero(t, all.alive())
+	})
+	onShards(t, "a batch of which some fit", 0, func(t *testing.T, b *bus.Bus) {
+		var all parcels
+		p := newSleeper(t, b, "s", bus.StageConfig{Capacity: 40, Concurrency: 1, Full: bus.Reject}, time.Millisecond).Producer()
+		defer p.Close()
+		batch := p.Begin(64)
+		for e := batch.Next(); e != nil; e = batch.Next() {
+			e.Payload = all.next()
+		}
+		_, err := batch.Publish(t.Context())
+		require.ErrorIs(t, err, bus.ErrFull)
+		time.Sleep(time.Minute)
+		require.Zero(t, all.alive())
+	})
+}
