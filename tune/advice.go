@@ -110,7 +110,7 @@ func (a *API) heldUp(s *bus.StageStats) (text string) {
 	case api.WaitsForConsumers:
 		text += "; it waits for consumers to ask, so that a higher bound does not help"
 	case api.WaitsForDependency:
-		text += "; its handlers are late for something that they use, so that more of them do not help"
+		text += "; its handlers are held up by something that they use, so that more of them do not help"
 	case api.WaitsForKeys:
 		text += "; it waits for keys that are being handled, so that more handlers do not help"
 	}

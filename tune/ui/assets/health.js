@@ -36,7 +36,7 @@ export function judge(s, r, point, held = []) {
   if (s.waiters) note('warn', `${plural(s.waiters, 'publisher')} ${s.waiters === 1 ? 'waits' : 'wait'} for room.`, s.waiters);
   if (!sum && s.depth >= 0.8 * s.capacity && s.capacity > 1) note('warn', `The queue is ${share(Math.min(1, s.depth / s.capacity))} full.`, 1);
   if (s.waits_for === 'max_handlers' && notes.length) note('warn', 'The limit of the bus on handlers holds it back.', 2);
-  if (s.waits_for === 'dependency') note('warn', 'Its handlers are late for something that they use, such as a database.', 2);
+  if (s.waits_for === 'dependency') note('warn', 'Its handlers are held up by something that they use, such as a database.', 2);
   if (s.parked) note('warn', `${plural(s.parked, 'envelope')} done here, without room at the next stage.`, 1);
   if (theirs.length) note('warn', `Publishers are told no, ${perSecond(theirs.reduce((n, x) => n + x.rate, 0))}: ${theirs.map((x) => why(x.why)).join('; ')}.`, 0);
   notes.sort((a, b) => rank[b.level] - rank[a.level] || b.weight - a.weight);

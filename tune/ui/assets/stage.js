@@ -64,7 +64,7 @@ function Advice({ advice: a, of: { s, cause, serves = 1 }, set }) {
   if (s.pull) return html`<p class="advice">Consumers pull its work${a.for_80 > 0 && `, and take ${time(a.service)} for each`}. How many there are, the program decides.</p>`;
   if (s.waits_for === 'max_handlers') return html`<p class="advice">More handlers would not help here. <a href="#/bus">The bus</a> allows ${count(model.now.bus.max_handlers)} in all stages.</p>`;
   if (s.waits_for === 'keys') return html`<p class="advice">More handlers would not help here: what waits has the keys of calls that are under way.</p>`;
-  if (s.waits_for === 'dependency') return html`<p class="advice">More handlers would not help here: they are late for something that they use, so the shedder lets fewer run.</p>`;
+  if (s.waits_for === 'dependency') return html`<p class="advice">More handlers would not help here: the shedder lets fewer run, so that what they use can keep up.</p>`;
   if (!a.for_80) return html`<p class="advice quiet">No handler call has ended of late.</p>`;
   const want = Math.max(1, Math.ceil(a.for_80 * serves));
   const better = want > s.concurrency && a.utilisation > 0.85;
