@@ -327,7 +327,7 @@ func (s *Stage) claimFrom(ex *executor, q *fifo, limit int, force bool) bool {
 			return false
 		}
 		if n = s.allowedLocked(ex, head, n, force); n == 0 {
-			if to := s.blockedOn.Load(); to != nil && (to.brisk() || s.mu.topic != nil) {
+			if to := s.blockedOn.Load(); to != nil && (s.mayStall(q, to) || s.mu.topic != nil) {
 				s.mu.stalled = true // for too short a time to let others pass, which a topic never does
 				return false
 			}
@@ -361,6 +361,9 @@ func (s *Stage) startClaimLocked(ex *executor, now int64) {
 		s.blockedOn.Store(nil)
 	}
 	s.noteWorkLocked()
+	if s.upstream.list.Load() != nil {
+		s.noteContestLocked()
+	}
 	s.noteDepthLocked(c.Size())
 	if s.unattended.Load() && m.pull == nil {
 		s.unattended.Store(false)

@@ -175,25 +175,17 @@ func TestOneSmallClaimDoesNotHalveThoseOfQuickHandlers(t *testing.T) {
 }
 
 // An autoscaler sets any Concurrency, whatever the number of shards is.
-func TestClaimsStayLargeWithMoreHandlersThanShards(t *testing.T) {
-	const n = 10_000
-	metas := []*bus.Meta{{Class: "high"}, {Class: "low"}}
-	for name, classes := range map[string][]bus.Class{"plain": nil, "classes": {{Name: "high", MinShare: 40}, {Name: "low", MinShare: 20}}} {
-		t.Run(name, func(t *testing.T) {
-			bustest.Run(t, bus.Config{Shards: 2}, func(t *testing.T, b *bus.Bus) {
-				first := newSleeper(t, b, "first", bus.StageConfig{Concurrency: 16, Classes: classes}, quickCall)
-				newSleeper(t, b, "next", bus.StageConfig{Concurrency: 4}, 4*quickCall)
-				bustest.Start(t, b)
-				slip, before := bus.Via("next"), 0
-				for range 2 { // the first time the handlers are not known yet
-					before = first.Claims()
-					for i := range n {
-						require.NoError(t, first.Publish(t.Context(), &bus.Envelope{Slip: slip, Meta: metas[i%2]}))
-					}
-					time.Sleep(time.Second)
-				}
-				require.Less(t, first.Claims()-before, n/20)
-			})
-		})
-	}
+func TestClaimsOfClassesStayLargeWithMoreHandlersThanShards(t *testing.T) {
+	onShards(t, "no keys", 2, func(t *testing.T, b *bus.Bus) {
+		const n = 9000
+		classes := []bus.Class{{Name: "high", MinShare: 50}, {Name: "normal", MinShare: 20}, {Name: "low", MinShare: 10}}
+		s := newSleeper(t, b, "s", bus.StageConfig{Capacity: n, Concurrency: 4, Classes: classes}, quickCall)
+		s.Suspend(bus.Hold{By: "test"})
+		for i := range n {
+			require.NoError(t, s.TryPublish(&bus.Envelope{Meta: &bus.Meta{Class: classes[i%3].Name}}))
+		}
+		s.Resume("test")
+		time.Sleep(time.Second)
+		require.Less(t, s.Claims(), n/50)
+	})
 }

@@ -137,7 +137,7 @@ func (l *lanes) noteHeld(s *Stage) {
 // claims of several classes are made from there only.
 func (l *lanes) takeBackHeld(s *Stage) {
 	for _, e := range s.mu.edges {
-		if n := e.held.Len(); n > 0 && e.to.brisk() {
+		if n := e.held.Len(); n > 0 && !slices.ContainsFunc(e.held, func(q fifo) bool { return !s.mayStall(&q, e.to) }) {
 			for i := range e.held {
 				l.q[i].Prepend(&e.held[i])
 			}

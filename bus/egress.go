@@ -293,33 +293,6 @@ func (e *edge) openLocked() bool {
 // parked hops than there are: those that handlers push can keep the edge at the cap for good.
 func (e *edge) overtakenLocked() bool { return e.parked > 0 && e.gone > e.parked }
 
-// brisk says whether handlers that have proved fast are at work in s: it has room
-// soon. When that ends it tells those who want some.
-func (s *Stage) brisk() bool { return s.atWork.Load() && !s.slow.Load() && !s.crowded() }
-
-// crowded says that hops are parked at s. They get all room that comes, so that who only waits for
-// some would wait for ever beside a stage whose handlers push their hops.
-func (s *Stage) crowded() bool { return s.lastHop.Load() > 0 }
-
-// noteWorkLocked notes that a claim was made here, if handlers have proved fast. Not in a part that needs
-// its loop: who wants room there takes turns with it.
-func (s *Stage) noteWorkLocked() {
-	s.mu.worked = true
-	if s.mu.batch >= worthMoving && (s.home == nil || !s.needsLoop()) && !s.atWork.Load() {
-		s.atWork.Store(true)
-	}
-}
-
-// expectWorkLocked is noteWorkLocked for a first executor that has just been started. It often waits for the processor of
-// the stage before, which would park hops one by one meanwhile. It does not count if the last one
-// has found nothing to claim: stages in a ring would wait for, and wake, each other for ever.
-func (s *Stage) expectWorkLocked() {
-	if s.mu.worked {
-		s.noteWorkLocked()
-		s.mu.worked = false
-	}
-}
-
 // leaveWayLocked ends what allowedOne has begun.
 func (ex *executor) leaveWayLocked() {
 	if ex.way == nil {

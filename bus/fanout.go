@@ -64,14 +64,14 @@ func (s *Stage) topicStopsLocked() bool {
 func (s *Stage) topicRoomLocked(n int) int {
 	for _, sub := range *s.mu.topic.subs.Load() {
 		to := sub.to
-		if sub.lag != LagWait || to.slow.Load() || to.crowded() {
+		if sub.lag != LagWait || !to.worthAwaiting() {
 			continue
 		}
 		lot := to.lotFor(n)
 		free := to.roomForCopies()
 		if free < lot {
 			full := s.edgeLocked(to).wantRoom(lot)
-			if full && !to.crowded() && !s.borrowAhead(to, lot) {
+			if full && to.worthAwaiting() && !s.borrowAhead(to, lot) {
 				s.mu.topic.held = true
 				to.watch()
 				return 0

@@ -40,7 +40,7 @@ func (k *keyed) claimSlot(s *Stage, ex *executor, slot *keySlot, force bool) boo
 		return false
 	}
 	n := s.allowedLocked(ex, head, slot.unheld(head, k.mostOf(s, head)), force)
-	for n == 0 && k.loose && !s.waitsBrieflyLocked() {
+	for n == 0 && k.loose {
 		if head = k.setAside(s, slot, queue.Len); head == nil {
 			return false
 		}
@@ -54,13 +54,6 @@ func (k *keyed) claimSlot(s *Stage, ex *executor, slot *keySlot, force bool) boo
 	k.n -= n
 	k.own(ex, slot)
 	return true
-}
-
-// waitsBrieflyLocked says that what has just found no room will be told of some too soon to let others pass. Not if
-// it may be waiting for what was set aside before, of whose start nobody tells.
-func (s *Stage) waitsBrieflyLocked() bool {
-	to := s.blockedOn.Load()
-	return to != nil && to.brisk() && s.heldLocked() == 0
 }
 
 // own gives ex the slot of its claim, unless others may be handled beside that.

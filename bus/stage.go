@@ -189,6 +189,7 @@ type Stage struct {
 	tag     int64    // of a part: see fairClock
 
 	branches  atomic.Bool // of a part: much of its work passes a slow next stage by, see slowBranchLocked
+	contested atomic.Bool // see noteContestLocked
 	shortfall shortfall   // in sharded mode that of the whole counts
 }
 
@@ -297,6 +298,7 @@ type stageMu struct {
 	feedsUntil int64
 	turn       turnSize
 	savings    savings
+	contest    contest
 
 	unrecorded []failure // the first are being recorded, see recordFailures
 }
