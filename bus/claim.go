@@ -361,9 +361,7 @@ func (s *Stage) startClaimLocked(ex *executor, now int64) {
 		s.blockedOn.Store(nil)
 	}
 	s.noteWorkLocked()
-	if s.upstream.list.Load() != nil {
-		s.noteContestLocked()
-	}
+	s.noteContestLocked()
 	s.noteDepthLocked(c.Size())
 	if s.unattended.Load() && m.pull == nil {
 		s.unattended.Store(false)

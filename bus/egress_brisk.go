@@ -46,6 +46,9 @@ const contestLasts = 64
 // noteContestLocked looks for that at each claim. Publishers take each place as it comes, so
 // that a lot of them is never free.
 func (s *Stage) noteContestLocked() {
+	if s.upstream.list.Load() == nil {
+		return // nobody has ever waited for its room
+	}
 	c, accepted := &s.mu.contest, s.mu.count.accepted
 	switch {
 	case accepted != c.accepted && (c.left > 0 || s.upstream.wanting.Load() > 0):

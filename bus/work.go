@@ -103,7 +103,7 @@ func (ex *executor) callLimited(e *Envelope) *Envelope {
 }
 
 // mayShareContext says whether the claim is one for callLimited. The shedder is asked once, about the nearest
-// deadline that is far: what it does not doom, it dooms no later one either.
+// deadline that is far: if that is not doomed, no later one is.
 func (ex *executor) mayShareContext(now int64) bool {
 	shed := ex.stage.shed
 	return !ex.single && !ex.timed && !ex.fetches && (shed == nil || !shed.Doomed(time.Duration(now), time.Duration(now)+soon))
