@@ -47,7 +47,11 @@ func TestWorkUnderWayEntersAFloodedStageOfQuickHandlers(t *testing.T) {
 						require.NoError(t, first.TryPublish(&e))
 						time.Sleep(4 * briefCall)
 					}
-					require.Greater(t, ended.Load(), int64(n/2), "under Credit it gets three quarters, and next to nothing if it only waits")
+					least := int64(n * 8 / 10)
+					if full == bus.Credit && !topic {
+						least = n * 6 / 10 // these get about three quarters
+					}
+					require.Greater(t, ended.Load(), least)
 				})
 			}
 		}
