@@ -61,7 +61,7 @@ func (s *Stage) noteContestLocked() {
 			s.contested.Store(false)
 		}
 	}
-	if c.accepted != accepted {
+	if c.accepted != accepted { // else the line need not change hands
 		c.accepted = accepted
 	}
 }

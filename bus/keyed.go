@@ -217,7 +217,7 @@ func (k *keyed) pushRange(p *queue.Pool[Envelope], c *chunk, a, b int) {
 	}
 }
 
-// whole says whether chunks move in and out whole.
+// whole says whether chunks move in and out whole, whatever their keys are.
 func (k *keyed) whole() bool { return len(k.slots) == 1 && !k.loose }
 
 // pushChunk moves all of c in and returns a chunk for it, which the caller resets when it has released the lock.
