@@ -108,7 +108,7 @@ func (l *lane) publish(ctx context.Context, e *Envelope) error {
 	}
 	err := l.put(ctx, e)
 	if err != nil && l.taken != nil {
-		l.taken.giveBack(e)
+		l.taken.refused(e, s.stampHere())
 	}
 	return err
 }
@@ -192,6 +192,15 @@ func (a *allowance) giveBack(e *Envelope) {
 			a.left++
 			return
 		}
+	}
+}
+
+// refused is giveBack for one that is not asked about by itself next. A full queue refuses blindly, and
+// shedders hear of that only with a question: so if they can tell the work apart, lots pause.
+func (a *allowance) refused(e *Envelope, now int64) {
+	a.giveBack(e)
+	if !e.likeAny() || slices.ContainsFunc(a.stops, func(at stop) bool { return at.stage.mu.classes != nil }) {
+		a.left, a.retry = 0, now+lotLasts
 	}
 }
 

@@ -56,7 +56,7 @@ func (a *Adaptive) unasked(r *Request, most int, v *Verdict) int {
 	if l.Waiting == 0 && l.Busy < l.Concurrency {
 		a.spare(l)
 	}
-	if a.shed {
+	if a.shed || a.congestion.window > 0 || a.mayHaveLongLine(r) {
 		return 0
 	}
 	queue := float64(l.Waiting)
@@ -68,6 +68,16 @@ func (a *Adaptive) unasked(r *Request, most int, v *Verdict) int {
 	v.Service = a.service0
 	v.Wait = toDuration((queue + float64(n)) * a.each)
 	return n
+}
+
+// mayHaveLongLine says that the line of some key or worker may be near its limit, which can be far below
+// the bound. A lot is for any key, so all that waits beside an idle worker is taken for one line.
+func (a *Adaptive) mayHaveLongLine(r *Request) bool {
+	line := float64(r.Behind)
+	if r.Busy+r.Starting < r.Concurrency {
+		line = max(line, float64(r.Waiting-r.Starting))
+	}
+	return line > 0 && r.Concurrency > 1 && 2*line >= a.burstOfOne()
 }
 
 // came counts n units of the class of r that were let in as a lot.
