@@ -162,12 +162,8 @@ func (a *allowance) ended(now int64) bool {
 	return false
 }
 
-// take uses one of the lot for e. One of a sender is asked about in any case, for
-// the sake of the others.
+// take uses one of the lot for e.
 func (a *allowance) take(e *Envelope) bool {
-	if e.Meta != nil && e.Meta.Sender != "" {
-		return false
-	}
 	class := e.Meta.class()
 	for i := range a.came {
 		t := &a.came[i]

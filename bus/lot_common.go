@@ -10,7 +10,7 @@ import (
 // itself.
 //
 // hot: 0 allocs, no time while a lot lasts and handlers are fast
-func (s *Stage) publishCleared(ctx context.Context, e *Envelope, g gates) (done bool, err error) {
+func (s *Stage) publishCleared(ctx context.Context, e *Envelope, par *parent, g gates) (done bool, err error) {
 	asks := s.asksShedders(e, g)
 	if s.bus.mustCheckWay(e) || (asks && !s.usesLots()) {
 		return false, nil
@@ -21,9 +21,9 @@ func (s *Stage) publishCleared(ctx context.Context, e *Envelope, g gates) (done 
 		return false, nil
 	}
 	if !asks {
-		return true, s.enter(ctx, e, nil)
+		return true, s.enter(ctx, e, par)
 	}
-	return s.enterByLot(e, left, now), nil
+	return s.enterByLot(e, par, left, now), nil
 }
 
 // asksShedders says whether there may be one on the way of e, by the gates of s.
@@ -35,23 +35,23 @@ func (s *Stage) asksShedders(e *Envelope, g gates) bool {
 // seldom to use a lot up.
 func (s *Stage) usesLots() bool { return s.shed != nil && !s.slow.Load() && !s.idle.Load() }
 
-// enterByLot enters e as one of a lot. All who publish without a Producer share those of
+// enterByLot enters e as one of a lot. All who publish without a lane share those of
 // the stage, since they take its lock anyhow.
-func (s *Stage) enterByLot(e *Envelope, left time.Duration, now int64) bool {
+func (s *Stage) enterByLot(e *Envelope, par *parent, left time.Duration, now int64) bool {
 	s.mu.LockAmong(&s.entering)
 	a := s.lotLocked(e, now)
 	entered := a != nil && left >= soon+a.way && a.take(e)
-	if entered && s.joinLocked(e, now) {
+	if entered && (par == nil || s.anonymousLocked(par)) && s.joinLocked(e, now) {
 		s.door.standing.end()
 		s.mu.Unlock()
 		return true
 	}
-	if entered && !s.takePlaceLocked(e, nil) {
+	if entered && !s.takePlaceLocked(e, par) {
 		a.giveBack(e)
 		entered = false
 	}
 	if entered {
-		s.admitLocked(e, nil, now)
+		s.admitLocked(e, par, now)
 	}
 	s.unlockAndStart()
 	return entered
@@ -60,9 +60,6 @@ func (s *Stage) enterByLot(e *Envelope, left time.Duration, now int64) bool {
 // lotLocked is the common lot for e, if there is one. It releases the lock while it asks
 // for the next one.
 func (s *Stage) lotLocked(e *Envelope, now int64) *allowance {
-	if s.mu.desk != nil {
-		return nil
-	}
 	a, lasts := s.mu.lots.pick(e, now)
 	if a == nil || lasts {
 		return a

@@ -12,7 +12,7 @@ import (
 // times faster than Stage.Publish where many publish at once, because it has a
 // lane of its own into the stage, and asks a shedder for many envelopes at once while
 // far less waits than may. A stage with InOrder, one that drops the oldest, and one with
-// Credit and Classes or a shedder, has no lanes, and only the first 256 producers of a stage
+// Credit and Classes, has no lanes, and only the first 256 producers of a stage
 // have one; the others publish like Stage.Publish.
 //
 // What is in a lane may pass what has come by another way, or be passed by it, also with

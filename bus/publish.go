@@ -253,8 +253,8 @@ func (s *Stage) publishSlow(ctx context.Context, e *Envelope, par *parent) error
 	if err := s.shedAgain(ctx, e, par); err != nil {
 		return err
 	}
-	if g&^gateShed == 0 && par == nil && !ended(ctx) {
-		if done, err := s.publishCleared(ctx, e, g); done {
+	if g&^gateShed == 0 && (par == nil || (par.later == nil && par.lane == nil)) && !ended(ctx) {
+		if done, err := s.publishCleared(ctx, e, par, g); done {
 			return err
 		}
 	}

@@ -30,9 +30,6 @@ func (s *Stage) shareShedder(whole *Stage) {
 	if len(s.mu.cfg.Classes) > 1 {
 		s.load.below = new([maxClasses]atomic.Int32)
 	}
-	if s.mu.cfg.Full == Credit {
-		s.laneless.Store(true)
-	}
 }
 
 // savedInParts is how many starts a class may save up in each part of a stage with a shedder.

@@ -99,7 +99,7 @@ func (s *Stage) apply(old, next *StageConfig) {
 		s.keepLimitsLocked()
 	}
 	m.cfg = *next
-	if next.Full == DropOldest || (next.Full == Credit && s.sortsLanes()) {
+	if next.Full == DropOldest || (next.Full == Credit && m.classes != nil) {
 		s.closeLanesLocked()
 	}
 	shown := *next

@@ -4,7 +4,7 @@ import "time"
 
 // Lot says how many units, up to most, may be let in without a question for each
 // of them, and what way a unit like the one that r describes has before it. It is
-// 0 unless every one of them would be admitted, whatever its class: in Off and
+// 0 unless every one of them would be admitted, whatever its class, key and sender: in Off and
 // killed, and where the policy is [Adaptive] and far less waits than it lets wait.
 // A lot is no admission: tell of those that came with [Shedder.Came], and do not
 // use it for longer than about a millisecond.
@@ -49,7 +49,7 @@ const lotsBelow = 8
 // unasked is how many units, up to most, admit would let in one after the other. It
 // does not count them.
 func (a *Adaptive) unasked(r *Request, most int, v *Verdict) int {
-	if !a.warm || a.guarded || r.Guards.measured() || r.Sender != "" || r.Held {
+	if !a.warm || a.guarded || r.Guards.measured() || r.Held {
 		return 0
 	}
 	l := a.advance(r.Now, &r.Load)

@@ -40,7 +40,12 @@ func TestALotIsLetInWhereNoneWouldBeRefused(t *testing.T) {
 	require.Zero(t, n, "at the bound")
 	r.Waiting, r.Ahead, r.Sender = 0, 0, "a"
 	n, _ = s.Lot(&r, 64)
-	require.Zero(t, n, "the share of a sender is looked at one by one")
+	require.Equal(t, 64, n, "senders have no shares while nothing is refused")
+	r.Waiting, r.Ahead = 10*s.Bound(), 10*s.Bound()
+	require.Equal(t, shedder.Refuse, s.Decide(&r).Action)
+	r.Waiting, r.Ahead = 0, 0
+	n, _ = s.Lot(&r, 64)
+	require.Zero(t, n, "now they have")
 }
 
 func TestNoLotWhereEachIsAskedAbout(t *testing.T) {
