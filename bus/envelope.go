@@ -21,7 +21,8 @@ type Header struct {
 type Meta struct {
 	// ID is the user's own identity of the envelope, beside the bus's number.
 	ID string
-	// Sender names who published it.
+	// Sender names who published it. The default shedder gives each an equal share in an overload.
+	// Work without one has no share: name all senders of a stage, or none.
 	Sender string
 	// Class names a priority class of the stage. Empty, or a name that a stage
 	// does not know, means its last class.

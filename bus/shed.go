@@ -228,7 +228,7 @@ func (a *asking) noteRefusal(err error) {
 	}
 	for i := range a.asked[:a.n] {
 		q := &a.asked[i]
-		q.req.Full = !q.req.Later || (q.stage.crowded() && q.stage.hopRoom() <= 0)
+		q.req.Full = !q.req.Later || ((q.stage.crowded() || q.stage.brisk()) && q.stage.stopsHops(q.req.Waiting))
 	}
 }
 
@@ -321,7 +321,7 @@ func (s *Stage) describeLoad(a *asking, e *Envelope, own int32, r *shedder.Reque
 	var unasked extension
 	a.extension, unasked = m.extensions.next(a.tails)
 	s.mu.Unlock()
-	r.Inbound = s.inbound(a, before, postponed, late)
+	r.Inbound = s.inbound(a, r.Waiting, before, postponed, late)
 	others := int(s.door.asking.Add(1) - 1 - own) // at the door together: each counts for the next
 	r.Passes = others < free
 	r.Waiting += others + behind

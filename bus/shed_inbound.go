@@ -3,22 +3,30 @@ package bus
 import (
 	"cmp"
 
+	"github.com/sedabus/seda/internal/queue"
 	"github.com/sedabus/seda/shedder"
 )
 
 // inbound is how many of those in the stages before will be at s sooner than the publish.
 // What is postponed may be so for hours: only the forecast holds it against work that is not.
-func (s *Stage) inbound(a *asking, before, postponed int, late bool) (n int) {
+func (s *Stage) inbound(a *asking, waiting, before, postponed int, late bool) (n int) {
 	if a.delayed {
 		before, postponed = before+postponed, 0
 	}
-	if a.later && (s.hopRoom() <= 0 || late) {
+	if a.later && (s.stopsHops(waiting) || late) {
 		n = before // nothing before gets on while hops find no room here
 	}
 	if a.transit > 0 && n < before+postponed {
 		n = max(n, min(s.door.coming.count(a.now, a.transit), before+postponed))
 	}
 	return n
+}
+
+// stopsHops says that the stages before get on only as s does, where so many wait. Quick handlers make room
+// for a whole claim at a time, so that there mostly is some.
+func (s *Stage) stopsHops(waiting int) bool {
+	room := s.hopRoom()
+	return room <= 0 || (!s.slow.Load() && room < int64(min(waiting, queue.Len)))
 }
 
 // postponedOfAll is how many publishes for later wait in s and its siblings.

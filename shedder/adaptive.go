@@ -238,8 +238,10 @@ func (a *Adaptive) judge(r *Request, l *Load, c *class, v *Verdict) {
 	}
 	v.Wait = toDuration(w.mean)
 	if r.Deadline != 0 && a.late(r, l, v, w) {
+		a.lostToOthers(r, ahead)
 		return
 	}
+	a.fair.tight = a.shed && a.nearlyLate(r, w)
 	a.byLengths(r, l, c, v, queue, ahead, idle)
 }
 
@@ -297,27 +299,6 @@ func (a *Adaptive) decide(r *Request, l *Load, c *class, v *Verdict, queue, ahea
 		a.turnAway(v, a.rule(queue), bound, queue)
 	}
 }
-
-// share applies the fairness, completes v if it refuses, and returns how many
-// may wait for the sender; served says that all of its class fits.
-func (a *Adaptive) share(r *Request, v *Verdict, bound, queue float64, served bool) (room float64, ok bool) {
-	if served { // no sender is held back then
-		a.fair.pass()
-		return bound, true
-	}
-	ok, modest := a.fair.admit(a, r.Sender, queue)
-	switch {
-	case !ok:
-		a.refuse(v, RuleFair, a.fair.level*1e9, a.fair.asked*1e9)
-	case modest: // what is over falls on those who ask for more than the others
-		return min(bound*modestRoom+a.coming.doubt, a.cap), true // these may come by a longer way, and overshoot
-	}
-	return bound, ok
-}
-
-// modestRoom is by how much the bound is higher for senders that ask for less
-// than their share.
-const modestRoom = 1.5
 
 // pushOut completes v to an admission in place of another.
 func (a *Adaptive) pushOut(v *Verdict, limit, value float64) {

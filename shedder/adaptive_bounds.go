@@ -22,7 +22,7 @@ func (a *Adaptive) bounds(mean, rate float64) (low, high, timed float64) {
 	}
 	floor = (min(floor, a.k.floorTime*mean*rate)+a.k.slower)*usual/mean - a.k.slower
 	target := max(a.cfg.TargetFactor*usual, float64(a.cfg.MinTarget)) * rate
-	low = max(max(target, floor), 1+math.Sqrt(a.workers))
+	low = max(max(target, floor), a.leastQueue())
 	usual *= sure / mean // no bursts on top of a service that got slow
 	timed = max(a.cfg.BurstFactor*usual, a.k.patience*a.batched()*float64(a.cfg.MinTarget)) * rate
 	high = max(timed, float64(a.cfg.BurstJobs)*usual/mean)

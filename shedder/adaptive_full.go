@@ -1,9 +1,6 @@
 package shedder
 
-import (
-	"math"
-	"time"
-)
+import "time"
 
 // A queue may be full before the bound is reached: it is small, has few credits, or its handlers
 // are quick. It then refuses whoever comes, and the law, which refuses nobody, tells neither classes
@@ -23,7 +20,7 @@ func (a *Adaptive) foundFull(r *Request) {
 	if !a.warm || r.Waiting < 1 || (r.Classes <= 1 && r.Sender == "") {
 		return
 	}
-	if a.demand.beyond() <= a.k.standingAt { // a small queue is full by chance now and then
+	if a.demand.beyond() <= a.k.standingAt && !a.busyForLong(r) { // a small queue is full by chance now and then
 		return
 	}
 	waiting := float64(r.Waiting)
@@ -35,6 +32,13 @@ func (a *Adaptive) foundFull(r *Request) {
 	a.refused, a.shed, a.shedAt = true, true, a.now
 }
 
+// busyForLong says that the queue has not run dry for many times its length. The demand does not show a mild
+// overload of quick handlers: their clock moves once a claim, so that all work seems to come in lumps.
+func (a *Adaptive) busyForLong(r *Request) bool {
+	const lengths = 8
+	return a.demand.asked > a.demand.done && float64(a.now-a.spareAt)*a.drain > max(a.k.demandJobs, lengths*float64(r.Waiting))
+}
+
 // belowCeiling returns a bound that leaves places for high classes and modest senders,
 // unless workers would idle for it.
 func (a *Adaptive) belowCeiling(bound float64) float64 {
@@ -42,5 +46,5 @@ func (a *Adaptive) belowCeiling(bound float64) float64 {
 	if !a.shed || a.now >= c.until {
 		return bound
 	}
-	return min(bound, c.waiting, max(c.waiting/modestRoom, 1+math.Sqrt(a.workers)))
+	return min(bound, c.waiting, max(c.waiting/modestRoom, a.leastQueue()))
 }

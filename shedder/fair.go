@@ -7,7 +7,8 @@ import "strings"
 // unit of a sender that asks at rate d with weight min(1, level/d), after core-
 // stateless fair queueing (Stoica, Shenker, Zhang, SIGCOMM 1998), but by adding
 // the weights up instead of by chance, and moves the level until what passes is
-// what the stage gets done.
+// a little more than the stage gets done. The bound refuses that rest, and all of a mild
+// overload, from those who are above a second level: the share itself.
 type fair struct {
 	size    int
 	index   map[string]int
@@ -15,11 +16,14 @@ type fair struct {
 	swept   uint32
 
 	level  float64 // units a nanosecond for each sender
-	asked  float64 // rate of the sender that was refused last
+	share  float64 // the level at which no more would pass than is done
+	due    float64 // what would have, since from
+	asked  float64 // rate of the latest sender
 	passed float64 // since from
 	total  float64
 	from   float64 // ns
 	on     bool
+	tight  bool    // the request under way is nearlyLate
 	latest *sender // of senders: that of the request under way, if admit was asked about it
 }
 
@@ -36,31 +40,44 @@ const others = 0
 // admit says whether one more unit of name may wait, behind queue others, and
 // whether the sender asks for less than its share.
 func (f *fair) admit(a *Adaptive, name string, queue float64) (ok, modest bool) {
+	s := f.count(a, name)
+	f.latest = s
+	s.credit = min(s.credit+f.weight(f.level), mostCredit)
+	ok = s.credit >= 1 || queue < a.low*a.k.fairShort && s.credit > -mostDue // never let the stage run dry
+	if ok {
+		s.credit--
+		f.passed++
+	}
+	modest = f.asked <= f.share
+	f.adjust(a)
+	return ok, modest
+}
+
+// count notes that name asks for one more unit.
+func (f *fair) count(a *Adaptive, name string) *sender {
 	if !f.on {
 		f.start(a)
 	}
 	s := f.find(a, name)
-	f.latest = s
 	s.asked.add(a.epoch)
+	f.asked = s.asked.count(a.epoch, a.part()) * a.perSpan
+	f.due += f.weight(f.share)
 	f.total++
-	rate := s.asked.count(a.epoch, a.part()) * a.perSpan
-	weight := 1.0
-	if rate > f.level {
-		weight = f.level / rate
+	return s
+}
+
+// weight is the part of the latest sender's units that a level passes.
+func (f *fair) weight(level float64) float64 {
+	if f.asked > level {
+		return level / f.asked
 	}
-	s.credit = min(s.credit+weight, mostCredit)
-	ok = s.credit >= 1 || queue < a.low*a.k.fairShort && s.credit > -mostDue // never let the stage run dry
-	if ok {
-		s.credit--
-	}
-	if ok {
-		f.passed++
-	}
-	f.adjust(a)
-	if !ok {
-		f.asked = rate
-	}
-	return ok, weight == 1
+	return 1
+}
+
+// lose counts a unit of name that was refused before the fairness was asked.
+func (f *fair) lose(a *Adaptive, name string) {
+	f.count(a, name)
+	f.passed += f.weight(f.level)
 }
 
 // modest counts a request of name, and says whether that asks for no more than an equal share of so many in an epoch.
@@ -77,6 +94,7 @@ func (f *fair) modest(a *Adaptive, name string, all float64) bool {
 // pass counts work that was let in without asking: others get less.
 func (f *fair) pass() {
 	f.passed++
+	f.due++
 	f.total++
 }
 
@@ -92,8 +110,8 @@ func (f *fair) start(a *Adaptive) {
 	f.on = true
 	clear(f.index)
 	f.senders, f.latest = f.senders[:0], nil
-	f.level = a.drain
-	f.passed, f.total, f.from = 0, 0, float64(a.now)
+	f.level, f.share = a.drain, a.drain
+	f.passed, f.due, f.total, f.from = 0, 0, 0, float64(a.now)
 }
 
 // adjust moves the level so that a little more passes than is worked off: the
@@ -104,9 +122,12 @@ func (f *fair) adjust(a *Adaptive) {
 	if f.total < every || gone <= 0 {
 		return
 	}
-	want := a.drain * gone * (1 + a.k.fairOver)
-	f.level = clampTo(f.level*clampTo(want/max(f.passed, 1), 0.5, 2), a.drain*1e-6, a.drain)
-	f.passed, f.total, f.from = 0, 0, float64(a.now)
+	moved := func(level, passed, want float64) float64 {
+		return clampTo(level*clampTo(want/max(passed, 1), 0.5, 2), a.drain*1e-6, a.drain)
+	}
+	f.level = moved(f.level, f.passed, a.drain*gone*(1+a.k.fairOver))
+	f.share = min(moved(f.share, f.due, a.drain*gone), f.level)
+	f.passed, f.due, f.total, f.from = 0, 0, 0, float64(a.now)
 }
 
 // find returns the sender of that name, making a place for it if there is one.

@@ -1,0 +1,91 @@
+package bus_test
+
+import (
+	"cmp"
+	"context"
+	"math/rand/v2"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+)
+
+// tenancy is an overload of two handlers by three senders, or a low class, beside one that asks for a tenth of what these can do.
+type tenancy struct {
+	load     float64
+	service  time.Duration
+	within   time.Duration // 0 is no deadline
+	capacity int
+	classes  bool
+	front    bool // a quicker stage without a shedder comes first
+}
+
+func (c tenancy) build(t *testing.T, b *bus.Bus) (*bus.Stage, bus.Slip) {
+	t.Helper()
+	stage := func(name string, config bus.StageConfig, quicker time.Duration) *bus.Stage {
+		if config.Capacity, config.Concurrency = c.capacity, 2; c.classes {
+			config.Classes = []bus.Class{{Name: "high"}, {Name: "low"}}
+		}
+		return bustest.Stage(t, b, name, config, bus.Typed(func(_ context.Context, d time.Duration, _ *bus.Envelope) error {
+			time.Sleep(d / quicker)
+			return nil
+		}))
+	}
+	defer bustest.Start(t, b)
+	if s := stage("s", bus.StageConfig{Shedder: shell(t, nil)}, 1); !c.front {
+		return s, bus.Slip{}
+	}
+	return stage("front", bus.StageConfig{}, 20), bus.Via("s")
+}
+
+// refused returns the part of the modest one's work that is, once the overload stands.
+func (c tenancy) refused(t *testing.T, b *bus.Bus) float64 {
+	t.Helper()
+	s, slip := c.build(t, b)
+	r, n := rand.New(rand.NewPCG(1, 2)), int(6000*c.load)
+	var asked, refused float64
+	for i := range n {
+		time.Sleep(time.Duration(r.ExpFloat64() * float64(c.service) / 2 / c.load))
+		e := bus.Envelope{Payload: time.Duration(r.ExpFloat64() * float64(c.service)), Slip: slip, Meta: &bus.Meta{Sender: strconv.Itoa(i % 3)}}
+		modest := r.Float64() < 0.1/c.load
+		if modest {
+			e.Meta = &bus.Meta{Sender: "modest", Class: "high"}
+		}
+		if c.classes {
+			e.Meta.Sender = ""
+		}
+		if c.within > 0 {
+			e.SetDeadline(time.Now().Add(c.within))
+		}
+		if err := s.TryPublish(&e); modest && i > n/2 {
+			if asked++; err != nil {
+				refused++
+			}
+		}
+	}
+	return refused / asked
+}
+
+func TestModestWorkPassesWhateverKeepsTheQueueShort(t *testing.T) {
+	const quick = 10 * time.Microsecond
+	for name, c := range map[string]tenancy{
+		"the bound in a mild overload":    {load: 1.3},
+		"deadlines":                       {load: 2, within: 9 * time.Millisecond},
+		"the capacity in a mild overload": {load: 1.2, service: quick, capacity: 128, classes: true},
+		"the capacity of a stage before":  {load: 3, service: quick, capacity: 128, classes: true, front: true},
+		"the bound of a later stage":      {load: 4, service: quick, classes: true, front: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c.service = cmp.Or(c.service, time.Millisecond)
+			bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+				refused := c.refused(t, b)
+				t.Logf("refused %.3f", refused)
+				require.Less(t, refused, 0.05)
+			})
+		})
+	}
+}

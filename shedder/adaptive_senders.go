@@ -1,0 +1,54 @@
+package shedder
+
+import "math"
+
+// share applies the fairness, completes v if it refuses, and returns how many
+// may wait for the sender; served says that all of its class fits.
+func (a *Adaptive) share(r *Request, v *Verdict, bound, queue float64, served bool) (room float64, ok bool) {
+	if served { // no sender is held back then
+		a.fair.pass()
+		return bound, true
+	}
+	ok, modest := a.fair.admit(a, r.Sender, queue)
+	switch {
+	case !ok:
+		a.refuse(v, RuleFair, a.fair.level*1e9, a.fair.asked*1e9)
+	case modest: // what is over falls on those who ask for more than the others
+		return min(bound*modestRoom+a.coming.doubt, a.cap), true // these may come by a longer way, and overshoot
+	case a.fair.tight && queue < bound:
+		if queue >= a.low {
+			a.spend(1) // as a refusal for the deadline would
+		}
+		a.turnAway(v, RuleFair, a.fair.share*1e9, a.fair.asked*1e9)
+		return bound, false
+	}
+	return bound, ok
+}
+
+// modestRoom is by how much the bound is higher for senders that ask for less
+// than their share.
+const modestRoom = 1.5
+
+// Deadlines may keep the queue below the bound, and like a full queue they refuse whoever comes. So
+// that starts the fairness, too, and who is above its share stops short of what its deadline allows.
+
+// lostToOthers is told of r, which would be late behind so many.
+func (a *Adaptive) lostToOthers(r *Request, ahead float64) {
+	if r.Sender != "" && ahead >= a.leastQueue() && a.demand.asked > a.demand.done && a.inTime(r, wait{of: a.low}) {
+		a.shed, a.shedAt = true, a.now
+		a.fair.lose(a, r.Sender)
+	}
+}
+
+// nearlyLate says that r, of a sender, would take one of the last places that its deadline allows.
+func (a *Adaptive) nearlyLate(r *Request, w wait) bool {
+	w.mean, w.services = w.mean*modestRoom, w.services*modestRoom
+	return r.Sender != "" && r.Deadline != 0 && w.ahead >= a.leastQueue() && !a.inTime(r, w)
+}
+
+func (a *Adaptive) inTime(r *Request, w wait) bool {
+	return float64(max(r.Now, 0))+float64(max(r.Transit, 0))+a.needs(w, a.mean, a.deviation) <= float64(r.Deadline)
+}
+
+// leastQueue is how many have to wait so that workers do not idle by chance.
+func (a *Adaptive) leastQueue() float64 { return 1 + math.Sqrt(a.workers) }
