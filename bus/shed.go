@@ -228,7 +228,7 @@ func (a *asking) noteRefusal(err error) {
 	}
 	for i := range a.asked[:a.n] {
 		q := &a.asked[i]
-		q.req.Full = !q.req.Later || ((q.stage.crowded() || q.stage.brisk()) && q.stage.stopsHops(q.req.Waiting))
+		q.req.Full = !q.req.Later || q.isFull()
 	}
 }
 
@@ -304,6 +304,7 @@ func (s *Stage) describeLoad(a *asking, e *Envelope, own int32, r *shedder.Reque
 		s.weighBranchesLocked(&r.Load, r.Class, a.on)
 		r.Starting = s.startingOfAllLocked()
 		s.describeGatheredLocked(e, r)
+		r.Place = max(r.Place, s.placeInSlotLocked(key, &r.Load, a.before))
 	}
 	free := 0
 	if r.Waiting > 0 && (!a.later || !s.crowded()) { // hops that are parked may have got other keys on their way

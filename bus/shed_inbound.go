@@ -52,3 +52,9 @@ func (s *Stage) goOnLocked(e *Envelope, l *shedder.Load) (all, inFront int) {
 
 // outOfLineLocked is how many are still to go on from s that are not in its Load.
 func (s *Stage) outOfLineLocked() int { return s.mu.delayed + max(0, s.mu.parked) }
+
+// isFull says that the later stage which q was put to holds those before it back, or one line in it does.
+func (q *question) isFull() bool {
+	s, r := q.stage, &q.req
+	return ((s.crowded() || s.brisk()) && s.stopsHops(r.Waiting)) || 2*r.Place > r.Capacity
+}

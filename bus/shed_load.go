@@ -325,6 +325,36 @@ func (s *Stage) lessWantedLocked(free int) int {
 	return 0
 }
 
+// placeInSlotLocked is Request.Place where quick handlers claim whole slots, each of which is then the queue of
+// one. It is 0 for a short one that has to wait for a handler as well, or which a backlog of so many in the stages before may fill.
+func (s *Stage) placeInSlotLocked(key string, l *shedder.Load, before int) int {
+	m, k := &s.mu, s.mu.keyed
+	if k == nil || len(k.slots) == 1 || key == "" || m.batch <= 1 || m.pull != nil {
+		return 0
+	}
+	slot := k.slotOf(key)
+	if len(slot.held) > 0 { // its keys are told apart
+		return 0
+	}
+	n := slot.q.Len() + s.unstartedOfLocked(slot)
+	long := n*l.Concurrency >= l.Waiting
+	if long || (before < mostBatch && s.lessWantedLocked(min(l.Concurrency-l.Busy, s.idleLocked())) > 0) {
+		return 1 + n
+	}
+	return 0
+}
+
+// unstartedOfLocked is how many wait in the claim that owns slot.
+func (s *Stage) unstartedOfLocked(slot *keySlot) int {
+	for i := 0; slot.busy && i < len(s.mu.execs); i++ {
+		if ex := s.mu.execs[i]; ex.slot == slot && !ex.single {
+			w := ex.claim.Load()
+			return claimLim(w) - claimCur(w)
+		}
+	}
+	return 0
+}
+
 func (s *Stage) followersLocked(r *shedder.Request) int {
 	return s.mu.keyed.followersOf(r.Key) + s.mu.locks.followersOf(r.Key, r.Class)
 }

@@ -46,6 +46,7 @@ import (
 //     that, and it may have its part of the bound, or what keeps the worker busy for 95 % of the time.
 //   - While workers idle, no more may wait for one key ([Request.Behind]) or one worker than there are places
 //     left, or than may in a burst for a single worker. For a key that holds also while all are busy.
+//     A line that has filled the queue ([Request.Full]) gets half of what that held, or [AdaptiveConfig.BurstJobs], until it runs dry.
 //     The line of a [Request.Key] that does not run dry comes down to such a burst. Budget and [Guards.MaxTarget] hold for such lines, too.
 //   - While work is refused, senders get equal shares of what is done, and none
 //     more than it asks for.
@@ -74,6 +75,7 @@ type Adaptive struct {
 	coming  announced
 	ceiling ceiling
 	lines   lines
+	filled  filled
 	doubt   doubt
 	quick   quickest
 	useful  useful
@@ -248,7 +250,7 @@ func (a *Adaptive) judge(r *Request, l *Load, c *class, v *Verdict) {
 // byLengths is the rest of judge, for work that would be in time.
 func (a *Adaptive) byLengths(r *Request, l *Load, c *class, v *Verdict, queue, ahead float64, idle bool) {
 	if limit, long := a.longLine(r); long && !a.coming.here {
-		a.refuse(v, RuleKey, limit, float64(lineOf(r)))
+		a.refuse(v, RuleKey, limit, float64(max(lineOf(r), a.fillingLine(r))))
 		return
 	}
 	if r.Place > 0 {
@@ -354,6 +356,7 @@ func (a *Adaptive) Undo(r *Request) {
 	}
 	if r.Full {
 		a.foundFull(r)
+		a.foundFilled(r)
 	}
 	if r.Sender != "" {
 		a.fair.undo(r.Sender)

@@ -1,6 +1,9 @@
 package shedder
 
-import "math"
+import (
+	"math"
+	"time"
+)
 
 // The bound is made for all workers. What waits for one key, or in the queue of one worker, is worked off by
 // one: within that bound it could take every place of the stage, and keep work from those that idle.
@@ -27,9 +30,43 @@ func placesLeft(r *Request) float64 {
 	return float64(r.Capacity) - float64(r.Waiting) - float64(r.Aside)
 }
 
+// filled is how many waited when the queue itself refused work for a line while workers idled. A line may have a burst for one
+// worker whatever is left, and with quick ones that is all places; a window of credits has fewer than Capacity. So once
+// a line has taken them it goes by those that there were, until it runs dry.
+type filled struct {
+	places float64
+	until  time.Duration
+}
+
+// foundFilled is told of r, which was admitted and got no place.
+func (a *Adaptive) foundFilled(r *Request) {
+	if line := lineOf(r); a.warm && a.sticksOut(r, line) {
+		a.filled = filled{float64(r.Waiting), a.dryAt(line)}
+	}
+}
+
+// fillingLine is the length of the line of r if it may be such a one, also while all workers are busy for a moment; else 0.
+func (a *Adaptive) fillingLine(r *Request) int {
+	if line := max(r.Place-1, r.Behind); a.now < a.filled.until && a.sticksOut(r, line) {
+		return line
+	}
+	return 0
+}
+
+// sticksOut says that a line is long, and has half as much again as one worker's part of what waits.
+func (a *Adaptive) sticksOut(r *Request, line int) bool {
+	return line >= a.cfg.BurstJobs && float64(line)*a.workers > 1.5*float64(r.Waiting)
+}
+
+// dryAt is when a line is worked off if none joins it.
+func (a *Adaptive) dryAt(line int) time.Duration {
+	return a.now + toDuration((float64(line)+1)*a.mean)
+}
+
 // longLine says whether r would join a line that is at its limit, and returns that.
 func (a *Adaptive) longLine(r *Request) (limit float64, long bool) {
-	line := float64(lineOf(r))
+	filling := a.fillingLine(r)
+	line := float64(max(lineOf(r), filling))
 	if r.Later { // less what is gone by then, although all that is under way may join it
 		line -= max(0, float64(r.Transit)/a.mean-float64(r.Inbound))
 	}
@@ -42,6 +79,10 @@ func (a *Adaptive) longLine(r *Request) (limit float64, long bool) {
 	}
 	if left := placesLeft(r); r.Capacity > 0 && line >= left {
 		limit = min(limit, max(left, a.burstOfOne()))
+	}
+	if filling > 0 {
+		a.filled.until = max(a.filled.until, a.dryAt(filling))
+		limit = min(limit, max(a.filled.places-float64(r.Waiting), float64(a.cfg.BurstJobs)))
 	}
 	if a.cfg.Budget > 0 {
 		limit = min(limit, float64(a.cfg.Budget)/2/a.mean)

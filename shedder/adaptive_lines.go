@@ -56,7 +56,7 @@ func (a *Adaptive) standingLimit(r *Request) float64 {
 		*k = longKey{hash: hash, since: a.now}
 		ls.n++
 	}
-	k.until = a.now + toDuration((float64(r.Behind)+1)*a.mean)
+	k.until = a.dryAt(r.Behind)
 	burst := a.high
 	if r.Capacity > 0 {
 		burst = min(burst, float64(r.Capacity))

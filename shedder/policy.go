@@ -91,7 +91,7 @@ type Request struct {
 	// behind keys that are stuck. The bus sets it with Behind.
 	Aside int
 	// Place is the work's place, from 1, in the queue of the one worker that can serve it, where each
-	// has a queue of its own, as shards have for keys. 0 is that any worker can.
+	// has a queue of its own, as shards have for keys, and quick handlers for a group of keys. 0 is that any worker can.
 	Place int
 	// Class is the priority class, 0 the highest, of Classes.
 	Class, Classes int
@@ -101,7 +101,7 @@ type Request struct {
 	// Sender and Key are for policies that are fair to, or limit, each of them.
 	Sender, Key string
 	// Full is set for Undo if it was the queue that refused the work, for want of a place.
-	// With Later that is the queue of the first stage, while this one is full as well.
+	// With Later that is the queue of the first stage, while this one is full as well, or half full of those before its Place.
 	Full bool
 	// Guards are the guard rails in force; the shedder sets it.
 	Guards *Guards
