@@ -120,9 +120,10 @@ func (s *Stage) ask(e *Envelope, par *parent, nested bool) (*asking, error) {
 }
 
 func (a *asking) begin(s *Stage) {
-	a.now = time.Duration(s.stamp())
-	if s.idle.Load() {
-		a.now = time.Duration(s.bus.clock.Tick()) // no executor has looked at it of late
+	if s.slow.Load() || s.idle.Load() {
+		a.now = time.Duration(s.bus.clock.Tick())
+	} else { // by the coarse clock, which moves once a claim, all work would seem to come in lumps
+		a.now = time.Duration(s.bus.clock.Touch())
 	}
 	a.reset()
 }

@@ -20,7 +20,7 @@ func (a *Adaptive) foundFull(r *Request) {
 	if !a.warm || r.Waiting < 1 || (r.Classes <= 1 && r.Sender == "") {
 		return
 	}
-	if a.demand.beyond() <= a.k.standingAt && !a.busyForLong(r) { // a small queue is full by chance now and then
+	if a.demand.beyond() <= a.k.standingAt { // a small queue is full by chance now and then
 		return
 	}
 	waiting := float64(r.Waiting)
@@ -30,13 +30,6 @@ func (a *Adaptive) foundFull(r *Request) {
 	}
 	a.ceiling = ceiling{waiting, a.now + toDuration(ceilingEpochs*a.span)}
 	a.refused, a.shed, a.shedAt = true, true, a.now
-}
-
-// busyForLong says that the queue has not run dry for many times its length. The demand does not show a mild
-// overload of quick handlers: their clock moves once a claim, so that all work seems to come in lumps.
-func (a *Adaptive) busyForLong(r *Request) bool {
-	const lengths = 8
-	return a.demand.asked > a.demand.done && float64(a.now-a.spareAt)*a.drain > max(a.k.demandJobs, lengths*float64(r.Waiting))
 }
 
 // belowCeiling returns a bound that leaves places for high classes and modest senders,
