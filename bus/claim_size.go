@@ -81,6 +81,18 @@ func (s *Stage) contemporaries(c *chunk, n int) int {
 	return n
 }
 
+// inTimeLocked returns how many of n a claim may have that begins with first. That goes on, or gets
+// its Result, only at the end of the claim, which may take over a millisecond.
+func (s *Stage) inTimeLocked(first *Envelope, n int) int {
+	const part = 8 // of the time that is left; the stages to come need theirs
+	m := &s.mu
+	if first.deadline == 0 || m.per <= 0 || m.cfg.Batch > 0 || s.bus.cfg.Journal != nil { // small claims would each wait for that
+		return n
+	}
+	lasts := max(slowHandler, s.bus.timeLeft(first, s.bus.clock.Coarse())/part)
+	return int(min(time.Duration(n), 1+lasts/m.per))
+}
+
 // slowClaim is how far claims grow in a slow stage, by the time of a call and that of the journal for a claim. The
 // latter is shared by as many as take no longer than it, nor until the watchdog comes.
 func (m *stageMu) slowClaim(call, recording time.Duration) int {

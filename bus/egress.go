@@ -221,7 +221,7 @@ func (s *Stage) parkedFor(to *Stage) int {
 // next stage; several need a place there each. With force it is one.
 func (s *Stage) allowedLocked(ex *executor, c *chunk, n int, force bool) int {
 	if n > 1 {
-		n = s.contemporaries(c, n)
+		n = s.contemporaries(c, s.inTimeLocked(&c.Items[c.Rd], n))
 	}
 	if n == 1 || force {
 		return s.allowedOne(ex, &c.Items[c.Rd], force)

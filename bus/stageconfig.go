@@ -34,7 +34,7 @@ type StageConfig struct {
 	// the number that is shown while it is not set changes nothing: it stays unset.
 	Concurrency int
 	// Batch is how many envelopes an executor claims at a time. Default 0 adapts
-	// from 1 (handlers above 20 µs) to 64, or 128 below 2 µs; else fixed, at most 64. With
+	// from 1 (handlers above 20 µs) to 64, or 128 below 2 µs, and to deadlines that are near; else fixed, at most 64. With
 	// Classes it adapts in any case, up to what is set. Slow handlers may get more where they share a wait for the [Journal]. Live.
 	Batch int
 	// EgressCap is how many envelopes may wait parked for one next stage before
