@@ -410,6 +410,7 @@ func (s *Stage) releaseLocked(n int) {
 	if s.whole != nil {
 		s.yieldLocked()
 	}
+	s.saveLocked()
 	if s.mu.waiters.n > 0 && s.worthWakingLocked() {
 		s.feedWaitersLocked()
 	}

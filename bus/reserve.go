@@ -129,10 +129,11 @@ func (s *Stage) roomAhead(ex *executor, to *Stage, n int, first bool) int {
 		return n
 	case s.overtakes(ex, to):
 		return 0
-	case !to.sated(): // it borrows
+	case !to.sated() || to.saved.has.Load() > 0: // there is more than is free
 		return n
 	}
 	if lot := to.lotFor(n); to.hopRoom() < int64(lot) && (!first || s.edgeLocked(to).wantRoom(lot)) {
+		s.askToSaveLocked(to, 0)
 		return 0
 	}
 	return int(max(0, min(int64(n), to.hopRoom())))
@@ -148,6 +149,11 @@ func (s *Stage) reserveAll(ex *executor, to *Stage, n int) (got int) {
 
 // reserveAhead takes up to n places in to for ex, and returns how many.
 func (s *Stage) reserveAhead(ex *executor, to *Stage, n int) int {
+	if got := to.saved.take(n); got > 0 {
+		s.askToSaveLocked(to, got)
+		ex.resv.add(to, got)
+		return got
+	}
 	lot := to.lotFor(n)
 	to.growTo(n)
 	got := to.takeForHops(lot, n)
@@ -159,6 +165,9 @@ func (s *Stage) reserveAhead(ex *executor, to *Stage, n int) int {
 	}
 	if got == 0 {
 		s.blockedOn.Store(to)
+	}
+	if got < n {
+		s.askToSaveLocked(to, got)
 	}
 	ex.resv.add(to, got)
 	return got

@@ -190,7 +190,8 @@ type Stage struct {
 
 	branches  atomic.Bool // of a part: much of its work passes a slow next stage by, see slowBranchLocked
 	contested atomic.Bool // see noteContestLocked
-	shortfall shortfall   // in sharded mode that of the whole counts
+	saved     savedRoom
+	shortfall shortfall // in sharded mode that of the whole counts
 }
 
 // stageMu is what Stage.mu guards. Lock order: Bus.mu, Stage.mu, then the

@@ -58,6 +58,7 @@ func (s *Stage) watchClaims(now int64) (again bool) {
 	}
 	again = s.watchQueueLocked(now)
 	again = s.watchHeldLocked(now) || again
+	again = s.watchSavedLocked() || again
 	for _, ex := range s.toWatchLocked() {
 		if !ex.working || s.mu.topic != nil {
 			again = ex.watchAlongLocked() || again

@@ -1,0 +1,73 @@
+package bus
+
+import (
+	"sync/atomic"
+
+	"github.com/sedabus/seda/internal/queue"
+)
+
+// Stages that share a loop or a permit run by turns. Publishers take the room that a claim of fast handlers makes
+// before the stage in front has its turn, in which that can only park its egress cap: one hop for a hundred
+// publishes. So such a stage asks for places to be saved, which are then in use like those that it has reserved.
+
+// savedRoom is what a stage keeps for the next claims of those before it.
+type savedRoom struct {
+	asked atomic.Int32 // by the last of them that has come
+	has   atomic.Int32 // taken by anyone, added to with the stage's lock
+	looks atomic.Int32 // of the watchdog since it was asked
+}
+
+// savedFor is after how many looks they are given up. A turn can be as long as one.
+const savedFor = 4
+
+// take returns up to n of the places.
+func (v *savedRoom) take(n int) int {
+	for {
+		has := v.has.Load()
+		if k := min(has, int32(n)); k == 0 || v.has.CompareAndSwap(has, has-k) {
+			return int(k)
+		}
+	}
+}
+
+// askToSaveLocked asks for places in to for all that waits in s, less the n that it has just got.
+func (s *Stage) askToSaveLocked(to *Stage, n int) {
+	if to.contested.Load() && !to.slow.Load() && ((s.home != nil && s.needsLoop()) || s.bus.permits.limited.Load()) {
+		to.saved.looks.Store(0)
+		to.saved.asked.Store(int32(min(queue.Len, max(0, s.backlogLocked()-n))))
+		to.watch()
+	}
+}
+
+// saveLocked takes free places for that, or frees those that are not needed any more. It leaves half
+// of all: nobody may come for them.
+func (s *Stage) saveLocked() {
+	v := &s.saved
+	asked, has := int(v.asked.Load()), int(v.has.Load())
+	if asked == 0 && has == 0 {
+		return
+	}
+	if s.backlogLocked()+s.mu.claimed+s.mu.waiters.n == 0 { // the flood is over
+		asked = 0
+		v.asked.Store(0)
+	}
+	if due := min(asked, max(0, s.capacityNow()-int(s.slack.Load()))/2); due > has {
+		v.has.Add(int32(s.takeForHops(1, due-has)))
+	} else {
+		s.free.Add(int64(s.lessOwed(v.take(has - due))))
+		s.feedArrivalsLocked()
+	}
+}
+
+// watchSavedLocked frees them if nobody has come. It reports whether to look again.
+func (s *Stage) watchSavedLocked() (again bool) {
+	v := &s.saved
+	if v.asked.Load() > 0 && v.looks.Add(1) < savedFor {
+		return true
+	}
+	v.asked.Store(0)
+	if n := v.take(queue.Len); n > 0 {
+		s.releaseAsideLocked(n)
+	}
+	return false
+}
