@@ -18,6 +18,8 @@ type edge struct {
 	again    int64       // bus clock before which they are not sorted anew, see watchHeldLocked
 	age      int         // in sharded mode: of the placement of to's stage when the first of them was
 	want     atomic.Bool // from waits to be told of room
+	asks     int         // in a topic: how often it has done so
+	asksFor  uint64      // after so many claims
 	clog     *clog       // publishes that wait until less waits here
 	felt     int         // the backlog, as that knows it
 }

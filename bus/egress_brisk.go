@@ -66,6 +66,22 @@ func (s *Stage) noteContestLocked() {
 	}
 }
 
+// mostAsks is how often a topic asks for the room of one claim. Chance alone hardly lets it lose as often, and
+// once it parks copies, hops get little.
+const mostAsks = 16
+
+// outrunLocked says that a topic, which has found no room, is to wait no more: each time that it was
+// told of some, others were quicker.
+func (e *edge) outrunLocked() bool {
+	if claims := e.from.mu.claims; e.asksFor != claims {
+		e.asks, e.asksFor = 0, claims
+	}
+	if !e.want.Load() {
+		e.asks++
+	}
+	return e.asks > mostAsks
+}
+
 // mayStall says whether all of q may wait for room in to. Not once its first has waited for long: that is a
 // backlog, behind which work for other stages would wait as long.
 func (s *Stage) mayStall(q *fifo, to *Stage) bool {

@@ -70,8 +70,11 @@ func (s *Stage) topicRoomLocked(n int) int {
 		lot := to.lotFor(n)
 		free := to.roomForCopies()
 		if free < lot {
-			full := s.edgeLocked(to).wantRoom(lot)
-			if full && to.worthAwaiting() && !s.borrowAhead(to, lot) {
+			e := s.edgeLocked(to)
+			if e.outrunLocked() {
+				continue
+			}
+			if e.wantRoom(lot) && to.worthAwaiting() && !s.borrowAhead(to, lot) {
 				s.mu.topic.held = true
 				to.watch()
 				return 0

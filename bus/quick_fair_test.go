@@ -1,7 +1,9 @@
 package bus_test
 
 import (
+	"context"
 	"fmt"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -49,4 +51,38 @@ func TestHopsEnterAFloodedStageThatTheyTakeTurnsWith(t *testing.T) {
 			})
 		}
 	}
+}
+
+// keepFull publishes e without a pause, until stop is called.
+func keepFull(ctx context.Context, s *bus.Stage, e *bus.Envelope) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var all sync.WaitGroup
+	all.Go(func() {
+		for ctx.Err() == nil {
+			_ = s.Publish(ctx, e) // the last one is refused
+		}
+	})
+	return func() {
+		cancel()
+		all.Wait()
+	}
+}
+
+func TestTopicDoesNotLoseEveryRaceForRoom(t *testing.T) {
+	bustest.Run(t, bus.Config{MaxHandlers: 1}, func(t *testing.T, b *bus.Bus) {
+		first := bustest.Stage(t, b, "first", bus.StageConfig{Capacity: 16, Concurrency: 2}, quickAck)
+		next := bustest.Stage(t, b, "next", bus.StageConfig{Capacity: 16}, countBriefly)
+		topic := bustest.Stage(t, b, "topic", bus.StageConfig{Delivery: bus.PubSub}, nil)
+		require.NoError(t, topic.SubscribeStage(next, bus.LagWait))
+		bustest.Start(t, b)
+		defer keepFull(t.Context(), first, &bus.Envelope{Slip: bus.Via("next")})()
+		time.Sleep(500 * briefCall)
+		const n = 300
+		var handled atomic.Int64
+		for range n {
+			require.NoError(t, topic.TryPublish(&bus.Envelope{Payload: &handled}))
+			time.Sleep(20 * briefCall)
+		}
+		require.Greater(t, handled.Load(), int64(n*2/3))
+	})
 }
