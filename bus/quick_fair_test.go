@@ -86,3 +86,29 @@ func TestTopicDoesNotLoseEveryRaceForRoom(t *testing.T) {
 		require.Greater(t, handled.Load(), int64(n*2/3))
 	})
 }
+
+// Publishers are woken when half of the queue is free, which it never is here.
+func TestPublisherGetsTheLittleRoomOfAStageThatStaysAtWork(t *testing.T) {
+	for _, shards := range []int{0, 1} {
+		for _, full := range []bus.FullPolicy{bus.Block, bus.Credit} {
+			onShards(t, fmt.Sprint(shards, full), shards, func(t *testing.T, b *bus.Bus) {
+				ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
+				defer cancel()
+				round := bus.Via("s")
+				s := bustest.Stage(t, b, "s", bus.StageConfig{Capacity: 64, Full: full}, func(_ context.Context, e *bus.Envelope) error {
+					if time.Sleep(briefCall); e.Payload != nil && ctx.Err() == nil {
+						e.Slip = round
+					}
+					return nil
+				})
+				for range 40 {
+					must(s.PublishAfter(ctx, 30*time.Millisecond, &bus.Envelope{}))
+				}
+				require.NoError(t, s.Publish(ctx, &bus.Envelope{Payload: "goes round"}))
+				for range 100 {
+					require.NoError(t, s.Publish(ctx, &bus.Envelope{}))
+				}
+			})
+		}
+	}
+}

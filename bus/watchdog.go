@@ -73,23 +73,25 @@ func (s *Stage) watchClaims(now int64) (again bool) {
 			jobs = append(jobs, j)
 		}
 	}
-	if jobs != nil || s.slow.Load() {
-		s.serveLateLocked()
-	} else if s.starving() {
-		s.revokeLanesLocked()
-	}
+	s.serveLateLocked(jobs != nil || s.slow.Load())
 	s.unlockAndStart()
 	s.runJobsApart(jobs) // other stages wait for this look
 	return again
 }
 
-// serveLateLocked gives those who wait what room there is, however little.
-func (s *Stage) serveLateLocked() {
-	s.helpLocked()
-	if n := s.mu.waiters.n; n > 0 && s.free.Load() <= s.mu.shut {
-		s.borrow(n) // after the feeding it would be left for a sibling to borrow back
+// serveLateLocked gives those who wait what room there is, however little: the lot that they wait for may never be free.
+func (s *Stage) serveLateLocked(slow bool) {
+	if slow {
+		s.helpLocked()
+		if n := s.mu.waiters.n; n > 0 && s.free.Load() <= s.mu.shut {
+			s.borrow(n) // after the feeding it would be left for a sibling to borrow back
+		}
+	} else if s.starving() {
+		s.revokeLanesLocked()
 	}
-	s.feedWaitersLocked()
+	if s.mu.waiters.n > 0 {
+		s.feedWaitersLocked()
+	}
 }
 
 // standsStillLocked takes a stage that has not got on between two looks for slow.
