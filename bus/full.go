@@ -401,6 +401,12 @@ func (s *Stage) releaseLocked(n int) {
 			return
 		}
 	}
+	if s.starving() {
+		if n -= s.yieldBeforeHopsLocked(n); n == 0 {
+			s.feedArrivalsLocked()
+			return
+		}
+	}
 	if s.mu.escape {
 		s.mu.escape = false
 		n--

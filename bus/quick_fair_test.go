@@ -112,3 +112,30 @@ func TestPublisherGetsTheLittleRoomOfAStageThatStaysAtWork(t *testing.T) {
 		}
 	}
 }
+
+func TestHopsOfOneKeyLeavePlacesToOtherShards(t *testing.T) {
+	for _, call := range []time.Duration{briefCall, time.Millisecond} {
+		for _, full := range []bus.FullPolicy{bus.Block, bus.Credit} {
+			onShards(t, fmt.Sprint(call, full), 4, func(t *testing.T, b *bus.Bus) {
+				slip := bus.Via("next")
+				first := bustest.Stage(t, b, "first", bus.StageConfig{Capacity: 64, Blocking: true}, func(_ context.Context, e *bus.Envelope) error {
+					time.Sleep(call / 10)
+					e.Slip = slip
+					return nil
+				})
+				next := newSleeper(t, b, "next", bus.StageConfig{Capacity: 16, Full: full}, call)
+				defer keepFull(t.Context(), first, &bus.Envelope{Key: "hot"})()
+				time.Sleep(200 * call)
+				entered := 0
+				for key := range 16 {
+					ctx, cancel := context.WithTimeout(t.Context(), 50*call)
+					if next.Publish(ctx, &bus.Envelope{Key: fmt.Sprint(key)}) == nil {
+						entered++
+					}
+					cancel()
+				}
+				require.GreaterOrEqual(t, entered, 8, "only those on the shard of the hops come after them")
+			})
+		}
+	}
+}

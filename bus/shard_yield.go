@@ -117,6 +117,23 @@ func (s *Stage) yieldLocked() {
 	}
 }
 
+// yieldBeforeHopsLocked sends some of n places that come back to such a sibling that is idle, where hops may take
+// them all before any is free, and returns how many.
+// Only what the part has borrowed goes, and nothing in a ring, which publishes would fill.
+func (s *Stage) yieldBeforeHopsLocked(n int) int {
+	m := &s.mu
+	if m.given || (!m.escape && m.arrivals.Len() == 0) || s.hopRoom() < 0 || s.whole.circles.Load() {
+		return 0
+	}
+	to, due := s.poorerLocked()
+	if to == nil || !to.idle.Load() {
+		return 0
+	}
+	n = max(0, min(n, due, int(s.lent.Load())))
+	s.sendLocked(to, n)
+	return n
+}
+
 // sendLocked hands n places that were taken here over to a sibling.
 func (s *Stage) sendLocked(to *Stage, n int) {
 	if n > 0 {
