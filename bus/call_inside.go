@@ -21,7 +21,6 @@ type caller struct {
 	call    *call
 	way     callWay
 	keyless bool // the envelope has no key, nor a hop at which it could get one
-	permit  bool // the handler counts against MaxHandlers; without shards also against one that is set later
 
 	waited time.Duration // at the latest look
 	listed bool          // among the bus's callers
@@ -50,7 +49,7 @@ func (s *Stage) callerOf(ctx context.Context, e *Envelope, c *call) caller {
 	}
 	return caller{
 		ex: ex, held: held, call: c, way: callWay{from: cmp.Or(ex.stage.whole, ex.stage), to: s, slip: e.Slip},
-		keyless: e.Key == "" && e.Slip.Len() == 0, permit: b.cfg.Shards == 0 || b.permits.limited.Load(),
+		keyless: e.Key == "" && e.Slip.Len() == 0,
 	}
 }
 
@@ -64,7 +63,7 @@ func (c *caller) obstructs(limit time.Duration) error {
 	switch {
 	case !c.listed: // it has left the Call to a goroutine, and has returned
 		return nil
-	case c.permit && b.permits.allCall():
+	case b.permits.allCall():
 		return errHoldsPermit
 	case b.cfg.Pin != nil && !s.blocking && c.ex.holdsOthersUp(): // else the loop is lent
 		return errHoldsShard
@@ -124,9 +123,7 @@ func (c *caller) list(waits bool) {
 		c.host.longCalls.Add(int32(n))
 		b.callers.add(callWay{from: c.host.stage.whole, to: c.way.from}, n)
 	}
-	if c.permit {
-		b.permits.noteCalls(c.ex, n)
-	}
+	b.permits.noteCalls(c.ex, n)
 }
 
 func (cs *callers) add(w callWay, n int) {

@@ -139,3 +139,32 @@ func TestHopsOfOneKeyLeavePlacesToOtherShards(t *testing.T) {
 		}
 	}
 }
+
+func TestLowerMaxHandlersHoldsForTheNextCall(t *testing.T) {
+	for _, shards := range []int{0, 2, 8} {
+		for _, call := range []time.Duration{briefCall, time.Millisecond} {
+			onShards(t, fmt.Sprint(shards, "/", call), shards, func(t *testing.T, b *bus.Bus) {
+				var running, beside, calls atomic.Int64
+				handler := func(context.Context, *bus.Envelope) error {
+					if running.Add(1) > 1 {
+						beside.Add(1)
+					}
+					time.Sleep(call * time.Duration(1+calls.Add(1)%5))
+					running.Add(-1)
+					return nil
+				}
+				first := bustest.Stage(t, b, "first", bus.StageConfig{Capacity: 2000, Concurrency: max(2, shards)}, handler)
+				bustest.Stage(t, b, "next", bus.StageConfig{}, handler)
+				for range 1000 {
+					require.NoError(t, first.TryPublish(&bus.Envelope{Slip: bus.Via("next")}))
+				}
+				time.Sleep(300*call + call/2)
+				require.NoError(t, b.Tune(func(c *bus.Config) { c.MaxHandlers = 1 }))
+				require.Positive(t, beside.Swap(0))
+				time.Sleep(time.Minute)
+				require.Zero(t, beside.Load())
+				require.EqualValues(t, 2000, calls.Load())
+			})
+		}
+	}
+}

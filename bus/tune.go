@@ -215,14 +215,39 @@ func (b *Bus) tune(change func(*Config)) error {
 			return err
 		}
 	}
+	was := b.Config().MaxHandlers
 	b.auto.Store(next.autoShards)
 	b.live.Store(&liveConfig{maxHandlers: next.MaxHandlers, letters: next.DeadLetters})
 	b.letters.setBounds(next.DeadLetters)
 	for _, s := range b.permits.setLimit(next.MaxHandlers) {
 		settleGrants([]grant{{s, &b.permits}}, nil, false)
 	}
+	if next.MaxHandlers > 0 && (was == 0 || next.MaxHandlers < was) {
+		for _, s := range b.stagesNow() {
+			s.obeyLimit()
+		}
+	}
 	b.seekThieves()
 	return nil
+}
+
+// obeyLimit puts a lower MaxHandlers into force for the executors that are at work. Their claims end with the call under
+// way, and those are counted that a part has started without a limit. A guest counts, not its host.
+func (s *Stage) obeyLimit() {
+	s.mu.Lock()
+	if s.mu.active == 0 {
+		s.mu.Unlock()
+		return
+	}
+	for _, ex := range s.mu.execs {
+		if ex.permit.bus == nil && !ex.goneAlongLocked() {
+			ex.permit.bus = &s.bus.permits
+			s.bus.permits.adopt(s)
+		}
+	}
+	jobs := s.takeBackLocked()
+	s.unlockAndStart()
+	s.runJobsApart(jobs)
 }
 
 // Config returns the settings in force.
