@@ -24,9 +24,9 @@ func TestHandledWorkDoesNotExpireWhileItsClaimGoesOn(t *testing.T) {
 				})
 				bustest.Stage(t, b, "next", bus.StageConfig{}, ack)
 				bustest.Start(t, b)
-				for i := range time.Duration(n) {
+				for i := range n {
 					e := bus.Envelope{Slip: bus.Via("next")}
-					e.SetDeadline(time.Now().Add((i+1)*service + spare))
+					e.SetDeadline(time.Now().Add(time.Duration(i+1)*service + spare))
 					require.NoError(t, s.TryPublish(&e))
 				}
 				require.EqualValues(t, n, bustest.Drain(t, b).Stats.Completed)

@@ -60,3 +60,28 @@ func TestAProducerIsShedByTheRulesBelowTheBound(t *testing.T) {
 		}
 	}
 }
+
+// What comes of a lot is counted at the end of a claim at the earliest, which tells it from what is asked about.
+func TestSendersHaveLotsWithEveryPolicy(t *testing.T) {
+	for _, full := range []bus.FullPolicy{bus.Block, bus.Credit, bus.DropOldest} {
+		t.Run(full.String(), func(t *testing.T) {
+			bustest.Run(t, bus.Config{NewShedder: shedder.Default}, func(t *testing.T, b *bus.Bus) {
+				s := bustest.Stage(t, b, "s", bus.StageConfig{Full: full}, pause(time.Microsecond))
+				bustest.Start(t, b)
+				p, e := s.Producer(), &bus.Envelope{Meta: &bus.Meta{Sender: "a"}}
+				for range 200 {
+					time.Sleep(10 * time.Microsecond)
+					require.NoError(t, s.TryPublish(e))
+				}
+				for range 4 {
+					require.NoError(t, s.TryPublish(e))
+					require.NoError(t, p.TryPublish(e))
+				}
+				require.EqualValues(t, 200, s.ShedderState().Asked)
+				p.Close()
+				bustest.Drain(t, b)
+				require.EqualValues(t, 208, s.ShedderState().Asked)
+			})
+		})
+	}
+}

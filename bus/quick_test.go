@@ -18,6 +18,7 @@ import (
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/bustest"
 	"github.com/sedabus/seda/retry"
+	"github.com/sedabus/seda/shedder"
 )
 
 // The bus has short ways for handlers that it has measured as quick. In virtual time a
@@ -142,6 +143,11 @@ func (r *rush) run(each int) {
 			c.Order = bus.ByKey
 		} else if rnd.IntN(3) == 0 {
 			c.Classes = []bus.Class{{Name: "high"}, {Name: "low", MinShare: 20}}
+		}
+		if r.seed%5 < 2 { // it refuses nothing, but lanes and lots go by it
+			var err error
+			c.Shedder, err = shedder.New(shedder.Config{Mode: shedder.Observe})
+			require.NoError(t, err)
 		}
 		stages = append(stages, addStage(t, b, fmt.Sprint("s", i), c, r.handler(i)))
 	}

@@ -75,3 +75,20 @@ func TestAllocsLotCame(t *testing.T) {
 		s.Came(&r, 64)
 	})
 }
+
+func TestNoLotPassesAWindowOfCongestion(t *testing.T) {
+	const took = 10 * time.Millisecond
+	for allowed, lots := range map[time.Duration]bool{took: false, 10 * took: true} {
+		s, r := newShedder(t, shedder.Config{}), shedder.Request{Load: shedder.Load{Busy: 40, Concurrency: 256}}
+		for i := range 450 {
+			r.Now += took / 40
+			d := shedder.Done{Now: r.Now, N: 1, Service: took, Urgent: took, Load: r.Load}
+			if i >= 400 {
+				d.Allowed = allowed
+			}
+			s.Done(&d)
+		}
+		n, _ := s.Lot(&r, 64)
+		require.Equal(t, lots, n > 0, "%v allowed", allowed)
+	}
+}
