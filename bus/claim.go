@@ -172,7 +172,7 @@ func (s *Stage) finishLocked(ex *executor, now int64) {
 	if !ex.working {
 		return
 	}
-	ex.working = false
+	ex.working, ex.awaited = false, nil
 	if ex.watched {
 		ex.watched = false
 		m.watched--
@@ -381,6 +381,7 @@ func (s *Stage) startClaimLocked(ex *executor, now int64) {
 	ex.feeds = s.home != nil && ex.claimsFewLocked() && ex.feedsLocked(&c.Items[c.Rd], now)
 	if s.shed != nil {
 		ex.least, ex.allowed = max(0, now-c.Items[c.N-1].entered), s.bus.allowed(&c.Items[c.Rd])
+		ex.awaited = c.Items[c.Rd].par
 	}
 	if !ex.timed && ex.single { // else at its end, since some may be taken back
 		m.wait.Add(ex.waited, 1)

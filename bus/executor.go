@@ -86,6 +86,7 @@ type executor struct {
 	extension extension     // of the first envelope of the claim, beside a shedder
 	least     int64         // how long the claim's last envelope had waited
 	allowed   time.Duration // what the first of the claim had from its entry to its deadline, for the shedder
+	awaited   *parent       // of that one, likewise
 	tally     tally
 	ids       idBlock // for the copies that a pub/sub stage makes
 	permitRun int64   // claims since the permit was taken

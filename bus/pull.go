@@ -385,7 +385,7 @@ func (s *Stage) leaseLocked(ctx context.Context, now int64, expired *[]leftover)
 	}
 	l := newLease(ctx, ex, &ex.c.Items[ex.c.Rd], now)
 	m.executed--
-	ex.working = false
+	ex.working, ex.awaited = false, nil
 	ex.leaveWayLocked() // a consumer may take long
 	ex.c.Reset()
 	ex.c, ex.slot, ex.holding, ex.key = nil, nil, false, ""

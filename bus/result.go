@@ -126,6 +126,7 @@ type call struct {
 	parent parent
 	reply  any // written by the handler that has the envelope
 	done   chan Result
+	hungUp atomic.Int64          // bus clock at which the caller has; 0 is not
 	added  atomic.Pointer[route] // all stages that handlers have added to its way; written like reply, read by the caller
 }
 
@@ -155,11 +156,19 @@ func (c *call) finish(r Result) {
 	c.done <- r
 }
 
+// patience is how long after since the caller has hung up, or 0. p may be nil.
+func (p *parent) patience(since int64) time.Duration {
+	if p == nil || p.call == nil {
+		return 0
+	}
+	return time.Duration(max(0, p.call.hungUp.Load()-since))
+}
+
 // Call publishes e, waits for its end and returns it with the reply that a
 // handler may have set. The error is about the publish or the wait: it is nil
 // for every Result, also one that is not Completed; see Result.Error. ctx's
 // deadline becomes the envelope's, if that has none. If ctx ends first, its
-// error is returned and the envelope lives on.
+// error is returned and the envelope lives on; the default shedder lets less wait while most callers hang up.
 //
 // A handler that calls keeps what it has, which the envelope may need. On the handler's goroutine,
 // or with its context, the wait therefore ends after the HopTimeout of s, or a multiple of it, with an
@@ -194,11 +203,11 @@ func (s *Stage) Call(ctx context.Context, e *Envelope) (Result, error) {
 		s.bus.results.Put(c)
 		return Result{}, err
 	}
-	return s.awaitResult(ctx, c.done, s.callerOf(ctx, e, c))
+	return s.awaitResult(ctx, c, s.callerOf(ctx, e, c))
 }
 
 // awaitResult is the wait of a Call.
-func (s *Stage) awaitResult(ctx context.Context, done chan Result, from caller) (Result, error) {
+func (s *Stage) awaitResult(ctx context.Context, c *call, from caller) (Result, error) {
 	defer from.list(false)
 	defer from.held.lendLoop().resume()
 	var w *waiter // for its timer
@@ -217,12 +226,15 @@ func (s *Stage) awaitResult(ctx context.Context, done chan Result, from caller) 
 			look = w.after(limit)
 		}
 		select {
-		case r := <-done:
+		case r := <-c.done:
 			if r.End != Abandoned {
-				s.bus.results.Put(callOn(done))
+				s.bus.results.Put(callOn(c.done))
 			}
 			return r, nil
 		case <-ctx.Done():
+			if errors.Is(ctx.Err(), context.Canceled) { // a deadline has been told, or the envelope has another on purpose
+				c.hungUp.Store(s.bus.clock.Now())
+			}
 			return Result{}, fmt.Errorf("bus: stage %q: waiting for the result: %w", s.name, overBecause(ctx))
 		case <-look:
 			if err := from.obstructs(limit); err != nil {

@@ -25,6 +25,7 @@ func (ex *executor) feedLocked(now int64) {
 	}
 	if ex.single {
 		ex.fed.Allowed, ex.fed.Urgent = ex.allowed, each
+		ex.fed.Patience = ex.awaited.patience(ex.start - ex.waited)
 	}
 	ex.earnLocked()
 }
@@ -52,7 +53,7 @@ func (s *Stage) leaseDoneLocked(l *Lease, e *Envelope, now int64, err error) *sh
 	*d = shedder.Done{
 		Now: time.Duration(now), N: 1, Service: took, Squares: float64(took) * float64(took),
 		Shortest: took, Longest: took, Wait: time.Duration(max(0, l.start-l.given.entered)), Load: s.loadLocked(),
-		Allowed: s.bus.allowed(&l.given), Urgent: took,
+		Allowed: s.bus.allowed(&l.given), Urgent: took, Patience: l.given.par.patience(l.given.entered),
 	}
 	if err != nil {
 		d.Failed = 1

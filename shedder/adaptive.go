@@ -36,6 +36,7 @@ import (
 //     in time ([RuleCongested]), low classes and senders above their share fewest. That ends with the overload, or if it does not help.
 //   - If most callers leave in service after a wait, see [Promise.Done], the queue is cut to half a round of the
 //     workers until most stay ([RuleDeserted]). The law hears of that alone or in a [Chain], not inside another policy.
+//     If their work is done all the same ([Done.Patience]), it is cut to about half of the time that they stay.
 //   - Once the bound was reached, low classes are refused first, and may be
 //     pushed out. Before that there is room for every class.
 //   - If the queue itself refuses in an overload, because it is shorter than the bound,
@@ -383,7 +384,9 @@ func (a *Adaptive) Done(d *Done) {
 	if d.Allowed > 0 {
 		a.congestion.learn(a.now, d)
 	}
-	if a.desertion.part > 0 {
+	if d.Patience > 0 {
+		a.doneInVain(d)
+	} else if a.desertion.part > 0 {
 		a.stayed(d)
 	}
 	service, squares := a.resume(d, l, busy)

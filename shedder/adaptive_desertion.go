@@ -13,6 +13,7 @@ type desertion struct {
 	part     float64       // of the services that ended, in a moving mean
 	patience float64       // ns from their arrival until they left, likewise
 	at       time.Duration // when the latest did
+	outlived bool          // their work was done all the same, so that the service time is known
 	on       bool          // little may wait
 }
 
@@ -38,6 +39,14 @@ func (a *Adaptive) deserted(now, age time.Duration) {
 	}
 }
 
+// doneInVain is told of work that has outlived its caller. It counts also if that has left the queue.
+func (a *Adaptive) doneInVain(done *Done) {
+	if done.Wait > done.Service/waitPart {
+		a.deserted(a.now, done.Patience)
+		a.desertion.outlived = true
+	}
+}
+
 // forgetDesertion does so after a pause, or a burst would be cut for an outage of long ago.
 func (a *Adaptive) forgetDesertion(now time.Duration) {
 	if d := &a.desertion; float64(min((now-d.at).Abs(), (now-a.shedAt).Abs())) > desertionLasts*max(1, fewWorkers/a.workers)*d.patience {
@@ -52,8 +61,15 @@ func (a *Adaptive) stayed(done *Done) {
 	if d.part < 1e-6 || float64(done.Wait+done.Longest) > morePatient*d.patience {
 		d.part = 0 // so that Done need not call again
 	}
-	d.on = d.on && d.part > desertedUntil
+	d.on = d.on && (d.part > desertedUntil || (d.outlived && d.part > 0)) // that cut is mild, and may last
 }
 
 // whileDeserted is how many may wait then: for half a service, or as many as keep few workers busy most of the time.
-func (a *Adaptive) whileDeserted() float64 { return math.Ceil(max(math.Sqrt(a.workers), a.workers/2)) }
+// Where the service time is known, it is for half of what that leaves of their patience, if that is more.
+func (a *Adaptive) whileDeserted() float64 {
+	n := max(math.Sqrt(a.workers), a.workers/2)
+	if d := &a.desertion; d.outlived {
+		n = max(n, (d.patience-a.mean)/2*a.drain)
+	}
+	return math.Ceil(n)
+}

@@ -192,6 +192,8 @@ type Done struct {
 	// Allowed is the least time that one of them had from its arrival to its deadline, and
 	// Urgent the service time of that one. Allowed is 0 if none had a deadline, or it is not known.
 	Allowed, Urgent time.Duration
+	// Patience is, for one unit that was done although its caller had hung up, how long after its arrival that was; else 0.
+	Patience time.Duration
 	// Guards are the guard rails in force.
 	Guards *Guards
 
