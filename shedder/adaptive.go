@@ -126,6 +126,7 @@ type Adaptive struct {
 	least   int           // shortest queue seen in it
 	refused bool          // something was refused in it
 	choosy  bool          // classes or senders were told apart in it
+	lateAt  time.Duration // when a sender was refused last for the sake of deadlines
 	shedAt  time.Duration
 	shed    bool // refused or pushed out of late
 
@@ -244,7 +245,7 @@ func (a *Adaptive) judge(r *Request, l *Load, c *class, v *Verdict) {
 		a.lostToOthers(r, ahead)
 		return
 	}
-	a.fair.tight = a.shed && a.nearlyLate(r, w)
+	a.fair.tight = a.fair.on && a.nearlyLate(r, w)
 	a.byLengths(r, l, c, v, queue, ahead, idle)
 }
 
@@ -265,7 +266,7 @@ func (a *Adaptive) byLengths(r *Request, l *Load, c *class, v *Verdict, queue, a
 // contested says that work for later has to stand up to other classes and senders although
 // all that waits will be done by then: these may come by a shorter way meanwhile.
 func (a *Adaptive) contested(r *Request, l *Load) bool {
-	return r.Later && a.shed && l.Waiting > 0 && !r.Passes && (r.Classes > 1 || r.Sender != "")
+	return r.Later && (a.shed || a.fair.on) && l.Waiting > 0 && !r.Passes && (r.Classes > 1 || r.Sender != "")
 }
 
 // decide applies the fairness, the classes and the bound to work that has to
@@ -281,7 +282,7 @@ func (a *Adaptive) decide(r *Request, l *Load, c *class, v *Verdict, queue, ahea
 		own, served = a.classBound(c, bound)
 	}
 	a.fair.latest = nil
-	if r.Sender != "" && a.shed {
+	if r.Sender != "" && (a.shed || a.fair.on) {
 		var ok bool
 		if room, ok = a.share(r, v, bound, queue, served); !ok {
 			return
@@ -334,10 +335,16 @@ func (a *Adaptive) rule(queue float64) Rule {
 
 // refuse completes v to a refusal and spends burst budget.
 func (a *Adaptive) refuse(v *Verdict, rule Rule, limit, value float64) {
-	a.refused, a.shed, a.shedAt = true, true, a.now
+	a.shed, a.shedAt = true, a.now
 	if rule != RuleFair {
 		a.spend(1)
 	}
+	a.decline(v, rule, limit, value)
+}
+
+// decline completes v to a refusal that is no sign of a queue at its bound.
+func (a *Adaptive) decline(v *Verdict, rule Rule, limit, value float64) {
+	a.refused = true
 	v.Action, v.Rule, v.Reason = Refuse, rule, reason.Shed
 	v.Limit, v.Value = limit, value
 	v.RetryAfter = quantise(v.Wait)

@@ -80,7 +80,10 @@ func (a *Adaptive) interval(l *Load, quiet time.Duration) {
 		a.burst = 1 - (1-a.burst)*math.Pow(1-a.k.regain, empty)
 	}
 	if a.shed && (a.now-a.shedAt > toDuration(2*length) || a.now < a.shedAt) {
-		a.shed, a.fair.on, a.coming.doubt = false, false, 0
+		a.shed, a.coming.doubt = false, 0
+	}
+	if !a.shed && (a.now-a.lateAt).Abs() > toDuration(2*length) {
+		a.fair.on = false
 	}
 	a.refused, a.choosy = false, false
 	a.least = l.Waiting

@@ -15,11 +15,13 @@ func (a *Adaptive) share(r *Request, v *Verdict, bound, queue float64, served bo
 		a.refuse(v, RuleFair, a.fair.level*1e9, a.fair.asked*1e9)
 	case modest: // what is over falls on those who ask for more than the others
 		return min(bound*modestRoom+a.coming.doubt, a.cap), true // these may come by a longer way, and overshoot
-	case a.fair.tight && queue < bound:
+	case a.fair.tight && queue < bound && len(a.fair.index) > 1:
 		if queue >= a.low {
 			a.spend(1) // as a refusal for the deadline would
 		}
-		a.turnAway(v, RuleFair, a.fair.share*1e9, a.fair.asked*1e9)
+		a.lateAt = a.now
+		a.fair.undoLatest()
+		a.decline(v, RuleFair, a.fair.share*1e9, a.fair.asked*1e9)
 		return bound, false
 	}
 	return bound, ok
@@ -31,11 +33,12 @@ const modestRoom = 1.5
 
 // Deadlines may keep the queue below the bound, and like a full queue they refuse whoever comes. So
 // that starts the fairness, too, and who is above its share stops short of what its deadline allows.
+// Nobody is thinned for it: below the capacity, too, the end of a lump may be late.
 
 // lostToOthers is told of r, which would be late behind so many.
 func (a *Adaptive) lostToOthers(r *Request, ahead float64) {
 	if r.Sender != "" && ahead >= a.leastQueue() && a.demand.asked > a.demand.done && a.inTime(r, wait{of: a.low}) {
-		a.shed, a.shedAt = true, a.now
+		a.lateAt = a.now
 		a.fair.lose(a, r.Sender)
 	}
 }

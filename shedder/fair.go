@@ -42,6 +42,9 @@ const others = 0
 func (f *fair) admit(a *Adaptive, name string, queue float64) (ok, modest bool) {
 	s := f.count(a, name)
 	f.latest = s
+	if !a.shed { // only deadlines refuse
+		f.level, s.credit = a.drain, mostCredit
+	}
 	s.credit = min(s.credit+f.weight(f.level), mostCredit)
 	ok = s.credit >= 1 || queue < a.low*a.k.fairShort && s.credit > -mostDue // never let the stage run dry
 	if ok {
@@ -126,7 +129,9 @@ func (f *fair) adjust(a *Adaptive) {
 		return clampTo(level*clampTo(want/max(passed, 1), 0.5, 2), a.drain*1e-6, a.drain)
 	}
 	f.level = moved(f.level, f.passed, a.drain*gone*(1+a.k.fairOver))
-	f.share = min(moved(f.share, f.due, a.drain*gone), f.level)
+	if f.share = moved(f.share, f.due, a.drain*gone); a.shed {
+		f.share = min(f.share, f.level)
+	}
 	f.passed, f.due, f.total, f.from = 0, 0, 0, float64(a.now)
 }
 
