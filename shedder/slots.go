@@ -44,7 +44,9 @@ type slots struct {
 	started list
 	passing list
 	waiting [maxClasses]list
-	waits   int // in all of waiting
+	waits   int                 // in all of waiting
+	shares  [maxClasses]float64 // Request.Share of the latest that had to wait
+	owed    [maxClasses]float64 // starts, on these
 
 	expired uint64 // refused without asking: the deadline or context was over
 	account Promises
@@ -155,20 +157,36 @@ func (sl *slots) beginSlot(i uint32, s *slot, now time.Duration) {
 	sl.pushSlot(&sl.started, i, s)
 }
 
-// next is who gets the next free place: who passes already, then the waiting by
-// class; 0 is nobody.
+// next is who gets the next free place: who passes already, then the class that is owed
+// most starts, then the highest; 0 is nobody.
 func (sl *slots) next() uint32 {
 	if sl.passing.n > 0 {
 		return sl.passing.head
 	}
-	if sl.waits > 0 {
-		for c := range sl.waiting {
-			if i := sl.waiting[c].head; i != 0 {
-				return i
-			}
+	if sl.waits == 0 {
+		return 0
+	}
+	var first uint32
+	most := 0.0
+	for c := range sl.waiting {
+		if i, owed := sl.waiting[c].head, sl.owed[c]; i != 0 && (first == 0 || owed >= 1 && owed > most) {
+			first, most = i, owed
 		}
 	}
-	return 0
+	return first
+}
+
+// mostOwed bounds what a class is owed, since callers may give shares that add up to more than all.
+const mostOwed = maxClasses
+
+// served books the start of one of that class, which is still in its list.
+func (sl *slots) served(class uint8) {
+	sl.owed[class]--
+	for c := range sl.waiting {
+		if sl.waiting[c].n > 0 {
+			sl.owed[c] = clampTo(sl.owed[c]+sl.shares[c], 0, mostOwed)
+		}
+	}
 }
 
 // below is how many wait in the classes lower than class that can be pushed
@@ -220,6 +238,7 @@ func (s *Shedder) startLocked(now time.Duration) {
 			sl.account.Doomed++
 			continue
 		}
+		sl.served(w.class)
 		sl.unwait(i)
 		sl.begin(i, now)
 		w.rouse()

@@ -11,7 +11,8 @@ import (
 )
 
 // Acquire is [Shedder.AllowRequest] that holds the caller back until one of
-// Config.Concurrency places is free: the highest class first, first come first
+// Config.Concurrency places is free: the highest class first, unless another
+// is owed its [Request.Share], and first come first
 // served within a class. So the limit is enforced, and wait and service are
 // measured exactly.
 //
@@ -60,6 +61,7 @@ func (s *Shedder) Acquire(ctx context.Context, r Request) (Promise, error) {
 		w.wake = make(chan struct{}, 1)
 	}
 	wake := w.wake
+	sl.shares[r.Class] = r.Share
 	sl.wait(i)
 	s.mu.Unlock()
 	return s.await(ctx, &r, p, wake, own)
