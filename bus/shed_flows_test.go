@@ -80,3 +80,16 @@ func TestLateEndsOfLumpsThinNoSender(t *testing.T) {
 		require.Greater(t, handled(1), 0.95*handled(0))
 	})
 }
+
+func TestSendersCompeteWithinTheirClass(t *testing.T) {
+	for name, flows := range map[string][2]inflow{
+		"many in the low one":  {{load: 1.2, class: "high", senders: 1}, {load: 1.5, class: "low", senders: 20}},
+		"many in the high one": {{load: 2, class: "high", senders: 20}, {load: 0.3, class: "low", senders: 1}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			got := handledOf(t, bus.StageConfig{Concurrency: 4, Classes: []bus.Class{{Name: "high"}, {Name: "low", MinShare: 20}}}, 1, flows)
+			require.Greater(t, got[0], 0.75)
+			require.Greater(t, got[1], 0.12)
+		})
+	}
+}

@@ -49,7 +49,7 @@ import (
 //     left, or than may in a burst for a single worker. For a key that holds also while all are busy.
 //     A line that has filled the queue ([Request.Full]) gets half of what that held, or [AdaptiveConfig.BurstJobs], until it runs dry.
 //     The line of a [Request.Key] that does not run dry comes down to such a burst. Budget and [Guards.MaxTarget] hold for such lines, too.
-//   - While work is refused, senders get equal shares of what is done, and none
+//   - While work is refused, the senders of a class get equal shares of what is done for it, and none
 //     more than it asks for.
 //
 // A stage with a free worker and nothing waiting never refuses but for a
@@ -135,7 +135,8 @@ type Adaptive struct {
 	could   counter       // what could have been done, up to counted
 	counted time.Duration
 	classes [classSlots]class
-	fair    fair
+	fairs   [classSlots]fair // senders compete within their class
+	fair    *fair            // of the request under way
 
 	congestion congestion
 	desertion  desertion
@@ -148,7 +149,6 @@ func NewAdaptive(c AdaptiveConfig) (*Adaptive, error) {
 		return nil, err
 	}
 	a := &Adaptive{cfg: c.withDefaults(), k: sweptConstants(), burst: 1, workers: 1, cap: math.Inf(1), span: float64(time.Second), perSpan: 1e-9}
-	a.fair.size = a.cfg.Senders
 	return a, nil
 }
 
@@ -158,8 +158,10 @@ func (a *Adaptive) Tune(c AdaptiveConfig) error {
 	if err := c.validate(); err != nil {
 		return err
 	}
-	a.cfg = c.withDefaults()
-	a.fair.resize(a.cfg.Senders)
+	if c = c.withDefaults(); c.Senders != a.cfg.Senders {
+		clear(a.fairs[:])
+	}
+	a.cfg = c
 	a.derive()
 	return nil
 }
@@ -193,6 +195,7 @@ func (a *Adaptive) admit(r *Request, v *Verdict) {
 		return
 	}
 	a.coming.take(r)
+	a.fair = &a.fairs[slotOf(r)]
 	c := a.ask(r, l)
 	switch {
 	case a.congestion.window > 0 && a.congested(r, l, c, v):
@@ -291,7 +294,9 @@ func (a *Adaptive) decide(r *Request, l *Load, c *class, v *Verdict, queue, ahea
 	if c == nil || queue < room && !a.shed { // there is room for every class
 		own = room
 	} else if own = a.leave(c, own+room-bound, ahead); ahead >= own {
-		a.classFull(r, l, c, v, own, ahead)
+		if !c.onShare(room > bound) {
+			a.classFull(r, l, c, v, own, ahead)
+		}
 		return
 	}
 	switch {
@@ -367,7 +372,7 @@ func (a *Adaptive) Undo(r *Request) {
 		a.foundFilled(r)
 	}
 	if r.Sender != "" {
-		a.fair.undo(r.Sender)
+		a.fairs[slotOf(r)].undo(r.Sender)
 	}
 }
 

@@ -57,7 +57,7 @@ type AdaptiveConfig struct {
 	// Warm is how many units must have ended, beyond the concurrency, before
 	// the measurements are used; 1 to 1,000,000, default 4.
 	Warm int
-	// Senders is how many senders are told apart for fairness; the rest share
+	// Senders is how many senders are told apart for fairness in each class; the rest share
 	// one place. 1 to 1,000,000, default 1024.
 	Senders int
 }

@@ -204,7 +204,7 @@ func (a *Adaptive) windowFor(r *Request, of *class) float64 {
 	if of != nil {
 		limit *= 1 - (1-lowestClass)*clampTo(float64(r.Class)/float64(r.Classes-1), 0, 1)
 	}
-	if r.Sender != "" && a.fair.modest(a, r.Sender, a.congestion.passed.count(a.epoch, a.part())) {
+	if r.Sender != "" && a.fairs[0].modest(a, r.Sender, a.congestion.passed.count(a.epoch, a.part())) { // one window for all classes
 		limit *= modestSender
 	}
 	return limit

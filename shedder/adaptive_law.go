@@ -83,7 +83,9 @@ func (a *Adaptive) interval(l *Load, quiet time.Duration) {
 		a.shed, a.coming.doubt = false, 0
 	}
 	if !a.shed && (a.now-a.lateAt).Abs() > toDuration(2*length) {
-		a.fair.on = false
+		for i := range a.fairs {
+			a.fairs[i].on = false
+		}
 	}
 	a.refused, a.choosy = false, false
 	a.least = l.Waiting
@@ -175,6 +177,8 @@ func (a *Adaptive) guard(g *Guards) {
 // last.
 const classSlots = 16
 
+func slotOf(r *Request) int { return max(min(r.Class, r.Classes-1, classSlots-1), 0) }
+
 // class is what is known of one priority class.
 type class struct {
 	asked  counter
@@ -205,7 +209,7 @@ func (a *Adaptive) ask(r *Request, l *Load) *class {
 	if r.Classes <= 1 {
 		return nil
 	}
-	c := &a.classes[min(max(r.Class, 0), classSlots-1)]
+	c := &a.classes[slotOf(r)]
 	if !a.coming.here {
 		c.asked.add(a.epoch)
 	}
@@ -284,13 +288,19 @@ func (a *Adaptive) leave(c *class, own, ahead float64) float64 {
 	return own
 }
 
-// classFull decides about work of a class for which there is no room.
-func (a *Adaptive) classFull(r *Request, l *Load, c *class, v *Verdict, own, ahead float64) {
-	if c.tokens >= 1 {
+// onShare lets one in on the minimum share, if that has any left. A modest sender may
+// borrow, since the others take each token as it comes.
+func (c *class) onShare(modest bool) bool {
+	ok := c.tokens >= 1 || modest && c.share > 0 && c.tokens >= 1-mostTokens
+	if ok {
 		c.held++
 		c.late = c.held + 1
-		return
 	}
+	return ok
+}
+
+// classFull decides about work of a class for which there is neither room nor share.
+func (a *Adaptive) classFull(r *Request, l *Load, c *class, v *Verdict, own, ahead float64) {
 	c.shed, c.shedAt = true, a.now
 	if ahead < a.high && a.mayPushOut(r, l, c) {
 		a.pushOut(v, own, ahead)

@@ -6,7 +6,7 @@ import "math"
 // may wait for the sender; served says that all of its class fits.
 func (a *Adaptive) share(r *Request, v *Verdict, bound, queue float64, served bool) (room float64, ok bool) {
 	if served { // no sender is held back then
-		a.fair.pass()
+		a.fair.on = false
 		return bound, true
 	}
 	ok, modest := a.fair.admit(a, r.Sender, queue)
@@ -25,6 +25,26 @@ func (a *Adaptive) share(r *Request, v *Verdict, bound, queue float64, served bo
 		return bound, false
 	}
 	return bound, ok
+}
+
+// partFor is the part of what is done that the senders of f have among them: what the higher classes
+// and the minimum shares of the lower ones leave, or its own.
+func (a *Adaptive) partFor(f *fair) float64 {
+	part := a.part()
+	whole := max(a.could.count(a.epoch, part), a.whole)
+	left, own, below := 1.0, 0.0, false
+	for i := range a.classes {
+		c := &a.classes[i]
+		switch asked := c.asked.count(a.epoch, part) / whole; {
+		case f == &a.fairs[i]:
+			own, below = c.share, true
+		case below:
+			left -= min(asked, c.share)
+		default:
+			left -= asked
+		}
+	}
+	return max(left, own, leastLeft)
 }
 
 // modestRoom is by how much the bound is higher for senders that ask for less

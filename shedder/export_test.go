@@ -74,7 +74,10 @@ func (a *Adaptive) AdmitPlain(r *Request) (v Verdict, ok bool) {
 
 // Same says that a and b know the same.
 func (a *Adaptive) Same(b *Adaptive) bool {
-	a.fair.latest, b.fair.latest = nil, nil
+	a.fair, b.fair = nil, nil
+	for i := range a.fairs {
+		a.fairs[i].latest, b.fairs[i].latest = nil, nil
+	}
 	return reflect.DeepEqual(a, b)
 }
 

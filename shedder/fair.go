@@ -2,7 +2,7 @@ package shedder
 
 import "strings"
 
-// fair shares admissions among senders by their demand, max-min: nobody gets
+// fair shares admissions among the senders of a class by their demand, max-min: nobody gets
 // more than it asks for, and who asks for more gets the level. It passes each
 // unit of a sender that asks at rate d with weight min(1, level/d), after core-
 // stateless fair queueing (Stoica, Shenker, Zhang, SIGCOMM 1998), but by adding
@@ -10,7 +10,6 @@ import "strings"
 // a little more than the stage gets done. The bound refuses that rest, and all of a mild
 // overload, from those who are above a second level: the share itself.
 type fair struct {
-	size    int
 	index   map[string]int
 	senders []sender
 	swept   uint32
@@ -94,13 +93,6 @@ func (f *fair) modest(a *Adaptive, name string, all float64) bool {
 	return s.tried.count(a.epoch, a.part())*float64(len(f.index)) <= all
 }
 
-// pass counts work that was let in without asking: others get less.
-func (f *fair) pass() {
-	f.passed++
-	f.due++
-	f.total++
-}
-
 const (
 	// mostCredit bounds what a sender saves up, and mostDue what it owes for
 	// what it was let in with while the queue was short.
@@ -125,11 +117,12 @@ func (f *fair) adjust(a *Adaptive) {
 	if f.total < every || gone <= 0 {
 		return
 	}
+	done, part := a.drain*gone, a.partFor(f)
 	moved := func(level, passed, want float64) float64 {
 		return clampTo(level*clampTo(want/max(passed, 1), 0.5, 2), a.drain*1e-6, a.drain)
 	}
-	f.level = moved(f.level, f.passed, a.drain*gone*(1+a.k.fairOver))
-	if f.share = moved(f.share, f.due, a.drain*gone); a.shed {
+	f.level = moved(f.level, f.passed, done*(part+a.k.fairOver))
+	if f.share = moved(f.share, f.due, done*part); a.shed {
 		f.share = min(f.share, f.level)
 	}
 	f.passed, f.due, f.total, f.from = 0, 0, 0, float64(a.now)
@@ -146,10 +139,10 @@ func (f *fair) find(a *Adaptive, name string) *sender {
 	if len(f.senders) == 0 {
 		f.senders = append(f.senders, sender{})
 	}
-	if len(f.senders) > f.size && f.swept != a.epoch {
+	if len(f.senders) > a.cfg.Senders && f.swept != a.epoch {
 		f.sweep(a.epoch)
 	}
-	if len(f.senders) > f.size {
+	if len(f.senders) > a.cfg.Senders {
 		return &f.senders[others]
 	}
 	name = strings.Clone(name) // may be part of something large
@@ -187,12 +180,5 @@ func (f *fair) undo(name string) {
 func (f *fair) undoLatest() {
 	if s := f.latest; s != nil {
 		s.credit = min(s.credit+1, mostCredit)
-	}
-}
-
-// resize changes how many senders are told apart.
-func (f *fair) resize(size int) {
-	if size != f.size {
-		*f = fair{size: size}
 	}
 }
