@@ -18,6 +18,7 @@ type fair struct {
 	share  float64 // the level at which no more would pass than is done
 	due    float64 // what would have, since from
 	asked  float64 // rate of the latest sender
+	usual  float64 // its mean over the latest requests
 	passed float64 // since from
 	total  float64
 	from   float64 // ns
@@ -50,7 +51,8 @@ func (f *fair) admit(a *Adaptive, name string, queue float64) (ok, modest bool) 
 		s.credit--
 		f.passed++
 	}
-	modest = f.asked <= f.share
+	// Who is not thinned would fall below its share if the bound refused it like those who ask for far more.
+	modest = f.asked <= max(f.share, min(f.level, f.usual/(1+a.k.fairOver)))
 	f.adjust(a)
 	return ok, modest
 }
@@ -63,6 +65,7 @@ func (f *fair) count(a *Adaptive, name string) *sender {
 	s := f.find(a, name)
 	s.asked.add(a.epoch)
 	f.asked = s.asked.count(a.epoch, a.part()) * a.perSpan
+	f.usual += (f.asked - f.usual) / adjustEvery
 	f.due += f.weight(f.share)
 	f.total++
 	return s
@@ -98,6 +101,8 @@ const (
 	// what it was let in with while the queue was short.
 	mostCredit = 2
 	mostDue    = 4
+	// adjustEvery is after how many requests the levels move.
+	adjustEvery = 64
 )
 
 // start begins with no memory of an overload that is over.
@@ -105,16 +110,15 @@ func (f *fair) start(a *Adaptive) {
 	f.on = true
 	clear(f.index)
 	f.senders, f.latest = f.senders[:0], nil
-	f.level, f.share = a.drain, a.drain
+	f.level, f.share, f.usual = a.drain, a.drain, 0
 	f.passed, f.due, f.total, f.from = 0, 0, 0, float64(a.now)
 }
 
 // adjust moves the level so that a little more passes than is worked off: the
 // bound refuses that, so that the stage does not run dry.
 func (f *fair) adjust(a *Adaptive) {
-	const every = 64
 	gone := float64(a.now) - f.from
-	if f.total < every || gone <= 0 {
+	if f.total < adjustEvery || gone <= 0 {
 		return
 	}
 	done, part := a.drain*gone, a.partFor(f)
