@@ -269,7 +269,7 @@ func (a *Adaptive) byLengths(r *Request, l *Load, c *class, v *Verdict, queue, a
 // contested says that work for later has to stand up to other classes and senders although
 // all that waits will be done by then: these may come by a shorter way meanwhile.
 func (a *Adaptive) contested(r *Request, l *Load) bool {
-	return r.Later && (a.shed || a.fair.on) && l.Waiting > 0 && !r.Passes && (r.Classes > 1 || r.Sender != "")
+	return r.Later && a.scarce() && l.Waiting > 0 && !r.Passes && (r.Classes > 1 || r.Sender != "")
 }
 
 // decide applies the fairness, the classes and the bound to work that has to
@@ -285,7 +285,7 @@ func (a *Adaptive) decide(r *Request, l *Load, c *class, v *Verdict, queue, ahea
 		own, served = a.classBound(c, bound)
 	}
 	a.fair.latest = nil
-	if r.Sender != "" && (a.shed || a.fair.on) {
+	if r.Sender != "" && a.scarce() {
 		var ok bool
 		if room, ok = a.share(r, v, bound, queue, served); !ok {
 			return

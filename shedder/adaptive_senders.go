@@ -2,6 +2,9 @@ package shedder
 
 import "math"
 
+// scarce says that work was refused of late, or that senders of this class have lost some for deadlines.
+func (a *Adaptive) scarce() bool { return a.shed || a.fair.on }
+
 // share applies the fairness, completes v if it refuses, and returns how many
 // may wait for the sender; served says that all of its class fits.
 func (a *Adaptive) share(r *Request, v *Verdict, bound, queue float64, served bool) (room float64, ok bool) {
