@@ -87,7 +87,7 @@ func (a *Adaptive) came(r *Request, n int) {
 	a.demand.lot(max(r.Now, a.now), a.supply, a.k.demandJobs, units)
 	if r.Classes > 1 {
 		a.turn()
-		c := &a.classes[min(max(r.Class, 0), classSlots-1)]
+		c := &a.classes[slotOf(r)]
 		c.asked.roll(a.epoch)
 		c.asked.cur += units
 		c.share = clampTo(r.Share, 0, 1)
