@@ -89,8 +89,19 @@ func (s *Stage) inTimeLocked(first *Envelope, n int) int {
 	if first.deadline == 0 || m.per <= 0 || m.cfg.Batch > 0 || s.bus.cfg.Journal != nil { // small claims would each wait for that
 		return n
 	}
-	lasts := max(slowHandler, s.bus.timeLeft(first, s.bus.clock.Coarse())/part)
+	now := s.bus.clock.Coarse()
+	if s.bus.permits.wanted() || now < s.crampedUntil {
+		return n // permits and room are won claim by claim: a stage that is late would get less and less
+	}
+	lasts := max(slowHandler, s.bus.timeLeft(first, now)/part)
 	return int(min(time.Duration(n), 1+lasts/m.per))
+}
+
+// crampedLocked notes that a claim has found too little room in to: it has got n places.
+func (s *Stage) crampedLocked(to *Stage, n int) {
+	const lasts = 100 * watchAfter // far longer than the wait for a next turn
+	s.crampedUntil = s.bus.clock.Coarse() + int64(lasts)
+	s.askToSaveLocked(to, n)
 }
 
 // slowClaim is how far claims grow in a slow stage, by the time of a call and that of the journal for a claim. The

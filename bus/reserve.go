@@ -133,7 +133,7 @@ func (s *Stage) roomAhead(ex *executor, to *Stage, n int, first bool) int {
 		return n
 	}
 	if lot := to.lotFor(n); to.hopRoom() < int64(lot) && (!first || s.edgeLocked(to).wantRoom(lot)) {
-		s.askToSaveLocked(to, 0)
+		s.crampedLocked(to, 0)
 		return 0
 	}
 	return int(max(0, min(int64(n), to.hopRoom())))
@@ -150,7 +150,7 @@ func (s *Stage) reserveAll(ex *executor, to *Stage, n int) (got int) {
 // reserveAhead takes up to n places in to for ex, and returns how many.
 func (s *Stage) reserveAhead(ex *executor, to *Stage, n int) int {
 	if got := to.saved.take(n); got > 0 {
-		s.askToSaveLocked(to, got)
+		s.crampedLocked(to, got)
 		ex.resv.add(to, got)
 		return got
 	}
@@ -167,7 +167,7 @@ func (s *Stage) reserveAhead(ex *executor, to *Stage, n int) int {
 		s.blockedOn.Store(to)
 	}
 	if got < n {
-		s.askToSaveLocked(to, got)
+		s.crampedLocked(to, got)
 	}
 	ex.resv.add(to, got)
 	return got

@@ -192,6 +192,8 @@ type Stage struct {
 	contested atomic.Bool // see noteContestLocked
 	saved     savedRoom
 	shortfall shortfall // in sharded mode that of the whole counts
+
+	crampedUntil int64 // bus clock, see crampedLocked; guarded by mu
 }
 
 // stageMu is what Stage.mu guards. Lock order: Bus.mu, Stage.mu, then the
