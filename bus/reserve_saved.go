@@ -32,15 +32,20 @@ func (v *savedRoom) take(n int) int {
 
 // askToSaveLocked asks for places in to for all that waits in s, less the n that it has just got.
 func (s *Stage) askToSaveLocked(to *Stage, n int) {
-	if to.contested.Load() && !to.slow.Load() && ((s.home != nil && s.needsLoop()) || s.bus.permits.limited.Load()) {
+	if to.contested.Load() && !to.slow.Load() && s.takesTurnsWith(to) {
 		to.saved.looks.Store(0)
 		to.saved.asked.Store(int32(min(queue.Len, max(0, s.backlogLocked()-n))))
 		to.watch()
 	}
 }
 
+// takesTurnsWith says that s may have to wait while to runs. Else it does better to take room as that comes.
+func (s *Stage) takesTurnsWith(to *Stage) bool {
+	return (s.home != nil && s.home == to.home && s.needsLoop() && to.needsLoop()) || s.bus.permits.wanted()
+}
+
 // saveLocked takes free places for that, or frees those that are not needed any more. It leaves half
-// of all: nobody may come for them.
+// of those that are not tied up: nobody may come for them.
 func (s *Stage) saveLocked() {
 	v := &s.saved
 	asked, has := int(v.asked.Load()), int(v.has.Load())
@@ -51,7 +56,8 @@ func (s *Stage) saveLocked() {
 		asked = 0
 		v.asked.Store(0)
 	}
-	if due := min(asked, max(0, s.capacityNow()-int(s.slack.Load()))/2); due > has {
+	moving := s.capacityNow() - int(s.slack.Load()) - s.mu.postponed - s.tiedLocked()
+	if due := min(asked, max(0, moving)/2); due > has {
 		v.has.Add(int32(s.takeForHops(1, due-has)))
 	} else {
 		s.free.Add(int64(s.lessOwed(v.take(has - due))))
