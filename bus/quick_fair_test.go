@@ -3,6 +3,7 @@ package bus_test
 import (
 	"context"
 	"fmt"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -167,4 +168,18 @@ func TestLowerMaxHandlersHoldsForTheNextCall(t *testing.T) {
 			})
 		}
 	}
+}
+
+func TestNewMaxHandlersHoldsForShardsThatAreAboutToStart(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1)) // so that none runs before the change
+	onShards(t, "8", 8, func(t *testing.T, b *bus.Bus) {
+		var calls atomic.Int64
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Batch: 32}, countBriefly)
+		for range 800 {
+			require.NoError(t, s.TryPublish(&bus.Envelope{Payload: &calls}))
+		}
+		require.NoError(t, b.Tune(func(c *bus.Config) { c.MaxHandlers = 1 }))
+		time.Sleep(20 * briefCall)
+		require.LessOrEqual(t, calls.Load(), int64(20+8))
+	})
 }

@@ -232,7 +232,8 @@ func (b *Bus) tune(change func(*Config)) error {
 }
 
 // obeyLimit puts a lower MaxHandlers into force for the executors that are at work. Their claims end with the call under
-// way, and those are counted that a part has started without a limit. A guest counts, not its host.
+// way, and those are counted that a part has started without a limit. One without a claim, such as
+// the host of a guest, has to get a permit before its next, see lacksPermit.
 func (s *Stage) obeyLimit() {
 	s.mu.Lock()
 	if s.mu.active == 0 {
@@ -240,7 +241,7 @@ func (s *Stage) obeyLimit() {
 		return
 	}
 	for _, ex := range s.mu.execs {
-		if ex.permit.bus == nil && !ex.goneAlongLocked() {
+		if ex.permit.bus == nil && ex.working {
 			ex.permit.bus = &s.bus.permits
 			s.bus.permits.adopt(s)
 		}
