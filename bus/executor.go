@@ -374,7 +374,7 @@ func (s *Stage) worthAnotherLocked() bool {
 		return false
 	}
 	queued := s.queuedLocked()
-	if m.per > worthSharing && (s.wantsRoomLocked() || time.Duration(queued)*m.per > slowHandler*time.Duration(free)) {
+	if m.per > worthSharing && (s.wantsRoomLocked() || s.shedsNow() || time.Duration(queued)*m.per > slowHandler*time.Duration(free)) {
 		return true
 	}
 	return m.ready.n > free || queued > 2*m.batch*free

@@ -18,6 +18,7 @@ type door struct {
 	asking atomic.Int32 // publishes at the door
 	coming forecast
 	forks  atomic.Bool  // work has come that passes what is set aside
+	shedAt atomic.Int64 // bus clock, about when its shedder has refused last
 	pace   atomic.Int64 // with a journal: the service time of all parts, for one that is refused all would never learn
 
 	_ [64]byte // publishers of lots read this one only
@@ -164,6 +165,9 @@ func (a *asking) visit(st *Stage, e *Envelope, goesOn bool) (v shedder.Verdict, 
 		if a.asked[i].stage.door == st.door {
 			own++
 		}
+	}
+	if !a.later && !a.inside {
+		st.letParkedIn()
 	}
 	q := &a.asked[a.n]
 	st.describeLoad(a, e, own, &q.req)
@@ -499,6 +503,7 @@ func (s *Stage) refuseShed(v *shedder.Verdict, at *Stage) *RejectedError {
 	// share a cell take turns.
 	snap := &s.shedSnaps[at.index%len(s.shedSnaps)]
 	now := s.bus.clock.Coarse()
+	at.door.noteShed(now)
 	e := snap.err.Load()
 	if e != nil && e.Reason == why && e.Rule == v.Rule && e.At == at.name && now-snap.at.Load() < snapshotAge {
 		return e

@@ -58,3 +58,14 @@ func (q *question) isFull() bool {
 	s, r := q.stage, &q.req
 	return ((s.crowded() || s.brisk()) && s.stopsHops(r.Waiting)) || 2*r.Place > r.Capacity
 }
+
+// letParkedIn gives parked hops the places of what quick handlers have started, before a publish is asked
+// about. Those come back at the end of the claim, when publishes would have filled the queue to the bound again.
+func (s *Stage) letParkedIn() {
+	if !s.crowded() || s.slow.Load() {
+		return
+	}
+	s.mu.Lock()
+	s.helpLocked()
+	s.unlockAndStart()
+}

@@ -372,3 +372,18 @@ func (s *Stage) describeKeyLocked(r *shedder.Request, stuck int) {
 	}
 	r.Aside = max(0, taken-r.Waiting-stuck)
 }
+
+func (d *door) noteShed(now int64) {
+	if now-d.shedAt.Load() > int64(watchAfter)/2 { // else the line need not change hands
+		d.shedAt.Store(now)
+	}
+}
+
+// shedsNow says that work is being refused, so that a short queue is no sign of enough executors.
+func (s *Stage) shedsNow() bool {
+	if s.shed == nil {
+		return false
+	}
+	at := s.door.shedAt.Load()
+	return at != 0 && s.bus.clock.Coarse()-at < int64(watchAfter)
+}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/shedder"
 )
 
 // tenancy is an overload of two handlers by three senders, or a low class, beside one that asks for a tenth of what these can do.
@@ -88,4 +89,44 @@ func TestModestWorkPassesWhateverKeepsTheQueueShort(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A fifth of the demand comes by way of another stage.
+func TestHopsGetInBesideAFloodThatIsShed(t *testing.T) {
+	const service, rounds = 15 * time.Microsecond, 3000
+	bustest.Run(t, bus.Config{NewShedder: shedder.Default}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{}, pause(service))
+		front := bustest.Stage(t, b, "front", bus.StageConfig{}, pause(service/20))
+		bustest.Start(t, b)
+		r, passed := rand.New(rand.NewPCG(1, 2)), 0
+		for i := range 5 * rounds {
+			time.Sleep(time.Duration(r.ExpFloat64() * float64(service) / 2.5))
+			if i%5 > 0 {
+				_ = s.TryPublish(&bus.Envelope{}) // most are refused
+			} else if front.TryPublish(&bus.Envelope{Slip: bus.Via("s")}) == nil && i >= 5*rounds/2 {
+				passed++
+			}
+		}
+		require.Greater(t, passed, rounds/10, "of %d calls", rounds)
+	})
+}
+
+// What may wait is less than quick handlers are started for otherwise.
+func TestAShortQueueKeepsAllHandlersAtWorkWhileWorkIsShed(t *testing.T) {
+	const handlers, service, calm, rounds = 8, 2 * time.Microsecond, 100, 1000
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		short, err := shedder.New(shedder.Config{Guards: shedder.Guards{MaxTarget: 4 * service}})
+		require.NoError(t, err)
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Concurrency: handlers, Shedder: short}, pause(service))
+		bustest.Start(t, b)
+		for range calm { // so that they are known to be quick
+			require.NoError(t, s.TryPublish(&bus.Envelope{}))
+			time.Sleep(2 * service)
+		}
+		for range 2 * handlers * rounds {
+			_ = s.TryPublish(&bus.Envelope{}) // half are refused
+			time.Sleep(service / handlers / 2)
+		}
+		require.Greater(t, bustest.Drain(t, b).Stats.Completed, uint64(0.8*handlers*rounds))
+	})
 }
