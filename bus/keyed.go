@@ -66,6 +66,8 @@ type keySlot struct {
 	failed *followers            // of the key that has failed in its claim, or nil
 	ready  bool                  // in the ready list
 	next   *keySlot
+
+	resumed resumedLine
 }
 
 // slotList is a FIFO of slots that may have something to start.
@@ -270,10 +272,10 @@ func (k *keyed) taken(key string) bool {
 	return slot.busy || slot.held[key] != nil
 }
 
-// has says whether a handler or a retry has that key, or its slot.
+// has says whether a handler or a retry has that key, or its slot, or its line is between two calls.
 func (k *keyed) has(key string) bool {
 	slot := k.slotOf(key)
-	return slot.busy || slot.held[k.orderKey(key)] != nil
+	return slot.busy || slot.held[k.orderKey(key)] != nil || (!k.serial && slot.resumedOf(key) > 0)
 }
 
 // inSlots is how many wait that are not known to follow a key that is held.
@@ -320,6 +322,7 @@ func (k *keyed) release(slot *keySlot, key string) {
 		if side.guest != nil { // its retry has ended before it was done
 			k.guests--
 		}
+		slot.resume(key, side.Len())
 		slot.q.PrependRun(&side.fifo) // all but the first may come back at once
 		if slot.failed == side {
 			slot.failed = nil
@@ -338,7 +341,7 @@ func (k *keyed) finish(ex *executor) {
 	if ex.holding {
 		k.release(slot, ex.key)
 	} else if !ex.passed {
-		slot.busy, slot.failed = false, nil
+		slot.busy, slot.failed, slot.resumed.n = false, nil, 0
 		k.offer(slot)
 	}
 	ex.slot, ex.holding, ex.passed, ex.retries = nil, false, false, false

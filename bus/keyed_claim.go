@@ -145,6 +145,9 @@ func (k *keyed) claimOne(s *Stage, ex *executor, slot *keySlot, force bool) bool
 
 // follow moves the first of slot, whose key is held, to the followers of that key.
 func (k *keyed) follow(p *queue.Pool[Envelope], slot *keySlot, side *followers) {
+	if slot.resumed.key == slot.q.Front().Key {
+		slot.resumed = resumedLine{}
+	}
 	if n := slot.q.MoveRun(p, &side.fifo); side.delayed {
 		k.aside += n
 	}

@@ -357,7 +357,7 @@ func (s *Stage) unstartedOfLocked(slot *keySlot) int {
 }
 
 func (s *Stage) followersLocked(r *shedder.Request) int {
-	return s.mu.keyed.followersOf(r.Key) + s.mu.locks.followersOf(r.Key, r.Class)
+	return s.mu.keyed.lineOf(r.Key) + s.mu.locks.followersOf(r.Key, r.Class)
 }
 
 // describeKeyLocked says what waits for the key of r, stuck of which are not in its Load.

@@ -111,22 +111,58 @@ func TestHopsGetInBesideAFloodThatIsShed(t *testing.T) {
 	})
 }
 
-// What may wait is less than quick handlers are started for otherwise.
-func TestAShortQueueKeepsAllHandlersAtWorkWhileWorkIsShed(t *testing.T) {
-	const handlers, service, calm, rounds = 8, 2 * time.Microsecond, 100, 1000
-	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
-		short, err := shedder.New(shedder.Config{Guards: shedder.Guards{MaxTarget: 4 * service}})
-		require.NoError(t, err)
-		s := bustest.Stage(t, b, "s", bus.StageConfig{Concurrency: handlers, Shedder: short}, pause(service))
+// No executor is left over to put the line aside again when its second call has begun.
+func TestTheLineOfAKeyCountsWhileAllHandlersAreBusy(t *testing.T) {
+	const service, line = time.Millisecond, 12
+	bustest.Run(t, bus.Config{NewShedder: shedder.Default}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Order: bus.ByKey, Concurrency: 2}, pause(service))
 		bustest.Start(t, b)
-		for range calm { // so that they are known to be quick
-			require.NoError(t, s.TryPublish(&bus.Envelope{}))
+		for range 200 {
+			require.NoError(t, s.TryPublish(&bus.Envelope{Key: "calm"}))
 			time.Sleep(2 * service)
 		}
-		for range 2 * handlers * rounds {
-			_ = s.TryPublish(&bus.Envelope{}) // half are refused
-			time.Sleep(service / handlers / 2)
+		for range line {
+			require.NoError(t, s.TryPublish(&bus.Envelope{Key: "hot"}))
 		}
-		require.Greater(t, bustest.Drain(t, b).Stats.Completed, uint64(0.8*handlers*rounds))
+		time.Sleep(service / 2)
+		require.NoError(t, s.TryPublish(&bus.Envelope{Key: "other"}))
+		time.Sleep(3 * service / 4)
+		late := &bus.Envelope{Key: "hot"}
+		late.SetDeadline(time.Now().Add((line - 2) * service))
+		require.ErrorIs(t, s.TryPublish(late), bus.ErrShed)
+	})
+}
+
+// What may wait is less than quick handlers are started for otherwise.
+func TestAShortQueueKeepsAllHandlersAtWorkWhileWorkIsShed(t *testing.T) {
+	const handlers, service, lump, calm, lumps = 8, 2 * time.Microsecond, 8, 500, 25000
+	bustest.Run(t, bus.Config{NewShedder: shedder.Default}, func(t *testing.T, b *bus.Bus) {
+		config := bus.StageConfig{Capacity: 128, Concurrency: handlers, Full: bus.Reject}
+		s := bustest.Stage(t, b, "s", config, pause(service))
+		front := bustest.Stage(t, b, "front", config, pause(service/8))
+		bustest.Start(t, b)
+		p, r, slip := front.Producer(), rand.New(rand.NewPCG(1, 2)), bus.Via("s")
+		defer p.Close()
+		senders := []*bus.Meta{{Sender: "greedy"}, {Sender: "modest"}}
+		offer := func(n int, load float64) (used float64) {
+			var before, after bus.StageStats
+			s.ReadStats(&before)
+			began := time.Now()
+			for range n {
+				time.Sleep(time.Duration(lump * r.ExpFloat64() * float64(service) / handlers / load))
+				batch := p.Begin(lump)
+				for range lump {
+					*batch.Next() = bus.Envelope{Slip: slip, Meta: senders[r.IntN(5)/4]}
+				}
+				_, _ = batch.Publish(t.Context()) // some are refused
+			}
+			s.ReadStats(&after)
+			return float64(after.Delivered-before.Delivered) * float64(service) / handlers / float64(time.Since(began))
+		}
+		offer(calm, 0.5)
+		offer(lumps/2, 1.3)
+		used := offer(lumps/2, 1.3)
+		t.Logf("used %.2f", used)
+		require.Greater(t, used, 0.7)
 	})
 }
