@@ -166,3 +166,22 @@ func TestAShortQueueKeepsAllHandlersAtWorkWhileWorkIsShed(t *testing.T) {
 		require.Greater(t, used, 0.7)
 	})
 }
+
+func TestALowMaxTargetKeepsQuickHandlersAtWork(t *testing.T) {
+	const handlers, service, calm, rounds = 8, 2 * time.Microsecond, 100, 1000
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		short, err := shedder.New(shedder.Config{Guards: shedder.Guards{MaxTarget: 4 * service}})
+		require.NoError(t, err)
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Concurrency: handlers, Shedder: short}, pause(service))
+		bustest.Start(t, b)
+		for range calm { // so that they are known to be quick
+			require.NoError(t, s.TryPublish(&bus.Envelope{}))
+			time.Sleep(2 * service)
+		}
+		for range 2 * handlers * rounds {
+			_ = s.TryPublish(&bus.Envelope{}) // half are refused
+			time.Sleep(service / handlers / 2)
+		}
+		require.Greater(t, bustest.Drain(t, b).Stats.Completed, uint64(0.8*handlers*rounds))
+	})
+}
