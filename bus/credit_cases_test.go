@@ -33,17 +33,20 @@ func windowChangesWhileEnvelopesFlow(t *testing.T, shards int) {
 		require.NoError(t, b.Start())
 		const all, each = 10, 1000
 		ended := make(chan struct{}, all)
+		var producers sync.WaitGroup
+		t.Cleanup(producers.Wait) // an error after the end would panic, and hide why the test has failed
 		for range all {
-			go func() {
+			producers.Go(func() {
 				p := s.Producer()
 				defer p.Close()
 				for range each {
 					if err := p.Publish(t.Context(), &bus.Envelope{}); err != nil {
 						t.Error(err)
+						break
 					}
 				}
 				ended <- struct{}{}
-			}()
+			})
 		}
 		ceiling := 10
 		for i := 0; len(ended) < all; i++ {
@@ -65,6 +68,7 @@ func windowChangesWhileEnvelopesFlow(t *testing.T, shards int) {
 			require.Less(t, i, 100, "it is stuck")
 		}
 		require.NoError(t, s.Tune(func(c *bus.StageConfig) { c.Credit.Window = 1 << 20 }))
+		synctest.Wait() // a reading of several shards is exact only at rest
 		got := checkCredit(t, s)
 		require.Equal(t, s.Config().Capacity, got.Window)
 		require.Contains(t, got.Note, "1048576")
