@@ -19,14 +19,14 @@ func (s *Stage) fetchShut() {
 
 // repayLocked is fetchShut by who has borrowed them: while producers wait there, none is
 // ever free to be fetched. It gives those outside its own window, and grants nothing until
-// as many have come back.
+// as many have come back. Not while the settings change: putBack would fill the same gap, and these would arrive as credits.
 func (s *Stage) repayLocked() {
 	for _, o := range s.whole.parts() {
 		borrowed := int(s.lent.Load())
 		if borrowed <= 0 {
 			return
 		}
-		if need := int(o.beyond.Load()-o.lent.Load()) - o.info.Load().Capacity; need > 0 && o != s {
+		if need := int(o.beyond.Load()-o.lent.Load()) - o.info.Load().Capacity; need > 0 && o != s && !s.whole.retuning.Load() {
 			s.mu.desk.tellLocked() // what was granted from the window that there was
 			s.sendLocked(o, s.takePlaces(min(need, borrowed)))
 		}

@@ -190,6 +190,7 @@ type Stage struct {
 
 	branches  atomic.Bool // of a part: much of its work passes a slow next stage by, see slowBranchLocked
 	contested atomic.Bool // see noteContestLocked
+	retuning  atomic.Bool // of a whole: its parts are getting new settings
 	saved     savedRoom
 	shortfall shortfall // in sharded mode that of the whole counts
 

@@ -37,6 +37,8 @@ func (s *Stage) applyToParts(old, next *StageConfig) {
 	s.mu.Unlock()
 	shown := *next
 	s.info.Store(&shown)
+	s.retuning.Store(true)
+	defer s.retuning.Store(false)
 	aside := s.setAside()
 	for i, p := range s.parts() {
 		was, own := p.Config(), s.place.Load().config(next, i)
