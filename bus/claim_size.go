@@ -91,7 +91,7 @@ func (s *Stage) inTimeLocked(first *Envelope, n int) int {
 	}
 	now := s.bus.clock.Coarse()
 	if s.bus.permits.wanted() || now < s.crampedUntil {
-		return n // permits and room are won claim by claim: a stage that is late would get less and less
+		return n // a claim has a least charge, and room is won claim by claim: a stage that is late would get less and less
 	}
 	lasts := max(slowHandler, s.bus.timeLeft(first, now)/part)
 	return int(min(time.Duration(n), 1+lasts/m.per))

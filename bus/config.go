@@ -25,7 +25,8 @@ type Config struct {
 	// bound, at most 1<<20. Each stage keeps a reserved share of one, so that
 	// none is starved by the others. When a handler returns, the stage that has fewest at work
 	// of those that want more goes next: so a stage that has got slow keeps only what others
-	// leave, or an equal part. Pull consumers do not count. Live-tunable.
+	// leave, or an equal part; with more busy stages than handlers, an equal part of their time.
+	// Pull consumers do not count. Live-tunable.
 	// A handler that waits in Publish or Call does count: where handlers do that, allow at
 	// least one for each stage, or they may keep all from the stage that they wait for, until its HopTimeout.
 	MaxHandlers int

@@ -150,6 +150,7 @@ func (ex *executor) next() (then *executor, ok bool) {
 		now = s.bus.clock.Touch() // else the wait would count as the next claim's service time
 	}
 	ex.first = ex.chargeLocked(end)
+	ex.chargePermitLocked(end)
 	if ex.relieved {
 		return ex.comeBackLocked(), false
 	}

@@ -13,6 +13,7 @@ import (
 // acquire, or wait in line until release passes one on. A stage that has
 // none running finds one reserved as long as the limit allows. The bus's go to the stage that has
 // fewest, and among equals in the order of asking: by turns alone a stage whose calls take long would gather all.
+// Those that have none share time, see permits_turn.go.
 type permits struct {
 	kind    permitKind
 	loop    *runLoop     // that it stands for; nil is none
@@ -213,6 +214,9 @@ func (p *permits) takeLocked(s *Stage) {
 	if k.held == 0 && k.counted {
 		p.mu.idle--
 	}
+	if p.kind == ofBus && p.mu.limit > 0 {
+		s.permitTime().catchUp(s.bus.turns.now)
+	}
 	k.held++
 	p.mu.running++
 	if p.loop != nil {
@@ -250,6 +254,9 @@ func (p *permits) release(s *Stage) *Stage {
 	}
 	p.checkOverLocked()
 	to := p.grantLocked()
+	if to == nil && p.kind == ofBus && p.mu.limit > 0 {
+		s.bus.turns.now = s.bus.turns.latest // nobody lacks a first permit, so nobody owes anything
+	}
 	if to == nil && p.loop != nil {
 		p.loop.fair.now = p.loop.fair.latest // all have had what they wanted, so nobody owes anything
 		if to = s.bus.backlogs.takeFor(p.loop); to != nil {
@@ -284,28 +291,34 @@ func (p *permits) nextLocked() int {
 	if p.loop != nil && p.mu.running == 0 && len(p.mu.queue) > 0 {
 		return p.loop.fair.next(p.mu.queue)
 	}
-	next := -1
+	next, fewest, soonest := -1, 0, int64(0)
 	for i, s := range p.mu.queue {
 		if !p.freeLocked(s) {
 			continue
 		}
-		held := p.share(s).held
-		if held == 0 || p.kind != ofBus {
+		if p.kind != ofBus {
 			return i
 		}
-		if next < 0 || held < p.share(p.mu.queue[next]).held {
-			next = i
+		held, due := p.share(s).held, s.permitDue()
+		if held == 0 && due == 0 {
+			return i
+		}
+		if next < 0 || held < fewest || (held == 0 && due < soonest) {
+			next, fewest, soonest = i, held, due
 		}
 	}
 	return next
 }
 
 // owedBy says whether s, which has more to do, is to give one back: too many are out, the reserved
-// ones included, or a stage that has fewer waits, or another part of s.
+// ones included, or a stage that has fewer waits, or another part of s. Its only one it keeps for its turn.
 func (p *permits) owedBy(s *Stage) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	own := p.share(s)
+	if own.held == 1 && !p.over.Load() {
+		return !p.turnGoesOnLocked(s)
+	}
 	return p.mu.running+p.mu.idle > p.mu.limit || slices.ContainsFunc(p.mu.queue, func(o *Stage) bool {
 		k := p.share(o)
 		return k.held < own.held || (k == own && o != s)

@@ -36,6 +36,9 @@ func (s *Stage) noteShortfallLocked(now int64) {
 		}
 		f.told = claim
 		lacked, mean := call*int64(max(0, min((own-held)/2, o.info.Load().mostInFlight()-held))), f.time.Load()
+		if held == 0 {
+			lacked = max(lacked, call/2) // of a single permit, half the time
+		}
 		if now >= f.until.Load() {
 			mean = 0
 		}

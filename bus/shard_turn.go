@@ -61,20 +61,20 @@ func (ex *executor) chargeLocked(end int64) (first bool) {
 	lone := charge > leastCharge && ex.start-v.ended >= charge && s.backlogLocked() == 0
 	charge, v.ended = v.cover(charge, max(0, c.now-s.tag), most, lone), end
 	c.now = c.tagOf(s)
-	s.tag = max(c.now, s.subscribersTagLocked()) + max(leastCharge, charge)
+	s.tag = max(c.now, s.subscribersTagLocked(c.tagOf)) + max(leastCharge, charge)
 	c.latest = max(c.latest, s.tag)
 	return s.tag < c.latest && s.home.permits.wanted() && s.home.permits.allAfter(s.tag)
 }
 
 // subscribersTagLocked is the highest tag of the quick subscribers on the shard that drop what they have no room for,
 // or 0. A topic comes after these: with as much time as they it would make copies only to drop them.
-func (s *Stage) subscribersTagLocked() (tag int64) {
+func (s *Stage) subscribersTagLocked(tagOf func(*Stage) int64) (tag int64) {
 	if s.mu.topic == nil {
 		return 0
 	}
 	for _, sub := range *s.mu.topic.subs.Load() {
 		if to := sub.to; sub.lag != LagWait && to.home == s.home && !to.slow.Load() {
-			tag = max(tag, to.tag)
+			tag = max(tag, tagOf(to))
 		}
 	}
 	return tag

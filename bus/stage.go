@@ -192,7 +192,8 @@ type Stage struct {
 	contested atomic.Bool // see noteContestLocked
 	retuning  atomic.Bool // of a whole: its parts are getting new settings
 	saved     savedRoom
-	shortfall shortfall // in sharded mode that of the whole counts
+	shortfall shortfall  // in sharded mode that of the whole counts
+	permitted permitTime // likewise
 
 	crampedUntil int64 // bus clock, see crampedLocked; guarded by mu
 }
