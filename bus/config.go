@@ -25,7 +25,7 @@ type Config struct {
 	// bound, at most 1<<20. Each stage keeps a reserved share of one, so that
 	// none is starved by the others. When a handler returns, the stage that has fewest at work
 	// of those that want more goes next: so a stage that has got slow keeps only what others
-	// leave, or an equal part; with more busy stages than handlers, an equal part of their time.
+	// leave, or an equal part; with more busy stages than handlers, an equal part of their time (see Stall).
 	// Pull consumers do not count. Live-tunable.
 	// A handler that waits in Publish or Call does count: where handlers do that, allow at
 	// least one for each stage, or they may keep all from the stage that they wait for, until its HopTimeout.
@@ -59,7 +59,7 @@ type Config struct {
 	autoShards bool // it follows GOMAXPROCS
 	// Stall is for how long one handler may hold up its shard before the shard
 	// counts as stalled, which AppendShards and the State hook tell. Default 100 ms,
-	// 1 ms at least; only with Shards.
+	// 1 ms at least. Where stages share the time of a shard or of MaxHandlers, no call counts for longer.
 	Stall time.Duration
 	// Pin, if set, gives each shard a thread of its own, for the handlers that run in its
 	// loop. Those of a Blocking stage never do. Where the Concurrency is above the number of

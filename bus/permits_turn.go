@@ -39,7 +39,7 @@ func (ex *executor) chargePermitLocked(end int64) {
 	if p == nil || !ex.working || !p.wanted() {
 		return
 	}
-	most := int64(max(s.bus.cfg.Stall, 2*s.mu.pace.mean)) // a call that hung is not followed by as long a pause
+	most := int64(s.bus.cfg.Stall) // else hops to a slow stage would time out while each of the others has as long
 	took, last := min(max(0, end-ex.start), most), s.backlogLocked() == 0
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -34,18 +34,61 @@ func busySleeper(t *testing.T, b *bus.Bus, name string, call time.Duration) *sle
 }
 
 func TestMoreStagesThanHandlersShareTheirTime(t *testing.T) {
-	for _, long := range []time.Duration{longCall, time.Second} {
-		withFewHandlers(t, long.String(), 1, func(t *testing.T, b *bus.Bus) {
-			stages := map[time.Duration]*sleeper{}
-			for i, call := range []time.Duration{long, long / 4, long / 40} {
-				stages[call] = busySleeper(t, b, fmt.Sprint("s", i), call)
-			}
-			time.Sleep(60 * long)
-			for call, s := range stages {
-				require.InEpsilon(t, 20*long, time.Duration(s.read().Completed)*call, 0.15, "calls of %v", call)
-			}
-		})
-	}
+	withFewHandlers(t, "busy", 1, func(t *testing.T, b *bus.Bus) {
+		stages := map[time.Duration]*sleeper{}
+		for i, call := range []time.Duration{longCall, longCall / 4, shortCall} {
+			stages[call] = busySleeper(t, b, fmt.Sprint("s", i), call)
+		}
+		time.Sleep(60 * longCall)
+		for call, s := range stages {
+			require.InEpsilon(t, 20*longCall, time.Duration(s.read().Completed)*call, 0.15, "calls of %v", call)
+		}
+	})
+}
+
+func TestHopsToAVerySlowStageOutlastTheTurnsOfOthers(t *testing.T) {
+	withFewHandlers(t, "busy", 1, func(t *testing.T, b *bus.Bus) {
+		for i := range 6 {
+			busySleeper(t, b, fmt.Sprint("s", i), 50*time.Millisecond)
+		}
+		c := bus.StageConfig{Concurrency: 1, Capacity: 8}
+		newSleeper(t, b, "slow", c, time.Second)
+		front := newSleeper(t, b, "front", c, shortCall)
+		saturate(front.Publish, 0, "slow")
+		time.Sleep(time.Minute)
+		require.Zero(t, front.read().DeadLettered)
+	})
+}
+
+func TestAStageGetsItsShardAndAHandlerAtOnce(t *testing.T) {
+	bustest.Run(t, bus.Config{Shards: 1, MaxHandlers: 4}, func(t *testing.T, b *bus.Bus) {
+		bustest.Start(t, b)
+		var stages []*sleeper
+		for i, x := range []struct{ concurrency, ms, keys int }{{8, 3, 1}, {1, 3, 1}, {0, 10, 0}, {2, 3, 0}, {2, 3, 16}, {2, 3, 1}, {0, 30, 16}} {
+			call := time.Duration(1000*x.ms+7*i) * time.Microsecond
+			s := newSleeper(t, b, fmt.Sprint("s", i), bus.StageConfig{Concurrency: x.concurrency, Capacity: 8}, call)
+			saturate(s.Publish, x.keys)
+			stages = append(stages, s)
+		}
+		for _, s := range stages {
+			before := s.read().Completed
+			time.Sleep(500 * time.Millisecond)
+			require.Greater(t, s.read().Completed, before, s.Name())
+		}
+	})
+}
+
+func TestEverNewStagesLeaveAnOldOneItsTurns(t *testing.T) {
+	const added = 60
+	withFewHandlers(t, "added", 1, func(t *testing.T, b *bus.Bus) {
+		old := busySleeper(t, b, "old", longCall)
+		for i := range added {
+			s := newSleeper(t, b, fmt.Sprint("s", i), bus.StageConfig{}, longCall)
+			require.NoError(t, s.TryPublish(new(bus.Envelope)))
+			time.Sleep(longCall * 9 / 10)
+		}
+		require.Greater(t, old.read().Completed, uint64(5))
+	})
 }
 
 func TestModestWorkIsDoneBesideMoreSlowStagesThanHandlers(t *testing.T) {
