@@ -363,6 +363,7 @@ func (s *Stage) followersLocked(r *shedder.Request) int {
 // describeKeyLocked says what waits for the key of r, stuck of which are not in its Load.
 func (s *Stage) describeKeyLocked(r *shedder.Request, stuck int) {
 	r.Behind = s.followersLocked(r)
+	r.Full = r.Later && r.Behind > 0 && s.crowded()
 	if r.Behind == 0 || s.mu.desk != nil { // credits in hand are no work
 		return
 	}

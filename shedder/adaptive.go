@@ -254,6 +254,9 @@ func (a *Adaptive) judge(r *Request, l *Load, c *class, v *Verdict) {
 
 // byLengths is the rest of judge, for work that would be in time.
 func (a *Adaptive) byLengths(r *Request, l *Load, c *class, v *Verdict, queue, ahead float64, idle bool) {
+	if r.Full {
+		a.foundFilled(r)
+	}
 	if limit, long := a.longLine(r); long && !a.coming.here {
 		a.refuse(v, RuleKey, limit, float64(max(lineOf(r), a.fillingLine(r))))
 		return

@@ -34,14 +34,21 @@ func placesLeft(r *Request) float64 {
 // worker whatever is left, and with quick ones that is all places; a window of credits has fewer than Capacity. So once
 // a line has taken them it goes by those that there were, until it runs dry.
 type filled struct {
-	places float64
-	until  time.Duration
+	places       float64
+	since, until time.Duration
 }
 
-// foundFilled is told of r, which was admitted and got no place.
+// placesFilled is how many places there are taken to be. They grow until the queue is found full again: it
+// may have got more, and where keys come in batches some line is always there.
+func (a *Adaptive) placesFilled() float64 {
+	const servicesAPlace = 8
+	return a.filled.places + float64(max(0, a.now-a.filled.since))/a.mean/servicesAPlace
+}
+
+// foundFilled is told of r, which was admitted and got no place, or comes to a queue that is full.
 func (a *Adaptive) foundFilled(r *Request) {
 	if line := lineOf(r); a.warm && a.sticksOut(r, line) {
-		a.filled = filled{float64(r.Waiting), a.dryAt(line)}
+		a.filled = filled{float64(r.Waiting), a.now, a.dryAt(line)}
 	}
 }
 
@@ -55,7 +62,17 @@ func (a *Adaptive) fillingLine(r *Request) int {
 
 // sticksOut says that a line is long, and has half as much again as one worker's part of what waits.
 func (a *Adaptive) sticksOut(r *Request, line int) bool {
-	return line >= a.cfg.BurstJobs && float64(line)*a.workers > 1.5*float64(r.Waiting)
+	return line >= a.leastLine(r) && float64(line)*a.workers > 1.5*float64(r.Waiting)
+}
+
+// leastLine is the length below which the line of r is never taken for one that fills the queue. That of a key is short, or a
+// few such keys would have all places together. In the queue of a worker other keys would be refused with it.
+func (a *Adaptive) leastLine(r *Request) int {
+	const ofKey = 3
+	if r.Place > 0 {
+		return a.cfg.BurstJobs
+	}
+	return min(ofKey, a.cfg.BurstJobs)
 }
 
 // dryAt is when a line is worked off if none joins it.
@@ -82,7 +99,7 @@ func (a *Adaptive) longLine(r *Request) (limit float64, long bool) {
 	}
 	if filling > 0 {
 		a.filled.until = max(a.filled.until, a.dryAt(filling))
-		limit = min(limit, max(a.filled.places-float64(r.Waiting), float64(a.cfg.BurstJobs)))
+		limit = min(limit, max(a.placesFilled()-float64(r.Waiting), float64(a.leastLine(r))))
 	}
 	if a.cfg.Budget > 0 {
 		limit = min(limit, float64(a.cfg.Budget)/2/a.mean)

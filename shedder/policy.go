@@ -102,6 +102,7 @@ type Request struct {
 	Sender, Key string
 	// Full is set for Undo if it was the queue that refused the work, for want of a place.
 	// With Later that is the queue of the first stage, while this one is full as well, or half full of those before its Place.
+	// For Decide it is set with Later and Behind, while hops wait for a place here.
 	Full bool
 	// Guards are the guard rails in force; the shedder sets it.
 	Guards *Guards
