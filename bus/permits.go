@@ -122,17 +122,13 @@ const wholeTurns = 8
 // grant is a permit that was passed on to a stage that waited for it.
 type grant struct {
 	s *Stage
-	p *permits // nil: one of the bus's, which s has yet to pass on
+	p *permits
 }
 
 // releaseSet gives s's permits back and appends who gets them.
 func (s *Stage) releaseSet(set permitSet, grants []grant) []grant {
 	if set.loan {
 		s.home.permits.endLoan(s)
-	}
-	if set.bus != nil && set.shard != nil && set.shard.wanted() {
-		// Last, when those who wait for the loop have lined up for it. Else one of them may never get both at once.
-		grants, set.bus = append(grants, grant{s: s}), nil
 	}
 	for _, p := range [...]*permits{set.bus, set.whole, set.shard} {
 		if p != nil {
@@ -151,12 +147,6 @@ func settleGrants(grants []grant, then *executor, inline bool) *executor {
 		last := len(grants) - 1
 		g := grants[last]
 		grants = grants[:last]
-		if g.p == nil {
-			g.p = &g.s.bus.permits
-			if g.s = g.p.release(g.s); g.s == nil {
-				continue
-			}
-		}
 		g.s.mu.Lock()
 		switch ex, set, used := g.s.startGrantedLocked(g.p); {
 		case !used: // here, or grants would escape to the heap

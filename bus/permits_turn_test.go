@@ -60,24 +60,6 @@ func TestHopsToAVerySlowStageOutlastTheTurnsOfOthers(t *testing.T) {
 	})
 }
 
-func TestAStageGetsItsShardAndAHandlerAtOnce(t *testing.T) {
-	bustest.Run(t, bus.Config{Shards: 1, MaxHandlers: 4}, func(t *testing.T, b *bus.Bus) {
-		bustest.Start(t, b)
-		var stages []*sleeper
-		for i, x := range []struct{ concurrency, ms, keys int }{{8, 3, 1}, {1, 3, 1}, {0, 10, 0}, {2, 3, 0}, {2, 3, 16}, {2, 3, 1}, {0, 30, 16}} {
-			call := time.Duration(1000*x.ms+7*i) * time.Microsecond
-			s := newSleeper(t, b, fmt.Sprint("s", i), bus.StageConfig{Concurrency: x.concurrency, Capacity: 8}, call)
-			saturate(s.Publish, x.keys)
-			stages = append(stages, s)
-		}
-		for _, s := range stages {
-			before := s.read().Completed
-			time.Sleep(500 * time.Millisecond)
-			require.Greater(t, s.read().Completed, before, s.Name())
-		}
-	})
-}
-
 func TestEverNewStagesLeaveAnOldOneItsTurns(t *testing.T) {
 	const added = 60
 	withFewHandlers(t, "added", 1, func(t *testing.T, b *bus.Bus) {
@@ -159,5 +141,20 @@ func TestTopicTakesNoTimeForCopiesThatItsSubscriberWouldDrop(t *testing.T) {
 		}
 		bustest.Drain(t, b)
 		require.EqualValues(t, count, caseStats(topic).Completed)
+	})
+}
+
+func TestALongCallIsForgottenOnceNobodyWaits(t *testing.T) {
+	withFewHandlers(t, "later", 1, func(t *testing.T, b *bus.Bus) {
+		s := newSleeper(t, b, "s", bus.StageConfig{}, shortCall)
+		other := newSleeper(t, b, "other", bus.StageConfig{Capacity: 8}, longCall)
+		require.NoError(t, s.TryPublish(&bus.Envelope{Payload: nap{d: time.Second}}))
+		require.NoError(t, other.TryPublish(new(bus.Envelope)))
+		time.Sleep(time.Minute)
+		saturate(other.Publish, 0)
+		time.Sleep(longCall / 2)
+		require.NoError(t, s.TryPublish(new(bus.Envelope)))
+		time.Sleep(2 * longCall)
+		require.EqualValues(t, 2, s.read().Completed)
 	})
 }

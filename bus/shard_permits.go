@@ -5,7 +5,7 @@ import "sync/atomic"
 // What an executor needs in sharded mode: the shard's permit to run in its loop,
 // or one of the whole's to run beside it; both where the stage has fewer handlers
 // than homes; and the bus's if there is a limit. A stage holds none while it waits
-// for another one, so no two can wait for each other.
+// for another one, so no two can wait for each other; permits_kept.go has the one exception.
 
 // limits are what a whole keeps of its Concurrency.
 type limits struct {
@@ -36,14 +36,19 @@ func (s *Stage) takePermitsLocked(have *permits) (set permitSet, ok bool) {
 	set.put(have)
 	if (s.home == nil || s.takeOwnLocked(&set)) && s.takeOfBusLocked(&set) {
 		s.ticket.Store(0)
+		s.keeping.misses = 0
 		return set, true
 	}
+	s.keepPermitLocked(&set)
 	m.grants = s.releaseSet(set, m.grants)
 	return permitSet{}, false
 }
 
 func (s *Stage) takeOfBusLocked(set *permitSet) bool {
 	b := &s.bus.permits
+	if set.bus == nil {
+		set.bus = s.takeKeptLocked()
+	}
 	return set.bus != nil || (s.home != nil && !b.limited.Load()) || s.permitLocked(set, b)
 }
 

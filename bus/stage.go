@@ -194,6 +194,7 @@ type Stage struct {
 	saved     savedRoom
 	shortfall shortfall  // in sharded mode that of the whole counts
 	permitted permitTime // likewise
+	keeping   keptPermit
 
 	crampedUntil int64 // bus clock, see crampedLocked; guarded by mu
 }

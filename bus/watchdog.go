@@ -59,6 +59,7 @@ func (s *Stage) watchClaims(now int64) (again bool) {
 	again = s.watchQueueLocked(now)
 	again = s.watchHeldLocked(now) || again
 	again = s.watchSavedLocked() || again
+	again = s.watchKeptLocked(now) || again
 	for _, ex := range s.toWatchLocked() {
 		if !ex.working || s.mu.topic != nil {
 			again = ex.watchAlongLocked() || again
