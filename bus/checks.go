@@ -14,9 +14,10 @@ func (s *Stage) checkLocked() {
 		m.postponed >= 0 && m.journaled >= 0,
 		"stage %q: a gauge below zero: active %d, executed %d, claimed %d, laned %d, delayed %d, postponed %d, journaled %d",
 		s.name, m.active, m.executed, m.claimed, m.laned, m.delayed, m.postponed, m.journaled)
-	here := int64(c.entered-c.left()) + c.moved
+	left := c.left()
+	here := int64(c.entered-left) + c.moved
 	invariant.Check(here >= 0 && here >= int64(depth),
-		"stage %q: entered %d, left %d, depth %d: something is counted twice", s.name, c.entered, c.left(), depth)
+		"stage %q: entered %d, left %d, depth %d: something is counted twice", s.name, c.entered, left, depth)
 	invariant.Check(!s.tight.Load() || s.holdsNothingLocked(), "stage %q: a part has places to give back, and its siblings do not ask for them", s.name)
 	if m.keyed != nil {
 		m.keyed.check(s.name)

@@ -313,7 +313,9 @@ func (s *Stage) refuseAboveLocked(most int) {
 // check verifies, in the assertion build, that every credit in hand is a place
 // that is taken.
 func (d *desk) check() {
-	invariant.Check(d.stage.mu.waiters.head != nil || d.kinds == kinds{}, "stage %q: nobody waits, but some of these kinds do: %v", d.stage.name, d.kinds)
+	if d.stage.mu.waiters.head == nil && d.kinds != (kinds{}) {
+		invariant.Violated("stage %q: nobody waits, but some of these kinds do: %v", d.stage.name, d.kinds)
+	}
 	invariant.Check(len(d.overdue.ids) <= d.stage.inLineLocked(), "stage %q: %d are overdue, but fewer wait", d.stage.name, len(d.overdue.ids))
 	inHand, fresh := 0, 0
 	for _, a := range d.accounts {

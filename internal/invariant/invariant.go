@@ -8,7 +8,10 @@
 // invariants is set; without either they cost nothing.
 package invariant
 
-import "fmt"
+import (
+	"fmt"
+	"strings"
+)
 
 // Violated panics with a text that starts with "seda: broken invariant: " and
 // goes on with the formatted message. It panics in every build; guard what is
@@ -19,9 +22,32 @@ func Violated(format string, args ...any) {
 
 // Check calls [Violated] if ok is false and the checks are enabled, else it
 // does nothing. Arguments are evaluated in either case: where that costs
-// something, write "if invariant.Enabled" around the call.
+// something, write "if invariant.Enabled" around the call. They may be
+// strings and integers of 32 or 64 bits; for others call Violated.
 func Check(ok bool, format string, args ...any) {
 	if Enabled && !ok {
-		Violated(format, args...)
+		Violated(format, copies(args)...)
 	}
+}
+
+// copies keeps args from escaping to the heap, where each would be put also for a check that holds.
+func copies(args []any) []any {
+	out := make([]any, len(args))
+	for i, arg := range args {
+		switch v := arg.(type) {
+		case string:
+			out[i] = strings.Clone(v)
+		case int:
+			out[i] = v
+		case int32:
+			out[i] = v
+		case int64:
+			out[i] = v
+		case uint32:
+			out[i] = v
+		case uint64:
+			out[i] = v
+		}
+	}
+	return out
 }

@@ -29,5 +29,6 @@ func TestEnabledFollowsTheBuild(t *testing.T) {
 }
 
 func TestCheckAllocatesNothingWhenItHolds(t *testing.T) {
-	assert.Zero(t, testing.AllocsPerRun(100, func() { invariant.Check(true, "holds") }))
+	name := t.Name()
+	assert.Zero(t, testing.AllocsPerRun(100, func() { invariant.Check(name != "", "%q holds %d", name, 1000+len(name)) }))
 }
