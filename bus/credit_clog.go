@@ -26,6 +26,7 @@ type clog struct {
 		timed bool // fire will be called
 		early int  // how many may still be there of those that were in the stage before the edge was clogged
 		lump  int  // its part of ways.lumps
+		ahead int  // parked hops that have left since the line has last moved
 	}
 }
 
@@ -59,16 +60,8 @@ func (c *clog) spares(part *Stage) bool {
 func (c *clog) spareOne(part *Stage) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	m := &c.mu
-	if m.line.bound[part] == 0 || !c.spares(part) {
-		return
-	}
-	for w := range m.line.all {
-		if w.part == part {
-			m.pace.spare(c.window())
-			m.line.answer(w, reason.None)
-			return
-		}
+	if c.mu.line.bound[part] > 0 && c.spares(part) {
+		c.letFirstLocked(func(to *Stage) bool { return to == part })
 	}
 }
 
@@ -79,16 +72,49 @@ func (c *clog) charge() {
 	c.mu.pace.charge(c.window())
 }
 
-// left earns passes for n that have gone over the edge.
-func (c *clog) left(n int, parked bool) {
+// left earns passes for n that have gone over the edge, and were parked at that part; nil is not parked.
+func (c *clog) left(n int, parkedAt *Stage) {
 	if !c.on.Load() {
 		return
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if parkedAt != nil && c.mu.early == 0 && c.mu.line.len > 0 {
+		c.mu.ahead += n
+	}
 	c.mu.early = max(0, c.mu.early-n)
-	c.mu.pace.earn(n, int(c.backlog.Load()), parked)
+	c.mu.pace.earn(n, int(c.backlog.Load()), parkedAt != nil)
 	c.lookLocked()
+	if c.mu.ahead >= mostAhead {
+		c.moveLineLocked(parkedAt)
+	}
+}
+
+// mostAhead is how many parked hops may leave an edge while its line stands.
+const mostAhead = 4
+
+// moveLineLocked lets one through without a pass. Work that has not waited in the line may keep the backlog up for good: it
+// was spared and has got another key since, or a handler has pushed the hop. None goes to a part that may be stuck.
+func (c *clog) moveLineLocked(moving *Stage) {
+	getsOn := func(to *Stage) bool { return to == moving || !to.crowded() }
+	for part, n := range c.mu.line.bound { // thousands may wait for one that does not
+		if n > 0 && getsOn(part) {
+			c.mu.ahead = 0
+			c.letFirstLocked(getsOn)
+			return
+		}
+	}
+}
+
+// letFirstLocked lets the first through, without a pass, who goes to such a part.
+func (c *clog) letFirstLocked(goesTo func(*Stage) bool) {
+	for w := range c.mu.line.all {
+		if goesTo(w.part) {
+			c.mu.pace.spare(c.window())
+			c.mu.line.answer(w, reason.None)
+			return
+		}
+	}
 }
 
 // look lets those through for whom there are passes, and marks or unmarks the edge as clogged.
@@ -179,6 +205,7 @@ func (c *clog) markLocked(on bool) {
 func (c *clog) letLocked(n int) {
 	m := &c.mu
 	for range min(n, m.line.len) {
+		m.ahead = 0
 		m.pace.setOut()
 		m.line.answer(m.line.takeTurn(), reason.None)
 	}

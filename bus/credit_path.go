@@ -40,7 +40,7 @@ func (e *edge) feelLocked() {
 // tellClog says that n have come from a stage, if the edge from there is clogged.
 func (s *Stage) tellClog(from *Stage, n int) {
 	if way := cmp.Or(s.whole, s).upstream.from(cmp.Or(from.whole, from)); way != nil {
-		way.clog.left(n, false)
+		way.clog.left(n, nil)
 	}
 }
 

@@ -444,7 +444,7 @@ func (s *Stage) leaveParkedLocked(to *Stage, n int) {
 		e.gone += n
 	}
 	e.feelLocked()
-	e.clog.left(n, true)
+	e.clog.left(n, to)
 	s.shrinkWithLumpsLocked()
 	s.roomAheadLocked()
 	s.releaseBesideLocked(before - max(0, e.parked))
