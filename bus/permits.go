@@ -177,13 +177,19 @@ func (p *permits) acquireLocked(s *Stage) bool {
 	if k := p.book(s); !k.queued {
 		k.queued = true
 		at := len(p.mu.queue)
-		for s.whole != nil && at > 0 && byTicket(s, p.mu.queue[at-1]) < 0 {
+		for s.whole != nil && at > 0 && p.passes(s, p.mu.queue[at-1]) {
 			at--
 		}
 		p.mu.queue = slices.Insert(p.mu.queue, at, s)
 		p.waits.Store(int32(len(p.mu.queue)))
 	}
 	return false
+}
+
+// passes says whether the part s lines up before o. For the bus's permits it does not before a sibling, whose
+// ticket may be newer only for stepBackLocked, time after time.
+func (p *permits) passes(s, o *Stage) bool {
+	return byTicket(s, o) < 0 && (p.kind != ofBus || s.whole != o.whole)
 }
 
 // try is acquire that does not line s up.

@@ -3,6 +3,7 @@ package bus_test
 import (
 	"context"
 	"fmt"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -75,4 +76,24 @@ func twoKeysBeside(t *testing.T, b *bus.Bus, other func()) *sleeper {
 		time.Sleep(shortCall)
 	}
 	return s
+}
+
+// Its Concurrency and its part of MaxHandlers are reached together, so a part needs one of each.
+func TestAKeyIsNotPassedForEverByOtherShardsOfItsStage(t *testing.T) {
+	bustest.Run(t, bus.Config{Shards: 8, MaxHandlers: 6}, func(t *testing.T, b *bus.Bus) {
+		s := newSleeper(t, b, "s", bus.StageConfig{Capacity: 16, Concurrency: 3, Blocking: true, Full: bus.Credit}, 5002*time.Microsecond)
+		other := newSleeper(t, b, "other", bus.StageConfig{Capacity: 4, Concurrency: 9}, 4993*time.Microsecond)
+		bustest.Start(t, b)
+		saturate(other.Publish, 0)
+		saturate(s.Publish, 0)
+		var keyed atomic.Int32
+		saturate(func(ctx context.Context, _ *bus.Envelope) error {
+			keyed.Add(1)
+			return s.Publish(ctx, &bus.Envelope{Key: "1"})
+		}, 0)
+		time.Sleep(2 * time.Second)
+		before := keyed.Load()
+		time.Sleep(500 * time.Millisecond)
+		require.Greater(t, keyed.Load(), before+10)
+	})
 }
