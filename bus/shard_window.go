@@ -139,13 +139,17 @@ func (s *Stage) refuseTooMany() {
 	s.refuseAbove(most)
 }
 
+// refuseAbove does that unless none asks for more than most. Not while the settings change, when the shares of
+// the parts do not add up; no change ends while the lock of one is held.
 func (s *Stage) refuseAbove(most int) {
 	if s.largestAcquire() <= most {
 		return
 	}
 	for _, p := range s.parts() {
 		p.mu.Lock()
-		p.refuseAboveLocked(most)
+		if most = p.mostEverLocked(); most > 0 && !s.retuning.Load() {
+			p.refuseAboveLocked(most)
+		}
 		p.unlockAndStart()
 	}
 }

@@ -38,7 +38,6 @@ func (s *Stage) applyToParts(old, next *StageConfig) {
 	shown := *next
 	s.info.Store(&shown)
 	s.retuning.Store(true)
-	defer s.retuning.Store(false)
 	aside := s.setAside()
 	for i, p := range s.parts() {
 		was, own := p.Config(), s.place.Load().config(next, i)
@@ -53,6 +52,7 @@ func (s *Stage) applyToParts(old, next *StageConfig) {
 		aside += s.resize(old.Capacity, next.Capacity, withhold)
 	}
 	s.putBack(aside+s.setAside(), next) // some may have been on their way
+	s.retuning.Store(false)
 	if next.Full == Credit {
 		s.fetchShut()
 		s.serveParts()
