@@ -61,7 +61,7 @@ func (c *clog) spareOne(part *Stage) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.mu.line.bound[part] > 0 && c.spares(part) {
-		c.letFirstLocked(func(to *Stage) bool { return to == part })
+		c.spareLocked(c.mu.line.firstTo(func(to *Stage) bool { return to == part }))
 	}
 }
 
@@ -81,12 +81,13 @@ func (c *clog) left(n int, parkedAt *Stage) {
 	defer c.mu.Unlock()
 	if parkedAt != nil && c.mu.early == 0 && c.mu.line.len > 0 {
 		c.mu.ahead += n
+		c.mu.line.moving[parkedAt] = true
 	}
 	c.mu.early = max(0, c.mu.early-n)
 	c.mu.pace.earn(n, int(c.backlog.Load()), parkedAt != nil)
 	c.lookLocked()
 	if c.mu.ahead >= mostAhead {
-		c.moveLineLocked(parkedAt)
+		c.moveLineLocked()
 	}
 }
 
@@ -95,25 +96,26 @@ const mostAhead = 4
 
 // moveLineLocked lets one through without a pass. Work that has not waited in the line may keep the backlog up for good: it
 // was spared and has got another key since, or a handler has pushed the hop. None goes to a part that may be stuck.
-func (c *clog) moveLineLocked(moving *Stage) {
-	getsOn := func(to *Stage) bool { return to == moving || !to.crowded() }
+func (c *clog) moveLineLocked() {
+	getsOn := func(to *Stage) bool { return c.mu.line.moving[to] || !to.crowded() }
 	for part, n := range c.mu.line.bound { // thousands may wait for one that does not
 		if n > 0 && getsOn(part) {
 			c.mu.ahead = 0
-			c.letFirstLocked(getsOn)
+			turn := c.mu.line.takeTurn()
+			if !getsOn(turn.part) {
+				turn = c.mu.line.firstTo(getsOn)
+			}
+			c.spareLocked(turn)
 			return
 		}
 	}
 }
 
-// letFirstLocked lets the first through, without a pass, who goes to such a part.
-func (c *clog) letFirstLocked(goesTo func(*Stage) bool) {
-	for w := range c.mu.line.all {
-		if goesTo(w.part) {
-			c.mu.pace.spare(c.window())
-			c.mu.line.answer(w, reason.None)
-			return
-		}
+// spareLocked lets w through without a pass; w may be nil.
+func (c *clog) spareLocked(w *pathWaiter) {
+	if w != nil {
+		c.mu.pace.spare(c.window())
+		c.mu.line.answer(w, reason.None)
 	}
 }
 

@@ -11,7 +11,8 @@ type clogLine struct {
 	turns   *credit.Ledger // nil until somebody waits
 	classes []pathLine
 	len     int
-	bound   map[*Stage]int // of them, by the part of the next stage that they go to
+	bound   map[*Stage]int  // of them, by the part of the next stage that they go to
+	moving  map[*Stage]bool // parts that a parked hop has entered since one was let go there
 }
 
 // pathLine is the FIFO of those of one class.
@@ -32,7 +33,7 @@ type pathWaiter struct {
 // open makes a FIFO for each of the classes.
 func (q *clogLine) open(classes []Class) {
 	q.turns = made(credit.NewLedger(credit.Config{Classes: ledgerClasses(classes)}))
-	q.bound = map[*Stage]int{}
+	q.bound, q.moving = map[*Stage]int{}, map[*Stage]bool{}
 	q.classes = make([]pathLine, max(1, len(classes)))
 	for i := range q.classes {
 		l := &q.classes[i]
@@ -77,9 +78,20 @@ func (q *clogLine) all(yield func(*pathWaiter) bool) {
 	}
 }
 
+// firstTo returns the first of all who goes to such a part, or nil.
+func (q *clogLine) firstTo(such func(part *Stage) bool) *pathWaiter {
+	for w := range q.all {
+		if such(w.part) {
+			return w
+		}
+	}
+	return nil
+}
+
 // answer ends the wait of w.
 func (q *clogLine) answer(w *pathWaiter, why reason.Reason) {
 	q.remove(w)
+	delete(q.moving, w.part)
 	w.ready <- why
 }
 
