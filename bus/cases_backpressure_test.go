@@ -100,13 +100,14 @@ func TestB088_SuspendedStageStartsNothing(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			runInBothModes(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
-				var suspended atomic.Bool
-				var late, handled atomic.Int64
+				// Those in flight, one count for each suspension: a handler may be held up until the next one.
+				var suspended atomic.Pointer[atomic.Int64]
+				var handled atomic.Int64
 				var last atomic.Int64
 				serial := c.stage.Concurrency == 1 || c.stage.Order == bus.InOrder || (c.stage.Concurrency == 0 && b.Shards() == 0)
 				s := bustest.Stage(t, b, "s", c.stage, func(_ context.Context, e *bus.Envelope) error {
-					if suspended.Load() {
-						late.Add(1)
+					if running := suspended.Load(); running != nil && running.Add(-1) == -1 {
+						t.Error("more have started while suspended than were in flight")
 					}
 					if serial {
 						if want := last.Add(1); e.Payload.(int64) != want {
@@ -126,16 +127,13 @@ func TestB088_SuspendedStageStartsNothing(t *testing.T) {
 				})
 				for handled.Load() < int64(n) {
 					s.Suspend(bus.Hold{})
-					running := caseStats(s).InFlight
-					suspended.Store(true)
+					var running atomic.Int64
+					running.Store(int64(caseStats(s).InFlight))
+					suspended.Store(&running)
 					for range 5 {
 						runtime.Gosched()
 					}
-					suspended.Store(false)
-					if got := late.Swap(0); got > int64(running) {
-						t.Errorf("%d started while suspended, %d in flight", got, running)
-						break
-					}
+					suspended.Store(nil)
 					s.Resume("")
 					for range 5 {
 						runtime.Gosched()
