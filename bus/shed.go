@@ -173,7 +173,7 @@ func (a *asking) visit(st *Stage, e *Envelope, goesOn bool) (v shedder.Verdict, 
 	st.describeLoad(a, e, own, &q.req)
 	a.at = st
 	v = st.shed.Decide(&q.req)
-	a.at = nil
+	a.at, q.req.Full = nil, false // for an Undo that is up to noteRefusal
 	if v.Action == shedder.Refuse || (faults.On(faults.ShedSticks) && st.refused[reason.Shed].Load()+st.refused[reason.ShedDeadline].Load() > 0) {
 		st.door.asking.Add(-1)
 		return v, st
