@@ -24,8 +24,8 @@ type desk struct {
 	sizer     *sizer
 	window    int               // in force
 	aside     int               // of an adaptive one: so much is for what waits at clogged edges
-	postponed int               // of an adaptive one: for so many publishes for later it was made
-	overdue   overdue           // among them
+	onTop     int               // of an adaptive one: for so many publishes for later and unspent credits it was made
+	overdue   overdue           // among those publishes
 	lumps     int               // and for so much of the lumps at clogged edges
 	turn      int               // and for a turnSize of so many
 	shared    int               // of it: what the edges have their shares of
@@ -454,15 +454,16 @@ func (d *desk) recallLocked() {
 	if len(d.ahead) == 0 {
 		return
 	}
-	if d.ledger.Exclusive() < d.kept {
+	exclusive := d.stage.exclusiveLocked()
+	if exclusive < d.kept {
 		d.keeping, d.kept = 0, 0
 	}
 	now := d.now()
 	for _, a := range slices.Backward(d.ahead[d.keeping:]) {
-		if a.recallLocked(now); a.held == 0 {
+		if a.recallLocked(now, exclusive); a.held == 0 {
 			d.dropAheadLocked(a)
 		}
-		d.kept = max(d.kept, d.ledger.Exclusive())
+		d.kept = max(d.kept, exclusive)
 	}
 	// Thousands may keep some, and each publish that finds none comes here. Lanes are few, and spend unseen.
 	for i := d.keeping; i < len(d.ahead); i++ {
@@ -555,6 +556,6 @@ func (t *lapse) fire(now int64) {
 	if next != 0 {
 		d.lapsing = s.bus.timers.push(int64(next), t)
 	}
-	s.releaseAsideLocked(lost)
+	s.lapseUnspentLocked(lost)
 	s.unlockAndStart()
 }

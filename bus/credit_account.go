@@ -126,10 +126,11 @@ func (a *account) spentLocked(n int) {
 func (a *account) holdLocked(n int) {
 	a.foldLocked()
 	a.stage.mu.desk.ledger.Hold(a.led, n)
+	a.stage.watchUnspentLocked()
 }
 
 // recallLocked gives back what others may have.
-func (a *account) recallLocked(now time.Duration) {
+func (a *account) recallLocked(now time.Duration, exclusive int) {
 	if a.led == nil {
 		return
 	}
@@ -137,10 +138,13 @@ func (a *account) recallLocked(now time.Duration) {
 	d := a.stage.mu.desk
 	if a.led.Unspent() > 0 {
 		d.tellLocked()
-		a.returnLocked(a.held - d.ledger.Keep(a.led, now))
+		if d.ledger.Keep(a.led, now) == 0 {
+			exclusive = 0 // acquired ones are left to the timer, see lapseUnspentLocked
+		}
+		a.returnLocked(a.held - a.led.Held() - exclusive)
 		return
 	}
-	if n := a.held - d.ledger.Exclusive(); n > 0 { // as if it had never been granted
+	if n := a.held - exclusive; n > 0 { // as if it had never been granted
 		a.held -= n
 		a.fresh -= n
 		a.stage.handInLocked(n)

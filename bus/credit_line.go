@@ -106,6 +106,7 @@ func (s *Stage) lineUpLocked(w *waiter) {
 		}
 	}
 	s.takeTurnLocked(w)
+	s.watchUnspentLocked()
 }
 
 // takeTurnLocked puts w into its account's line. The ledger hears first of what the

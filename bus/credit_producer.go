@@ -61,6 +61,7 @@ func (s *Stage) producerClass(name string) (int, error) {
 // CreditConfig.Lease; what is not spent then goes back, as it does with Close,
 // when the stage is suspended and when the bus is paused. Those who wait are
 // served by class, then by weight, then first come first served.
+// Return what is left before acquiring again, or it piles up: each grant renews the lease of all.
 //
 // It needs a stage with Full Credit and, as n, 1 to its window less what is left
 // to hops; an adaptive window grows for n, up to the capacity. Else, and when the producer is closed meanwhile, the error matches
@@ -102,6 +103,7 @@ func (p *Producer) Acquire(ctx context.Context, n int) error {
 	w, _ := s.bus.waiters.Get().(*waiter)
 	w.want, w.acct, w.reserve, w.inside = n, a, false, s.bus.isInside(ctx)
 	s.lineUpLocked(w)
+	s.recallForLocked(n)
 	switch {
 	case n <= s.mostSoonLocked() || s.mu.cfg.Credit.Window != 0:
 	case s.whole != nil:
@@ -116,7 +118,7 @@ func (p *Producer) Acquire(ctx context.Context, n int) error {
 }
 
 // TryAcquire is Acquire that never waits: without enough free credits it is
-// refused with ErrNoCredit and has none more.
+// refused with ErrNoCredit and has none more. It gets more than an adaptive window has while half of that is free.
 func (p *Producer) TryAcquire(n int) error {
 	if p.parts != nil {
 		return p.toAcquire().TryAcquire(n)
@@ -126,6 +128,11 @@ func (p *Producer) TryAcquire(n int) error {
 		if why, cause := s.check(nil, nil, g&gatesOfBus, false); why != reason.None { //nolint:staticcheck // no context: never waits
 			return s.refuse(why, cause)
 		}
+	}
+	all := cmp.Or(s.whole, s)
+	if need := all.stretchNeeded(n); need > 0 {
+		all.stretchToTry(need)
+		defer all.stretchToTry(0)
 	}
 	s.lockToAcquire(n)
 	if err := s.checkAcquireLocked(a, n); err != nil {
@@ -137,6 +144,10 @@ func (p *Producer) TryAcquire(n int) error {
 		take := func() bool { return s.acquireLocked(a, n) }
 		ok = take() || s.insistLocked(n, take)
 	}
+	if !ok && s.mu.desk != nil {
+		all.unspent.missed.Store(true)
+		s.watchUnspentLocked()
+	}
 	s.unlockAndStart()
 	runtime.KeepAlive(p)
 	switch {
@@ -146,6 +157,26 @@ func (p *Producer) TryAcquire(n int) error {
 		return s.refuse(reason.NoCredit, nil)
 	}
 	return nil
+}
+
+// stretchNeeded is how many credits there have to be for a TryAcquire of more than an adaptive
+// window has, if half of that is free; else 0. s is no part.
+func (s *Stage) stretchNeeded(n int) int {
+	if c := s.info.Load(); n <= 1 || n > c.Capacity || c.Full != Credit || c.Credit.Window != 0 {
+		return 0
+	}
+	onTop := s.roomOnTop()
+	most, out := s.mostOfParts()-onTop, max(0, s.takenInAll()-onTop)
+	if n <= most || 2*out > most {
+		return 0
+	}
+	return n + out
+}
+
+// stretchToTry gives the window room for that; 0 ends it.
+func (s *Stage) stretchToTry(n int) {
+	s.tried.Store(int32(n))
+	s.fitOnce()
 }
 
 // checkAcquireLocked says what is wrong with a request for n credits.
@@ -183,22 +214,29 @@ func (s *Stage) acquireLocked(a *account, n int) bool {
 }
 
 // Return gives n of the producer's unspent credits back, or as many as it has,
-// and returns how many.
+// those of Acquire first, and returns how many.
 func (p *Producer) Return(n int) int {
 	if p.parts != nil {
 		return p.returnOfParts(n)
 	}
-	s, a := p.stage, p.acct
+	return p.acct.handBack(n, false)
+}
+
+// handBack is Return at one desk; with acquired only of those that were.
+func (a *account) handBack(n int, acquired bool) int {
+	s := a.stage
 	s.mu.Lock()
-	if n = max(0, n); a.led != nil {
-		a.foldLocked()
-		n = min(n, a.held)
-		a.returnLocked(n)
-		s.feedArrivalsLocked()
-	} else {
-		n = 0
+	defer s.unlockAndStart()
+	if a.led == nil {
+		return 0
 	}
-	s.unlockAndStart()
+	a.foldLocked()
+	if n = min(max(0, n), a.held); acquired {
+		n = min(n, a.led.Held())
+	}
+	s.mu.desk.ledger.Unhold(a.led, n)
+	a.returnLocked(n)
+	s.feedArrivalsLocked()
 	return n
 }
 

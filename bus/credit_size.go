@@ -111,10 +111,16 @@ func (s *Stage) shrinkWithLumpsLocked() {
 	}
 }
 
-// shareOfPostponed is for how many publishes for later the window of s has room. Parts share that evenly,
-// wherever these wait: one may hold more of them than its own window can ever have.
-func (s *Stage) shareOfPostponed() int {
-	n := int(cmp.Or(s.whole, s).postponed.Load())
+// roomOnTop is for how many publishes for later, and credits that stay in hand, an adaptive window has room, over all parts.
+func (s *Stage) roomOnTop() int {
+	all := cmp.Or(s.whole, s)
+	return int(all.postponed.Load()) + int(all.unspent.size.Load())
+}
+
+// shareOfRoomOnTop is how much of that the window of s has. Parts share it evenly,
+// wherever these are: one may hold more of them than its own window can ever have.
+func (s *Stage) shareOfRoomOnTop() int {
+	n := s.roomOnTop()
 	if n == 0 || s.whole == nil {
 		return n
 	}
@@ -158,14 +164,14 @@ func (s *Stage) followSizerLocked() {
 	}
 }
 
-// fitToPostponed lets an adaptive window grow for what has just been published for later.
-func (s *Stage) fitToPostponed() {
+// fitToRoomOnTop lets an adaptive window follow that at once.
+func (s *Stage) fitToRoomOnTop() {
 	if c := s.info.Load(); c.Full != Credit || c.Credit.Window != 0 {
 		return
 	}
 	for _, p := range cmp.Or(s.whole, s).workers() {
 		p.mu.Lock()
-		if d := p.mu.desk; d == nil || d.postponed == p.shareOfPostponed() { // as a rule all parts but one
+		if d := p.mu.desk; d == nil || d.onTop == p.shareOfRoomOnTop() { // as a rule all parts but one
 			p.mu.Unlock()
 			continue
 		}

@@ -1,7 +1,6 @@
 package bus
 
 import (
-	"cmp"
 	"fmt"
 	"math"
 	"time"
@@ -28,7 +27,7 @@ type CreditConfig struct {
 	// mean service times. Default 2, from 0.1 to 1000.
 	TargetFactor float64
 	// Exclusive is how many credits a producer may keep in hand although others
-	// wait for them, as long as they are not half of the window. Default 2, at
+	// wait for them, as long as they are not half of the window, and no Acquire waits for more than half. Default 2, at
 	// most 1<<20; -1 is none.
 	Exclusive int
 	// Lease is for how long credits are good that are not spent. Default 1 s, at
@@ -162,7 +161,7 @@ func (s *Stage) setWindowLocked() {
 	d, c := m.desk, &m.cfg
 	asked := c.Credit.Window
 	d.aside = 0
-	later := 0 // for publishes for later: neither an Acquire, nor hops, nor an edge can have any of these
+	onTop := 0 // neither an Acquire, nor hops, nor an edge can have any of these
 	switch asked {
 	case CreditNone:
 		asked = 0
@@ -171,18 +170,18 @@ func (s *Stage) setWindowLocked() {
 		usual := asked
 		asked = max(asked, s.stretchLocked(asked))
 		d.stretched = asked > usual
-		d.postponed = s.shareOfPostponed()
-		later = min(d.postponed, max(0, c.Capacity-asked))
+		d.onTop = s.shareOfRoomOnTop()
+		onTop = min(d.onTop, max(0, c.Capacity-asked))
 	}
 	if faults.On(faults.CreditWindowStays) && d.window >= 0 {
 		return
 	}
 	d.clamped = asked > c.Capacity
-	window := min(asked+later, c.Capacity)
-	d.shareWindowLocked(window - d.aside - later)
+	window := min(asked+onTop, c.Capacity)
+	d.shareWindowLocked(window - d.aside - onTop)
 	s.mostEver.Store(int32(c.Capacity - s.reserveForHopsLocked(c.Capacity)))
 	beyond := int64(c.Capacity - window)
-	shut := beyond + int64(s.reserveForHopsLocked(window-later))
+	shut := beyond + int64(s.reserveForHopsLocked(window-onTop))
 	if window == d.window && beyond == s.beyond.Load() && shut == m.shut {
 		return
 	}
@@ -242,9 +241,9 @@ func (s *Stage) mostLocked() int {
 	return s.mu.cfg.Capacity - int(s.mu.shut)
 }
 
-// mostSoonLocked is mostLocked without those that publishes for later have.
+// mostSoonLocked is mostLocked without the roomOnTop.
 func (s *Stage) mostSoonLocked() int {
-	return max(0, s.mostLocked()-int(cmp.Or(s.whole, s).postponed.Load()))
+	return max(0, s.mostLocked()-s.roomOnTop())
 }
 
 // mostEverLocked is mostLocked for an adaptive window at its largest.
@@ -261,7 +260,7 @@ func (s *Stage) mostEverLocked() int {
 // stretchLocked is the window that the largest Acquire which waits needs, 0 if it is
 // not larger than the usual one.
 func (s *Stage) stretchLocked(usual int) int {
-	most := int(s.acquires.Load())
+	most := int(max(s.acquires.Load(), s.tried.Load()))
 	if s.whole != nil {
 		most = s.shareOfAcquire()
 	}

@@ -161,7 +161,7 @@ func (s *Stage) publishLater(ctx context.Context, when int64, e *Envelope) (id u
 	if err := s.publishSlow(ctx, e, par); err != nil {
 		return 0, err
 	}
-	s.fitToPostponed()
+	s.fitToRoomOnTop()
 	return par.later.id, nil
 }
 

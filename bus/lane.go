@@ -266,7 +266,7 @@ func (l *lane) revokeLocked() {
 		return
 	}
 	if l.acct.led != nil {
-		l.acct.recallLocked(l.stage.mu.desk.now())
+		l.acct.recallLocked(l.stage.mu.desk.now(), l.stage.exclusiveLocked())
 		return
 	}
 	for {

@@ -207,7 +207,7 @@ func (s *Stage) enterRedrive(e *Envelope, delay time.Duration) error {
 	}
 	s.mu.forced = 0
 	s.unlockAndStart()
-	s.fitToPostponed()
+	s.fitToRoomOnTop()
 	return nil
 }
 

@@ -1,6 +1,7 @@
 package bus
 
 import (
+	"cmp"
 	"math"
 
 	"github.com/sedabus/seda/reason"
@@ -12,6 +13,9 @@ import (
 
 // lockToAcquire takes s.mu for a request of n credits. Not during a move, when these are nowhere to be found.
 func (s *Stage) lockToAcquire(n int) {
+	if all := cmp.Or(s.whole, s); n > 0 && !all.holdsCredit.Load() {
+		all.holdsCredit.Store(true)
+	}
 	for {
 		s.gatherFor(n)
 		s.mu.Lock()
@@ -28,9 +32,6 @@ func (s *Stage) lockToAcquire(n int) {
 func (s *Stage) gatherFor(n int) {
 	if s.whole == nil || n < 1 {
 		return
-	}
-	if !s.whole.holdsCredit.Load() {
-		s.whole.holdsCredit.Store(true)
 	}
 	s.mu.Lock()
 	need := n + int(s.mu.shut) - int(s.free.Load())
@@ -73,8 +74,12 @@ func (p *Producer) spendsAt(to *Producer, key string) {
 // moveCredit takes one credit along to the shard where it is to be spent on that key.
 func (p *Producer) moveCredit(to *Producer, key string) {
 	p.spendsAt(to, key)
-	if !to.acct.secure() {
+	has, ahead := to.acct.secure()
+	switch from := p.parts.acquired; {
+	case !has:
 		p.parts.bringAcquired(to)
+	case ahead && from != nil && from != to:
+		from.acct.unhold()
 	}
 }
 
@@ -126,21 +131,33 @@ func (a *account) fetchLocked() bool {
 }
 
 // secure sees to it that one of a's credits is not called back before it is spent, as
-// long as its lease lasts. It is false if there is none.
-func (a *account) secure() bool {
+// long as its lease lasts. It says whether there is one, and whether that was only granted ahead.
+func (a *account) secure() (has, ahead bool) {
 	s := a.stage
 	s.mu.Lock()
 	defer s.unlockAndStart()
 	d := s.mu.desk
 	if d == nil || a.led == nil || a.unspentLocked() == 0 {
-		return false
+		return false, false
 	}
 	a.bookOpenLocked() // or what was spent before would be taken from the mark
-	if a.led.Held() == 0 {
+	if ahead = a.led.Held() == 0; ahead {
 		d.tellLocked()
 		d.ledger.Hold(a.led, 1)
 	}
-	return true
+	return true, ahead
+}
+
+// unhold lets one of a's acquired credits be called back: another one is spent in its place.
+func (a *account) unhold() {
+	s := a.stage
+	s.mu.Lock()
+	defer s.unlockAndStart()
+	if a.led != nil && a.led.Held() > 0 {
+		s.mu.desk.ledger.Unhold(a.led, 1)
+		s.mu.desk.noteAheadLocked(a)
+		s.watchAheadLocked(1)
+	}
 }
 
 // giveUp takes one credit out of a's hand, and its place out of the part.
@@ -156,6 +173,7 @@ func (a *account) giveUp() bool {
 		return false
 	}
 	a.held--
+	s.mu.desk.ledger.Unhold(a.led, 1)
 	s.mu.desk.ledger.Return(a.led, 1)
 	s.lent.Add(-1)
 	return true
@@ -203,9 +221,11 @@ func (d *desk) owesTurnLocked() bool {
 }
 
 func (p *Producer) returnOfParts(n int) (returned int) {
-	for _, part := range p.parts.all() {
-		if part != nil && returned < n {
-			returned += part.Return(n - returned)
+	for _, acquired := range [...]bool{true, false} {
+		for _, part := range p.parts.all() {
+			if part != nil && returned < n {
+				returned += part.acct.handBack(n-returned, acquired)
+			}
 		}
 	}
 	return returned

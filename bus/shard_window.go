@@ -20,16 +20,36 @@ func (s *Stage) fetchShut() {
 // repayLocked is fetchShut by who has borrowed them: while producers wait there, none is
 // ever free to be fetched. It gives those outside its own window, and grants nothing until
 // as many have come back. Not while the settings change: putBack would fill the same gap, and these would arrive as credits.
-func (s *Stage) repayLocked() {
+func (s *Stage) repayLocked() { s.repayWithLocked(0) }
+
+// repayWithLocked first uses up to n places that are about to come back, and returns the rest of these.
+func (s *Stage) repayWithLocked(n int) int {
 	for _, o := range s.whole.parts() {
 		borrowed := int(s.lent.Load())
 		if borrowed <= 0 {
-			return
+			break
 		}
 		if need := int(o.beyond.Load()-o.lent.Load()) - o.info.Load().Capacity; need > 0 && o != s && !s.whole.retuning.Load() {
 			s.mu.desk.tellLocked() // what was granted from the window that there was
-			s.sendLocked(o, s.takePlaces(min(need, borrowed)))
+			due := min(need, borrowed)
+			atHand := min(due, n)
+			n -= atHand
+			s.sendLocked(o, atHand+s.takePlaces(due-atHand))
 		}
+	}
+	return n
+}
+
+// repayAll lets each part do that which has borrowed; s may have none.
+func (s *Stage) repayAll() {
+	for _, p := range s.parts() {
+		if p.lent.Load() <= 0 {
+			continue
+		}
+		if p.mu.Lock(); p.mu.desk != nil && !p.mu.emptied {
+			p.repayLocked()
+		}
+		p.unlockAndStart()
 	}
 }
 
@@ -175,7 +195,7 @@ func (s *Stage) fitLaterLocked() { s.mu.notes = append(s.mu.notes, note{to: s, f
 
 func (s *Stage) fitOnce() {
 	stretched := false
-	for _, p := range s.parts() {
+	for _, p := range s.workers() {
 		p.mu.Lock()
 		if p.mu.desk != nil {
 			p.setWindowLocked()
@@ -199,7 +219,7 @@ func (s *Stage) largestAcquire() (most int) {
 // shareOfAcquire is how many credits the part should be able to grant, so that all parts
 // together can grant the largest Acquire that waits.
 func (s *Stage) shareOfAcquire() int {
-	most := s.whole.largestAcquire()
+	most := max(s.whole.largestAcquire(), int(s.whole.tried.Load()))
 	if most == 0 {
 		return 0
 	}
@@ -210,7 +230,7 @@ func (s *Stage) shareOfAcquire() int {
 // mostOfParts is how many credits one producer can have of all parts together.
 func (s *Stage) mostOfParts() int {
 	sum := 0
-	for _, p := range s.parts() {
+	for _, p := range s.workers() {
 		sum += int(p.most.Load())
 	}
 	return sum

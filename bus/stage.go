@@ -93,7 +93,7 @@ type Stage struct {
 	ordered     bool                          // immutable: Order is not Unordered
 	marks       atomic.Pointer[keyed]         // marks who belongs to which slot; nil is no need
 	produced    atomic.Bool                   // of a whole: envelopes of a Producer without a key have come here
-	holdsCredit atomic.Bool                   // of a whole: some producer has acquired credits
+	holdsCredit atomic.Bool                   // not of a part: some producer has acquired credits
 	lowered     atomic.Int64                  // of any but a part: the highest Capacity that it has had before
 	owed        atomic.Int64                  // of a whole: places to be given up when they come back
 	most        atomic.Int32                  // with Credit: what one producer can have of the part's own places
@@ -195,6 +195,8 @@ type Stage struct {
 	shortfall shortfall  // in sharded mode that of the whole counts
 	permitted permitTime // likewise
 	keeping   keptPermit
+	unspent   unspentRoom  // not of a part
+	tried     atomic.Int32 // likewise; see stretchToTry
 
 	crampedUntil int64 // bus clock, see crampedLocked; guarded by mu
 }

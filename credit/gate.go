@@ -19,7 +19,8 @@ import (
 // Credits that were granted ahead, beyond what a producer asked for, are called
 // back when somebody waits, but for its exclusive ones. Those of
 // [Producer.Acquire] are not before their lease is over; and that ends nothing
-// as long as nobody waits for credits.
+// as long as nobody waits for credits. An adaptive window makes room for them while
+// workers are idle. None is exclusive against an Acquire of over half of the window.
 type Gate struct {
 	now     func() time.Duration
 	size    Sizing
@@ -34,12 +35,17 @@ type Gate struct {
 		adapts  bool // it is the sizer's
 		sized   int  // the window, if no want stretches it
 		surplus bool // some account may hold more than it may keep
+		ahead   bool // or more than it has acquired
 		paused  bool
 		closed  bool
 		since   time.Duration // of the pause
 		waiters int
 		timer   *clock.Timer // nil while no lease is watched
 		rings   time.Duration
+
+		acquired bool          // some producer has asked for credits to hold
+		room     int           // of an adaptive window: for those that stay in hand, see package unspent
+		looked   time.Duration // when that was found
 	}
 }
 
@@ -153,7 +159,7 @@ func (g *Gate) resizeLocked() {
 	m := &g.mu
 	n := min(m.asked, g.size.Capacity)
 	if m.adapts {
-		n = m.sizer.Window(g.size.Workers, g.size.Capacity)
+		n = g.withRoomLocked(m.sizer.Window(g.size.Workers, g.size.Capacity))
 	}
 	if m.sized = n; n != m.ledger.Window() {
 		m.ledger.SetWindow(n)
@@ -185,15 +191,36 @@ func (g *Gate) pumpLocked() {
 		if a == nil {
 			return
 		}
-		need := a.Wanted()
-		if m.adapts && need > m.ledger.Window() {
-			m.ledger.SetWindow(need) // until the next resize
-		}
-		now := g.now()
-		if m.ledger.Free() < need && !g.gatherLocked(need, now) {
+		need, now := a.Wanted(), g.now()
+		next := g.lookLocked(now, true)
+		if !g.findLocked(need, now) {
+			g.watchLocked(next, now)
 			return
 		}
 		g.serveLocked(a, now)
+	}
+}
+
+// findLocked tries to get n credits free for the one whose turn it is.
+func (g *Gate) findLocked(n int, now time.Duration) bool {
+	l := g.mu.ledger
+	if g.stretchLocked(n); l.Free() >= n || g.gatherLocked(n, now) {
+		return true
+	}
+	g.stretchLocked(n) // what has lapsed has taken its room along
+	if g.mu.ahead && 2*n > l.Window()-g.mu.room && l.Free() < n {
+		g.mu.ahead = false
+		for a := range l.All() { // exclusive ones may be half of the window
+			l.Return(a, a.Unspent()-a.Held())
+		}
+	}
+	return l.Free() >= n
+}
+
+// stretchLocked lets an adaptive window have room for n at once, until the next resize.
+func (g *Gate) stretchLocked(n int) {
+	if m := &g.mu; m.adapts && g.withRoomLocked(n) > m.ledger.Window() {
+		m.ledger.SetWindow(g.withRoomLocked(n))
 	}
 }
 
@@ -217,7 +244,9 @@ func (g *Gate) grantLocked(a *Account, n int, now time.Duration) {
 	m := &g.mu
 	more := m.ledger.Ahead(a, m.ledger.Free()-n)
 	m.ledger.Grant(a, n+more, now)
-	m.surplus = m.surplus || more > 0
+	if more > 0 {
+		m.surplus, m.ahead = true, true
+	}
 }
 
 // leaveLocked takes w out of those that wait; its producer wants what the next
@@ -238,7 +267,7 @@ func (g *Gate) leaveLocked(b *member, w *waiter) {
 func (g *Gate) gatherLocked(n int, now time.Duration) bool {
 	m := &g.mu
 	g.reapLocked()
-	_, next := m.ledger.Expire(now, nil)
+	next := g.expireLocked(now)
 	if m.ledger.Free() < n && m.surplus && !faults.On(faults.CreditHoarded) {
 		m.surplus = false
 		for a := range m.ledger.All() {
@@ -252,16 +281,17 @@ func (g *Gate) gatherLocked(n int, now time.Duration) bool {
 	if m.ledger.Free() >= n {
 		return true
 	}
-	if next != 0 && (m.timer == nil || m.rings > next) {
-		g.watchLocked(next, now)
-	}
+	g.watchLocked(next, now)
 	return false
 }
 
-// watchLocked sets the timer to next. It is the only one and belongs to the
+// watchLocked sets the timer to next, unless that is 0 or it rings earlier. It is the only one and belongs to the
 // gate; Close stops it.
 func (g *Gate) watchLocked(next, now time.Duration) {
 	m := &g.mu
+	if next == 0 || (m.timer != nil && m.rings <= next) {
+		return
+	}
 	g.restLocked()
 	in := min(max(next-now, time.Millisecond), m.ledger.cfg.Lease) // a clock that stands must not spin
 	m.rings = next
@@ -347,7 +377,7 @@ func (g *Gate) SetWindow(n int) error {
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.mu.asked, g.mu.adapts = n, false
+	g.mu.asked, g.mu.adapts, g.mu.room = n, false, 0
 	g.rewindLocked()
 	return nil
 }

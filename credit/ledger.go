@@ -247,6 +247,13 @@ func (l *Ledger) Hold(a *Account, n int) {
 	}
 }
 
+// Unhold takes the mark off n of them, or as many as have it: the producer is about to hand them back.
+func (l *Ledger) Unhold(a *Account, n int) {
+	if l.owns(a) {
+		a.held -= min(max(n, 0), a.held)
+	}
+}
+
 // Keep returns how many of a's unspent credits must not be called back for
 // others at now: those on hold and its exclusive ones, which are
 // Config.Exclusive but no more than its part of half the window. It is 0 once

@@ -76,7 +76,7 @@ func (g *Gate) spendLocked(a *Account) bool {
 	if a.Unspent() == m.ledger.cfg.Batch/2 && m.waiters == 0 && !m.paused {
 		if more := m.ledger.Ahead(a, m.ledger.Free()); more > 0 {
 			m.ledger.Grant(a, more, g.now())
-			m.surplus = true
+			m.surplus, m.ahead = true, true
 		}
 	}
 	return true
@@ -165,6 +165,7 @@ func (p *Producer) enter(n int, spend, wait bool) (*waiter, error) {
 	if limit := g.limitLocked(); n > limit {
 		return nil, &LimitError{Want: n, Limit: limit}
 	}
+	m.acquired = m.acquired || !spend
 	if m.waiters == 0 && !m.paused && g.atOnceLocked(b.acct, n, spend) {
 		return nil, nil
 	}
@@ -185,6 +186,10 @@ func (p *Producer) enter(n int, spend, wait bool) (*waiter, error) {
 func (g *Gate) atOnceLocked(a *Account, n int, spend bool) bool {
 	m := &g.mu
 	now := g.now()
+	g.lookLocked(now, m.ledger.Free() < n)
+	if usual, out := m.sized-m.room, max(0, m.ledger.Used()+m.ledger.Unspent()-m.room); n > usual && 2*out <= usual {
+		g.stretchLocked(n + out)
+	}
 	if m.ledger.Free() < n && !g.gatherLocked(n, now) {
 		return false
 	}
@@ -197,7 +202,7 @@ func (g *Gate) atOnceLocked(a *Account, n int, spend bool) bool {
 	return true
 }
 
-// Return hands n unspent credits back, or as many as are in hand.
+// Return hands n unspent credits back, or as many as are in hand, those of Acquire first.
 func (p *Producer) Return(n int) {
 	if p == nil || p.m == nil {
 		return
@@ -205,6 +210,11 @@ func (p *Producer) Return(n int) {
 	g := p.m.gate
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	if g.mu.room > 0 {
+		g.lookLocked(g.now(), g.mu.waiters > 0) // else each look would fall between a Return and the next Acquire
+		defer g.pumpLocked()
+	}
+	g.mu.ledger.Unhold(p.m.acct, n)
 	if g.mu.ledger.Return(p.m.acct, n) > 0 {
 		g.pumpLocked()
 	}
@@ -268,8 +278,11 @@ func (p *Producer) Blocked() (Blocked, bool) {
 
 // withinReachLocked says whether gatherLocked would find a credit.
 func (g *Gate) withinReachLocked() bool {
-	l := g.mu.ledger
-	free, now := l.Window()-l.Used()-l.Unspent(), g.now()
+	l, now := g.mu.ledger, g.now()
+	if g.lookLocked(now, l.Free() == 0); l.Free() == 0 && g.mu.room > 0 {
+		g.expireLocked(now) // these leave no credit behind
+	}
+	free := l.Window() - l.Used() - l.Unspent()
 	for a := range l.All() {
 		if free > 0 {
 			break

@@ -1,0 +1,72 @@
+package credit_test
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/credit"
+)
+
+// pacedGate returns an adaptive gate that has learnt that it does one unit a millisecond.
+func pacedGate(t *testing.T) *credit.Gate {
+	t.Helper()
+	g := newGate(t, credit.GateConfig{Size: credit.Sizing{Workers: 1}})
+	p := producer(t, g)
+	defer p.Close()
+	for range 50 {
+		require.NoError(t, p.Use(t.Context()))
+		time.Sleep(time.Millisecond)
+		g.Done(1, time.Millisecond)
+	}
+	require.Less(t, g.State().Window, 8)
+	return g
+}
+
+func TestAnAdaptiveGateMakesRoomForCreditsInHandAtThePaceOfItsWork(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := pacedGate(t)
+		silent, p := producer(t, g), producer(t, g)
+		require.NoError(t, silent.Acquire(t.Context(), 100))
+		began := time.Now()
+		require.NoError(t, p.Use(t.Context()))
+		require.InDelta(t, 100*time.Millisecond, time.Since(began), float64(40*time.Millisecond))
+		require.Equal(t, 100, silent.Credits())
+
+		time.Sleep(2 * time.Second)
+		used := 0
+		for p.TryUse() == nil {
+			used++
+		}
+		require.Less(t, used, 10, "the room has lapsed with the credits")
+		require.Zero(t, silent.Credits())
+		balanced(t, g)
+	})
+}
+
+func TestAnEmptyGateGrowsForTryAcquire(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := pacedGate(t)
+		p := producer(t, g)
+		require.NoError(t, p.TryAcquire(32))
+		require.ErrorIs(t, p.TryAcquire(32), credit.ErrNoCredit)
+		balanced(t, g)
+	})
+}
+
+func TestAnAcquireOfAllWaitsForNoCreditThatWasGrantedAhead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newGate(t, fixed(64))
+		p := producer(t, g)
+		defer p.Close()
+		require.NoError(t, p.Acquire(t.Context(), 4))
+		p.Return(4)
+		require.Positive(t, p.Credits())
+		began := time.Now()
+		require.NoError(t, producer(t, g).Acquire(t.Context(), 64))
+		require.Zero(t, time.Since(began))
+		balanced(t, g)
+	})
+}
