@@ -41,6 +41,7 @@ type lane struct {
 	orphan atomic.Bool // its producer was collected
 
 	// Guarded by stage.mu. The open chunk's Rd is the first unread envelope.
+	turns  int  // that it has kept in a row
 	full   fifo // what came before the open chunk
 	next   *lane
 	listed bool
@@ -352,8 +353,8 @@ func (s *Stage) claimLane(ex *executor, limit int, force bool) bool {
 		ok := before > 0 && s.claimFrom(ex, &l.full, limit, force)
 		s.mu.laned -= before - l.full.Len()
 		l.relistLocked()
-		if s.mu.desk != nil && s.slow.Load() && l.listed && l.longLocked() {
-			s.mu.ready.lead(l)
+		if s.slow.Load() {
+			l.keepTurnLocked()
 		}
 		if ok {
 			return true
@@ -384,14 +385,24 @@ func (s *Stage) poolLanesLocked(l *lane) {
 	}
 }
 
-// longLocked says whether twice as much waits in l as in the lanes that have
-// something on average. With as many credits for each, a long one would stay
-// long, and what is in it would wait for longer than the window is meant to
-// allow.
-func (l *lane) longLocked() bool {
-	s := l.stage
-	waits := s.mu.cfg.Capacity - int(s.free.Load()) - s.mu.executed
-	return (l.full.Len()+l.unreadLocked())*s.mu.ready.n > 2*waits
+// keepTurnLocked lets l, which has just had a turn in a full stage, have the next one if twice as much waits in it
+// as in the others on average. With as many places and starts for each, a long one would stay long for good.
+// Its turns in a row go by its length, so that a round takes three times as long at most.
+func (l *lane) keepTurnLocked() {
+	m := &l.stage.mu
+	if l.listed && (m.desk != nil || m.waiters.n > 0) {
+		waits := l.stage.taken()
+		if m.desk != nil {
+			waits -= m.executed
+		}
+		own := l.full.Len() + l.unreadLocked()
+		if times := float64(own) * float64(m.ready.n) / float64(max(1, own, waits)); times > 2 && float64(l.turns+1) <= 2*times {
+			l.turns++
+			m.ready.lead(l)
+			return
+		}
+	}
+	l.turns = 0
 }
 
 // relistLocked lists a lane again that has more, else lets the producer list

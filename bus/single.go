@@ -102,6 +102,7 @@ func (s *Stage) popLocked(ex *executor, to *Envelope) bool {
 		l := m.ready.pop()
 		ok := l.popLocked(to)
 		if l.relistLocked(); ok {
+			l.keepTurnLocked()
 			return true
 		}
 	}
