@@ -260,3 +260,28 @@ func TestAWindowGrowsForPublishesForLaterOnWhicheverShardTheyWait(t *testing.T) 
 		}
 	}
 }
+
+func TestHandlersThatRescheduleTheirWorkNeedNoCreditOfAnAdaptiveWindow(t *testing.T) {
+	const jobs, rounds = 100, 4
+	for _, shards := range []int{0, 8} {
+		for _, key := range []string{"", "one"} {
+			bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+				var s *bus.Stage
+				s = bustest.Stage(t, b, "s", bus.StageConfig{Full: bus.Credit, Capacity: 128}, bus.Typed(func(ctx context.Context, left int, _ *bus.Envelope) (err error) {
+					if time.Sleep(time.Millisecond); left > 1 {
+						_, err = s.PublishAt(ctx, time.Now().Truncate(time.Second).Add(time.Second), &bus.Envelope{Payload: left - 1, Key: key})
+					}
+					return err
+				}))
+				bustest.Start(t, b)
+				for range jobs {
+					_, err := s.PublishAfter(t.Context(), time.Second, &bus.Envelope{Payload: rounds, Key: key})
+					require.NoError(t, err)
+				}
+				time.Sleep((rounds + 1) * time.Second)
+				require.EqualValues(t, jobs*rounds, bustest.RequireBalanced(t, b).Completed)
+				require.EqualValues(t, jobs*rounds, checkCredit(t, s).Spent)
+			})
+		}
+	}
+}

@@ -21,7 +21,7 @@ type CreditConfig struct {
 	// its work done; CreditNone grants none; else it is fixed, at most 1<<30. What
 	// is above the Capacity is taken as that, which Stage.Credit says.
 	// An adaptive one does not grow for handlers that publish to their own stage, as a crawler's do:
-	// they are refused after the HopTimeout. Fix it at what such a stage may have to hold.
+	// they are refused after the HopTimeout, unless they publish for later. Fix it at what such a stage may have to hold.
 	Window int
 	// TargetFactor is the wait in the stage that an adaptive window aims at, in
 	// mean service times. Default 2, from 0.1 to 1000.

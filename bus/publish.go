@@ -140,7 +140,7 @@ func (s *Stage) takeOneLocked(ctx context.Context, e *Envelope, par *parent) boo
 		}
 		return s.takeFreeLocked()
 	}
-	return take() || (!s.waitsLocked(ctx) && s.insistLocked(1, take))
+	return take() || s.takeToRescheduleLocked(ctx, e, par) || (!s.waitsLocked(ctx) && s.insistLocked(1, take))
 }
 
 // takeFreeLocked takes a free place unless others wait for it.
