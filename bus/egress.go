@@ -15,6 +15,7 @@ type edge struct {
 	shares   *lanes      // whose turn it is among those; nil without classes
 	due      fifo        // retries likewise: they are not evicted, and come first
 	gone     int         // parked ones that have left while some waited for their start, since the last of these
+	most     int         // that were parked at a time meanwhile
 	again    int64       // bus clock before which they are not sorted anew, see watchHeldLocked
 	age      int         // in sharded mode: of the placement of to's stage when the first of them was
 	want     atomic.Bool // from waits to be told of room
@@ -292,8 +293,9 @@ func (e *edge) openLocked() bool {
 }
 
 // overtakenLocked says that one may start beyond the egress cap, because it has waited for more
-// parked hops than there are: those that handlers push can keep the edge at the cap for good.
-func (e *edge) overtakenLocked() bool { return e.parked > 0 && e.gone > e.parked }
+// parked hops than there were at a time: those that handlers push can keep the edge at the cap for good. A lump
+// that only drains does not count, or who works in batches would get one of a single envelope.
+func (e *edge) overtakenLocked() bool { return e.parked > 0 && e.gone > e.most }
 
 // leaveWayLocked ends what allowedOne has begun.
 func (ex *executor) leaveWayLocked() {

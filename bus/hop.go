@@ -441,7 +441,10 @@ func (s *Stage) leaveParkedLocked(to *Stage, n int) {
 	e.parked -= n // below zero if they were quicker than their own booking
 	s.mu.parked -= n
 	if e.held.Len()+e.due.Len() > 0 || (s.mu.keyed != nil && s.mu.keyed.stuck) {
-		e.gone += n
+		if e.gone == 0 {
+			e.most = 0
+		}
+		e.gone, e.most = e.gone+n, max(e.most, before)
 	}
 	e.feelLocked()
 	e.clog.left(n, to)

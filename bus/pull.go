@@ -24,6 +24,11 @@ type pullState struct {
 	woken atomic.Int32
 
 	consumers consumers // of a whole: those of all parts
+	pauses    pauses    // likewise
+
+	// unfilled is for how many more the last batch with keys had room, twice its size at most; not of a part. So many more may wait:
+	// a batch has each key once, so a queue that is bounded by the last one makes the next one smaller, down to a few.
+	unfilled atomic.Int32
 
 	// Of a whole, whose parts share MaxOutstanding; used without its lock.
 	held  atomic.Int32  // deliveries that are out
@@ -37,6 +42,7 @@ const briskRun = 16
 
 // cameForLocked notes that a consumer has come for work.
 func (s *Stage) cameForLocked(now int64) {
+	s.pauses().end(now)
 	p := s.mu.pull
 	if gap := now - p.last; gap >= int64(slowHandler) {
 		p.run = 0
@@ -162,6 +168,7 @@ func (s *Stage) TryReceive() (*Lease, error) {
 		n, err = s.tryReceive(context.Background(), one[:])
 	}
 	if err == nil && n == 0 {
+		s.pauses().since.Store(s.bus.clock.Coarse())
 		return nil, ErrEmpty
 	}
 	return one[0], err
@@ -179,6 +186,14 @@ func (s *Stage) ReceiveBatch(ctx context.Context, dst []*Lease) (int, error) {
 	if s.bus.callbacks.crowded() {
 		s.bus.callbacks.throttle(ctx.Done())
 	}
+	n, err := s.receive(ctx, dst)
+	if n > 0 && s.ordered {
+		storeChanged(&s.mu.pull.unfilled, min(len(dst)-n, 2*(n-1)))
+	}
+	return n, err
+}
+
+func (s *Stage) receive(ctx context.Context, dst []*Lease) (int, error) {
 	if s.parts() != nil {
 		return s.receiveFromParts(ctx, dst)
 	}

@@ -41,7 +41,7 @@ type StageConfig struct {
 	// this stage starts no more of those that go there. Default 0 is the
 	// concurrency. Live. In sharded mode each shard has a share of it, one at least, towards each other;
 	// all of it in a topic, and towards a stage of a ring in which hops have had to wait.
-	// It cannot hold back hops that handlers push, nor what subscribers of a
+	// It cannot hold back hops that handlers push, what pull consumers hold, nor what subscribers of a
 	// topic have yet to handle: all that these stages hold may be parked, so let the next one's HopTimeout cover that.
 	// What it does hold back takes turns with those. A topic keeps its order, and so waits as a whole.
 	EgressCap int
