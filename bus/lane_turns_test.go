@@ -12,6 +12,30 @@ import (
 	"github.com/sedabus/seda/bustest"
 )
 
+func TestModestProducersKeepTheirShortWaitBesideOneThatFloods(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		var longest time.Duration
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Capacity: 200}, func(_ context.Context, e *bus.Envelope) error {
+			if since, ok := e.Payload.(time.Time); ok {
+				longest = max(longest, time.Since(since))
+			}
+			time.Sleep(time.Millisecond)
+			return nil
+		})
+		bustest.Start(t, b)
+		creditSink{s, t}.busy(9, func(ctx context.Context, i int, p *bus.Producer) {
+			var e bus.Envelope
+			if i > 0 {
+				time.Sleep(14 * time.Millisecond)
+				e.Payload = time.Now()
+			}
+			_ = p.Publish(ctx, &e)
+		})
+		bustest.Drain(t, b)
+		require.Less(t, longest, 25*time.Millisecond)
+	})
+}
+
 // The first producer fills the stage, which takes 100 ms to work off. Then seven others come.
 func TestNoLaneOfAFullStageWaitsFarLongerThanAQueueWould(t *testing.T) {
 	for name, pause := range map[string]time.Duration{"busy": 0, "seldom": time.Second} {
@@ -43,7 +67,7 @@ func TestNoLaneOfAFullStageWaitsFarLongerThanAQueueWould(t *testing.T) {
 					}
 					wg.Wait()
 					bustest.Drain(t, b)
-					require.Less(t, longest, 350*time.Millisecond)
+					require.Less(t, longest, 450*time.Millisecond, "late after three times as long, and then worked off")
 				})
 			})
 		}

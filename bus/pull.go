@@ -23,12 +23,10 @@ type pullState struct {
 	// what is left, so that without the count one burst would wake all, however many they are.
 	woken atomic.Int32
 
-	consumers consumers // of a whole: those of all parts
-	pauses    pauses    // likewise
-
-	// unfilled is for how many more the last batch with keys had room, twice its size at most; not of a part. So many more may wait:
-	// a batch has each key once, so a queue that is bounded by the last one makes the next one smaller, down to a few.
-	unfilled atomic.Int32
+	consumers consumers    // of a whole: those of all parts
+	pauses    pauses       // likewise
+	unfilled  atomic.Int32 // likewise; see noteUnfilled
+	left      atomic.Int32 // so many of an ordered stage stayed behind at the last look
 
 	// Of a whole, whose parts share MaxOutstanding; used without its lock.
 	held  atomic.Int32  // deliveries that are out
@@ -42,7 +40,6 @@ const briskRun = 16
 
 // cameForLocked notes that a consumer has come for work.
 func (s *Stage) cameForLocked(now int64) {
-	s.pauses().end(now)
 	p := s.mu.pull
 	if gap := now - p.last; gap >= int64(slowHandler) {
 		p.run = 0
@@ -188,7 +185,7 @@ func (s *Stage) ReceiveBatch(ctx context.Context, dst []*Lease) (int, error) {
 	}
 	n, err := s.receive(ctx, dst)
 	if n > 0 && s.ordered {
-		storeChanged(&s.mu.pull.unfilled, min(len(dst)-n, 2*(n-1)))
+		s.noteUnfilled(n, len(dst))
 	}
 	return n, err
 }
@@ -377,6 +374,7 @@ func (s *Stage) handOut(ctx context.Context, dst []*Lease) (n, behind int, err e
 				break
 			}
 		}
+		s.noteLookLocked(dst[:n], now)
 	}
 	if n == 0 && len(expired) > 0 && s.bus.cfg.Journal != nil {
 		s.gatherLanesLocked()

@@ -10,7 +10,7 @@ import (
 // overload, and has to be allowed to wait: each refusal would send them back to sleep sooner. In an
 // overload they always find something, and that room lapses.
 type pauses struct {
-	since atomic.Int64 // bus clock, of a look in vain after which nobody has come; 0 is none
+	since atomic.Int64 // bus clock, of a look in vain after which nothing was handed out; 0 is none
 	once  longPause    // which may have been an outage
 	twice longPause
 }
@@ -39,10 +39,38 @@ func (p *longPause) add(length, now int64) {
 
 func (s *Stage) pauses() *pauses { return &cmp.Or(s.whole, s).mu.pull.pauses }
 
-// end is told whenever a consumer looks for work.
-func (p *pauses) end(now int64) {
-	if since := p.since.Load(); since != 0 && p.since.CompareAndSwap(since, 0) && now-since >= int64(slowHandler) {
-		length := min(now-since, int64(longestPause))
+// noteLookLocked is told what a consumer has got of s.
+func (s *Stage) noteLookLocked(got []*Lease, now int64) {
+	left := 0
+	if len(got) > 0 {
+		first := &got[0].given
+		s.pauses().end(first.entered, now)
+		if s.ordered && first.deadline == 0 { // else a short wait is worth more than a full batch
+			left = s.queuedLocked()
+		}
+	}
+	storeChanged(&s.mu.pull.left, left)
+}
+
+// noteUnfilled lets more wait if keys have cut a batch short: it has each key once, so a queue that is
+// bounded by the last one makes the next one smaller, down to a few. s is no part.
+func (s *Stage) noteUnfilled(n, size int) {
+	most, left := min(size-n, 2*(n-1)), 0
+	if most > 0 {
+		for _, p := range s.workers() {
+			left += int(p.mu.pull.left.Load())
+		}
+	}
+	storeChanged(&s.mu.pull.unfilled, min(most, left))
+}
+
+// end is told of a delivery that came at entered. Time in which nothing has waited is no pause.
+func (p *pauses) end(entered, now int64) {
+	since := p.since.Load()
+	if since == 0 || !p.since.CompareAndSwap(since, 0) {
+		return
+	}
+	if length := min(now-max(since, entered), int64(longestPause)); length >= int64(slowHandler) {
 		p.twice.add(min(length, p.once.at(now)), now)
 		p.once.add(length, now)
 	}

@@ -87,6 +87,24 @@ func TestWhatComesWhileAConsumerThatPollsSleepsMayWait(t *testing.T) {
 	}
 }
 
+func TestAQuietTimeIsNoPauseOfAConsumerNorAShortQueueAnUnfilledBatch(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		s, err := b.Stage("s", bus.StageConfig{Pull: true, Full: bus.Credit, Order: bus.ByKey})
+		require.NoError(t, err)
+		bustest.Start(t, b)
+		for range 10 {
+			for i := range 10 {
+				require.NoError(t, s.TryPublish(&bus.Envelope{Key: fmt.Sprint(i)}))
+			}
+			require.Equal(t, 10, writeInBulk(t.Context(), s))
+			_, err = s.TryReceive()
+			require.ErrorIs(t, err, bus.ErrEmpty)
+			time.Sleep(10 * time.Second)
+		}
+		require.Less(t, checkCredit(t, s).Window, 40)
+	})
+}
+
 func TestBatchesWithKeysDoNotDwindleBesideAShedder(t *testing.T) {
 	bustest.Run(t, bus.Config{NewShedder: shedder.Default}, func(t *testing.T, b *bus.Bus) {
 		s, err := b.Stage("s", bus.StageConfig{Pull: true, Order: bus.ByKey})
