@@ -179,8 +179,17 @@ func (s *Stage) aim(p *Stage) {
 	defer p.mu.Unlock()
 	subs := *s.mu.topic.subs.Load() // with the lock, so that the last one to come by brings the latest
 	own := make([]*subscription, 0, len(subs))
+	old := *p.mu.topic.subs.Load() // in the same order
 	for _, sub := range subs {
-		own = append(own, &subscription{from: p, to: p.sibling(sub.to), lag: sub.lag, own: sub.own, of: sub})
+		for len(old) > 0 && old[0].of != sub {
+			old = old[1:]
+		}
+		to := p.sibling(sub.to)
+		if len(old) > 0 && old[0].to == to {
+			own = append(own, old[0])
+			continue
+		}
+		own = append(own, &subscription{from: p, to: to, lag: sub.lag, own: sub.own, of: sub})
 	}
 	p.mu.topic.setSubs(own)
 	p.setGateLocked(gateNoHandler, len(own) == 0 && p.mu.cfg.NoHandler != NoHandlerHold)
