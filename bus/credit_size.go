@@ -180,6 +180,24 @@ func (s *Stage) fitToRoomOnTop() {
 	}
 }
 
+// takeBeyondWindowLocked takes a place of any part outside an adaptive window, for what cannot wait for a credit.
+func (s *Stage) takeBeyondWindowLocked() bool {
+	if m := &s.mu; m.desk == nil || m.cfg.Credit.Window != 0 || m.closed || m.emptied {
+		return false
+	}
+	if s.takePlaces(1) == 1 {
+		return true
+	}
+	for _, o := range cmp.Or(s.whole, s).parts() {
+		if o.takePlaces(1) == 1 {
+			o.lent.Add(-1)
+			s.lent.Add(1)
+			return true
+		}
+	}
+	return false
+}
+
 // fitToCloggedLocked lets it grow for what was set aside by an executor that then found nothing
 // to do: in a window that is full of such no claim would end, and renew it.
 func (s *Stage) fitToCloggedLocked() {

@@ -285,3 +285,22 @@ func TestHandlersThatRescheduleTheirWorkNeedNoCreditOfAnAdaptiveWindow(t *testin
 		}
 	}
 }
+
+func TestDeadLettersFillAStageBeyondItsAdaptiveWindow(t *testing.T) {
+	for _, shards := range []int{0, 4} {
+		bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+			dead := bustest.Stage(t, b, "dead", bus.StageConfig{Full: bus.Credit, Capacity: 200, Blocking: true}, func(context.Context, *bus.Envelope) error {
+				time.Sleep(10 * time.Millisecond)
+				return nil
+			})
+			s := bustest.Stage(t, b, "s", bus.StageConfig{DeadLetterTo: "dead"}, func(context.Context, *bus.Envelope) error { return bus.DeadLetter("no") })
+			bustest.Start(t, b)
+			require.Zero(t, offerEvenly(s, 300, 0))
+			time.Sleep(5 * time.Second)
+			var st bus.StageStats
+			dead.ReadStats(&st)
+			require.EqualValues(t, 200, st.Completed)
+			require.Zero(t, checkCredit(t, dead).Used)
+		})
+	}
+}

@@ -177,31 +177,16 @@ var laterPool = sync.Pool{New: func() any { return &parent{later: new(later)} }}
 // grows by it anyhow, and once a window's worth is due, only handlers could free the credit that all of them would wait for.
 func (s *Stage) takeToRescheduleLocked(ctx context.Context, e *Envelope, par *parent) bool {
 	m := &s.mu
-	if m.desk == nil || par == nil || par.later == nil || ctx == nil || m.cfg.Credit.Window != 0 || m.closed || m.emptied || m.holds.any() {
+	if m.desk == nil || par == nil || par.later == nil || ctx == nil || m.holds.any() {
 		return false
 	}
-	if _, ex := s.bus.whoWaits(ctx); ex == nil || cmp.Or(ex.stage.whole, ex.stage) != cmp.Or(s.whole, s) || !s.takeOfAnyPart() {
+	if _, ex := s.bus.whoWaits(ctx); ex == nil || cmp.Or(ex.stage.whole, ex.stage) != cmp.Or(s.whole, s) || !s.takeBeyondWindowLocked() {
 		return false
 	}
 	a := s.payerLocked(e, par)
 	a.untold++
 	m.desk.tellLaterLocked(a)
 	return true
-}
-
-// takeOfAnyPart takes a free place, inside a window or not.
-func (s *Stage) takeOfAnyPart() bool {
-	if s.takePlaces(1) == 1 {
-		return true
-	}
-	for _, o := range cmp.Or(s.whole, s).parts() {
-		if o.takePlaces(1) == 1 {
-			o.lent.Add(-1)
-			s.lent.Add(1)
-			return true
-		}
-	}
-	return false
 }
 
 // admitLaterLocked enters e, which holds a token, into the account and the

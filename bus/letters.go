@@ -116,7 +116,7 @@ func (s *Stage) sendLetter(name string, l *Letter) bool {
 	}
 	l.writeTo(&e)
 	to.mu.Lock()
-	if to.mu.closed || !to.takeAnyLocked() {
+	if to.mu.closed || (!to.takeAnyLocked() && !to.takeBeyondWindowLocked()) {
 		to.unlockAndStart()
 		return false
 	}
