@@ -27,6 +27,7 @@ func (ex *executor) feedLocked(now int64) {
 		ex.fed.Allowed, ex.fed.Urgent = ex.allowed, each
 		ex.fed.Patience = ex.awaited.patience(ex.start - ex.waited)
 	}
+	ex.stage.leisure.work(took, now)
 	ex.earnLocked()
 }
 
@@ -60,6 +61,7 @@ func (s *Stage) leaseDoneLocked(l *Lease, e *Envelope, now int64, err error) *sh
 	}
 	s.noteBacklogLocked(d)
 	s.sampleLocked(extensionOf(l.given.Slip, e.Slip))
+	s.leisure.work(took, now)
 	s.mu.earnRetries(1)
 	return d
 }
@@ -113,7 +115,7 @@ func (m *stageMu) earnRetries(n float64) {
 // it is full again: retries that stop when they have caused an overload, and
 // come back when it is over, would keep the stage at its limit. But it never is
 // full while more fails than it allows for, so retries are free while most handlers are,
-// or while the stage has slack.
+// or while the stage has slack. Nor does a queue count for which it has the leisure.
 func (s *Stage) mayRetryLocked(now int64) bool {
 	m := &s.mu
 	if s.shed == nil || !s.shed.Sheds() {
@@ -122,7 +124,8 @@ func (s *Stage) mayRetryLocked(now int64) bool {
 	l := s.loadLocked()
 	l.Waiting = max(0, l.Waiting-s.turnRoomLocked()*l.Concurrency) // these wait for a slower stage, however little s has to do
 	m.slack.failed(&l)
-	over := l.Waiting > 2*l.Concurrency || s.shed.Overloaded(time.Duration(now))
+	batch := s.atLeisureLocked(&l, now) && (!m.sparing || m.again >= retriesAtMost)
+	over := (l.Waiting > 2*l.Concurrency && !batch) || s.shed.Overloaded(time.Duration(now))
 	if !over && (!m.sparing || m.again >= retriesAtMost) {
 		m.sparing = false
 		return true

@@ -197,6 +197,7 @@ type Stage struct {
 	keeping   keptPermit
 	unspent   unspentRoom  // not of a part
 	tried     atomic.Int32 // likewise; see stretchToTry
+	leisure   leisure
 
 	crampedUntil int64 // bus clock, see crampedLocked; guarded by mu
 }
