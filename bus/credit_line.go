@@ -30,20 +30,23 @@ func (l *turnList) remove(w *waiter) {
 	w.turn = turnLink{}
 }
 
-// kinds tells whether those who wait differ in weight or class, without a look at each: numbers
+// kinds tells whether those who wait differ in weight, in class, or in that they bring a batch, without a look at each: numbers
 // are all the same if their squares add up to as many squares of their mean.
 type kinds struct{ n, sum, squares int64 }
 
 // add counts one more waiter of a, or with -1 one less.
-func (k *kinds) add(a *account, d int64) {
+func (k *kinds) add(a *account, batch bool, d int64) {
 	kind := int64(a.class*maxWeight + max(1, a.weight))
+	if batch {
+		kind = -kind
+	}
 	k.n += d
 	k.sum += d * kind
 	k.squares += d * kind * kind
 }
 
 // unequal says that they do. Then each credit has to be granted by itself: of a lot, who waits
-// for one gets one, whatever its weight or class.
+// for one gets one, whatever its weight or class, and a batch the rest.
 func (k *kinds) unequal() bool {
 	mean := k.sum / max(1, k.n)
 	return k.squares != k.n*mean*mean
@@ -118,7 +121,7 @@ func (s *Stage) takeTurnLocked(w *waiter) {
 	}
 	s.mu.desk.tellSpentLocked()
 	a.turns.push(w)
-	s.mu.desk.kinds.add(a, 1)
+	s.mu.desk.kinds.add(a, w.batch != nil, 1)
 	if a.turns.head == w {
 		s.mu.desk.ledger.Want(a.led, max(1, w.want))
 		s.noteFirstLocked(a)
@@ -164,7 +167,7 @@ func (s *Stage) leaveTurnLocked(w *waiter) {
 	a := w.acct
 	head := a.turns.head == w
 	a.turns.remove(w)
-	s.mu.desk.kinds.add(a, -1)
+	s.mu.desk.kinds.add(a, w.batch != nil, -1)
 	if head {
 		want := 0
 		if next := a.turns.head; next != nil {

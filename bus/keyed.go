@@ -27,6 +27,7 @@ type keyed struct {
 	seed   maphash.Seed
 	marked bool // envelopes may have marks; in sharded mode the field has another use
 	ready  slotList
+	turns  uint8 // claims, see favourOldest
 	sides  sideLists
 	n      int  // envelopes in all slots and side lists
 	aside  int  // of them: follow a retry that waits for its time, while other keys pass

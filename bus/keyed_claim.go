@@ -6,6 +6,7 @@ import "github.com/sedabus/seda/internal/queue"
 func (k *keyed) claim(s *Stage, ex *executor, force bool) bool {
 	s.fitSlotsLocked()
 	s.spreadLanes()
+	k.favourOldest()
 	for k.ready.n > 0 {
 		switch slot := k.ready.pop(); {
 		case slot.busy: // by a claim of what was set aside, whose end offers it again

@@ -16,6 +16,7 @@ import (
 // Those that have none share time, see permits_turn.go.
 type permits struct {
 	kind    permitKind
+	turns   uint8        // see favourFullestLocked; guarded by mu
 	loop    *runLoop     // that it stands for; nil is none
 	waits   atomic.Int32 // length of the queue, for a cheap look
 	over    atomic.Bool  // more run than a lowered limit allows
@@ -277,6 +278,9 @@ func (p *permits) grantLocked() *Stage {
 	i := p.nextLocked()
 	if i < 0 || faults.On(faults.PermitLost) {
 		return nil
+	}
+	if p.kind == ofWhole {
+		i = p.favourFullestLocked(i)
 	}
 	s := p.dequeueLocked(i)
 	p.takeLocked(s)

@@ -68,7 +68,7 @@ func (r *arbiter) unlist(a *account) {
 }
 
 func (r *arbiter) count(a *account, d int64) {
-	r.mu.kinds.add(a, d)
+	r.mu.kinds.add(a, false, d)
 	if u := r.mu.kinds.unequal(); u != r.unequal.Load() {
 		r.unequal.Store(u)
 	}
