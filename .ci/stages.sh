@@ -205,7 +205,7 @@ race_root() {
   local -x GORACE=atexit_sleep_ms=50 # else each program that is started waits for a second at its end
   packages=$(go list ./... | grep -v -e /internal/archtest -e '/bus$')
   # The bus takes longer than all others together: in one piece it would leave a processor idle.
-  go build -race ./bus # once for both halves
+  go test -race -vet=off -c -o /dev/null ./bus # once for both halves
   go test -race -vet=off -shuffle=on -skip "$skip" -run "$half" ./bus &
   first=$!
   go test -race -vet=off -shuffle=on -skip "$skip|$half" ./bus || rc=$?
