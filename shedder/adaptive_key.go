@@ -39,9 +39,13 @@ type filled struct {
 }
 
 // placesFilled is how many places there are taken to be. They grow until the queue is found full again: it
-// may have got more, and where keys come in batches some line is always there.
-func (a *Adaptive) placesFilled() float64 {
+// may have got more, and where keys come in batches some line is always there. Not for the queue of a worker, which may
+// have a burst anyhow: in a later stage it is found full only when the first has begun to refuse all keys.
+func (a *Adaptive) placesFilled(r *Request) float64 {
 	const servicesAPlace = 8
+	if r.Place > 0 {
+		return a.filled.places
+	}
 	return a.filled.places + float64(max(0, a.now-a.filled.since))/a.mean/servicesAPlace
 }
 
@@ -99,7 +103,7 @@ func (a *Adaptive) longLine(r *Request) (limit float64, long bool) {
 	}
 	if filling > 0 {
 		a.filled.until = max(a.filled.until, a.dryAt(filling))
-		limit = min(limit, max(a.placesFilled()-float64(r.Waiting), float64(a.leastLine(r))))
+		limit = min(limit, max(a.placesFilled(r)-float64(r.Waiting), float64(a.leastLine(r))))
 	}
 	if a.cfg.Budget > 0 {
 		limit = min(limit, float64(a.cfg.Budget)/2/a.mean)
