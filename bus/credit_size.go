@@ -164,7 +164,7 @@ func (s *Stage) followSizerLocked() {
 	}
 }
 
-// fitToRoomOnTop lets an adaptive window follow that at once.
+// fitToRoomOnTop lets an adaptive window follow a change of roomOnTop at once.
 func (s *Stage) fitToRoomOnTop() {
 	if c := s.info.Load(); c.Full != Credit || c.Credit.Window != 0 {
 		return

@@ -39,7 +39,7 @@ func (p *permits) favourFullestLocked(i int) int {
 	return i
 }
 
-// backlog is about how many wait in s for nothing but their turn; 0 with classes, where
+// backlog is how many places of s are taken by what is not delayed; 0 with classes, where
 // that may be the lowest. It needs no lock.
 func (s *Stage) backlog() int {
 	if s.mu.classes != nil { // immutable

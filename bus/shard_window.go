@@ -40,7 +40,7 @@ func (s *Stage) repayWithLocked(n int) int {
 	return n
 }
 
-// repayAll lets each part do that which has borrowed; s may have none.
+// repayAll is repayLocked for each part that has borrowed; s may have no parts.
 func (s *Stage) repayAll() {
 	for _, p := range s.parts() {
 		if p.lent.Load() <= 0 {

@@ -32,7 +32,7 @@ func (s *Stage) atLeisureLocked(l *shedder.Load, now int64) bool {
 	if k.at == 0 {
 		return false
 	}
-	own := time.Duration(s.shareOfLocked(s.workersLocked()))
+	own := time.Duration(max(1, s.shareOfLocked(s.workersLocked())))
 	k.saved = min(max(0, k.saved+time.Duration(now-k.at)/2-k.worked/own), max(leisureAtMost, leisureCalls*call))
 	k.at, k.worked = now, 0
 	return call > 0 && k.saved/call > time.Duration(l.Waiting/max(1, l.Concurrency))
