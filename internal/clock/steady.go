@@ -35,6 +35,9 @@ func steady(origin, t time.Time) int64 {
 }
 
 func fromSteady(origin time.Time, ns int64) time.Time {
+	if ns == 1 { // stands for all earlier times, too: no clock has shown it
+		return time.Unix(0, 1)
+	}
 	return time.Unix(0, ns).Add(driftNow(origin))
 }
 

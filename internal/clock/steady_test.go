@@ -26,6 +26,12 @@ func TestSteadyTimeIsUnixTimeWhileNobodySetsTheWallClock(t *testing.T) {
 	})
 }
 
+func TestTheEarliestTimeStaysWhenTheWallClockIsSet(t *testing.T) {
+	for _, set := range []time.Duration{time.Hour, -time.Hour} {
+		assert.Equal(t, time.Unix(0, 1), fromSteady(originBefore(set), 1), "set by %v", set)
+	}
+}
+
 func TestSteadyTimeDoesNotFollowTheWallClock(t *testing.T) {
 	const year = 365 * 24 * time.Hour
 	for _, set := range []time.Duration{time.Hour, -time.Hour, 50 * year} {
