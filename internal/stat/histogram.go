@@ -62,7 +62,7 @@ func (h *Histogram) Set(other *Histogram) {
 
 // Merge adds what other counted. other is not changed.
 func (h *Histogram) Merge(other *Histogram) {
-	for i, n := range other.counts {
+	for i, n := range other.counts[:bucketOf(other.max)+1] {
 		h.counts[i] += n
 	}
 	h.count += other.count
