@@ -6,19 +6,15 @@ import "github.com/sedabus/seda/internal/invariant"
 // stage's lock is released. Work that is on its way between two books, such as
 // a hop that is just parking, is in neither, so the account is an inequality
 // here; Stats.Check makes it exact when nothing is moving.
+//
+// The checks here do without invariant.Check: under the race detector its
+// arguments cost more than the conditions.
 func (s *Stage) checkLocked() {
 	m := &s.mu
-	c := &m.count
-	depth := s.depthLocked() - m.claimed + s.unstartedLocked()
-	invariant.Check(m.active >= 0 && m.executed >= 0 && m.claimed >= 0 && m.laned >= 0 && m.delayed >= 0 &&
-		m.postponed >= 0 && m.journaled >= 0,
-		"stage %q: a gauge below zero: active %d, executed %d, claimed %d, laned %d, delayed %d, postponed %d, journaled %d",
-		s.name, m.active, m.executed, m.claimed, m.laned, m.delayed, m.postponed, m.journaled)
-	left := c.left()
-	here := int64(c.entered-left) + c.moved
-	invariant.Check(here >= 0 && here >= int64(depth),
-		"stage %q: entered %d, left %d, depth %d: something is counted twice", s.name, c.entered, left, depth)
-	invariant.Check(!s.tight.Load() || s.holdsNothingLocked(), "stage %q: a part has places to give back, and its siblings do not ask for them", s.name)
+	s.checkCountsLocked()
+	if s.tight.Load() && !s.holdsNothingLocked() {
+		invariant.Violated("stage %q: a part has places to give back, and its siblings do not ask for them", s.name)
+	}
 	if m.keyed != nil {
 		m.keyed.check(s.name)
 	}
@@ -29,18 +25,38 @@ func (s *Stage) checkLocked() {
 		m.desk.check()
 		s.checkFeltLocked()
 	}
-	invariant.Check(c.end[1].total() <= c.copies || m.moved, "stage %q: more copies ended than were made", s.name)
-	invariant.Check(s.free.Load() <= int64(s.capacityNow()) || s.whole != nil || s.parts() != nil,
-		"stage %q: %d places free of %d: one was given back twice", s.name, s.free.Load(), s.capacityNow())
+	if s.whole == nil && s.free.Load() > int64(s.capacityNow()) && s.parts() == nil {
+		invariant.Violated("stage %q: %d places free of %d: one was given back twice", s.name, s.free.Load(), s.capacityNow())
+	}
+}
+
+// checkCountsLocked verifies the gauges and the account.
+func (s *Stage) checkCountsLocked() {
+	m := &s.mu
+	c := &m.count
+	depth := s.depthLocked() - m.claimed + s.unstartedLocked()
+	if m.active < 0 || m.executed < 0 || m.claimed < 0 || m.laned < 0 || m.delayed < 0 || m.postponed < 0 || m.journaled < 0 {
+		invariant.Violated("stage %q: a gauge below zero: active %d, executed %d, claimed %d, laned %d, delayed %d, postponed %d, journaled %d",
+			s.name, m.active, m.executed, m.claimed, m.laned, m.delayed, m.postponed, m.journaled)
+	}
+	left := c.left()
+	if here := int64(c.entered-left) + c.moved; here < 0 || here < int64(depth) {
+		invariant.Violated("stage %q: entered %d, left %d, depth %d: something is counted twice", s.name, c.entered, left, depth)
+	}
+	if !m.moved && c.end[1].total() > c.copies {
+		invariant.Violated("stage %q: more copies ended than were made", s.name)
+	}
 }
 
 // checkFeltLocked verifies that the clogs know of all that waits at the edges, and of no more.
 func (s *Stage) checkFeltLocked() {
-	invariant.Check(s.parts() != nil || int(s.waysOfAll().window.Load()) >= s.mu.desk.shared,
-		"stage %q: its edges share less than the window of one part", s.name)
+	if s.parts() == nil && int(s.waysOfAll().window.Load()) < s.mu.desk.shared {
+		invariant.Violated("stage %q: its edges share less than the window of one part", s.name)
+	}
 	for _, e := range s.mu.edges {
-		invariant.Check(e.felt == e.backlogLocked() || s.mu.closed,
-			"stage %q: %d wait for room in %q, but publishes are held back for %d", s.name, e.backlogLocked(), e.to.name, e.felt)
+		if e.felt != e.backlogLocked() && !s.mu.closed {
+			invariant.Violated("stage %q: %d wait for room in %q, but publishes are held back for %d", s.name, e.backlogLocked(), e.to.name, e.felt)
+		}
 	}
 }
 
@@ -60,7 +76,8 @@ func (s *Stage) checkOwnerLocked(c *chunk) {
 // unstartedLocked is how many envelopes executors have claimed and not started.
 func (s *Stage) unstartedLocked() (n int) {
 	for _, ex := range s.mu.execs {
-		if w := ex.claim.Load(); ex.working && !ex.single && s.mu.topic == nil { // a topic begins all at once
+		if ex.working && !ex.single && s.mu.topic == nil { // a topic begins all at once
+			w := ex.claim.Load()
 			n += claimLim(w) - claimCur(w)
 		}
 	}
@@ -76,9 +93,13 @@ func (k *keyLocks) check(stage string) {
 		n := 0
 		for i, side := range sides {
 			n += side.Len()
-			invariant.Check(side.Len() > 0 && !sides.Less(i, 0), "stage %q: list %d of followers is empty, or older than the first", stage, i)
+			if side.Len() <= 0 || sides.Less(i, 0) {
+				invariant.Violated("stage %q: list %d of followers is empty, or older than the first", stage, i)
+			}
 		}
-		invariant.Check(n == k.behind[class], "stage %q: %d followers are listed of %d", stage, n, k.behind[class])
+		if n != k.behind[class] {
+			invariant.Violated("stage %q: %d followers are listed of %d", stage, n, k.behind[class])
+		}
 	}
 }
 
@@ -86,20 +107,27 @@ func (k *keyLocks) check(stage string) {
 func (k *keyed) check(stage string) {
 	n, aside := 0, 0
 	for i := range k.slots {
-		n += k.slots[i].q.Len()
-		if len(k.slots[i].held) > checkedKeys {
+		slot := &k.slots[i]
+		n += slot.q.Len()
+		switch keys := len(slot.held); {
+		case keys == 0:
+			continue
+		case keys > checkedKeys:
 			return
 		}
-		for _, side := range k.slots[i].held {
+		for _, side := range slot.held {
 			n += side.Len()
-			invariant.Check((side.at > 0) == (side.Len() > 0), "stage %q: a side list of %d has place %d", stage, side.Len(), side.at)
+			if (side.at > 0) != (side.Len() > 0) {
+				invariant.Violated("stage %q: a side list of %d has place %d", stage, side.Len(), side.at)
+			}
 			if side.delayed {
 				aside += side.Len()
 			}
 		}
 	}
-	invariant.Check(n == k.n && aside == k.aside,
-		"stage %q: %d queued and %d aside are counted as %d and %d", stage, n, aside, k.n, k.aside)
+	if n != k.n || aside != k.aside {
+		invariant.Violated("stage %q: %d queued and %d aside are counted as %d and %d", stage, n, aside, k.n, k.aside)
+	}
 }
 
 // checkedKeys bounds what a check costs.

@@ -26,15 +26,15 @@ type ends struct {
 	completed    uint64
 	deadLettered uint64
 	abandoned    uint64
+	drops        uint64 // for all reasons
 	dropped      [reason.Count]uint64
 }
 
-func (e *ends) total() uint64 {
-	n := e.completed + e.deadLettered + e.abandoned
-	for _, d := range e.dropped {
-		n += d
-	}
-	return n
+func (e *ends) total() uint64 { return e.completed + e.deadLettered + e.abandoned + e.drops }
+
+func (e *ends) drop(why reason.Reason, n int) {
+	e.dropped[why] += uint64(n)
+	e.drops += uint64(n)
 }
 
 // take adds what t says of the account, and clears that.
@@ -75,7 +75,7 @@ func (s *Stage) endLocked(e *Envelope, end End, why reason.Reason) {
 	case DeadLettered:
 		c.deadLettered++
 	case Dropped:
-		c.dropped[why]++
+		c.drop(why, 1)
 	case Abandoned:
 		c.abandoned++
 	}

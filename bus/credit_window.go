@@ -321,7 +321,9 @@ func (d *desk) check() {
 		if a.lane != nil && a.lane.c != nil {
 			return // its producer may be spending
 		}
-		invariant.Check(a.held == 0 || a.ahead > 0 || faults.On(faults.CreditInParts), "stage %q: nobody would look for a producer's credits", d.stage.name)
+		if a.held != 0 && a.ahead <= 0 && !faults.On(faults.CreditInParts) {
+			invariant.Violated("stage %q: nobody would look for a producer's credits", d.stage.name)
+		}
 		inHand += a.held
 		fresh += a.fresh
 	}

@@ -206,7 +206,7 @@ func (g *group) finish(mask members) {
 	t.completed[0] += uint64(counted.count() - lagged)
 	s.mu.Lock()
 	if lagged > 0 {
-		s.mu.count.end[0].dropped[reason.Lag] += uint64(lagged)
+		s.mu.count.end[0].drop(reason.Lag, lagged)
 	}
 	s.mu.topic.out -= n
 	s.mu.count.take(&t)

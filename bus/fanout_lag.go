@@ -8,7 +8,7 @@ import "github.com/sedabus/seda/reason"
 // countLagLocked is endLocked for n copies that did not fit. One call of told is due for all.
 func (s *Stage) countLagLocked(n int) {
 	s.bus.untold.Add(1)
-	s.mu.count.end[1].dropped[reason.Lag] += uint64(n)
+	s.mu.count.end[1].drop(reason.Lag, n)
 }
 
 // dropForLag tells of these. They were for s, the subscriber with that index. The group may have ended when it returns.
