@@ -261,10 +261,13 @@ func (s *Stage) stand(patience time.Duration) *executor {
 		p.unlockAndStart()
 		p.runJobsApart(jobs)
 	}
-	for since := s.bus.clock.Now(); ; <-clock.NewTimer(standLook).C {
-		if busy := s.anyAtWork(); busy == nil || time.Duration(s.bus.clock.Now()-since) >= patience {
+	for since := s.bus.clock.Now(); ; {
+		busy, waited := s.anyAtWork(), time.Duration(s.bus.clock.Now()-since)
+		if busy == nil || waited >= patience {
 			return busy
 		}
+		// A look takes the lock of every part. Fewer of them make a long wait a thousandth longer.
+		<-clock.NewTimer(max(standLook, min(waited/1000, patience-waited))).C
 	}
 }
 
