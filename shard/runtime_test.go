@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -22,7 +23,7 @@ type item struct {
 	key, seq, hops int
 }
 
-func hashOf(key int) uint64 { return shard.Hash(fmt.Sprint("key-", key)) }
+func hashOf(key int) uint64 { return shard.Hash("key-" + strconv.Itoa(key)) }
 
 // ledger checks that each key's items come in order, each of them once.
 type ledger struct {

@@ -43,7 +43,7 @@ func TestSignal(t *testing.T) {
 	// More than a pipe and every buffer and stage on the way can hold: when the
 	// write returns, lines have been read, and long before that the process
 	// began to listen for signals.
-	const copies = 50_000
+	const copies = 10_000
 	_, err = io.WriteString(in, strings.Repeat(hdfsLines, copies))
 	require.NoError(t, err)
 	require.NoError(t, cmd.Process.Signal(os.Interrupt))

@@ -1,6 +1,9 @@
 package sim
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
 // Fate is what became of a job.
 type Fate uint8
@@ -191,6 +194,9 @@ func (w *World) advance(to time.Duration) {
 // newJob makes the job that arrives now.
 func (w *World) newJob() *Job {
 	id := len(w.Jobs)
+	if id == cap(w.Jobs) {
+		w.Jobs = slices.Grow(w.Jobs, id) // append adds a quarter, and copying took a quarter of a run
+	}
 	w.Jobs = append(w.Jobs, w.Spec.job(w.Seed, id, w.Now))
 	return &w.Jobs[id]
 }
