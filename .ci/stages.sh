@@ -4,6 +4,9 @@
 
 STEPS_FAILED=()
 
+# For code that runs little or never: inlining is a third of compiling.
+NO_INLINING='-gcflags=all=-l -dwarf=false'
+
 # step runs a command or function in a subshell that stops at the first error,
 # shows what it printed, and notes the seconds.
 step() { # title command ...
@@ -34,6 +37,19 @@ steps_passed() {
     printf 'failed step: %s\n' "${STEPS_FAILED[@]}"
     return 1
   fi
+}
+
+# side_by_side runs two lists of steps at once, since few steps keep two processors busy.
+# They should not need the same build, which each would make.
+side_by_side() { # function function
+  (
+    STEPS_FAILED=()
+    "$1"
+    steps_passed
+  ) &
+  local first=$!
+  "$2"
+  wait "$first" || STEPS_FAILED+=("of $1, see above")
 }
 
 # install_packages installs Debian packages that a stage found missing.
@@ -69,8 +85,26 @@ plain_modules() {
   modules | grep -v '^e2e/'
 }
 
+bench_modules() {
+  modules | grep '^bench'
+}
+
+nested_modules() { # that have no stage of their own
+  plain_modules | grep -v -e '^\.$' -e '^bench'
+}
+
 has_packages() { # directory of a module
   [[ -n $(go -C "$1" list ./... 2>/dev/null) ]]
+}
+
+# test_functions prints "package function" for each whose name has a prefix.
+# It reads the source: go test -list would link a program for every package.
+test_functions() { # directory prefix
+  local file='{{$.ImportPath}} {{$.Dir}}/{{.}}{{"\n"}}' pkg path
+  go -C "$1" list -f "{{range .TestGoFiles}}$file{{end}}{{range .XTestGoFiles}}$file{{end}}" ./... |
+    while read -r pkg path; do
+      sed -n "s,^func \($2[^(]*\)(.*,$pkg \1,p" "$path"
+    done
 }
 
 # each_plain_module makes a step of a command for every module with packages
@@ -104,8 +138,7 @@ build_tool() { # name
   pkg=$(go -C tools list tool | grep "/$1\$")
   mkdir -p "$TOOLS"
   made=$(mktemp -d "$TOOLS/making.XXXXXX")
-  # Most of the linters' code hardly runs, and nobody debugs it: inlining it takes longer than it saves.
-  go -C tools build -gcflags='github.com/...=-l -dwarf=false' -ldflags='-s -w' -o "$made/$1" "$pkg"
+  go -C tools build -ldflags='-s -w' -o "$made/$1" "$pkg"
   mv "$made/$1" "$TOOLS/$1" # in one move: another run may be about it too
   rmdir "$made"
 }
@@ -136,15 +169,22 @@ check_modules() { # directories
 }
 
 stage_lint() {
-  check_modules "$(plain_modules | grep -v '^bench')"
+  check_modules ". $(nested_modules)"
   need_tools deadcode
+  step 'go generate is clean' generate_clean # it writes files, so nothing reads them meanwhile
+  side_by_side house_rules check_tree
+}
+
+house_rules() {
+  step 'house rules' go test -count=1 ./internal/archtest
+}
+
+check_tree() {
   local lint=("$TOOLS/golangci-lint")
   step 'no workspace file' empty git ls-files -- go.work '*/go.work'
   step 'lint configuration' "${lint[@]}" config verify
   step 'format' empty "${lint[@]}" fmt -d
-  step 'go generate is clean' generate_clean
   step 'dead code' empty "$TOOLS/deadcode" -test -filter "^$(go list -m)/internal" ./...
-  step 'house rules' go test -count=1 ./internal/archtest
 }
 
 lint_module() { # directory
@@ -193,41 +233,62 @@ readme_test() {
   "${words[@]}"
 }
 
+# race_test is go test under the race detector, in random order. For x86-64-v3 Go has a
+# detector with vector instructions, which takes a fifth less time.
+race_test() { # directory argument ...
+  local dir=$1 level
+  shift
+  level=$(go env GOAMD64)
+  local run="env GOAMD64=$level" # what a test builds is in the cache for this level
+  run+=' GORACE=atexit_sleep_ms=50' # else each program that is started waits for a second at its end
+  if [[ $(ld.so --help 2>/dev/null) == *'x86-64-v3 (supported'* ]]; then level=v3; fi
+  GOAMD64=$level go -C "$dir" test -race -shuffle=on -exec "$run" "$@"
+}
+
 # What is sequential by design gains nothing from the race detector and takes
 # twenty times as long with it: the house rules, the simulations of the shedder's
 # laws, and the benchmarks' modules. Three tests of the bus that measure
 # rates over many seconds of simulated time run plain and with invariants alone.
-# Those in .ci/race-long.txt wait for --long. Other stages run go vet.
-race_root() {
-  local packages long='TestCreditSlowBranch|TestOverloadIsShedAtTheDoor|TestABottleneckShedsAtTheFirstStage'
+# Those in .ci/race-long.txt wait for --long.
+not_under_race() {
+  local long='TestCreditSlowBranch|TestOverloadIsShedAtTheDoor|TestABottleneckShedsAtTheFirstStage'
   [[ -n ${SEDA_LONG:-} ]] || long+="|$(grep '^Test' .ci/race-long.txt | paste -sd '|')"
-  local skip="^(TestAdaptive.*|$long)\$" half='^Test[A-H]' first rc=0
-  local -x GORACE=atexit_sleep_ms=50 # else each program that is started waits for a second at its end
-  packages=$(go list ./... | grep -v -e /internal/archtest -e '/bus$')
-  # The bus takes longer than all others together: in one piece it would leave a processor idle.
-  go test -race -vet=off -c -o /dev/null ./bus # once for both halves
-  go test -race -vet=off -shuffle=on -skip "$skip" -run "$half" ./bus &
-  first=$!
-  go test -race -vet=off -shuffle=on -skip "$skip|$half" ./bus || rc=$?
-  # shellcheck disable=SC2086 # one word a package
-  go test -race -vet=off -shuffle=on -skip "$skip" $packages || rc=$?
-  wait "$first" || rc=$?
-  return "$rc"
+  echo "^(TestAdaptive.*|$long)\$"
+}
+
+# The bus takes as long as all others together. Its tests run in parts, so that
+# both sides end together, and none comes near the ten minutes of go test.
+race_most_of_bus() {
+  local part
+  for part in '^TestA' '^Test[B-O]' '^Test[P-S]'; do
+    step "go test -race in bus, $part" race_test . -skip "$(not_under_race)" -run "$part" ./bus
+  done
+}
+
+race_rest_of_bus() {
+  step 'go test -race in bus, the rest' race_test . -skip "$(not_under_race)|^Test[A-S]" ./bus
 }
 
 stage_test() {
-  local nested
-  nested=$(plain_modules | grep -vx -e .)
+  side_by_side race_most_of_bus other_tests
+}
+
+other_tests() {
+  local nested packages
+  nested=$(nested_modules)
+  packages=$(go list ./... | grep -v -e /internal/archtest -e '/bus$')
   step 'the test command of README.md' readme_test
   step_in "$nested" 'go test' go -C {} test ./...
-  step 'go test -race' race_root
-  step_in "$(grep -v '^bench' <<<"$nested")" 'go test -race' go -C {} test -race -vet=off -shuffle=on ./...
+  # shellcheck disable=SC2086 # one word a package
+  step 'go test -race' race_test . -skip "$(not_under_race)" $packages
+  step_in "$nested" 'go test -race' race_test {} ./...
   if [[ -n ${SEDA_LONG:-} ]]; then
     # With the counts of the short form: this is about the number of processors.
     step 'go test on 1, 2 and 8 processors' env -u SEDA_LONG go test -cpu 1,2,8 ./shard ./internal/queue ./internal/spin
   fi
   # Others do not look at the tag, or ran with the same checks above.
-  step 'go test -tags invariants' go test -vet=off -tags invariants ./bus ./conformance ./credit ./shard ./internal/invariant
+  step 'go test -tags invariants' go test -tags invariants ./bus ./conformance ./credit ./shard ./internal/invariant
+  race_rest_of_bus
 }
 
 # ---- web
@@ -241,13 +302,21 @@ web_programs() {
 }
 
 stage_web() {
+  side_by_side vet_with_tags web_tests
+}
+
+web_tests() {
   local dir
   step 'browser and Prometheus' web_programs
   for dir in $(e2e_modules); do
     step "go test in $dir" go -C "$dir" test -count=1 ./...
   done
   check_modules "$(e2e_modules)"
-  # The stage test has compiled most of what these need, and has no time to spare.
+}
+
+# The browser leaves a processor idle, and the stage lint has none.
+vet_with_tags() {
+  renice -n 10 -p "$BASHPID" >/dev/null # the browser comes first
   step 'go vet with invariants' go vet -tags invariants ./...
   step 'go vet with faults' go vet -tags faults ./...
 }
@@ -258,17 +327,13 @@ fuzz_targets() { # prints "directory package function" for each
   local dir
   for dir in $(modules); do
     has_packages "$dir" || continue
-    go -C "$dir" test -list '^Fuzz' ./... >"$LIST" || {
-      cat "$LIST" >&2
-      return 1
-    }
-    # Names come first, then the line of the package they belong to.
-    awk -v dir="$dir" '/^Fuzz/ {names[n++] = $1} /^ok/ {for (i = 0; i < n; i++) print dir, $2, names[i]; n = 0}' "$LIST"
+    test_functions "$dir" Fuzz | sed "s,^,$dir ," || return
   done
 }
 
 fuzz_one() { # directory package function seconds
   local log rc=0 args=(-run '^$' -fuzz "^$3\$" -fuzztime "$4s" -fuzzminimizetime 10x "$2")
+  [[ -n ${SEDA_LONG:-} ]] || args+=("$NO_INLINING")
   log=$(go -C "$1" test "${args[@]}" 2>&1) || rc=$?
   printf '%s\n' "$log" | tail -n 40
   # The fuzzing engine may lose a race against the end of its own time; then it
@@ -282,10 +347,8 @@ fuzz_one() { # directory package function seconds
 }
 
 stage_fuzz() {
-  local LIST targets left each=60 stop dir pkg name
-  LIST=$(mktemp)
+  local targets left each=60 stop dir pkg name
   targets=$(fuzz_targets)
-  rm -f "$LIST"
   if [[ -z $targets ]]; then
     skip 'fuzzing' 'no Fuzz function in any package'
     return
@@ -306,16 +369,31 @@ stage_fuzz() {
 
 # ---- bench
 
-# What no test runs and would rot: benchmarks, of which no figures are taken, and other
-# platforms. These, and the lint of the benchmarks, would not fit into the stage lint on empty caches.
+benchmarks_once() { # directory
+  local packages
+  packages=$(test_functions "$1" Benchmark | cut -d ' ' -f 1 | uniq)
+  # shellcheck disable=SC2086 # one word a package
+  [[ -z $packages ]] || go -C "$1" test -run '^$' -bench . -benchtime=1x $packages
+}
+
+# What no test runs and would rot: benchmarks, of which no figures are taken, and other platforms.
+# These, and the tests and the lint of the benchmarks, would not fit into other stages on empty caches.
 stage_bench() {
-  each_plain_module 'every benchmark once' go -C {} test -run '^$' -bench . -benchtime=1x ./...
-  check_modules "$(modules | grep '^bench')"
-  step 'vet for 32 bits' env GOARCH=386 CGO_ENABLED=0 go vet ./...
-  step 'build for darwin' env GOOS=darwin go build ./...
-  step 'build for windows' env GOOS=windows go build ./...
+  side_by_side other_builds benchmarks
+}
+
+other_builds() {
+  step 'vet for 32 bits' env GOARCH=386 CGO_ENABLED=0 go vet "$NO_INLINING" ./...
+  step 'build for darwin' env GOOS=darwin go build "$NO_INLINING" ./...
+  step 'build for windows' env GOOS=windows go build "$NO_INLINING" ./...
   step 'every fault turns its cases red' go test -tags faults ./conformance ./credit ./internal/fault
   step 'faults of credits turn the tests of the bus red' go test -tags faults -run TestCreditPromisesTurnRed ./bus
+}
+
+benchmarks() {
+  each_plain_module 'every benchmark once' benchmarks_once {}
+  step_in "$(bench_modules)" 'go test' go -C {} test ./...
+  check_modules "$(bench_modules)"
 }
 
 # ---- stress (long)
@@ -371,7 +449,7 @@ preempting_overlay() {
 
 stage_preempt() {
   # With the counts of the short form, which take several times as long here.
-  local held=(env -u SEDA_LONG go test -overlay "$(preempting_overlay)" -vet=off -shuffle=on)
+  local held=(env -u SEDA_LONG go test -overlay "$(preempting_overlay)" -shuffle=on)
   step 'go test with goroutines held up' "${held[@]}" -tags invariants -count=3 ./bus ./conformance ./credit ./shard ./shedder ./internal/spin
   # The assertion build leaves the short ways out.
   step 'and without assertions' "${held[@]}" -count=2 ./bus ./conformance
