@@ -152,6 +152,15 @@ need_tools() { # name ...
   done
 }
 
+# On empty caches each of these compiles the standard library, and no stage has the time for both.
+build_for_darwin() {
+  step 'build for darwin' env GOOS=darwin go build "$NO_INLINING" ./...
+}
+
+build_for_windows() {
+  step 'build for windows' env GOOS=windows go build "$NO_INLINING" ./...
+}
+
 # ---- lint
 
 # check_modules makes the static checks. On empty caches they are mostly compiling, so the stages
@@ -173,6 +182,7 @@ stage_lint() {
   need_tools deadcode
   step 'go generate is clean' generate_clean # it writes files, so nothing reads them meanwhile
   side_by_side house_rules check_tree
+  build_for_darwin
 }
 
 house_rules() {
@@ -347,6 +357,10 @@ fuzz_one() { # directory package function seconds
 }
 
 stage_fuzz() {
+  side_by_side build_for_windows fuzz_all
+}
+
+fuzz_all() {
   local targets left each=60 stop dir pkg name
   targets=$(fuzz_targets)
   if [[ -z $targets ]]; then
@@ -376,7 +390,7 @@ benchmarks_once() { # directory
   [[ -z $packages ]] || go -C "$1" test -run '^$' -bench . -benchtime=1x $packages
 }
 
-# What no test runs and would rot: benchmarks, of which no figures are taken, and other platforms.
+# What no test runs and would rot: benchmarks, of which no figures are taken, and other builds.
 # These, and the tests and the lint of the benchmarks, would not fit into other stages on empty caches.
 stage_bench() {
   side_by_side other_builds benchmarks
@@ -384,8 +398,6 @@ stage_bench() {
 
 other_builds() {
   step 'vet for 32 bits' env GOARCH=386 CGO_ENABLED=0 go vet "$NO_INLINING" ./...
-  step 'build for darwin' env GOOS=darwin go build "$NO_INLINING" ./...
-  step 'build for windows' env GOOS=windows go build "$NO_INLINING" ./...
   step 'every fault turns its cases red' go test -tags faults ./conformance ./credit ./internal/fault
   step 'faults of credits turn the tests of the bus red' go test -tags faults -run TestCreditPromisesTurnRed ./bus
 }
