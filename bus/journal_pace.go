@@ -35,8 +35,14 @@ func (t *acceptTime) get() time.Duration { return time.Duration(t.usual.Load()) 
 // waitIn is how much of a call that took so long was spent behind others.
 func (t *acceptTime) waitIn(took time.Duration) time.Duration { return max(0, took-t.get()) }
 
-func (t *acceptTime) add(began, now int64, among int32) {
-	m, took, alone := &t.mu, time.Duration(now-began), among == 1
+// isAlone says that an accept which begins among so many will wait for nothing. In an overloaded journal
+// the only accept still waits behind the records of hops and ends.
+func (t *acceptTime) isAlone(among int32) bool {
+	return among == 1 && (t.probe.inside.Load() == 1 || !t.queue.overloaded())
+}
+
+func (t *acceptTime) add(began, now int64, among int32, alone bool) {
+	m, took := &t.mu, time.Duration(now-began)
 	m.Lock()
 	defer m.Unlock()
 	switch {
@@ -48,7 +54,7 @@ func (t *acceptTime) add(began, now int64, among int32) {
 	m.mean = min(m.mean+(took-m.mean)/paceSpan, 2*m.base)
 	m.base = min(m.base, m.mean)
 	t.usual.Store(int64(m.mean))
-	t.queue.add(began, now, among, took > 2*m.base)
+	t.queue.add(began, now, among, alone, took > 2*m.base)
 	m.turn += (took - m.turn) / paceSpan
 	t.probe.add(isLong(took, m.base), 1/float64(among), m.turn)
 }
@@ -81,14 +87,14 @@ func (s *Stage) recordAccepts(entries []Entry) error {
 	if own != nil {
 		defer t.probe.open(own)
 	}
-	began := b.clock.Now()
+	began, alone := b.clock.Now(), t.isAlone(among)
 	err := b.newJournalCall(s.name, entries).ask()
 	switch t.calls.Add(-1); {
 	case err != nil:
 	case own != nil:
 		t.addProbe(time.Duration(b.clock.Now() - began))
 	case !held:
-		t.add(began, b.clock.Now(), among)
+		t.add(began, b.clock.Now(), among, alone)
 	}
 	return err
 }

@@ -23,7 +23,7 @@ const (
 )
 
 // add is told of a call with which so many were under way; long says that it took more than it would have alone.
-func (q *acceptQueue) add(began, now int64, among int32, long bool) {
+func (q *acceptQueue) add(began, now int64, among int32, alone, long bool) {
 	took, mean := now-began, q.each.Load()
 	each := took / int64(among)
 	q.each.Store(min(mean+(each-mean)/longCalls, 2*each)) // a hang is forgotten at once
@@ -34,7 +34,7 @@ func (q *acceptQueue) add(began, now int64, among int32, long bool) {
 	default:
 		q.long = max(q.long-2, 0)
 	}
-	if q.run++; among == 1 {
+	if q.run++; alone {
 		q.run = 0
 	}
 	q.stands.Store(q.run > 2*int64(among))

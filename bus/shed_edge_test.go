@@ -26,6 +26,11 @@ type timedStep struct {
 // waits as the deadline. It returns how many a millisecond of the second half were in time.
 func goodputOf(t *testing.T, b *bus.Bus, handlers, load int, steps ...timedStep) float64 {
 	t.Helper()
+	return seededGoodputOf(t, b, 1, handlers, load, steps...)
+}
+
+func seededGoodputOf(t *testing.T, b *bus.Bus, seed uint64, handlers, load int, steps ...timedStep) float64 {
+	t.Helper()
 	const half = 1500
 	names := []string{"a", "b", "c"}[:len(steps)]
 	slip, within := bus.Via(names[1:]...), time.Duration(0)
@@ -47,7 +52,7 @@ func goodputOf(t *testing.T, b *bus.Bus, handlers, load int, steps ...timedStep)
 	first, _ := b.Lookup("a")
 	var all sync.WaitGroup
 	var met atomic.Int32
-	r := rand.New(rand.NewPCG(1, 2))
+	r := rand.New(rand.NewPCG(seed, 2))
 	for k := range 2 * half * load {
 		time.Sleep(time.Duration(r.ExpFloat64() * float64(time.Millisecond) / float64(load)))
 		e, due := bus.Envelope{Slip: slip, Payload: [3]float64{r.Float64(), r.Float64(), r.Float64()}}, time.Now().Add(within)
@@ -116,8 +121,14 @@ func TestASmallPushedBranchWithoutAShedderGetsNoOtherWorkRefused(t *testing.T) {
 	})
 }
 
-// The journal can record a third of one a millisecond.
-func TestAPushedStageIsAskedWhileTheJournalIsOverloaded(t *testing.T) {
+func TestAPushedStageIsAskedWhileTheJournalIsOverloaded(t *testing.T) { pushBehindJournal(t, 1) }
+
+// With these arrivals there are moments when the journal's queue holds only hops and ends.
+func TestAJournalWithoutAcceptsIsNotTakenForEmpty(t *testing.T) { pushBehindJournal(t, 9) }
+
+// pushBehindJournal has a journal that can record a third of one a millisecond.
+func pushBehindJournal(t *testing.T, seed uint64) {
+	t.Helper()
 	var turn chan struct{}
 	disk := journalFunc(func([]bus.Entry) error {
 		turn <- struct{}{}
@@ -129,6 +140,6 @@ func TestAPushedStageIsAskedWhileTheJournalIsOverloaded(t *testing.T) {
 		turn = make(chan struct{}, 1)
 		bustest.Start(t, b)
 		router := timedStep{service: time.Millisecond, sheds: true, pushes: true}
-		require.Greater(t, 3*goodputOf(t, b, 32, 1, router, timedStep{service: 40 * time.Millisecond, sheds: true}), 0.8)
+		require.Greater(t, 3*seededGoodputOf(t, b, seed, 32, 1, router, timedStep{service: 40 * time.Millisecond, sheds: true}), 0.8)
 	})
 }
