@@ -326,7 +326,7 @@ web_tests() {
 
 # The browser leaves a processor idle, and the stage lint has none.
 vet_with_tags() {
-  renice -n 10 -p "$BASHPID" >/dev/null # the browser comes first
+  renice -n 10 -p "$BASHPID" >/dev/null || true # the browser comes first, where that is allowed
   step 'go vet with invariants' go vet -tags invariants ./...
   step 'go vet with faults' go vet -tags faults ./...
 }
