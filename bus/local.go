@@ -266,8 +266,8 @@ func (s *Stage) stand(patience time.Duration) *executor {
 		if busy == nil || waited >= patience {
 			return busy
 		}
-		// A look takes the lock of every part. Fewer of them make a long wait a thousandth longer.
-		<-clock.NewTimer(max(standLook, min(waited/1000, patience-waited))).C
+		// A look takes the lock of every part. Fewer of them make a long wait 3 % longer.
+		<-clock.NewTimer(max(standLook, min(waited/32, patience-waited))).C
 	}
 }
 
