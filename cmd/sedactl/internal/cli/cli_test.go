@@ -101,6 +101,9 @@ func TestUsage(t *testing.T) {
 // small are the flags of a short run.
 var small = []string{"demo", "--duration", "500ms", "--capacity", "64", "--concurrency", "2", "--service", "2ms"}
 
+// sparse is as long a run with a quarter of the envelopes, for tests that read no figures.
+var sparse = []string{"demo", "--duration", "500ms", "--capacity", "16", "--concurrency", "2", "--service", "8ms"}
+
 func TestDemoPrintsLinesWithoutATerminal(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -133,7 +136,7 @@ func TestDemoRedrawsOnATerminal(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				got := world{terminal: true, vars: c.vars}.call(append(small, c.args...)...)
+				got := world{terminal: true, vars: c.vars}.call(append(sparse, c.args...)...)
 				require.Zero(t, got.code, got.errors)
 				assert.Equal(t, c.live, strings.HasPrefix(got.out, "\x1b[?25l"), "the cursor is hidden")
 				assert.Equal(t, c.live, strings.Contains(got.out, "\x1b[?25h"), "and comes back")
@@ -319,8 +322,8 @@ func TestOutputThatFails(t *testing.T) {
 	t.Parallel()
 	for name, args := range map[string][]string{
 		"version": {"version"},
-		"lines":   small,
-		"json":    append([]string{"demo", "--json"}, small[1:]...),
+		"lines":   sparse,
+		"json":    append([]string{"demo", "--json"}, sparse[1:]...),
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -235,6 +235,13 @@ func TestRunOneSideOnly(t *testing.T) {
 	}
 }
 
+// sparse is config with a quarter of the envelopes and the same waits, for tests that measure no rates.
+func sparse() Config {
+	c := config(bus.Reject)
+	c.Service, c.Capacity, c.Budget = 4*c.Service, c.Capacity/4, c.Budget/4
+	return c
+}
+
 func TestRunDrainsWhenStopped(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
@@ -254,7 +261,7 @@ func TestRunDrainsWhenStopped(t *testing.T) {
 				timer := time.AfterFunc(c.after, func() { close(stop) })
 				defer timer.Stop()
 				noted, last := false, ""
-				s, err := Run(t.Context(), config(bus.Reject), stop, View{
+				s, err := Run(t.Context(), sparse(), stop, View{
 					Every: 20 * time.Millisecond,
 					Show: func(f *Frame) {
 						noted, last = noted || strings.HasPrefix(f.Note, "stopping"), f.Note
@@ -485,8 +492,8 @@ func TestNapKeepsTheMean(t *testing.T) {
 func TestRunWithFailuresThatSomebodyMends(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		cfg := config(bus.Reject)
-		cfg.Failures = 0.01
+		cfg := sparse()
+		cfg.Failures = 0.04
 		var buses []*bus.Bus
 		released := false
 		cfg.Started = func(all []*bus.Bus) (func(), error) {
@@ -509,7 +516,7 @@ func TestRunWithFailuresThatSomebodyMends(t *testing.T) {
 		assert.EqualValues(t, redriven, s.Sides[1].Account.Redriven)
 		assert.Positive(t, s.Sides[0].Account.DeadLettered)
 		offered := s.Sides[0].Phases[0]
-		assert.InDelta(t, 0.01*float64(offered.Offered), float64(offered.DeadLettered), 1)
+		assert.InDelta(t, cfg.Failures*float64(offered.Offered), float64(offered.DeadLettered), 1)
 	})
 }
 
