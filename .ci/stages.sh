@@ -1,6 +1,6 @@
 # shellcheck shell=bash
-# The stages of .ci/run, as functions named stage_NAME. A stage is a list of
-# steps; a step that fails does not stop the ones behind it.
+# The stages of .ci/run, as functions named stage_NAME (test is in tests.sh).
+# A stage is a list of steps; a step that fails does not stop the ones behind it.
 
 STEPS_FAILED=()
 
@@ -186,7 +186,8 @@ stage_lint() {
 }
 
 house_rules() {
-  step 'house rules' go test -count=1 ./internal/archtest
+  go clean -testcache # in place of -count=1: the stage test need not find the same again
+  step 'house rules' go test ./internal/archtest
 }
 
 check_tree() {
@@ -219,86 +220,6 @@ generate_clean() {
     diff <(echo "$before") <(echo "$after") || true
     return 1
   fi
-}
-
-# ---- test
-
-# readme_command prints the command that README.md tells its reader to test
-# with: its first line that is a `go test`. The gate runs that and no other.
-readme_command() {
-  local line
-  line=$(sed -n 's/^ *\(\$ \)\{0,1\}\(go test [^#`]*\).*$/\2/p' README.md | head -n 1)
-  if [[ ! $line =~ ^go\ test\ [A-Za-z0-9_./=,\ -]+$ ]]; then
-    echo "README.md has no plain line that starts with 'go test'; found '$line'" >&2
-    return 1
-  fi
-  echo "$line"
-}
-
-readme_test() {
-  local line words
-  line=$(readme_command)
-  echo "README.md says: $line"
-  read -ra words <<<"$line"
-  "${words[@]}"
-}
-
-# race_test is go test under the race detector, in random order. For x86-64-v3 Go has a
-# detector with vector instructions, which takes a fifth less time.
-race_test() { # directory argument ...
-  local dir=$1 level
-  shift
-  level=$(go env GOAMD64)
-  local run="env GOAMD64=$level" # what a test builds is in the cache for this level
-  run+=' GORACE=atexit_sleep_ms=50' # else each program that is started waits for a second at its end
-  if [[ $(ld.so --help 2>/dev/null) == *'x86-64-v3 (supported'* ]]; then level=v3; fi
-  GOAMD64=$level go -C "$dir" test -race -shuffle=on -exec "$run" "$@"
-}
-
-# What is sequential by design gains nothing from the race detector and takes
-# twenty times as long with it: the house rules, the simulations of the shedder's
-# laws, and the benchmarks' modules. Three tests of the bus that measure
-# rates over many seconds of simulated time run plain and with invariants alone.
-# Those in .ci/race-long.txt wait for --long.
-not_under_race() {
-  local long='TestCreditSlowBranch|TestOverloadIsShedAtTheDoor|TestABottleneckShedsAtTheFirstStage'
-  [[ -n ${SEDA_LONG:-} ]] || long+="|$(grep '^Test' .ci/race-long.txt | paste -sd '|')"
-  echo "^(TestAdaptive.*|$long)\$"
-}
-
-# The bus takes as long as all others together. Its tests run in parts, so that
-# both sides end together, and none comes near the ten minutes of go test.
-race_most_of_bus() {
-  local part
-  for part in '^TestA' '^Test[B-O]' '^Test[P-S]'; do
-    step "go test -race in bus, $part" race_test . -skip "$(not_under_race)" -run "$part" ./bus
-  done
-}
-
-race_rest_of_bus() {
-  step 'go test -race in bus, the rest' race_test . -skip "$(not_under_race)|^Test[A-S]" ./bus
-}
-
-stage_test() {
-  side_by_side race_most_of_bus other_tests
-}
-
-other_tests() {
-  local nested packages
-  nested=$(nested_modules)
-  packages=$(go list ./... | grep -v -e /internal/archtest -e '/bus$')
-  step 'the test command of README.md' readme_test
-  step_in "$nested" 'go test' go -C {} test ./...
-  # shellcheck disable=SC2086 # one word a package
-  step 'go test -race' race_test . -skip "$(not_under_race)" $packages
-  step_in "$nested" 'go test -race' race_test {} ./...
-  if [[ -n ${SEDA_LONG:-} ]]; then
-    # With the counts of the short form: this is about the number of processors.
-    step 'go test on 1, 2 and 8 processors' env -u SEDA_LONG go test -cpu 1,2,8 ./shard ./internal/queue ./internal/spin
-  fi
-  # Others do not look at the tag, or ran with the same checks above.
-  step 'go test -tags invariants' go test -tags invariants ./bus ./conformance ./credit ./shard ./internal/invariant
-  race_rest_of_bus
 }
 
 # ---- web
