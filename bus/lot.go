@@ -97,14 +97,17 @@ const (
 	lotClasses = 4
 )
 
-// publish publishes what may need more than a place. A nil ctx never waits.
-func (l *lane) publish(ctx context.Context, e *Envelope) error {
+// publish publishes what may need more than a place. A nil ctx never waits; over says that ctx has ended.
+func (l *lane) publish(ctx context.Context, e *Envelope, over bool) error {
 	s := l.stage
 	if err := s.shedAgain(ctx, e, nil); err != nil {
 		return err
 	}
-	if (ctx != nil && ctx.Err() != nil) || !l.cleared(e) {
+	if over || !l.cleared(e) {
 		return s.publishSlow(ctx, e, &l.par)
+	}
+	if l.putLeased(e) {
+		return nil
 	}
 	err := l.put(ctx, e)
 	if err != nil && l.taken != nil {

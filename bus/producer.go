@@ -4,6 +4,8 @@ import (
 	"context"
 	"runtime"
 	"weak"
+
+	"github.com/sedabus/seda/internal/layout"
 )
 
 // Producer publishes to one stage and keeps the order of its envelopes, also
@@ -27,6 +29,7 @@ type Producer struct {
 	// pointer that it follows, since the one before has ended with a fence.
 	usual         *lane
 	place         *placement // in sharded mode, as of the last publish
+	byKey         keyLanes   // for that placement
 	acct          *account   // the lane's, or one of its own
 	batch         Batch
 	home          int       // in sharded mode: where what has no key belongs, see placement.of
@@ -57,17 +60,30 @@ func (s *Stage) Producer() *Producer {
 }
 
 // Publish is Stage.Publish.
-func (p *Producer) Publish(ctx context.Context, e *Envelope) error {
+func (p *Producer) Publish(ctx context.Context, e *Envelope) (err error) {
 	if ctx == nil || e == nil {
 		return p.stage.Publish(ctx, e) // says what is wrong
 	}
 	e.checkValid()
 	over := ctx.Err() != nil
-	if l := p.usual; l != nil && !over && p.goesAsUsual(e) && l.takesAtOnce(e) && l.putLeased(e) {
-		runtime.KeepAlive(p) // or the lane could be closed under way
-		return nil
+	l := p.usual
+	switch {
+	case p.parts == nil:
+	case !p.knowsItsWays():
+		l = nil
+	case e.Key != "":
+		l = p.byKey.of(layout.Hash(e.Key)).lane
 	}
-	return p.publish(ctx, e, over)
+	switch {
+	case l == nil || over:
+		err = p.publish(ctx, e, over)
+	case !l.takesAtOnce(e):
+		err = l.publish(ctx, e, false)
+	case !l.putLeased(e):
+		err = l.put(ctx, e)
+	}
+	runtime.KeepAlive(p) // or the lane could be closed under way
+	return err
 }
 
 // TryPublish is Stage.TryPublish.
@@ -83,7 +99,7 @@ func (p *Producer) TryPublish(e *Envelope) error {
 func (p *Producer) publish(ctx context.Context, e *Envelope, over bool) (err error) {
 	switch {
 	case p.parts == nil:
-	case p.parts.near != nil && p.goesAsUsual(e):
+	case p.parts.near != nil && e.Key == "" && p.knowsItsWays():
 		p = p.parts.near
 	default:
 		p = p.partFor(e)
@@ -94,7 +110,7 @@ func (p *Producer) publish(ctx context.Context, e *Envelope, over bool) (err err
 	case l == nil:
 		err = p.stage.publishSlow(ctx, e, &p.acct.par)
 	case over || !l.takesAtOnce(e):
-		err = l.publish(ctx, e)
+		err = l.publish(ctx, e, over)
 	case !l.putLeased(e):
 		err = l.put(ctx, e)
 	}
@@ -105,7 +121,7 @@ func (p *Producer) publish(ctx context.Context, e *Envelope, over bool) (err err
 // Close gives back what the handle holds; what it has published is safe. A
 // publish after Close works like Stage.Publish.
 func (p *Producer) Close() {
-	p.usual = nil
+	p.usual, p.byKey = nil, keyLanes{}
 	if p.parts != nil {
 		p.closeParts()
 		return

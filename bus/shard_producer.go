@@ -64,20 +64,50 @@ func (l *siblings) add(i int, p *Producer) bool {
 	}
 }
 
-// goesAsUsual says that e goes where the last one without a key went, with nothing else to
+// keyLanes says where a producer's keys have gone under one placement. The way there over the
+// stage, its placement and the siblings is twice as many pointers, each of which waits for the last.
+type keyLanes struct {
+	keys *layout.Layout // nil until there is a key
+	to   []keyLane      // by what keys says of a hash
+}
+
+type keyLane struct {
+	part *Producer // nil is not yet known
+	lane *lane     // of part; nil is none
+}
+
+func (k *keyLanes) of(hash uint64) keyLane {
+	if k.keys == nil {
+		return keyLane{}
+	}
+	return k.to[k.keys.Of(hash)]
+}
+
+// knowsItsWays says that an envelope goes where the last one like it went, with nothing else to
 // be done for that.
-func (p *Producer) goesAsUsual(e *Envelope) bool {
-	return p.parts == nil || (e.Key == "" && p.place == p.stage.place.Load() && !p.stage.holdsCredit.Load())
+func (p *Producer) knowsItsWays() bool {
+	return p.place == p.stage.place.Load() && !p.stage.holdsCredit.Load()
 }
 
 func (p *Producer) partFor(e *Envelope) *Producer {
-	place := p.stage.place.Load()
-	if e.Key != "" && place == p.place && place.homes == place.n && !place.spread && !p.stage.holdsCredit.Load() {
-		if to := p.parts.of(place.layout.Of(layout.Hash(e.Key))); to != nil {
+	if e.Key != "" && p.knowsItsWays() {
+		if to := p.byKey.of(layout.Hash(e.Key)).part; to != nil {
 			return to // as partIn would say, but quicker
 		}
 	}
-	return p.partIn(place, e)
+	return p.partIn(p.stage.place.Load(), e)
+}
+
+// partOfKey is the handle for a key under p.place.
+func (p *Producer) partOfKey(key string) *Producer {
+	k := &p.byKey
+	if k.keys == nil {
+		k.keys, k.to = p.place.keys, make([]keyLane, p.place.keys.Shards())
+	}
+	i := k.keys.Of(layout.Hash(key))
+	part := p.part(p.place.at(i).home.index)
+	k.to[i] = keyLane{part, part.lane}
+	return part
 }
 
 // partIn is partFor by that placement.
@@ -85,12 +115,13 @@ func (p *Producer) partIn(place *placement, e *Envelope) *Producer {
 	s, to := p.stage, p.parts.near
 	if place != p.place { // the first time, and after a change
 		to, p.parts.near, p.parts.spent, p.usual, p.place, p.parts.away = nil, nil, nil, nil, place, true
+		p.byKey = keyLanes{}
 	}
 	switch {
 	case place.spread:
 		to = p.part(place.spreadOut(&s.bus.spread).home.index)
 	case place.keyed(e.Key):
-		to = p.part(place.ofKey(e.Key).home.index)
+		to = p.partOfKey(e.Key)
 	case to == nil:
 		to = p.part(place.at(p.home).home.index)
 		p.parts.near, p.usual = to, to.lane
