@@ -42,6 +42,8 @@ type Batch struct {
 	errs  []error
 	ids   idBlock
 	ready bool        // the envelopes are prepared
+	wary  bool        // one of them needs more than a place
+	alone int         // envelopes that go by themselves before a run is tried again
 	stale bool        // it may have waited since: their times are old
 	owner *Producer   // in sharded mode, of which its producer is one part
 	loans []*Envelope // in the assertion build: what Next has returned
@@ -87,7 +89,7 @@ func (b *Batch) Publish(ctx context.Context) (accepted int, err error) {
 	if together {
 		b.moveCredits()
 	}
-	b.ready, b.stale = false, false
+	b.ready, b.wary, b.stale, b.alone = false, false, false, 0
 	refused := 0
 	var ahead []error
 	for b.c.Size() > 0 {
@@ -133,11 +135,14 @@ func (b *Batch) Errs() []error {
 
 // enterMany moves the envelopes in as a chunk, as far as there is room. If there
 // is none it waits where that is what the full policy says; what it returns is
-// the verdict on the first envelope left. It does nothing where one of them needs
-// a look of its own.
+// the verdict on the first envelope left. Where one of them needs more than a place it is enterRun.
 func (b *Batch) enterMany(ctx context.Context) error {
 	s := b.stage
-	if ctx == nil || b.c.Size() < 2 || s.gates.Load() != 0 || (s.mu.classes != nil && b.lane == nil) || ended(ctx) || !b.prepare() {
+	if ctx == nil || b.c.Size() < 2 || (s.mu.classes != nil && b.lane == nil) || ended(ctx) {
+		return nil
+	}
+	if s.gates.Load() != 0 || b.c.Items[b.c.Rd].deadline != 0 || !b.prepare() {
+		b.enterRun()
 		return nil
 	}
 	s.mu.LockPatiently()
@@ -158,26 +163,60 @@ func (b *Batch) enterMany(ctx context.Context) error {
 	return nil
 }
 
+// enterRun moves the first envelopes in, as far as they are a batchRun. It leaves slow stages to
+// Producer.Publish, which reads the clock for each.
+func (b *Batch) enterRun() {
+	s, items := b.stage, b.c.Items[b.c.Rd:b.c.N]
+	if b.alone > 0 {
+		b.alone--
+		return
+	}
+	if b.alone = runAgain; s.slow.Load() {
+		return
+	}
+	r := s.runOf(items)
+	if r.n < leastRun {
+		return
+	}
+	b.ready = false
+	b.beginFirst(r.n, r.now)
+	s.mu.LockPatiently()
+	k := s.placeRunLocked(r, items, func(n int) int {
+		if s.mu.moved && b.anyAstrayLocked(b.c.Rd, b.c.Rd+n) {
+			return 0
+		}
+		return b.takePlacesLocked(n)
+	})
+	if k > 0 {
+		b.alone = 0
+		b.moveInLocked(k)
+	}
+	s.unlockAndStart()
+}
+
 // ended says whether ctx is over; nil never is.
 func ended(ctx context.Context) bool { return ctx != nil && ctx.Err() != nil }
 
-// prepare sets what the bus owns in the envelopes, before the stage's lock is
-// taken. It is false if one of them needs a look of its own.
+// prepare is beginFirst for all, once. It is false if one of them needs more than a place.
 func (b *Batch) prepare() bool {
-	if b.ready {
-		return true
+	if !b.ready && !b.wary {
+		b.ready = b.beginFirst(b.c.Size(), b.stage.stampHere())
+		b.wary = !b.ready
 	}
-	s := b.stage
-	now := s.stampHere()
-	slip := b.c.Items[b.c.Rd].Slip
-	b.c.Alike = true
-	items := b.c.Items[b.c.Rd:b.c.N]
-	id := b.ids.run(s.bus, len(items))
+	return b.ready
+}
+
+// beginFirst sets what the bus owns in the first n envelopes, before the stage's lock is taken. It
+// reports whether none has a deadline, or a way that is to be checked.
+func (b *Batch) beginFirst(n int, now int64) (plain bool) {
+	s, items := b.stage, b.c.Items[b.c.Rd:b.c.Rd+n]
+	id, slip := b.ids.run(s.bus, n), items[0].Slip
 	tag, marks := b.acct.tag, s.marks.Load()
+	plain, b.c.Alike = true, true
 	for i := range items {
 		e := &items[i]
 		if e.deadline != 0 || s.bus.mustCheckWay(e) {
-			return false
+			plain = false
 		}
 		if e.Slip != slip || e.rekeyed() {
 			b.c.Alike = false
@@ -186,10 +225,9 @@ func (b *Batch) prepare() bool {
 		e.member = tag
 	}
 	if marks != nil {
-		marks.markAll(b.c, b.c.Rd, b.c.N)
+		marks.markAll(b.c, b.c.Rd, b.c.Rd+n)
 	}
-	b.ready = true
-	return true
+	return plain
 }
 
 // mayWaitLocked says whether the whole rest of the batch may wait for room: in sharded

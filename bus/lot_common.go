@@ -39,7 +39,7 @@ func (s *Stage) usesLots() bool { return s.shed != nil && !s.slow.Load() && !s.i
 // the stage, since they take its lock anyhow.
 func (s *Stage) enterByLot(e *Envelope, par *parent, left time.Duration, now int64) bool {
 	s.mu.LockAmong(&s.entering)
-	a := s.lotLocked(e, now)
+	a := s.lotLocked(e, 1, now)
 	entered := a != nil && left >= soon+a.way && a.take(e)
 	if entered && (par == nil || s.anonymousLocked(par)) && s.joinLocked(e, now) {
 		s.door.standing.end()
@@ -58,10 +58,10 @@ func (s *Stage) enterByLot(e *Envelope, par *parent, left time.Duration, now int
 }
 
 // lotLocked is the common lot for e, if there is one. It releases the lock while it asks
-// for the next one.
-func (s *Stage) lotLocked(e *Envelope, now int64) *allowance {
+// for the next one, which it does unless as many are left as are wanted.
+func (s *Stage) lotLocked(e *Envelope, want int, now int64) *allowance {
 	a, lasts := s.mu.lots.pick(e, now)
-	if a == nil || lasts {
+	if a == nil || (lasts && a.left >= want) {
 		return a
 	}
 	a.out = true

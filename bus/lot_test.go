@@ -224,6 +224,21 @@ func TestAllocs_publishCleared(t *testing.T) {
 	allocsOfLots(t, func(s *bus.Stage) func(context.Context, *bus.Envelope) error { return s.Publish })
 }
 
+func TestAllocsOfABatchWithLots(t *testing.T) {
+	allocsOfLots(t, func(s *bus.Stage) func(context.Context, *bus.Envelope) error {
+		p := s.Producer()
+		t.Cleanup(p.Close)
+		b := p.Begin(32)
+		return func(ctx context.Context, e *bus.Envelope) (err error) {
+			if *b.Next() = *e; b.Len() == 32 {
+				_, err = b.Publish(ctx)
+				b = p.Begin(32)
+			}
+			return err
+		}
+	})
+}
+
 func allocsOfLots(t *testing.T, publisher func(*bus.Stage) func(context.Context, *bus.Envelope) error) {
 	t.Helper()
 	if invariant.Enabled {

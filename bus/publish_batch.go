@@ -37,26 +37,28 @@ func (s *Stage) PublishBatch(ctx context.Context, es []Envelope, verdicts []erro
 	return accepted, err
 }
 
-const (
-	leastRun = 4  // envelopes that are worth a chunk
-	runAgain = 16 // that are published by themselves after a run has come to nothing
-)
+// runAgain is how many envelopes are published by themselves after a run has come to nothing.
+const runAgain = 16
 
-// enterRun enters the first of es as one chunk, as far as they need nothing but places that are free, and returns how
+// enterRun enters the first of es as one chunk, as far as they are a batchRun, and returns how
 // many. It leaves slow and idle stages to Publish, which reads the clock and chooses a shard for each.
 func (s *Stage) enterRun(ctx context.Context, es []Envelope) int {
 	to, es, spread := s.partOfRun(es)
 	if len(es) < leastRun || to.slow.Load() || to.idle.Load() || ended(ctx) {
 		return 0
 	}
-	c := s.bus.chunks.Get()
-	to.fillRun(c, es[:max(0, min(len(es), to.roomForCopies()))])
-	n := 0
-	if c.N > 0 {
-		to.mu.LockPatiently()
-		c, n = to.admitRunLocked(c)
-		to.unlockAndStart()
+	r := to.runOf(es)
+	if r.n < leastRun {
+		return 0
 	}
+	c := s.bus.chunks.Get()
+	to.fillRun(c, es[:r.n], r.now)
+	to.mu.LockPatiently()
+	n := to.placeRunLocked(r, c.Items, func(n int) int { return to.placesForLocked(c.Items[:n]) })
+	if n > 0 {
+		c = to.admitRunLocked(c, n)
+	}
+	to.unlockAndStart()
 	if s.bus.chunks.Put(c); spread {
 		s.bus.spread.count(n)
 	}
@@ -82,48 +84,44 @@ func (s *Stage) partOfRun(es []Envelope) (to *Stage, run []Envelope, spread bool
 	return p.spreadOut(&s.bus.spread), es, true
 }
 
-// fillRun copies es to c, up to the first that needs a look of its own. Under the lock that would take as long as
-// to publish them one by one.
-func (s *Stage) fillRun(c *chunk, es []Envelope) {
-	now := s.stamp()
-	c.Alike = true
+// fillRun copies es to c. Under the lock that would take as long as to publish them one by one.
+func (s *Stage) fillRun(c *chunk, es []Envelope, now int64) {
+	alike := true
 	for i := range es {
 		e, slot := &es[i], &c.Items[i]
-		e.checkValid()
-		if !s.needsOnlyAPlace(e) && !s.passesUnasked(e, now) {
-			break
-		}
 		if slot.fill(e, 0, now); e.hasExtras() {
 			slot.fillExtras(e)
 		}
-		c.N, c.Alike = i+1, c.Alike && e.Slip == es[0].Slip && !e.rekeyed()
+		alike = alike && e.Slip == es[0].Slip && !e.rekeyed()
 	}
+	c.N, c.Alike = len(es), alike
 	if k := s.marks.Load(); k != nil {
 		k.markAll(c, 0, c.N)
 	}
 }
 
-// passesUnasked says that e has the right type, a deadline that is far if any, and no shedder on its way.
-func (s *Stage) passesUnasked(e *Envelope, now int64) bool {
-	g := s.gatesFor(e)
-	return g&^gateShed == 0 && !s.asksShedders(e, g) && s.bus.timeLeft(e, now) >= soon && !s.bus.mustCheckWay(e)
-}
-
-// admitRunLocked enters the first n of c, for which there are places, and returns a chunk for it.
-func (s *Stage) admitRunLocked(c *chunk) (spare *chunk, n int) {
+// placesForLocked takes places for the first of es, and returns how many.
+func (s *Stage) placesForLocked(es []Envelope) int {
 	m := &s.mu
 	if !m.admitsAtOnce() || (m.desk != nil && m.classes != nil) { // a ledger is told of each class
-		return c, 0
+		return 0
 	}
-	for n < c.N && (!m.moved || !s.strayKeyLocked(c.Items[n].Key)) {
-		c.Items[n].id = m.ids.id(s.bus) // from the same block as those of Publish: ids decide which is older
-		n++
+	for i := 0; m.moved && i < len(es); i++ {
+		if s.strayKeyLocked(es[i].Key) {
+			es = es[:i]
+		}
 	}
-	if n = s.takeLeaving(m.shut, 1, n); n == 0 {
-		return c, 0
+	return s.takeLeaving(m.shut, 1, len(es))
+}
+
+// admitRunLocked enters the first n of c, which have places, and returns a chunk for it.
+func (s *Stage) admitRunLocked(c *chunk, n int) (spare *chunk) {
+	m := &s.mu
+	for i := range n {
+		c.Items[i].id = m.ids.id(s.bus) // from the same block as those of Publish: ids decide which is older
 	}
 	clear(c.Items[n:c.N])
 	c.N = n
 	m.passed += int64(n)
-	return m.admitChunk(c), n
+	return m.admitChunk(c)
 }

@@ -93,7 +93,7 @@ func intoBusyStage(t *testing.T, shards int, c bus.StageConfig, publish func(con
 	return out
 }
 
-func TestPublishBatchDoesWhatPublishWouldForEach(t *testing.T) {
+func TestABatchDoesWhatPublishWouldForEach(t *testing.T) {
 	for name, c := range map[string]bus.StageConfig{
 		"room for all": {},
 		"block":        {Capacity: 150},
@@ -116,11 +116,13 @@ func TestPublishBatchDoesWhatPublishWouldForEach(t *testing.T) {
 						}
 					}
 				})
-				require.Equal(t, want, intoBusyStage(t, shards, c, func(ctx context.Context, s *bus.Stage, es []bus.Envelope, verdicts []error) {
-					n, _ := s.PublishBatch(ctx, es, verdicts)
-					accepted -= n
-				}))
-				require.Zero(t, accepted)
+				for name, form := range batchForms {
+					n := 0
+					require.Equal(t, want, intoBusyStage(t, shards, c, func(ctx context.Context, s *bus.Stage, es []bus.Envelope, verdicts []error) {
+						n = form(ctx, s, es, verdicts)
+					}), name)
+					require.Equal(t, accepted, n, name)
+				}
 			})
 		}
 	}

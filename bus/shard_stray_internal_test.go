@@ -57,8 +57,15 @@ func TestNoShortWayLetsAStrayIn(t *testing.T) {
 		"a run of a batch": func(m movedStage, c *chunk) bool {
 			m.part.mu.Lock()
 			defer m.part.unlockAndStart()
-			_, n := m.part.admitRunLocked(c)
-			return n > 0
+			return m.part.placesForLocked(c.Items[:1]) > 0
+		},
+		"a run of a producer's batch": func(m movedStage, c *chunk) bool {
+			b := m.part.Producer().Begin(leastRun)
+			for range leastRun {
+				*b.Next() = c.Items[0]
+			}
+			b.enterRun()
+			return b.c.Size() < leastRun
 		},
 		"a whole claim": func(m movedStage, c *chunk) bool {
 			_, _, ok := m.part.arriveWhole(m.from, nil, c, m.was, &tally{})
