@@ -264,13 +264,17 @@ func (e *Envelope) meta() *unsafe.Pointer { return (*unsafe.Pointer)(unsafe.Poin
 
 // takeKey gives the envelope the key that it is to have from this hop on.
 func (e *Envelope) takeKey() {
-	m := e.Meta
-	e.Key, e.Meta = m.newKey, nil
-	if !m.empty() {
-		rest := *m
-		rest.newKey, rest.hash = "", 0
-		e.Meta = &rest
+	e.Key, e.Meta = e.Meta.newKey, e.Meta.withoutKey()
+}
+
+// withoutKey is what m, which has a new key, has besides; nil is nothing.
+func (m *Meta) withoutKey() *Meta {
+	if m.empty() {
+		return nil
 	}
+	rest := *m
+	rest.newKey, rest.hash = "", 0
+	return &rest
 }
 
 // nextKey is the key that e has from the next hop on.
@@ -291,12 +295,16 @@ func (m *Meta) empty() bool {
 
 // Clone returns a copy that stays valid after the handler has returned. It has
 // its own headers and no completion callback, and is a new envelope when
-// published. The payload is shared.
+// published: a Rekey of e does not hold for it. The payload is shared.
 func (e *Envelope) Clone() Envelope {
 	e.checkValid()
+	meta := e.Meta
+	if e.rekeyed() {
+		meta = meta.withoutKey()
+	}
 	return Envelope{
 		Payload: e.Payload, Key: e.Key, Headers: slices.Clone(e.Headers),
-		Slip: e.Slip, Meta: e.Meta, id: e.id, deadline: e.deadline,
+		Slip: e.Slip, Meta: meta, id: e.id, deadline: e.deadline,
 		attempt: e.attempt, flags: e.flags &^ (flagCopy | flagRequeued | flagTimed | flagApart),
 	}
 }

@@ -87,7 +87,7 @@ func (s *Stage) newLetter(e *Envelope, c letterCause) Letter {
 	if c.err != nil {
 		l.Error = s.textOf(c.err)
 	}
-	l.Envelope.OnDone, l.Envelope.par = nil, nil
+	l.Envelope.Meta = e.Meta // a new key stays for a redrive, as for a retry
 	return l
 }
 

@@ -1,0 +1,66 @@
+package bus_test
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+)
+
+// rekeyedBy publishes one with the key "old" to a stage s with h, and returns the one that comes to the stage "last".
+// The stage "between", which has the dead letters of s unless they are stored, sends everything there.
+func rekeyedBy(t *testing.T, b *bus.Bus, letters string, h bus.Handler) (got bus.Envelope) {
+	t.Helper()
+	bustest.Stage(t, b, "last", bus.StageConfig{Order: bus.ByKey}, func(_ context.Context, e *bus.Envelope) error {
+		got = e.Clone()
+		return nil
+	})
+	bustest.Stage(t, b, "between", bus.StageConfig{}, func(_ context.Context, e *bus.Envelope) error {
+		e.Push("last")
+		return nil
+	})
+	s := bustest.Stage(t, b, "s", bus.StageConfig{DeadLetterTo: letters}, h)
+	require.NoError(t, s.TryPublish(&bus.Envelope{Key: "old", Meta: &bus.Meta{ID: "order"}}))
+	synctest.Wait()
+	redrive(t, b, bus.RedriveOptions{})
+	bustest.Drain(t, b)
+	require.Equal(t, "order", got.TextID())
+	return got
+}
+
+func TestACloneKeepsItsKeyAfterARekeyOfTheOriginal(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		require.Equal(t, "own", rekeyedBy(t, b, "", func(ctx context.Context, e *bus.Envelope) error {
+			e.Rekey("new")
+			c := e.Clone()
+			c.Key = "own"
+			return b.Publish(ctx, "between", &c)
+		}).Key)
+	})
+}
+
+func TestALetterTravelsWithTheKeyThatHasFailed(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		require.Equal(t, "old", rekeyedBy(t, b, "between", func(_ context.Context, e *bus.Envelope) error {
+			e.Rekey("new")
+			return bus.DeadLetter("no")
+		}).Key)
+	})
+}
+
+func TestARekeyStaysForARedriveAsAPushDoes(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		require.Equal(t, "new", rekeyedBy(t, b, "", func(_ context.Context, e *bus.Envelope) error {
+			if e.Redelivered() {
+				return nil
+			}
+			e.Rekey("new")
+			e.Push("last")
+			return bus.DeadLetter("no")
+		}).Key)
+	})
+}
