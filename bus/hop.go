@@ -507,7 +507,7 @@ func (s *Stage) letterParked(e *Envelope, to *Stage) {
 	if e.deadline != 0 && s.bus.expired(e.deadline, s.bus.clock.Now()) { // a redrive would handle it
 		s.endLocked(e, Dropped, reason.Expired)
 		s.unlockAndStart()
-		s.dropped(e, reason.Expired)
+		s.droppedAfter(e, reason.Expired, nil)
 		return
 	}
 	s.unlockAndStart()

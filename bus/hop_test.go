@@ -358,3 +358,23 @@ func TestHopIntoItself(t *testing.T) {
 		})
 	}
 }
+
+// No attempt would say that its handler has had no effects.
+func TestAHopThatExpiresWhileParkedWasDelivered(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		must(b.Stage("full", bus.StageConfig{Capacity: 1, Pull: true}))
+		s := bustest.Stage(t, b, "s", bus.StageConfig{}, ack)
+		e := bus.Envelope{Key: "k", Slip: bus.Via("full")}
+		for range 2 { // the second has the place above capacity
+			require.NoError(t, s.TryPublish(&e))
+			synctest.Wait()
+		}
+		done := make(chan bus.Result, 1)
+		e.OnDone = func(r bus.Result) { done <- r }
+		e.SetDeadline(time.Now().Add(time.Second))
+		require.NoError(t, s.TryPublish(&e))
+		r := <-done
+		require.Equal(t, bus.Result{ID: r.ID, End: bus.Dropped, Reason: reason.Expired, Stage: "s", Attempts: 1}, r)
+		_ = b.Close() // nobody pulls
+	})
+}

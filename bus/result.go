@@ -38,7 +38,7 @@ type Result struct {
 	Stage    string        // where it ended
 	Err      error         // the handler's last error, if that was why
 	Reply    any           // what a handler set with Envelope.Reply; for Call only
-	Attempts int           // deliveries at the last stage; 0 if none had begun; not known after a hop timeout, and 1 then
+	Attempts int           // deliveries at the last stage; 0 if none had begun; 1 for a hop that ended while it waited for room
 	Copies   []Result      // the ends of a pub/sub stage's copies, unless all completed; of those that did: End and Stage
 }
 
