@@ -459,3 +459,15 @@ func TestRedrivesForLaterLeavePlacesToOtherWork(t *testing.T) {
 		}
 	}
 }
+
+func TestACopyHasNoRedrivesOfItsPublish(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		topic := must(b.Stage("topic", bus.StageConfig{Delivery: bus.PubSub}))
+		require.NoError(t, topic.TryPublish(&bus.Envelope{})) // a letter, for want of a subscriber
+		must(topic.Subscribe("sub", bus.StageConfig{}, bus.LagWait, func(context.Context, *bus.Envelope) error { return bus.DeadLetter("no") }))
+		for _, want := range []bus.RedriveReport{{Redriven: 1}, {Redriven: 1}, {Skipped: 1}} {
+			synctest.Wait()
+			require.Equal(t, want, redrive(t, b, bus.RedriveOptions{MaxRedrives: 1}))
+		}
+	})
+}
