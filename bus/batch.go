@@ -13,20 +13,23 @@ import (
 // that was not published is discarded.
 func (p *Producer) Begin(n int) *Batch {
 	if p.parts != nil {
-		p = p.atHome()
-		p.stage.noteProduced()
+		p = p.partForBatch()
 	}
 	b := &p.batch.self.batch // p may be a copy
 	b.limit = min(max(1, n), mostBatch)
-	b.errs = b.errs[:0]
 	if b.c == nil {
 		b.c = p.stage.bus.chunks.Get()
 	}
+	b.discard()
+	return b
+}
+
+func (b *Batch) discard() {
+	b.errs = b.errs[:0]
 	b.c.Reset()
 	if invariant.Enabled {
 		b.endLoans()
 	}
-	return b
 }
 
 // Batch is a set of envelopes that is filled in place and published in one go.

@@ -288,3 +288,17 @@ func TestAnEmptyBatchHasNoVerdicts(t *testing.T) {
 		})
 	}
 }
+
+func TestBeginDiscardsTheBatchFromBeforeAReshard(t *testing.T) {
+	bustest.Run(t, bus.Config{Shards: 4}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{}, ack)
+		bustest.Start(t, b)
+		p := s.Producer()
+		defer p.Close()
+		earlier := p.Begin(1)
+		earlier.Next()
+		require.NoError(t, b.Tune(func(c *bus.Config) { c.Shards = 1 }))
+		p.Begin(1)
+		require.Zero(t, must(earlier.Publish(t.Context())))
+	})
+}

@@ -27,6 +27,7 @@ type siblings struct {
 	near     *Producer // the one for what has no key, as long as the stage has not moved; nil until there is some
 	acquired *Producer // where it has acquired credits last; nil is nowhere
 	spent    *Producer // where it has published last, once anybody has acquired
+	begun    *Producer // whose batch it has begun last
 	away     bool      // credits may have stayed where it acquired before, or where a publish took them
 }
 
@@ -137,6 +138,17 @@ func (p *Producer) partIn(place *placement, e *Envelope) *Producer {
 
 // atHome is the part of what has no key.
 func (p *Producer) atHome() *Producer { return p.part(p.stage.place.Load().at(p.home).home.index) }
+
+// partForBatch is atHome for Begin. The last batch may be another part's, from before a move.
+func (p *Producer) partForBatch() *Producer {
+	part := p.atHome()
+	part.stage.noteProduced()
+	if last := p.parts.begun; last != nil && last != part {
+		last.batch.discard()
+	}
+	p.parts.begun = part
+	return part
+}
 
 // part is the producer's handle of the i-th part.
 func (p *Producer) part(i int) *Producer {
