@@ -31,6 +31,7 @@ type Lease struct {
 	// Guarded by stage.mu.
 	until   int64 // 0 is no limit
 	keeps   bool  // its place is given back when it is settled
+	inTime  bool  // it has ended, and did so before its deadline
 	state   leaseState
 	expires timer.Item[task]        // in the timers, under their lock, while there is a limit
 	ctx     context.Context         //nolint:containedctx // of this delivery, as a request has one
@@ -184,7 +185,7 @@ func (s *Stage) settleLeaseLocked(l *Lease, e Envelope, err error, o outcome) bo
 		return false
 	}
 	now := s.bus.clock.Touch()
-	l.disarmLocked()
+	l.endLocked(now)
 	shrink.Delete(&m.pull.out, l.given.id, &m.pull.peak)
 	s.heldLessLocked()
 	m.svc.Add(now-l.start, 1)

@@ -225,3 +225,28 @@ func TestAHandlerThatPullsFromAnotherBusStaysInsideItsOwn(t *testing.T) {
 		require.EqualValues(t, 2, st.Completed)
 	})
 }
+
+func TestTheCauseOfALeaseIsTheSameWheneverItIsAsked(t *testing.T) {
+	for _, closes := range []bool{false, true} {
+		for _, held := range []time.Duration{time.Millisecond, 2 * time.Second} {
+			bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+				s := must(b.Stage("s", bus.StageConfig{Pull: true, Concurrency: 2}))
+				bustest.Start(t, b)
+				receive := func() *bus.Lease {
+					var e bus.Envelope
+					e.SetDeadline(time.Now().Add(time.Second))
+					require.NoError(t, s.TryPublish(&e))
+					return must(s.Receive(t.Context()))
+				}
+				early, late := receive(), receive()
+				ctx := early.Context()
+				if time.Sleep(held); closes {
+					_ = b.Close() // it tells of the two
+				}
+				require.Equal(t, early.Ack(), late.Ack())
+				time.Sleep(2 * time.Second)
+				require.Equal(t, context.Cause(ctx), context.Cause(late.Context()), "closes %v, held %v", closes, held)
+			})
+		}
+	}
+}

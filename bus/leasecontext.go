@@ -22,6 +22,9 @@ func (l *Lease) Context() context.Context {
 		ctx = &valuesContext{ctx, m.Values}
 	}
 	l.ctx, l.cancel = context.WithCancelCause(ctx)
+	if l.inTime { // or a deadline that has passed since would be the cause
+		l.cancel(l.overBecause(l.takenBecauseLocked()))
+	}
 	if b := l.stage.bus; l.given.deadline != 0 {
 		timed, stop := context.WithDeadlineCause(l.ctx, b.clock.Wall(l.given.deadline-b.epoch), errHandlerTimeout)
 		cancel := l.cancel
@@ -31,6 +34,12 @@ func (l *Lease) Context() context.Context {
 		l.cancel(l.overBecause(l.takenBecauseLocked()))
 	}
 	return l.ctx
+}
+
+// endLocked stops the lease's time.
+func (l *Lease) endLocked(now int64) {
+	l.disarmLocked()
+	l.inTime = l.stage.bus.timeLeft(&l.given, now) > 0
 }
 
 // takenBecauseLocked is why the consumer has lost a delivery that it has not settled.

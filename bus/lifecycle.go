@@ -448,7 +448,7 @@ func (s *Stage) abandonInFlightLocked(r *Report, now int64, take func(*Envelope,
 	for id, l := range m.pull.out {
 		l.state = leaseLost
 		r.Stuck = append(r.Stuck, StuckInfo{Stage: s.name, InFlight: l.describe(now)})
-		l.disarmLocked()
+		l.endLocked(now)
 		take(&l.given, true)
 		delete(m.pull.out, id)
 		s.heldLessLocked()
