@@ -22,7 +22,8 @@ type Local[T any] struct {
 	// to where it belongs. to returns the value of a key's shard, which may be from
 	// itself; to("") is where everything goes that belongs to no key: with an Order,
 	// to the shard that handles envelopes without one. No handler of the stage runs
-	// meanwhile. It must not call the bus.
+	// meanwhile. It must not call the bus. What it leaves in from stays there, also if that shard is
+	// given up: All yields it, and handlers get it again when the shard comes back.
 	// Without it such changes are refused as ErrConflict.
 	Move func(from *T, to func(key string) *T)
 
@@ -80,7 +81,7 @@ func (l *Local[T]) Get(ctx context.Context) *T {
 	}
 }
 
-// All calls yield with the value of each shard until it returns false. It may be
+// All calls yield with the value of each shard, also of those given up, until it returns false. It may be
 // used only while no handler of the stage can run, such as after a shutdown. It waits for a
 // change that is under way, so New and Move must not call it.
 func (l *Local[T]) All(yield func(shard int, v *T) bool) {

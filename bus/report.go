@@ -13,7 +13,8 @@ type Report struct {
 	// Stats is the account at the end. Pending is zero, but for what was held by a
 	// journal, a hook, or a method of a payload or an error that did not return within a second more.
 	Stats Stats
-	// Abandoned names the envelopes that were given up, at most 1000 of them.
+	// Abandoned names the envelopes that were given up, at most 1000 of them. A publish that a pub/sub stage
+	// had copied is there by its copies: they have its TextID, and the IDs of its Result's Copies.
 	Abandoned []AbandonedInfo
 	// Stuck names the handler calls and deliveries that were under way when the
 	// bus cut its work off. Their contexts are cancelled at that moment, and

@@ -89,3 +89,17 @@ func TestOtherFailuresCountBesideADrain(t *testing.T) {
 		require.EqualValues(t, 3, bustest.Drain(t, b).Stats.DeadLettered)
 	})
 }
+
+func TestAReportNamesAPublishByItsCopies(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		topic := must(b.Stage("topic", bus.StageConfig{Delivery: bus.PubSub}))
+		must(topic.Subscribe("sub", bus.StageConfig{Pull: true}, bus.LagWait, nil))
+		done := make(chan bus.Result, 1)
+		require.NoError(t, topic.TryPublish(&bus.Envelope{Meta: &bus.Meta{ID: "order"}, OnDone: func(r bus.Result) { done <- r }}))
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		report, err := b.Shutdown(ctx)
+		require.Error(t, err)
+		require.Equal(t, []bus.AbandonedInfo{{Stage: "topic.sub", ID: (<-done).Copies[0].ID, TextID: "order"}}, report.Abandoned)
+	})
+}
