@@ -379,9 +379,6 @@ func (a *Adaptive) Undo(r *Request) {
 	}
 }
 
-// lotKept is how long a lot is remembered for which no other as large has come.
-const lotKept = 63. / 64
-
 // Done tells of work that ended.
 //
 // hot: 0 allocs
@@ -404,10 +401,10 @@ func (a *Adaptive) Done(d *Done) {
 	} else if a.desertion.part > 0 {
 		a.stayed(d)
 	}
+	a.noteLot(d)
 	service, squares := a.resume(d, l, busy)
 	a.ended = a.now
 	a.idles = min(a.idles+float64(d.N)*a.k.idleOften, a.k.idleMost)
-	a.lot = max(float64(d.N), a.lot*lotKept)
 	most := math.Inf(1)
 	if a.drain > 0 {
 		most = a.k.outlier * (float64(d.N) + a.workers) / a.drain

@@ -136,8 +136,7 @@ func (a *Adaptive) deriveBurst(timed float64) {
 	root := (math.Sqrt(sigma*sigma+4*timed) - sigma) / 2
 	a.firm = max(root*root, a.low)
 	a.grace = a.k.grace * a.mean
-	usual, chance := 2*a.lot*a.mean, a.k.silent*math.Sqrt(a.lot)*a.deviation
-	a.silence, a.alone = usual+chance/a.workers, max(usual+chance, lullMeans*a.mean)
+	a.deriveSilence()
 	a.still = min(max(a.cfg.TargetFactor*a.mean, float64(a.cfg.MinTarget))*a.drain, a.low)
 	a.atOnce = float64(a.cfg.BurstJobs)
 	if a.cfg.Budget > 0 {

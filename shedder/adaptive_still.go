@@ -1,6 +1,9 @@
 package shedder
 
-import "time"
+import (
+	"math"
+	"time"
+)
 
 // standstill is the latest time in which all workers were busy and nothing ended for
 // longer than chance explains: a garbage collection, a throttled processor, a lock, a
@@ -8,12 +11,35 @@ import "time"
 type standstill struct {
 	from, to time.Duration
 	piled    float64 // how many waited at its end
-	since    float64 // how many units have ended since
+	since    float64 // how often work has ended since
 }
 
 // silent returns for how long nothing has ended although there was work for all
 // workers.
 func (a *Adaptive) silent() time.Duration { return a.now - max(a.ended, a.spareAt) }
+
+// deriveSilence computes for how long nothing may end by chance, of all workers and of one.
+func (a *Adaptive) deriveSilence() {
+	usual, chance := 2*a.lot*a.mean, a.k.silent*math.Sqrt(a.lot)*a.deviation
+	a.silence, a.alone = usual+chance/a.workers, max(usual+chance, lullMeans*a.mean)
+}
+
+// lotKept is how long a lot is remembered for which no other as large has come.
+const lotKept = 63. / 64
+
+// noteLot notes how many have ended together. A claim is one end, or it could be a whole window by itself, so
+// that each wait for a turn were a standstill. And the first large one would look like one by the small ones before it.
+func (a *Adaptive) noteLot(d *Done) {
+	n, was := float64(d.N), a.lot
+	a.lot = max(n, was*lotKept)
+	if d.gathered {
+		a.stood.since += n
+		return
+	}
+	if a.stood.since++; n > was && a.warm {
+		a.deriveSilence()
+	}
+}
 
 // resume returns the sum of the service times of d, and of their squares, without the
 // standstill that they were in; busy says that all workers were when it ended.
@@ -23,7 +49,6 @@ func (a *Adaptive) silent() time.Duration { return a.now - max(a.ended, a.spareA
 func (a *Adaptive) resume(d *Done, l *Load, busy bool) (service, squares float64) {
 	s := &a.stood
 	service, squares = float64(d.Service), d.Squares
-	s.since += float64(d.N)
 	if float64(a.now-max(a.ended, a.lull.to)) > a.alone { // an end from before the latest one may be told after it
 		a.lull.from, a.lull.to, a.lull.stood = a.ended, a.now, false
 	}

@@ -138,3 +138,34 @@ func TestAdaptiveRefusesNobodyAfterAStandstill(t *testing.T) {
 		require.Zero(t, s.run().shed)
 	})
 }
+
+// claimOf is the end of n calls that one of two busy workers has made in a row.
+func claimOf(now time.Duration, n int, each time.Duration) *shedder.Done {
+	d := done(now, each, allBusy(2, 1000))
+	d.N, d.Service, d.Squares = n, d.Service*time.Duration(n), d.Squares*float64(n)
+	return d
+}
+
+func TestAdaptiveTakesTheFirstLargeClaimForNoStandstill(t *testing.T) {
+	const each = 5 * time.Microsecond
+	a, now := warmed(t, 2, each, 1000)
+	a.Admit(ask(now, 2, 1))
+	a.Done(claimOf(now+64*each, 64, each))
+	require.InEpsilon(t, float64(each), float64(a0(a).Service), 0.01)
+}
+
+// Two workers get their turns at about the same time, and have a tenth of it.
+func TestAdaptiveLearnsTheRateOfWorkersThatWaitForTurns(t *testing.T) {
+	const (
+		claim = 128
+		each  = 500 * time.Nanosecond
+		round = 10 * claim * each
+	)
+	a, now := warmed(t, 2, each, 1000)
+	for range 8 {
+		now += round
+		a.Done(claimOf(now, claim, each))
+		a.Done(claimOf(now+10*each, claim, each))
+	}
+	require.InEpsilon(t, 2*claim/round.Seconds(), a0(a).DrainRate, 0.5)
+}

@@ -199,6 +199,8 @@ type Done struct {
 	Guards *Guards
 
 	Load // after they ended
+
+	gathered bool // they have ended one by one, as promises; else together, as the claim of one worker
 }
 
 // State is what a shedder knows and why it refuses, at one moment. Fields that

@@ -166,6 +166,7 @@ func (s *Shedder) tellGatheredLocked() {
 		return
 	}
 	s.mu.slots.describe(&d.Load, s.mu.cfg.Concurrency)
+	d.gathered = d.N > 1
 	s.doneLocked(d)
 	d.N = 0
 }
