@@ -5,6 +5,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/sedabus/seda/internal/queue"
 )
 
 // spreadLot is how many publishes without a key to stages of fast handlers do.
@@ -38,13 +40,22 @@ func (p *placement) spreadOut(over *spread) *Stage {
 	}
 	r, _ := over.pool.Get().(*spreadState)
 	to := p.at(r.to)
-	if r.left--; r.left < 0 || to.slow.Load() || (to.hopRoom() <= 0 && !to.siblingsFull()) { // others may have nothing to do meanwhile
+	if r.left--; r.left < 0 || to.slow.Load() || (to.hopRoom() <= 0 && to.hasEnough()) {
 		r.moveOn(p)
 		to = p.at(r.to)
 	}
 	over.pool.Put(r)
 	return to
 }
+
+// hasEnough says that a run is to leave a part without room, since others may have nothing to do meanwhile. One that has
+// lent most of its places has too little itself, and gets them back only if work comes there.
+func (s *Stage) hasEnough() bool {
+	return -2*s.lent.Load() <= int64(s.info.Load().Capacity) && !s.siblingsFull()
+}
+
+// flooded says that a part has far more than its share, and than what it borrows for whole claims.
+func (s *Stage) flooded() bool { return s.taken() > max(s.info.Load().Capacity*3/2, 2*queue.Len) }
 
 // dealsSingly says that handlers take too long for runs.
 func (p *placement) dealsSingly() bool {
@@ -92,7 +103,7 @@ func offBeat(round uint32, n int) int { return int(uint64(round*0x9e3779b9) * ui
 // full part with the fewest places would look best however many these are.
 func (s *Stage) ahead() int { return s.taken() + int(s.lining.Load()) }
 
-// moveOn begins the next run: at the next part that no other processor is publishing to,
+// moveOn begins the next run: at the next part that is not flooded and that no other processor is publishing to,
 // since two take longer at one lock than one alone. That may be the same part again.
 func (r *spreadState) moveOn(p *placement) {
 	was := p.at(r.to)
@@ -101,8 +112,8 @@ func (r *spreadState) moveOn(p *placement) {
 	r.left, r.took = spreadLot-1, now+spreadHold
 	for range p.homes {
 		r.to = (r.to + 1) % p.n
-		feed := &p.at(r.to).feed
-		if until := feed.Load(); until <= now && feed.CompareAndSwap(until, r.took) {
+		to := p.at(r.to)
+		if until := to.feed.Load(); until <= now && !to.flooded() && to.feed.CompareAndSwap(until, r.took) {
 			return
 		}
 	}
