@@ -45,6 +45,8 @@ type desk struct {
 	edgesMade uint32            // Bus.edgesMade when that was found out
 	next      *Stage            // where its work went last
 	kinds     kinds             // of those who wait
+	handoffs  int               // see handOffLocked
+	lastKind  int64             // of who was served last there
 	called    *account          // the credit that is being released has been sent for this one, or nil
 }
 
@@ -382,6 +384,7 @@ func (s *Stage) serveLocked() {
 			return
 		}
 		if all {
+			s.handOffLocked(w)
 			s.leaveLineLocked(w)
 			w.ready <- reason.None
 		}

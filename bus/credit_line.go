@@ -34,9 +34,12 @@ func (l *turnList) remove(w *waiter) {
 // are all the same if their squares add up to as many squares of their mean.
 type kinds struct{ n, sum, squares int64 }
 
+// kind is class and weight in one number, above 0.
+func (a *account) kind() int64 { return int64(a.class*maxWeight + max(1, a.weight)) }
+
 // add counts one more waiter of a, or with -1 one less.
 func (k *kinds) add(a *account, batch bool, d int64) {
-	kind := int64(a.class*maxWeight + max(1, a.weight))
+	kind := a.kind()
 	if batch {
 		kind = -kind
 	}

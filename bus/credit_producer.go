@@ -17,7 +17,8 @@ import (
 // credits for a shard that has work enough while another one would run dry.
 type ProducerConfig struct {
 	// Weight is its share of the credits while there are too few for all: twice
-	// the weight, twice the rate. Default 1, at most 1000.
+	// the weight, twice the rate. Default 1, at most 1000. It counts only while the
+	// producer waits; docs/policies.md says where that is not enough.
 	Weight int
 	// Class is the priority class in whose turn it waits for credits. Default ""
 	// is the stage's last one.

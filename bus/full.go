@@ -31,6 +31,8 @@ type waiter struct {
 	timer      *time.Timer // used again; nil until a wait has a limit
 	next, prev *waiter
 	queued     bool
+	asleep     atomic.Bool // it waits for nothing but ready
+	waker      *worker     // see handOffLocked
 }
 
 // newWaiters returns a pool of waiters. Each bus has its own: a channel that
@@ -233,6 +235,8 @@ func (s *Stage) waitInLine(ctx context.Context, w *waiter) error {
 // await waits until w is served, or gives up.
 func (s *Stage) await(ctx context.Context, w *waiter, timeout <-chan time.Time) (why reason.Reason, cause error) {
 	done := ctx.Done()
+	w.asleep.Store(true)
+	defer w.awake()
 	if done == nil && timeout == nil {
 		return <-w.ready, nil // much cheaper than a select
 	}

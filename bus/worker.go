@@ -2,6 +2,7 @@ package bus
 
 import (
 	"context"
+	"sync"
 
 	faults "github.com/sedabus/seda/internal/fault"
 	"github.com/sedabus/seda/internal/goroutine"
@@ -14,9 +15,10 @@ import (
 // worker is such a goroutine, or that of a hook for which one waits. Nobody else reads or writes it.
 type worker struct {
 	id      goroutine.ID
-	ex      *executor // that stands while it does; nil is none
-	handles bool      // it calls the handler of ex
-	_       [47]byte  // the next one is another processor's
+	ex      *executor      // that stands while it does; nil is none
+	woken   sync.WaitGroup // publishers that it has served and that have not run yet, see handOffLocked
+	handles bool           // it calls the handler of ex
+	_       [31]byte       // the next one is another processor's
 }
 
 // enrol makes the caller a worker, until it calls discharge.

@@ -1,0 +1,53 @@
+package bus
+
+import "time"
+
+// A producer that is served leaves the line, and has no further turn until it has run and come back. It is woken on the
+// processor of an executor, which goes on with its next call. Where handlers compute on all processors it would run only once
+// the line is empty, and whoever ran first would take all credits, whatever its weight or class. So if it has not run by the
+// end of that call, the executor waits until it does. runtime.Gosched would put the executor behind all other goroutines.
+
+const (
+	// handoffFrom is the service time within which an idle processor would have taken the producer on. With shorter
+	// calls the two would come to share one, while others are idle.
+	handoffFrom = 100 * time.Microsecond
+	// handoffLasts is for how many grants it is done after producers were seen to differ. Those who are away come back
+	// when the runtime next preempts the executor, within 20 ms.
+	handoffLasts = 256
+)
+
+// handOffLocked is called for w, which has got its credits, before it leaves the line and is told.
+func (s *Stage) handOffLocked(w *waiter) {
+	d := s.mu.desk
+	if s.mu.pace.mean < handoffFrom {
+		return
+	}
+	last := d.lastKind
+	d.lastKind = w.acct.kind()
+	if (last != 0 && last != d.lastKind) || d.kinds.unequal() || (s.whole != nil && s.whole.arbiter.unequal.Load()) {
+		d.handoffs = handoffLasts
+	}
+	if d.handoffs == 0 || !w.asleep.Load() { // on its way there it may wait for something else
+		return
+	}
+	d.handoffs--
+	if w.waker = s.bus.worker(); w.waker != nil {
+		w.waker.woken.Add(1)
+	}
+}
+
+// awake is the first that w does after its wait.
+func (w *waiter) awake() {
+	w.asleep.Store(false)
+	if w.waker != nil {
+		w.waker.woken.Done()
+		w.waker = nil
+	}
+}
+
+// letWokenRun is called after a claim of s. No lock is held.
+func (w *worker) letWokenRun(s *Stage) {
+	if s.slowOnAverage.Load() {
+		w.woken.Wait()
+	}
+}
