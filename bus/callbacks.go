@@ -210,7 +210,7 @@ func (ex *executor) awaitCallbacks() {
 }
 
 // giveWay lets others catch up with ex before it takes more: callbacks, or a lone
-// publisher. It returns the time then, and how long it has paused for the publisher: that is
+// publisher. It returns the time then, and how long it has paused for publishers: that is
 // no service time, or fast handlers would look slow. What callbacks take is: it limits the stage.
 func (ex *executor) giveWay() (now, paused int64) {
 	hops := ex.tally.hopped > 0
@@ -218,8 +218,8 @@ func (ex *executor) giveWay() (now, paused int64) {
 		ex.awaitCallbacks()
 	}
 	end := ex.lookUp()
-	if !ex.chases {
-		return end, 0
+	if paused, ex.paused = ex.paused, 0; !ex.chases {
+		return end, paused
 	}
 	ex.letGo()
 	if hops {
@@ -228,7 +228,7 @@ func (ex *executor) giveWay() (now, paused int64) {
 		spin.Pause()
 	}
 	now = ex.lookUp()
-	return now, max(0, now-end)
+	return now, paused + max(0, now-end)
 }
 
 // pending is the number of callbacks that have not begun.

@@ -1,6 +1,9 @@
 package bus
 
-import "time"
+import (
+	"cmp"
+	"time"
+)
 
 // A producer that is served leaves the line, and has no further turn until it has run and come back. It is woken on the
 // processor of an executor, which goes on with its next call. Where handlers compute on all processors it would run only once
@@ -16,10 +19,11 @@ const (
 	handoffLasts = 256
 )
 
-// handOffLocked is called for w, which has got its credits, before it leaves the line and is told.
+// handOffLocked is called for w, which has got its credits, before it leaves the line and is told. A pinned
+// thread never waits: it takes too long to wake.
 func (s *Stage) handOffLocked(w *waiter) {
 	d := s.mu.desk
-	if s.mu.pace.mean < handoffFrom {
+	if s.mu.pace.mean < handoffFrom || s.bus.cfg.Pin != nil {
 		return
 	}
 	last := d.lastKind
@@ -32,6 +36,7 @@ func (s *Stage) handOffLocked(w *waiter) {
 	}
 	d.handoffs--
 	if w.waker = s.bus.worker(); w.waker != nil {
+		w.waker.woke = true
 		w.waker.woken.Add(1)
 	}
 }
@@ -45,9 +50,16 @@ func (w *waiter) awake() {
 	}
 }
 
-// letWokenRun is called after a claim of s. No lock is held.
-func (w *worker) letWokenRun(s *Stage) {
-	if s.slowOnAverage.Load() {
-		w.woken.Wait()
+// letWokenRun is called when ex has settled a claim. No lock is held.
+func (w *worker) letWokenRun(ex *executor) {
+	s := ex.stage
+	if !w.woke || !s.slowOnAverage.Load() {
+		return
 	}
+	w.woke = false
+	ex.letGo()
+	began := s.bus.clock.Now()
+	w.woken.Wait()
+	timed := cmp.Or(ex.along, ex) // whose claim would have that in its service time
+	timed.paused, timed.clock = timed.paused+s.bus.clock.Now()-began, 0
 }

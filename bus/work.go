@@ -20,7 +20,7 @@ func (ex *executor) workOff(w *worker) {
 	}
 	w.handles = false
 	ex.settle()
-	w.letWokenRun(ex.stage)
+	w.letWokenRun(ex)
 }
 
 // lock locks the stage at the end of a claim, and reports whether it had to wait.

@@ -17,8 +17,9 @@ type worker struct {
 	id      goroutine.ID
 	ex      *executor      // that stands while it does; nil is none
 	woken   sync.WaitGroup // publishers that it has served and that have not run yet, see handOffLocked
+	woke    bool           // it has added to woken since it last waited for them
 	handles bool           // it calls the handler of ex
-	_       [31]byte       // the next one is another processor's
+	_       [30]byte       // the next one is another processor's
 }
 
 // enrol makes the caller a worker, until it calls discharge.
