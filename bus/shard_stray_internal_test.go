@@ -64,6 +64,7 @@ func TestNoShortWayLetsAStrayIn(t *testing.T) {
 			for range leastRun {
 				*b.Next() = c.Items[0]
 			}
+			b.takeLoans() // as Publish does in the assertion build
 			b.enterRun()
 			return b.c.Size() < leastRun
 		},
