@@ -138,7 +138,7 @@ func (s *Stage) guessLocked(e *Envelope, now time.Duration) (stay, shedder.Load)
 // turns, and a key that is held has one handler: of a longer line than its own, only as many come first.
 func (s *Stage) passedByLocked(key string) int {
 	k := s.mu.keyed
-	if k == nil || len(k.slots) == 1 || s.mu.executed < 2 || !s.slowOnAverage.Load() {
+	if k == nil || len(k.slots) == 1 || !s.sideBySideLocked() || !s.slowOnAverage.Load() {
 		return 0
 	}
 	k.followAll(&s.mu.pool)
@@ -150,6 +150,11 @@ func (s *Stage) passedByLocked(key string) int {
 		}
 	}
 	return n
+}
+
+// sideBySideLocked says that s has several calls under way, or will have in its turn: its siblings have the other handlers.
+func (s *Stage) sideBySideLocked() bool {
+	return s.mu.executed >= 2 || (s.whole != nil && !s.needsLoop() && s.workersLocked() >= 2 && s.whole.limits.wanted())
 }
 
 // lineLocked is how many are served before work that has so many ahead in s, and by how many of the most workers. Without a

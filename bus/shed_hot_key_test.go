@@ -111,3 +111,26 @@ func TestTheLineOfAHotKeyAfterTheLastShedderIsNotHeldAgainstOthers(t *testing.T)
 		})
 	}
 }
+
+// Of two handlers the hot key has one, and the other shard has the second for a moment.
+func TestTheLineOfAHotKeyIsNotHeldAgainstOthersWhileItsShardWaitsForAHandler(t *testing.T) {
+	bustest.Run(t, bus.Config{Shards: 2}, func(t *testing.T, b *bus.Bus) {
+		entry := entryWithShedder(t, b)
+		store := bustest.Stage(t, b, "store", bus.StageConfig{Concurrency: 2, Order: bus.ByKey, Blocking: true}, pause(storeTakes))
+		bustest.Start(t, b)
+		for range 100 {
+			require.NoError(t, store.TryPublish(&bus.Envelope{Key: keyOnShard(0, 2)}))
+		}
+		for i := range 12 {
+			time.Sleep(5*storeTakes + 1)
+			require.NoError(t, store.TryPublish(&bus.Envelope{Key: keyOnShard(1, 2)}))
+			for k := range 2 {
+				time.Sleep(storeTakes / 7)
+				e := dueIn(15*storeTakes, bus.Via("store"))
+				e.Key = fmt.Sprint(i, " ", k)
+				require.NoError(t, entry.TryPublish(e))
+			}
+		}
+		require.EqualValues(t, 100+12*3, bustest.Drain(t, b).Stats.Completed)
+	})
+}
