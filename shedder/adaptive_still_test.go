@@ -2,6 +2,7 @@ package shedder_test
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -168,4 +169,32 @@ func TestAdaptiveLearnsTheRateOfWorkersThatWaitForTurns(t *testing.T) {
 		a.Done(claimOf(now+10*each, claim, each))
 	}
 	require.InEpsilon(t, 2*claim/round.Seconds(), a0(a).DrainRate, 0.5)
+}
+
+// Promises that end together are told of at once, but are no claim: a window of them lies between two standstills.
+func TestStandstillsAreToldApartByPromisesThatEndTogether(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const workers, each = 64, 5 * time.Microsecond
+		s, err := shedder.New(shedder.Config{Concurrency: workers})
+		require.NoError(t, err)
+		round := func(takes time.Duration) {
+			var out [workers]shedder.Promise
+			for i := range out {
+				out[i] = mustAllow(t, s)
+			}
+			time.Sleep(takes)
+			for _, p := range out {
+				p.Pass()
+			}
+		}
+		for range 4 {
+			for range 20 {
+				round(each)
+			}
+			round(300 * each) // too short to be left out as calls that have hung
+			slower := s.State(s.Now()).ServiceRatio
+			require.Positive(t, slower)
+			require.Less(t, slower, 1.1, "a standstill was taken for slow calls")
+		}
+	})
 }
