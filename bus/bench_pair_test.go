@@ -34,6 +34,8 @@ var stagePairs = []stagePair{
 	{name: "typed", first: bus.StageConfig{Accepts: bus.TypeOf[*string]()}, next: bus.StageConfig{Accepts: bus.TypeOf[*string]()}},
 	{name: "retuned", retuned: true},
 	{name: "wide", first: bus.StageConfig{Concurrency: 64}, next: bus.StageConfig{Concurrency: 64}},
+	{name: "wide and small", first: bus.StageConfig{Concurrency: 64, Capacity: 64}, next: bus.StageConfig{Concurrency: 64, Capacity: 64}},
+	{name: "wide with keys", first: bus.StageConfig{Concurrency: 64}, next: bus.StageConfig{Concurrency: 64}, keys: true},
 	{name: "blocking", first: bus.StageConfig{Blocking: true}},
 	{name: "blocking with keys", first: bus.StageConfig{Blocking: true}, keys: true},
 	{name: "ordered", first: bus.StageConfig{Order: bus.ByKey}, keys: true},

@@ -388,6 +388,7 @@ func (s *Stage) startClaimLocked(ex *executor, now int64) {
 	}
 	m.executed++
 	m.maxInFlight = max(m.maxInFlight, m.executed)
+	ex.setStopwatchLocked()
 	ex.fetches = m.worthFetchingFor(ex)
 	ex.keeps = m.desk != nil && m.topic == nil // a credit is spent until its work has left
 	if !ex.single {

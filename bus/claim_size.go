@@ -13,6 +13,8 @@ const (
 	// briefHandler is the service time below which a claim may have twice as many: what is
 	// done once for a claim is up to half of all work there, and it is over in 256 µs.
 	briefHandler = 2 * time.Microsecond
+	// tellingClaim is the size from which the time of a claim is that of its handlers, more or less.
+	tellingClaim = 32
 	// copiesACall is how many copies count as one call of a handler when a topic sizes its claims.
 	copiesACall = 4
 )
@@ -52,7 +54,12 @@ func (s *Stage) recordLocked(ex *executor, now int64) {
 	if started := n - unstarted; started > 0 { // the others say nothing of the handler
 		per := time.Duration(took / int64(started))
 		s.notePaceLocked(per, now)
-		s.adaptLocked(per, n, s.mu.slowClaim(per-recording/time.Duration(started), recording))
+		own := claimCost
+		if calls := ex.stopwatch.took; calls > 0 {
+			per, own = max(1, calls/time.Duration(started)), 0
+			s.mu.slowCalls = per >= slowHandler
+		}
+		s.adaptLocked(per, own, n, s.mu.slowClaim(per-recording/time.Duration(started), recording))
 	}
 }
 
@@ -120,12 +127,13 @@ func (m *stageMu) slotsSuffice() bool {
 	return k == nil || k.serial || handlers == 1 || (handlers <= len(k.slots) && k.n-k.aside >= deep*handlers)
 }
 
-// adaptLocked chooses the claim size from the service time of n envelopes, up to ifSlow if that is long.
-func (s *Stage) adaptLocked(per time.Duration, n, ifSlow int) {
+// adaptLocked chooses the claim size from the service time of n envelopes, up to ifSlow if that is long. Together
+// they are taken to include own, which is the bus's.
+func (s *Stage) adaptLocked(per, own time.Duration, n, ifSlow int) {
 	m := &s.mu
 	per = m.weighed(per, n)
 	if m.per = per; m.keyed != nil {
-		m.keyed.noteClaim(per, n)
+		m.keyed.noteClaim(per, own, n)
 	}
 	if m.topic != nil { // or one with many subscribers is slow for its claims of one, and stays so
 		per /= time.Duration(max(1, len(*m.topic.subs.Load())/copiesACall))
@@ -151,11 +159,10 @@ func (s *Stage) adaptLocked(per time.Duration, n, ifSlow int) {
 // weighed is the service time to go by after a claim of n that took so long for each. With quick handlers a small
 // claim takes what the bus does for it, and would have the next ones shared, halved and called the long way.
 func (m *stageMu) weighed(per time.Duration, n int) time.Duration {
-	const telling = 32 // envelopes, from which a claim counts in full
-	if n >= telling || !m.quick() || per <= m.per || per*time.Duration(n) >= slowHandler {
+	if n >= tellingClaim || !m.quick() || per <= m.per || per*time.Duration(n) >= slowHandler {
 		return per
 	}
-	return m.per + (per-m.per)*time.Duration(n)/telling
+	return m.per + (per-m.per)*time.Duration(n)/tellingClaim
 }
 
 // becomeSlowLocked takes the stage's handlers for slow from now on: nobody

@@ -139,7 +139,7 @@ func (s *Stage) recordCall(entered, start int64) {
 	s.mu.svc.Add(end-start, 1)
 	s.mu.total.Add(end-entered, 1)
 	s.notePaceLocked(time.Duration(end-start), end)
-	s.adaptLocked(time.Duration(end-start), s.mu.batch, 1)
+	s.adaptLocked(time.Duration(end-start), claimCost, s.mu.batch, 1)
 }
 
 // tooLate says why e, whose turn it is, is not handled any more, or returns nil.

@@ -103,7 +103,8 @@ type executor struct {
 	calls     int          // those of its own that keep a permit; guarded by the mu of the bus's permits
 
 	recording time.Duration // how long the journal has taken for the claim
-	paused    int64         // ns of it that others were let run, see letWokenRun
+	stopwatch stopwatch
+	paused    int64 // ns of it that others were let run, see letWokenRun
 
 	index int // in stage.mu.execs, while it is at work; guarded by stage.mu
 }

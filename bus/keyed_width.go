@@ -44,9 +44,9 @@ func (s *Stage) fitSlotsLocked() {
 
 // noteClaim notes the service time of a claim of n. Several slots make small claims, whose own cost would
 // keep up the vote for several.
-func (k *keyed) noteClaim(per time.Duration, n int) {
+func (k *keyed) noteClaim(per, own time.Duration, n int) {
 	if k.net = per; per > 0 && per < worthSharing {
-		k.net = max(1, per-claimCost/time.Duration(n))
+		k.net = max(1, per-own/time.Duration(n))
 	}
 }
 

@@ -1,6 +1,7 @@
 package bus
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/sedabus/seda/internal/invariant"
@@ -17,7 +18,7 @@ import (
 // where it has left off.
 func (ex *executor) goOnLocked(end, now int64) (served *waiter, ok bool) {
 	s, m := ex.stage, &ex.stage.mu
-	if !ex.plain() || !s.plainLocked() || end-ex.start < int64(slowHandler) || s.mustYieldLocked(ex) {
+	if !ex.plain() || !s.plainLocked() || cmp.Or(ex.stopwatch.took, time.Duration(end-ex.start)) < slowHandler || s.mustYieldLocked(ex) {
 		return nil, false
 	}
 	m.count.hopped += ex.tally.hopped
@@ -47,6 +48,7 @@ func (ex *executor) goOnLocked(end, now int64) (served *waiter, ok bool) {
 	s.noteKeyLocked(e)
 	ex.feeds = s.home != nil && ex.feedsLocked(e, now)
 	ex.crowds = e.OnDone != nil
+	ex.setStopwatchLocked()
 	ex.claim.Store(claimOf(0, 0, 1))
 	s.free.Add(1)
 	if s.whole != nil {

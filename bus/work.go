@@ -15,12 +15,21 @@ func (ex *executor) workOff(w *worker) {
 	}
 	ex.sampling = ex.stage.shed != nil
 	w.handles = true
-	for ex.ended = false; !ex.ended; {
-		ex.work()
+	if ex.stopwatch.on {
+		ex.workTimed()
+	} else {
+		ex.workAll()
 	}
 	w.handles = false
 	ex.settle()
 	w.letWokenRun(ex)
+}
+
+// workAll calls the handler for all of the claim, whatever panics.
+func (ex *executor) workAll() {
+	for ex.ended = false; !ex.ended; {
+		ex.work()
+	}
 }
 
 // lock locks the stage at the end of a claim, and reports whether it had to wait.

@@ -1,0 +1,34 @@
+package bus
+
+import "time"
+
+// From a claim to its end an executor may wait for a processor, or give it away at the lock of a next stage. Among many
+// executors a small claim of quick handlers then looks like slow ones: claims fall to one, more executors are started,
+// and each waits longer still. So where several are at work, small claims are sized by the time of their calls alone.
+// Statistics, shedder and credits keep to the whole time, for which the executor was taken.
+
+// stopwatch times the calls of one claim.
+type stopwatch struct {
+	on   bool
+	took time.Duration // 0 is not known
+}
+
+// slowCallsRetimed is one in how many claims are timed while calls are slow by themselves.
+const slowCallsRetimed = 8
+
+// setStopwatchLocked decides that for the claim which ex has just made. The waits for a journal
+// and for callbacks do limit the stage, and have to count.
+func (ex *executor) setStopwatchLocked() {
+	s, m := ex.stage, &ex.stage.mu
+	ex.stopwatch = stopwatch{
+		on: m.active > 1 && ex.size < tellingClaim && (!m.slowCalls || ex.seq%slowCallsRetimed == 0) && !ex.timed && !ex.crowds && s.bus.cfg.Journal == nil,
+	}
+}
+
+// workTimed is workAll by the stopwatch.
+func (ex *executor) workTimed() {
+	clock := ex.stage.bus.clock
+	began := clock.Now()
+	ex.workAll()
+	ex.stopwatch.took = time.Duration(clock.Now() - began)
+}
