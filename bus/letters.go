@@ -106,13 +106,13 @@ func (s *Stage) refusesLetter(e *Envelope) bool {
 // slip, and reports whether there was room: it never waits.
 func (s *Stage) sendLetter(name string, l *Letter) bool {
 	to := s.bus.lookup(name).partOf(&l.Envelope)
-	if to == nil || to.refusesLetter(&l.Envelope) {
-		return false
-	}
 	e := l.Envelope.Clone()
 	e.deadline = 0
 	if !faults.On(faults.LetterKeepsSlip) {
 		e.Slip = Slip{}
+	}
+	if to == nil || to.refusesLetter(&e) {
+		return false
 	}
 	l.writeTo(&e)
 	to.mu.Lock()

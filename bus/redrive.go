@@ -136,7 +136,9 @@ func (ls *Letters) redriveOne(l *Letter, o *RedriveOptions, delay time.Duration)
 	if s == nil {
 		return &RejectedError{Stage: l.Stage, Reason: reason.NoStage}
 	}
-	if why := s.refusesHop(&l.Envelope); why != reason.None {
+	e := l.Envelope
+	e.deadline = 0
+	if why := s.refusesHop(&e); why != reason.None {
 		return s.refusal(why, nil)
 	}
 	if delay > 0 && s.fullOfPostponed() {
@@ -146,8 +148,6 @@ func (ls *Letters) redriveOne(l *Letter, o *RedriveOptions, delay time.Duration)
 	if st == nil {
 		return fmt.Errorf("bus: letter %d is no longer in the store", l.ID)
 	}
-	e := l.Envelope
-	e.deadline = 0
 	applyIdentity(&e, o.Identity)
 	e.redrives = uint8(min(l.Redrives+1, math.MaxUint8))
 	err := s.enterRedrive(&e, delay)
@@ -219,6 +219,7 @@ func (s *Stage) admitRedriveLocked(e *Envelope, delay time.Duration) {
 	s.mu.addDelayed(1)
 	s.addPostponedLocked(1)
 	s.mu.desk.chargeLaterLocked(delay)
+	s.noteDepthLocked(0) // it may be cancelled
 	d := &delayedEnvelope{stage: s, env: *e}
 	s.initLocked(&d.env, nil, now)
 	d.env.redrives = redrives

@@ -13,6 +13,7 @@ import (
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/bustest"
 	"github.com/sedabus/seda/reason"
+	"github.com/sedabus/seda/shedder"
 )
 
 // brokenStage is a stage whose handler fails until it is mended.
@@ -469,5 +470,46 @@ func TestACopyHasNoRedrivesOfItsPublish(t *testing.T) {
 			synctest.Wait()
 			require.Equal(t, want, redrive(t, b, bus.RedriveOptions{MaxRedrives: 1}))
 		}
+	})
+}
+
+// A letter leaves its deadline behind, so no shedder is to hold that against it.
+func TestALetterIsNotShedForTheDeadlineItHad(t *testing.T) {
+	for _, box := range []string{"", "box"} {
+		bustest.Run(t, bus.Config{NewShedder: shedder.Default}, func(t *testing.T, b *bus.Bus) {
+			bustest.Stage(t, b, "box", bus.StageConfig{ShedInside: true}, acknowledge)
+			s := bustest.Stage(t, b, "s", bus.StageConfig{ShedInside: true, DeadLetterTo: box}, func(_ context.Context, e *bus.Envelope) error {
+				if e.Redelivered() {
+					return nil
+				}
+				time.Sleep(2 * time.Second)
+				return bus.DeadLetter("too late")
+			})
+			bustest.Start(t, b)
+			var e bus.Envelope
+			e.SetDeadline(time.Now().Add(time.Second))
+			letter(t, s, e)
+			if box == "" {
+				require.NoError(t, redrive(t, b, bus.RedriveOptions{}).Err)
+			}
+			require.EqualValues(t, 1, bustest.Drain(t, b).Stats.Completed, "dead letters to %q", box)
+		})
+	}
+}
+
+func TestRedrivesForLaterRaiseTheMarkOfTheDepth(t *testing.T) {
+	broken(t, bus.StageConfig{}, func(t *testing.T, b *bus.Bus, m *brokenStage) {
+		const n = 5
+		var ids []uint64
+		for range n {
+			ids = append(ids, letter(t, m.s, bus.Envelope{}))
+		}
+		redrive(t, b, bus.RedriveOptions{Delay: time.Hour})
+		for _, id := range ids {
+			require.True(t, m.s.CancelDelayed(id))
+		}
+		var st bus.StageStats
+		m.s.ReadStats(&st)
+		require.Equal(t, n, st.MaxDepth)
 	})
 }
