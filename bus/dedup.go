@@ -1,6 +1,7 @@
 package bus
 
 import (
+	"cmp"
 	"context"
 	"sync/atomic"
 	"time"
@@ -46,9 +47,9 @@ func (s *Stage) takeKey(ctx context.Context, e *Envelope, at *Stage) (rest conte
 		if err := at.checkBus(ctx, e); err != nil { // after take: who shuts the bus later wakes it
 			return nil, err
 		}
-		s.mu.Lock()
-		full, limit := s.fullLocked(), s.mu.cfg.HopTimeout
-		s.mu.Unlock()
+		at.mu.Lock()
+		full, limit := at.fullLocked(), at.mu.cfg.HopTimeout
+		at.mu.Unlock()
 		if ctx == nil {
 			return nil, s.refuseBusyKey(full, nil)
 		}
@@ -117,10 +118,10 @@ func (s *Stage) awaitOther(ctx context.Context, e *Envelope, other <-chan struct
 func (w *keyWindow) take(key string) (other chan struct{}, duplicate bool) {
 	w.mu.LockAmong(&w.entering)
 	defer w.mu.Unlock()
-	other, busy := w.busy[key]
-	if !busy && w.accepted.Has(key) {
+	if w.accepted.Has(key) {
 		return nil, true
 	}
+	other, busy := w.busy[key]
 	if busy && other == nil {
 		other = make(chan struct{})
 	}
@@ -132,11 +133,27 @@ func (w *keyWindow) take(key string) (other chan struct{}, duplicate bool) {
 func (w *keyWindow) wake() {
 	w.mu.LockAmong(&w.entering)
 	defer w.mu.Unlock()
-	for key, others := range w.busy {
-		if others != nil {
-			close(others)
-			w.busy[key] = nil
-		}
+	for key := range w.busy {
+		w.wakeLocked(key)
+	}
+}
+
+// acceptKey lets others know that e, whose publish goes on, has been accepted. That may wait for a hook next.
+func (s *Stage) acceptKey(e *Envelope) {
+	w := cmp.Or(s.whole, s).mu.keys // immutable
+	if w == nil || e.Meta == nil || e.Meta.Idempotency == "" {
+		return
+	}
+	w.mu.LockAmong(&w.entering)
+	defer w.mu.Unlock()
+	w.accepted.Add(e.Meta.Idempotency)
+	w.wakeLocked(e.Meta.Idempotency)
+}
+
+func (w *keyWindow) wakeLocked(key string) {
+	if others := w.busy[key]; others != nil {
+		close(others)
+		w.busy[key] = nil
 	}
 }
 
@@ -147,8 +164,6 @@ func (w *keyWindow) end(key string, accepted bool) {
 	if accepted {
 		w.accepted.Add(key)
 	}
-	if others := w.busy[key]; others != nil {
-		close(others)
-	}
+	w.wakeLocked(key)
 	shrink.Delete(&w.busy, key, &w.peak)
 }

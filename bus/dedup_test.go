@@ -417,3 +417,37 @@ func TestWhoWaitsForItsKeyFromInsideOutlastsPauseAndDrain(t *testing.T) {
 		})
 	}
 }
+
+func TestTheHookOfALetterFindsItsKeyAccepted(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		var s *bus.Stage
+		var again error
+		hooks := bus.Hooks{DeadLetter: func(bus.LetterInfo) {
+			ctx, cancel := context.WithTimeout(context.Background(), time.Hour)
+			defer cancel()
+			again = s.Publish(ctx, keyed("a"))
+		}}
+		bustest.Run(t, bus.Config{Shards: shards, Hooks: hooks}, func(t *testing.T, b *bus.Bus) {
+			s = must(b.Stage("without-handler", bus.StageConfig{DedupWindow: 10}))
+			bustest.Start(t, b)
+			require.NoError(t, s.Publish(t.Context(), keyed("a")))
+			require.ErrorIs(t, again, bus.ErrDuplicate)
+		})
+	}
+}
+
+func TestABusyKeyIsRefusedByThePolicyInForce(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		bustest.Run(t, bus.Config{Shards: shards, Journal: &tardy{where: "journal accept"}}, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "s", bus.StageConfig{DedupWindow: 10, Full: bus.Credit}, acknowledge)
+			bustest.Start(t, b)
+			require.NoError(t, s.Tune(func(c *bus.StageConfig) { c.Full = bus.Block }))
+			first := make(chan error)
+			go func() { first <- s.Publish(t.Context(), keyed("a")) }()
+			synctest.Wait()
+			second := s.TryPublish(keyed("a"))
+			require.NoError(t, <-first)
+			require.ErrorIs(t, second, bus.ErrFull)
+		})
+	}
+}

@@ -46,6 +46,7 @@ func (s *Stage) publishUnhandled(ctx context.Context, e *Envelope, par *parent) 
 	s.mu.forced = 0
 	v.notDelivered()
 	s.mu.Unlock()
+	s.acceptKey(e)
 	s.toLetter(&v, letterCause{why: reason.NoHandler, stage: s.name, err: ErrNoHandler})
 	return true, nil
 }
