@@ -127,7 +127,7 @@ func (s *Stage) cancelLease(id uint64) bool {
 		s.mu.Unlock()
 		return false
 	}
-	l.state = leaseLost
+	l.state = leaseCanceled
 	s.settleLeaseLocked(l, l.given, errCanceledByID, outcome{}) // unlocks
 	return true
 }

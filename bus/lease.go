@@ -45,7 +45,8 @@ const (
 	leaseHeld leaseState = iota
 	leaseSettled
 	leaseLapsed
-	leaseLost // the bus was closed, or it was cancelled by id
+	leaseCanceled // by id
+	leaseLost     // the bus was closed
 )
 
 // newLease returns a lease on e, of which the consumer gets a copy of its own: it
@@ -163,15 +164,15 @@ func (l *Lease) lateLocked() error {
 
 // endedLocked says why the lease is held no more.
 func (l *Lease) endedLocked() error {
-	switch s := l.stage; {
-	case l.state == leaseSettled:
+	switch l.state {
+	case leaseSettled:
 		return ErrSettled
-	case l.state == leaseLapsed:
+	case leaseLapsed:
 		return ErrLeaseExpired
-	case s.bus.state() >= stateClosed:
-		return s.refusal(reason.Closed, nil)
-	default:
+	case leaseCanceled:
 		return errCanceledByID
+	default:
+		return l.stage.refusal(reason.Closed, nil)
 	}
 }
 
@@ -213,7 +214,7 @@ func (s *Stage) settleLeaseLocked(l *Lease, e Envelope, err error, o outcome) bo
 func (s *Stage) refuseLeaseLocked(l *Lease, e *Envelope, err error, o outcome, now int64) {
 	m := &s.mu
 	e.deadline = l.given.deadline // what the consumer has set was for the next hop
-	v := s.judgeLocked(e, err, o, l.state == leaseLost)
+	v := s.judgeLocked(e, err, o, l.state >= leaseCanceled)
 	if v.do == judgeLater && s.bus.cfg.Journal != nil {
 		s.journalDelayLocked(e, v.delay) // it counts from now
 	}

@@ -250,3 +250,16 @@ func TestTheCauseOfALeaseIsTheSameWheneverItIsAsked(t *testing.T) {
 		}
 	}
 }
+
+func TestALeaseThatWasCancelledSaysSoAfterTheEndOfTheBus(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		s := must(b.Stage("s", bus.StageConfig{Pull: true}))
+		bustest.Start(t, b)
+		require.NoError(t, s.TryPublish(&bus.Envelope{}))
+		l := must(s.Receive(t.Context()))
+		require.True(t, s.Cancel(l.Envelope().ID()))
+		require.NoError(t, b.Close())
+		require.ErrorIs(t, context.Cause(l.Context()), context.Canceled)
+		require.ErrorIs(t, l.Ack(), context.Canceled)
+	})
+}

@@ -11,6 +11,8 @@ import (
 // context but with the lease: when the delivery is settled, when its time or the
 // envelope's deadline has passed, and when it is cancelled or the bus is closed;
 // [context.Cause] tells which. A publish with it is one from inside the bus, as with that of a [Handler].
+// A Call with it is not watched as a handler's is: if that may need the consumer's own place or key, give the
+// context a deadline, or the stage a Lease.
 func (l *Lease) Context() context.Context {
 	l.stage.mu.Lock()
 	defer l.stage.mu.Unlock()
@@ -44,13 +46,13 @@ func (l *Lease) endLocked(now int64) {
 
 // takenBecauseLocked is why the consumer has lost a delivery that it has not settled.
 func (l *Lease) takenBecauseLocked() error {
-	switch {
-	case l.state != leaseLost:
-		return errLeaseLapsed
-	case l.stage.mu.closed:
+	switch l.state {
+	case leaseLost:
 		return errBusClosed
-	default:
+	case leaseCanceled:
 		return errCanceledByID
+	default:
+		return errLeaseLapsed
 	}
 }
 
