@@ -134,8 +134,8 @@ func (s *Stage) fillShut(most int) int {
 	return n
 }
 
-// serveParts lets each part look again who waits there. While the windows changed one by one, it may have
-// been told of credits that it could not use yet.
+// serveParts lets each part look again who waits there. While their settings changed one by one, it may have
+// been told of credits that it could not use yet, or missed a wake.
 func (s *Stage) serveParts() {
 	for _, p := range s.parts() {
 		p.mu.Lock()

@@ -57,6 +57,8 @@ func (s *Stage) applyToParts(old, next *StageConfig) {
 		s.fetchShut()
 		s.serveParts()
 		s.refuseTooMany()
+	} else if next.MaxOutstanding < old.MaxOutstanding {
+		s.serveParts() // a receiver may have gone by the new bound, and who should have woken it by the old
 	}
 	s.limitParts(next)
 }
