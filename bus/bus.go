@@ -271,7 +271,6 @@ func (b *Bus) newStage(name string, c StageConfig, index int) (*Stage, error) {
 	}
 	if s.shed != nil {
 		s.door = &door{}
-		s.mu.lots = &lots{}
 	}
 	m := &s.mu
 	m.cfg = c

@@ -232,20 +232,8 @@ func (a *allowance) visit(s *Stage, e *Envelope, now int64) int {
 	q.reset()
 	n := queue.Len
 	for st, slip := s, e.Slip; st != nil; q.later = true {
-		switch {
-		case st.mu.topic != nil || len(a.stops) == askedStages || (st.shed != nil && st.door.looksFurther()):
-			return 0 // these are asked one by one
-		case st.shed != nil:
-			var way shedder.Verdict
-			n, way = st.askForLot(q, e, n)
-			if n < leastLot {
-				return 0
-			}
-			a.stops = append(a.stops, stop{stage: st, later: q.later, transit: q.transit})
-			q.pass(way.Wait)
-			q.pass(way.Service)
-		case slip.Len() > 0 || len(a.stops) > 0:
-			q.guess(st, e)
+		if n = a.stopAt(q, st, e, n, slip.Len() > 0 || len(a.stops) > 0); n < leastLot {
+			return 0
 		}
 		if slip.Len() == 0 {
 			break
@@ -253,6 +241,29 @@ func (a *allowance) visit(s *Stage, e *Envelope, now int64) int {
 		st, slip = st.partAsked(slip.resolve(st.bus), e), slip.rest()
 	}
 	a.way = q.transit
+	return n
+}
+
+// stopAt returns for how many of n st, or the subscribers that it waits for, have a lot. With counts its time
+// is part of the way also if it has no shedder.
+func (a *allowance) stopAt(q *asking, st *Stage, e *Envelope, n int, counts bool) int {
+	switch {
+	case st.mu.topic != nil:
+		q.throughTopic(st, e, counts, func(to *Stage) bool {
+			n = a.stopAt(q, to, e, n, true)
+			return n >= leastLot
+		})
+	case len(a.stops) == askedStages || (st.shed != nil && st.door.looksFurther()):
+		return 0 // these are asked one by one
+	case st.shed != nil:
+		var way shedder.Verdict
+		n, way = st.askForLot(q, e, n)
+		a.stops = append(a.stops, stop{stage: st, later: q.later, transit: q.transit})
+		q.pass(way.Wait)
+		q.pass(way.Service)
+	case counts:
+		q.guess(st, e)
+	}
 	return n
 }
 

@@ -33,7 +33,7 @@ func (s *Stage) asksShedders(e *Envelope, g gates) bool {
 
 // usesLots says whether s has common lots. Slow and idle stages use none: publishes come too
 // seldom to use a lot up.
-func (s *Stage) usesLots() bool { return s.shed != nil && !s.slow.Load() && !s.idle.Load() }
+func (s *Stage) usesLots() bool { return !s.slow.Load() && !s.idle.Load() }
 
 // enterByLot enters e as one of a lot. All who publish without a lane share those of
 // the stage, since they take its lock anyhow.
@@ -42,7 +42,9 @@ func (s *Stage) enterByLot(e *Envelope, par *parent, left time.Duration, now int
 	a := s.lotLocked(e, 1, now)
 	entered := a != nil && left >= soon+a.way && a.take(e)
 	if entered && (par == nil || s.anonymousLocked(par)) && s.joinLocked(e, now) {
-		s.door.standing.end()
+		if s.door != nil {
+			s.door.standing.end()
+		}
 		s.mu.Unlock()
 		return true
 	}
@@ -77,7 +79,7 @@ func (s *Stage) lotLocked(e *Envelope, want int, now int64) *allowance {
 // tellLotsLocked tells the shedders what has come of the common lots, which last. It
 // releases the lock meanwhile.
 func (s *Stage) tellLotsLocked(now int64) {
-	for _, a := range *s.mu.lots {
+	for _, a := range s.mu.lots {
 		if a.out || a.came[0].n == 0 {
 			continue
 		}

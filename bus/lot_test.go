@@ -212,6 +212,24 @@ func TestManyItinerariesHaveLotsWithinTheBound(t *testing.T) {
 	})
 }
 
+func TestAStageWithoutAShedderHasLotsForThatOfALaterOne(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		const bursts, each = 100, 32
+		first := bustest.Stage(t, b, "first", bus.StageConfig{}, quickAck)
+		later := bustest.Stage(t, b, "later", bus.StageConfig{Shedder: shedder.Default("later")}, quickAck)
+		bustest.Start(t, b)
+		for range bursts {
+			time.Sleep(200 * time.Microsecond)
+			for range each {
+				require.NoError(t, first.TryPublish(&bus.Envelope{Slip: bus.Via("later")}))
+			}
+		}
+		require.Less(t, later.ShedderState().Asked, uint64(bursts*each), "what comes of a lot is counted late")
+		time.Sleep(time.Second)
+		require.EqualValues(t, bursts*each, later.ShedderState().Asked)
+	})
+}
+
 func TestAllocs_cleared(t *testing.T) {
 	allocsOfLots(t, func(s *bus.Stage) func(context.Context, *bus.Envelope) error {
 		p := s.Producer()

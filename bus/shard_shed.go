@@ -26,7 +26,6 @@ func (s *Stage) shareShedder(whole *Stage) {
 		return
 	}
 	s.shed, s.door = whole.shed, whole.door
-	s.mu.lots = &lots{}
 	if len(s.mu.cfg.Classes) > 1 {
 		s.load.below = new([maxClasses]atomic.Int32)
 	}

@@ -6,9 +6,18 @@ import (
 	"github.com/sedabus/seda/shedder"
 )
 
-// visitSubscribers is visit for the topic s. They work side by side, so that what one has is not
-// on its way to another, and the way on is as long and as full as that through the worst.
+// visitSubscribers is visit for the topic s.
 func (a *asking) visitSubscribers(s *Stage, e *Envelope, goesOn bool) (v shedder.Verdict, at *Stage) {
+	a.throughTopic(s, e, goesOn, func(to *Stage) bool {
+		v, at = a.visit(to, e, true)
+		return at == nil
+	})
+	return v, at
+}
+
+// throughTopic calls visit for the subscribers that s waits for, until it returns false. They work side by side, so that
+// what one has is not on its way to another, and the way on is as long and as full as that through the worst.
+func (a *asking) throughTopic(s *Stage, e *Envelope, goesOn bool, visit func(*Stage) bool) {
 	begin, longest := a.transit, a.transit
 	before, most := a.before, a.before
 	inFront, mostInFront := a.inFront, a.inFront
@@ -19,8 +28,8 @@ func (a *asking) visitSubscribers(s *Stage, e *Envelope, goesOn bool) (v shedder
 		to := sub.to.partOf(e)
 		parked := s.parkedAt(to)
 		a.transit, a.before, a.inFront, a.later = begin, before+parked, inFront+parked, true
-		if v, at = a.visit(to, e, true); at != nil {
-			return v, at
+		if !visit(to) {
+			return
 		}
 		longest, most, mostInFront = max(longest, a.transit), max(most, a.before), max(mostInFront, a.inFront)
 	}
@@ -31,7 +40,6 @@ func (a *asking) visitSubscribers(s *Stage, e *Envelope, goesOn bool) (v shedder
 		a.leaveLocked(s, e, &l)
 		s.mu.Unlock()
 	}
-	return v, nil
 }
 
 // stayInTopic is stayOf for the topic s.

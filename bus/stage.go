@@ -285,7 +285,7 @@ type stageMu struct {
 	keys       *keyWindow
 	pull       *pullState
 	topic      *topic      // pub/sub
-	lots       *lots       // for publishes without a Producer, beside a shedder
+	lots       lots        // for publishes without a Producer, with shedders on their way
 	extensions *extensions // nil until a handler has added to an itinerary beside a shedder
 	holds      holds       // suspensions
 	orphans    atomic.Bool // some producer was collected; set without the lock
