@@ -57,7 +57,7 @@ func (s *Stage) recordLocked(ex *executor, now int64) {
 		own := claimCost
 		if calls := ex.stopwatch.took; calls > 0 {
 			per, own = max(1, calls/time.Duration(started)), 0
-			s.mu.slowCalls = per >= slowHandler
+			s.mu.timed.note(per, time.Duration(took)-calls)
 		}
 		s.adaptLocked(per, own, n, s.mu.slowClaim(per-recording/time.Duration(started), recording))
 	}
@@ -200,5 +200,5 @@ func (s *Stage) shareLocked() int {
 	if m.ready.n > 1 {
 		return m.batch // each executor has a lane of its own to claim from
 	}
-	return max(1, min(m.batch, s.queuedLocked()/min(s.widthLocked(), m.active+1)))
+	return min(m.batch, max(m.leastShare(), s.queuedLocked()/min(s.widthLocked(), m.active+1)))
 }

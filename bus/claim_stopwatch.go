@@ -21,7 +21,7 @@ const slowCallsRetimed = 8
 func (ex *executor) setStopwatchLocked() {
 	s, m := ex.stage, &ex.stage.mu
 	ex.stopwatch = stopwatch{
-		on: m.active > 1 && ex.size < tellingClaim && (!m.slowCalls || ex.seq%slowCallsRetimed == 0) && !ex.timed && !ex.crowds && s.bus.cfg.Journal == nil,
+		on: m.active > 1 && ex.size < tellingClaim && (!m.timed.slow || ex.seq%slowCallsRetimed == 0) && !ex.timed && !ex.crowds && s.bus.cfg.Journal == nil,
 	}
 }
 
@@ -31,4 +31,21 @@ func (ex *executor) workTimed() {
 	began := clock.Now()
 	ex.workAll()
 	ex.stopwatch.took = time.Duration(clock.Now() - began)
+}
+
+// timedClaims is what a stage has learnt by stopwatches.
+type timedClaims struct {
+	slow     bool          // the calls of the last one were
+	overhead time.Duration // what a claim takes beside its calls, in the mean of about eight
+}
+
+func (t *timedClaims) note(call, overhead time.Duration) {
+	t.slow = call >= slowHandler
+	t.overhead += (min(max(0, overhead), slowHandler) - t.overhead) / 8
+}
+
+// leastShare is how many a claim takes however many executors share what waits: so that its overhead is a tenth,
+// but no more than are handled before another executor would be awake.
+func (m *stageMu) leastShare() int {
+	return int(max(1, min(10*m.timed.overhead, slowHandler)/max(1, m.per)))
 }

@@ -58,3 +58,114 @@ func TestAWaitForAProcessorDoesNotMakeAStageSlow(t *testing.T) {
 		})
 	}
 }
+
+func TestNoStopwatchRunsBesideWhatLimitsAStage(t *testing.T) {
+	for name, limit := range map[string]func(*executor){
+		"":          func(*executor) {},
+		"a journal": func(ex *executor) { ex.stage.bus.cfg.Journal = struct{ Journal }{} },
+		"callbacks": func(ex *executor) { ex.crowds = true },
+	} {
+		ex := &executor{stage: &Stage{bus: &Bus{}, mu: stageMu{active: 2}}, size: 1}
+		limit(ex)
+		ex.setStopwatchLocked()
+		require.Equal(t, name == "", ex.stopwatch.on, name)
+	}
+}
+
+// briefStage is a stage of that width whose handlers take 1 µs, and are known to.
+func briefStage(t *testing.T, width int) (*Bus, *Stage) {
+	t.Helper()
+	b, err := New(Config{})
+	require.NoError(t, err)
+	s, err := b.Stage("s", StageConfig{Concurrency: width})
+	require.NoError(t, err)
+	require.NoError(t, s.Handle(func(context.Context, *Envelope) error {
+		time.Sleep(time.Microsecond)
+		return nil
+	}))
+	require.NoError(t, b.Start())
+	for range 1000 {
+		require.NoError(t, s.TryPublish(&Envelope{}))
+	}
+	time.Sleep(time.Second)
+	return b, s
+}
+
+// enterLocked enters n envelopes and starts nothing. par may lead to a lane.
+func enterLocked(s *Stage, n int, par *parent) {
+	for range n {
+		s.free.Add(-1)
+		s.admitLocked(&Envelope{}, par, s.bus.clock.Tick())
+	}
+}
+
+func requireDrains(t *testing.T, b *Bus) {
+	t.Helper()
+	report, err := b.Shutdown(t.Context())
+	require.NoError(t, err)
+	require.NoError(t, report.Stats.Check())
+	require.Equal(t, report.Stats.Accepted, report.Stats.Completed)
+}
+
+func TestClaimsAreNotSharedBelowTheirOverhead(t *testing.T) {
+	for overhead, want := range map[time.Duration]int{0: 2, 550 * time.Nanosecond: 5, time.Second: 20} {
+		synctest.Test(t, func(t *testing.T) {
+			b, s := briefStage(t, 8)
+			s.mu.Lock()
+			for range 200 {
+				s.mu.timed.note(time.Microsecond, overhead)
+			}
+			enterLocked(s, 16, nil)
+			s.mu.active += 8
+			share := s.shareLocked()
+			s.mu.active -= 8
+			s.unlockAndStart()
+			requireDrains(t, b)
+			require.Equal(t, want, share, "with an overhead of %v", overhead)
+		})
+	}
+}
+
+func TestAFastStageStartsNoCrowdOfExecutorsThatWaitForAProcessor(t *testing.T) {
+	const width = 64
+	synctest.Test(t, func(t *testing.T) {
+		b, s := briefStage(t, width)
+		s.mu.Lock()
+		enterLocked(s, 1024, nil)
+		var started []*executor
+		for ex := s.wantLocked(); ex != nil; ex = s.wantLocked() {
+			started = append(started, ex)
+		}
+		s.mu.Unlock()
+		for _, ex := range started {
+			ex.launch()
+		}
+		synctest.Wait()
+		s.mu.Lock()
+		atWork := s.mu.executed
+		s.mu.Unlock()
+		requireDrains(t, b)
+		require.Len(t, started, 2)
+		require.Greater(t, atWork, 2, "those that get one start others")
+	})
+}
+
+func TestProducersThatLeftOneEachMakeOneClaimOfBriefHandlers(t *testing.T) {
+	const producers = 16
+	synctest.Test(t, func(t *testing.T) {
+		b, s := briefStage(t, 1)
+		var all [producers]*Producer
+		for i := range all {
+			all[i] = s.Producer()
+			defer all[i].Close()
+		}
+		s.mu.Lock()
+		before := s.mu.claims
+		for _, p := range all {
+			enterLocked(s, 1, &p.lane.par)
+		}
+		s.unlockAndStart()
+		requireDrains(t, b)
+		require.EqualValues(t, 1, s.mu.claims-before)
+	})
+}

@@ -373,7 +373,13 @@ func (s *Stage) handledLocked() bool {
 func (s *Stage) worthAnotherLocked() bool {
 	m := &s.mu
 	free := m.active - m.heldUp
-	if s.slow.Load() || m.batch <= 1 || m.due.Len() > 0 || free <= 0 {
+	if s.slow.Load() || free <= 0 {
+		return true
+	}
+	if free > 1 && m.active-m.executed > m.executed/4 {
+		return false // those before it still wait for a processor; each asks again when it has claimed
+	}
+	if m.batch <= 1 || m.due.Len() > 0 {
 		return true
 	}
 	if (m.keyed != nil && m.keyed.swift) || m.contended() {

@@ -366,7 +366,7 @@ func (s *Stage) claimLane(ex *executor, limit int, force bool) bool {
 // worthPoolingLocked says whether l has too few for a claim of their own, and others have
 // something.
 func (l *lane) worthPoolingLocked() bool {
-	return l.full.Len() < scattered && l.stage.mu.ready.n > 0 && l.stage.mu.quick()
+	return l.full.Len() < scattered && l.stage.mu.ready.n > 0 && l.stage.mu.per > 0 && l.stage.mu.per < briefHandler
 }
 
 // poolLanesLocked puts the few envelopes of l, and of the next lanes that have few, at the

@@ -296,7 +296,7 @@ type stageMu struct {
 	heldUp     int           // of them: those that the watchdog found held up in a handler or in settling
 	idle       []*executor   // kept for the next burst
 	per        time.Duration // service time of the last claim's envelopes
-	slowCalls  bool          // they were slow by the last stopwatch
+	timed      timedClaims
 	pace       pace
 	again      float64 // retries that an overloaded stage may still make
 	sparing    bool    // it was overloaded, and has not earned all of them since
