@@ -24,6 +24,7 @@ type keyed struct {
 	swift  bool          // one executor does best, see keyed_width.go
 	votes  int           // for that, 0 to swiftVotes
 	net    time.Duration // the service time that votes next
+	trial  swiftTrial
 	seed   maphash.Seed
 	marked bool // envelopes may have marks; in sharded mode the field has another use
 	ready  slotList

@@ -16,6 +16,11 @@ const (
 	swiftBelow = 100 * time.Nanosecond
 	swiftUpTo  = 150 * time.Nanosecond
 	swiftVotes = 16
+	// swiftTried is the service time with several slots below which a single one is tried.
+	swiftTried = 300 * time.Nanosecond
+	// Such a trial lasts for swiftTrialFor claims; swiftPause at most pass before the next.
+	swiftTrialFor = 4 * swiftVotes
+	swiftPause    = 1 << 14
 	// swiftBacklog is how many may wait at most for that: each change copies them all.
 	swiftBacklog = 1024
 	// claimCost is about what a claim takes without its handlers, if another processor has made the last one.
@@ -55,12 +60,37 @@ func (k *keyed) vote(per time.Duration, slow bool) {
 	switch {
 	case slow || (k.votes > 0 && k.holds()):
 		k.votes = 0
-	case per >= swiftUpTo:
+	case k.trial.isDue(per, k.swift) && !k.holds():
+		k.votes = swiftVotes
+	case per >= swiftUpTo || (per >= swiftBelow && k.trial.left > 0):
 		k.votes = max(0, k.votes-1)
 	case per > 0 && per < swiftBelow:
 		k.votes = min(swiftVotes, k.votes+1)
 	}
 	k.swift = (k.votes == swiftVotes && k.n <= swiftBacklog) || (k.swift && k.votes > 0)
+}
+
+// swiftTrial says when to try a single slot. With several, envelopes and the state of their keys keep changing
+// processors: where these are far apart, that alone takes a handler that does nothing beyond swiftUpTo.
+type swiftTrial struct {
+	hopes int // lead of the claims below swiftTried
+	pause int // claims that a trial waits for: more after each, fewer while a single slot lasts
+	left  int // claims of the trial under way: each that is not for a single slot is against it
+}
+
+func (t *swiftTrial) isDue(per time.Duration, swift bool) bool {
+	switch {
+	case swift:
+		t.hopes, t.pause, t.left = 0, max(0, t.pause-1), max(0, t.left-1)
+	case per <= 0 || per >= swiftTried:
+		t.hopes = max(0, t.hopes-1)
+	case t.hopes < swiftVotes+t.pause:
+		t.hopes++
+	default:
+		t.hopes, t.pause, t.left = 0, min(2*t.pause+swiftTrialFor, swiftPause), swiftTrialFor
+		return true
+	}
+	return false
 }
 
 // holds says whether some key is held.

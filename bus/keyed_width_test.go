@@ -46,6 +46,46 @@ func TestOrderedStageFollowsThePaceOfItsHandlers(t *testing.T) {
 	})
 }
 
+// Handlers may take long only because they run side by side. Whether they do, a trial tells.
+func TestOrderedStageTriesOneExecutor(t *testing.T) {
+	const n, shared = 40_000, 220 * time.Nanosecond
+	for name, tc := range map[string]struct {
+		alone       time.Duration
+		least, most int32 // calls that begin beside another
+	}{
+		"and keeps it if that is swift": {quickCall, 0, n / 4},
+		"but not if it is only quicker": {145 * time.Nanosecond, n * 7 / 10, n},
+		"and seldom if it is as slow":   {shared, n * 7 / 10, n},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+				var running, calls, beside atomic.Int32
+				s := bustest.Stage(t, b, "s", bus.StageConfig{Order: bus.ByKey, Concurrency: 2}, func(context.Context, *bus.Envelope) error {
+					defer running.Add(-1)
+					alone := running.Add(1) == 1
+					if !alone {
+						beside.Add(1)
+					}
+					switch {
+					case calls.Add(1) < 2000: // it begins with several slots
+						time.Sleep(2 * shared)
+					case alone:
+						time.Sleep(tc.alone)
+					default:
+						time.Sleep(shared)
+					}
+					return nil
+				})
+				bustest.Start(t, b)
+				publishOverKeys(t, s, n)
+				bustest.Drain(t, b)
+				require.GreaterOrEqual(t, beside.Load(), tc.least)
+				require.LessOrEqual(t, beside.Load(), tc.most)
+			})
+		})
+	}
+}
+
 func quickAck(context.Context, *bus.Envelope) error {
 	time.Sleep(quickCall)
 	return nil
