@@ -4,8 +4,8 @@ import "time"
 
 // From a claim to its end an executor may wait for a processor, or give it away at the lock of a next stage. Among many
 // executors a small claim of quick handlers then looks like slow ones: claims fall to one, more executors are started,
-// and each waits longer still. So where several are at work, small claims are sized by the time of their calls alone.
-// Statistics, shedder and credits keep to the whole time, for which the executor was taken.
+// and each waits longer still. So in a busy stage small claims are sized by the time of their calls alone; an
+// envelope that comes alone does not pay for that. Statistics, shedder and credits keep to the whole time, for which the executor was taken.
 
 // stopwatch times the calls of one claim.
 type stopwatch struct {
@@ -20,9 +20,8 @@ const slowCallsRetimed = 8
 // and for callbacks do limit the stage, and have to count.
 func (ex *executor) setStopwatchLocked() {
 	s, m := ex.stage, &ex.stage.mu
-	ex.stopwatch = stopwatch{
-		on: m.active > 1 && ex.size < tellingClaim && (!m.timed.slow || ex.seq%slowCallsRetimed == 0) && !ex.timed && !ex.crowds && s.bus.cfg.Journal == nil,
-	}
+	doubtful := ex.size < tellingClaim && (!m.timed.slow || ex.seq%slowCallsRetimed == 0) && (m.active > 1 || s.backlogLocked() > 0)
+	ex.stopwatch = stopwatch{on: doubtful && !ex.timed && !ex.crowds && s.bus.cfg.Journal == nil}
 }
 
 // workTimed is workAll by the stopwatch.

@@ -59,16 +59,18 @@ func TestAWaitForAProcessorDoesNotMakeAStageSlow(t *testing.T) {
 	}
 }
 
-func TestNoStopwatchRunsBesideWhatLimitsAStage(t *testing.T) {
+func TestAStopwatchRunsInABusyStageThatNothingElseLimits(t *testing.T) {
 	for name, limit := range map[string]func(*executor){
 		"":          func(*executor) {},
+		"all alone": func(ex *executor) { ex.stage.mu.active = 1 },
+		"a backlog": func(ex *executor) { ex.stage.mu.active, ex.stage.mu.laned = 1, 1 },
 		"a journal": func(ex *executor) { ex.stage.bus.cfg.Journal = struct{ Journal }{} },
 		"callbacks": func(ex *executor) { ex.crowds = true },
 	} {
 		ex := &executor{stage: &Stage{bus: &Bus{}, mu: stageMu{active: 2}}, size: 1}
 		limit(ex)
 		ex.setStopwatchLocked()
-		require.Equal(t, name == "", ex.stopwatch.on, name)
+		require.Equal(t, name == "" || name == "a backlog", ex.stopwatch.on, name)
 	}
 }
 
