@@ -5,7 +5,8 @@ import "time"
 // From a claim to its end an executor may wait for a processor, or give it away at the lock of a next stage. Among many
 // executors a small claim of quick handlers then looks like slow ones: claims fall to one, more executors are started,
 // and each waits longer still. So in a busy stage small claims are sized by the time of their calls alone; an
-// envelope that comes alone does not pay for that. Statistics, shedder and credits keep to the whole time, for which the executor was taken.
+// envelope that comes alone does not pay for that. Statistics and the stage's pace, by which shedder and
+// credits measure it, keep to the whole time for which the executor was taken.
 
 // stopwatch times the calls of one claim.
 type stopwatch struct {
@@ -32,6 +33,13 @@ func (ex *executor) workTimed() {
 	ex.stopwatch.took = time.Duration(clock.Now() - began)
 }
 
+// countSettling gives the stopwatch up if settling may wait for a hook, which does limit the stage. ex may be nil.
+func (ex *executor) countSettling(mayWait bool) {
+	if mayWait && ex != nil {
+		ex.stopwatch = stopwatch{}
+	}
+}
+
 // timedClaims is what a stage has learnt by stopwatches.
 type timedClaims struct {
 	slow     bool          // the calls of the last one were
@@ -46,5 +54,8 @@ func (t *timedClaims) note(call, overhead time.Duration) {
 // leastShare is how many a claim takes however many executors share what waits: so that its overhead is a tenth,
 // but no more than are handled before another executor would be awake.
 func (m *stageMu) leastShare() int {
-	return int(max(1, min(10*m.timed.overhead, slowHandler)/max(1, m.per)))
+	if m.per <= 0 { // not known, as after a Tune
+		return 1
+	}
+	return int(max(1, min(10*m.timed.overhead, slowHandler)/m.per))
 }

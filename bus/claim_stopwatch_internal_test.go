@@ -120,10 +120,13 @@ func TestClaimsAreNotSharedBelowTheirOverhead(t *testing.T) {
 			enterLocked(s, 16, nil)
 			s.mu.active += 8
 			share := s.shareLocked()
+			s.mu.per = 0
+			unknown := s.shareLocked()
 			s.mu.active -= 8
 			s.unlockAndStart()
 			requireDrains(t, b)
 			require.Equal(t, want, share, "with an overhead of %v", overhead)
+			require.Equal(t, 2, unknown, "while the service time is not known")
 		})
 	}
 }

@@ -160,9 +160,8 @@ func (d *departure) fail(e *Envelope, why reason.Reason) {
 // letterHops ends what s has acknowledged and could not send on. by has handled them, or is nil.
 func (s *Stage) letterHops(failed []failedHop, by *executor, resv *reservations, t *tally) {
 	resv.giveBack()
-	if s.bookHops(by, t); by != nil {
-		by.stopwatch = stopwatch{} // a slow hook limits the stage
-	}
+	s.bookHops(by, t)
+	by.countSettling(true)
 	for i := range failed {
 		s.letterHop(&failed[i].env, failed[i].why)
 	}

@@ -166,6 +166,7 @@ func (ex *executor) next() (then *executor, ok bool) {
 	s.finishLocked(ex, end)
 	if len(s.mu.lots) > 0 && s.shed == nil { // else along with its own shedder
 		s.tellLotsLocked(now)
+		now = s.bus.clock.Touch()
 	}
 	if ex.mayLeaveLocked() {
 		return s.leaveLocked(ex), false

@@ -60,9 +60,9 @@ func (k *keyed) vote(per time.Duration, slow bool) {
 	switch {
 	case slow || (k.votes > 0 && k.holds()):
 		k.votes = 0
-	case k.trial.isDue(per, k.swift) && !k.holds():
+	case k.n <= swiftBacklog && k.trial.isDue(per, k.swift) && !k.holds():
 		k.votes = swiftVotes
-	case per >= swiftUpTo || (per >= swiftBelow && k.trial.left > 0):
+	case per >= swiftUpTo || (per >= swiftBelow && k.swift && k.trial.left > 0):
 		k.votes = max(0, k.votes-1)
 	case per > 0 && per < swiftBelow:
 		k.votes = min(swiftVotes, k.votes+1)
@@ -79,9 +79,11 @@ type swiftTrial struct {
 }
 
 func (t *swiftTrial) isDue(per time.Duration, swift bool) bool {
-	switch {
-	case swift:
+	if swift {
 		t.hopes, t.pause, t.left = 0, max(0, t.pause-1), max(0, t.left-1)
+		return false
+	}
+	switch t.left = 0; {
 	case per <= 0 || per >= swiftTried:
 		t.hopes = max(0, t.hopes-1)
 	case t.hopes < swiftVotes+t.pause:

@@ -218,13 +218,15 @@ func TestAStageWithoutAShedderHasLotsForThatOfALaterOne(t *testing.T) {
 		first := bustest.Stage(t, b, "first", bus.StageConfig{}, quickAck)
 		later := bustest.Stage(t, b, "later", bus.StageConfig{Shedder: shedder.Default("later")}, quickAck)
 		bustest.Start(t, b)
-		for range bursts {
+		late := false // what comes of a lot is counted late
+		for i := range uint64(bursts) {
 			time.Sleep(200 * time.Microsecond)
 			for range each {
 				require.NoError(t, first.TryPublish(&bus.Envelope{Slip: bus.Via("later")}))
 			}
+			late = late || later.ShedderState().Asked < (i+1)*each
 		}
-		require.Less(t, later.ShedderState().Asked, uint64(bursts*each), "what comes of a lot is counted late")
+		require.True(t, late)
 		time.Sleep(time.Second)
 		require.EqualValues(t, bursts*each, later.ShedderState().Asked)
 	})

@@ -54,6 +54,7 @@ func (ex *executor) endWhole(items []Envelope) bool {
 	}
 	ex.tally.completed[copyIndex(&items[0])] += uint64(len(items))
 	if par != nil {
+		ex.countSettling(par.group.tells)
 		par.group.end(ex.stage, span(first, first+len(items)))
 	}
 	return true
@@ -143,6 +144,7 @@ func (s *Stage) settleChunk(by *executor, c *chunk, a, b int, resv *reservations
 				continue
 			}
 			t.completed[1]++
+			by.countSettling(e.par.group.tells)
 			group.add(s, e, resv)
 		case e.Slip.route == nil:
 			t.completed[0]++
