@@ -109,7 +109,7 @@ func (ex *executor) callTimed(e *Envelope) error {
 	ex.deadline = e.deadline
 	now := s.bus.clock.Coarse()
 	if ex.timed || s.slow.Load() || (ex.timeout > 0 && ex.timeout < soon) || (e.deadline != 0 && e.deadline-s.bus.epoch-now < int64(soon)) {
-		now = s.bus.clock.Tick()
+		now = s.bus.clock.Touch()
 		ex.begun.Store(now)
 	}
 	if err := ex.tooLate(e, now); err != nil {

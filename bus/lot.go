@@ -117,9 +117,9 @@ func (l *lane) publish(ctx context.Context, e *Envelope, over bool) error {
 }
 
 // cleared says whether e may enter like one in a bus without shedders and deadlines:
-// its deadline is far, and each shedder on its way would let it in.
+// its deadline has not passed, and if there are shedders on its way it is far, and each would let it in.
 //
-// hot: 0 allocs, no locks, no time while the lot lasts
+// hot: 0 allocs, no locks, no time while the lot lasts and the deadline is far
 func (l *lane) cleared(e *Envelope) bool {
 	s := l.stage
 	l.taken = nil
@@ -129,11 +129,11 @@ func (l *lane) cleared(e *Envelope) bool {
 	}
 	now := s.stampHere()
 	left := s.bus.timeLeft(e, now)
+	if !s.asksShedders(e, g) {
+		return s.bus.inTime(e, left)
+	}
 	if left < soon {
 		return false
-	}
-	if !s.asksShedders(e, g) {
-		return true
 	}
 	a, lasts := l.lots.pick(e, now)
 	if a == nil || (!lasts && !a.renew(s, e, now)) || left < soon+a.way || !a.take(e) {
@@ -149,6 +149,11 @@ func (b *Bus) timeLeft(e *Envelope, now int64) time.Duration {
 		return maxDuration
 	}
 	return time.Duration(e.deadline - b.epoch - now)
+}
+
+// inTime says that the deadline of e has not passed, of which so much is left by the coarse clock.
+func (b *Bus) inTime(e *Envelope, left time.Duration) bool {
+	return left >= soon || !b.expired(e.deadline, b.clock.Now())
 }
 
 // ended says whether the lot is used up or over, or some shedder wants to be asked

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// publishCleared publishes e, with a ctx that lasts, if its deadline is far, and each shedder on its way would
-// let it in. done is false, and nothing has happened, if that has to be looked at for e by
+// publishCleared publishes e, with a ctx that lasts, if it is cleared as for a lane.
+// done is false, and nothing has happened, if that has to be looked at for e by
 // itself.
 //
 // hot: 0 allocs, no time while a lot lasts and handlers are fast
@@ -17,13 +17,10 @@ func (s *Stage) publishCleared(ctx context.Context, e *Envelope, par *parent, g 
 	}
 	now := s.stampHere()
 	left := s.bus.timeLeft(e, now)
-	if left < soon {
-		return false, nil
-	}
-	if !asks {
+	if !asks && s.bus.inTime(e, left) {
 		return true, s.enter(ctx, e, par)
 	}
-	return s.enterByLot(e, par, left, now), nil
+	return left >= soon && s.enterByLot(e, par, left, now), nil
 }
 
 // asksShedders says whether there may be one on the way of e, by the gates of s.
