@@ -24,7 +24,8 @@ type group struct {
 	plain     members       // publishes that need no more than to be counted when they complete
 	ended     sharedMembers // publishes that somebody has taken on to end
 	lagged    sharedMembers // plain ones of which a copy did not fit, see fanout_lag.go
-	travels   bool          // some go on from the topic, and any of several subscribers may be the last
+	onward    bool          // some go on from the topic, or are copies of such
+	travels   bool          // and any of several subscribers may be the last
 	tells     bool          // the end of one may have to wait for the journal or a hook
 	anyFailed atomic.Bool
 	refs      atomic.Int32 // copies whose end has not been booked
@@ -106,7 +107,8 @@ func (ex *executor) fanOut() {
 		g.c.Append(c, c.Rd, c.N)
 	}
 	g.plain = s.plainOnes(g.c)
-	g.travels = len(subs) > 1 && g.plain.count() < n && slices.ContainsFunc(c.Items[c.Rd:c.N], func(e Envelope) bool { return e.Slip.route != nil })
+	g.onward = g.plain.count() < n && slices.ContainsFunc(c.Items[c.Rd:c.N], goesOnward)
+	g.travels = g.onward && len(subs) > 1
 	g.tells = s.bus.cfg.Journal != nil || (s.bus.tellsOfEnds() && g.plain.count() < n && slices.ContainsFunc(c.Items[c.Rd:c.N], goesBeyond))
 	g.ended, g.lagged = sharedMembers{}, sharedMembers{}
 	g.refs.Store(int32(n * len(subs)))
@@ -122,6 +124,11 @@ func (ex *executor) fanOut() {
 	ex.detachLocked()
 	s.mu.Unlock()
 	g.deal(&ex.ids)
+}
+
+// goesOnward says whether a publish hops when its copies have ended, or is the copy of one in such a group.
+func goesOnward(e Envelope) bool {
+	return e.Slip.route != nil || (e.flags&flagCopy != 0 && e.par.group.onward)
 }
 
 // goesBeyond says whether a publish may hop when its copies have ended, or be the copy of one that does.
@@ -398,6 +405,7 @@ func (s *Stage) abandonCopies(topic *Stage, c *chunk) {
 		s.endLocked(e, Abandoned, reason.Shutdown)
 		s.mu.Unlock()
 		e.notDelivered()
+		s.noteGivenUp(e)
 		s.bus.finish(e, Result{End: Abandoned, Reason: reason.Shutdown, Stage: s.name})
 		s.bus.told()
 	}

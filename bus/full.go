@@ -197,6 +197,9 @@ func (s *Stage) refuseWaiter() error {
 // s.mu.
 func (s *Stage) waitInLine(ctx context.Context, w *waiter) error {
 	hopTimeout := s.mu.cfg.HopTimeout
+	if gates(s.gates.Load())&gatePaused != 0 { // it may have been since w passed the gates
+		s.answerOutsideLocked(reason.Paused)
+	}
 	s.unlockAndStart()
 
 	limit, began := time.Duration(0), int64(0)

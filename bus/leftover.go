@@ -37,16 +37,22 @@ func (s *Stage) causedByShutdown(err error) (is bool) {
 // abandonedAfter tells of e, which was counted as abandoned for such an error, and notes it for the report.
 func (s *Stage) abandonedAfter(e *Envelope, err error) {
 	b := s.bus
-	b.mu.Lock()
-	if len(b.mu.givenUp) < maxListed {
-		b.mu.givenUp = append(b.mu.givenUp, AbandonedInfo{Stage: s.name, ID: e.id, TextID: e.TextID()})
-	}
-	b.mu.Unlock()
+	s.noteGivenUp(e)
 	if b.cfg.Journal != nil {
 		s.journalEnd(e, Abandoned, reason.Shutdown)
 	}
 	b.finish(e, Result{End: Abandoned, Reason: reason.Shutdown, Stage: s.name, Err: err})
 	b.told()
+}
+
+// noteGivenUp lists e for the report, which the end of the bus does not find in s.
+func (s *Stage) noteGivenUp(e *Envelope) {
+	b := s.bus
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if len(b.mu.givenUp) < maxListed {
+		b.mu.givenUp = append(b.mu.givenUp, AbandonedInfo{Stage: s.name, ID: e.id, TextID: e.TextID()})
+	}
 }
 
 // droppedAll is dropped for several, of which the journal is told at once.

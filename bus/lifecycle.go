@@ -267,7 +267,10 @@ func (b *Bus) conclude(ctx context.Context, began int64, cuts bool) *Report {
 	b.over.Store(true)
 	b.abandonLate()
 	b.cancel(errBusClosed)
-	toldAll := b.callbacks.wait(ctx, b.cutNow) || ((cuts || len(r.Abandoned) > 0) && b.callbacks.waitBriefly(ctx))
+	b.mu.Lock()
+	abandons := len(r.Abandoned)+len(b.mu.givenUp) > 0
+	b.mu.Unlock()
+	toldAll := b.callbacks.wait(ctx, b.cutNow) || ((cuts || abandons) && b.callbacks.waitBriefly(ctx))
 	r.Callbacks, r.calling = b.callbacks.pending(), !toldAll
 	if r.calling {
 		r.StuckCallback = b.callbacks.current()

@@ -72,6 +72,24 @@ func TestWhatTravelsOnFromATopicKeepsItsOrder(t *testing.T) {
 	})
 }
 
+func TestWhatTravelsOnFromATopicOfATopicKeepsItsOrder(t *testing.T) {
+	requireOrderBehind(t, func(t *testing.T, b *bus.Bus) *bus.Stage {
+		c := bus.StageConfig{Delivery: bus.PubSub, Batch: 8}
+		outer := bustest.Stage(t, b, "topic", c, nil)
+		inner := must(outer.Subscribe("inner", c, bus.LagWait, nil))
+		late := must(inner.Subscribe("late", bus.StageConfig{Batch: 8}, bus.LagWait, ack))
+		late.Suspend(bus.Hold{})
+		must(inner.Subscribe("slow", bus.StageConfig{Batch: 1}, bus.LagWait, func(_ context.Context, e *bus.Envelope) error {
+			if e.Payload == 1 {
+				late.Resume("")
+			}
+			time.Sleep(10 * time.Millisecond)
+			return nil
+		}))
+		return outer
+	})
+}
+
 func TestATopicWaitsWhileWhatTravelsOnIsHeldUp(t *testing.T) {
 	for _, order := range []bus.Order{bus.Unordered, bus.InOrder} {
 		bustest.Run(t, bus.Config{Journal: &advanceJournal{func() { time.Sleep(5 * time.Millisecond) }}}, func(t *testing.T, b *bus.Bus) {

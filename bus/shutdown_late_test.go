@@ -95,3 +95,43 @@ func TestCloseWaitsUntilCopiesAreBooked(t *testing.T) {
 		require.Zero(t, must(b.Shutdown(t.Context())).Stats.Copies.Pending)
 	})
 }
+
+func TestAPublishThatAPauseOvertakesDoesNotWait(t *testing.T) {
+	for _, full := range []bus.FullPolicy{bus.Block, bus.Credit} {
+		for _, shards := range []int{0, 2} {
+			bustest.Run(t, bus.Config{Shards: shards, Tracer: doorTracer{}}, func(t *testing.T, b *bus.Bus) {
+				s := bustest.Stage(t, b, "s", bus.StageConfig{Capacity: 1, Full: full, NoHandler: bus.NoHandlerHold}, nil)
+				bustest.Start(t, b)
+				require.NoError(t, s.TryPublish(&bus.Envelope{}))
+				answer := make(chan error, 1)
+				go func() { answer <- s.Publish(t.Context(), &bus.Envelope{Payload: 2 * time.Second}) }()
+				time.Sleep(time.Second)
+				b.Pause(bus.Hold{})
+				time.Sleep(time.Hour)
+				require.NoError(t, s.Handle(ack))
+				require.ErrorIs(t, <-answer, bus.ErrPaused)
+			})
+		}
+	}
+}
+
+func TestAReportNamesCopiesThatCameAtTheEnd(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		topic := topicOf(t, b, bus.StageConfig{})
+		subscribe(t, topic, "sub", bus.StageConfig{}, bus.LagWait, ack)
+		bustest.Start(t, b)
+		var told atomic.Bool
+		require.NoError(t, topic.TryPublish(&bus.Envelope{
+			Payload: stuckClone{func() { time.Sleep(1500 * time.Millisecond) }},
+			OnDone:  func(bus.Result) { time.Sleep(time.Millisecond); told.Store(true) },
+		}))
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		r, _ := b.Shutdown(ctx)
+		inTime := told.Load()
+		time.Sleep(time.Second)
+		require.EqualValues(t, 1, r.Stats.Abandoned)
+		require.Len(t, r.Abandoned, 1)
+		require.True(t, inTime, "its callback is waited for")
+	})
+}
