@@ -226,3 +226,22 @@ func TestARetryFromTheMidstOfAClaimKeepsItsOwnDeadline(t *testing.T) {
 		require.EqualValues(t, 200, finish(t, b).Stats.Completed)
 	})
 }
+
+// A redrive would handle it.
+func TestWhatHasExpiredIsNoLetterWhenTheHandlerGoes(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{}, ack)
+		bustest.Start(t, b)
+		s.Suspend(bus.Hold{})
+		for _, left := range []time.Duration{time.Second, time.Hour} {
+			var e bus.Envelope
+			e.SetDeadline(time.Now().Add(left))
+			require.NoError(t, s.TryPublish(&e))
+		}
+		time.Sleep(time.Minute)
+		require.NoError(t, s.RemoveHandler())
+		st := bustest.Drain(t, b).Stats
+		require.EqualValues(t, 1, st.Dropped[reason.Expired])
+		require.Len(t, b.Letters().List(bus.LetterFilter{}), 1)
+	})
+}

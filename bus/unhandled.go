@@ -89,8 +89,7 @@ func (s *Stage) letterQueued() {
 	letter := func() {
 		defer s.endLettering()
 		for i := range queued {
-			queued[i].notDelivered()
-			s.toLetter(&queued[i], letterCause{why: reason.NoHandler, stage: s.name, err: ErrNoHandler})
+			s.endUnhandled(&queued[i])
 		}
 	}
 	if s.bus.tellsOfEnds() || s.bus.changing() {
@@ -98,6 +97,19 @@ func (s *Stage) letterQueued() {
 		return
 	}
 	letter()
+}
+
+// endUnhandled makes a dead letter of e, which has left the queue, unless it has expired: a redrive would handle it.
+func (s *Stage) endUnhandled(e *Envelope) {
+	if e.deadline == 0 || !s.bus.expired(e.deadline, s.bus.clock.Now()) {
+		e.notDelivered()
+		s.toLetter(e, letterCause{why: reason.NoHandler, stage: s.name, err: ErrNoHandler})
+		return
+	}
+	s.mu.Lock()
+	s.endLocked(e, Dropped, reason.Expired)
+	s.mu.Unlock()
+	s.dropped(e, reason.Expired)
 }
 
 // endLettering ends what letterQueued has begun, and calls it again for what has come meanwhile.
