@@ -444,7 +444,7 @@ func (s *Stage) shedInside(e *Envelope, onward Slip, hop bool) reason.Reason {
 	a.on = onward.wayOn(s.bus)
 	a.inside, a.hop = true, hop
 	v, at := a.visit(s, e, false)
-	admitted = at == nil && (a.pushOut < 0 || s.pushOut(a.pushOut))
+	admitted = at == nil && (a.pushOut < 0 || !hop || s.pushOut(a.pushOut)) // a retry has its place, and may never come
 	if admitted {
 		return reason.None
 	}

@@ -431,3 +431,44 @@ func TestPushOutWaitsForTheWay(t *testing.T) {
 		bustest.RequireBalanced(t, b)
 	})
 }
+
+func TestNobodyIsPushedOutForARetryThatDoesNotCome(t *testing.T) {
+	config := func(limit int, pull bool) bus.StageConfig {
+		return bus.StageConfig{
+			Classes: []bus.Class{{Name: "high"}, {Name: "low"}}, ShedInside: true, Pull: pull, Retry: retry.Policy{MaxAttempts: 3},
+			Shedder: must(shedder.New(shedder.Config{Policy: must(shedder.NewFixed(limit))})),
+		}
+	}
+	t.Run("cancelled", func(t *testing.T) {
+		bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "s", config(3, false), func(ctx context.Context, e *bus.Envelope) error {
+				if e.Meta.Class == "high" {
+					<-ctx.Done()
+				}
+				return ctx.Err()
+			})
+			bustest.Start(t, b)
+			for _, class := range []string{"high", "low", "low"} {
+				require.NoError(t, s.TryPublish(ofClass(class)))
+				synctest.Wait()
+			}
+			require.True(t, s.Cancel(s.InFlight()[0].ID))
+			require.Zero(t, bustest.Drain(t, b).Stats.Dropped[reason.PushedOut])
+		})
+	})
+	t.Run("settled before", func(t *testing.T) {
+		bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+			s := must(b.Stage("s", config(2, true)))
+			bustest.Start(t, b)
+			require.NoError(t, s.TryPublish(ofClass("high")))
+			l := must(s.TryReceive())
+			require.NoError(t, l.Ack())
+			for range 2 {
+				require.NoError(t, s.TryPublish(ofClass("low")))
+			}
+			require.ErrorIs(t, l.Nack(nil), bus.ErrSettled)
+			_ = b.Close() // it tells of those that wait
+			require.Zero(t, bustest.RequireBalanced(t, b).Dropped[reason.PushedOut])
+		})
+	})
+}

@@ -135,7 +135,8 @@ type StageConfig struct {
 	Shedder *shedder.Shedder
 	// ShedInside asks the Shedder about arriving hops and about retries, too:
 	// those that it refuses become dead letters with the reason shed. It is not
-	// told their Sender: fairness acts at the door alone. Hops do not wait at its
+	// told their Sender: fairness acts at the door alone. A retry is asked about while its failed call
+	// still counts as in service, and pushes nobody out. Hops do not wait at its
 	// bound then. The default law still refuses at the door what it can foresee there,
 	// and inside what it could not: work for a small branch or a hot key that handlers choose.
 	// The policy is asked with accepted work in hand: if it calls runtime.Goexit, which
