@@ -275,7 +275,7 @@ func (b *Batch) enterLocked(k int) {
 // feedLocked lets the first k envelopes of the batch in, which waits for room and has
 // got as many places; it reports whether that was all of it.
 func (b *Batch) feedLocked(k int) bool {
-	now := b.stage.stamp()
+	now := b.stage.stampHere()
 	for i := b.c.Rd; i < b.c.Rd+k; i++ {
 		b.c.Items[i].entered = now
 	}

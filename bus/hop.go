@@ -372,7 +372,7 @@ func (s *Stage) admitArrivalLocked(a *arrival) {
 		kind = EdgeCopy
 	}
 	s.cameLocked(a.from, kind, 1)
-	a.env.entered = s.stamp()
+	a.env.entered = s.stampHere()
 	s.enqueueLocked(&a.env)
 	s.noteLocked(a.from, 1, kind == EdgeCopy)
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -113,4 +114,29 @@ func TestLeaseBehindWhatHasExpired(t *testing.T) {
 			require.NoError(t, l.Ack())
 		})
 	}
+}
+
+func TestAParkedHopEntersAnIdleStageAtThePresentTime(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		c := bus.StageConfig{Capacity: 1, Retry: retry.Policy{MaxAttempts: 2, MaxElapsed: time.Second}}
+		s := bustest.Stage(t, b, "s", c, func(_ context.Context, e *bus.Envelope) error {
+			if e.Payload == "parked" && e.Attempt() == 1 {
+				return errFails
+			}
+			return nil
+		})
+		from := bustest.Stage(t, b, "from", bus.StageConfig{}, ack)
+		bustest.Start(t, b)
+		must(s.Call(t.Context(), &bus.Envelope{})) // it is known to be fast now
+		synctest.Wait()
+		s.Suspend(bus.Hold{})
+		for _, p := range []string{"queued", "above the capacity", "parked"} {
+			require.NoError(t, from.TryPublish(&bus.Envelope{Payload: p, Slip: bus.Via("s")}))
+			synctest.Wait()
+		}
+		time.Sleep(4 * time.Second)
+		require.NoError(t, s.Tune(func(c *bus.StageConfig) { c.Capacity = 8 }))
+		s.Resume("")
+		require.Zero(t, bustest.Drain(t, b).Stats.DeadLettered)
+	})
 }
