@@ -148,3 +148,24 @@ func TestRegistrationNamesAllFaultsAtOnce(t *testing.T) {
 		require.Len(t, b.Stages(), 1)
 	})
 }
+
+func TestAFullTopicBlamesNoSubscriberThatKeepsUp(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		bustest.Stage(t, b, "next", bus.StageConfig{Capacity: 1, NoHandler: bus.NoHandlerHold}, nil)
+		later, onward := must(b.Stage("later", bus.StageConfig{Delivery: bus.PubSub, Capacity: 2})), topicOf(t, b, bus.StageConfig{Capacity: 2})
+		subscribe(t, later, "sub", bus.StageConfig{}, bus.LagWait, ack)
+		subscribe(t, onward, "sub", bus.StageConfig{}, bus.LagWait, ack)
+		bustest.Start(t, b)
+		var err error
+		for range 2 {
+			must(later.PublishAfter(t.Context(), time.Minute, &bus.Envelope{}))
+		}
+		for err == nil {
+			err = onward.TryPublish(&bus.Envelope{Slip: bus.Via("next")})
+			synctest.Wait()
+		}
+		assert.ErrorContains(t, later.TryPublish(&bus.Envelope{}), "wait for their time")
+		assert.ErrorContains(t, err, `waits for room in stage "next"`)
+		_ = b.Close() // it tells of those that wait
+	})
+}

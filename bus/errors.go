@@ -157,7 +157,7 @@ func (e *RejectedError) describeReason(b *strings.Builder) {
 
 // describeFull says what has the places and what to do.
 func (e *RejectedError) describeFull(b *strings.Builder) {
-	if e.remedy == quickerSubscribers {
+	if e.remedy == quickerSubscribers && e.delayed <= e.Depth/2 && (e.jam.next == "" || e.jam.subscriber) {
 		fmt.Fprintf(b, ": %d of %d places are taken by its queue and by copies that wait for a slow subscriber, full policy %s; "+
 			"see StageStats.Lagging and the subscribers, raise Capacity, or publish less", e.Depth, e.Capacity, e.Policy)
 		return

@@ -52,6 +52,7 @@ func (s *Stage) remedy() remedy {
 type jam struct {
 	next, head string // "" if there is none
 	remedy     remedy // of the head
+	subscriber bool   // next is one of the stage's
 }
 
 // jam follows the stages that wait for each other, until one does not or a ring closes. No lock is needed.
@@ -60,7 +61,7 @@ func (s *Stage) jam() jam {
 	if head == nil {
 		return jam{}
 	}
-	passed := []string{s.name, head.name}
+	passed, subscriber := []string{s.name, head.name}, s.mu.topic != nil && s.mu.topic.waitsFor(cmp.Or(head.whole, head)) // topic is immutable
 	for head.stopped.Load() == uint32(notStopped) {
 		to := head.inTheWay()
 		if to == nil || !to.shutsHopsOut() || slices.Contains(passed, to.name) {
@@ -68,5 +69,5 @@ func (s *Stage) jam() jam {
 		}
 		head, passed = to, append(passed, to.name)
 	}
-	return jam{next: passed[1], head: head.name, remedy: head.remedy()}
+	return jam{next: passed[1], head: head.name, remedy: head.remedy(), subscriber: subscriber}
 }
