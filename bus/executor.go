@@ -38,6 +38,7 @@ type executor struct {
 	timeout  time.Duration
 	deadline int64 // of the envelope before its call, if that is timed
 
+	gaveUp   uint64     // the envelope of its latest failure, if that was its end; guarded by stage.mu
 	pass     *passage   // its stage has moved since it began; guarded by stage.mu
 	place    *placement // of its stage when the claim was made: the keys are its part's by that; nil without shards
 	permit   permitSet
@@ -164,16 +165,9 @@ func (ex *executor) next() (then *executor, ok bool) {
 		}
 	}
 	s.finishLocked(ex, end)
-	if len(s.mu.lots) > 0 && s.shed == nil { // else along with its own shedder
-		s.tellLotsLocked(now)
-		now = s.bus.clock.Touch()
-	}
+	now = ex.tellSheddersLocked(now) // first: a policy may end the goroutine
 	if ex.mayLeaveLocked() {
 		return s.leaveLocked(ex), false
-	}
-	if ex.fed.N > 0 {
-		ex.tellShedderLocked() // first: the policy may end the goroutine
-		now = s.bus.clock.Touch()
 	}
 	past := ex.pass
 	ex.pass = nil

@@ -27,6 +27,7 @@ type Hooks struct {
 	// DeadLetter is called for every dead letter, before its Result is given. While it, or the
 	// Journal, holds up 1,024 envelopes of a stage whose lease, hop or delay has run out, each
 	// further one takes a place there until it returns: a hook that publishes to that stage should not wait without a limit.
+	// Nor should it for the stage that a failed hop comes from: a change of that one's shards or Concurrency stops it until the hook returns.
 	DeadLetter func(LetterInfo)
 	// Panic is called after a handler, callback or hook panicked.
 	Panic func(PanicInfo)

@@ -62,12 +62,20 @@ func (k *keyed) vote(per time.Duration, slow bool) {
 		k.votes = 0
 	case k.n <= swiftBacklog && k.trial.isDue(per, k.swift) && !k.holds():
 		k.votes = swiftVotes
-	case per >= swiftUpTo || (per >= swiftBelow && k.swift && k.trial.left > 0):
+	case per >= k.against():
 		k.votes = max(0, k.votes-1)
 	case per > 0 && per < swiftBelow:
 		k.votes = min(swiftVotes, k.votes+1)
 	}
 	k.swift = (k.votes == swiftVotes && k.n <= swiftBacklog) || (k.swift && k.votes > 0)
+}
+
+// against is the service time from which a claim votes against a single slot.
+func (k *keyed) against() time.Duration {
+	if k.swift && k.trial.left > 0 {
+		return swiftBelow
+	}
+	return swiftUpTo
 }
 
 // swiftTrial says when to try a single slot. With several, envelopes and the state of their keys keep changing

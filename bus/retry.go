@@ -67,6 +67,7 @@ func (s *Stage) refuseLocked(ex *executor, e *Envelope, err error, o outcome, ca
 			v = judgement{do: judgeDrop, why: reason.Canceled}
 		}
 	}
+	ex.gaveUp = 0
 	switch v.do {
 	case judgeAgain:
 		if faults.On(faults.RetryToTail) {
@@ -95,14 +96,14 @@ func (s *Stage) refuseLocked(ex *executor, e *Envelope, err error, o outcome, ca
 	case judgeDrop:
 		s.endLocked(e, v.end(), v.why)
 		end := *e
-		e.disp = dispGone
+		e.disp, ex.gaveUp = dispGone, e.id
 		later := wasTooLate(err) && s.dropLaterLocked(&end, v.why)
 		if s.unlockAndStart(); !later {
 			s.endedAfter(&end, v, err)
 		}
 	case judgeLetter:
 		end := *e
-		e.disp = dispGone
+		e.disp, ex.gaveUp = dispGone, e.id
 		s.unlockAndStart()
 		s.toLetter(&end, letterCause{why: v.why, stage: s.name, err: err})
 	}

@@ -37,7 +37,7 @@ func (mv *move) noteHandlers(p *Stage) {
 		w, ok := ex.pinLocked()
 		var e *Envelope
 		if ok {
-			if e = ex.handledLocked(w); e != nil {
+			if e = ex.heldUpByLocked(w); e != nil {
 				ex.pass.key = e.Key
 				mv.pass = append(mv.pass, ex.pass)
 			}
@@ -48,6 +48,15 @@ func (mv *move) noteHandlers(p *Stage) {
 			mv.awaitJob(ex.jobDone)
 		}
 	}
+}
+
+// heldUpByLocked is handledLocked, or the envelope that has ended after its call: a hook or the journal
+// may be told of that for as long as a handler takes.
+func (ex *executor) heldUpByLocked(w uint32) *Envelope {
+	if cur := claimCur(w); cur > claimSettled(w) && ex.c.Items[cur-1].id == ex.gaveUp {
+		return &ex.c.Items[cur-1]
+	}
+	return ex.handledLocked(w)
 }
 
 // awaitJob lets the stage wait until somebody has settled what an executor had

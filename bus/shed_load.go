@@ -141,6 +141,20 @@ func (s *Stage) mayRetryLocked(now int64) bool {
 	return true
 }
 
+// tellSheddersLocked tells the stage's own of the claim, or without one those further on of what has come of
+// lots. It returns the time, which is later than now if it has released the lock.
+func (ex *executor) tellSheddersLocked(now int64) int64 {
+	switch s := ex.stage; {
+	case ex.fed.N > 0:
+		ex.tellShedderLocked()
+	case len(s.mu.lots) > 0 && s.shed == nil:
+		s.tellLotsLocked(now)
+	default:
+		return now
+	}
+	return ex.stage.bus.clock.Touch()
+}
+
 // tellShedderLocked hands it over. The lock is released meanwhile; the executor
 // is between two claims.
 func (ex *executor) tellShedderLocked() {

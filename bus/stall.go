@@ -22,6 +22,7 @@ type loopWatch struct {
 	by    *executor // who had the loop at the last look
 	seen  uint64    // its claim
 	word  uint32    // how far it was
+	start int64     // as look has said
 	since int64     // since when that has not changed
 }
 
@@ -182,7 +183,8 @@ func (w *loopWatch) judge(now, limit int64, lent bool) bool {
 	if ex != nil {
 		seq, word, start = ex.look()
 	}
-	if start == 0 || ex != w.by || seq != w.seen || claimCur(word) != claimCur(w.word) { // others change the rest of the word
+	retried := start != w.start && claimCur(word) == claimLim(word)                                                  // at the end of a claim others get the loop in between
+	if w.start = start; start == 0 || retried || ex != w.by || seq != w.seen || claimCur(word) != claimCur(w.word) { // others change the rest of the word
 		w.by, w.seen, w.word, w.since = ex, seq, word, now
 		if claimCur(word) == claimSettled(word)+1 {
 			w.since = start // the first of its claim is in the handler

@@ -216,7 +216,9 @@ func (b *Bus) tune(change func(*Config)) error {
 		}
 	}
 	was := b.Config().MaxHandlers
-	b.auto.Store(next.autoShards)
+	if b.auto.Store(next.autoShards); b.followsBeside() {
+		b.watchLoops()
+	}
 	b.live.Store(&liveConfig{maxHandlers: next.MaxHandlers, letters: next.DeadLetters})
 	b.letters.setBounds(next.DeadLetters)
 	for _, s := range b.permits.setLimit(next.MaxHandlers) {
