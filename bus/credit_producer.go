@@ -62,7 +62,8 @@ func (s *Stage) producerClass(name string) (int, error) {
 // CreditConfig.Lease; what is not spent then goes back, as it does with Close,
 // when the stage is suspended and when the bus is paused. Those who wait are
 // served by class, then by weight, then first come first served.
-// Return what is left before acquiring again, or it piles up: each grant renews the lease of all.
+// Return what is left before acquiring again, or it piles up: each grant renews the lease of all
+// (with shards, of all that the granting shard gave).
 //
 // It needs a stage with Full Credit and, as n, 1 to its window less what is left
 // to hops; an adaptive window grows for n, up to the capacity. Else, and when the producer is closed meanwhile, the error matches
@@ -188,6 +189,8 @@ func (s *Stage) checkAcquireLocked(a *account, n int) error {
 		return fault(s.where(), "Full", s.mu.cfg.Full, "must be credit to acquire credits")
 	case a.closed:
 		return fault(s.where(), "Producer", "closed", "must be open to acquire credits")
+	case n > maxCapacity: // also while nothing is granted, which says nothing of the window to come
+		return fault(s.where(), "n", n, fmt.Sprintf("must be at most %d, the largest capacity, and fit the stage's window", maxCapacity))
 	case n < 1 || n > max(1, s.mostEverLocked()) && cmp.Or(s.whole, s).info.Load().Credit.Window != CreditNone:
 		return fault(s.where(), "n", n, fmt.Sprintf("must be from 1 to %d, the most credits that the stage can grant, but for those left to hops", s.mostEverLocked()))
 	}

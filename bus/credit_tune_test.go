@@ -1,7 +1,9 @@
 package bus_test
 
 import (
+	"context"
 	"fmt"
+	"math"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -78,6 +80,39 @@ func TestNoCreditsAreGrantedAheadWhileOthersWait(t *testing.T) {
 			for range window {
 				require.NoError(t, <-served)
 			}
+		})
+	}
+}
+
+func TestAWaitForCreditsEndsWithThePolicy(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "s", credit(bus.CreditNone), ack)
+			bustest.Start(t, b)
+			p, done := s.Producer(), make(chan error, 1)
+			defer p.Close()
+			go func() { done <- p.Publish(t.Context(), &bus.Envelope{}) }()
+			time.Sleep(time.Second)
+			require.True(t, p.Blocked().Waits)
+			require.NoError(t, s.Tune(func(c *bus.StageConfig) { c.Full = bus.Block }))
+			require.NoError(t, <-done)
+			time.Sleep(time.Hour)
+			require.False(t, p.Blocked().Waits)
+			require.Equal(t, time.Second, p.Blocked().Total)
+		})
+	}
+}
+
+func TestAnAcquireThatNoWindowCanHaveDoesNotWaitForOne(t *testing.T) {
+	for _, shards := range []int{0, 1} {
+		bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "s", credit(bus.CreditNone), ack)
+			bustest.Start(t, b)
+			p := s.Producer()
+			defer p.Close()
+			ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+			defer cancel()
+			require.ErrorIs(t, p.Acquire(ctx, math.MaxInt), bus.ErrInvalid)
 		})
 	}
 }

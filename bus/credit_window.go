@@ -132,6 +132,7 @@ func (s *Stage) closeDeskLocked() {
 			w.ready <- reason.NoCredit
 		} else {
 			s.leaveTurnLocked(w)
+			w.acct.waits.end(s.bus.clock.Tick())
 			w.acct = nil
 		}
 		w = next
