@@ -338,6 +338,11 @@ func (b *Batch) moveLocked(c *chunk) *chunk {
 		l.listLocked()
 		return c
 	}
+	if m.keyed != nil && m.cfg.Full == DropOldest { // ids decide which is older, so all are of one block
+		for i := c.Rd; i < c.N; i++ {
+			c.Items[i].id = m.ids.id(s.bus)
+		}
+	}
 	return m.admitChunk(c)
 }
 

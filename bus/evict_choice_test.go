@@ -142,3 +142,28 @@ func TestATuneToDropOldestLinesUpWhatProducersHaveByAge(t *testing.T) {
 		}
 	}
 }
+
+func TestABatchEvictsItsOldestFirst(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		var evicted visits
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Capacity: 16, Concurrency: 2, Order: bus.ByKey, Full: bus.DropOldest}, ack)
+		bustest.Start(t, b)
+		aWhileAfter(t, s.TryPublish(&bus.Envelope{})) // the stage has the lower block of ids
+		s.Suspend(bus.Hold{})
+		p := s.Producer()
+		defer p.Close()
+		batch := p.Begin(32)
+		var want []string
+		for i := range 32 {
+			name, key := fmt.Sprint(i), fmt.Sprint("k", i)
+			if i < 16 {
+				key, want = "old", append(want, name)
+			}
+			*batch.Next() = *noteEvicted(&evicted, name, key)
+		}
+		_, err := batch.Publish(t.Context())
+		aWhileAfter(t, err)
+		s.Resume("")
+		require.Equal(t, want, evicted.all())
+	})
+}
