@@ -169,3 +169,20 @@ func TestAFullTopicBlamesNoSubscriberThatKeepsUp(t *testing.T) {
 		_ = b.Close() // it tells of those that wait
 	})
 }
+
+func TestAHopErrorNamesTheTimeoutThatHeld(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		gate := bustest.NewGate()
+		defer gate.Open()
+		a := bustest.Stage(t, b, "a", bus.StageConfig{EgressCap: 5}, ack)
+		next := bustest.Stage(t, b, "next", bus.StageConfig{Capacity: 1, HopTimeout: time.Hour}, gate.Handler(nil))
+		bustest.Start(t, b)
+		publish(t, next, bus.Slip{}, nil, 1, 2)
+		publish(t, a, bus.Via("next"), nil, 3, 4) // 3 gets the place above the capacity
+		require.NoError(t, next.Tune(func(c *bus.StageConfig) { c.HopTimeout = time.Second }))
+		time.Sleep(2 * time.Hour)
+		letters := b.Letters().List(bus.LetterFilter{})
+		require.Len(t, letters, 1)
+		require.Contains(t, letters[0].Error, "no room for 1h0m0s")
+	})
+}

@@ -475,10 +475,12 @@ func (t *parkTimeout) fire(now int64) {
 	s.displaceApart() // there may be something to evict by now, such as a publish that was for later
 	s.mu.Lock()
 	s.mu.arrivals.RemoveIf(&s.mu.arrPool, func(a *arrival) bool {
-		if until := a.limit(s.mu.cfg.HopTimeout); until > now {
+		until := a.limit(s.mu.cfg.HopTimeout)
+		if until > now {
 			next = min(next, until)
 			return false
 		}
+		a.until = until
 		late = append(late, *a)
 		return true
 	})
@@ -495,12 +497,12 @@ func (t *parkTimeout) fire(now int64) {
 	}
 	s.unlockAndStart()
 	for i := range late {
-		late[i].from.letterParked(&late[i].env, s)
+		late[i].from.letterParked(&late[i].env, s, time.Duration(late[i].until-late[i].since))
 	}
 }
 
 // letterParked dead-letters e, which was parked at s for room in to, or drops it if it has expired.
-func (s *Stage) letterParked(e *Envelope, to *Stage) {
+func (s *Stage) letterParked(e *Envelope, to *Stage, waited time.Duration) {
 	defer s.endsByTime()()
 	s.mu.Lock()
 	s.leaveParkedLocked(to, 1)
@@ -513,7 +515,7 @@ func (s *Stage) letterParked(e *Envelope, to *Stage) {
 	s.unlockAndStart()
 	s.toLetter(e, letterCause{
 		why: reason.HopTimeout, stage: to.name, from: s.name,
-		err: &HopError{From: s.name, To: to.name, Reason: reason.HopTimeout, Waited: to.hopTimeout()},
+		err: &HopError{From: s.name, To: to.name, Reason: reason.HopTimeout, Waited: waited},
 	})
 }
 
