@@ -180,20 +180,28 @@ func (r *run) planTrace() {
 	c := r.cfg
 	per := arrivals.PerToken(c.Trace, c.Speed, c.Load, c.Concurrency)
 	tokens := c.Trace.Generated()
-	if per == 0 && tokens > 0 { // no length, so no rate: the mean service time then
-		per = max(c.Service*time.Duration(len(c.Trace.Rows))/time.Duration(tokens), 1)
+	if tokens > 0 {
+		if c.Trace.Span() == 0 { // no length, so no rate: the mean service time then
+			per = c.Service * time.Duration(len(c.Trace.Rows)) / time.Duration(tokens)
+		}
+		per = max(per, 1)
 	}
 	span := time.Duration(float64(c.Trace.Span()) / c.Speed)
 	p := &phase{
 		name: "trace", length: span,
 		schedule: arrivals.Recorded(c.Trace.Rows, c.Speed, per),
 	}
-	if span > 0 {
-		p.rate = float64(len(c.Trace.Rows)) / span.Seconds()
-	}
+	played := len(c.Trace.Rows)
 	if c.Duration > 0 && c.Duration < span {
 		p.length = c.Duration
 		p.schedule = arrivals.Until(p.schedule, c.Duration)
+		played = 0
+		for range p.schedule {
+			played++
+		}
+	}
+	if p.length > 0 {
+		p.rate = float64(played) / p.length.Seconds()
 	}
 	r.budget = r.times(time.Duration(float64(per) * float64(tokens) / float64(len(c.Trace.Rows))))
 	r.phases = append(r.phases, p)

@@ -390,6 +390,25 @@ func TestRunPlaysATrace(t *testing.T) {
 	}
 }
 
+func TestFiguresOfATraceAreThoseOfWhatIsPlayed(t *testing.T) {
+	t.Parallel()
+	play := func(t *testing.T, speed float64, length time.Duration) *Summary {
+		t.Helper()
+		cfg := config(bus.Reject)
+		cfg.Trace, cfg.File, cfg.Shed = recorded(2, 10*time.Second), "t.csv", ShedOff
+		cfg.Speed, cfg.Load, cfg.Duration = speed, 0.001, length
+		cfg.Trace.Rows[1].Generated = 1000
+		s, err := Run(t.Context(), cfg, never, View{})
+		require.NoError(t, err)
+		checkAccount(t, s)
+		return s
+	}
+	synctest.Test(t, func(t *testing.T) {
+		assert.InDelta(t, 1, play(t, 1, time.Second).Sides[0].Phases[0].Rate, 0.001, "one row in its first second")
+		assert.Equal(t, time.Nanosecond, unMS(play(t, 1e6, 0).Trace.PerTokenMS), "the least that a token can take")
+	})
+}
+
 // A trace that is too much for the pipeline, with and without shedding.
 func TestRunComparesOnATrace(t *testing.T) {
 	t.Parallel()

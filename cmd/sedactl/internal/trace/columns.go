@@ -53,7 +53,8 @@ func (c *columns) split(line string) []string {
 		return strings.Split(line, string(c.comma))
 	}
 	r := csv.NewReader(strings.NewReader(line))
-	r.Comma, r.LazyQuotes, r.TrimLeadingSpace = c.comma, true, true
+	r.Comma, r.LazyQuotes = c.comma, true
+	r.TrimLeadingSpace = c.comma != '\t' // or it takes an empty column for space
 	fields, err := r.Read()
 	if err != nil {
 		return []string{line}

@@ -41,6 +41,7 @@ func TestReadGood(t *testing.T) {
 		"quotes":             {`"TIMESTAMP","ContextTokens","GeneratedTokens"` + "\n" + `"2023-11-16 18:17:04","110","27"` + "\n", []Row{second}},
 		"semicolons":         {"TIMESTAMP;ContextTokens;GeneratedTokens\n2023-11-16 18:17:04;110;27\n", []Row{second}},
 		"tabs":               {"TIMESTAMP\tGeneratedTokens\n2023-11-16 18:17:04\t27\n", []Row{second}},
+		"tabs and quotes":    {"TIMESTAMP\tContextTokens\tGeneratedTokens\tLatency\n\"2023-11-16 18:17:04\"\t\t27\t900\n", []Row{second}},
 		"other columns":      {"id, generated tokens, Timestamp, \n7, 27, 2023-11-16 18:17:04, \n", []Row{second}},
 		"from a spreadsheet": {header + "\n2023-11-16 18:17:04,110.0,27.0\n", []Row{second}},
 		"zones":              {header + "\n2023-11-16T18:17:04Z,110,27\n2023-11-16 20:17:04+02:00,0,0\n", []Row{second, same}},
