@@ -211,6 +211,9 @@ func sources(paths []string, dir string) ([]*source, error) {
 	}
 	for _, e := range entries {
 		path := filepath.Join(dir, e.Name())
+		if path == "-" { // which alone stands for standard input
+			path = "./-"
+		}
 		// Stat follows links: a mounted folder in a pod is made of them.
 		if info, err := os.Stat(path); err == nil && !info.Mode().IsRegular() {
 			continue

@@ -192,3 +192,12 @@ func FuzzLineReader(f *testing.F) {
 		}
 	})
 }
+
+func TestAFileOfAFolderIsNotStandardInput(t *testing.T) {
+	t.Chdir(t.TempDir())
+	require.NoError(t, os.WriteFile("-", nil, 0o600))
+	list, err := sources(nil, ".")
+	require.NoError(t, err)
+	require.Len(t, list, 1)
+	require.Equal(t, "./-", list[0].path)
+}

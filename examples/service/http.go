@@ -9,6 +9,7 @@ import (
 	"math"
 	"net/http"
 	"net/url"
+	"os"
 	"strconv"
 	"time"
 
@@ -143,12 +144,18 @@ func (s *service) serveWork(w http.ResponseWriter, r *http.Request) {
 		problem{Status: http.StatusBadRequest, Reason: reason.Invalid.String(), Detail: err.Error()}.write(w)
 		return
 	}
+	if deadline, _ := ctx.Deadline(); r.ContentLength != 0 { // a read does not look at ctx
+		_ = http.NewResponseController(w).SetReadDeadline(deadline) // without it, the server's own limit holds
+	}
 	body, err := io.Copy(io.Discard, http.MaxBytesReader(w, r.Body, s.o.maxBody))
 	if err != nil {
 		p := problem{Status: http.StatusBadRequest, Reason: reason.Invalid.String(), Detail: err.Error()}
 		if _, large := errors.AsType[*http.MaxBytesError](err); large {
 			p.Status = http.StatusRequestEntityTooLarge
 			p.Detail = fmt.Sprintf("the body has more than %d bytes, see --max-body", s.o.maxBody)
+		} else if errors.Is(err, os.ErrDeadlineExceeded) {
+			p.Status = http.StatusRequestTimeout
+			p.Detail = fmt.Sprintf("the body did not arrive within %v, see --request-timeout", s.o.requestTimeout)
 		}
 		p.write(w)
 		return

@@ -206,6 +206,19 @@ func TestDrainDoesNotWaitForUnusedConnections(t *testing.T) {
 	assert.Equal(t, exitDrained, p.exit(), "%s", &p.stderr)
 }
 
+func TestABodyThatStallsEndsWithTheRequestTimeout(t *testing.T) {
+	p := launch(t, "--request-timeout", "100ms")
+	conn, err := new(net.Dialer).DialContext(t.Context(), "tcp", strings.TrimPrefix(p.url, "http://"))
+	require.NoError(t, err)
+	defer func() { _ = conn.Close() }()
+	_, err = io.WriteString(conn, "POST /work HTTP/1.1\r\nHost: x\r\nContent-Length: 5\r\n\r\na")
+	require.NoError(t, err)
+	answer, err := io.ReadAll(conn)
+	require.NoError(t, err)
+	require.Contains(t, string(answer), "408 Request Timeout")
+	require.Contains(t, string(answer), "100ms, see --request-timeout")
+}
+
 // TestEndpointsWait: after the first signal the service is not ready but goes
 // on serving, and a second one ends that.
 func TestEndpointsWait(t *testing.T) {
