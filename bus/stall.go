@@ -183,8 +183,10 @@ func (w *loopWatch) judge(now, limit int64, lent bool) bool {
 	if ex != nil {
 		seq, word, start = ex.look()
 	}
-	retried := start != w.start && claimCur(word) == claimLim(word)                                                  // at the end of a claim others get the loop in between
-	if w.start = start; start == 0 || retried || ex != w.by || seq != w.seen || claimCur(word) != claimCur(w.word) { // others change the rest of the word
+	// A new start on the last of a claim is a retry, and others get the loop in between.
+	retried := start != w.start && claimCur(word) == claimLim(word)
+	w.start = start
+	if start == 0 || retried || ex != w.by || seq != w.seen || claimCur(word) != claimCur(w.word) { // others change the rest of the word
 		w.by, w.seen, w.word, w.since = ex, seq, word, now
 		if claimCur(word) == claimSettled(word)+1 {
 			w.since = start // the first of its claim is in the handler

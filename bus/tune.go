@@ -216,7 +216,8 @@ func (b *Bus) tune(change func(*Config)) error {
 		}
 	}
 	was := b.Config().MaxHandlers
-	if b.auto.Store(next.autoShards); b.followsBeside() {
+	b.auto.Store(next.autoShards)
+	if b.followsBeside() {
 		b.watchLoops()
 	}
 	b.live.Store(&liveConfig{maxHandlers: next.MaxHandlers, letters: next.DeadLetters})
