@@ -9,7 +9,7 @@ import (
 // done is false, and nothing has happened, if that has to be looked at for e by
 // itself.
 //
-// hot: 0 allocs, no time while a lot lasts and handlers are fast
+// hot: 0 allocs, no time while a lot lasts, handlers are fast and the deadline is far
 func (s *Stage) publishCleared(ctx context.Context, e *Envelope, par *parent, g gates) (done bool, err error) {
 	asks := s.asksShedders(e, g)
 	if s.bus.mustCheckWay(e) || (asks && !s.usesLots()) {
