@@ -54,8 +54,11 @@ func (s *Stage) cameForLocked(now int64) {
 // pulledBrisklyLocked says that more room is about to come, so that publishers need not be woken for each place.
 func (s *Stage) pulledBrisklyLocked() bool {
 	m := &s.mu
-	return m.pull != nil && m.pull.run >= briskRun && m.desk == nil && s.queuedLocked()+m.ready.n > 0
+	return m.pull != nil && m.consumersBrisk() && s.queuedLocked()+m.ready.n > 0
 }
+
+// consumersBrisk says that they come, and look at the clock, as often as fast handlers do.
+func (m *stageMu) consumersBrisk() bool { return m.pull.run >= briskRun && m.desk == nil }
 
 // receiver is a consumer that waits in Receive, or who does in AwaitRoom.
 type receiver struct {
@@ -393,16 +396,12 @@ func (s *Stage) handOut(ctx context.Context, dst []*Lease) (n, behind int, err e
 func (s *Stage) leaseLocked(ctx context.Context, now int64, expired *[]leftover) *Lease {
 	m := &s.mu
 	ex := s.claimerLocked()
-	if !s.claimLocked(ex, now, false) {
+	if !ex.claimForConsumerLocked(now) {
 		return nil
 	}
 	l := newLease(ctx, ex, &ex.c.Items[ex.c.Rd], now)
-	m.executed--
-	ex.working, ex.awaited = false, nil
-	ex.leaveWayLocked() // a consumer may take long
 	ex.c.Reset()
 	ex.c, ex.slot, ex.holding, ex.key = nil, nil, false, ""
-	ex.claim.Store(0)
 	if l.given.deadline != 0 && s.bus.expired(l.given.deadline, now) {
 		s.endLocked(&l.given, Dropped, reason.Expired)
 		s.releaseKeyLocked(l)
@@ -418,6 +417,40 @@ func (s *Stage) leaseLocked(ctx context.Context, now int64, expired *[]leftover)
 	s.countConsumersLocked()
 	s.armLeaseLocked(l, m.cfg.Lease, now)
 	return l
+}
+
+// claimForConsumerLocked leaves the next envelope in ex.c, and nothing of a claim in the books.
+func (ex *executor) claimForConsumerLocked(now int64) bool {
+	s, m := ex.stage, &ex.stage.mu
+	if m.keyed == nil && m.classes == nil && m.desk == nil && s.shed == nil && s.nothingAsideLocked() {
+		return ex.popForConsumerLocked(now)
+	}
+	if !s.claimLocked(ex, now, false) {
+		return false
+	}
+	m.executed--
+	ex.working, ex.awaited = false, nil
+	ex.leaveWayLocked() // a consumer may take long
+	ex.claim.Store(0)
+	return true
+}
+
+// popForConsumerLocked is its short way, where there is no question but which envelope is the next.
+func (ex *executor) popForConsumerLocked(now int64) bool {
+	s, m := ex.stage, &ex.stage.mu
+	e := ex.soloSlot()
+	if !s.popLocked(ex, e) {
+		ex.c = nil
+		return false
+	}
+	m.claims++
+	ex.keeps = false
+	s.noteContestLocked()
+	s.noteDepthLocked(1)
+	s.noteHotLocked(ex.solo)
+	m.wait.Add(now-e.entered, 1)
+	s.releaseLocked(1)
+	return true
 }
 
 // claimerLocked is who makes the claims of consumers: of one envelope each.

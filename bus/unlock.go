@@ -60,7 +60,7 @@ func (s *Stage) unlockAndFollow(by *executor, now int64) {
 func (s *Stage) calmLocked() bool {
 	m := &s.mu
 	return s.shed == nil && (s.whole == nil || s.evenLocked()) && m.waiters.n == 0 && m.room == nil && len(m.notes) == 0 && len(m.grants) == 0 &&
-		m.handler != nil && s.blockedOn.Load() == nil && (m.arrivals.Len() == 0 || (m.active > 0 && m.parked <= 0)) && !invariant.Enabled
+		(m.handler != nil || m.pull != nil) && s.blockedOn.Load() == nil && (m.arrivals.Len() == 0 || (m.active > 0 && m.parked <= 0)) && !invariant.Enabled
 }
 
 // unlockAndStartAfter first gives a permit back if permit is set, so that a
