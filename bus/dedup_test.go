@@ -451,3 +451,52 @@ func TestABusyKeyIsRefusedByThePolicyInForce(t *testing.T) {
 		})
 	}
 }
+
+// Envelopes without an idempotency key take the short ways past the window, and those with one do not.
+func TestEnvelopesWithAndWithoutAKeyKeepTheirOrder(t *testing.T) {
+	const rounds, size = 40, 32
+	ways := map[string]func(ctx context.Context, s *bus.Stage, p *bus.Producer, es []bus.Envelope){
+		"producer": func(ctx context.Context, _ *bus.Stage, p *bus.Producer, es []bus.Envelope) {
+			for i := range es {
+				_ = p.Publish(ctx, &es[i])
+			}
+		},
+		"batch": func(ctx context.Context, _ *bus.Stage, p *bus.Producer, es []bus.Envelope) {
+			batch := p.Begin(len(es))
+			for _, e := range es {
+				*batch.Next() = e
+			}
+			_, _ = batch.Publish(ctx)
+		},
+		"slice": func(ctx context.Context, s *bus.Stage, _ *bus.Producer, es []bus.Envelope) {
+			_, _ = s.PublishBatch(ctx, es, nil)
+		},
+	}
+	for name, publish := range ways {
+		t.Run(name, func(t *testing.T) {
+			inBothModes(t, func(t *testing.T, b *bus.Bus) {
+				var got, want []any
+				s := bustest.Stage(t, b, "s", bus.StageConfig{Concurrency: 1, DedupWindow: size}, func(_ context.Context, e *bus.Envelope) error {
+					got = append(got, e.Payload)
+					return nil
+				})
+				p := s.Producer()
+				defer p.Close()
+				for round := range rounds {
+					es := make([]bus.Envelope, size)
+					for i := range es {
+						if es[i].Payload = round*size + i; i%10 == 9 {
+							es[i].Meta = &bus.Meta{Idempotency: fmt.Sprint(round)}
+						}
+						if i%10 != 9 || i == 9 {
+							want = append(want, es[i].Payload)
+						}
+					}
+					publish(t.Context(), s, p, es)
+				}
+				bustest.Drain(t, b)
+				require.Equal(t, want, got)
+			})
+		})
+	}
+}

@@ -271,7 +271,7 @@ func (s *Stage) publishUnchecked(ctx context.Context, e *Envelope, par *parent, 
 	if v.deadline != 0 && s.bus.expired(v.deadline, s.bus.clock.Now()) {
 		return s.refuse(reason.Expired, nil)
 	}
-	if g&gateDedup != 0 && v.Meta != nil && v.Meta.Idempotency != "" {
+	if g&gateDedup != 0 {
 		return s.publishOnce(ctx, &v, par, g)
 	}
 	return s.publishChecked(ctx, &v, par, g)
@@ -388,9 +388,12 @@ func (s *Stage) acceptsAll(items []Envelope) bool {
 	return true
 }
 
-// gatesFor are those that concern e: not the type filter if it passes that.
+// gatesFor are those that concern e: not the type filter if it passes that, nor the window of keys if it has none.
 func (s *Stage) gatesFor(e *Envelope) gates {
 	g := gates(s.gates.Load())
+	if g&gateDedup != 0 && (e.Meta == nil || e.Meta.Idempotency == "") {
+		g &^= gateDedup
+	}
 	if g&gateAccepts != 0 && s.accepts(e.Payload) {
 		return g &^ gateAccepts
 	}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -44,5 +45,38 @@ func TestProducersWakeConsumers(t *testing.T) {
 				})
 			})
 		}
+	}
+}
+
+// While consumers come briskly, publishes and deliveries take short ways. These keep the order and the statistics.
+func TestBriskConsumersGetAllInOrder(t *testing.T) {
+	const backlog, n, step = 10, 300, time.Microsecond
+	for _, handle := range []bool{false, true} {
+		bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "s", bus.StageConfig{Pull: true, Capacity: backlog, Full: bus.Reject}, nil)
+			bustest.Start(t, b)
+			publish := s.TryPublish
+			if handle {
+				publish = s.Producer().TryPublish
+			}
+			for i := range n + backlog {
+				if i >= backlog {
+					require.ErrorIs(t, publish(&bus.Envelope{}), bus.ErrFull)
+					l, err := s.TryReceive()
+					require.NoError(t, err)
+					require.Equal(t, i-backlog, l.Envelope().Payload)
+					require.NoError(t, l.Ack())
+				}
+				require.NoError(t, publish(&bus.Envelope{Payload: i}))
+				time.Sleep(step)
+			}
+			var st bus.StageStats
+			s.ReadStats(&st)
+			require.Equal(t, backlog, st.MaxDepth)
+			require.EqualValues(t, n, st.Wait.Count())
+			require.InDelta(t, backlog*step, st.Wait.Mean(), float64(5*step), "the coarse clock is renewed each 5 µs")
+			bustest.RequireBalanced(t, b)
+			require.ErrorContains(t, b.Close(), "10 abandoned")
+		})
 	}
 }
