@@ -80,3 +80,17 @@ func TestBriskConsumersGetAllInOrder(t *testing.T) {
 		})
 	}
 }
+
+// A producer's lane may be in line with nothing in it: here its envelopes have moved to the queue.
+func TestAnEmptyLaneHidesNothingFromConsumers(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Pull: true}, nil)
+		p := s.Producer()
+		defer p.Close()
+		require.NoError(t, p.TryPublish(&bus.Envelope{}))
+		require.NoError(t, s.Tune(func(c *bus.StageConfig) { c.Full = bus.DropOldest }))
+		l, err := s.TryReceive()
+		require.NoError(t, err)
+		require.NoError(t, l.Ack())
+	})
+}

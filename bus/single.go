@@ -96,11 +96,7 @@ func (s *Stage) popLocked(ex *executor, to *Envelope) bool {
 		return m.keyed.claim(s, ex, false)
 	}
 	m.laneTurn = !m.laneTurn
-	if m.q.Len() > 0 && (!m.laneTurn || m.ready.n == 0) {
-		m.q.Pop(&m.pool, to)
-		return true
-	}
-	for m.ready.n > 0 {
+	for m.ready.n > 0 && (m.laneTurn || m.q.Len() == 0) {
 		l := m.ready.pop()
 		ok := l.popLocked(to)
 		if l.relistLocked(); ok {
@@ -108,7 +104,11 @@ func (s *Stage) popLocked(ex *executor, to *Envelope) bool {
 			return true
 		}
 	}
-	return false
+	if m.q.Len() == 0 {
+		return false
+	}
+	m.q.Pop(&m.pool, to) // also in the turn of lanes that were listed with nothing in them
+	return true
 }
 
 // popLocked takes the first envelope of the lane, if it has one.
