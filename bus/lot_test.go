@@ -144,6 +144,9 @@ func TestALotEndsWithTheCalm(t *testing.T) {
 						if handles {
 							publish = p.TryPublish
 						}
+						if dedup > 0 {
+							publish = withUniqueKeys(publish)
+						}
 						if publish(&bus.Envelope{Payload: 1}) == nil && slow.Load() {
 							entered.Add(1)
 						}
@@ -161,7 +164,7 @@ func TestALotEndsWithTheCalm(t *testing.T) {
 		})
 		return int(entered.Load()), waiting
 	}
-	single, queued := overload(t, false, 1) // a stage that looks for duplicates has no lots
+	single, queued := overload(t, false, 1) // what may be a duplicate has no lots
 	for _, handles := range []bool{false, true} {
 		lots, behind := overload(t, handles, 0)
 		t.Logf("handles %v: accepted %d and %d, waiting %d and %d", handles, single, lots, queued, behind)

@@ -23,7 +23,7 @@ type shedTopic struct {
 	slow    atomic.Bool
 }
 
-// newShedTopic starts one. Without lots, each publish is asked about: a stage that looks for duplicates has none.
+// newShedTopic starts one. Without lots, each publish is asked about: what may be a duplicate has none.
 func newShedTopic(t *testing.T, b *bus.Bus, handle, lots bool) *shedTopic {
 	t.Helper()
 	c := bus.StageConfig{Delivery: bus.PubSub}
@@ -46,8 +46,21 @@ func newShedTopic(t *testing.T, b *bus.Bus, handle, lots bool) *shedTopic {
 		p := topic.Producer()
 		st.publish, st.close = p.TryPublish, p.Close
 	}
+	if !lots {
+		st.publish = withUniqueKeys(st.publish)
+	}
 	return st
 }
+
+// withUniqueKeys gives each envelope an idempotency key that no other has.
+func withUniqueKeys(publish func(*bus.Envelope) error) func(*bus.Envelope) error {
+	return func(e *bus.Envelope) error {
+		e.Meta = &bus.Meta{Idempotency: fmt.Sprint(uniqueKeys.Add(1))}
+		return publish(e)
+	}
+}
+
+var uniqueKeys atomic.Int64
 
 // offer publishes so many bursts of 32, one each 200 µs, and returns how many were accepted.
 func (st *shedTopic) offer(bursts int) (accepted int) {
@@ -89,6 +102,15 @@ func TestLotsOverATopicAreCountedAndEndWithTheCalm(t *testing.T) {
 			require.LessOrEqual(t, lots, 2*single, "which shard gets how many is left to chance")
 		}
 	}
+}
+
+func TestWhatLotsAreComparedWithHasNone(t *testing.T) {
+	bustest.Run(t, bus.Config{NewShedder: shedder.Default}, func(t *testing.T, b *bus.Bus) {
+		st := newShedTopic(t, b, true, false)
+		defer st.close()
+		accepted := st.offer(300)
+		require.EqualValues(t, accepted, st.subs[0].ShedderState().Asked)
+	})
 }
 
 // What comes of a lot is counted late, which tells it from what is asked about.
