@@ -305,3 +305,45 @@ func TestTheEndsOfTwoCallsAreAPlainFailure(t *testing.T) {
 		require.Equal(t, reason.Attempts, r.Reason)
 	})
 }
+
+// The envelope has the context's deadline, so both end the wait at the same moment.
+func TestACallThatFindsNoRoomInTimeIsRefusedLikeAPublish(t *testing.T) {
+	for name, c := range map[string]struct {
+		config bus.StageConfig
+		meta   *bus.Meta
+		is     error
+		why    reason.Reason
+	}{
+		"block":    {bus.StageConfig{Capacity: 1}, nil, bus.ErrFull, reason.Full},
+		"credit":   {bus.StageConfig{Capacity: 1, Full: bus.Credit}, nil, bus.ErrNoCredit, reason.NoCredit},
+		"busy key": {bus.StageConfig{Capacity: 1, DedupWindow: 8}, &bus.Meta{Idempotency: "k"}, bus.ErrFull, reason.Full},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+				c.config.NoHandler = bus.NoHandlerHold
+				s := bustest.Stage(t, b, "s", c.config, nil)
+				bustest.Start(t, b)
+				require.NoError(t, s.TryPublish(&bus.Envelope{}))
+				go func() { _ = s.Publish(t.Context(), &bus.Envelope{Meta: c.meta}) }()
+				synctest.Wait()
+				const calls = 20
+				for range calls {
+					ctx, stop := context.WithTimeout(t.Context(), time.Second)
+					_, err := s.Call(ctx, &bus.Envelope{Meta: c.meta})
+					stop()
+					require.ErrorIs(t, err, c.is)
+					require.ErrorIs(t, err, context.DeadlineExceeded)
+				}
+				require.EqualValues(t, calls, bustest.RequireBalanced(t, b).Refused[c.why])
+
+				ctx, stop := context.WithTimeout(t.Context(), time.Minute)
+				defer stop()
+				sooner := bus.Envelope{Meta: c.meta}
+				sooner.SetDeadline(time.Now().Add(time.Second))
+				_, err := s.Call(ctx, &sooner)
+				require.ErrorIs(t, err, bus.ErrExpired)
+				require.ErrorIs(t, b.Close(), bus.ErrNotDrained)
+			})
+		})
+	}
+}

@@ -7,6 +7,7 @@ import (
 	"reflect"
 	"time"
 
+	"github.com/sedabus/seda/internal/clock"
 	"github.com/sedabus/seda/reason"
 )
 
@@ -229,6 +230,13 @@ func overBecause(ctx context.Context) error {
 		return cause
 	}
 	return fmt.Errorf("%w: %w", err, cause)
+}
+
+// endsBy says whether ctx ends no later than an envelope's deadline, as that of a Call does. It is
+// ctx that ends a wait for room then: with a second timer, chance would choose the error.
+func endsBy(ctx context.Context, deadline int64) bool {
+	t, ok := ctx.Deadline()
+	return ok && ctx.Done() != nil && t.Unix() < year2262 && clock.Steady(t) <= deadline
 }
 
 // typeFits says whether payload is of type want, or implements it.

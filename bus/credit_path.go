@@ -271,7 +271,7 @@ func (s *Stage) waitForPath(ctx context.Context, e *Envelope, way *clog, w *path
 		limit = insideLimit(ctx, hopTimeout)
 	}
 	defer s.makeWay(held).resume()
-	stop, timeout := s.waitLimits(e, limit)
+	stop, timeout := s.waitLimits(ctx, e, limit)
 	defer stop()
 	var why reason.Reason
 	var cause error

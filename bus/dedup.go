@@ -98,7 +98,7 @@ func (s *Stage) refuseBusyKey(why reason.Reason, cause error) error {
 
 // awaitOther waits for the outcome of the other publish of e's key.
 func (s *Stage) awaitOther(ctx context.Context, e *Envelope, other <-chan struct{}, limit time.Duration, full reason.Reason) (reason.Reason, error) {
-	stop, timeout := s.waitLimits(e, limit)
+	stop, timeout := s.waitLimits(ctx, e, limit)
 	defer stop()
 	defer s.bus.heldBy(ctx).lendLoop().resume()
 	select {

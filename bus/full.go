@@ -208,7 +208,7 @@ func (s *Stage) waitInLine(ctx context.Context, w *waiter) error {
 		limit, began = insideLimit(ctx, hopTimeout), s.bus.clock.Now()
 	}
 	defer s.makeWay(held).resume()
-	timeout := w.after(s.waitAtMost(&w.env, limit))
+	timeout := w.after(s.waitAtMost(ctx, &w.env, limit))
 	why, cause := s.await(ctx, w, timeout)
 	timedOut := false // by the limit of a publish from inside
 	if timeout != nil {
@@ -270,11 +270,11 @@ func (w *waiter) after(d time.Duration) <-chan time.Time {
 	return w.timer.C
 }
 
-// waitAtMost is how long a publish may wait whatever its context says: until the
+// waitAtMost is how long a publish may wait unless ctx ends: until the
 // envelope's deadline, and no longer than d, the hop timeout for a publish from
 // inside, unless that is 0. 0 is for ever.
-func (s *Stage) waitAtMost(e *Envelope, d time.Duration) time.Duration {
-	if e.deadline == 0 {
+func (s *Stage) waitAtMost(ctx context.Context, e *Envelope, d time.Duration) time.Duration {
+	if e.deadline == 0 || endsBy(ctx, e.deadline) {
 		return d
 	}
 	left := time.Duration(max(1, e.deadline-s.bus.epoch-s.bus.clock.Now()))
@@ -285,8 +285,8 @@ func (s *Stage) waitAtMost(e *Envelope, d time.Duration) time.Duration {
 }
 
 // waitLimits returns the channel that ends a wait after waitAtMost, and what ends it.
-func (s *Stage) waitLimits(e *Envelope, d time.Duration) (stop func(), timeout <-chan time.Time) {
-	if d = s.waitAtMost(e, d); d == 0 {
+func (s *Stage) waitLimits(ctx context.Context, e *Envelope, d time.Duration) (stop func(), timeout <-chan time.Time) {
+	if d = s.waitAtMost(ctx, e, d); d == 0 {
 		return nothing, nil
 	}
 	t := clock.NewTimer(d)

@@ -31,7 +31,7 @@ func (s *Stage) AwaitRoom(ctx context.Context) error {
 		hopTimeout = s.mu.cfg.HopTimeout
 		s.mu.Unlock()
 	}
-	stop, overdue := s.waitLimits(&Envelope{}, hopTimeout)
+	stop, overdue := s.waitLimits(ctx, &Envelope{}, hopTimeout)
 	defer stop()
 	var r *receiver
 	for ctx.Err() == nil {
