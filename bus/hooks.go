@@ -149,16 +149,19 @@ func aside(f func()) {
 	<-done
 }
 
-// survive calls f aside and counts a panic without telling anybody: it is for what
+// survive calls f aside and counts a panic or a Goexit without telling anybody: it is for what
 // tells of panics.
 func (b *Bus) survive(f func()) {
 	b.hook(func() {
+		ended := false
 		defer func() {
-			if v := recover(); v != nil && (!faults.Enabled || !faults.On(faults.PanicUncounted)) {
+			_ = recover()
+			if !ended && (!faults.Enabled || !faults.On(faults.PanicUncounted)) {
 				b.panics.Add(1)
 			}
 		}()
 		f()
+		ended = true
 	})
 }
 

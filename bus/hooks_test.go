@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -507,4 +508,14 @@ func TestJoinedHooksAreAllCalled(t *testing.T) {
 		bustest.Drain(t, b)
 	})
 	require.Equal(t, map[string]string{"started": "ab", "drop": "ab", "letter": "ab", "panic": "ab", "draining": "ab", "closed": "ab"}, told)
+}
+
+func TestAGoexitInThePanicHookIsCounted(t *testing.T) {
+	hooks := bus.Hooks{Panic: func(bus.PanicInfo) { runtime.Goexit() }}
+	bustest.Run(t, bus.Config{Hooks: hooks}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{}, func(context.Context, *bus.Envelope) error { panic("broken") })
+		bustest.Start(t, b)
+		require.NoError(t, s.TryPublish(&bus.Envelope{}))
+		require.EqualValues(t, 1, bustest.Drain(t, b).Stats.Panics)
+	})
 }
