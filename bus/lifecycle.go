@@ -81,6 +81,7 @@ func (b *Bus) Shutdown(ctx context.Context) (Report, error) {
 	if !first && faults.On(faults.ReportAgain) {
 		return Report{}, nil
 	}
+	b.noteDeadline(ctx)
 	if !first {
 		select {
 		case <-b.ended:
@@ -97,6 +98,24 @@ func (b *Bus) Shutdown(ctx context.Context) (Report, error) {
 	r := b.conclude(ctx, began, cuts)
 	b.tellClosed(ctx, told, r.left())
 	return b.lastReport()
+}
+
+// noteDeadline lets the drain know by when a caller of Shutdown will end it.
+func (b *Bus) noteDeadline(ctx context.Context) {
+	t, ok := ctx.Deadline()
+	if !ok {
+		return
+	}
+	by := b.clock.FromWall(t)
+	b.mu.Lock()
+	if was := b.cutBy.Load(); was == 0 || by < was {
+		b.cutBy.Store(by)
+	}
+	b.mu.Unlock()
+	select {
+	case b.wake <- struct{}{}:
+	default:
+	}
 }
 
 // tellDraining tells the hooks, and waits for them until ctx ends or the bus is cut: one of
@@ -197,7 +216,7 @@ func (b *Bus) cut() {
 // drain waits until nothing is pending, or until ctx or hope ends.
 func (b *Bus) drain(ctx context.Context) {
 	for !faults.On(faults.DrainGivesUp) {
-		pending, hopeless := b.pendingNow(ctx)
+		pending, hopeless := b.pendingNow()
 		if (hopeless || pending == 0) && b.toldAll() {
 			return
 		}
@@ -238,15 +257,15 @@ func (b *Bus) pendingEverywhere() (pending, behind int, entered uint64) {
 }
 
 // pendingNow counts what is not finished; hopeless says that all of it is due
-// after the deadline.
-func (b *Bus) pendingNow(ctx context.Context) (pending int, hopeless bool) {
+// after the earliest deadline.
+func (b *Bus) pendingNow() (pending int, hopeless bool) {
 	pending, behind, entered := b.pendingEverywhere()
-	deadline, ok := ctx.Deadline()
-	if pending == 0 || !ok {
+	deadline := b.cutBy.Load()
+	if pending == 0 || deadline == 0 {
 		return pending, false
 	}
 	late := pending - behind
-	if late == 0 || !b.timers.allAfter(b.clock.FromWall(deadline), late) || faults.On(faults.WaitsForLate) {
+	if late == 0 || !b.timers.allAfter(deadline, late) || faults.On(faults.WaitsForLate) {
 		return pending, false
 	}
 	still, stillBehind, since := b.pendingEverywhere()

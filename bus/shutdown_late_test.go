@@ -135,3 +135,32 @@ func TestAReportNamesCopiesThatCameAtTheEnd(t *testing.T) {
 		require.True(t, inTime, "its callback is waited for")
 	})
 }
+
+func TestASecondShutdownDoesNotWaitForWhatIsDueAfterItsDeadline(t *testing.T) {
+	for name, first := range map[string]time.Duration{"none": 0, "later": 2 * time.Hour} {
+		t.Run(name, func(t *testing.T) {
+			bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+				s := bustest.Stage(t, b, "s", bus.StageConfig{}, func(context.Context, *bus.Envelope) error { return nil })
+				bustest.Start(t, b)
+				for _, d := range []time.Duration{2 * time.Second, time.Hour} {
+					_, err := s.PublishAfter(t.Context(), d, &bus.Envelope{})
+					require.NoError(t, err)
+				}
+				patient := t.Context()
+				if first > 0 {
+					var stop context.CancelFunc
+					patient, stop = context.WithTimeout(patient, first)
+					defer stop()
+				}
+				go func() { _, _ = b.Shutdown(patient) }()
+				time.Sleep(time.Second)
+				ctx, stop := context.WithTimeout(t.Context(), time.Minute)
+				defer stop()
+				r, err := b.Shutdown(ctx)
+				require.ErrorIs(t, err, bus.ErrNotDrained)
+				require.EqualValues(t, 1, r.Stats.Completed)
+				require.Less(t, r.Took, 3*time.Second)
+			})
+		})
+	}
+}

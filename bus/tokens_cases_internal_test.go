@@ -219,7 +219,7 @@ func TestShutdownSeesWhatGoesBack(t *testing.T) {
 	last.mu.Lock()
 	last.mu.count.accepted, last.mu.count.entered = 1, 1
 	go func() {
-		n, _ := b.pendingNow(t.Context())
+		n, _ := b.pendingNow()
 		pending <- n
 	}()
 	for range 1000 {
