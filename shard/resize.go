@@ -274,7 +274,7 @@ func (s *Shard[T]) moveTo(next *world[T]) {
 	s.in.mu.plain.All(move)
 	for when, ok := s.delayed.Peek(); ok; when, ok = s.delayed.Peek() { // in order: several may have one time
 		e, _ := s.delayed.PopDue(when)
-		home(e.hash).delayed.Push(when, e)
+		home(e.by).delayed.Push(when, e)
 	}
 	if s.alarm != nil {
 		s.alarm.Stop()

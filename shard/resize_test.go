@@ -279,3 +279,36 @@ func TestAResizeThatWaitsForThePreviousOneSaysSo(t *testing.T) {
 		require.ErrorContains(t, err, "what the previous change moved is not yet handled")
 	})
 }
+
+// Both are delayed by the handler of another key, and the shard that they are for is held up until they are due.
+func TestResizeKeepsTheOrderOfWhatIsDelayedForAnotherKey(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		on := func(i int) uint64 {
+			for key, l := 0, shard.NewLayout(3); ; key++ {
+				if h := hashOf(key); l.Of(h) == i {
+					return h
+				}
+			}
+		}
+		from, to := on(0), on(1)
+		var got []int
+		rt := start(t, shard.Config[int]{Shards: 2, Handle: func(s *shard.Shard[int], v *int) {
+			switch {
+			case *v == 0:
+				time.Sleep(time.Minute)
+			case *v < 0:
+				s.After(10*time.Second, to, -*v)
+			default:
+				got = append(got, *v)
+			}
+		}})
+		require.NoError(t, rt.Push(t.Context(), from, -1))
+		time.Sleep(time.Second)
+		require.NoError(t, rt.Resize(t.Context(), 3))
+		require.NoError(t, rt.Push(t.Context(), from, -2))
+		require.NoError(t, rt.Push(t.Context(), to, 0))
+		time.Sleep(time.Hour)
+		closeAll(t, rt)
+		require.Equal(t, []int{1, 2}, got)
+	})
+}

@@ -64,7 +64,7 @@ type Shard[T any] struct {
 	now       int64  // as of the end of the last run
 	flushed   int64  // when out was empty last
 	at, left  int    // where the next item without a key goes, and for how many more
-	delayed   timer.Heap[entry[T]]
+	delayed   timer.Heap[postponed[T]]
 	alarm     *clock.Timer
 	armed     int64 // when the alarm goes off, 0 for never
 	count     Counters
@@ -111,6 +111,14 @@ func (in *inbox[T]) eachLane(yield func(*lane[T]) bool) {
 			return
 		}
 	}
+}
+
+// postponed is an item of [Shard.After]. It waits on the shard of the key whose handler has given it,
+// as that handler's later ones do: from two shards they could pass each other.
+type postponed[T any] struct {
+	entry[T]
+
+	by uint64
 }
 
 // waiter is a Push that waits for room.
@@ -208,7 +216,7 @@ func (s *Shard[T]) Forward(hash uint64, v T) {
 
 // After gives v to the shard of its key once d is over. It allocates. What is
 // not due when the runtime is closed is dropped and stands in the report; a
-// change of the number of shards takes it to the shard of its key. The caller keeps
+// change of the number of shards takes it along with the key of the item in hand. The caller keeps
 // the number of such items bounded.
 func (s *Shard[T]) After(d time.Duration, hash uint64, v T) {
 	now := s.rt.clk.Now()
@@ -216,7 +224,7 @@ func (s *Shard[T]) After(d time.Duration, hash uint64, v T) {
 	if wait := int64(max(d, 0)); wait < when-now {
 		when = now + wait
 	}
-	s.delayed.Push(when, entry[T]{hash, v})
+	s.delayed.Push(when, postponed[T]{entry[T]{hash, v}, s.key})
 }
 
 // target returns the index of a hash's shard.
