@@ -9,7 +9,10 @@ import (
 // canBind returns why the process may not use one of the processors, or nil.
 func canBind(cpus []int) error {
 	var may unix.CPUSet
-	if err := unix.SchedGetaffinity(0, &may); err != nil {
+	asked := make(chan error)
+	// The kernel answers for a thread, and the caller's may be bound. A new goroutine never runs on a locked one.
+	go func() { asked <- unix.SchedGetaffinity(0, &may) }() // ends with the answer
+	if err := <-asked; err != nil {
 		return fmt.Errorf("%w: the system does not tell which processors may be used: %w", ErrAffinity, err)
 	}
 	for _, cpu := range cpus {

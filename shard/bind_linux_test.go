@@ -53,3 +53,19 @@ func TestBindToBindsTheShardsOfABusAndNothingElse(t *testing.T) {
 		require.EqualValues(t, 30, bustest.Drain(t, b).Stats.Completed)
 	})
 }
+
+// What the caller's thread is bound to says nothing of what the process may use.
+func TestABoundThreadMayAskForOtherProcessors(t *testing.T) {
+	all := allowedCPUs(t)
+	if len(all) < 2 {
+		t.Skip("needs two processors")
+	}
+	got := make(chan error)
+	rt := start(t, shard.Config[int]{Shards: 1, Pin: shard.Pin{CPUs: all[:1]}, Handle: func(*shard.Shard[int], *int) {
+		_, err := shard.BindTo(all[1])
+		got <- err
+	}})
+	require.NoError(t, rt.TryPush(0, 0))
+	assert.NoError(t, <-got)
+	closeAll(t, rt)
+}
