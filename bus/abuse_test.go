@@ -9,9 +9,11 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
 	"github.com/sedabus/seda/shard"
 )
 
@@ -137,6 +139,57 @@ func TestAbuse_Shutdown(t *testing.T) {
 		require.EqualValues(t, 20, r.Stats.Completed+r.Stats.Abandoned)
 		require.Len(t, r.Stuck, 1)
 	})
+}
+
+// Only its own envelope is left: the other stages of its shard drain meanwhile.
+func TestAHandlerThatShutsDownLetsItsShardDrain(t *testing.T) {
+	const others = 20
+	for _, shards := range []int{0, 1, 2} {
+		onShards(t, fmt.Sprint(shards), shards, func(t *testing.T, b *bus.Bus) {
+			other := bustest.Stage(t, b, "other", bus.StageConfig{}, ack)
+			got := make(chan bus.Report, 1)
+			s := bustest.Stage(t, b, "s", bus.StageConfig{}, func(ctx context.Context, _ *bus.Envelope) error {
+				for i := range others {
+					assert.NoError(t, other.Publish(ctx, &bus.Envelope{Key: fmt.Sprint(i)}))
+				}
+				r, _ := b.Shutdown(context.WithoutCancel(ctx))
+				got <- r
+				return nil
+			})
+			require.NoError(t, s.TryPublish(new(bus.Envelope)))
+			r := <-got
+			require.EqualValues(t, others, r.Stats.Completed)
+			require.EqualValues(t, 1, r.Stats.Abandoned)
+		})
+	}
+}
+
+// A change waits for a handler with state, that one for a third stage, and this for the shard of a handler
+// which makes the change, or waits to make another one.
+func TestAHandlerThatWaitsInTuneLetsItsShardGoOn(t *testing.T) {
+	three := func(c *bus.Config) { c.Shards = 3 }
+	for name, inside := range map[string]func(*bus.Config){"the change": three, "another": func(*bus.Config) {}} {
+		onShards(t, name, 2, func(t *testing.T, b *bus.Bus) {
+			third := bustest.Stage(t, b, "third", bus.StageConfig{}, ack)
+			stateful := bustest.Stage(t, b, "stateful", bus.StageConfig{}, func(ctx context.Context, _ *bus.Envelope) error {
+				time.Sleep(time.Millisecond)
+				return callStage(third, ctx, &bus.Envelope{Key: keyOnShard(0, 2)})
+			})
+			require.NoError(t, keyCounts().Attach(stateful))
+			tuner := bustest.Stage(t, b, "tuner", bus.StageConfig{}, func(context.Context, *bus.Envelope) error {
+				time.Sleep(2 * time.Millisecond)
+				return b.Tune(inside)
+			})
+			require.NoError(t, stateful.TryPublish(&bus.Envelope{Key: keyOnShard(1, 2)}))
+			require.NoError(t, tuner.TryPublish(&bus.Envelope{Key: keyOnShard(0, 2)}))
+			if synctest.Wait(); name == "another" {
+				require.NoError(t, b.Tune(three))
+			}
+			time.Sleep(time.Hour)
+			require.Equal(t, 3, b.Shards())
+			require.EqualValues(t, 3, bustest.RequireBalanced(t, b).Completed)
+		})
+	}
 }
 
 // A handler may change the number of shards and the homes of its own stage: its key

@@ -130,6 +130,7 @@ func New(c Config) (*Bus, error) {
 	b.epoch = clock.Steady(b.clock.Wall(1)) - 1
 	b.root, b.cancel = context.WithCancelCause(context.Background())
 	b.tuning.token, b.joining.token = make(chan struct{}, 1), make(chan struct{}, 1)
+	b.tuning.bus, b.joining.bus = b, b
 	b.timers.clock = b.clock
 	b.callbacks.init(b)
 	b.permits.setLimit(c.MaxHandlers)

@@ -78,6 +78,9 @@ func (b *Bus) Shutdown(ctx context.Context) (Report, error) {
 		defer cancel()
 	}
 	first := b.beginShutdown()
+	if ctx.Err() == nil {
+		defer b.heldBy(ctx).lendLoop().resume() // what is to be drained may need the caller's shard
+	}
 	if !first && faults.On(faults.ReportAgain) {
 		return Report{}, nil
 	}

@@ -207,6 +207,7 @@ func standStill(stages ...*Stage) error {
 		return nil
 	}
 	b := stages[0].bus
+	defer b.heldByCaller().lendLoop().resume() // their handlers may wait for it
 	began := b.clock.Now()
 	var last *executor // who was waited for before, in a call that began at since
 	var since int64

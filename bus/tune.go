@@ -12,6 +12,7 @@ import (
 // changeLock serialises changes, which a hook may make as well: so its holder must not wait for one.
 // It is no mutex: a change may take time, which stands in a testing/synctest bubble while somebody waits at one.
 type changeLock struct {
+	bus   *Bus
 	token chan struct{} // has one during a change
 	held  atomic.Bool
 	then  []func() // the holder's
@@ -19,7 +20,12 @@ type changeLock struct {
 
 // Lock begins a change.
 func (l *changeLock) Lock() {
-	l.token <- struct{}{}
+	select {
+	case l.token <- struct{}{}:
+	default: // the change under way may wait for handlers, and these for the caller's shard
+		defer l.bus.heldByCaller().lendLoop().resume()
+		l.token <- struct{}{}
+	}
 	l.held.Store(true)
 }
 

@@ -60,6 +60,14 @@ func (b *Bus) heldBy(ctx context.Context) *executor {
 	return held
 }
 
+// heldByCaller is heldBy for a wait that has no context.
+func (b *Bus) heldByCaller() *executor {
+	if w := b.worker(); w != nil {
+		return w.ex
+	}
+	return nil
+}
+
 // whoWaits is heldBy, and the executor whose handler the caller is, or nil.
 func (b *Bus) whoWaits(ctx context.Context) (held, handler *executor) {
 	w := b.worker()
