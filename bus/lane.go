@@ -142,10 +142,10 @@ func (l *lane) offer(c *chunk, i int) {
 	s := l.stage
 	s.mu.Lock()
 	alone := false
-	if s.unwatchedLocked() && c.Rd <= i {
-		before := s.bus.clock.Coarse()
-		now := s.bus.clock.Tick() // nobody has looked at the clock for a while
-		c.Items[i].entered, alone = now, now-before > lonely
+	if c.Rd <= i {
+		e, before := &c.Items[i], s.bus.clock.Coarse()
+		e.entered = s.restampLocked(e.entered)
+		alone = s.unwatchedLocked() && e.entered-before > lonely
 	}
 	if !l.listed && !l.off {
 		s.mu.ready.push(l)
@@ -403,6 +403,10 @@ func (l *lane) relistLocked() {
 // gatherLanesLocked makes the books exact: everything published is counted.
 func (s *Stage) gatherLanesLocked() {
 	for _, l := range s.mu.lanes {
+		if !l.listed && l.unreadLocked() > 0 { // its producer is on the way to offer, and will come too late for that
+			e := &l.c.Items[l.c.Rd]
+			e.entered = s.restampLocked(e.entered)
+		}
 		l.gatherLocked()
 		if l.full.Len() > 0 {
 			l.listLocked()

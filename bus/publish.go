@@ -73,7 +73,7 @@ func (s *Stage) enter(ctx context.Context, e *Envelope, par *parent) error {
 	if !s.mu.TryLock() {
 		s.mu.LockAmong(&s.entering)
 	}
-	if !slow && s.shed == nil && (par == nil || s.anonymousLocked(par)) && s.joinLocked(e, now) {
+	if !slow && s.shed == nil && (par == nil || s.anonymousLocked(par)) && s.joinLocked(e, max(now, s.bus.clock.Coarse())) {
 		s.mu.Unlock()
 		return nil
 	}
@@ -108,6 +108,15 @@ func (s *Stage) stampHere() int64 {
 		return s.bus.clock.Touch() // nobody may have looked at the clock for a while
 	}
 	return s.stamp()
+}
+
+// restampLocked is the time of entry of what has got a stamp before the lock was taken. That may be as old as
+// an idle time is long, also if an executor is at work by now: another publish has been quicker.
+func (s *Stage) restampLocked(stamp int64) int64 {
+	if s.unwatchedLocked() {
+		return s.bus.clock.Tick() // nobody has looked at the clock for a while
+	}
+	return max(stamp, s.bus.clock.Coarse())
 }
 
 // unwatchedLocked says whether no executor of the stage, or of the subscribers
@@ -183,11 +192,9 @@ func (s *Stage) admitLocked(e *Envelope, par *parent, now int64) {
 		s.admitLaterLocked(e, par.later, now)
 		return
 	}
+	now = s.restampLocked(now)
 	if s.mu.moved && s.admitStrayLocked(e, par, now) {
 		return
-	}
-	if s.unwatchedLocked() {
-		now = s.bus.clock.Tick() // nobody has looked at the clock for a while
 	}
 	var tag uint8
 	if par != nil && par.acct != nil {

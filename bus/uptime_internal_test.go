@@ -3,10 +3,13 @@ package bus
 import (
 	"context"
 	"math"
+	"runtime"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 )
 
@@ -101,4 +104,45 @@ func TestUptimeAnExecutorThatNeverRestedGivesItsPermitAway(t *testing.T) {
 		require.LessOrEqual(t, time.Since(began), 2*time.Millisecond)
 		requireCompleted(t, b, 21)
 	})
+}
+
+// Publishers that wake together have all read the coarse clock before the first of them has set it.
+func TestPublishesThatEndAnIdleTimeTogetherHaveNotWaited(t *testing.T) {
+	for name, first := range map[string]func(*Stage){
+		"behind a publish": func(*Stage) {},
+		"behind a reading": (*Stage).gatherLanesLocked,
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				b := startedBus(t, Config{})
+				s := handledStage(t, b, "s", StageConfig{}, func(context.Context, *Envelope) error {
+					time.Sleep(time.Nanosecond)
+					return nil
+				})
+				p := s.Producer()
+				defer p.Close()
+				require.NoError(t, p.Publish(t.Context(), &Envelope{})) // it has a lease now, and the stage is fast
+				time.Sleep(time.Hour)
+
+				var all sync.WaitGroup
+				s.mu.Lock()
+				all.Go(func() { assert.NoError(t, p.Publish(t.Context(), &Envelope{})) })
+				for range 3 {
+					all.Go(func() { assert.NoError(t, s.Publish(t.Context(), &Envelope{})) })
+				}
+				for s.entering.Load() < 3 || !p.lane.ready.Load() {
+					runtime.Gosched()
+				}
+				first(s)
+				s.free.Add(-1)
+				s.enterIdleLocked(&Envelope{}, b.clock.Coarse()) // unlocks
+				all.Wait()
+
+				requireCompleted(t, b, 6)
+				var st StageStats
+				s.ReadStats(&st)
+				require.Less(t, st.Wait.Max(), time.Millisecond)
+			})
+		})
+	}
 }
