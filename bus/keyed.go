@@ -343,7 +343,7 @@ func (k *keyed) finish(ex *executor) {
 	if ex.holding {
 		k.release(slot, ex.key)
 	} else if !ex.passed {
-		slot.busy, slot.failed, slot.resumed.n = false, nil, 0
+		slot.busy, slot.failed, slot.resumed = false, nil, resumedLine{}
 		k.offer(slot)
 	}
 	ex.slot, ex.holding, ex.passed, ex.retries = nil, false, false, false

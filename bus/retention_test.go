@@ -187,6 +187,20 @@ func TestWhatHasEndedIsNotKept(t *testing.T) {
 		time.Sleep(time.Minute)
 		require.Less(t, heapNow()-before, int64(1<<20))
 	})
+	onShards(t, "by a key that others have followed", 0, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Order: bus.ByKey}, func(_ context.Context, e *bus.Envelope) error {
+			if e.Payload == "again" && e.Attempt() == 1 {
+				return bus.RetryAfter(time.Second)
+			}
+			return nil
+		})
+		before := heapNow()
+		for _, payload := range []string{"again", "", "", "", ""} {
+			require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Key: string(make([]byte, 4<<20))[:8], Payload: payload}))
+		}
+		time.Sleep(time.Minute)
+		require.Less(t, heapNow()-before, int64(1<<20))
+	})
 	onShards(t, "by the key that was pulled last", 0, func(t *testing.T, b *bus.Bus) {
 		s := bustest.Stage(t, b, "s", bus.StageConfig{Order: bus.ByKey, Pull: true}, nil)
 		before := heapNow()
