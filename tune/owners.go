@@ -143,7 +143,7 @@ func (a *API) expire() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.expireLocked(mine)
-	a.armLocked(mine)
+	a.armLocked(mine || len(a.turn) == 0) // who had it may have done so already
 }
 
 // expireLocked ends what has run out. Settings of one resource and actor go

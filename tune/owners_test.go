@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http/httptest"
+	"runtime"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -250,6 +251,33 @@ func TestAHoldThatTheProgramHasLiftedDoesNotRunOut(t *testing.T) {
 			time.Sleep(20 * time.Second)
 			require.Equal(t, []string{"ann pause bus: night"}, story(t, a))
 			require.Zero(t, a.Expiries())
+		})
+	}
+}
+
+// The timer finds the turn taken, and gets the lock only when that write has ended.
+func TestALeaseEndsAlthoughTheTimerHasMetAWrite(t *testing.T) {
+	for range 20 {
+		synctest.Test(t, func(t *testing.T) {
+			b := newBus(t)
+			s, _ := b.Lookup("parse")
+			a := newAPI(t, b, tune.Options{Audit: func(e api.Entry) {
+				if e.Actor == "bob" {
+					time.Sleep(time.Second)
+					for range 100 { // the timer comes as far as it can
+						runtime.Gosched()
+					}
+				}
+			}})
+			set := func(actor, settings, more string) {
+				require.Equal(t, 200, do(a, "PATCH", "/v1/stages/parse", write(actor, settings, more)).Code)
+			}
+			set("hpa", `{"concurrency":8}`, `,"lease":"30s","on_expiry":"revert"`)
+			set("ann", `{"capacity":9}`, `,"hold":"1s","on_expiry":"revert"`)
+			set("bob", `{"max_waiters":3}`, "")
+			time.Sleep(time.Minute)
+			require.Equal(t, 1, s.Config().Concurrency)
+			require.Equal(t, 77, s.Config().Capacity)
 		})
 	}
 }
