@@ -70,9 +70,10 @@ func (o *owner) wire(now int64) *api.Owner {
 }
 
 // refuses says whether the owner stands against a write of actor. A hold
-// outranks a lease, and nothing outranks a hold.
+// outranks a lease, and nothing outranks a hold: a controller may well run under the name of the person.
 func (o *owner) refuses(now int64, actor, kind string) *api.Problem {
-	if o.kind == "" || now >= o.until || o.actor == actor || o.kind == "lease" && kind == "hold" {
+	same := o.actor == actor && (o.kind != "hold" || kind != "lease")
+	if o.kind == "" || now >= o.until || same || o.kind == "lease" && kind == "hold" {
 		return nil
 	}
 	w := o.wire(now)

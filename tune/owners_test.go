@@ -281,3 +281,19 @@ func TestALeaseEndsAlthoughTheTimerHasMetAWrite(t *testing.T) {
 		})
 	}
 }
+
+// sedactl gives an agent and a person the name of the user, unless it is told another.
+func TestALeaseDoesNotEndAHoldOfTheSameName(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a := newAPI(t, newBus(t), tune.Options{})
+		set := func(v, more string) *httptest.ResponseRecorder {
+			return do(a, "PATCH", "/v1/stages/parse", write("root", `{"concurrency":`+v+`}`, more))
+		}
+		require.Equal(t, 200, set("4", `,"lease":"30s"`).Code)
+		require.Equal(t, 200, set("9", `,"hold":"1m"`).Code)
+		require.Equal(t, "hold", problemOf(t, set("4", `,"lease":"30s"`), 409, api.Owned).Owner.Kind)
+		require.Equal(t, 200, set("8", `,"hold":"1m"`).Code, "who holds it changes it")
+		require.Equal(t, 200, set("8", "").Code, "and gives it free")
+		require.Equal(t, 200, set("4", `,"lease":"30s"`).Code)
+	})
+}
