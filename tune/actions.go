@@ -18,8 +18,7 @@ func (a *API) patch(part string) func(*call) (any, *api.Problem) {
 		if p := decodeBody(c.body, &w); p != nil {
 			return nil, p
 		}
-		ifMatch := c.Header.Values("If-Match")
-		waits := part != shedderPart && len(ifMatch) > 0
+		waits := false
 		for name := range w.Settings {
 			waits = waits || mayWait(part, name)
 		}
@@ -36,7 +35,7 @@ func (a *API) patch(part string) func(*call) (any, *api.Problem) {
 		if st == nil {
 			return nil, a.noResource(c.PathValue("name"), part)
 		}
-		out, p := a.writeLocked(st, &w, ifMatch, c.id, waits)
+		out, p := a.writeLocked(st, &w, c.Header.Values("If-Match"), c.id, waits)
 		if p == nil {
 			c.header.Set("ETag", st.etag())
 		}

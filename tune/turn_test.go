@@ -291,3 +291,27 @@ func TestAReshardLeavesTheKillSwitchAlone(t *testing.T) {
 		require.Equal(t, `"off"`, busSetting(t, a, "shedding"))
 	})
 }
+
+// The page and sedactl apply send the version with every write.
+func TestTheKillSwitchWaitsForNothingWithAVersion(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		gate := make(chan struct{})
+		b, s := sharded(t, gate, moveNothing)
+		a := newAPI(t, b, tune.Options{})
+		require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Key: "k"}))
+		synctest.Wait()
+		answer := make(chan *httptest.ResponseRecorder, 1)
+		go func() { answer <- patchBus(a, `{"shards":3}`, "") }()
+		defer func() {
+			close(gate)
+			require.Equal(t, 200, (<-answer).Code)
+		}()
+		time.Sleep(time.Second)
+		version, began := do(a, "GET", "/v1/bus", "").Header().Get("ETag"), time.Now()
+		w := patchBus(a, `{"shedding":"off"}`, "", "If-Match", version)
+		require.Equal(t, 200, w.Code, w.Body)
+		require.False(t, b.Shedding())
+		problemOf(t, patchBus(a, `{"shedding":"on"}`, "", "If-Match", version), 412, api.Stale)
+		require.Zero(t, time.Since(began))
+	})
+}
