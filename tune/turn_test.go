@@ -315,3 +315,26 @@ func TestTheKillSwitchWaitsForNothingWithAVersion(t *testing.T) {
 		require.Zero(t, time.Since(began))
 	})
 }
+
+func TestTheProgramsKillSwitchIsSeenWhileAChangeWaits(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		gate := make(chan struct{})
+		b, s := sharded(t, gate, moveNothing)
+		a := newAPI(t, b, tune.Options{})
+		require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Key: "k"}))
+		synctest.Wait()
+		require.Equal(t, 200, patchBus(a, `{"shedding":"off"}`, "").Code)
+		answer := make(chan *httptest.ResponseRecorder, 1)
+		go func() { answer <- patchBus(a, `{"shards":3}`, "") }()
+		defer func() {
+			close(gate)
+			require.Equal(t, 200, (<-answer).Code)
+		}()
+		time.Sleep(time.Second)
+		b.SetShedding(true)
+		require.Equal(t, 200, patchBus(a, `{"shedding":"off"}`, "").Code)
+		require.False(t, b.Shedding(), "what is answered is in force")
+		b.SetShedding(true)
+		require.Equal(t, `"on"`, busSetting(t, a, "shedding"))
+	})
+}

@@ -77,10 +77,12 @@ func (a *API) followShards(st *state, stage string) {
 
 // follow takes up what the embedder has changed in Go.
 func (st *state) follow() {
-	if st.busy {
-		return // what changes now is not the embedder's doing
-	}
 	now := st.r.read()
+	for i := range now {
+		if st.busy && st.mayWait(i) {
+			now[i] = st.seen[i] // what changes now is not the embedder's doing
+		}
+	}
 	if slices.Equal(now, st.seen) {
 		return
 	}
