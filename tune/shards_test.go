@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"net/http/httptest"
 	"runtime"
 	"strconv"
 	"testing"
@@ -245,4 +246,27 @@ func TestWhatWouldFollowTheShardsIsShownSo(t *testing.T) {
 			require.Contains(t, w.Body.String(), `"to":2,"note":"it follows the shards"`)
 		}
 	})
+}
+
+// What follows another number would leave its bounds with that.
+func TestToFollowIsAboveEveryBound(t *testing.T) {
+	for _, own := range []int{0, 4, 6} {
+		bustest.Run(t, bus.Config{Shards: 4}, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "parse", bus.StageConfig{Concurrency: own}, nil)
+			a := newAPI(t, b, tune.Options{Bounds: map[string]tune.Bound{"concurrency": {Max: 8}, "shards": {Max: 1024}}})
+			defer a.Close()
+			set := func(to string) *httptest.ResponseRecorder {
+				return do(a, "PATCH", "/v1/stages/parse", write("ann", `{"concurrency":`+to+`}`, ""))
+			}
+			for _, from := range []string{"4", "5"} {
+				require.Equal(t, 200, set(from).Code)
+				require.Contains(t, problemOf(t, set("0"), 422, api.OutOfBounds).Faults[0].Bound, "at most 8")
+			}
+			require.Equal(t, 200, set("null").Code)
+			require.Equal(t, 200, do(a, "PATCH", "/v1/stages/parse", write("ann", `{"capacity":9}`, "")).Code)
+			c := s.Config()
+			require.Equal(t, own == 0, c.ConcurrencyFollows())
+			problemOf(t, patchBus(a, `{"shards":-1}`, ""), 422, api.OutOfBounds)
+		})
+	}
 }

@@ -285,14 +285,21 @@ func (a *API) bound(st *state, name string) Bound {
 	return a.opt.Bounds[name]
 }
 
-// endless returns what a write of 0 stands for if that may be more than any number, other
-// than as the embedder's own value, else "".
-func (st *state) endless(asks []ask, i int, to float64) string {
-	_, zero, _ := st.r.values(i, nil)
-	if to != 0 || !slices.Contains(unbounded, zero) || slices.ContainsFunc(asks, func(k ask) bool { return k.i == i && k.own }) {
-		return ""
+// endless returns what a change of setting i stands for if that may be more than any number, other
+// than as the embedder's own value, else "". With that comes the value as it was written.
+func (st *state) endless(asks []ask, i int, to value) (what string, written value) {
+	k := slices.IndexFunc(asks, func(k ask) bool { return k.i == i })
+	if to == st.seen[i] || k >= 0 && asks[k].own {
+		return "", to
 	}
-	return zero
+	if k >= 0 && to.s == follows {
+		return "a number that follows another", asks[k].v
+	}
+	_, zero, _ := st.r.values(i, nil)
+	if size, _ := to.size(); size != 0 || !slices.Contains(unbounded, zero) {
+		return "", to
+	}
+	return zero, to
 }
 
 // broken names the bound that a change breaks, or "".
@@ -317,10 +324,12 @@ func (a *API) withinBounds(st *state, asks []ask, next []value, now int64) *api.
 	for i := range next {
 		name, _, _ := st.r.row(i)
 		b := a.bound(st, name)
-		if !next[i].moves(st.seen[i]) || b == (Bound{}) {
+		endless, written := st.endless(asks, i, next[i])
+		moves := next[i].moves(st.seen[i])
+		if !moves && endless == "" || b == (Bound{}) {
 			continue
 		}
-		if since := now - st.changed[i]; st.changed[i] != 0 && since < int64(b.Interval) {
+		if since := now - st.changed[i]; moves && st.changed[i] != 0 && since < int64(b.Interval) {
 			wait = max(wait, b.Interval-time.Duration(since))
 		}
 		to, ok := next[i].size()
@@ -328,8 +337,8 @@ func (a *API) withinBounds(st *state, asks []ask, next []value, now int64) *api.
 			continue
 		}
 		from, _ := st.seen[i].size()
-		if bound, v := b.broken(from, to, st.endless(asks, i, to)); bound != "" {
-			faults = append(faults, api.Fault{Field: "settings." + name, Value: string(next[i].encode()), Bound: fmt.Sprintf("%s %v", bound, v)})
+		if bound, v := b.broken(from, to, endless); bound != "" {
+			faults = append(faults, api.Fault{Field: "settings." + name, Value: string(written.encode()), Bound: fmt.Sprintf("%s %v", bound, v)})
 		}
 	}
 	if len(faults) > 0 {
