@@ -270,3 +270,17 @@ func TestToFollowIsAboveEveryBound(t *testing.T) {
 		})
 	}
 }
+
+func TestABaselineHasFollowedTheShardsWhenALeaseEnds(t *testing.T) {
+	bustest.Run(t, bus.Config{Shards: 4}, func(t *testing.T, b *bus.Bus) {
+		bustest.Stage(t, b, "parse", bus.StageConfig{}, nil)
+		a := newAPI(t, b, tune.Options{})
+		defer a.Close()
+		require.Equal(t, 200, do(a, "PATCH", "/v1/stages/parse", write("hpa", `{"concurrency":9}`, `,"lease":"1s","on_expiry":"revert"`)).Code)
+		require.Equal(t, 200, patchBus(a, `{"shards":2}`, "").Code)
+		time.Sleep(2 * time.Second)
+		c := fetch[api.StageDetail](t, a, "/v1/stages/parse").Settings["concurrency"]
+		require.JSONEq(t, "2", string(c.Value))
+		require.JSONEq(t, "2", string(c.Baseline))
+	})
+}

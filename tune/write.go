@@ -62,10 +62,10 @@ func (a *API) stateLocked(stage, part string) *state {
 	return st
 }
 
-// followShards keeps a baseline that follows the shards at their number while another value is in force.
+// followShards keeps a baseline that follows the shards at their number, whatever was in force when that changed.
 func (a *API) followShards(st *state, stage string) {
 	i, shards := st.index("concurrency"), a.bus.Shards()
-	if i < 0 || st.baseline[i].s != follows || st.seen[i].s == follows || shards == 0 {
+	if i < 0 || st.baseline[i].s != follows || shards == 0 {
 		return
 	}
 	if s, ok := a.bus.Lookup(stage); ok {
