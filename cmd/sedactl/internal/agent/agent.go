@@ -114,14 +114,18 @@ func (k *keeper) look(agent context.Context) error {
 	if o := setting.Owner; o != nil && k.unwritten == ownedBy(o) {
 		return nil // another attempt would look like a fight
 	}
-	if !mine || decision.Concurrency != r.Concurrency || time.Since(k.renewed) >= k.agent.Policy.Lease.Duration/3 {
-		k.carryOut(agent, ctx, d.Resource.Resource, r.Concurrency, decision)
+	if due := !mine || time.Since(k.renewed) >= k.agent.Policy.Lease.Duration/3; due || decision.Concurrency != r.Concurrency {
+		k.carryOut(agent, ctx, d.Resource.Resource, r.Concurrency, decision, due)
 	}
 	return nil
 }
 
-// carryOut puts a decision into force, and renews the lease.
-func (k *keeper) carryOut(agent, ctx context.Context, resource string, from int, d Decision) {
+// holding is the reason of a write that changes nothing.
+const holding = "holds it to a policy"
+
+// carryOut puts a decision into force, and renews the lease. If that is due it does so also when
+// the change is refused: else the program's own value would come back while more is needed.
+func (k *keeper) carryOut(agent, ctx context.Context, resource string, from int, d Decision, due bool) {
 	changes := d.Concurrency != from
 	if k.agent.DryRun {
 		if changes && d.Concurrency != k.written {
@@ -132,10 +136,14 @@ func (k *keeper) carryOut(agent, ctx context.Context, resource string, from int,
 	}
 	why := d.Why
 	if !changes {
-		why = "holds it to a policy"
+		why = holding
 	}
-	if k.troubled(agent, &k.unwritten, k.write(ctx, resource, d.Concurrency, why)) {
+	if err := k.write(ctx, resource, d.Concurrency, why); k.troubled(agent, &k.unwritten, err) {
 		k.written = 0 // whoever has it may change it
+		p, refused := errors.AsType[*api.Problem](err)
+		if refused && p.Owner == nil && changes && due && k.write(ctx, resource, from, holding) == nil {
+			k.written, k.renewed = from, time.Now()
+		}
 		return
 	}
 	k.written, k.renewed = d.Concurrency, time.Now()

@@ -468,3 +468,20 @@ func TestNoHandlersAreAddedWhileSomeAreFree(t *testing.T) {
 		})
 	}
 }
+
+// The lease is shorter than the time that the program wants between two changes.
+func TestAChangeThatIsRefusedDoesNotCostTheLease(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		p := newPlant(t, 2, busyFor(service))
+		bounded, err := tune.New(p.bus, tune.Options{Open: true, Bounds: map[string]tune.Bound{"concurrency": {Interval: time.Minute}}})
+		require.NoError(t, err)
+		defer bounded.Close()
+		p.handler = bounded
+		p.run(p.agent("agent", Stage{OfferedLoad: 0.8, Max: 100}), 3*time.Minute, constant(20))
+		assert.Zero(t, bounded.Expiries())
+		assert.Greater(t, p.stage.Config().Concurrency, 15, p.changes())
+		begun, _ := p.troubles()
+		assert.LessOrEqual(t, begun, len(p.changes()), "it tells once of each wait")
+	})
+}
