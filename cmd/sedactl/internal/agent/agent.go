@@ -73,6 +73,7 @@ type keeper struct {
 	marks   []mark
 	written int       // the concurrency that was written last, or would have been; 0 is none
 	renewed time.Time // when
+	known   uint64    // the latest entry of the history that was looked at
 
 	unread, unwritten string // troubles that were told of and last
 }
@@ -103,10 +104,8 @@ func (k *keeper) look(agent context.Context) error {
 		return fmt.Errorf("stage %s: take it out of the policy", why)
 	}
 	mine := setting.Owner != nil && setting.Owner.Actor == k.agent.Name && setting.Owner.Kind == "lease"
-	if mine && k.written != 0 && d.Stage.Concurrency != k.written {
-		if err := k.twin(ctx, &d.Resource, d.Stage.Concurrency); err != nil {
-			return err
-		}
+	if err := k.twin(ctx, &d.Resource, d.Stage.Concurrency, mine); err != nil {
+		return err
 	}
 	r := k.reading(&d.Stage)
 	decision := k.core.Decide(time.Now(), r)
@@ -177,17 +176,22 @@ func within(s *api.Setting, from, to int) int {
 }
 
 // twin returns an error if the latest to set the concurrency was another agent of
-// this name, and not the program itself.
-func (k *keeper) twin(ctx context.Context, of *api.Resource, concurrency int) error {
+// this name, and not the program itself. What the program does is not in the history, so each entry
+// counts once: the program may go back to a number that this agent has written before.
+func (k *keeper) twin(ctx context.Context, of *api.Resource, concurrency int, mine bool) error {
+	if concurrency == k.written {
+		return nil
+	}
 	latest := ""
-	for after := uint64(0); ; {
-		page, err := k.agent.Client.History(ctx, after, historyPage)
+	for {
+		page, err := k.agent.Client.History(ctx, k.known, historyPage)
 		if err != nil {
 			return nil //nolint:nilerr // the next look asks again
 		}
+		k.known = min(k.known, page.Latest) // the program may have been started anew
 		for i := range page.Entries {
 			e := &page.Entries[i]
-			after = e.Seq
+			k.known = e.Seq
 			for _, c := range e.Changes {
 				if e.Resource == of.Resource && c.Setting == "concurrency" {
 					latest = e.Actor + " " + string(c.To)
@@ -198,7 +202,7 @@ func (k *keeper) twin(ctx context.Context, of *api.Resource, concurrency int) er
 			break
 		}
 	}
-	if latest == k.agent.Name+" "+strconv.Itoa(concurrency) {
+	if mine && k.written != 0 && latest == k.agent.Name+" "+strconv.Itoa(concurrency) {
 		return fmt.Errorf("stage %s: %w", k.stage, ErrTwin)
 	}
 	return nil

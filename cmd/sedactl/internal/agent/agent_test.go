@@ -485,3 +485,18 @@ func TestAChangeThatIsRefusedDoesNotCostTheLease(t *testing.T) {
 		assert.LessOrEqual(t, begun, len(p.changes()), "it tells once of each wait")
 	})
 }
+
+func TestAProgramThatGoesBackToTheAgentsNumberIsNoTwin(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		p := newPlant(t, 30, busyFor(service))
+		go func() { // over before the agent is
+			for _, n := range []int{15, 20} {
+				time.Sleep(22 * time.Second)
+				assert.NoError(t, p.stage.Tune(func(c *bus.StageConfig) { c.Concurrency = n }))
+			}
+		}()
+		p.run(p.agent("agent", Stage{OfferedLoad: 0.8, Max: 20}), 55*time.Second, constant(5))
+		assert.Equal(t, []int{20}, p.changes())
+	})
+}
