@@ -98,6 +98,9 @@ func configure(env *Env, cmd *cobra.Command) (*configuration, error) {
 		return o.value
 	}
 	name := pick(optServer, nil)
+	if name == "" { // the client would take its default, where another bus may be
+		return nil, errors.New("--server is empty: give a value, or leave it out")
+	}
 	server := file.Servers[name]
 	for i := range options {
 		c.values[i] = pick(i, server)

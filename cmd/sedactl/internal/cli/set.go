@@ -185,6 +185,9 @@ func newHolds(env *Env) []*cobra.Command {
 			}
 			stage, what := "", "admission is paused"
 			if len(args) > 0 {
+				if args[0] == "" { // which would stand for the whole bus
+					return misused("the name of the stage is empty; sedactl get lists them")
+				}
 				stage, what = args[0], args[0]+" is suspended"
 			}
 			h.Actor = s.actor
