@@ -348,3 +348,21 @@ func TestATraceOfCenturiesIsRefused(t *testing.T) {
 		require.Contains(t, got.errors, "more than a hundred years")
 	})
 }
+
+// JSON may hold characters as they are that YAML must escape. And to readers of
+// YAML 1.1 a bare off is no text.
+func TestYAMLSaysWhatTheServerDid(t *testing.T) {
+	t.Parallel()
+	for _, text := range []string{"a\x7fb", "a\u0085b", "a\u009bb", "a\ufffeb", "a\uffffb", "ä 😀", "a\nb", "1"} {
+		body, err := json.Marshal(map[string]string{"error": text})
+		require.NoError(t, err)
+		out, err := formatted(body, formYAML)
+		require.NoError(t, err, "%q", text)
+		var got map[string]string
+		require.NoError(t, decodeYAML(out, &got))
+		assert.Equal(t, text, got["error"])
+	}
+	out, err := formatted([]byte(`{"value":"off","options":["on","observe"]}`), formYAML)
+	require.NoError(t, err)
+	assert.Equal(t, "value: \"off\"\noptions:\n  - \"on\"\n  - observe\n", string(out))
+}

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -239,7 +240,7 @@ func formatted(body json.RawMessage, form string) ([]byte, error) {
 	}
 	// JSON is YAML: read as such it keeps the order of its fields.
 	var doc yaml.Node
-	if err := yaml.Unmarshal(body, &doc); err != nil {
+	if err := yaml.Unmarshal(rawInJSON.ReplaceAllFunc(body, escape), &doc); err != nil {
 		return nil, fmt.Errorf("print the answer: %w", err)
 	}
 	blockStyle(&doc)
@@ -251,12 +252,21 @@ func formatted(body json.RawMessage, form string) ([]byte, error) {
 	return out.Bytes(), e.Close()
 }
 
+// rawInJSON are the characters that a text in JSON may hold as they are, and that
+// YAML refuses or takes for the end of a line.
+var rawInJSON = regexp.MustCompile(`[\x{7f}-\x{9f}\x{fffe}\x{ffff}]`)
+
+func escape(char []byte) []byte { return fmt.Appendf(nil, `\u%04x`, bytes.Runes(char)[0]) }
+
+// oldBool are the words that readers of YAML 1.1 take for true and false.
+var oldBool = regexp.MustCompile(`^(?i:y|yes|n|no|on|off)$`)
+
 // blockStyle gives a document the form that people write.
 func blockStyle(n *yaml.Node) {
 	if n.Kind != yaml.ScalarNode && len(n.Content) > 0 {
 		n.Style = 0
 	}
-	if n.Kind == yaml.ScalarNode && n.Tag == "!!str" {
+	if n.Kind == yaml.ScalarNode && n.Tag == "!!str" && !oldBool.MatchString(n.Value) {
 		n.Style = 0 // the encoder quotes what needs it
 	}
 	for _, c := range n.Content {
