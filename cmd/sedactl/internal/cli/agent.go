@@ -54,9 +54,9 @@ func newAgent(env *Env) *cobra.Command {
 		if file == "" {
 			return misused("name a file with -f")
 		}
-		raw, err := os.ReadFile(file)
+		raw, err := readInput(ctx, func() ([]byte, error) { return os.ReadFile(file) })
 		if err != nil {
-			return &usageError{err}
+			return err
 		}
 		p := &agent.Policy{}
 		if err := decodeYAML(raw, p); err != nil {

@@ -69,9 +69,9 @@ func newApply(env *Env) *cobra.Command {
 		if err := needReason(t.reason); err != nil {
 			return err
 		}
-		writes, err := readDeclaration(env, file)
+		writes, err := readInput(ctx, func() ([]*resourceWrite, error) { return readDeclaration(env, file) })
 		if err != nil {
-			return &usageError{err}
+			return err
 		}
 		return apply(ctx, s, t, writes, exitCode)
 	})

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"io"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -8,6 +9,8 @@ import (
 	"runtime"
 	"strconv"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -72,4 +75,16 @@ func TestApplyTakesBackToTheProgramsOwn(t *testing.T) {
 	require.True(t, c.ShardsFollow())
 	require.Zero(t, c.MaxHandlers)
 	require.Equal(t, 100, parse.Config().Capacity)
+}
+
+func TestApplyIsInterruptedWhileItReads(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		silent, w := io.Pipe()
+		defer func() { require.NoError(t, w.Close()) }()
+		signals := make(chan os.Signal, 1)
+		time.AfterFunc(time.Second, func() { signals <- os.Interrupt })
+		got := world{signals: signals, stdin: silent}.call("apply", "-f", "-", "-m", "test")
+		require.Equal(t, result{code: ExitCut}, got)
+	})
 }

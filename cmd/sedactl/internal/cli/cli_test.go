@@ -29,13 +29,14 @@ type world struct {
 	signals  <-chan os.Signal
 	terminal bool
 	vars     map[string]string
+	stdin    io.Reader
 	stdout   io.Writer // instead of a buffer
 }
 
 func (w world) call(args ...string) result {
 	var out, errs strings.Builder
 	env := Env{
-		Args: args, Stdout: &out, Stderr: &errs,
+		Args: args, Stdin: w.stdin, Stdout: &out, Stderr: &errs,
 		Getenv: func(name string) string { return w.vars[name] },
 		Notify: func() (<-chan os.Signal, func()) { return w.signals, func() {} },
 		Size:   func(of io.Writer) (int, int, bool) { return 100, 30, w.terminal && of == &out },

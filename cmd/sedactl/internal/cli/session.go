@@ -136,6 +136,27 @@ func untilInterrupt(env *Env) (ctx context.Context, release func()) {
 	}
 }
 
+// readInput returns what read does, with its error as a fault of the command line. An
+// interrupt ends the wait: a terminal or a pipe may stay silent for ever.
+func readInput[T any](ctx context.Context, read func() (T, error)) (none T, _ error) {
+	var got T
+	done := make(chan error, 1)
+	go func() { // ends with the input, at the latest with the process
+		var err error
+		got, err = read()
+		done <- err
+	}()
+	select {
+	case err := <-done:
+		if err != nil {
+			return none, &usageError{err}
+		}
+		return got, nil
+	case <-ctx.Done():
+		return none, &failure{nil, ExitCut}
+	}
+}
+
 // show prints an answer: as it came, with what this release does not know, or
 // as lines.
 func (s *session) show(a *client.Answer, lines func() []table.Line) error {
