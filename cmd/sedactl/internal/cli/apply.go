@@ -148,7 +148,7 @@ func apply(ctx context.Context, s *session, t *terms, writes []*resourceWrite, e
 	}
 	if len(errs) > 0 {
 		// The first decides the exit code.
-		return &failure{errors.Join(append(errs, errors.New("nothing was changed"))...), codeOf(errs[0])}
+		return &failure{errors.Join(append(errs, errUnchanged)...), codeOf(errs[0])}
 	}
 	if !t.dryRun {
 		if err := change(ctx, s, t, writes); err != nil {
@@ -195,10 +195,14 @@ func change(ctx context.Context, s *session, t *terms, writes []*resourceWrite) 
 			continue
 		}
 		left := takeBack(context.WithoutCancel(ctx), s, writes[:i])
-		text := fmt.Sprintf("%s: %v\nnothing was changed", w.resource, explained(err))
-		if left != nil {
-			text = fmt.Sprintf("%s: %v\nchanged nevertheless: %v", w.resource, explained(err), left)
+		outcome := errUnchanged.Error()
+		switch {
+		case left != nil:
+			outcome = fmt.Sprintf("changed nevertheless: %v", left)
+		case unanswered(err):
+			outcome = "all but " + w.resource + " is as it was"
 		}
+		text := fmt.Sprintf("%s: %v\n%s", w.resource, explained(err), outcome)
 		return &failure{&wordedError{text, err}, codeOf(err)}
 	}
 	return nil

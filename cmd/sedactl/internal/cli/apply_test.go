@@ -8,10 +8,13 @@ import (
 	"path/filepath"
 	"runtime"
 	"strconv"
+	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/sedabus/seda/bus"
@@ -87,4 +90,49 @@ func TestApplyIsInterruptedWhileItReads(t *testing.T) {
 		got := world{signals: signals, stdin: silent}.call("apply", "-f", "-", "-m", "test")
 		require.Equal(t, result{code: ExitCut}, got)
 	})
+}
+
+// A change that was made, and whose answer never came, is not told as none.
+func TestAChangeWithoutAnAnswerIsInDoubt(t *testing.T) {
+	t.Parallel()
+	const doubt, none = "may have been done", "nothing was changed"
+	for _, c := range []struct {
+		args       string
+		lost, code int // which write loses its answer, and the exit code that comes of it
+		want, not  string
+	}{
+		{"apply -f -", 2, ExitCut, doubt, none},
+		{"apply -f -", 2, ExitUnreachable, doubt, none},
+		{"apply -f -", 1, ExitUnreachable, none, doubt},
+		{"set parse capacity=9", 1, ExitCut, doubt, none},
+		{"set parse capacity=9 --dry-run", 1, ExitUnreachable, "tuning API", doubt},
+	} {
+		b := bustest.New(t, bus.Config{})
+		bustest.Stage(t, b, "parse", bus.StageConfig{Capacity: 100}, nil)
+		bustest.Start(t, b)
+		a, err := tune.New(b, tune.Options{Open: true})
+		require.NoError(t, err)
+		signals := make(chan os.Signal, 1)
+		var writes atomic.Int64
+		srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if r.Method != http.MethodPatch || writes.Add(1) != int64(c.lost) {
+				a.ServeHTTP(w, r)
+				return
+			}
+			a.ServeHTTP(httptest.NewRecorder(), r)
+			if c.code == ExitCut {
+				signals <- os.Interrupt
+				<-r.Context().Done()
+			}
+			w.WriteHeader(http.StatusInternalServerError) // as a proxy does
+		}))
+		w := world{signals: signals, stdin: strings.NewReader("stages: {parse: {capacity: 9}}")}
+		got := w.call(append(strings.Fields(c.args), "-m", "test", "--server", srv.URL)...)
+		srv.Close()
+		a.Close()
+		bustest.Drain(t, b)
+		assert.Equal(t, c.code, got.code, c)
+		assert.Contains(t, got.errors, c.want, c)
+		assert.NotContains(t, got.errors, c.not, c)
+	}
 }

@@ -179,16 +179,27 @@ func adviseSettings(faults []api.Fault) string {
 	return ""
 }
 
-// inDoubt says that a change may have been made although no answer came. One that
-// never left this machine was not.
+// errUnchanged is said where that is sure.
+var errUnchanged = errors.New("nothing was changed")
+
+// inDoubt says that a change may have been made although no answer came.
 func inDoubt(cmd *cobra.Command, f *failure) string {
-	if f.code != ExitUnreachable || cmd.Flags().Lookup("reason") == nil {
+	if cmd.Flags().Lookup("reason") == nil || errors.Is(f.err, errUnchanged) || !unanswered(f.err) {
 		return ""
 	}
-	if op, ok := errors.AsType[*net.OpError](f.err); ok && op.Op == "dial" {
+	if dry := cmd.Flags().Lookup("dry-run"); dry != nil && dry.Value.String() == "true" {
 		return ""
 	}
 	return hint("it may have been done all the same; sedactl history tells")
+}
+
+// unanswered says whether a request may have arrived of which no answer was seen.
+// One that never left this machine has not.
+func unanswered(err error) bool {
+	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "dial" {
+		return false
+	}
+	return codeOf(err) == ExitUnreachable || codeOf(err) == ExitCut
 }
 
 // wordedError is an error with another text.
