@@ -58,7 +58,7 @@ out or could not be had.`,
 		default:
 			c, err := client.New(client.Config{Server: profiles}) // the token is not for others
 			if err != nil {
-				return misused("--pprof: %w", err)
+				return misused("%s", strings.Replace(err.Error(), "client: invalid: Config.Server", "--pprof", 1))
 			}
 			defer c.Close()
 			o.Profiles = c

@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -67,7 +68,7 @@ func runGet(ctx context.Context, s *session, args []string) error {
 	default:
 		r, err := s.client.Settings(ctx, name)
 		if err != nil {
-			return err
+			return ofPart(name, err)
 		}
 		return s.show(&a, func() []table.Line { return settingLines(r.Settings) })
 	}
@@ -79,6 +80,16 @@ func resource(arg string) string {
 		return arg
 	}
 	return "stages/" + arg
+}
+
+// ofPart does not blame the server's release for a part that this one does not know
+// either. The server is asked first, since a newer one may have it.
+func ofPart(resource string, err error) error {
+	path := strings.SplitN(resource, "/", 3)
+	if len(path) < 3 || slices.Contains(parts, path[2]) || !errors.Is(err, errors.ErrUnsupported) {
+		return err
+	}
+	return &failure{fmt.Errorf("there is no %q: the parts of a stage are %s", path[1]+"/"+path[2], strings.Join(parts, " and ")), ExitNotFound}
 }
 
 // busLines is the account in a line, what is wrong with the bus, and the holds.

@@ -72,7 +72,7 @@ when the command ends. The value default goes back to what the program set itsel
 		var a client.Answer
 		got, err := s.client.Write(client.Keep(ctx, &a), resource(args[0]), version, t.write(s, settings))
 		if err != nil {
-			return err
+			return ofPart(resource(args[0]), err)
 		}
 		return s.show(&a, func() []table.Line { return writtenLines([]*api.Written{got}) })
 	})
