@@ -19,11 +19,14 @@ func compare(ctx context.Context, o *options, listen func() (*network, error), s
 	var errs []error
 	for _, load := range o.loads {
 		for _, shed := range []bool{false, true} {
+			if ctx.Err() != nil {
+				break
+			}
 			out, err := measure(ctx, o, listen, shed, load)
 			if err != nil {
 				errs = append(errs, err)
 			}
-			if out == nil {
+			if out == nil || ctx.Err() != nil { // the figures of a part of a run would be wrong
 				continue
 			}
 			perSecond := float64(out.inTime) / o.length.Seconds()
@@ -33,7 +36,10 @@ func compare(ctx context.Context, o *options, listen func() (*network, error), s
 		}
 	}
 	_ = table.Flush()
-	if len(errs) == 0 {
+	switch {
+	case ctx.Err() != nil:
+		_, _ = fmt.Fprintln(stdout, "\ninterrupted: runs that were not finished are left out")
+	case len(errs) == 0:
 		_, _ = fmt.Fprintln(stdout, "\nthe account balances: every request was served or refused, and the shedder counted the same")
 	}
 	return errors.Join(errs...)

@@ -154,13 +154,14 @@ func TestServe(t *testing.T) {
 
 func TestInterrupted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		o, err := parseFlags([]string{"--loads", "2", "--for", "1h"}, io.Discard)
+		o, err := parseFlags([]string{"--loads", "0.1,2", "--for", "700ms"}, io.Discard)
 		require.NoError(t, err)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		var out bytes.Buffer
 		require.NoError(t, compare(ctx, &o, inProcess, &out))
-		require.Contains(t, out.String(), "on")
+		require.Regexp(t, `p99\n +0.1 +off .*\n\ninterrupted`, out.String(), "only a run that was whole has a line")
+		require.NotContains(t, out.String(), "every request")
 	})
 }
 
