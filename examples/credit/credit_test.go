@@ -65,3 +65,28 @@ func TestStopsWhileItWaits(t *testing.T) {
 		require.ErrorIs(t, err, context.DeadlineExceeded)
 	})
 }
+
+// interrupted is a source during whose first read the interrupt comes.
+type interrupted struct {
+	source
+	interrupt func()
+}
+
+func (s *interrupted) Read(p []byte) (int, error) {
+	s.interrupt()
+	return s.source.Read(p)
+}
+
+// TestWhatWasReadIsDone: a line that has left the source is nowhere else.
+func TestWhatWasReadIsDone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		src := &interrupted{source: source{left: 100}, interrupt: cancel}
+		var out bytes.Buffer
+		err := run(ctx, src, &out, store)
+		require.EqualValues(t, 1, src.read.Load())
+		require.Regexp(t, "^1 lines", out.String())
+		require.EqualError(t, err, context.Canceled.Error(), "it is no want of credits")
+	})
+}

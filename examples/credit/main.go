@@ -8,6 +8,7 @@ package main
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -66,12 +67,13 @@ func read(ctx context.Context, in io.Reader, lines *bus.Stage) error {
 	source := bufio.NewScanner(in)
 	for {
 		if err := p.Acquire(ctx, 1); err != nil {
-			return err
+			return cmp.Or(context.Cause(ctx), err) // an interrupt is no want of credits
 		}
 		if !source.Scan() {
 			return source.Err()
 		}
-		if err := p.Publish(ctx, &bus.Envelope{Payload: source.Text()}); err != nil {
+		// The line has left the source: an interrupt meanwhile must not refuse it.
+		if err := p.Publish(context.WithoutCancel(ctx), &bus.Envelope{Payload: source.Text()}); err != nil {
 			return err
 		}
 	}
