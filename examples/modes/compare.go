@@ -90,7 +90,7 @@ func (o *options) verdict(runs, first []figures, base string) string {
 	}
 	slices.Sort(ratios)
 	odd := len(ratios) / 5
-	low, mid, high := ratios[odd], ratios[len(ratios)/2], ratios[len(ratios)-1-odd]
+	low, mid, high := ratios[odd], middle(ratios), ratios[len(ratios)-1-odd]
 	text := fmt.Sprintf("%.2f times the %s of %s [%.2f to %.2f]", mid, what, base, low, high)
 	if low <= 1 && high >= 1 {
 		text += ": no difference that these rounds could show"
@@ -104,8 +104,10 @@ func median(runs []figures, of func(figures) float64) float64 {
 		all[i] = of(runs[i])
 	}
 	slices.Sort(all)
-	return all[len(all)/2]
+	return middle(all)
 }
+
+func middle(sorted []float64) float64 { return (sorted[(len(sorted)-1)/2] + sorted[len(sorted)/2]) / 2 }
 
 // only is the median of a time that some runs know.
 func only(known bool, runs []figures, of func(figures) time.Duration) string {
