@@ -163,7 +163,8 @@ func newRoot(env *Env) *cobra.Command {
 		Use:   "sedactl",
 		Short: "Looks at a running seda bus and changes its limits",
 		Long: `sedactl looks at a running seda bus and changes its limits, through the tuning API
-that the program serves. "sedactl demo --serve 127.0.0.1:7030" runs one to try.`,
+that the program serves: at 127.0.0.1:7030, unless --server or SEDA_SERVER names
+another address. "sedactl demo --serve 127.0.0.1:7030" runs one to try.`,
 		Version:               version(),
 		SilenceErrors:         true,
 		SilenceUsage:          true,

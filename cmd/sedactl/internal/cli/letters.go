@@ -91,7 +91,7 @@ func newLettersShow(env *Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "show ID",
 		Short:   "Shows one dead letter",
-		Long:    "Shows one dead letter; with --content also what it holds, as far as the program shows it.",
+		Long:    "Shows one dead letter; with --content what it holds instead, as far as the program shows it.",
 		Example: "  sedactl dlq show 4711 --content",
 		Args:    needs(1, 1, "name a letter by its id from sedactl dlq ls"),
 	}
