@@ -27,7 +27,7 @@ type Env struct {
 	Stdout io.Writer
 	Stderr io.Writer
 	Getenv func(name string) string
-	// Notify returns the channel of interrupts, and what stops them from coming.
+	// Notify returns the channel of interrupts, and what stops them from coming, however often it is called.
 	Notify func() (interrupts <-chan os.Signal, stop func())
 	// Size returns the columns and lines of the terminal that w is, and false if
 	// it is none.

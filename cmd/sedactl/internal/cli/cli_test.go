@@ -367,3 +367,13 @@ func TestYAMLSaysWhatTheServerDid(t *testing.T) {
 	require.NoError(t, err)
 	assert.Equal(t, "value: \"off\"\noptions:\n  - \"on\"\n  - observe\n", string(out))
 }
+
+// A command may hang where no context helps, as in a write to a pipe that nobody reads.
+func TestASecondInterruptIsLeftToTheSystem(t *testing.T) {
+	signals, stopped := make(chan os.Signal, 1), make(chan struct{}, 2)
+	ctx, release := untilInterrupt(&Env{Notify: func() (<-chan os.Signal, func()) { return signals, func() { stopped <- struct{}{} } }})
+	defer release()
+	signals <- os.Interrupt
+	<-ctx.Done()
+	require.Len(t, stopped, 1)
+}

@@ -41,6 +41,9 @@ func remote(env *Env, cmd *cobra.Command, run func(context.Context, *session, []
 	cmd.DisableFlagsInUseLine = true
 	cmd.Annotations = map[string]string{remoteMark: "yes"}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if err := refuseEmpty(cmd); err != nil {
+			return err
+		}
 		s, err := newSession(env, cmd, forms)
 		if err != nil {
 			return err
@@ -55,6 +58,17 @@ func remote(env *Env, cmd *cobra.Command, run func(context.Context, *session, []
 		return failed(err)
 	}
 	return cmd
+}
+
+// refuseEmpty refuses flags that narrow or end a change and were given without a value, as by a variable
+// that is not set: left out they mean all, or for ever.
+func refuseEmpty(cmd *cobra.Command) error {
+	for _, name := range []string{"for", "hold", "lease", "holder", "stage", "letter-reason", "text", "delay"} {
+		if f := cmd.Flags().Lookup(name); f != nil && f.Changed && f.Value.String() == "" {
+			return fmt.Errorf("--%s is empty: give a value, or leave it out", name)
+		}
+	}
+	return nil
 }
 
 // remoteMark is the annotation of commands that the shared options are for.
@@ -116,7 +130,8 @@ func checkForm(form string, more ...string) error {
 	return nil
 }
 
-// untilInterrupt returns a context that the first interrupt ends.
+// untilInterrupt returns a context that the first interrupt ends. The second one ends the
+// process, which may be writing to a pipe that nobody reads.
 func untilInterrupt(env *Env) (ctx context.Context, release func()) {
 	ctx, cut := context.WithCancelCause(context.Background())
 	signals, stop := env.Notify()
@@ -126,6 +141,7 @@ func untilInterrupt(env *Env) (ctx context.Context, release func()) {
 		select {
 		case <-ctx.Done():
 		case <-signals:
+			stop()
 			cut(errInterrupted)
 		}
 	}()
