@@ -115,9 +115,11 @@ func (c *Client) stream(ctx context.Context, at *place, yield func(Event, error)
 		if e.ID != "" {
 			at.after = e.ID
 		}
+		silence.Stop() // the caller's time is not the server's
 		if !yield(e, nil) {
 			return got, errEnough
 		}
+		events.alive()
 	}
 }
 

@@ -96,6 +96,21 @@ func TestEventsOfAServerThatFallsSilent(t *testing.T) {
 	})
 }
 
+func TestTheTimeOfASlowLoopIsNoSilence(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, _ := serve(t, &streams{texts: []string{fmt.Sprintf(change, 1, 1)}, hang: true}, client.Config{})
+		var back time.Time
+		for _, err := range c.Events(t.Context(), "") {
+			if err != nil {
+				break
+			}
+			time.Sleep(time.Minute)
+			back = time.Now()
+		}
+		assert.Equal(t, 30*time.Second, time.Since(back))
+	})
+}
+
 func TestEventsThatAreNone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for text, want := range map[string]error{
