@@ -202,26 +202,27 @@ func (b *Bus) Tune(change func(*Config)) error {
 	if change == nil {
 		return fault("config", "change", "nil", "must not be nil")
 	}
-	if err := b.tune(change); err != nil {
-		return err
+	changed, err := b.tune(change)
+	if len(changed) > 0 {
+		b.fireState(StateInfo{State: stateTuned, Why: strings.Join(changed, ", ")})
 	}
-	b.fireState(StateInfo{State: stateTuned})
-	return nil
+	return err
 }
 
-func (b *Bus) tune(change func(*Config)) error {
+// tune changes settings and names those that it changed.
+func (b *Bus) tune(change func(*Config)) (changed []string, err error) {
 	b.tuning.Lock()
 	defer b.tuning.Unlock()
+	old := b.Config()
 	next, err := b.planTune(change)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	if next.Shards != b.Shards() {
+	if next.Shards != old.Shards {
 		if err := b.reshard(next.Shards); err != nil {
-			return err
+			return nil, err
 		}
 	}
-	was := b.Config().MaxHandlers
 	b.auto.Store(next.autoShards)
 	if b.followsBeside() {
 		b.watchLoops()
@@ -231,13 +232,27 @@ func (b *Bus) tune(change func(*Config)) error {
 	for _, s := range b.permits.setLimit(next.MaxHandlers) {
 		settleGrants([]grant{{s, &b.permits}}, nil, false)
 	}
-	if next.MaxHandlers > 0 && (was == 0 || next.MaxHandlers < was) {
+	if next.MaxHandlers > 0 && (old.MaxHandlers == 0 || next.MaxHandlers < old.MaxHandlers) {
 		for _, s := range b.stagesNow() {
 			s.obeyLimit()
 		}
 	}
 	b.seekThieves()
-	return nil
+	return old.liveChanges(&next), nil
+}
+
+// liveChanges names the live settings that next has otherwise.
+func (c *Config) liveChanges(next *Config) (names []string) {
+	if c.MaxHandlers != next.MaxHandlers {
+		names = append(names, "MaxHandlers")
+	}
+	if c.DeadLetters != next.DeadLetters {
+		names = append(names, "DeadLetters")
+	}
+	if c.Shards != next.Shards || c.autoShards != next.autoShards {
+		names = append(names, "Shards")
+	}
+	return names
 }
 
 // obeyLimit puts a lower MaxHandlers into force for the executors that are at work. Their claims end with the call under

@@ -376,3 +376,19 @@ func TestCheckTuneKnowsThatShardsStayDuringAShutdown(t *testing.T) {
 		bustest.Drain(t, b)
 	})
 }
+
+func TestBusTuneTellsWhatItHasChanged(t *testing.T) {
+	var told []string
+	hooks := bus.Hooks{State: func(info bus.StateInfo) {
+		if info.State == "tuned" {
+			told = append(told, info.Why)
+		}
+	}}
+	bustest.Run(t, bus.Config{Shards: 2, Hooks: hooks}, func(t *testing.T, b *bus.Bus) {
+		for range 2 { // as a controller does that renews its lease
+			require.NoError(t, b.Tune(func(c *bus.Config) { c.MaxHandlers, c.DeadLetters.MaxCount = 5, 7 }))
+			require.NoError(t, b.Tune(func(c *bus.Config) { c.Shards = 3 }))
+		}
+		require.Equal(t, []string{"MaxHandlers, DeadLetters", "Shards"}, told)
+	})
+}
