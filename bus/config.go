@@ -53,8 +53,8 @@ type Config struct {
 	// as in Publish or Call, or a stage waits for slow OnDones, the other stages of its shard go on, beside each other, and
 	// finish what they have in hand after the wait (not with Pin). So what the handlers
 	// of different stages share needs a lock, even on one shard.
-	// Live-tunable, but not from or to 0: a change waits for no handler, keeps the
-	// order of each key, and loses nothing.
+	// Live-tunable, but not from or to 0: a change keeps the order of each key, loses
+	// nothing, and waits for no handler but those of a stage with a [Local].
 	Shards     int
 	autoShards bool // it follows GOMAXPROCS
 	// Stall is for how long one handler may hold up its shard before the shard

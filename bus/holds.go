@@ -16,8 +16,8 @@ type Hold struct {
 	By string
 	// Why is shown to people.
 	Why string
-	// For ends the hold by itself after that time; 0 is until Resume. A negative
-	// one, such as a remaining time that is over, ends it at once. A closed bus
+	// For ends the hold by itself after that time; 0 is until Resume. With a negative
+	// one, such as a remaining time that is over, it is set and then ends as after a nanosecond. A closed bus
 	// keeps no time: its holds stay listed as they were, and can still be set and
 	// lifted, which the State hook is told of, to no other effect.
 	For time.Duration

@@ -24,6 +24,7 @@ type Local[T any] struct {
 	// to the shard that handles envelopes without one. No handler of the stage runs
 	// meanwhile. It must not call the bus. What it leaves in from stays there, also if that shard is
 	// given up: All yields it, and handlers get it again when the shard comes back.
+	// If it panics, which is contained and told to Hooks.Panic, the change goes on with the values as it has left them.
 	// Without it such changes are refused as ErrConflict.
 	Move func(from *T, to func(key string) *T)
 

@@ -17,7 +17,7 @@ import (
 
 // Handler handles one envelope. It returns nil to acknowledge it or an error
 // to refuse it; see [RetryAfter], [RetryNow], [DeadLetter] and [Discard] for
-// errors that say more. A panic or a runtime.Goexit counts as an error.
+// errors that say more. A panic or a runtime.Goexit counts as an error; a panic with one of these does what that says.
 //
 // The context is cancelled when the handler timeout or the envelope's deadline
 // passes, when the delivery is cancelled by id, and when the bus cuts its work

@@ -189,7 +189,8 @@ const (
 	Unordered Order = iota
 	// ByKey handles the envelopes of one key one at a time and in order; an
 	// envelope that is retried holds its key, other keys pass. Envelopes without
-	// a key share the empty one.
+	// a key share the empty one. While one cannot start because its next stage is full, see EgressCap,
+	// other keys may have to wait with it, even if they go elsewhere: give a branch that may stand an ordered stage of its own.
 	ByKey
 	// InOrder handles all envelopes one at a time and in order, whatever the
 	// concurrency and over all Producers; one that is retried holds all.

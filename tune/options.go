@@ -182,7 +182,7 @@ func New(b *bus.Bus, o Options) (*API, error) {
 
 func (a *API) now() time.Time { return a.clock.Date(a.clock.Now()) }
 
-// Close ends all streams of events, and all leases without a change: settings
+// Close ends all streams of events. No lease changes anything by running out from then on: settings
 // stay. A program that mounts the API in a server of its own calls it before that
 // server's Shutdown, which would wait for the streams.
 func (a *API) Close() {

@@ -66,6 +66,9 @@ func run(ctx context.Context, args []string, stdout, stderr io.Writer) int {
 		return 2
 	}
 	if err := compare(ctx, &o, stdout); err != nil {
+		if ctx.Err() != nil {
+			err = errors.New("interrupted before all rounds were run")
+		}
 		_, _ = fmt.Fprintln(stderr, "modes:", err)
 		return 1
 	}
