@@ -73,7 +73,7 @@ func (s *Stage) enter(ctx context.Context, e *Envelope, par *parent) error {
 	if !s.mu.TryLock() {
 		s.mu.LockAmong(&s.entering)
 	}
-	if !slow && s.shed == nil && (par == nil || s.anonymousLocked(par)) && s.joinLocked(e, max(now, s.bus.clock.Coarse())) {
+	if !slow && s.shed == nil && (par == nil || s.anonymousLocked(par)) && s.joinLocked(e, s.bus.clock.Coarse()) { // see restampLocked
 		s.mu.Unlock()
 		return nil
 	}
