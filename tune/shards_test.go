@@ -284,3 +284,15 @@ func TestABaselineHasFollowedTheShardsWhenALeaseEnds(t *testing.T) {
 		require.JSONEq(t, "2", string(c.Baseline))
 	})
 }
+
+// A pull stage does not move with the shards, so nothing of it differs from the program's own.
+func TestTheBaselineOfAPullStageStaysWithItsValue(t *testing.T) {
+	bustest.Run(t, bus.Config{Shards: 4}, func(t *testing.T, b *bus.Bus) {
+		bustest.Stage(t, b, "jobs", bus.StageConfig{Pull: true}, nil)
+		a := newAPI(t, b, tune.Options{})
+		defer a.Close()
+		require.Equal(t, 200, patchBus(a, `{"shards":2}`, "").Code)
+		c := fetch[api.StageDetail](t, a, "/v1/stages/jobs").Settings["concurrency"]
+		require.JSONEq(t, string(c.Value), string(c.Baseline))
+	})
+}

@@ -68,6 +68,10 @@ func (a *API) followShards(st *state, stage string) {
 	if i < 0 || st.baseline[i].s != follows || shards == 0 {
 		return
 	}
+	if st.seen[i].s == follows { // it is in force, and that of a pull stage does not move with the shards
+		st.baseline[i] = st.seen[i]
+		return
+	}
 	if s, ok := a.bus.Lookup(stage); ok {
 		if c := s.Config(); c.Delivery != bus.PubSub && c.Order != bus.InOrder { // these have one
 			st.baseline[i].n = int64(shards)
