@@ -74,6 +74,7 @@ type keeper struct {
 	written int       // the concurrency that was written last, or would have been; 0 is none
 	renewed time.Time // when
 	known   uint64    // the latest entry of the history that was looked at
+	behind  bool      // the history was not to be had when it was asked for last
 
 	unread, unwritten string // troubles that were told of and last
 }
@@ -179,14 +180,14 @@ func within(s *api.Setting, from, to int) int {
 // this name, and not the program itself. What the program does is not in the history, so each entry
 // counts once: the program may go back to a number that this agent has written before.
 func (k *keeper) twin(ctx context.Context, of *api.Resource, concurrency int, mine bool) error {
-	if concurrency == k.written {
+	if concurrency == k.written && !k.behind {
 		return nil
 	}
 	latest := ""
 	for {
 		page, err := k.agent.Client.History(ctx, k.known, historyPage)
-		if err != nil {
-			return nil //nolint:nilerr // the next look asks again
+		if k.behind = err != nil; k.behind {
+			return nil // the next look asks again
 		}
 		k.known = min(k.known, page.Latest) // the program may have been started anew
 		for i := range page.Entries {
@@ -202,7 +203,7 @@ func (k *keeper) twin(ctx context.Context, of *api.Resource, concurrency int, mi
 			break
 		}
 	}
-	if mine && k.written != 0 && latest == k.agent.Name+" "+strconv.Itoa(concurrency) {
+	if mine && k.written != 0 && k.written != concurrency && latest == k.agent.Name+" "+strconv.Itoa(concurrency) {
 		return fmt.Errorf("stage %s: %w", k.stage, ErrTwin)
 	}
 	return nil

@@ -6,6 +6,7 @@ import (
 	"math"
 	"math/rand/v2"
 	"net/http"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -498,5 +499,31 @@ func TestAProgramThatGoesBackToTheAgentsNumberIsNoTwin(t *testing.T) {
 		}()
 		p.run(p.agent("agent", Stage{OfferedLoad: 0.8, Max: 20}), 55*time.Second, constant(5))
 		assert.Equal(t, []int{20}, p.changes())
+	})
+}
+
+// The agent takes up the program's number meanwhile, and must not forget that it has not read its own entry.
+func TestAHistoryThatWasNotToBeHadMakesNoTwin(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		p := newPlant(t, 30, busyFor(service))
+		var down atomic.Bool
+		p.handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if strings.HasSuffix(r.URL.Path, "/history") && down.Load() {
+				w.WriteHeader(http.StatusBadGateway)
+				return
+			}
+			p.api.ServeHTTP(w, r)
+		})
+		go func() { // over before the agent is
+			for _, n := range []int{15, 20} {
+				time.Sleep(22 * time.Second)
+				down.Store(n == 15)
+				assert.NoError(t, p.stage.Tune(func(c *bus.StageConfig) { c.Concurrency = n }))
+				time.Sleep(15 * time.Second)
+				down.Store(false)
+			}
+		}()
+		p.run(p.agent("agent", Stage{OfferedLoad: 0.8, Max: 20}), 75*time.Second, constant(5))
 	})
 }
