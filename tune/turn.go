@@ -55,6 +55,7 @@ func (a *API) endTurn() {
 func (a *API) lendLocked(st *state, waits bool, f func() error) error {
 	if waits {
 		st.busy = true
+		a.armLocked(false) // what needs no turn ends in time; the caller may be the timer's, or have given a lease
 		a.mu.Unlock()
 		defer func() {
 			a.mu.Lock()

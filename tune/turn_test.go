@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"net/http/httptest"
 	"runtime"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -337,4 +338,54 @@ func TestTheProgramsKillSwitchIsSeenWhileAChangeWaits(t *testing.T) {
 		b.SetShedding(true)
 		require.Equal(t, `"on"`, busSetting(t, a, "shedding"))
 	})
+}
+
+// hanging has a handler that keeps a change of the shards waiting, for 15 s or until release.
+func hanging(t *testing.T) (b *bus.Bus, a *tune.API, hang, release func()) {
+	t.Helper()
+	gate := make(chan struct{})
+	b, s := sharded(t, gate, moveNothing)
+	release = sync.OnceFunc(func() { close(gate) })
+	t.Cleanup(func() {
+		release()
+		time.Sleep(time.Second) // the change that has waited ends
+	})
+	require.NoError(t, s.Tune(func(c *bus.StageConfig) { c.HopTimeout = 15 * time.Second }))
+	return b, newAPI(t, b, tune.Options{}), func() {
+		require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Key: "k"}))
+		synctest.Wait()
+	}, release
+}
+
+// begin returns when a write of ann has come as far as it can.
+func begin(a *tune.API, settings, more string) <-chan *httptest.ResponseRecorder {
+	answer := make(chan *httptest.ResponseRecorder, 1)
+	go func() { answer <- patchBus(a, settings, more) }()
+	synctest.Wait()
+	return answer
+}
+
+func TestSheddingComesBackInTimeWhileShardsWait(t *testing.T) {
+	for name, writes := range map[string]func(a *tune.API, hang func()){
+		"in the same write": func(a *tune.API, hang func()) {
+			hang()
+			begin(a, `{"shards":3,"shedding":"off"}`, `,"lease":"10s"`)
+		},
+		"at the end of their lease": func(a *tune.API, hang func()) {
+			patchBus(a, `{"shards":3}`, `,"lease":"5s","on_expiry":"revert"`)
+			patchBus(a, `{"shedding":"off"}`, `,"lease":"10s"`)
+			hang()
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				b, a, hang, _ := hanging(t)
+				writes(a, hang)
+				time.Sleep(9 * time.Second)
+				require.False(t, b.Shedding())
+				time.Sleep(2 * time.Second)
+				require.True(t, b.Shedding())
+			})
+		})
+	}
 }
