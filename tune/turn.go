@@ -86,7 +86,7 @@ func (a *API) checkLocked(st *state, asks []ask, waits bool) (next []value, err 
 // is refused and nobody has. It says whether the actor had all of them before.
 func (a *API) enforceLocked(st *state, asks []ask, next []value, t *terms, w *api.Write, id identity) (renewal bool, err error) {
 	was, owners := slices.Clone(st.seen), slices.Clone(st.owners)
-	var given []owner
+	var given []uint64
 	renewal = true
 	for _, waits := range []bool{false, true} {
 		part := slices.DeleteFunc(slices.Clone(asks), func(k ask) bool { return st.mayWait(k.i) != waits })
@@ -104,7 +104,7 @@ func (a *API) enforceLocked(st *state, asks []ask, next []value, t *terms, w *ap
 		}
 		renewal = st.ownLocked(part, t, w.Actor, a.clock.Now()) && renewal
 		if !waits {
-			given = slices.Clone(st.owners)
+			given = slices.Clone(st.writes)
 		}
 	}
 	if err != nil && given != nil {
@@ -113,12 +113,13 @@ func (a *API) enforceLocked(st *state, asks []ask, next []value, t *terms, w *ap
 	return renewal && err == nil, err
 }
 
-// takeBackLocked undoes what of asks was in force at once, unless it is not as given any more.
-func (a *API) takeBackLocked(st *state, asks []ask, was []value, owners, given []owner, w *api.Write, id identity) {
+// takeBackLocked undoes what of asks was in force at once, unless somebody has set it since it was given.
+func (a *API) takeBackLocked(st *state, asks []ask, was []value, owners []owner, given []uint64, w *api.Write, id identity) {
+	st.follow()
 	to := slices.Clone(st.seen)
 	var undo []ask
 	for _, k := range asks {
-		if !st.mayWait(k.i) && st.owners[k.i] == given[k.i] && st.seen[k.i] == k.v {
+		if !st.mayWait(k.i) && st.writes[k.i] == given[k.i] {
 			st.owners[k.i], to[k.i] = owners[k.i], was[k.i]
 			undo = append(undo, ask{k.i, was[k.i], false})
 		}

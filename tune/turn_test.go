@@ -389,3 +389,28 @@ func TestSheddingComesBackInTimeWhileShardsWait(t *testing.T) {
 		})
 	}
 }
+
+func TestARefusedWriteTakesBackWhatNobodyElseHasSet(t *testing.T) {
+	for name, c := range map[string]struct {
+		before, more, bob string
+		shedding          bool
+	}{
+		"bob wants the same":      {"on", "", "off", false},
+		"its lease has kept it":   {"on", `,"lease":"10s","on_expiry":"keep"`, "", true},
+		"its lease has undone it": {"off", `,"lease":"10s"`, "", false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				b, a, hang, _ := hanging(t)
+				require.Equal(t, 200, patchBus(a, `{"shedding":"`+c.before+`"}`, "").Code)
+				hang()
+				answer := begin(a, `{"shards":3,"shedding":"off"}`, c.more)
+				if c.bob != "" {
+					require.Equal(t, 200, do(a, "PATCH", "/v1/bus", write("bob", `{"shedding":"`+c.bob+`"}`, "")).Code)
+				}
+				problemOf(t, <-answer, 409, api.Conflict)
+				require.Equal(t, c.shedding, b.Shedding())
+			})
+		})
+	}
+}

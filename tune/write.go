@@ -21,7 +21,8 @@ type state struct {
 	seen     []value
 	baseline []value
 	owners   []owner
-	changed  []int64 // when, by this API; 0 is never
+	changed  []int64  // when, by this API; 0 is never
+	writes   []uint64 // how often somebody has set it, also to the value in force
 	part     string
 	busy     bool // the bus is being asked or changed without the lock
 	contest  contest
@@ -53,7 +54,7 @@ func (a *API) stateLocked(stage, part string) *state {
 		now := r.read()
 		st = &state{
 			label: label, part: part, r: r, version: 1, seen: now, baseline: slices.Clone(now),
-			owners: make([]owner, r.len()), changed: make([]int64, r.len()),
+			owners: make([]owner, r.len()), changed: make([]int64, r.len()), writes: make([]uint64, r.len()),
 		}
 		a.mu.res[label] = st
 	}
@@ -94,6 +95,7 @@ func (st *state) follow() {
 		// A number that was told here to follow another moves by itself.
 		if told := now[i].s == follows && st.seen[i].s == follows && st.baseline[i].s != follows; now[i] != st.seen[i] && !told {
 			st.baseline[i] = now[i]
+			st.writes[i]++
 		}
 	}
 	st.seen = now
@@ -231,6 +233,7 @@ func (st *state) ownLocked(asks []ask, t *terms, actor string, now int64) (renew
 	for _, k := range asks {
 		name, _, _ := st.r.row(k.i)
 		renewal = renewal && st.owners[k.i].kind == t.kind && st.owners[k.i].actor == actor
+		st.writes[k.i]++
 		st.owners[k.i] = ownerOf(*t, actor, now, t.expiry == revertIt || t.expiry == "" && (name == modeSetting || name == killSwitch))
 	}
 	return renewal
