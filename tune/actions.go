@@ -23,6 +23,9 @@ func (a *API) patch(part string) func(*call) (any, *api.Problem) {
 			waits = waits || mayWait(part, name)
 		}
 		if waits {
+			if out, p := a.renew(c, part, &w); out != nil || p != nil {
+				return out, p
+			}
 			if p := a.takeTurn(); p != nil {
 				return nil, p
 			}

@@ -50,6 +50,36 @@ func (a *API) endTurn() {
 	a.armLocked(true)
 }
 
+// renew answers a write that only prolongs what its actor owns while another has the turn: else
+// the lease of a controller that is alive would run out. For all other writes it returns nothing.
+func (a *API) renew(c *call, part string, w *api.Write) (*api.Written, *api.Problem) {
+	if len(a.turn) == 0 || w.DryRun {
+		return nil, nil
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	st := a.stateLocked(c.PathValue("name"), part)
+	if st == nil {
+		return nil, nil
+	}
+	t, faults := termsOf(w)
+	asks, more := st.asks(w)
+	now := a.clock.Now()
+	if len(faults)+len(more) > 0 || slices.ContainsFunc(asks, func(k ask) bool {
+		o := &st.owners[k.i]
+		return k.v != st.seen[k.i] || o.actor != w.Actor || o.kind != t.kind || now >= o.until
+	}) {
+		return nil, nil
+	}
+	if p := st.stale(c.Header.Values("If-Match")); p != nil {
+		return nil, p
+	}
+	st.ownLocked(asks, &t, w.Actor, now)
+	a.armLocked(true)
+	c.header.Set("ETag", st.etag())
+	return &api.Written{Resource: st.label, Version: st.version, Changes: []api.Change{}}, nil
+}
+
 // lendLocked calls f, which asks or changes st, without the lock if it may wait. Nobody
 // else changes st meanwhile, but for what is done at once.
 func (a *API) lendLocked(st *state, waits bool, f func() error) error {

@@ -414,3 +414,34 @@ func TestARefusedWriteTakesBackWhatNobodyElseHasSet(t *testing.T) {
 		})
 	}
 }
+
+func TestALeaseIsRenewedWhileShardsWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b, a, hang, release := hanging(t)
+		s, _ := b.Lookup("parse")
+		const lease = `,"lease":"7s","on_expiry":"revert"`
+		renew := func() {
+			for path, settings := range map[string]string{"/v1/stages/parse": `{"capacity":9}`, "/v1/bus": `{"letters_max_count":7}`} {
+				w := do(a, "PATCH", path, write("hpa", settings, lease))
+				require.Equal(t, 200, w.Code, w.Body)
+			}
+		}
+		renew()
+		hang()
+		answer := begin(a, `{"shards":3}`, "")
+		for range 4 {
+			time.Sleep(2 * time.Second)
+			renew()
+		}
+		problemOf(t, do(a, "PATCH", "/v1/stages/parse", write("hpa", `{"capacity":10}`, lease)), 409, api.Conflict)
+		problemOf(t, do(a, "PATCH", "/v1/stages/parse", write("hpa", `{"capacity":9}`, lease), "If-Match", `"1"`), 412, api.Stale)
+		release()
+		require.Equal(t, 200, (<-answer).Code)
+		synctest.Wait()
+		require.Zero(t, a.Expiries())
+		require.Equal(t, 9, s.Config().Capacity)
+		require.Len(t, story(t, a), 3)
+		time.Sleep(3 * time.Second)
+		require.EqualValues(t, 2, a.Expiries(), "seven seconds after the last renewal")
+	})
+}

@@ -104,6 +104,14 @@ func (st *state) follow() {
 
 func (st *state) etag() string { return strconv.Quote(strconv.FormatUint(st.version, 10)) }
 
+// stale refuses a write that is meant for another version.
+func (st *state) stale(ifMatch []string) *api.Problem {
+	if matches(ifMatch, st.etag()) {
+		return nil
+	}
+	return problem(http.StatusPreconditionFailed, api.Stale, "the settings are at version "+st.etag()+"; read them again")
+}
+
 func (st *state) index(name string) int {
 	for i := range st.r.len() {
 		if n, _, _ := st.r.row(i); n == name && !st.r.absent(i) {
@@ -172,8 +180,8 @@ func (a *API) writeLocked(st *state, w *api.Write, ifMatch []string, id identity
 		return nil, malformed(faults)
 	}
 	overtaken := func() *api.Problem {
-		if !matches(ifMatch, st.etag()) {
-			return problem(http.StatusPreconditionFailed, api.Stale, "the settings are at version "+st.etag()+"; read them again")
+		if p := st.stale(ifMatch); p != nil {
+			return p
 		}
 		return st.refusedOwner(asks, w.Actor, t.kind, a.clock.Now())
 	}
