@@ -43,7 +43,32 @@ func (a *API) record(e api.Entry) {
 	a.recordLocked(e)
 }
 
+// aheadLocked keeps the history in order if e, of a write that may wait, changes the kill switch, which is
+// in force before the rest. That gets an entry of its own if another of the bus comes first or the rest
+// is refused; ended then takes it out of e.
+func (a *API) aheadLocked(e *api.Entry, waits bool) (ended func(error)) {
+	if !waits || len(e.Changes) == 0 || e.Changes[0].Setting != killSwitch { // it is the first of its table
+		return func(error) {}
+	}
+	first := *e
+	first.Changes = []api.Change{e.Changes[0]}
+	a.mu.ahead = &first
+	return func(err error) {
+		told := a.mu.ahead == nil
+		a.mu.ahead = nil
+		if told {
+			e.Changes = e.Changes[1:]
+		} else if err != nil {
+			a.recordLocked(first)
+		}
+	}
+}
+
 func (a *API) recordLocked(e api.Entry) {
+	if first := a.mu.ahead; first != nil && first.Resource == e.Resource {
+		a.mu.ahead = nil
+		a.recordLocked(*first)
+	}
 	e.At = a.now().UTC()
 	a.mu.log.add(&e)
 	a.hub.changed()

@@ -135,6 +135,7 @@ type API struct {
 		held   map[heldKey]heldUntil
 		writes map[string]*rate.Limiter // by credential
 		log    history
+		ahead  *api.Entry // of the kill switch, while the rest of its write waits
 		past   map[string]*answer
 		order  []string // of the keys of past
 		timer  *clock.Timer

@@ -266,7 +266,10 @@ func TestAMixedWriteDoesNotTakeTheKillSwitchBack(t *testing.T) {
 				require.NoError(t, json.Unmarshal(do(a, "GET", "/v1/bus", "").Body.Bytes(), &r))
 				require.Equal(t, c.hold != "", r.Settings["shedding"].Owner != nil, "bob holds it")
 				if name == "refused" {
-					require.Equal(t, []string{`ann set bus: test (taken back, since the rest was refused); shedding "off" > "on"`}, story(t, a))
+					require.Equal(t, []string{
+						`ann set bus: test; shedding "on" > "off"`,
+						`ann set bus: test (taken back, since the rest was refused); shedding "off" > "on"`,
+					}, story(t, a))
 				}
 			})
 		})
@@ -444,4 +447,32 @@ func TestALeaseIsRenewedWhileShardsWait(t *testing.T) {
 		time.Sleep(3 * time.Second)
 		require.EqualValues(t, 2, a.Expiries(), "seven seconds after the last renewal")
 	})
+}
+
+func TestTheHistoryOfTheKillSwitchIsInOrder(t *testing.T) {
+	const off, on = `ann set bus: test; shedding "on" > "off"`, `bob set bus: test; shedding "off" > "on"`
+	for name, c := range map[string]struct {
+		bob, hangs bool
+		story      []string
+	}{
+		"alone":               {false, false, []string{off + "; shards 2 > 3"}},
+		"taken over":          {true, false, []string{off, on, "ann set bus: test; shards 2 > 3"}},
+		"taken over, refused": {true, true, []string{off, on}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				_, a, hang, release := hanging(t)
+				hang()
+				answer := begin(a, `{"shards":3,"shedding":"off"}`, "")
+				if c.bob {
+					require.Equal(t, 200, do(a, "PATCH", "/v1/bus", write("bob", `{"shedding":"on"}`, "")).Code)
+				}
+				if !c.hangs {
+					release()
+				}
+				<-answer
+				require.Equal(t, c.story, story(t, a))
+			})
+		})
+	}
 }

@@ -208,7 +208,10 @@ func (a *API) writeLocked(st *state, w *api.Write, ifMatch []string, id identity
 		st.remark(out.Changes, asks)
 		return out, nil
 	}
+	e := api.Entry{Actor: w.Actor, Identity: id.name, Action: "set", Resource: st.label, Reason: w.Reason, Changes: out.Changes}
+	ended := a.aheadLocked(&e, waits)
 	renewal, err := a.enforceLocked(st, asks, next, &t, w, id)
+	ended(err)
 	if err != nil {
 		return nil, st.names().refusal(err)
 	}
@@ -216,7 +219,7 @@ func (a *API) writeLocked(st *state, w *api.Write, ifMatch []string, id identity
 	out.Version = st.version
 	st.remark(out.Changes, nil)
 	if !renewal || len(out.Changes) > 0 { // controllers renew every few seconds
-		a.recordLocked(api.Entry{Actor: w.Actor, Identity: id.name, Action: "set", Resource: st.label, Reason: w.Reason, Changes: out.Changes})
+		a.recordLocked(e)
 	}
 	return out, nil
 }
