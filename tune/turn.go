@@ -14,7 +14,10 @@ import (
 // it. So that a handler that hangs holds up nothing else, such changes are made by who
 // has the turn, without the lock of the API.
 
-const turnTimeout = 5 * time.Second
+const (
+	turnTimeout = 5 * time.Second
+	maxChecks   = 3 // of one write; the embedder may never stop changing its value
+)
 
 const (
 	creditPart  = "credit"
@@ -98,17 +101,35 @@ func (a *API) lendLocked(st *state, waits bool, f func() error) error {
 // checkLocked returns all values of st as they would be in force. With waits the
 // caller looks again at what others may have changed meanwhile.
 func (a *API) checkLocked(st *state, asks []ask, waits bool) (next []value, err error) {
-	err = a.lendLocked(st, waits, func() (err error) {
-		next, err = st.r.check(asks)
-		return err
-	})
-	st.follow()
+	var was []value
+	for tries := 1; ; tries++ {
+		was = slices.Clone(st.seen)
+		err = a.lendLocked(st, waits, func() (err error) {
+			next, err = st.r.check(asks)
+			return err
+		})
+		st.follow()
+		if tries == maxChecks || !st.rebase(asks) {
+			break
+		}
+	}
 	for i := range next { // what others change at the same time is not of this write
-		if (st.busy || waits && !st.mayWait(i)) && !slices.ContainsFunc(asks, func(k ask) bool { return k.i == i }) {
+		if (st.busy || waits && !st.mayWait(i) || st.seen[i] != was[i]) && !slices.ContainsFunc(asks, func(k ask) bool { return k.i == i }) {
 			next[i] = st.seen[i]
 		}
 	}
 	return next, err
+}
+
+// rebase has asks for the embedder's value take a new one, and says whether there was any: the
+// change that a check has waited for may have been the embedder's.
+func (st *state) rebase(asks []ask) (moved bool) {
+	for j, k := range asks {
+		if k.own && k.v != st.baseline[k.i] {
+			asks[j].v, moved = st.baseline[k.i], true
+		}
+	}
+	return moved
 }
 
 // enforceLocked makes next of asks and gives them their owner. What waits for nothing comes

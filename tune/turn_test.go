@@ -476,3 +476,53 @@ func TestTheHistoryOfTheKillSwitchIsInOrder(t *testing.T) {
 		})
 	}
 }
+
+// programTunes begins a change of the program that ends with finish.
+func programTunes(t *testing.T, b *bus.Bus, letters int) (finish func()) {
+	t.Helper()
+	gate := make(chan struct{})
+	go func() {
+		if err := b.Tune(func(c *bus.Config) { <-gate; c.DeadLetters.MaxCount = letters }); err != nil {
+			t.Error(err)
+		}
+	}()
+	synctest.Wait()
+	return func() { close(gate) }
+}
+
+func TestTheProgramsValueIsThatAfterTheWait(t *testing.T) {
+	for _, by := range []string{"null", "lease"} {
+		t.Run(by, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				b := newBus(t)
+				a := newAPI(t, b, tune.Options{})
+				require.Equal(t, 200, patchBus(a, `{"letters_max_count":9}`, `,"lease":"10s","on_expiry":"revert"`).Code)
+				finish := programTunes(t, b, 5)
+				if by == "null" {
+					begin(a, `{"letters_max_count":null}`, "")
+				}
+				time.Sleep(11 * time.Second)
+				finish()
+				synctest.Wait()
+				require.Equal(t, 5, b.Config().DeadLetters.MaxCount)
+			})
+		})
+	}
+}
+
+func TestAChangeOfTheProgramBehindACheckIsNotOfTheWrite(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBus(t)
+		finish := programTunes(t, b, 5)
+		a := newAPI(t, b, tune.Options{Audit: func(e api.Entry) {
+			if e.Action == "purge" { // the write has been checked, and cannot go on yet
+				finish()
+				require.NoError(t, b.Tune(func(c *bus.Config) { c.DeadLetters.MaxCount = 6 }))
+			}
+		}})
+		answer := begin(a, `{"max_handlers":3}`, "")
+		require.Equal(t, 200, do(a, "POST", "/v1/letters/purge", `{"actor":"bob","reason":"r"}`).Code)
+		require.Equal(t, 200, (<-answer).Code)
+		require.Equal(t, "ann set bus: test; max_handlers 0 > 3", story(t, a)[1])
+	})
+}
