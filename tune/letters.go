@@ -25,7 +25,7 @@ func filter(stage, why, text string) (f bus.LetterFilter, p *api.Problem) {
 	f = bus.LetterFilter{Stage: stage, Text: text}
 	if why != "" {
 		r, ok := reason.Parse(why)
-		if !ok {
+		if !ok || r == reason.None { // in a filter that is any
 			return f, withFaults(http.StatusBadRequest, api.Invalid, "no such reason", []api.Fault{{Field: "letter_reason", Value: clip(why), Bound: "must be a reason of the bus"}})
 		}
 		f.Reason = r
@@ -160,6 +160,15 @@ func (a *API) purge(c *call) (any, *api.Problem) {
 	q, f, p := lettersOf(c)
 	if p != nil {
 		return nil, p
+	}
+	var faults []api.Fault
+	for i, given := range []bool{q.Delay != "", q.Rate != 0, q.MaxRedrives != 0, q.As != ""} {
+		if given { // who thinks that it spares letters would lose them
+			faults = append(faults, api.Fault{Field: []string{"delay", "per_second", "max_redrives", "as"}[i], Bound: "is for redrive"})
+		}
+	}
+	if len(faults) > 0 {
+		return nil, malformed(faults)
 	}
 	out := api.LettersDone{Purged: a.bus.Letters().Purge(f)}
 	a.recordLetters(c, "purge", &q, out.Purged)

@@ -208,3 +208,15 @@ func TestRedriveSaysWhoTheyAreThen(t *testing.T) {
 		require.EqualValues(t, 5, st.DeadLettered)
 	})
 }
+
+func TestAPurgeRefusesWhatWouldNotNarrowIt(t *testing.T) {
+	b := newBus(t)
+	a := newAPI(t, b, tune.Options{})
+	s, _ := b.Lookup("parse")
+	require.NoError(t, s.Publish(t.Context(), &bus.Envelope{}))
+	for field, v := range map[string]string{"letter_reason": `"none"`, "max_redrives": "3", "delay": `"1h"`, "per_second": "5", "as": `"new-id"`} {
+		p := problemOf(t, do(a, "POST", "/v1/letters/purge", `{"actor":"a","reason":"r","`+field+`":`+v+`}`), 400, api.Invalid)
+		require.Equal(t, field, p.Faults[0].Field)
+	}
+	require.Equal(t, 1, b.Letters().Stats().Count)
+}
