@@ -92,7 +92,9 @@ func (c *Client) stream(ctx context.Context, at *place, yield func(Event, error)
 		return false, err
 	}
 	defer res.Body.Close() //nolint:errcheck // it was only read
-	if res.StatusCode != http.StatusOK {
+
+	// A page that is served for any path comes with 200, too.
+	if res.StatusCode != http.StatusOK || c.verdict(r, res, nil) != nil {
 		body, err := io.ReadAll(io.LimitReader(res.Body, maxBody))
 		if err != nil {
 			return false, c.unreachable(ctx, err)

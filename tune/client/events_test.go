@@ -182,3 +182,17 @@ func TestEventsMissNoChangeOverBreaksAndRestarts(t *testing.T) {
 		assert.Equal(t, []string{"3", "4", "5", "6"}, got)
 	})
 }
+
+func TestEventsOfWhatIsNoAPI(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, _ := serve(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			_, _ = io.WriteString(w, "<html>Sign in</html>")
+		}), client.Config{})
+		n := 0
+		for _, err := range c.Events(t.Context(), "") {
+			require.ErrorIs(t, err, client.ErrNotAPI)
+			n++
+		}
+		assert.Equal(t, 1, n)
+	})
+}
