@@ -392,3 +392,25 @@ func TestFetchReadsBesideTheAPI(t *testing.T) {
 		}
 	})
 }
+
+// The server counts a request against the rate before it looks at its Idempotency-Key.
+func TestARefusalOfTheRepetitionDoesNotSayThatNothingWasDone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBus(t)
+		a := newAPI(t, b, tune.Options{WritesPerSecond: .1})
+		var asked atomic.Int32
+		c, _ := serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if asked.Add(1) > 1 {
+				a.ServeHTTP(w, r)
+				return
+			}
+			a.ServeHTTP(httptest.NewRecorder(), r)
+			w.WriteHeader(http.StatusBadGateway)
+		}), client.Config{})
+		_, err := c.Write(t.Context(), "stages/parse", 0, person(`{"concurrency":4}`))
+		s, _ := b.Lookup("parse")
+		require.Equal(t, 4, s.Config().Concurrency)
+		require.ErrorIs(t, err, client.ErrUnreachable)
+		require.ErrorContains(t, err, "too many writes")
+	})
+}

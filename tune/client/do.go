@@ -55,6 +55,7 @@ func (c *Client) call(ctx context.Context, r *request, out any) error {
 		header.Set("If-Match", strconv.Quote(strconv.FormatUint(r.version, 10)))
 	}
 	wait := firstWait
+	var unanswered error // of an attempt that may have been done
 	for attempt := 1; ; attempt++ {
 		answer, err := c.once(ctx, r, header, body)
 		if err == nil {
@@ -62,10 +63,23 @@ func (c *Client) call(ctx context.Context, r *request, out any) error {
 		}
 		pause, again := comeAgain(err, wait)
 		if !again || attempt >= c.cfg.Attempts || !sleep(ctx, pause) {
-			return err
+			return lastWord(unanswered, err)
+		}
+		if r.method != http.MethodGet && errors.Is(err, ErrUnreachable) {
+			unanswered = err
 		}
 		wait *= 2
 	}
+}
+
+// lastWord is err, unless that turns a repetition away at the door, and so does not say what
+// became of the write that got no answer.
+func lastWord(unanswered, err error) error {
+	p, ok := errors.AsType[*api.Problem](err)
+	if unanswered == nil || !ok || p.Reason != api.TooMany && p.Reason != api.Unauthorized && p.Reason != api.Forbidden {
+		return err
+	}
+	return fmt.Errorf("%w; asked again, it says %s", unanswered, p.Error())
 }
 
 // comeAgain says whether another attempt may help, and when.
