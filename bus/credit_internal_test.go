@@ -2,6 +2,7 @@ package bus
 
 import (
 	"context"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -115,4 +116,41 @@ func TestCreditIsNotSoughtWhereItIsKept(t *testing.T) {
 		require.NoError(t, err)
 		require.NoError(t, r.Stats.Check())
 	})
+}
+
+// The watchdog can do nothing for who waits for more than is free, or at a stage that is suspended.
+func TestWatchdogRestsBesideAWaitThatItCannotEnd(t *testing.T) {
+	for _, shards := range []int{0, 1, 3} {
+		for _, suspended := range []bool{false, true} {
+			synctest.Test(t, func(t *testing.T) {
+				b, err := New(Config{Shards: shards})
+				require.NoError(t, err)
+				defer func() { _ = b.Close() }()
+				s, err := b.Stage("s", StageConfig{Full: Credit, Credit: CreditConfig{Window: 24}})
+				require.NoError(t, err)
+				hung := make(chan struct{})
+				free := sync.OnceFunc(func() { close(hung) })
+				defer free()
+				require.NoError(t, s.Handle(func(context.Context, *Envelope) error { <-hung; return nil }))
+				require.NoError(t, b.Start())
+				p, want := s.Producer(), 4
+				for range 21 {
+					require.NoError(t, p.Publish(t.Context(), &Envelope{}))
+				}
+				if suspended {
+					s.Suspend(Hold{By: "test"})
+					want = 1
+				}
+				got := make(chan error, 1)
+				go func() { got <- p.Acquire(t.Context(), want) }()
+				time.Sleep(time.Second)
+				synctest.Wait()
+				require.Empty(t, got)
+				require.False(t, b.watching.Load(), "%d shards, suspended: %v", shards, suspended)
+				s.Resume("test")
+				free()
+				require.NoError(t, <-got)
+			})
+		}
+	}
 }

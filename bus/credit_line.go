@@ -69,6 +69,17 @@ func (s *Stage) othersWaitLocked() bool {
 	return int(s.whole.waiting.Load()) > s.mu.waiters.n || n > 1 || (n == 1 && !s.starves.Load())
 }
 
+// nextLacksLocked says that the free credits here do not serve the one whose turn it is: they are too
+// few, or none are granted.
+func (s *Stage) nextLacksLocked() bool {
+	d := s.mu.desk
+	if d == nil {
+		return false
+	}
+	next := d.ledger.Next()
+	return !s.grantsLocked() || (next != nil && int64(next.Wanted()) > s.free.Load()-s.mu.shut)
+}
+
 // mayLineUpLocked says whether MaxWaiters allows one more, who has to line up then: in sharded
 // mode that one is counted already, since others line up at other parts at the same time.
 func (s *Stage) mayLineUpLocked() bool {

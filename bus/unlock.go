@@ -125,9 +125,13 @@ func (s *Stage) handBackSetLocked(set permitSet, grants []grant) []grant {
 // ways that serve nobody.
 func (s *Stage) serveWaitingLocked() {
 	if s.mu.waiters.n > 0 && (s.free.Load() > s.mu.shut || (!s.sated() && s.borrow(s.mu.waiters.n) > 0)) {
-		if s.worthWakingLocked() {
+		switch {
+		case s.worthWakingLocked():
 			s.feedWaitersLocked()
-		} else if s.slow.Load() {
+		case !s.slow.Load():
+		case s.nextLacksLocked(): // the watchdog would look again for ever
+			s.feedWaitersLocked() // siblings may have the rest
+		default:
 			s.watch() // it serves them if nobody else comes by
 		}
 	}
