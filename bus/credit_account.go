@@ -213,6 +213,7 @@ func (a *account) closeLocked() {
 		}
 	}
 	if a.led != nil {
+		a.stage.unstretchLocked()
 		a.stage.mu.desk.drop(a)
 	}
 }

@@ -1,6 +1,7 @@
 package bus_test
 
 import (
+	"context"
 	"strconv"
 	"sync/atomic"
 	"testing"
@@ -42,4 +43,44 @@ func acquireInVain(t *testing.T, shards int) {
 		require.NoError(t, smallErr)
 		require.EqualValues(t, 1, finish(t, b).Stats.Completed)
 	})
+}
+
+// An adaptive window that has grown for an Acquire is not left to others if that ends without its credits.
+func TestWindowOfAnAcquireEndsWithIt(t *testing.T) {
+	for name, end := range map[string]func(*bus.Bus, *bus.Stage, *bus.Producer, context.CancelFunc){
+		"context": func(_ *bus.Bus, _ *bus.Stage, _ *bus.Producer, cancel context.CancelFunc) { cancel() },
+		"close":   func(_ *bus.Bus, _ *bus.Stage, p *bus.Producer, _ context.CancelFunc) { p.Close() },
+		"pause": func(b *bus.Bus, _ *bus.Stage, _ *bus.Producer, _ context.CancelFunc) {
+			b.Pause(bus.Hold{By: "test"})
+			b.Resume("test")
+		},
+		"capacity": func(_ *bus.Bus, s *bus.Stage, _ *bus.Producer, _ context.CancelFunc) {
+			_ = s.Tune(func(c *bus.StageConfig) { c.Capacity = 999 })
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				b := newBus(t, bus.Config{})
+				hung := make(chan struct{})
+				s := addStage(t, b, "s", credit(0), func(context.Context, *bus.Envelope) error { <-hung; return nil })
+				require.NoError(t, b.Start())
+				require.NoError(t, s.TryPublish(&bus.Envelope{}))
+				usual := checkCredit(t, s).Window
+				ctx, cancel := context.WithCancel(t.Context())
+				defer cancel()
+				p, got := s.Producer(), make(chan error, 1)
+				go func() { got <- p.Acquire(ctx, 1000) }()
+				synctest.Wait()
+				end(b, s, p, cancel)
+				err, in := <-got, 1
+				for s.TryPublish(&bus.Envelope{}) == nil {
+					in++
+				}
+				close(hung)
+				finish(t, b)
+				require.Error(t, err)
+				require.Equal(t, usual, in)
+			})
+		})
+	}
 }

@@ -271,6 +271,14 @@ func (s *Stage) stretchLocked(usual int) int {
 	return s.windowForLocked(most)
 }
 
+// unstretchLocked takes the room back that was made for an Acquire which has left without its credits: those
+// behind it would get all of them at once. Parts do that together, see leftLargestLocked.
+func (s *Stage) unstretchLocked() {
+	if d := s.mu.desk; d != nil && d.stretched && s.whole == nil {
+		s.setWindowLocked()
+	}
+}
+
 // windowForLocked is the window for that many credits and what is left to hops.
 func (s *Stage) windowForLocked(most int) int {
 	window := s.mu.cfg.Capacity
@@ -300,6 +308,7 @@ func (s *Stage) refuseTooManyLocked(same bool) {
 }
 
 func (s *Stage) refuseAboveLocked(most int) {
+	before := s.mu.waiters.n
 	for w := s.mu.waiters.head; w != nil; {
 		next := w.next
 		if w.want > most {
@@ -307,6 +316,9 @@ func (s *Stage) refuseAboveLocked(most int) {
 			w.ready <- reason.NoCredit
 		}
 		w = next
+	}
+	if s.mu.waiters.n < before {
+		s.unstretchLocked()
 	}
 }
 

@@ -299,6 +299,7 @@ func (s *Stage) giveUp(w *waiter) reason.Reason {
 	queued, why := w.queued, s.fullLocked()
 	if queued {
 		s.leaveLineLocked(w)
+		s.unstretchLocked()
 		if faults.On(faults.CreditCancelKeeps) && s.mu.desk != nil {
 			s.free.Add(-1)
 		}
@@ -379,10 +380,7 @@ func (s *Stage) answerWaitersLocked(why reason.Reason) {
 // answerOutsideLocked refuses those who wait, but for publishers inside
 // handlers: work under way finishes.
 func (s *Stage) answerOutsideLocked(why reason.Reason) {
-	if faults.On(faults.WaitersForgotten) {
-		return
-	}
-	for w := s.mu.waiters.head; w != nil; {
+	for w := s.mu.waiters.head; w != nil && !faults.On(faults.WaitersForgotten); {
 		next := w.next
 		if !w.inside {
 			s.leaveLineLocked(w)
@@ -390,6 +388,7 @@ func (s *Stage) answerOutsideLocked(why reason.Reason) {
 		}
 		w = next
 	}
+	s.unstretchLocked()
 }
 
 // releaseLocked gives n places back: to the hop above capacity, to arriving

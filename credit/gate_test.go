@@ -469,3 +469,28 @@ func TestRefillAtHalf(t *testing.T) {
 	}
 	require.Equal(t, 12, p.Credits(), "four were left, and eight came")
 }
+
+// An adaptive window that has grown for an Acquire is not left to others if that ends without its credits.
+func TestWindowOfAnAcquireEndsWithIt(t *testing.T) {
+	for _, closes := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			g := newGate(t, credit.GateConfig{Size: credit.Sizing{Workers: 1}})
+			defer g.Close()
+			p, q, usual := producer(t, g), producer(t, g), g.State().Window
+			for range usual {
+				require.NoError(t, q.TryUse())
+			}
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			large := waiting(t, func() error { return p.Acquire(ctx, 1000) })
+			if closes {
+				p.Close()
+			} else {
+				cancel()
+			}
+			require.Error(t, large())
+			require.ErrorIs(t, q.TryUse(), credit.ErrNoCredit)
+			require.Equal(t, usual, balanced(t, g).Window)
+		})
+	}
+}

@@ -121,6 +121,7 @@ func (p *Producer) get(ctx context.Context, n int, spend bool) error {
 	default:
 	}
 	g.leaveLocked(p.m, w)
+	g.resizeLocked() // others are not to get what the window was stretched by for it
 	if !faults.On(faults.CreditAsleep) {
 		g.pumpLocked() // it may have held up others
 	}
@@ -303,6 +304,7 @@ func (p *Producer) Close() {
 	defer g.mu.Unlock()
 	if !p.m.acct.closed {
 		g.closeLocked(p.m)
+		g.resizeLocked() // it may be stretched for one who waited
 		g.pumpLocked()
 	}
 	runtime.KeepAlive(p)
