@@ -229,7 +229,11 @@ func (g *Gate) serveLocked(a *Account, now time.Duration) {
 	m := &g.mu
 	b := a.Tag.(*member) //nolint:forcetypeassert,errcheck // the gate has set it
 	w := b.queue.head
-	g.grantLocked(a, w.n, now)
+	if w.next == nil {
+		g.grantLocked(a, w.n, now)
+	} else { // its next call would wait beside what it got ahead, and later ones spend that
+		m.ledger.Grant(a, w.n, now)
+	}
 	if w.spend {
 		m.ledger.Spend(a, 1)
 	} else {

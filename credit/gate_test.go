@@ -494,3 +494,22 @@ func TestWindowOfAnAcquireEndsWithIt(t *testing.T) {
 		})
 	}
 }
+
+// No call waits beside credits that its own producer was granted ahead, and that later ones would spend.
+func TestCallsOfOneProducerGetTheWholeWindow(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newGate(t, fixed(8))
+		defer g.Close()
+		p := producer(t, g)
+		g.Pause()
+		var uses []func() error
+		for range 8 {
+			uses = append(uses, waiting(t, func() error { return p.Use(t.Context()) }))
+		}
+		g.Resume()
+		for _, use := range uses {
+			require.NoError(t, use())
+		}
+		require.Equal(t, 8, balanced(t, g).Used)
+	})
+}
