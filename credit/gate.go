@@ -208,6 +208,12 @@ func (g *Gate) findLocked(n int, now time.Duration) bool {
 		return true
 	}
 	g.stretchLocked(n) // what has lapsed has taken its room along
+	return g.gatherExclusiveLocked(n)
+}
+
+// gatherExclusiveLocked calls the exclusive credits back if n are over half of the window, and says whether n are free.
+func (g *Gate) gatherExclusiveLocked(n int) bool {
+	l := g.mu.ledger
 	if g.mu.ahead && 2*n > l.Window()-g.mu.room && l.Free() < n {
 		g.mu.ahead = false
 		for a := range l.All() { // exclusive ones may be half of the window

@@ -513,3 +513,30 @@ func TestCallsOfOneProducerGetTheWholeWindow(t *testing.T) {
 		require.Equal(t, 8, balanced(t, g).Used)
 	})
 }
+
+// TryAcquire gets what Acquire would get without waiting: the exclusive credits of others, too.
+func TestTryAcquireOfMostOfTheWindow(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newGate(t, fixed(8))
+		p, q := producer(t, g), producer(t, g)
+		require.NoError(t, q.TryUse())
+		g.Done(1, 0)
+		require.Positive(t, q.Credits())
+		require.NoError(t, p.TryAcquire(8))
+		require.Equal(t, 8, balanced(t, g).Outstanding)
+	})
+}
+
+// Who asks Blocked before each TryUse is not kept waiting by a producer that was collected.
+func TestCollectedProducerBlocksNobody(t *testing.T) {
+	g := newGate(t, credit.GateConfig{Config: credit.Config{Window: 8, Lease: time.Hour}})
+	p := producer(t, g)
+	func() { require.NoError(t, producer(t, g).Acquire(t.Context(), 8)) }()
+	blocked := true
+	for deadline := time.Now().Add(10 * time.Second); blocked && time.Now().Before(deadline); _, blocked = p.Blocked() {
+		runtime.GC()
+		runtime.Gosched()
+	}
+	require.NoError(t, p.TryUse())
+	require.False(t, blocked)
+}

@@ -191,7 +191,7 @@ func (g *Gate) atOnceLocked(a *Account, n int, spend bool) bool {
 	if usual, out := m.sized-m.room, max(0, m.ledger.Used()+m.ledger.Unspent()-m.room); n > usual && 2*out <= usual {
 		g.stretchLocked(n + out)
 	}
-	if m.ledger.Free() < n && !g.gatherLocked(n, now) {
+	if m.ledger.Free() < n && !g.gatherLocked(n, now) && !g.gatherExclusiveLocked(n) {
 		return false
 	}
 	g.grantLocked(a, n, now)
@@ -280,6 +280,7 @@ func (p *Producer) Blocked() (Blocked, bool) {
 // withinReachLocked says whether gatherLocked would find a credit.
 func (g *Gate) withinReachLocked() bool {
 	l, now := g.mu.ledger, g.now()
+	g.reapLocked()
 	if g.lookLocked(now, l.Free() == 0); l.Free() == 0 && g.mu.room > 0 {
 		g.expireLocked(now) // these leave no credit behind
 	}
