@@ -84,3 +84,52 @@ func TestWindowOfAnAcquireEndsWithIt(t *testing.T) {
 		})
 	}
 }
+
+// It is not advised to wait for what cannot come.
+func TestAcquireIsToldThatItCannotBeMet(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		for _, change := range []func(*bus.StageConfig){
+			func(c *bus.StageConfig) { c.Credit.Window = 4 },
+			func(c *bus.StageConfig) { c.Full = bus.Block },
+		} {
+			synctest.Test(t, func(t *testing.T) {
+				b := newBus(t, bus.Config{Shards: shards})
+				s := addStage(t, b, "s", credit(8), ack)
+				require.NoError(t, b.Start())
+				s.Suspend(bus.Hold{By: "test"})
+				got := make(chan error, 1)
+				go func() { got <- s.Producer().Acquire(t.Context(), 6) }()
+				synctest.Wait()
+				require.NoError(t, s.Tune(change))
+				err := <-got
+				require.ErrorIs(t, err, bus.ErrNoCredit)
+				require.ErrorContains(t, err, "no longer grant the 6 credits")
+				require.NotContains(t, err.Error(), "are out")
+				finish(t, b)
+			})
+		}
+	}
+}
+
+// Blocked does not take the producer for another one, nor free credits for ones that are out.
+func TestBlockedSaysWhoHasTheCredits(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBus(t, bus.Config{})
+		c := credit(8)
+		c.Credit.HopReserve = 2
+		s := addStage(t, b, "s", c, ack)
+		require.NoError(t, b.Start())
+		holder, p, q := s.Producer(), s.Producer(), s.Producer()
+		require.NoError(t, holder.Acquire(t.Context(), 6))
+		require.Contains(t, p.Blocked().Why, "left to hops")
+		holder.Return(1)
+		got := make(chan error, 1)
+		go func() { got <- p.Acquire(t.Context(), 3) }()
+		synctest.Wait()
+		require.Contains(t, p.Blocked().Why, "it waits for 3")
+		require.Contains(t, q.Blocked().Why, "1 others wait")
+		holder.Close()
+		require.NoError(t, <-got)
+		finish(t, b)
+	})
+}

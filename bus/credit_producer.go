@@ -67,8 +67,9 @@ func (s *Stage) producerClass(name string) (int, error) {
 //
 // It needs a stage with Full Credit and, as n, 1 to its window less what is left
 // to hops; an adaptive window grows for n, up to the capacity. Else, and when the producer is closed meanwhile, the error matches
-// ErrInvalid. It returns ctx's error with ErrNoCredit if that ends first,
-// ErrNoCredit when the window can no longer have n, and ErrClosed once the bus takes
+// ErrInvalid. It returns ctx's error with ErrNoCredit if that ends during the wait, and without if it has ended before;
+// ErrNoCredit when the window can no longer have n or the stage leaves Credit, and as a publish does beyond MaxWaiters
+// or, in a handler, the HopTimeout; ErrPaused while admission is paused; and ErrClosed once the bus takes
 // nothing in any more.
 func (p *Producer) Acquire(ctx context.Context, n int) error {
 	if p.parts != nil {
@@ -116,7 +117,18 @@ func (p *Producer) Acquire(ctx context.Context, n int) error {
 	}
 	err := s.waitInLine(ctx, w)
 	runtime.KeepAlive(p)
-	return err
+	return neverMet(err, n)
+}
+
+// neverMet adds to the error of an Acquire of n which has not given up that the stage has: waiting would not help.
+func neverMet(err error, n int) error {
+	e, ok := err.(*RejectedError) //nolint:errorlint // the bus's own, never wrapped
+	if !ok || e.Reason != reason.NoCredit || e.Cause != nil || e.hopTimeout > 0 {
+		return err
+	}
+	own := *e // that one is shared
+	own.wanted = n
+	return &own
 }
 
 // TryAcquire is Acquire that never waits: without enough free credits it is
@@ -299,7 +311,7 @@ func (p *Producer) Blocked() Blocked {
 	case g&gatePaused != 0:
 		b.Reason = reason.Paused
 	case a.lacksLocked():
-		b.Reason, b.Why = reason.NoCredit, s.whyNoCreditLocked()
+		b.Reason, b.Why = reason.NoCredit, s.whyNoCreditLocked(a)
 	}
 	s.unlockAndStart()
 	return b
@@ -310,8 +322,8 @@ func (a *account) lacksLocked() bool {
 	return a.stage.mu.desk != nil && a.unspentLocked() == 0 && !a.stage.roomOrEndLocked()
 }
 
-// whyNoCreditLocked says to people why the stage grants no credit now.
-func (s *Stage) whyNoCreditLocked() string {
+// whyNoCreditLocked says to people why the stage grants a no credit now.
+func (s *Stage) whyNoCreditLocked(a *account) string {
 	m := &s.mu
 	window := m.desk.window
 	if s.whole != nil {
@@ -328,8 +340,12 @@ func (s *Stage) whyNoCreditLocked() string {
 		return "the window is 0: the stage grants no credits"
 	case m.arrivals.Len() > 0:
 		return fmt.Sprintf("%d hops from other stages wait for room and come first", m.arrivals.Len())
-	case m.waiters.n > 0:
-		return fmt.Sprintf("%d others wait for the %d credits of the window", m.waiters.n, window)
+	case m.waiters.n > a.waits.n:
+		return fmt.Sprintf("%d others wait for the %d credits of the window", m.waiters.n-a.waits.n, window)
+	case a.turns.head != nil && a.turns.head.want > 1:
+		return fmt.Sprintf("it waits for %d of the %d credits of the window at once", a.turns.head.want, window)
+	case s.mayLend() && m.shut > s.beyond.Load():
+		return fmt.Sprintf("what is free of the %d credits of the window is left to hops", window)
 	default:
 		return fmt.Sprintf("all %d credits of the window are out", window)
 	}

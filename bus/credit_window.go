@@ -19,7 +19,7 @@ type CreditConfig struct {
 	// have not spent, and a spent one until its envelope has left the stage, so
 	// what is in handlers counts. Default 0 adapts it to how fast the stage gets
 	// its work done; CreditNone grants none; else it is fixed, at most 1<<30. What
-	// is above the Capacity is taken as that, which Stage.Credit says.
+	// is above the Capacity is taken as that, which Stage.ReadCredit says.
 	// An adaptive one does not grow for handlers that publish to their own stage, as a crawler's do:
 	// they are refused after the HopTimeout, unless they publish for later. Fix it at what such a stage may have to hold.
 	Window int

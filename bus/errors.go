@@ -94,6 +94,7 @@ type RejectedError struct {
 	delayed int    // of Depth: retries and later publishes
 
 	maxWaiters int           // it could not wait, because so many do; else 0
+	wanted     int           // an Acquire waited for so many credits, which there cannot be any more; else 0
 	hopTimeout time.Duration // it came from inside and has waited so long; else 0
 }
 
@@ -104,6 +105,9 @@ func (e *RejectedError) Error() string {
 	switch {
 	case e.keyBusy:
 		b.WriteString(": another publish of its idempotency key is under way, and may still be refused; try again")
+	case e.wanted > 0:
+		fmt.Fprintf(&b, ": it can no longer grant the %d credits that were waited for: its window is too small now, "+
+			"or it has another full policy; see Stage.ReadCredit", e.wanted)
 	case e.Cause == errSwamped: //nolint:errorlint // the bus's own, never wrapped
 		fmt.Fprintf(&b, ": %d callbacks wait", mostCallbacks)
 	default:
