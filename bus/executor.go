@@ -311,8 +311,17 @@ func (s *Stage) wantOwnLocked() *executor {
 	return s.startLocked(p)
 }
 
-// startLocked returns an executor that holds a permit.
+// startLocked returns an executor that holds a permit. From the first one on what enters goes by the coarse
+// clock, which it will look at only once it runs: after a Resume, say, nobody may have for hours.
 func (s *Stage) startLocked(p permitSet) *executor {
+	if s.mu.active == 0 {
+		s.bus.clock.Touch()
+	}
+	return s.startForHopLocked(p)
+}
+
+// startForHopLocked is startLocked for who has just looked at the clock.
+func (s *Stage) startForHopLocked(p permitSet) *executor {
 	m := &s.mu
 	if m.active++; m.active == 1 {
 		s.idle.Store(false)

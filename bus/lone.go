@@ -56,7 +56,7 @@ func (s *Stage) startWithLocked(from *Stage, e *Envelope, now int64) *executor {
 		s.free.Add(1) // nobody waits for it
 		return nil
 	}
-	ex := s.startLocked(p)
+	ex := s.startForHopLocked(p)
 	ex.claimHopLocked(from, e, now)
 	return ex
 }

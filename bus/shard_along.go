@@ -83,7 +83,7 @@ func (ex *executor) hostWithLocked(s *Stage, e *Envelope, now int64) bool {
 		s.free.Add(1)
 		return false
 	}
-	ex.along = s.startLocked(set)
+	ex.along = s.startForHopLocked(set)
 	ex.along.guest, ex.along.owner = ex.guest+1, ex.turnOwner()
 	ex.along.claimHopLocked(ex.stage, e, now)
 	return true
@@ -95,7 +95,7 @@ func (ex *executor) hostLocked(s *Stage, now int64) {
 	if !set.try(s, &s.whole.limits.permits) {
 		return
 	}
-	g := s.startLocked(set)
+	g := s.startForHopLocked(set)
 	g.guest, g.owner = ex.guest+1, ex.turnOwner()
 	if s.claimLocked(g, now, false) {
 		ex.along, ex.clock = g, now

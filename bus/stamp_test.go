@@ -140,3 +140,42 @@ func TestAParkedHopEntersAnIdleStageAtThePresentTime(t *testing.T) {
 		require.Zero(t, bustest.Drain(t, b).Stats.DeadLettered)
 	})
 }
+
+// An executor that has been started has not looked at the clock yet.
+func TestAPublishRightAfterAStandstill(t *testing.T) {
+	once := func(_ context.Context, e *bus.Envelope) error {
+		if e.Payload == "new" && e.Attempt() == 1 {
+			return errFails
+		}
+		return nil
+	}
+	for name, stop := range map[string]func(*bus.Stage) (goOn func()){
+		"resume": func(s *bus.Stage) func() {
+			s.Suspend(bus.Hold{})
+			return func() { s.Resume("") }
+		},
+		"handle": func(s *bus.Stage) func() {
+			require.NoError(t, s.RemoveHandler())
+			return func() { require.NoError(t, s.Handle(once)) }
+		},
+	} {
+		for _, shards := range []int{0, 1} {
+			onShards(t, fmt.Sprint(name, " ", shards), shards, func(t *testing.T, b *bus.Bus) {
+				c := bus.StageConfig{NoHandler: bus.NoHandlerHold, Retry: retry.Policy{MaxAttempts: 2, MaxElapsed: time.Second}}
+				s := bustest.Stage(t, b, "s", c, once)
+				must(s.Call(t.Context(), &bus.Envelope{})) // it is known to be fast now
+				for range 5 {
+					synctest.Wait()
+					goOn := stop(s)
+					require.NoError(t, s.TryPublish(&bus.Envelope{}))
+					time.Sleep(time.Minute)
+					goOn()
+					require.NoError(t, s.TryPublish(&bus.Envelope{Payload: "new"}))
+				}
+				require.Zero(t, bustest.Drain(t, b).Stats.DeadLettered)
+				st := readStage(s)
+				require.Equal(t, 5*time.Minute, st.Wait.Sum())
+			})
+		}
+	}
+}
