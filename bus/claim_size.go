@@ -79,11 +79,13 @@ func (s *Stage) contemporaries(c *chunk, n int) int {
 	first := items[0].entered
 	within := max(int64(watchAfter), (s.bus.clock.Coarse()-first)/32) // as exact as a bucket
 	near := func(i int) bool { return max(items[i].entered-first, first-items[i].entered) <= within }
-	if near(n - 1) {
+	if c.Alike && near(n-1) { // else it may be put together from lanes or parts, with older ones between younger
 		return n
 	}
-	for n = 1; near(n); {
-		n++
+	for i := 1; i < n; i++ {
+		if !near(i) {
+			return i
+		}
 	}
 	return n
 }

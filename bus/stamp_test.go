@@ -179,3 +179,37 @@ func TestAPublishRightAfterAStandstill(t *testing.T) {
 		}
 	}
 }
+
+// What a producer has published joins the queue late, and may stand there between younger ones.
+func TestOldWorkBetweenYoungKeepsItsWait(t *testing.T) {
+	for name, c := range map[string]bus.StageConfig{
+		"keys":    {Order: bus.ByKey},
+		"classes": {Classes: []bus.Class{{Name: "high"}, {Name: "low"}}},
+	} {
+		for _, shards := range []int{0, 1} {
+			onShards(t, fmt.Sprint(name, " ", shards), shards, func(t *testing.T, b *bus.Bus) {
+				s := bustest.Stage(t, b, "s", c, ack)
+				p := s.Producer()
+				defer p.Close()
+				publish := func(try func(*bus.Envelope) error, n int) {
+					for range n {
+						require.NoError(t, try(&bus.Envelope{Key: "k"}))
+					}
+				}
+				s.Suspend(bus.Hold{})
+				publish(s.TryPublish, 300)
+				s.Resume("")
+				synctest.Wait() // claims are large now
+				s.Suspend(bus.Hold{})
+				publish(p.TryPublish, 5)
+				time.Sleep(time.Minute)
+				publish(s.TryPublish, 1)
+				publish(p.TryPublish, 1)
+				s.Resume("")
+				bustest.Drain(t, b)
+				st := readStage(s)
+				require.Equal(t, 5*time.Minute, st.Wait.Sum())
+			})
+		}
+	}
+}
