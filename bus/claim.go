@@ -383,9 +383,6 @@ func (s *Stage) startClaimLocked(ex *executor, now int64) {
 		ex.least, ex.allowed = max(0, now-c.Items[c.N-1].entered), s.bus.allowed(&c.Items[c.Rd])
 		ex.awaited = c.Items[c.Rd].par
 	}
-	if !ex.timed && ex.single { // else at its end, since some may be taken back
-		m.wait.Add(ex.waited, 1)
-	}
 	m.executed++
 	m.maxInFlight = max(m.maxInFlight, m.executed)
 	ex.setStopwatchLocked()

@@ -32,12 +32,12 @@ func (m *stageMu) setBatch(n int) { m.batch, m.pool.Sparing = n, n <= queue.Smal
 
 // recordLocked takes the claim's times and chooses the size of the next one.
 func (s *Stage) recordLocked(ex *executor, now int64) {
-	n, repeats, unstarted, recording := ex.size, ex.repeats, ex.unstarted, ex.recording
-	if ex.repeats, ex.unstarted, ex.recording = 0, 0, 0; n <= 0 || ex.timed {
+	n, repeats, unstarted, recording, shown := ex.size, ex.repeats, ex.unstarted, ex.recording, ex.waitShown
+	if ex.repeats, ex.unstarted, ex.recording, ex.waitShown = 0, 0, 0, false; n <= 0 || ex.timed {
 		return
 	}
 	took := now - ex.start
-	if !ex.single {
+	if !shown { // not at its start, since some or all may be taken back
 		s.mu.wait.Add(ex.waited, uint64(n))
 	}
 	if ex.heldUp && n > 1 { // the last call has taken the time, and those before it have not waited for that

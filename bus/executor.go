@@ -96,6 +96,7 @@ type executor struct {
 	first     bool    // or because it has had less of it than who waits, see chargeLocked
 	crowds    bool    // it waits for the callbacks after its claim, see crowdedBy
 
+	waitShown bool         // a reading has recorded the wait of its claim of one; guarded by stage.mu
 	relieved  bool         // see relieveHost; guarded by stage.mu
 	waits     atomic.Int32 // of its handler in the bus, see lendLoop
 	lentAt    atomic.Int64 // when the first of them began

@@ -428,6 +428,7 @@ func (ex *executor) claimForConsumerLocked(now int64) bool {
 	if !s.claimLocked(ex, now, false) {
 		return false
 	}
+	m.wait.Add(ex.waited, 1)
 	m.executed--
 	ex.working, ex.awaited = false, nil
 	ex.leaveWayLocked() // a consumer may take long

@@ -213,3 +213,31 @@ func TestOldWorkBetweenYoungKeepsItsWait(t *testing.T) {
 		}
 	}
 }
+
+// A publish to a quick stage that is idle is claimed at once. If that is taken back, its wait goes on.
+func TestAClaimOfOneThatIsTakenBackHasOneWait(t *testing.T) {
+	for _, shards := range []int{0, 1} {
+		onShards(t, fmt.Sprint(shards), shards, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "s", bus.StageConfig{}, func(_ context.Context, e *bus.Envelope) error {
+				if e.Payload == "long" {
+					time.Sleep(time.Second)
+				}
+				return nil
+			})
+			const n = 20
+			for range n {
+				time.Sleep(time.Minute)
+				require.NoError(t, s.TryPublish(&bus.Envelope{}))
+				s.Suspend(bus.Hold{For: time.Second})
+			}
+			time.Sleep(time.Minute)
+			require.NoError(t, s.TryPublish(&bus.Envelope{Payload: "long"}))
+			synctest.Wait()
+			st := readStage(s)
+			require.EqualValues(t, n+1, st.Wait.Count(), "with the one in the handler")
+			bustest.Drain(t, b)
+			st = readStage(s)
+			require.EqualValues(t, n+1, st.Wait.Count())
+		})
+	}
+}

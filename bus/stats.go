@@ -542,6 +542,12 @@ func (t *Timing) Buckets(yield func(upper time.Duration, count uint64) bool) {
 }
 
 func (s *Stage) readTimesLocked(dst *StageStats) {
+	for _, ex := range s.mu.execs { // a claim of one may take hours, and once started it is not taken back
+		if w := ex.claim.Load(); ex.working && ex.single && ex.size > 0 && claimCur(w) == claimLim(w) && !ex.timed && !ex.waitShown {
+			s.mu.wait.Add(ex.waited, 1)
+			ex.waitShown = true
+		}
+	}
 	dst.Wait.h.Set(&s.mu.wait)
 	dst.Service.h.Set(&s.mu.svc)
 	dst.Total.h.Set(&s.mu.total)
