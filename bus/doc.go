@@ -28,7 +28,8 @@
 // larger chunks, and the error with them; a call and its retries at once are
 // recorded with their mean. Either way the
 // histogram's buckets add at most 3.2 %. StageConfig.ExactTiming reads the
-// clock for every envelope.
+// clock for every envelope. Without it the service time of a handler includes
+// what its executor then waits for: the journal, the DeadLetter hook, or callbacks that lag.
 //
 // # Shards
 //

@@ -6,7 +6,7 @@
 // [bus.Stats.Check] says when nothing is moving.
 //
 // Names begin with seda_bus_ or seda_stage_, durations are in seconds. Labels are
-// bus, stage and reason, and nothing else: their values come from the
+// bus, stage, class and reason, and nothing else: their values come from the
 // configuration and from package reason, never from envelopes. A series of each
 // reason for which the bus refuses or drops is there, with 0, from registration
 // on, and so is every other series of a stage once the stage is added. What only
