@@ -108,8 +108,15 @@ func (ra *rails) count(now time.Duration, shed bool) {
 	}
 }
 
+// overtaken is how far a time may be behind the latest because its caller was held up
+// after it had read the clock. Further back the clock was set.
+const overtaken = 10 * time.Second
+
 // fill adds what the time brought. A clock that jumps back brings nothing.
 func (ra *rails) fill(now time.Duration) float64 {
+	if now < ra.filled && uint64(ra.filled-now) <= uint64(overtaken) {
+		return ra.tokens // or the way from there to the latest would count again
+	}
 	if now > ra.filled {
 		ra.tokens = min(ra.burst, ra.tokens+ra.rate*(float64(now)-float64(ra.filled))/float64(time.Second))
 	}

@@ -91,6 +91,17 @@ func TestGuardFloorRateAndAClockThatJumps(t *testing.T) {
 	require.Equal(t, shedder.RuleFloor, s.Decide(&shedder.Request{Now: 200 * milli}).Rule, "it goes on after the jumps")
 }
 
+func TestGuardFloorRateAndRequestsThatOvertakeEachOther(t *testing.T) {
+	s := guarded(t, shedder.Guards{FloorRate: 100})
+	for now := time.Second; now <= 2*time.Second; now += 10 * milli {
+		for range 20 {
+			s.Decide(&shedder.Request{Now: now})
+			s.Decide(&shedder.Request{Now: now - 50*milli})
+		}
+	}
+	require.InDelta(t, 110, s.State(0).Rails, 1)
+}
+
 func TestGuardMaxShare(t *testing.T) {
 	for _, share := range []float64{0.01, 0.3, 0.999, 1} {
 		s := guarded(t, shedder.Guards{MaxShare: share})

@@ -135,7 +135,8 @@ func (c Config) withDefaults() Config {
 
 // Policy is a rate limit as a shedder.Policy. Beyond what that interface asks,
 // all methods are safe for concurrent use. It takes all times from its
-// requests. A clock that goes back stands still for the policy until it goes
+// requests. A time up to 10 s before the latest counts as that one: callers overtake
+// each other. A clock that goes further back stands still for the policy until it goes
 // on from there; nobody gains or loses by that.
 type Policy struct {
 	mu struct {

@@ -305,6 +305,17 @@ func TestClock(t *testing.T) {
 	require.Equal(t, 10, admitted(p, 20, r))
 }
 
+// Publishers read the clock before they get the lock of the shedder.
+func TestRequestsThatOvertakeEachOtherBringNoTokens(t *testing.T) {
+	p := policy(t, rate.Config{Rate: 100, Burst: 10})
+	in := 0
+	for now := start; now <= start+time.Second; now += 10 * time.Millisecond {
+		in += admitted(p, 20, shedder.Request{Now: now})
+		in += admitted(p, 20, shedder.Request{Now: now - 50*time.Millisecond})
+	}
+	require.InDelta(t, 110, in, 1)
+}
+
 // TestInFrontOfAnotherPolicy: within a shedder, who is let in by the rate and
 // refused further on, or gives up waiting, costs nothing.
 func TestInFrontOfAnotherPolicy(t *testing.T) {

@@ -11,6 +11,9 @@ const (
 	maxStep = time.Duration(1 << 50)
 	// lastTime leaves room for a step; a clock that gets there starts again.
 	lastTime = time.Duration(math.MaxInt64) - 2*maxStep
+	// overtaken is how far a time may be behind the latest because its caller was held up
+	// after it had read the clock. Further back the clock was set.
+	overtaken = 10 * time.Second
 )
 
 // steps is a clock that only goes forward, made of one that may do anything: it
@@ -24,6 +27,9 @@ type steps struct {
 
 // step goes on to now, and says whether the clock had to start again.
 func (s *steps) step(now time.Duration) (restarted bool) {
+	if s.started && now < s.given && uint64(s.given-now) <= uint64(overtaken) {
+		return false // or the way from there to the latest would count again
+	}
 	if s.started && now > s.given {
 		d := now - s.given
 		if d < 0 || d > maxStep { // below 0: too far for a Duration
