@@ -142,8 +142,9 @@ type Policy struct {
 	mu struct {
 		sync.Mutex
 
-		cfg    Config // with defaults
-		tuned  uint32 // counts calls of Tune
+		cfg    Config    // with defaults
+		tuned  uint32    // counts calls of Tune
+		since  time.Time // the latest of them
 		time   steps
 		stage  bucket
 		others bucket // shared by those for whom the table has no place
@@ -195,6 +196,7 @@ func (p *Policy) Tune(c Config) error {
 	c = p.mu.cfg
 	p.mu.tuned++
 	now := p.mu.time.at()
+	p.mu.since = now
 	p.mu.stage.tune(now, c.Rate, c.Burst)
 	if c.By != old.By {
 		p.mu.table.clear()
@@ -243,13 +245,9 @@ func (p *Policy) eachLocked(r *shedder.Request, now time.Time) (*bucket, shedder
 	}
 	c := &p.mu.cfg
 	if e := p.mu.table.find(name); e != nil {
-		if e.tuned != p.mu.tuned {
-			e.tuned = p.mu.tuned
-			e.tune(now, c.EachRate, c.EachBurst)
-		}
-		return &e.bucket, rule
+		return p.bucketLocked(e), rule
 	}
-	if p.mu.table.len() >= c.MaxKeys && !p.mu.table.oldest().full(now) {
+	if p.mu.table.len() >= c.MaxKeys && !p.bucketLocked(p.mu.table.oldest()).full(now) {
 		p.mu.othersAsked++
 		return &p.mu.others, RuleOthers
 	}
@@ -259,6 +257,16 @@ func (p *Policy) eachLocked(r *shedder.Request, now time.Time) (*bucket, shedder
 	e := &entry{bucket: newBucket(c.EachRate, c.EachBurst), name: strings.Clone(name), tuned: p.mu.tuned}
 	p.mu.table.add(e)
 	return &e.bucket, rule
+}
+
+// bucketLocked returns the bucket of e, which has had the settings in force since they are:
+// Tune does not go through the table.
+func (p *Policy) bucketLocked(e *entry) *bucket {
+	if e.tuned != p.mu.tuned {
+		e.tuned = p.mu.tuned
+		e.tune(p.mu.since, p.mu.cfg.EachRate, p.mu.cfg.EachBurst)
+	}
+	return &e.bucket
 }
 
 func (p *Policy) whoLocked(r *shedder.Request) (string, shedder.Rule) {
@@ -285,7 +293,7 @@ func (p *Policy) Undo(r *shedder.Request) {
 		return
 	}
 	if e := p.mu.table.find(name); e != nil {
-		e.giveBack(now)
+		p.bucketLocked(e).giveBack(now)
 	} else {
 		p.mu.others.giveBack(now)
 	}

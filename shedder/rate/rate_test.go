@@ -251,6 +251,25 @@ func TestTune(t *testing.T) {
 	require.Equal(t, 1000, admitted(p, 1000, r), "no limit any more")
 }
 
+func TestTuneHoldsForAKeyBeforeItComesAgain(t *testing.T) {
+	tuned := func(from, to float64) *rate.Policy {
+		c := rate.Config{By: rate.ByKey, EachRate: from, EachBurst: 10, MaxKeys: 1}
+		p := policy(t, c)
+		require.Equal(t, 10, admitted(p, 20, shedder.Request{Now: start, Key: "a"}))
+		c.EachRate = to
+		require.NoError(t, p.Tune(c))
+		return p
+	}
+	r := shedder.Request{Now: start + time.Second, Key: "a"}
+	assert.Equal(t, 10, admitted(tuned(0.001, 100), 20, r), "raised")
+	assert.Equal(t, 1, admitted(tuned(100, 1), 20, r), "lowered")
+
+	p := tuned(0.001, 100)
+	r.Key = "b"
+	admitted(p, 1, r)
+	assert.Zero(t, p.Keys().Others, "the burst of a is whole, so that it makes place")
+}
+
 func TestTuneLowersBurstOfKeyAndStage(t *testing.T) {
 	p := policy(t, rate.Config{Rate: 100, Burst: 100})
 	require.NoError(t, p.Tune(rate.Config{Rate: 100, Burst: 3}))
