@@ -133,7 +133,7 @@ func empty(wake <-chan struct{}) {
 func (s *Shedder) gaveUp(ctx context.Context) error {
 	cause := context.Cause(ctx)
 	e := &RefusedError{Name: s.Config().Name, Reason: reason.Canceled, Cause: cause}
-	if errors.Is(cause, context.DeadlineExceeded) {
+	if errors.Is(ctx.Err(), context.DeadlineExceeded) || errors.Is(cause, context.DeadlineExceeded) {
 		e.Reason = reason.Expired
 	}
 	return e

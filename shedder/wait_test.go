@@ -238,6 +238,22 @@ func TestAcquireDeadlines(t *testing.T) {
 	})
 }
 
+func TestAcquireKnowsADeadlineWhateverItsCause(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a := newAcquirer(t, shedder.Config{Concurrency: 1})
+		a.start(t.Context(), "first", class(0))
+		cause := errors.New("the budget is used up")
+		ctx, cancel := context.WithTimeoutCause(t.Context(), time.Second, cause)
+		defer cancel()
+		for range 2 { // it ends during the wait, and has ended before
+			_, err := a.s.Acquire(ctx, class(0))
+			require.ErrorIs(t, err, cause)
+			require.ErrorIs(t, err, shedder.ErrDeadline)
+			require.ErrorIs(t, err, context.DeadlineExceeded)
+		}
+	})
+}
+
 func TestAcquireDropsTheDoomedAtTheirTurn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := newAcquirer(t, shedder.Config{Concurrency: 1})
