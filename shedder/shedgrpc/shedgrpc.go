@@ -191,12 +191,10 @@ func (i *Interceptors) ask(ctx context.Context, method string) (shedder.Promise,
 	if c.Key != nil {
 		q.Key = c.Key(ctx, method)
 	}
-	if !c.NoWait {
+	if !c.NoWait || ctx.Err() != nil { // that is refused at once, and for what has ended it
 		return c.Shedder.Acquire(ctx, q)
 	}
-	if ctx.Err() != nil {
-		q.Deadline = 1 // passed
-	} else if t, ok := ctx.Deadline(); ok {
+	if t, ok := ctx.Deadline(); ok {
 		left := time.Until(t) //nolint:forbidigo // a module of its own has no internal/clock
 		q.Deadline = c.Shedder.Now() + min(max(1, left), maxTimeout)
 	}

@@ -310,6 +310,19 @@ func TestHangUp(t *testing.T) {
 	}
 }
 
+func TestAClientThatHasGoneBeforeIsCanceled(t *testing.T) {
+	s, err := shedder.New(shedder.Config{Concurrency: 1})
+	require.NoError(t, err)
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	for _, noWait := range []bool{false, true} {
+		i, err := shedgrpc.New(shedgrpc.Config{Shedder: s, NoWait: noWait})
+		require.NoError(t, err)
+		_, err = i.Unary(ctx, nil, &grpc.UnaryServerInfo{}, func(context.Context, any) (any, error) { return "served", nil })
+		require.Equal(t, codes.Canceled, status.Code(err))
+	}
+}
+
 func TestPanic(t *testing.T) {
 	b := newBed(t, shedgrpc.Config{}, 1, &service{check: func(context.Context, *health.HealthCheckRequest) error { panic("mine") }})
 	for range 3 {

@@ -214,12 +214,14 @@ func TestFilesTakeTheQuickWay(t *testing.T) {
 func TestCanceledContext(t *testing.T) {
 	s, err := shedder.New(shedder.Config{Concurrency: 1})
 	require.NoError(t, err)
-	m, err := shedhttp.New(shedhttp.Config{Shedder: s})
-	require.NoError(t, err)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	rec := httptest.NewRecorder()
-	m.Wrap(fine).ServeHTTP(rec, httptest.NewRequestWithContext(ctx, http.MethodGet, "/", http.NoBody))
-	require.Equal(t, 503, rec.Code)
-	require.Contains(t, rec.Body.String(), `"reason":"canceled"`)
+	for _, noWait := range []bool{false, true} {
+		m, err := shedhttp.New(shedhttp.Config{Shedder: s, NoWait: noWait})
+		require.NoError(t, err)
+		rec := httptest.NewRecorder()
+		m.Wrap(fine).ServeHTTP(rec, httptest.NewRequestWithContext(ctx, http.MethodGet, "/", http.NoBody))
+		require.Equal(t, 503, rec.Code)
+		require.Contains(t, rec.Body.String(), `"reason":"canceled"`)
+	}
 }

@@ -183,12 +183,10 @@ func (m *Middleware) ask(r *http.Request) (shedder.Promise, error) {
 	if c.Timeout != nil {
 		q.Deadline = c.deadline(c.Timeout(r))
 	}
-	if !c.NoWait {
+	if !c.NoWait || r.Context().Err() != nil { // that is refused at once, and for what has ended it
 		return c.Shedder.Acquire(r.Context(), q)
 	}
-	if r.Context().Err() != nil {
-		q.Deadline = 1 // passed
-	} else if t, ok := r.Context().Deadline(); ok {
+	if t, ok := r.Context().Deadline(); ok {
 		left := time.Duration(m.clock.FromWall(t) - m.clock.Now())
 		if d := c.deadline(max(1, left)); q.Deadline == 0 || d < q.Deadline {
 			q.Deadline = d
