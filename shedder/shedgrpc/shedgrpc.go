@@ -159,14 +159,13 @@ func (i *Interceptors) serve(ctx context.Context, method string, handle func() e
 		}
 		return handle()
 	}
-	returned := false
+	settled := false
 	defer func() {
-		if !returned { // a panic, or runtime.Goexit: it goes on
+		if !settled { // a panic, or runtime.Goexit, in the handler or in Failed: it goes on
 			p.Drop()
 		}
 	}()
 	err = handle()
-	returned = true
 	switch {
 	case errors.Is(ctx.Err(), context.Canceled):
 		p.Done(context.Canceled)
@@ -175,6 +174,7 @@ func (i *Interceptors) serve(ctx context.Context, method string, handle func() e
 	default:
 		p.Pass()
 	}
+	settled = true
 	return err
 }
 

@@ -334,6 +334,13 @@ func TestPanic(t *testing.T) {
 	require.Zero(t, n)
 }
 
+func TestAPanicInFailedGivesThePlaceBack(t *testing.T) {
+	svc := &service{check: func(context.Context, *health.HealthCheckRequest) error { return errors.New("plain") }}
+	b := newBed(t, shedgrpc.Config{Failed: func(error) bool { panic("mine") }}, 1, svc)
+	require.ErrorContains(t, b.check(t.Context()), "recovered: mine")
+	require.Zero(t, b.outstanding())
+}
+
 func TestFailed(t *testing.T) {
 	var answer error
 	svc := &service{check: func(context.Context, *health.HealthCheckRequest) error { return answer }}
