@@ -46,8 +46,11 @@ func (w *recorder) Write(b []byte) (int, error) {
 
 // ReadFrom keeps the quick way from files to connections.
 func (w *recorder) ReadFrom(src io.Reader) (int64, error) {
-	w.ok()
-	return io.Copy(w.ResponseWriter, src)
+	n, err := io.Copy(w.ResponseWriter, src)
+	if n > 0 { // else the status is still open
+		w.ok()
+	}
+	return n, err
 }
 
 func (w *recorder) ok() {

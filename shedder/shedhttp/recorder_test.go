@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/iotest"
 	"testing/synctest"
 	"time"
 
@@ -208,6 +209,19 @@ func TestFilesTakeTheQuickWay(t *testing.T) {
 	require.Equal(t, 100_000, rec.Body.Len(), "and without one it is a plain copy")
 	n, failed := p.learnt()
 	require.Equal(t, []int{2, 0}, []int{n, failed})
+}
+
+func TestAnErrorAfterACopyOfNothingCountsAsFailed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBed(t, shedhttp.Config{}, 1, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			if _, err := io.Copy(w, iotest.ErrReader(io.ErrUnexpectedEOF)); err != nil {
+				w.WriteHeader(http.StatusBadGateway)
+			}
+		}))
+		require.Equal(t, 502, b.must().status)
+		n, failed := b.policy.learnt()
+		require.Equal(t, []int{1, 1}, []int{n, failed})
+	})
 }
 
 // TestCanceledContext: a server that ends answers those that wait.
