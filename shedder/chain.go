@@ -48,7 +48,7 @@ func (c *Chain) Admit(r *Request) (v Verdict) {
 			return next
 		}
 		admitted++
-		if v.Action == PushOut || next.Rule == RuleNone {
+		if v.Action == PushOut || next.Action != PushOut && next.Rule == RuleNone {
 			next.Action, next.Rule, next.Limit, next.Value = v.Action, v.Rule, v.Limit, v.Value
 		}
 		v = next
@@ -123,6 +123,7 @@ func (c *Chain) Bound() int {
 func (c *Chain) Inspect(now time.Duration, st *State) {
 	var policies []string
 	for _, p := range slices.Backward(c.policies) {
+		st.Policy = "" // it may give none
 		p.Inspect(now, st)
 		policies = append([]string{st.Policy}, policies...)
 	}

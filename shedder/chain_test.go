@@ -52,6 +52,23 @@ func TestChainJoinsWhatAdmits(t *testing.T) {
 	require.Equal(t, shedder.Verdict{Action: shedder.PushOut, Rule: shedder.RuleBound, Limit: 5, Wait: 3, Service: 4}, v)
 }
 
+func TestChainPushesOutForAPolicyThatNamesNoRule(t *testing.T) {
+	pushes := &script{admit: func(*shedder.Request) shedder.Verdict { return shedder.Verdict{Action: shedder.PushOut} }}
+	v := newChain(t, &script{}, pushes, &script{}).Admit(&shedder.Request{Load: shedder.Load{Evictable: 1}})
+	require.Equal(t, shedder.PushOut, v.Action)
+}
+
+// nameless is a policy that leaves Inspect to Passive.
+type nameless struct{ shedder.Passive }
+
+func (nameless) Admit(*shedder.Request) shedder.Verdict { return shedder.Verdict{} }
+
+func TestChainGivesNoPolicyTheNameOfAnother(t *testing.T) {
+	var st shedder.State
+	newChain(t, nameless{}, &script{}).Inspect(0, &st)
+	require.Equal(t, "chain(,script)", st.Policy)
+}
+
 func TestChainTellsAllAlthoughOnePanics(t *testing.T) {
 	broken := &script{
 		done: func(*shedder.Done) { panic("done") }, undo: func(*shedder.Request) { panic("undo") },
