@@ -11,6 +11,9 @@ import "time"
 //
 // hot: 0 allocs, one lock, no clock
 func (s *Shedder) Lot(r *Request, most int) (n int, way Verdict) {
+	if r == nil || most <= 0 {
+		return 0, way
+	}
 	if gate(s.gate.Load()).closed() {
 		return most, way
 	}
@@ -29,6 +32,9 @@ func (s *Shedder) Lot(r *Request, most int) (n int, way Verdict) {
 //
 // hot: 0 allocs, one lock, no clock
 func (s *Shedder) Came(r *Request, n int) {
+	if r == nil || n < 0 {
+		return
+	}
 	if gate(s.gate.Load()).closed() {
 		s.passed.Add(uint64(n))
 		return

@@ -66,6 +66,19 @@ func TestNoLotWhereEachIsAskedAbout(t *testing.T) {
 	require.Equal(t, uint64(64), s.State(r.Now).Admitted)
 }
 
+func TestLotsOfNothing(t *testing.T) {
+	for _, mode := range []shedder.Mode{shedder.On, shedder.Off} {
+		s, r := calm(t, shedder.Config{Mode: mode})
+		n, _ := s.Lot(nil, 64)
+		require.Zero(t, n)
+		n, _ = s.Lot(&r, -1)
+		require.Zero(t, n)
+		s.Came(nil, 1)
+		s.Came(&r, -1)
+		require.Zero(t, s.State(r.Now).Asked)
+	}
+}
+
 func TestAllocsLotCame(t *testing.T) {
 	s, r := calm(t, shedder.Config{})
 	r.Classes, r.Class = 3, 1
