@@ -18,6 +18,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 	"golang.org/x/term"
+
+	"github.com/sedabus/seda/cmd/sedactl/internal/table"
 )
 
 // Env is the world around the command, so that tests can give it another.
@@ -98,9 +100,14 @@ func usage(cmd *cobra.Command, err error) string {
 	return cmd.UsageString()
 }
 
-// say writes to standard error, where a failure has no one left to tell.
+// say writes to standard error, where a failure has no one left to tell. Errors
+// hold texts of the server, and so of others.
 func say(w io.Writer, format string, args ...any) {
-	_, _ = fmt.Fprintf(w, format, args...) // see above
+	lines := strings.Split(fmt.Sprintf(format, args...), "\n")
+	for i, l := range lines {
+		lines[i] = table.Clean(strings.ReplaceAll(l, "\t", " "))
+	}
+	_, _ = io.WriteString(w, strings.Join(lines, "\n")) // see above
 }
 
 // usageTemplate is how a command is used, in the terms of cobra.

@@ -1,9 +1,14 @@
 package cli
 
 import (
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/sedabus/seda/cmd/sedactl/internal/table"
@@ -53,4 +58,33 @@ func TestAPullStageIsListedWithoutAConcurrency(t *testing.T) {
 	t.Parallel()
 	row := stageLines([]api.Stage{{Name: "out", Capacity: 50, InFlight: 2, Concurrency: 1024, Pull: true}})[1]
 	require.Regexp(t, `^out +0 +50 +2 +pulled `, row.String())
+}
+
+// answering is a server that says the same to everything.
+func answering(t *testing.T, kind, body string) string {
+	t.Helper()
+	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Type", kind)
+		_, _ = io.WriteString(w, body) // the command misses it
+	}))
+	t.Cleanup(srv.Close)
+	return srv.URL
+}
+
+func TestTextsOfOthersDoNotSteerTheTerminal(t *testing.T) {
+	t.Parallel()
+	const text = `"\u001b[2J` + "\u009b" + `2J"` // JSON needs no escape for the second
+	for _, c := range []struct{ args, kind, body string }{
+		{"dlq show 1 --content", api.TypeJSON, `{"headers":{` + text + `:"v"}}`},
+		{"dlq show 1 -o json", api.TypeJSON, `{"error":` + text + `}`},
+		{"dlq redrive 1 -m x", api.TypeJSON, `{"refused":1,"error":` + text + `}`},
+		{"get parse/credit", api.TypeJSON, `{"settings":{"window":{"note":` + text + `}}}`},
+		{"get", api.TypeProblem, `{"reason":"conflict","detail":` + text + `}`},
+		{"watch --limit 1 -o json", api.TypeEvents, "event: change\ndata: {\"reason\":" + text + "}\n\n"},
+	} {
+		got := world{}.call(append(strings.Fields(c.args), "--server", answering(t, c.kind, c.body))...)
+		all := got.out + got.errors
+		assert.Contains(t, all, "2J", c.args)
+		assert.False(t, strings.ContainsAny(all, "\x1b\u009b"), "%s: %q", c.args, all)
+	}
 }

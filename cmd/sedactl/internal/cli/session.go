@@ -260,13 +260,14 @@ func (s *session) next(v any) error {
 		}
 		text = append([]byte("---\n"), text...)
 	} else {
-		text = append(text, '\n')
+		text = append(rawInJSON.ReplaceAllFunc(text, escape), '\n')
 	}
 	_, err = s.env.Stdout.Write(text)
 	return err
 }
 
 func formatted(body json.RawMessage, form string) ([]byte, error) {
+	body = rawInJSON.ReplaceAllFunc(body, escape)
 	var out bytes.Buffer
 	if form != formYAML {
 		if err := json.Indent(&out, bytes.TrimSpace(body), "", "  "); err != nil {
@@ -277,7 +278,7 @@ func formatted(body json.RawMessage, form string) ([]byte, error) {
 	}
 	// JSON is YAML: read as such it keeps the order of its fields.
 	var doc yaml.Node
-	if err := yaml.Unmarshal(rawInJSON.ReplaceAllFunc(body, escape), &doc); err != nil {
+	if err := yaml.Unmarshal(body, &doc); err != nil {
 		return nil, fmt.Errorf("print the answer: %w", err)
 	}
 	blockStyle(&doc)
@@ -290,7 +291,7 @@ func formatted(body json.RawMessage, form string) ([]byte, error) {
 }
 
 // rawInJSON are the characters that a text in JSON may hold as they are, and that
-// YAML refuses or takes for the end of a line.
+// YAML refuses or takes for the end of a line, and a terminal for a command.
 var rawInJSON = regexp.MustCompile(`[\x{7f}-\x{9f}\x{fffe}\x{ffff}]`)
 
 func escape(char []byte) []byte { return fmt.Appendf(nil, `\u%04x`, bytes.Runes(char)[0]) }

@@ -55,12 +55,13 @@ func (l Line) Width() int {
 func (l Line) String() string { return l.Render(0, false) }
 
 // Render returns the line for a terminal, cut to width columns if width is
-// above 0, with colours or without. Blanks at the end are left out.
+// above 0, with colours or without. Blanks at the end are left out, and
+// its texts are made [Clean].
 func (l Line) Render(width int, colour bool) string {
 	var b strings.Builder
 	left := width
 	for i, s := range l {
-		text := s.Text
+		text := Clean(s.Text)
 		if width > 0 {
 			text = cutBeforeNumber(text, left)
 			left -= s.Width()
