@@ -88,3 +88,10 @@ func TestTextsOfOthersDoNotSteerTheTerminal(t *testing.T) {
 		assert.False(t, strings.ContainsAny(all, "\x1b\u009b"), "%s: %q", c.args, all)
 	}
 }
+
+func TestHeadersOfALetterAreInOrderAndApartFromTheirValues(t *testing.T) {
+	t.Parallel()
+	server := answering(t, api.TypeJSON, `{"size":-1,"headers":{"traceparent":"00-4b","b":"2","a":"1"}}`)
+	got := world{}.call("dlq", "show", "1", "--content", "--server", server)
+	require.Equal(t, "header a        1\nheader b        2\nheader traceparent 00-4b\n", got.out)
+}

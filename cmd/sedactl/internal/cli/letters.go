@@ -3,6 +3,8 @@ package cli
 import (
 	"context"
 	"fmt"
+	"maps"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -123,8 +125,8 @@ func contentLines(c *api.Content) []table.Line {
 		size = ""
 	}
 	lines := pairs("type", c.Type, "size", size, "payload", string(c.Payload))
-	for name, v := range c.Headers {
-		lines = append(lines, pairs("header "+name, v)...)
+	for _, name := range slices.Sorted(maps.Keys(c.Headers)) {
+		lines = append(lines, pairs("header "+name, c.Headers[name])...)
 	}
 	if c.Redacted {
 		lines = append(lines, table.Line{{Text: "the program shows no more than this", Style: table.Yellow}})
@@ -136,7 +138,7 @@ func contentLines(c *api.Content) []table.Line {
 func pairs(all ...string) (lines []table.Line) {
 	for i := 0; i+1 < len(all); i += 2 {
 		if all[i+1] != "" {
-			lines = append(lines, table.Line{{Text: fmt.Sprintf("%-16s", all[i]), Style: table.Dim}, {Text: table.Clean(all[i+1])}})
+			lines = append(lines, table.Line{{Text: fmt.Sprintf("%-15s ", all[i]), Style: table.Dim}, {Text: table.Clean(all[i+1])}})
 		}
 	}
 	return lines
