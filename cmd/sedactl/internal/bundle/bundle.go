@@ -11,6 +11,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"regexp"
 	"strings"
 	"time"
 
@@ -106,7 +107,14 @@ func (b *bundle) add(name, about string, data []byte, err error) {
 	b.files = append(b.files, file{name, about, data})
 }
 
+// chosenBy finds the error by which letters were redriven or purged, with which the detail
+// of an entry of the history ends. The page chooses by the whole text.
+var chosenBy = regexp.MustCompile(`("detail":\s*"[^"]*?, error )(?:[^"\\]|\\.)*`)
+
 func (b *bundle) addJSON(name, about string, raw json.RawMessage) {
+	if !b.o.Errors {
+		raw = chosenBy.ReplaceAll(raw, []byte("${1}(left out)"))
+	}
 	var out bytes.Buffer
 	err := json.Indent(&out, raw, "", "  ")
 	b.add(name, about, out.Bytes(), err)
