@@ -203,7 +203,11 @@ func (r *run) planTrace() {
 	if p.length > 0 {
 		p.rate = float64(played) / p.length.Seconds()
 	}
-	r.budget = r.times(time.Duration(float64(per) * float64(tokens) / float64(len(c.Trace.Rows))))
+	mean := c.Service // without tokens there is none, and nothing is done in no time
+	if tokens > 0 {
+		mean = time.Duration(float64(per) * float64(tokens) / float64(len(c.Trace.Rows)))
+	}
+	r.budget = r.times(mean)
 	r.phases = append(r.phases, p)
 	r.replay = &Replay{
 		File: c.File, Rows: len(c.Trace.Rows), Skipped: c.Trace.Skipped,

@@ -378,6 +378,7 @@ func TestRunPlaysATrace(t *testing.T) {
 				require.Len(t, s.Sides, 1)
 				require.Len(t, s.Sides[0].Phases, 1)
 				assert.Equal(t, uint64(c.completed), s.Sides[0].Phases[0].Completed)
+				assert.Positive(t, s.Settings.BudgetMS, "else all is too late on a real clock")
 				require.NotNil(t, s.Trace)
 				assert.Equal(t, len(c.trace.Rows), s.Trace.Rows)
 				if c.busy > 0 {
