@@ -10,6 +10,7 @@ import (
 	"maps"
 	"os"
 	"slices"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -85,6 +86,7 @@ type resourceWrite struct {
 	was      map[string]api.Setting // at that version
 	done     *api.Written           // the dry run's answer until it is done
 	answer   client.Answer          // the same as it came
+	made     bool                   // it was written, if only for a hold
 }
 
 func readDeclaration(env *Env, file string) ([]*resourceWrite, error) {
@@ -222,7 +224,7 @@ func (w *resourceWrite) write(ctx context.Context, s *session, t *terms, reshard
 	}
 	done, err := s.client.Write(client.Keep(ctx, &w.answer), w.resource, w.version, t.write(s, w.settings))
 	if err == nil {
-		w.done = done
+		w.done, w.made = done, true
 	}
 	return err
 }
@@ -232,22 +234,44 @@ func (w *resourceWrite) write(ctx context.Context, s *session, t *terms, reshard
 func takeBack(ctx context.Context, s *session, writes []*resourceWrite) error {
 	var errs []error
 	for _, w := range slices.Backward(writes) {
-		old := map[string]json.RawMessage{}
-		for _, c := range w.done.Changes {
-			old[c.Setting] = c.From
-			if bytes.Equal(c.From, w.was[c.Setting].Baseline) { // the program's own may be more than its number
-				old[c.Setting] = json.RawMessage("null")
-			}
-		}
-		if len(old) == 0 {
+		if !w.made {
 			continue
 		}
-		_, err := s.client.Write(ctx, w.resource, w.done.Version, &api.Write{
-			Actor: s.actor, Reason: "taken back: another part of the file was refused", Settings: old,
-		})
-		if err != nil {
+		if err := w.undo(ctx, s); err != nil {
 			errs = append(errs, fmt.Errorf("%s: %w", w.resource, explained(err)))
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// undo writes the old values, also those that are the same: that ends a hold or lease on
+// them. It ends one that the actor had before as well, which is therefore made anew.
+func (w *resourceWrite) undo(ctx context.Context, s *session) error {
+	const why = "taken back: another part of the file was refused"
+	old := maps.Clone(w.settings)
+	for _, c := range w.done.Changes {
+		old[c.Setting] = c.From
+		if bytes.Equal(c.From, w.was[c.Setting].Baseline) { // the program's own may be more than its number
+			old[c.Setting] = json.RawMessage("null")
+		}
+	}
+	done, err := s.client.Write(ctx, w.resource, w.done.Version, &api.Write{Actor: s.actor, Reason: why, Settings: old})
+	if err != nil {
+		return err
+	}
+	for _, name := range slices.Sorted(maps.Keys(old)) {
+		o := w.was[name].Owner
+		if o == nil || o.Actor != s.actor { // a controller takes its lease again
+			continue
+		}
+		left, _ := time.ParseDuration(o.Left) // else the least that there is
+		t := terms{reason: why, onExpiry: o.OnExpiry, hold: max(left, time.Second).String()}
+		if o.Kind == "lease" {
+			t.hold, t.lease = "", t.hold
+		}
+		if done, err = s.client.Write(ctx, w.resource, done.Version, t.write(s, map[string]json.RawMessage{name: old[name]})); err != nil {
+			return err
+		}
+	}
+	return nil
 }

@@ -22,9 +22,18 @@ import (
 	"github.com/sedabus/seda/tune"
 )
 
-// applyTo applies a file to a bus with the stages parse and store. With overtaken the
-// program changes store just before each write to it.
+// applyTo applies a file to the bus of [serveTwo].
 func applyTo(t *testing.T, shards int, file string, overtaken bool) (b *bus.Bus, parse *bus.Stage, got result) {
+	t.Helper()
+	b, parse, call := serveTwo(t, shards, overtaken)
+	path := filepath.Join(t.TempDir(), "settings.yaml")
+	require.NoError(t, os.WriteFile(path, []byte(file), 0o600))
+	return b, parse, call("", "apply", "-f", path, "-m", "test")
+}
+
+// serveTwo serves a bus with the stages parse and store. With overtaken the program
+// changes store just before each write to it, once the capacity of parse is another.
+func serveTwo(t *testing.T, shards int, overtaken bool) (b *bus.Bus, parse *bus.Stage, call func(stdin string, args ...string) result) {
 	t.Helper()
 	b = bustest.New(t, bus.Config{Shards: shards})
 	t.Cleanup(func() { bustest.Drain(t, b) })
@@ -33,17 +42,17 @@ func applyTo(t *testing.T, shards int, file string, overtaken bool) (b *bus.Bus,
 	bustest.Start(t, b)
 	a, err := tune.New(b, tune.Options{Open: true, WritesPerSecond: 1e6, Bounds: map[string]tune.Bound{"max_handlers": {Max: 64}}})
 	require.NoError(t, err)
-	defer a.Close()
+	t.Cleanup(a.Close)
 	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if overtaken && r.Method == http.MethodPatch && r.URL.Path == "/v1/stages/store" && parse.Config().Capacity != 100 {
 			_ = store.Tune(func(c *bus.StageConfig) { c.Capacity++ }) // the exit code shows it
 		}
 		a.ServeHTTP(w, r)
 	}))
-	defer srv.Close()
-	path := filepath.Join(t.TempDir(), "settings.yaml")
-	require.NoError(t, os.WriteFile(path, []byte(file), 0o600))
-	return b, parse, world{}.call("apply", "-f", path, "-m", "test", "--server", srv.URL)
+	t.Cleanup(srv.Close)
+	return b, parse, func(stdin string, args ...string) result {
+		return world{stdin: strings.NewReader(stdin)}.call(append(args, "--server", srv.URL)...)
+	}
 }
 
 // A concurrency that is not set follows the shards: that is not somebody else's change,
@@ -78,6 +87,21 @@ func TestApplyTakesBackToTheProgramsOwn(t *testing.T) {
 	require.True(t, c.ShardsFollow())
 	require.Zero(t, c.MaxHandlers)
 	require.Equal(t, 100, parse.Config().Capacity)
+}
+
+// A hold that stayed would keep controllers off, and at its end revert what others have set.
+func TestApplyTakesBackItsHolds(t *testing.T) {
+	t.Parallel()
+	_, _, call := serveTwo(t, 0, true)
+	require.Zero(t, call("", "set", "parse", "hop_timeout=7s", "--hold", "2h", "--on-expiry", "revert", "-m", "before").code)
+	const file = "bus: {max_handlers: null}\nstages: {parse: {capacity: 9, full: null, hop_timeout: 8s}, store: {capacity: 9}}"
+	got := call(file, "apply", "-f", "-", "--hold", "30m", "-m", "test")
+	require.Equal(t, ExitConflict, got.code, got.errors)
+	require.Contains(t, got.errors, "nothing was changed")
+	assert.NotContains(t, call("", "get", "bus").out, "(hold)")
+	parse := call("", "get", "parse").out
+	assert.Equal(t, 1, strings.Count(parse, "(hold)"), parse)
+	assert.Regexp(t, `hop_timeout +7s .*\(hold\) for (2h|1h59m).*, then the default again`, parse, "the hold from before")
 }
 
 func TestApplyIsInterruptedWhileItReads(t *testing.T) {
