@@ -197,15 +197,18 @@ func change(ctx context.Context, s *session, t *terms, writes []*resourceWrite) 
 			continue
 		}
 		left := takeBack(context.WithoutCancel(ctx), s, writes[:i])
-		outcome := errUnchanged.Error()
+		outcome, code := errUnchanged.Error(), codeOf(err)
 		switch {
 		case left != nil:
 			outcome = fmt.Sprintf("changed nevertheless: %v", left)
+			if code != ExitUnreachable && code != ExitCut { // the others say that nothing was
+				code = ExitFailure
+			}
 		case unanswered(err):
 			outcome = "all but " + w.resource + " is as it was"
 		}
 		text := fmt.Sprintf("%s: %v\n%s", w.resource, explained(err), outcome)
-		return &failure{&wordedError{text, err}, codeOf(err)}
+		return &failure{&wordedError{text, err}, code}
 	}
 	return nil
 }

@@ -40,7 +40,7 @@ func serveTwo(t *testing.T, shards int, overtaken bool) (b *bus.Bus, parse *bus.
 	parse = bustest.Stage(t, b, "parse", bus.StageConfig{Capacity: 100}, nil)
 	store := bustest.Stage(t, b, "store", bus.StageConfig{Capacity: 100}, nil)
 	bustest.Start(t, b)
-	a, err := tune.New(b, tune.Options{Open: true, WritesPerSecond: 1e6, Bounds: map[string]tune.Bound{"max_handlers": {Max: 64}}})
+	a, err := tune.New(b, tune.Options{Open: true, WritesPerSecond: 1e6, Bounds: map[string]tune.Bound{"max_handlers": {Max: 64}, "letters_max_count": {Interval: time.Hour}}})
 	require.NoError(t, err)
 	t.Cleanup(a.Close)
 	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -102,6 +102,15 @@ func TestApplyTakesBackItsHolds(t *testing.T) {
 	parse := call("", "get", "parse").out
 	assert.Equal(t, 1, strings.Count(parse, "(hold)"), parse)
 	assert.Regexp(t, `hop_timeout +7s .*\(hold\) for (2h|1h59m).*, then the default again`, parse, "the hold from before")
+}
+
+// The code of a conflict tells a script that nothing was changed.
+func TestApplyThatCannotBeTakenBackFails(t *testing.T) {
+	t.Parallel()
+	b, _, got := applyTo(t, 0, "bus: {letters_max_count: 9}\nstages: {parse: {capacity: 9}, store: {capacity: 9}}", true)
+	require.Equal(t, 9, b.Config().DeadLetters.MaxCount, "it is too soon to change it again")
+	require.Contains(t, got.errors, "changed nevertheless")
+	require.Equal(t, ExitFailure, got.code)
 }
 
 func TestApplyIsInterruptedWhileItReads(t *testing.T) {
