@@ -97,7 +97,7 @@ func entryLine(e *api.Entry) table.Line {
 		}
 	}
 	return table.Line{
-		{Text: stamp(e.At) + "  ", Style: table.Dim},
+		{Text: fmt.Sprintf("%s  #%d  ", stamp(e.At), e.Seq), Style: table.Dim}, // the number is for watch --after
 		{Text: table.Clean(who + "  " + e.Action + " " + e.Resource)},
 		{Text: table.Clean(text.String()), Style: table.Green},
 		{Text: table.Clean("  " + e.Reason), Style: table.Dim},
