@@ -115,13 +115,18 @@ func busLines(b *api.Bus) []table.Line {
 
 func holdLines(what string, holds []api.Hold) (lines []table.Line) {
 	for _, h := range holds {
-		text := fmt.Sprintf("%s by %s since %s: %s", what, h.By, h.Since.Local().Format("15:04:05"), h.Why)
+		text := fmt.Sprintf("%s by %s since %s: %s", what, h.By, moment(h.Since), h.Why)
 		if h.Until != nil {
-			text += ", until " + h.Until.Local().Format("15:04:05")
+			text += ", until " + moment(*h.Until)
 		}
 		lines = append(lines, table.Line{{Text: table.Clean(text), Style: table.Yellow}})
 	}
 	return lines
+}
+
+// moment writes a time, with its day unless that is today.
+func moment(t time.Time) string {
+	return strings.TrimPrefix(stamp(t), time.Now().Format(time.DateOnly)+" ")
 }
 
 func stageLines(stages []api.Stage) []table.Line {

@@ -6,6 +6,7 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/assert"
@@ -94,4 +95,15 @@ func TestHeadersOfALetterAreInOrderAndApartFromTheirValues(t *testing.T) {
 	server := answering(t, api.TypeJSON, `{"size":-1,"headers":{"traceparent":"00-4b","b":"2","a":"1"}}`)
 	got := world{}.call("dlq", "show", "1", "--content", "--server", server)
 	require.Equal(t, "header a        1\nheader b        2\nheader traceparent 00-4b\n", got.out)
+}
+
+func TestAHoldNamesDaysOtherThanToday(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		now := time.Now()
+		until := now.Add(48 * time.Hour)
+		got := holdLines("paused", []api.Hold{{By: "ann", Why: "x", Since: now, Until: &until}, {By: "bob", Why: "y", Since: now.Add(-48 * time.Hour)}})
+		assert.Equal(t, "paused by ann since "+now.Format(time.TimeOnly)+": x, until "+stamp(until), got[0].String())
+		assert.Equal(t, "paused by bob since "+stamp(now.Add(-48*time.Hour))+": y", got[1].String())
+	})
 }
