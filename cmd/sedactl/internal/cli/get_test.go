@@ -107,3 +107,11 @@ func TestAHoldNamesDaysOtherThanToday(t *testing.T) {
 		assert.Equal(t, "paused by bob since "+stamp(now.Add(-48*time.Hour))+": y", got[1].String())
 	})
 }
+
+// The form may come from the configuration, where nobody thinks of it.
+func TestTopDoesNotBlameTheTerminalForTheOutput(t *testing.T) {
+	t.Parallel()
+	got := world{terminal: true, vars: map[string]string{"SEDA_OUTPUT": "json"}}.call("top")
+	require.Equal(t, ExitUsage, got.code)
+	require.Contains(t, got.errors, "--output is json")
+}

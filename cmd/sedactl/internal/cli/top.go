@@ -58,8 +58,11 @@ type news struct {
 }
 
 func runTop(ctx context.Context, s *session, _ []string) (err error) {
-	if _, _, terminal := s.env.Size(s.env.Stdout); !terminal || s.form != formTable {
+	if _, _, terminal := s.env.Size(s.env.Stdout); !terminal {
 		return misused("top needs a terminal; use get or watch")
+	}
+	if s.form != formTable {
+		return misused("--output is %s, which top has not; give -o table, or use get or watch", s.form)
 	}
 	restore, err := s.env.Raw()
 	if err != nil {
