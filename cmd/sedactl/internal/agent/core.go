@@ -75,6 +75,11 @@ type ceiling struct {
 	bound   int
 	service time.Duration // below it, what the handlers call has recovered
 	until   time.Time
+	owed    bool // the way back to bound is not gone yet
+}
+
+func (c *ceiling) holds(now time.Time, r *Reading) bool {
+	return now.Before(c.until) && r.Load.Service >= c.service
 }
 
 // hung is a lesson about handlers without a time limit: that they hang is seen
@@ -110,8 +115,8 @@ func (c *Core) Decide(now time.Time, r *Reading) Decision {
 	if !r.Load.Known {
 		return Decision{r.Concurrency, "no call has ended yet"}
 	}
-	if c.futile(now, r) {
-		return Decision{c.most.bound, "more handlers got no more done: what they wait for is the bottleneck"}
+	if c.futile(now, r) || c.goesBack(now, r) {
+		return Decision{c.stepDown(r, c.most.bound), "more handlers got no more done: what they wait for is the bottleneck"}
 	}
 	c.recall(now, &r.Load)
 	w := c.wish(now, r)
@@ -122,13 +127,24 @@ func (c *Core) Decide(now time.Time, r *Reading) Decision {
 	case w.least > float64(r.Concurrency):
 		return c.up(now, r, int(math.Ceil(min(w.want, float64(p.Max)))))
 	case most < r.Concurrency:
-		to := max(most, (r.Concurrency+1)/2, int(p.Min))
-		if p.Step > 0 {
-			to = max(to, r.Concurrency-int(p.Step))
-		}
-		return Decision{to, "fewer would do for " + p.DownAfter.String()}
+		return Decision{c.stepDown(r, max(most, (r.Concurrency+1)/2, int(p.Min))), "fewer would do for " + p.DownAfter.String()}
 	}
 	return Decision{r.Concurrency, "as it should be"}
+}
+
+// stepDown goes down as far as the step allows.
+func (c *Core) stepDown(r *Reading, to int) int {
+	if c.policy.Step > 0 {
+		return max(to, r.Concurrency-int(c.policy.Step))
+	}
+	return to
+}
+
+// goesBack says whether handlers that did not help are still there: a step, or a
+// refusal of the program, has kept them.
+func (c *Core) goesBack(now time.Time, r *Reading) bool {
+	c.most.owed = c.most.owed && r.Concurrency > c.most.bound && c.most.holds(now, r)
+	return c.most.owed
 }
 
 // recall adds handlers to a load that hung of late.
@@ -259,7 +275,7 @@ func (c *Core) up(now time.Time, r *Reading, to int) Decision {
 	if r.HeldUp && r.Load.Busy < saturated*float64(r.Concurrency) {
 		return Decision{r.Concurrency, "handlers are free, and work waits for something else"}
 	}
-	if now.Before(c.most.until) && r.Load.Service >= c.most.service {
+	if c.most.holds(now, r) {
 		to = min(to, c.most.bound)
 	}
 	if c.raised != nil {
@@ -291,6 +307,6 @@ func (c *Core) futile(now time.Time, r *Reading) bool {
 	if !short || hoped < surely*r.chance() || r.done() >= was.done*(1+worthIt*hoped) {
 		return false
 	}
-	c.most = ceiling{was.from, r.Load.Service * time.Duration(was.from) / time.Duration(r.Concurrency) * 3 / 4, now.Add(keptFor * c.policy.DownAfter.Duration)}
+	c.most = ceiling{was.from, r.Load.Service * time.Duration(was.from) / time.Duration(r.Concurrency) * 3 / 4, now.Add(keptFor * c.policy.DownAfter.Duration), true}
 	return true
 }

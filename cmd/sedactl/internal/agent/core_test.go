@@ -103,6 +103,43 @@ func TestEnoughIsNotFutile(t *testing.T) {
 	assert.Equal(t, []int{19}, drive(t, tight, 18, alternating(18.05, 18.05)), "all but one are busy")
 }
 
+// What the handlers call does 8,000 a second however many ask. The step of the policy, or
+// bounds of the program, may keep the way back from being gone at once.
+func TestHandlersThatDidNotHelpAreTakenBackAllTheWay(t *testing.T) {
+	t.Parallel()
+	const enough = 8
+	for name, c := range map[string]struct {
+		step   Whole
+		allows func(n, from, to int) int
+	}{
+		"a step of the policy":  {2, func(_, _, to int) int { return to }},
+		"a step of the program": {0, func(_, from, to int) int { return min(max(to, from-2), from+2) }},
+		"once a minute": {0, func(n, from, to int) int {
+			if n%12 != 0 {
+				return from
+			}
+			return to
+		}},
+	} {
+		core := NewCore(&Stage{OfferedLoad: 0.8, Min: 1, Max: 100, Step: c.step, DownAfter: Duration{time.Minute}, Tolerance: 0.1})
+		core.past = []wish{{}} // it has run for a while
+		have, most := enough, 0
+		for n := range 60 {
+			service := time.Millisecond * time.Duration(have) / enough
+			d := core.Decide(time.Unix(int64(5*n), 0), &Reading{Concurrency: have, Load: offered.Load{
+				Known: true, Span: span, Arrivals: 16_000, Calls: 8000, Service: service, Offered: 16_000 * service.Seconds(), Busy: float64(have),
+			}})
+			if c.step > 0 {
+				assert.InDelta(t, have, d.Concurrency, float64(c.step), name)
+			}
+			have = c.allows(n, have, d.Concurrency)
+			most = max(most, have)
+		}
+		assert.Greater(t, most, enough, name)
+		assert.Equal(t, enough, have, name)
+	}
+}
+
 func TestStepsAndWindows(t *testing.T) {
 	t.Parallel()
 	assert.Equal(t, []int{13, 16, 19, 22, 25}, drive(t, Stage{OfferedLoad: 0.8, Max: 25, Step: 3}, 10, alternating(80, 80)))
