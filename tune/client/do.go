@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"mime"
+	"net"
 	"net/http"
 	"net/url"
 	"os"
@@ -65,16 +66,24 @@ func (c *Client) call(ctx context.Context, r *request, out any) error {
 		if !again || attempt >= c.cfg.Attempts || !sleep(ctx, pause) {
 			return lastWord(unanswered, err)
 		}
-		if r.method != http.MethodGet && errors.Is(err, ErrUnreachable) {
+		if r.method != http.MethodGet && errors.Is(err, ErrUnreachable) && !neverLeft(err) {
 			unanswered = err
 		}
 		wait *= 2
 	}
 }
 
-// lastWord is err, unless that turns a repetition away at the door, and so does not say what
+func neverLeft(err error) bool {
+	op, ok := errors.AsType[*net.OpError](err)
+	return ok && op.Op == "dial"
+}
+
+// lastWord is err, unless that is of a repetition which never left or was turned away at the door, and so does not say what
 // became of the write that got no answer.
 func lastWord(unanswered, err error) error {
+	if unanswered != nil && neverLeft(err) {
+		return unanswered
+	}
 	p, ok := errors.AsType[*api.Problem](err)
 	if unanswered == nil || !ok || p.Reason != api.TooMany && p.Reason != api.Unauthorized && p.Reason != api.Forbidden {
 		return err

@@ -169,3 +169,18 @@ func TestAChangeWithoutAnAnswerIsInDoubt(t *testing.T) {
 		assert.NotContains(t, got.errors, c.not, c)
 	}
 }
+
+// A tunnel that breaks takes the answer with it, and refuses the next attempts.
+func TestAChangeIsInDoubtAlthoughItsLastAttemptNeverLeft(t *testing.T) {
+	t.Parallel()
+	srv := httptest.NewUnstartedServer(nil)
+	srv.Config.Handler = http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
+		assert.NoError(t, srv.Listener.Close())
+		panic(http.ErrAbortHandler)
+	})
+	srv.Start()
+	defer srv.Close()
+	got := world{}.call("dlq", "purge", "--all", "-m", "test", "--server", srv.URL)
+	require.Equal(t, ExitUnreachable, got.code)
+	require.Contains(t, got.errors, "may have been done")
+}
