@@ -165,6 +165,9 @@ func (a *API) admit(w http.ResponseWriter, c *call) *api.Problem {
 		return p
 	}
 	if c.Method != http.MethodDelete {
+		if c.URL.RawQuery != "" { // it may be meant to narrow the write, or to make it a dry run
+			return problem(http.StatusBadRequest, api.Invalid, "this write takes no query: put its fields into the body")
+		}
 		switch t, _, err := mime.ParseMediaType(c.Header.Get("Content-Type")); {
 		case err == nil && t == api.TypeJSON, err == nil && t == api.TypePatch && c.Method == http.MethodPatch:
 		default:

@@ -220,3 +220,14 @@ func TestAPurgeRefusesWhatWouldNotNarrowIt(t *testing.T) {
 	}
 	require.Equal(t, 1, b.Letters().Stats().Count)
 }
+
+func TestAWriteRefusesAQueryThatItWouldIgnore(t *testing.T) {
+	b := newBus(t)
+	a := newAPI(t, b, tune.Options{})
+	s, _ := b.Lookup("parse")
+	require.NoError(t, s.Publish(t.Context(), &bus.Envelope{}))
+	problemOf(t, do(a, "POST", "/v1/letters/purge?stage=other", `{"actor":"a","reason":"r"}`), 400, api.Invalid)
+	require.Equal(t, 1, b.Letters().Stats().Count)
+	problemOf(t, do(a, "PATCH", "/v1/bus?dry_run=true", `{"actor":"a","reason":"r","settings":{"max_handlers":3}}`), 400, api.Invalid)
+	require.Zero(t, b.Config().MaxHandlers)
+}
