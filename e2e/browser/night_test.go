@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 
@@ -145,6 +146,72 @@ func TestAWriteThatAProxyGaveUpIsDoneOnce(t *testing.T) {
 	require.Contains(t, evaluate[string](p, "document.body.innerText"), "may be in force or not")
 	p.press("Try again")
 	p.shows("In force: Handlers at once 3.")
+}
+
+// The second attempt is turned away before anybody looks whether the first was done.
+func TestADoubtOutlastsARefusalAtTheDoor(t *testing.T) {
+	a := newAPI(t, newShop(t).bus)
+	keys := make(chan string, 3)
+	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method == http.MethodPatch {
+			keys <- r.Header.Get("Idempotency-Key")
+		}
+		switch {
+		case r.Method != http.MethodPatch || len(keys) == 3:
+			a.ServeHTTP(w, r)
+		case len(keys) == 1:
+			http.Error(w, "upstream timed out", http.StatusGatewayTimeout)
+		default:
+			w.Header().Set("Content-Type", "application/problem+json")
+			w.WriteHeader(http.StatusTooManyRequests)
+			_, _ = w.Write([]byte(`{"reason":"too_many","detail":"too many writes"}`))
+		}
+	}))
+	t.Cleanup(func() { a.Close(); srv.Close() })
+	p := openPage(t, srv.URL+"/ui/", "504", "429")
+	p.press("pay")
+	p.fill("#stages-concurrency", "3")
+	p.press("Change…")
+	p.confirm("ann")
+	p.press("Try again")
+	p.shows("too many writes")
+	require.Contains(t, evaluate[string](p, "document.body.innerText"), "may be in force or not")
+	p.press("Try again")
+	p.shows("In force: Handlers at once 3.")
+	first := <-keys
+	require.Equal(t, []string{first, first}, []string{<-keys, <-keys})
+}
+
+func TestAnAnswerThatComesAfterItsDialogIsTold(t *testing.T) {
+	for name, said := range map[string]string{"done": "In force: Handlers at once 3.", "lost": "may be in force or not"} {
+		t.Run(name, func(t *testing.T) {
+			a, answer := newAPI(t, newShop(t).bus), make(chan struct{})
+			srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				if r.Method == http.MethodPatch {
+					if <-answer; name == "lost" {
+						http.Error(w, "upstream timed out", http.StatusGatewayTimeout)
+						return
+					}
+				}
+				a.ServeHTTP(w, r)
+			}))
+			let := sync.OnceFunc(func() { close(answer) })
+			t.Cleanup(func() { let(); a.Close(); srv.Close() })
+			p := openPage(t, srv.URL+"/ui/", "504")
+			p.press("pay")
+			p.fill("#stages-concurrency", "3")
+			p.press("Change…")
+			p.confirm("ann")
+			p.shows("Sending")
+			p.press("Cancel")
+			p.until(`!document.querySelector("dialog")`)
+			p.press("Change…")
+			p.waitFor("dialog")
+			let()
+			p.shows(said)
+			require.True(t, evaluate[bool](p, `!!document.querySelector("dialog")`), "the next dialog stays")
+		})
+	}
 }
 
 // The numbers of changes and of points in the charts begin anew with each start of the program.

@@ -51,6 +51,8 @@ export function Dialog() {
 
 const lengths = { '': 'until somebody changes it', '5m': '5 minutes', '15m': '15 minutes', '30m': '30 minutes', '2h': '2 hours', '12h': '12 hours' };
 
+const inDoubt = 'No answer came, so the change may be in force or not.';
+
 function Form({ spec: first }) {
   const [spec, setSpec] = useState(first);
   const [name, setName] = useState(model.me?.name || author);
@@ -63,6 +65,8 @@ function Form({ spec: first }) {
   const box = useRef();
   useLayoutEffect(() => { box.current.showModal(); }, []);
 
+  const unsure = problem?.reason === 'offline'; // then the same is sent once more
+  const stillOpen = () => open?.key === first.key; // it may be closed while it waits for the answer
   const submit = async (more = {}) => {
     setBusy(true);
     setProblem(null);
@@ -77,7 +81,7 @@ function Form({ spec: first }) {
     try {
       const signed = sent.method === 'DELETE' ? '?' + new URLSearchParams({ actor: body.actor, reason: body.reason }) : '';
       const answer = await send(sent.method, sent.path + signed, sent.method === 'DELETE' ? null : body, { key: sent.key, version: sent.version });
-      shut();
+      if (stillOpen()) shut();
       say(typeof sent.done === 'function' ? sent.done(answer) : sent.done, sent.undo?.(answer));
       sent.after?.(answer);
     } catch (e) {
@@ -88,6 +92,14 @@ function Form({ spec: first }) {
         close(e);
         return;
       }
+      if (!stillOpen()) {
+        say(`${sent.title}: ${e.reason === 'offline' ? inDoubt : e.message}`);
+        return;
+      }
+      if (unsure && e.reason === 'too_many') { // that says nothing of the first attempt
+        setProblem({ reason: 'offline', since: e.detail });
+        return;
+      }
       if (e.reason === 'stale' && sent.fresh) {
         const now = await sent.fresh().catch(() => null);
         if (now) setSpec({ ...sent, ...now, key: newKey() });
@@ -96,7 +108,6 @@ function Form({ spec: first }) {
     }
   };
   const again = (more) => submit({ key: newKey(), ...more });
-  const unsure = problem?.reason === 'offline'; // then the same is sent once more
 
   return html`<dialog ref=${box} aria-labelledby="ask-title" onCancel=${(e) => { e.preventDefault(); shut(); }}>
     <form onSubmit=${(e) => { e.preventDefault(); again(unsure ? { key: spec.key } : {}); }}>
@@ -146,7 +157,7 @@ function Refusal({ problem, spec, busy, again }) {
   } else if (reason === 'owned' && owner) {
     text = `Nothing was changed: ${owner.actor} holds this for another ${time(owner.left)}. Ask them, or wait.`;
   } else if (reason === 'offline') {
-    text = 'No answer came, so the change may be in force or not. Trying again is safe: it is done once.';
+    text = `${inDoubt} ${problem.since ? `Asked again, the program says: ${problem.since}. ` : ''}Trying again is safe: it is done once.`;
   } else if (wait > 0) {
     text = `${detail}. Again possible in ${goDuration(Math.ceil(wait))}.`;
   } else if (reason === 'too_soon' || reason === 'too_many') {
