@@ -33,7 +33,7 @@ type Config struct {
 	// Concurrency is how many units are in service at once, for use without the
 	// bus, which knows it: the number of workers or connections, or GOMAXPROCS
 	// for work that only computes. 0 to 1048576; with 0, [Shedder.Allow] and
-	// [Shedder.Acquire] fail with [ErrConcurrency].
+	// [Shedder.Acquire] fail with [ErrConcurrency], and who waits there already goes on waiting.
 	Concurrency int
 }
 

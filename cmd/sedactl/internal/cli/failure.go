@@ -153,7 +153,7 @@ func advise(p *api.Problem) string {
 		if p.Owner != nil && p.Owner.Kind == "lease" {
 			return "that is a controller; a person takes the setting over for a while with --hold 30m"
 		}
-		return "a person holds it: ask them, or wait; who acts for them says so with --actor"
+		return "a person holds it: ask them, or wait; who acts for them says so with --actor, and ends the hold by a write without --lease"
 	case api.TooSoon, api.TooMany:
 		if p.RetryWait != "" {
 			return "try again in " + p.RetryWait
