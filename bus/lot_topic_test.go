@@ -97,13 +97,10 @@ func TestLotsOverATopicAreCountedAndEndWithTheCalm(t *testing.T) {
 	}
 	for _, shards := range []int{0, 2} {
 		for _, handle := range []bool{false, true} {
-			single, lots, runs := 0, 0, 0
-			for ; runs == 0 || (runs < 3 && lots > 2*single); runs++ { // which shard gets how many is left to chance
-				single, lots = single+overload(t, shards, handle, false), lots+overload(t, shards, handle, true)
-			}
+			single, lots := overload(t, shards, handle, false), overload(t, shards, handle, true)
 			t.Logf("%d shards, handle %v: accepted %d and %d", shards, handle, single, lots)
-			require.Less(t, single, runs*32*topicBursts/4)
-			require.LessOrEqual(t, lots, 2*single)
+			require.Less(t, single, 32*topicBursts/4)
+			require.LessOrEqual(t, lots, 2*single, "which shard gets how many is left to chance")
 		}
 	}
 }
