@@ -322,7 +322,7 @@ func (a *account) lacksLocked() bool {
 	return a.stage.mu.desk != nil && a.unspentLocked() == 0 && !a.stage.roomOrEndLocked()
 }
 
-// whyNoCreditLocked says to people why the stage grants a no credit now.
+// whyNoCreditLocked says to people why the producer of a gets no credit now.
 func (s *Stage) whyNoCreditLocked(a *account) string {
 	m := &s.mu
 	window := m.desk.window
