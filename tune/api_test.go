@@ -31,7 +31,12 @@ func newBus(tb testing.TB) *bus.Bus {
 	_, err = b.Stage("parse", bus.StageConfig{Capacity: 77, Full: bus.Reject, MaxWaiters: 5, HopTimeout: time.Second})
 	require.NoError(tb, err)
 	require.NoError(tb, b.Start())
-	tb.Cleanup(func() { _ = b.Close() })
+	tb.Cleanup(func() {
+		_ = b.Close()
+		var st bus.Stats
+		b.ReadStats(&st)
+		require.NoError(tb, st.Check())
+	})
 	return b
 }
 
