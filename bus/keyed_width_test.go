@@ -48,7 +48,7 @@ func TestOrderedStageFollowsThePaceOfItsHandlers(t *testing.T) {
 
 // Handlers may take long only because they run side by side. Whether they do, a trial tells.
 func TestOrderedStageTriesOneExecutor(t *testing.T) {
-	const n, shared = 40_000, 220 * time.Nanosecond
+	const n, shared, moment = 40_000, 220 * time.Nanosecond, time.Nanosecond
 	for name, tc := range map[string]struct {
 		alone       time.Duration
 		least, most int32 // calls that begin beside another
@@ -62,17 +62,20 @@ func TestOrderedStageTriesOneExecutor(t *testing.T) {
 				var running, calls, beside atomic.Int32
 				s := bustest.Stage(t, b, "s", bus.StageConfig{Order: bus.ByKey, Concurrency: 2}, func(context.Context, *bus.Envelope) error {
 					defer running.Add(-1)
-					alone := running.Add(1) == 1
+					running.Add(1)
+					// Calls in lock step end and begin at one instant, in any order: look a moment later.
+					time.Sleep(moment)
+					alone := running.Load() == 1
 					if !alone {
 						beside.Add(1)
 					}
 					switch {
 					case calls.Add(1) < 2000: // it begins with several slots
-						time.Sleep(2 * shared)
+						time.Sleep(2*shared - moment)
 					case alone:
-						time.Sleep(tc.alone)
+						time.Sleep(tc.alone - moment)
 					default:
-						time.Sleep(shared)
+						time.Sleep(shared - moment)
 					}
 					return nil
 				})
