@@ -112,7 +112,7 @@ func TestNilArgumentsDoNotPanic(t *testing.T) {
 		var none context.Context
 		for name, f := range map[string]func(){
 			"CallAs": func() {
-				_, err := bus.CallAs[int](t.Context(), missing, &bus.Envelope{})
+				_, _, err := bus.CallAs[int](t.Context(), missing, &bus.Envelope{})
 				require.ErrorIs(t, err, bus.ErrInvalid)
 			},
 			"Bus.ReadStats":   func() { b.ReadStats(nil) },

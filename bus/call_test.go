@@ -34,7 +34,7 @@ func TestCallReturnsTheReply(t *testing.T) {
 			return nil
 		})
 		bustest.Start(t, b)
-		n, err := bus.CallAs[int](t.Context(), s, &bus.Envelope{Payload: 42})
+		n, _, err := bus.CallAs[int](t.Context(), s, &bus.Envelope{Payload: 42})
 		require.NoError(t, err)
 		require.Equal(t, 42, n)
 		var viaCallback bus.Result
@@ -45,10 +45,12 @@ func TestCallReturnsTheReply(t *testing.T) {
 		require.Equal(t, bus.Result{ID: r.ID, TextID: "text", End: bus.Completed, Stage: "silent", Reply: 1, Attempts: 1}, r, "the last reply that was set")
 		synctest.Wait()
 		require.Equal(t, r.ID, viaCallback.ID)
-		text, err := bus.CallAs[string](t.Context(), s, &bus.Envelope{Payload: 2, Slip: bus.Via("silent", "last")})
+		text, r, err := bus.CallAs[string](t.Context(), s, &bus.Envelope{Payload: 2, Slip: bus.Via("silent", "last")})
 		require.NoError(t, err)
 		require.Equal(t, "last of 2, attempt 2", text)
-		shown, err := bus.CallAs[fmt.Stringer](t.Context(), s, &bus.Envelope{Payload: time.Second})
+		require.Equal(t, bus.Result{ID: r.ID, End: bus.Completed, Stage: "last", Reply: text, Attempts: 2}, r)
+		require.NotZero(t, r.ID)
+		shown, _, err := bus.CallAs[fmt.Stringer](t.Context(), s, &bus.Envelope{Payload: time.Second})
 		require.NoError(t, err, "an interface")
 		require.Equal(t, "1s", shown.String())
 		require.NoError(t, s.TryPublish(&bus.Envelope{Payload: 3}), "a reply that nobody waits for does nothing")
@@ -62,26 +64,28 @@ func TestCallWithoutTheRightReply(t *testing.T) {
 		failing := bustest.Stage(t, b, "failing", bus.StageConfig{}, fails)
 		drop := bustest.Stage(t, b, "drop", bus.StageConfig{}, func(context.Context, *bus.Envelope) error { return bus.Discard("old") })
 		bustest.Start(t, b)
-		_, err := bus.CallAs[string](t.Context(), s, &bus.Envelope{Payload: 1})
+		_, r, err := bus.CallAs[string](t.Context(), s, &bus.Envelope{Payload: 1})
 		require.ErrorIs(t, err, bus.ErrType)
+		require.Equal(t, 1, r.Reply, "the work is done, and its reply is not lost")
 		require.ErrorContains(t, err, "replied with int, not string")
-		_, err = bus.CallAs[fmt.Stringer](t.Context(), s, &bus.Envelope{Payload: 1})
+		_, _, err = bus.CallAs[fmt.Stringer](t.Context(), s, &bus.Envelope{Payload: 1})
 		require.ErrorContains(t, err, "replied with int, not fmt.Stringer")
-		_, err = bus.CallAs[string](t.Context(), silent, &bus.Envelope{})
+		_, _, err = bus.CallAs[string](t.Context(), silent, &bus.Envelope{})
 		require.ErrorIs(t, err, bus.ErrType)
 		require.ErrorContains(t, err, "must call Envelope.Reply")
-		_, err = bus.CallAs[string](t.Context(), failing, &bus.Envelope{})
+		_, r, err = bus.CallAs[string](t.Context(), failing, &bus.Envelope{})
 		require.ErrorIs(t, err, errFails)
 		end, ok := errors.AsType[*bus.EndError](err)
 		require.True(t, ok)
 		require.Equal(t, bus.DeadLettered, end.Result.End)
 		require.Equal(t, reason.Attempts, end.Result.Reason)
+		require.Equal(t, end.Result, r)
 		require.ErrorContains(t, err, "after 1 attempt: ")
-		_, err = bus.CallAs[string](t.Context(), drop, &bus.Envelope{})
+		_, _, err = bus.CallAs[string](t.Context(), drop, &bus.Envelope{})
 		end, ok = errors.AsType[*bus.EndError](err)
 		require.True(t, ok)
 		require.Equal(t, bus.Dropped, end.Result.End)
-		_, err = bus.CallAs[string](t.Context(), s, nil)
+		_, _, err = bus.CallAs[string](t.Context(), s, nil)
 		require.ErrorIs(t, err, bus.ErrInvalid)
 		_, err = s.Call(nil, &bus.Envelope{}) //nolint:staticcheck // what bad input gets
 		require.ErrorIs(t, err, bus.ErrInvalid)
@@ -135,13 +139,13 @@ func TestCallTakesTheDeadlineOver(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		e := bus.Envelope{}
-		left, err := bus.CallAs[time.Duration](ctx, s, &e)
+		left, _, err := bus.CallAs[time.Duration](ctx, s, &e)
 		require.NoError(t, err)
 		require.Equal(t, time.Minute, left)
 		_, ok := e.Deadline()
 		require.False(t, ok, "the caller's envelope is not written to")
 		e.SetDeadline(time.Now().Add(time.Second))
-		left, err = bus.CallAs[time.Duration](ctx, s, &e)
+		left, _, err = bus.CallAs[time.Duration](ctx, s, &e)
 		require.NoError(t, err)
 		require.Equal(t, time.Second, left, "its own stands")
 		r, err := s.Call(t.Context(), &bus.Envelope{})
@@ -212,13 +216,13 @@ func TestCallFromInside(t *testing.T) {
 	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
 		inner := bustest.Stage(t, b, "inner", bus.StageConfig{}, reply)
 		outer := bustest.Stage(t, b, "outer", bus.StageConfig{}, func(ctx context.Context, e *bus.Envelope) error {
-			n, err := bus.CallAs[int](ctx, inner, &bus.Envelope{Payload: e.Payload})
+			n, _, err := bus.CallAs[int](ctx, inner, &bus.Envelope{Payload: e.Payload})
 			e.Reply(n + 1)
 			return err
 		})
 		bustest.Start(t, b)
 		for i := range 100 {
-			n, err := bus.CallAs[int](t.Context(), outer, &bus.Envelope{Payload: i})
+			n, _, err := bus.CallAs[int](t.Context(), outer, &bus.Envelope{Payload: i})
 			require.NoError(t, err)
 			require.Equal(t, i+1, n)
 		}
@@ -232,7 +236,7 @@ func TestTheEndOfACallIsAPlainFailure(t *testing.T) {
 			inner := bustest.Stage(t, b, "inner", bus.StageConfig{Retry: retry.Policy{MaxElapsed: time.Second}},
 				func(context.Context, *bus.Envelope) error { return asked })
 			outer := bustest.Stage(t, b, "outer", bus.StageConfig{Retry: retry.Policy{MaxAttempts: 2}}, func(ctx context.Context, _ *bus.Envelope) error {
-				_, err := bus.CallAs[int](ctx, inner, &bus.Envelope{})
+				_, _, err := bus.CallAs[int](ctx, inner, &bus.Envelope{})
 				return err
 			})
 			bustest.Start(t, b)
@@ -277,7 +281,7 @@ func TestAnOutcomeCountsBesideTheEndOfACall(t *testing.T) {
 		bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
 			inner := bustest.Stage(t, b, "inner", bus.StageConfig{}, bus.Bool(func(context.Context, *bus.Envelope) bool { return false }))
 			outer := bustest.Stage(t, b, "outer", bus.StageConfig{}, func(ctx context.Context, _ *bus.Envelope) error {
-				_, err := bus.CallAs[int](ctx, inner, &bus.Envelope{})
+				_, _, err := bus.CallAs[int](ctx, inner, &bus.Envelope{})
 				return join(err, bus.Discard("outer"))
 			})
 			bustest.Start(t, b)
@@ -295,8 +299,8 @@ func TestTheEndsOfTwoCallsAreAPlainFailure(t *testing.T) {
 			return err
 		})
 		outer := bustest.Stage(t, b, "outer", bus.StageConfig{}, func(ctx context.Context, _ *bus.Envelope) error {
-			_, first := bus.CallAs[int](ctx, inner, &bus.Envelope{Payload: errFails})
-			_, second := bus.CallAs[int](ctx, inner, &bus.Envelope{Payload: bus.Discard("inner")})
+			_, _, first := bus.CallAs[int](ctx, inner, &bus.Envelope{Payload: errFails})
+			_, _, second := bus.CallAs[int](ctx, inner, &bus.Envelope{Payload: bus.Discard("inner")})
 			return errors.Join(first, second)
 		})
 		bustest.Start(t, b)

@@ -163,7 +163,7 @@ func ExampleCallAs() {
 	})))
 	check(b.Start())
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		text, err := bus.CallAs[string](r.Context(), s, &bus.Envelope{Payload: r.URL.Query().Get("name")})
+		text, _, err := bus.CallAs[string](r.Context(), s, &bus.Envelope{Payload: r.URL.Query().Get("name")})
 		switch {
 		case errors.Is(err, bus.ErrRejected):
 			w.Header().Set("Retry-After", "1")

@@ -298,7 +298,7 @@ func TestLocalOfTheEmptyKeyMovesWithIt(t *testing.T) {
 		require.NoError(t, b.Start())
 		for n := 1; n <= 16; n++ {
 			setShards(t, b, n)
-			count, err := bus.CallAs[int](t.Context(), s, &bus.Envelope{})
+			count, _, err := bus.CallAs[int](t.Context(), s, &bus.Envelope{})
 			require.NoError(t, err)
 			require.Equal(t, n, count)
 		}

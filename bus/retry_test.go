@@ -201,7 +201,7 @@ func TestRetryHasTheValuesThatItsHandlerHasSet(t *testing.T) {
 				e.Reply(ctx.Value(t))
 				return nil
 			})
-			got, err := bus.CallAs[string](t.Context(), s, &bus.Envelope{})
+			got, _, err := bus.CallAs[string](t.Context(), s, &bus.Envelope{})
 			require.NoError(t, err)
 			require.Equal(t, "set", got)
 		})
