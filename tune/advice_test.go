@@ -154,3 +154,25 @@ func TestAStageSaysThatItsHandlersWaitForADependency(t *testing.T) {
 		bustest.Drain(t, b)
 	})
 }
+
+// Most stages have no HandlerTimeout, so that nobody knows of calls that hang until they are back.
+func TestCallsThatHungWithoutALimitAreNoLoadWhenTheyAreBack(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "parse", bus.StageConfig{Concurrency: 8}, bus.Typed(func(_ context.Context, d time.Duration, _ *bus.Envelope) error {
+			time.Sleep(d)
+			return nil
+		}))
+		bustest.Start(t, b)
+		a := newAPI(t, b, tune.Options{})
+		defer a.Close()
+		for range 4 {
+			require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Payload: 5*time.Minute + time.Second}))
+		}
+		for range 2 * 306 { // work for one handler
+			require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Payload: time.Second / 2}))
+			time.Sleep(time.Second / 2)
+		}
+		require.Less(t, fetch[api.Advice](t, a, "/v1/stages/parse/advice").Load, 8.5, "no more than all workers had")
+		bustest.Drain(t, b)
+	})
+}

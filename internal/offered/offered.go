@@ -62,12 +62,7 @@ func Between(old, now Mark) Load {
 	}
 	l.Known = true
 	l.Service = Mean(now.Busy, now.Ended)
-	ended, busy := rise(old.Ended, now.Ended), max(0, now.Busy-old.Busy)
-	if now.Stuck < old.Stuck && Mean(old.Busy, old.Ended) < l.Span/shortCall {
-		// Calls that hung for long have come back. Their time is no measure of what
-		// arrives; more than all workers had since then it cannot have been.
-		busy = min(busy, float64(max(now.Workers, now.InFlight, old.InFlight))*secs)
-	}
+	ended, busy := worked(&old, &now, l.Span)
 	if ended > 0 {
 		l.Service = Mean(busy, ended)
 	}
@@ -87,6 +82,22 @@ func Between(old, now Mark) Load {
 	}
 	l.Offered += l.Held
 	return l
+}
+
+// worked is how many calls have ended between the marks, and their time in seconds. That of calls
+// which hung for long and have come back is no measure of what arrives: more than all workers had
+// since then it cannot have been.
+func worked(old, now *Mark, span time.Duration) (ended uint64, busy float64) {
+	ended, busy = rise(old.Ended, now.Ended), max(0, now.Busy-old.Busy)
+	had := float64(max(now.Workers, now.InFlight, old.InFlight)) * span.Seconds()
+	// Without a limit none is stuck. Those that were there have hung if they bring more than
+	// another span each, while others have begun and ended within this one.
+	there := float64(old.InFlight)
+	hung := !now.Topic && there > 0 && float64(ended) > there && busy-had > there*span.Seconds()
+	if (hung || now.Stuck < old.Stuck) && Mean(old.Busy, old.Ended) < span/shortCall {
+		busy = min(busy, had)
+	}
+	return ended, busy
 }
 
 // Workers returns the concurrency at which a share of use of the workers would

@@ -107,3 +107,9 @@ func TestWindowLooksBackTenToTwentySeconds(t *testing.T) {
 		require.Less(t, span, 2*Least)
 	}
 }
+
+func TestCallsThatHaveAllBecomeLongAreLoad(t *testing.T) {
+	old := at(0, Mark{Arrivals: 1004, Calls: 1000, Ended: 1000, Busy: 10, InFlight: 4, Workers: 4})
+	l := Between(old, at(10, Mark{Arrivals: 1008, Calls: 1004, Ended: 1004, Busy: 250, InFlight: 4, Workers: 4}))
+	require.Equal(t, time.Minute, l.Service)
+}
