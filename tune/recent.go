@@ -126,6 +126,10 @@ func (a *API) moveOn(now *bus.Stats) {
 
 func sampleOf(now, old *bus.StageStats, secs float64) sample {
 	wait, service := now.Wait.Since(&old.Wait), now.Service.Since(&old.Service)
+	busy := service.Seconds() / secs
+	if max(now.OldestInFlight, old.OldestInFlight).Seconds() > secs/2 { // such a call would count in one point alone, when it ends
+		busy = float64(now.InFlight)
+	}
 	p := sample{
 		in:      perSecond(now.Entered, old.Entered, secs),
 		out:     perSecond(now.Hopped+now.Completed, old.Hopped+old.Completed, secs),
@@ -133,7 +137,7 @@ func sampleOf(now, old *bus.StageStats, secs float64) sample {
 		failed:  perSecond(now.DeadLettered+now.Abandoned+sum(&now.Dropped), old.DeadLettered+old.Abandoned+sum(&old.Dropped), secs),
 		depth:   now.Depth, inFlight: now.InFlight, concurrency: now.Concurrency,
 		wait: wait.Quantile(.99), service: service.Mean(),
-		used: float32(min(1, service.Sum().Seconds()/secs/float64(max(1, now.Concurrency)))),
+		used: float32(min(1, busy/float64(max(1, now.Concurrency)))),
 	}
 	if wait.Count() == 0 {
 		p.wait = now.OldestWaiting

@@ -90,3 +90,27 @@ func TestRecentTellsAStandstillFromQuiet(t *testing.T) {
 		g.Open()
 	})
 }
+
+func TestRecentShowsHandlersOfLongCallsAsBusy(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "work", bus.StageConfig{Concurrency: 4}, func(context.Context, *bus.Envelope) error {
+			time.Sleep(time.Minute + time.Second)
+			return nil
+		})
+		bustest.Start(t, b)
+		a := newAPI(t, b, tune.Options{})
+		defer a.Close()
+		for range 2 {
+			for range 2 {
+				require.NoError(t, s.Publish(t.Context(), &bus.Envelope{}))
+			}
+			time.Sleep(time.Minute + time.Second)
+		}
+		points := recent(t, a, "/v1/stages/work/recent").Points
+		require.Len(t, points, 24)
+		for _, p := range points {
+			require.InDelta(t, .5, p.Utilisation, .01, "point %d", p.Seq)
+		}
+		bustest.Drain(t, b)
+	})
+}

@@ -290,7 +290,7 @@ type Point struct {
 	Depth       int       `json:"depth"`   // at the end; of the bus: pending
 	InFlight    int       `json:"in_flight"`
 	Concurrency int       `json:"concurrency"`
-	Utilisation float64   `json:"utilisation"` // of the concurrency, 0 to 1; of the bus: the highest of its stages
+	Utilisation float64   `json:"utilisation"` // of the concurrency, 0 to 1, with calls of several seconds at the end; of the bus: the highest of its stages
 	WaitP99     string    `json:"wait_p99"`    // of what was started; if nothing was, what the oldest has waited; of the bus: the longest of its stages
 	Service     string    `json:"service"`     // mean time of a handler call; of the bus: the longest of its stages
 }
