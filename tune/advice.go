@@ -166,8 +166,18 @@ func (a *API) lookBack(st *bus.StageStats) (offered.Load, bus.Timing, [reason.Co
 	if k == nil {
 		k = &look{}
 		a.marks.of[st.Name] = k
+		if then := a.marks.all; !then.IsZero() { // it was not there then, so that it had done nothing
+			k.since(&bus.StageStats{At: then})
+		}
 	}
 	return k.since(st)
+}
+
+// markedAll notes that every stage which was there at that time has its marks.
+func (a *API) markedAll(at time.Time) {
+	a.marks.Lock()
+	defer a.marks.Unlock()
+	a.marks.all = at
 }
 
 // advise says what the load l means for the stage that s is a reading of.

@@ -176,3 +176,27 @@ func TestCallsThatHungWithoutALimitAreNoLoadWhenTheyAreBack(t *testing.T) {
 		bustest.Drain(t, b)
 	})
 }
+
+func TestAdviceKnowsALaterStageFromItsBeginning(t *testing.T) {
+	for _, ask := range []time.Duration{time.Second, 4 * time.Second} { // before and after the recorder has met it
+		bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+			bustest.Start(t, b)
+			a := newAPI(t, b, tune.Options{})
+			defer a.Close()
+			time.Sleep(time.Minute + 2*time.Second)
+			s := bustest.Stage(t, b, "late", bus.StageConfig{Capacity: 2, Full: bus.Reject}, tenthOfASecond)
+			var refused uint64
+			for range 20 {
+				if s.TryPublish(&bus.Envelope{}) != nil {
+					refused++
+				}
+			}
+			time.Sleep(ask)
+			got := fetch[api.Advice](t, a, "/v1/stages/late/advice")
+			require.NotContains(t, got.Why, "no handler call has ended")
+			require.Equal(t, map[string]uint64{"full": refused}, got.Refused)
+			require.InDelta(t, 20/(2+ask.Seconds()), got.Offered, .01)
+			bustest.Drain(t, b)
+		})
+	}
+}

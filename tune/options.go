@@ -122,7 +122,8 @@ type API struct {
 
 	marks struct { // of advice
 		sync.Mutex
-		of map[string]*look
+		of  map[string]*look
+		all time.Time // a stage that has none was added later
 	}
 
 	// turn is taken, before mu, by who changes settings for which the bus may wait until
@@ -162,12 +163,14 @@ func New(b *bus.Bus, o Options) (*API, error) {
 	a.mu.log.ring = make([]api.Entry, 0, a.opt.History)
 	a.marks.of = map[string]*look{}
 	a.hub.init(a)
-	a.flows.since(a.now(), b.AppendEdges(nil))
+	begun := a.now()
+	a.flows.since(begun, b.AppendEdges(nil))
 	for _, s := range b.Stages() {
 		var st bus.StageStats
 		s.ReadStats(&st)
 		a.lookBack(&st)
 	}
+	a.markedAll(begun)
 	for _, s := range append([]string{""}, stageNames(b)...) {
 		for _, part := range []string{"", "credit", "shedder"} { // the embedder's values
 			if s != "" || part == "" {

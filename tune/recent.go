@@ -121,6 +121,7 @@ func (a *API) moveOn(now *bus.Stats) {
 	for i := range now.Stages {
 		a.lookBack(&now.Stages[i])
 	}
+	a.markedAll(now.At)
 	a.flows.since(a.now(), a.bus.AppendEdges(nil))
 }
 
