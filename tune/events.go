@@ -122,7 +122,7 @@ func (h *hub) gather() {
 }
 
 func (h *hub) onState(s bus.StateInfo) {
-	v := api.State{At: h.api.now(), Resource: "bus", State: s.State, Reason: s.Why, By: s.By}
+	v := api.State{At: h.api.now().UTC(), Resource: "bus", State: s.State, Reason: s.Why, By: s.By}
 	if s.Stage != "" {
 		v.Resource = "stages/" + s.Stage
 	}

@@ -138,6 +138,17 @@ func TestOpenAPIDescribesEveryRoute(t *testing.T) {
 	require.Equal(t, string(want)+"\n", string(openapi), "write it anew: go test ./tune -run OpenAPI -update")
 }
 
+// On a machine that is set to UTC the text of an event would not show it.
+func TestTheTimeOfAStateIsInUTC(t *testing.T) {
+	b, err := bus.New(bus.Config{})
+	require.NoError(t, err)
+	a, err := New(b, Options{})
+	require.NoError(t, err)
+	defer a.Close()
+	a.hub.onState(bus.StateInfo{State: "paused"})
+	require.Same(t, time.UTC, a.hub.mu.states[0].At.Location())
+}
+
 // generator makes JSON schemas of Go types, with their comments.
 type generator struct {
 	t       *testing.T
