@@ -31,7 +31,7 @@ type Options struct {
 	// What is left for others is the sum and the count.
 	NoClassic bool
 	// Tuning is the tuning API of a bus, for seda_bus_setting_expiries_total and
-	// seda_bus_setting_conflicts_total. A bus that is not in it has 0.
+	// seda_bus_setting_conflicts_total. A bus that is not in it when its collector is made has 0.
 	Tuning map[*bus.Bus]Tuning
 }
 
@@ -61,6 +61,7 @@ type Collector struct {
 	mu struct {
 		sync.Mutex
 		bus      *bus.Bus  // nil once a closed one is not shown any more
+		tuning   Tuning    // of that bus, or nil
 		stats    bus.Stats // memory of the readings
 		closed   time.Time
 		last     time.Time // of the latest reading
@@ -83,7 +84,8 @@ func New(b *bus.Bus, opts Options) (*Collector, error) {
 	c := &Collector{opts: opts, name: b.Name(), label: pair("bus", b.Name())}
 	c.describe()
 	m := &c.mu
-	m.bus = b
+	m.bus, m.tuning = b, opts.Tuning[b]
+	c.opts.Tuning = nil // the caller may write to it while a scrape runs
 	for i := range m.why {
 		m.why[i] = pair("reason", reason.Reason(i).String())
 	}
@@ -165,11 +167,11 @@ func (c *Collector) read() (out scrape) {
 			m.closed = s.At
 		}
 		if s.At.Sub(m.closed) >= lingers {
-			m.bus, m.stats, c.opts.Tuning = nil, bus.Stats{}, nil
+			m.bus, m.stats, m.tuning = nil, bus.Stats{}, nil
 			return out
 		}
 	}
-	if api := c.opts.Tuning[m.bus]; api != nil {
+	if api := m.tuning; api != nil {
 		whole.expiries, whole.conflicts = api.Expiries(), api.Conflicts()
 	}
 	loads := c.followLocked(s)

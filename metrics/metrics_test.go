@@ -305,6 +305,25 @@ func TestRegisteredWithMoreLabels(t *testing.T) {
 	}
 }
 
+// A program that makes buses while it runs adds each to its options, which a scrape must not read then.
+func TestTheOptionsAreTheCallersAgainAfterRegister(t *testing.T) {
+	one, two := newBus(t, "one"), newBus(t, "two")
+	opts := metrics.Options{Tuning: map[*bus.Bus]metrics.Tuning{one: counted{7, 8}}}
+	reg := prometheus.NewPedanticRegistry()
+	require.NoError(t, metrics.Register(reg, opts, one))
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		clear(opts.Tuning)
+		opts.Tuning[two] = counted{1, 2}
+	})
+	scraped(t, reg)
+	wg.Wait()
+	require.NoError(t, metrics.Register(reg, opts, two))
+	got := scraped(t, reg)
+	require.InDelta(t, 7, got["seda_bus_setting_expiries_total bus=one"], 0)
+	require.InDelta(t, 1, got["seda_bus_setting_expiries_total bus=two"], 0)
+}
+
 func TestNoHistograms(t *testing.T) {
 	reg := prometheus.NewPedanticRegistry()
 	require.NoError(t, metrics.Register(reg, metrics.Options{NoHistograms: true}, newBus(t, "a", "parse")))
