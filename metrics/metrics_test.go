@@ -324,6 +324,17 @@ func TestTheOptionsAreTheCallersAgainAfterRegister(t *testing.T) {
 	require.InDelta(t, 1, got["seda_bus_setting_expiries_total bus=two"], 0)
 }
 
+func TestARefusedRegisterLeavesTheFiguresOfAClosedBus(t *testing.T) {
+	old := newBus(t, "a", "parse")
+	reg := prometheus.NewPedanticRegistry()
+	require.NoError(t, metrics.Register(reg, metrics.Options{}, old, newBus(t, "b")))
+	require.NoError(t, old.Close())
+	require.ErrorIs(t, metrics.Register(reg, metrics.Options{}, newBus(t, "a", "store"), newBus(t, "b")), metrics.ErrRegistered)
+	got := scraped(t, reg)
+	require.Contains(t, got, "seda_stage_abandoned_total bus=a stage=parse")
+	require.NotContains(t, got, "seda_stage_abandoned_total bus=a stage=store")
+}
+
 func TestNoHistograms(t *testing.T) {
 	reg := prometheus.NewPedanticRegistry()
 	require.NoError(t, metrics.Register(reg, metrics.Options{NoHistograms: true}, newBus(t, "a", "parse")))

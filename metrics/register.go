@@ -18,14 +18,18 @@ func Register(reg prometheus.Registerer, opts Options, buses ...*bus.Bus) error 
 		return ErrNoRegisterer
 	}
 	done := make([]*Collector, 0, len(buses))
+	var replaced []*Collector
 	for i, b := range buses {
 		c, err := New(b, opts)
 		if err == nil {
-			err = register(reg, c)
+			err = register(reg, c, &replaced)
 		}
 		if err != nil {
 			for _, c := range done {
 				reg.Unregister(c)
+			}
+			for _, c := range replaced {
+				_ = reg.Register(c) // fails only where its place is taken again
 			}
 			return fmt.Errorf("bus %d of %d: %w", i+1, len(buses), err)
 		}
@@ -34,7 +38,8 @@ func Register(reg prometheus.Registerer, opts Options, buses ...*bus.Bus) error 
 	return nil
 }
 
-func register(reg prometheus.Registerer, c *Collector) error {
+// register adds to replaced the collector of a closed bus that has to go for c.
+func register(reg prometheus.Registerer, c *Collector, replaced *[]*Collector) error {
 	err := reg.Register(c)
 	taken, ok := errors.AsType[prometheus.AlreadyRegisteredError](err)
 	if !ok {
@@ -42,6 +47,7 @@ func register(reg prometheus.Registerer, c *Collector) error {
 	}
 	if other, ours := taken.ExistingCollector.(*Collector); ours && other.ended() {
 		reg.Unregister(other)
+		*replaced = append(*replaced, other)
 		if err = reg.Register(c); err == nil {
 			return nil
 		}
