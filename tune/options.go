@@ -60,8 +60,8 @@ type Bound struct {
 // Options configures the API. The zero value lets everybody read who reaches it
 // as localhost or by its address, and nobody write.
 type Options struct {
-	// Tokens are the bearer tokens. With any, every request but /healthz and
-	// /readyz needs one.
+	// Tokens are the bearer tokens. With any, every request needs one but those for
+	// /healthz, /readyz, /openapi.json and the files of the page.
 	Tokens []Token
 	// Certs gives roles to verified client certificates by their common name;
 	// it needs a server with mutual TLS. With any, requests need one, or a token.
