@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net"
@@ -12,9 +13,11 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/chromedp/chromedp"
 	"github.com/chromedp/chromedp/kb"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/sedabus/seda/bus"
@@ -409,4 +412,73 @@ func TestALostConnectionIsSaidAndComesBack(t *testing.T) {
 	p.until(`!document.body.innerText.includes("The connection is lost.")`)
 	p.press("pay")
 	p.until(`document.querySelector("#stages-concurrency")?.value === "7"`)
+}
+
+// serveBriskly is serveUI for a test that cannot wait a second for each reading of the
+// statistics. Their time hardly moves, so that what has happened stays in the page's rates
+// however slow the test is. latest is the last point of each stage.
+func serveBriskly(t *testing.T, b *bus.Bus, latest map[string]api.Point) string {
+	t.Helper()
+	a := newAPI(t, b)
+	mux := http.NewServeMux()
+	mux.Handle("/", a)
+	mux.HandleFunc("/v1/recent", func(w http.ResponseWriter, _ *http.Request) {
+		assert.NoError(t, json.NewEncoder(w).Encode(api.Recent{Points: []api.Point{}, Latest: latest}))
+	})
+	mux.HandleFunc("/v1/events", func(w http.ResponseWriter, r *http.Request) {
+		at := time.Now()
+		for tick := time.Tick(50 * time.Millisecond); r.Context().Err() == nil; <-tick {
+			answer := httptest.NewRecorder()
+			ask := r.Clone(r.Context())
+			ask.URL.Path = "/v1/stages"
+			a.ServeHTTP(answer, ask)
+			var stats api.Stages
+			assert.NoError(t, json.Unmarshal(answer.Body.Bytes(), &stats))
+			at = at.Add(time.Millisecond)
+			stats.At = at
+			data, err := json.Marshal(stats)
+			assert.NoError(t, err)
+			_, _ = fmt.Fprintf(w, "event: stats\ndata: %s\n\n", data)
+			_ = http.NewResponseController(w).Flush() // the page may have gone
+		}
+	})
+	srv := httptest.NewServer(mux)
+	t.Cleanup(func() { srv.CloseClientConnections(); srv.Close() })
+	return srv.URL + "/ui/"
+}
+
+// once returns the text of the page at the moment when it has that in it.
+func (p *page) once(text string) string {
+	p.Helper()
+	p.until(fmt.Sprintf("(window.seen = document.body.innerText).includes(%q)", text))
+	return evaluate[string](p, "window.seen")
+}
+
+func TestWhatWaitsOrIsRefusedIsNotDenied(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	p := openPage(t, serveBriskly(t, s.bus, nil))
+	p.shows("nobody waits")
+	s.publish(t, 6, "order")
+	p.until(`document.querySelector("td[data-name=waiting]").innerText.trim().startsWith("5 /")`)
+	assert.NotContains(t, p.once(""), "nobody waits")
+	s.gate.Open()
+	p.shows("nobody waits")
+
+	require.Error(t, s.bus.Publish(t.Context(), "pya", &bus.Envelope{}))
+	p.waitFor(".figures .bad")
+	assert.NotContains(t, p.once(""), "Nothing is refused")
+	assert.Contains(t, p.once(""), "no stage has that name")
+
+	gone, cancel := context.WithCancel(t.Context())
+	cancel()
+	require.Error(t, s.pay.Publish(gone, &bus.Envelope{}))
+	assert.NotContains(t, p.once("the publisher gave up"), "refuses nothing")
+
+	s.publish(t, 1, "bad")
+	p.shows("become dead letters")
+	ship, _ := s.bus.Lookup("ship")
+	ship.Suspend(bus.Hold{By: "ann"})
+	defer ship.Resume("ann")
+	assert.Contains(t, p.once("Suspended by ann"), "ship is suspended", "pay does work")
 }

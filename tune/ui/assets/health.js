@@ -38,9 +38,22 @@ export function judge(s, r, point, held = []) {
   if (s.waits_for === 'max_handlers' && notes.length) note('warn', 'The limit of the bus on handlers holds it back.', 2);
   if (s.waits_for === 'dependency') note('warn', 'Its handlers are held up by something that they use, such as a database.', 2);
   if (s.parked) note('warn', `${plural(s.parked, 'envelope')} done here, without room at the next stage.`, 1);
-  if (theirs.length) note('warn', `Publishers are told no, ${perSecond(theirs.reduce((n, x) => n + x.rate, 0))}: ${theirs.map((x) => why(x.why)).join('; ')}.`, 0);
+  if (theirs.length) note('warn', toldNo(theirs), 0);
   notes.sort((a, b) => rank[b.level] - rank[a.level] || b.weight - a.weight);
   return { level: notes[0]?.level ?? 'ok', notes, still, busy: busyOf(s, point), refuses: sum, weight: notes[0]?.weight ?? 0 };
+}
+
+const toldNo = (refused) => `Publishers are told no, ${perSecond(refused.reduce((n, x) => n + x.rate, 0))}: ${refused.map((x) => why(x.why)).join('; ')}.`;
+
+// untroubled is what can be said while no stage is in trouble. A publish to a name that no
+// stage has is refused by the bus alone, and a queue with room is no trouble yet.
+export function untroubled({ now, rates }) {
+  const { refused } = rates.get('');
+  const n = now.stages.reduce((sum, s) => sum + s.depth, 0);
+  if (!refused.length && !n) return 'Nothing is refused, nothing fails, nobody waits.';
+  const oldest = Math.max(0, ...now.stages.map((s) => seconds(s.oldest_waiting)));
+  const waiting = n ? ` ${plural(n, 'envelope')} ${n === 1 ? 'waits' : 'wait'}${oldest >= 1 ? `, one for ${time(oldest)}` : ''}.` : '';
+  return (refused.length ? toldNo(refused) : 'Nothing is refused and nothing fails.') + waiting;
 }
 
 // standsStill says that work waits and none was started for ten seconds, or three calls if these take longer.
@@ -117,13 +130,15 @@ function headline(bus, r, troubled, held) {
   const refused = r.refused.filter((x) => refusals[x.why]?.ours).reduce((n, x) => n + x.rate, 0);
   const bad = troubled.filter((x) => x.health.level === 'bad');
   if (refused > 0) return { level: 'bad', title: `Refuses ${share(refused / (refused + r.in))} of the load` };
-  if (bad.some((x) => x.s.suspended)) return { level: 'bad', title: bad.length === 1 ? `${bad[0].s.name} is suspended` : `${count(bad.length)} stages do not work` };
+  const off = bad.filter((x) => x.s.suspended);
+  if (off.length) return { level: 'bad', title: off.length === 1 ? `${off[0].s.name} is suspended` : `${count(off.length)} stages are suspended` };
   const hung = bad.find((x) => x.s.stuck);
   if (hung) return { level: 'bad', title: `Handlers of ${hung.s.name} hang` };
   const still = troubled.find((x) => x.health.still && !x.s.parked); // else it waits for a later one
   if (still) return { level: bad.length ? 'bad' : 'warn', title: `${still.s.name} stands still` };
   const failing = r.letters + r.droppedSum;
   if (failing > 0) return { level: bad.length ? 'bad' : 'warn', title: `${share(failing / (failing + r.out))} of the work fails` };
+  if (r.refusedSum > 0) return { level: 'warn', title: 'Publishers are told no' };
   if (troubled.length) return { level: 'warn', title: 'Busy, refuses nothing' };
   return { level: 'ok', title: 'Healthy' };
 }

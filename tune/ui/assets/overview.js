@@ -5,7 +5,7 @@ import { html, useEffect, useState } from './vendor/preact.js';
 import { Chart } from './chart.js';
 import { Flow } from './flow.js';
 import { count, perSecond, seconds, time } from './format.js';
-import { overall } from './health.js';
+import { overall, untroubled } from './health.js';
 import { Entry } from './history.js';
 import { isTopic, model } from './model.js';
 import { Gauge, Mark, linkTo } from './parts.js';
@@ -63,7 +63,7 @@ function Troubles({ all }) {
   const list = more ? all.troubled : all.troubled.slice(0, shown);
   return html`<section aria-labelledby="wrong">
     <h3 id="wrong">What is wrong</h3>
-    ${!list.length && all.level && html`<p class="quiet">Nothing is refused, nothing fails, nobody waits.</p>`}
+    ${!list.length && all.level && html`<p class="quiet">${untroubled(model)}</p>`}
     <ul class="troubles">${list.map(({ s, health, cause }) => html`<li key=${s.name}>
       <${Mark} level=${health.level} />
       <div><a href=${linkTo(s.name)}>${s.name}</a>
