@@ -482,3 +482,19 @@ func TestWhatWaitsOrIsRefusedIsNotDenied(t *testing.T) {
 	defer ship.Resume("ann")
 	assert.Contains(t, p.once("Suspended by ann"), "ship is suspended", "pay does work")
 }
+
+func TestAPauseHasNoBottleneck(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	p := openPage(t, serveBriskly(t, s.bus, map[string]api.Point{"pay": {Utilisation: 1, WaitP99: "7s"}}))
+	p.shows("Healthy")
+	p.shows("7 s")
+	s.bus.Pause(bus.Hold{By: "ann"})
+	require.ErrorIs(t, s.pay.Publish(t.Context(), &bus.Envelope{}), bus.ErrPaused)
+	require.NotContains(t, p.once("of what comes: admission is paused"), "bottleneck")
+	s.bus.Resume("ann")
+	require.NoError(t, s.pay.Tune(func(c *bus.StageConfig) { c.Capacity = 1 }))
+	for s.pay.TryPublish(&bus.Envelope{}) == nil { // until it is full
+	}
+	p.shows("It is the bottleneck")
+}

@@ -13,6 +13,7 @@ export function judge(s, r, point, held = []) {
   const refused = r.refused.filter((x) => refusals[x.why]?.ours);
   const theirs = r.refused.filter((x) => !refusals[x.why]?.ours);
   const sum = refused.reduce((n, x) => n + x.rate, 0);
+  const forLoad = refused.filter((x) => refusals[x.why].load).reduce((n, x) => n + x.rate, 0); // only that has a bottleneck
   if (s.suspended) {
     const h = s.holds?.[0];
     note('bad', (h ? `Suspended by ${h.by}: ${h.why}.` : 'Suspended.') + ` ${plural(s.depth, 'envelope')} ${s.depth === 1 ? 'waits' : 'wait'}.`, 1e9);
@@ -40,7 +41,7 @@ export function judge(s, r, point, held = []) {
   if (s.parked) note('warn', `${plural(s.parked, 'envelope')} done here, without room at the next stage.`, 1);
   if (theirs.length) note('warn', toldNo(theirs), 0);
   notes.sort((a, b) => rank[b.level] - rank[a.level] || b.weight - a.weight);
-  return { level: notes[0]?.level ?? 'ok', notes, still, busy: busyOf(s, point), refuses: sum, weight: notes[0]?.weight ?? 0 };
+  return { level: notes[0]?.level ?? 'ok', notes, still, busy: busyOf(s, point), refuses: forLoad, weight: notes[0]?.weight ?? 0 };
 }
 
 const toldNo = (refused) => `Publishers are told no, ${perSecond(refused.reduce((n, x) => n + x.rate, 0))}: ${refused.map((x) => why(x.why)).join('; ')}.`;

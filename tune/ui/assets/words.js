@@ -1,13 +1,14 @@
 // The words of the API in those of the people who run the program.
 
-// refusals: why a publish was refused; ours are those that capacity can mend.
+// refusals: why a publish was refused; ours are no fault of the publisher, and load
+// are those of them that capacity can mend.
 export const refusals = {
-  full: { text: 'the queue is full', ours: true },
-  newest: { text: 'the queue is full and drops the newest', ours: true },
-  shed: { text: 'the shedder lets in only what can be handled in time', ours: true },
-  shed_deadline: { text: 'its deadline would be missed', ours: true },
+  full: { text: 'the queue is full', ours: true, load: true },
+  newest: { text: 'the queue is full and drops the newest', ours: true, load: true },
+  shed: { text: 'the shedder lets in only what can be handled in time', ours: true, load: true },
+  shed_deadline: { text: 'its deadline would be missed', ours: true, load: true },
   shed_rate: { text: 'above the rate limit', ours: true },
-  no_credit: { text: 'the producer has no credit', ours: true },
+  no_credit: { text: 'the producer has no credit', ours: true, load: true },
   store: { text: 'the journal could not take it', ours: true },
   paused: { text: 'admission is paused', ours: true },
   not_started: { text: 'the bus was not started', ours: true },
