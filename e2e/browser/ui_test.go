@@ -498,3 +498,20 @@ func TestAPauseHasNoBottleneck(t *testing.T) {
 	}
 	p.shows("It is the bottleneck")
 }
+
+func TestAnEndIsNotExplainedAsARefusal(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	p := openPage(t, serveBriskly(t, s.bus, nil))
+	p.shows("Healthy")
+	s.publish(t, 1, "order")
+	p.press("pay")
+	p.press("In handlers now")
+	p.press("Cancel")
+	p.confirm("ann")
+	p.press("Since the start")
+	p.shows("dropped canceled")
+	text := p.once("that it had accepted")
+	require.NotContains(t, text, "the publisher gave up")
+	require.Equal(t, 3, strings.Count(text, "it was cancelled"), "what is wrong, the stage, and its account")
+}

@@ -1,7 +1,7 @@
 // Is it healthy, and if not, what is wrong where? The worst comes first.
 
 import { count, perSecond, plural, seconds, share, time } from './format.js';
-import { refusals, why } from './words.js';
+import { refusals, why, whyEnded } from './words.js';
 
 const rank = { bad: 2, warn: 1, ok: 0 };
 
@@ -23,7 +23,7 @@ export function judge(s, r, point, held = []) {
   }
   const failing = r.letters + r.droppedSum;
   const grave = failing / (failing + r.out) >= 0.01 ? 'bad' : 'warn';
-  if (r.dropped.length) note(grave, `Drops ${perSecond(r.droppedSum)} that it had accepted: ${r.dropped.map((x) => why(x.why)).join('; ')}.`, r.droppedSum);
+  if (r.dropped.length) note(grave, `Drops ${perSecond(r.droppedSum)} that it had accepted: ${r.dropped.map((x) => whyEnded(x.why)).join('; ')}.`, r.droppedSum);
   if (r.letters > 0) note(grave, `${perSecond(r.letters)} become dead letters.`, r.letters);
   if (held.length) {
     const secs = Math.max(...held.map((h) => h.secs));

@@ -7,7 +7,7 @@ import { ago, at, count, plural } from './format.js';
 import { canWrite, model } from './model.js';
 import { linkTo } from './parts.js';
 import { usePoll } from './poll.js';
-import { ends, why } from './words.js';
+import { ends, whyEnded } from './words.js';
 
 const most = 1000; // letters that are read at a time
 
@@ -106,7 +106,7 @@ function Letter({ l, after, brief }) {
 function Detail({ l }) {
   const row = (name, v) => html`<div><dt>${name}</dt><dd>${v}</dd></div>`;
   return html`<dl class="detail">
-    ${row('Why', why(l.reason))}
+    ${row('Why', whyEnded(l.reason))}
     ${row('Error', html`<pre>${l.error || 'none'}</pre>`)}
     ${row('Stage', html`<a href=${linkTo(l.stage)}>${l.stage}</a>${l.from && `, came from ${l.from}`}`)}
     ${row('Attempts', `${l.attempts}, from ${at(l.first)} to ${at(l.last)}`)}

@@ -10,7 +10,7 @@ import { Settings, useSettings } from './knobs.js';
 import { canWrite, courseOf, model } from './model.js';
 import { Mark, linkTo } from './parts.js';
 import { usePoll } from './poll.js';
-import { why } from './words.js';
+import { why, whyEnded } from './words.js';
 
 export function Stage({ name, of }) {
   const { s, health } = of;
@@ -95,19 +95,19 @@ function Course({ name, path }) {
 
 // Account is where everything went since the start.
 function Account({ s }) {
-  const reasons = (title, of) => Object.entries(of ?? {}).sort((a, b) => b[1] - a[1])
-    .map(([k, n]) => html`<tr key=${title + k}><th scope="row">${title} <small>${k}</small></th><td>${count(n)}</td><td class="quiet">${why(k)}</td></tr>`);
+  const reasons = (title, of, explain) => Object.entries(of ?? {}).sort((a, b) => b[1] - a[1])
+    .map(([k, n]) => html`<tr key=${title + k}><th scope="row">${title} <small>${k}</small></th><td>${count(n)}</td><td class="quiet">${explain(k)}</td></tr>`);
   const row = (title, n, text = '') => html`<tr><th scope="row">${title}</th><td>${count(n)}</td><td class="quiet">${text}</td></tr>`;
   return html`<details><summary>Since the start</summary><table class="account"><tbody>
     ${row(s.name ? 'entered' : 'accepted', s.entered ?? s.accepted)}
     ${row('completed', s.completed)}
     ${s.name && row('gone on', s.hopped, 'to the next stage')}
     ${row('dead letters', s.dead_lettered, html`<a href=${'#/letters' + (s.name && '?stage=' + encodeURIComponent(s.name))}>those that are kept</a>`)}
-    ${reasons('dropped', s.dropped)}
+    ${reasons('dropped', s.dropped, whyEnded)}
     ${row('abandoned', s.abandoned)}
     ${s.name ? row('waiting', s.depth, [s.delayed && `${count(s.delayed)} for their time`, s.parked && `${count(s.parked)} for the next stage`].filter(Boolean).join(', ')) : row('pending', s.pending)}
     ${s.name && row('in handlers', s.in_flight)}
-    ${reasons('refused', s.refused)}
+    ${reasons('refused', s.refused, why)}
     ${s.name && row('retried', s.retried)}
   </tbody></table></details>`;
 }

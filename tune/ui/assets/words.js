@@ -37,12 +37,15 @@ export const ends = {
   no_handler: 'the stage has no handler',
   hop_timeout: 'the next stage had no room in time',
   shutdown: 'the bus ended first',
-  shed: 'the shedder refused it on its way',
+  shed: 'the shedder refused it on its way, or its retry',
   no_stage: 'the next stage does not exist',
-  type: 'the next stage does not take that type',
+  type: 'a stage on its way does not take that type',
 };
 
-export const why = (reason) => refusals[reason]?.text ?? ends[reason] ?? reason.replaceAll('_', ' ');
+export const why = (reason) => refusals[reason]?.text ?? reason.replaceAll('_', ' ');
+
+// whyEnded is why for work that was accepted: some reasons mean something else then.
+export const whyEnded = (reason) => ends[reason] ?? why(reason);
 
 // settings: a name for people, what it does, and the least that makes sense if it
 // is not 0. Those without an entry are shown by their own name.
