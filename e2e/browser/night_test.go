@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -10,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/chromedp/chromedp"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/sedabus/seda/bus"
@@ -253,4 +255,48 @@ func newAPI(t *testing.T, b *bus.Bus) *tune.API {
 	require.NoError(t, err)
 	t.Cleanup(a.Close)
 	return a
+}
+
+// choose picks an option of a list.
+func (p *page) choose(selector, value string) {
+	p.Helper()
+	p.do(chromedp.Evaluate[chromedp.Void](fmt.Sprintf(
+		`((e) => { e.value = %q; e.dispatchEvent(new Event("change")); })(document.querySelector(%q))`, value, selector)))
+}
+
+func TestAfterARefusedTakeOverTheTimeThatIsShownIsSent(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	address := serveUI(t, s.bus, tune.Options{Open: true})
+	patch(t, address, `{"actor":"autoscaler","reason":"r","settings":{"concurrency":4},"lease":"1h"}`)
+	p := openPage(t, address+"#/stages/pay", "409", "412")
+	p.fill("#stages-concurrency", "5")
+	p.press("Change…")
+	p.confirm("ann")
+	p.shows("Take it over")
+	patch(t, address, `{"actor":"autoscaler","reason":"r","settings":{"concurrency":6},"lease":"1h"}`)
+	p.press("Take it over")
+	p.shows("somebody changed these settings while you looked")
+	assert.Equal(t, "30m", evaluate[string](p, `document.querySelector("#ask-length").value`))
+	p.choose("#ask-length", "12h")
+	p.press("Change")
+	require.Regexp(t, `ann holds this, 1[12] h`, p.once("ann holds this"))
+}
+
+// The program's own value is sent as null, which means another one when the program has changed it.
+func TestAfterAConflictTheValueThatIsShownIsSent(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	address := serveUI(t, s.bus, tune.Options{Open: true})
+	patch(t, address, `{"actor":"somebody","reason":"r","settings":{"concurrency":4}}`)
+	p := openPage(t, address+"#/stages/pay", "412")
+	p.fill("#stages-concurrency", "1")
+	p.press("Change…")
+	p.waitFor("dialog")
+	require.NoError(t, s.pay.Tune(func(c *bus.StageConfig) { c.Concurrency = 8 }))
+	p.confirm("ann")
+	p.until(`document.querySelector("dialog .changes").innerText.replace(/\s+/g, " ").includes("8 → 1")`)
+	p.press("Change")
+	p.until(`!document.querySelector("dialog")`)
+	require.Equal(t, 1, s.pay.Config().Concurrency)
 }

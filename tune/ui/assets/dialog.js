@@ -15,7 +15,7 @@ let author = ''; // who writes; asked once where the server does not know
 //   method, path, body         what is sent, with actor and reason
 //   changes, version           settings: [{name, from, to}], and the version they were read at
 //   length                     "for": a hold may end by itself; "hold": settings may be held
-//   fresh                      reads the settings anew and returns {changes, version}
+//   fresh                      reads the settings anew and returns {body, changes, version}
 //   speed                      offers to do it slowly
 //   done, after                text or function of the answer; called with it
 //   undo                       function of the answer: what "Undo" does, if anything
@@ -67,13 +67,13 @@ function Form({ spec: first }) {
 
   const unsure = problem?.reason === 'offline'; // then the same is sent once more
   const stillOpen = () => open?.key === first.key; // it may be closed while it waits for the answer
-  const submit = async (more = {}) => {
+  const submit = async ({ hold: held = length, ...more } = {}) => {
     setBusy(true);
     setProblem(null);
     const sent = { ...spec, ...more };
     setSpec(sent);
     author = name.trim();
-    const held = sent.hold ?? length;
+    setLength(held); // if this is refused, the next attempt sends what is shown
     const body = { ...sent.body, actor: author, reason: reason.trim() };
     if (speed) body.per_second = Number(speed);
     if (sent.length === 'for' && held) body.for = held;

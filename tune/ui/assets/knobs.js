@@ -66,7 +66,7 @@ export function change({ name, part = '', of, draft, after }) {
   ask({
     title: `Change ${where}`, verb: 'Change', method: 'PATCH', path, length: 'hold',
     body: { settings: settingsOf(of, draft) }, version: of.version, changes: changesOf(kind, of, draft), after,
-    fresh: async () => { const r = await get(path); return { version: r.version, changes: changesOf(kind, r, draft) }; },
+    fresh: async () => { const r = await get(path); return { body: { settings: settingsOf(r, draft) }, version: r.version, changes: changesOf(kind, r, draft) }; },
     done: (answer) => (answer.changes.length ? `In force: ${answer.changes.map((c) => `${words[kind][c.setting]?.[0] ?? c.setting} ${show(c.to)}`).join(', ')}.` : 'It was so already.'),
     undo: ({ changes }) => changes.length > 0 && (() => undo(name, part, changes)),
   });
