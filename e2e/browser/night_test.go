@@ -300,3 +300,21 @@ func TestAfterAConflictTheValueThatIsShownIsSent(t *testing.T) {
 	p.until(`!document.querySelector("dialog")`)
 	require.Equal(t, 1, s.pay.Config().Concurrency)
 }
+
+func TestPurgingAllTakesNoMoreThanItSays(t *testing.T) {
+	t.Parallel()
+	b := bustest.New(t, bus.Config{})
+	s := bustest.Stage(t, b, "pay", bus.StageConfig{}, func(_ context.Context, e *bus.Envelope) error { return bus.DeadLetter(e.Key) })
+	bustest.Start(t, b)
+	require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Key: "seen"}))
+	p := openPage(t, serveBriskly(t, b, nil)+"#/letters")
+	p.press("Purge all")
+	p.shows("Purge all 1 dead letter")
+	require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Key: "never seen"}))
+	p.until(`document.querySelector("nav .badge").innerText === "2"`)
+	p.confirm("ann")
+	p.shows(" purged.")
+	left := b.Letters().List(bus.LetterFilter{})
+	require.Len(t, left, 1)
+	require.Contains(t, left[0].Error, "never seen")
+}

@@ -22,11 +22,12 @@ export function Letters({ query }) {
   const after = () => setTurn((n) => n + 1);
   const some = Object.keys(asked).length > 0;
   const which = some ? 'all dead letters that match' : `all ${plural(stored, 'dead letter')}`;
+  const chosen = some ? asked : { limit: stored }; // not those that come while the dialog is open
   return html`<section class="page" aria-labelledby="letters">
     <div class="head"><h2 id="letters">Dead letters <span class="quiet">${count(stored)}</span></h2>
       ${canWrite() && stored > 0 && html`<div class="buttons">
-        <button onClick=${() => redrive(`Redrive ${which}`, asked, after)}>Redrive ${some ? 'those that match' : 'all'}…</button>
-        <button class="danger" onClick=${() => purge(`Purge ${which}`, asked, after)}>Purge ${some ? 'those that match' : 'all'}…</button></div>`}</div>
+        <button onClick=${() => redrive(`Redrive ${which}`, chosen, after)}>Redrive ${some ? 'those that match' : 'all'}…</button>
+        <button class="danger" onClick=${() => purge(`Purge ${which}`, chosen, after)}>Purge ${some ? 'those that match' : 'all'}…</button></div>`}</div>
     <${Filter} filter=${filter} set=${setFilter} />
     ${problem && html`<p class="note bad" role="alert">${problem.message}</p>`}
     ${value && !list.length && html`<p class="quiet">${some && stored ? 'None matches.' : 'There are none.'}</p>`}
