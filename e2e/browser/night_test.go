@@ -16,6 +16,7 @@ import (
 
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/shedder"
 	"github.com/sedabus/seda/tune"
 )
 
@@ -317,4 +318,20 @@ func TestPurgingAllTakesNoMoreThanItSays(t *testing.T) {
 	left := b.Letters().List(bus.LetterFilter{})
 	require.Len(t, left, 1)
 	require.Contains(t, left[0].Error, "never seen")
+}
+
+func TestControlsTakeWhatTheHandMeans(t *testing.T) {
+	t.Parallel()
+	b := bustest.New(t, bus.Config{NewShedder: shedder.Default})
+	bustest.Stage(t, b, "pay", bus.StageConfig{MaxWaiters: 10}, func(context.Context, *bus.Envelope) error { return nil })
+	p := openPage(t, serveUI(t, b, tune.Options{Open: true})+"#/stages/pay")
+	p.waitFor(".group summary")
+	p.do(chromedp.Evaluate[chromedp.Void](`document.querySelector(".group summary").click()`))
+	p.fill("#stages-max_waiters", "1")
+	p.shows("Waiting publishers 10 → 1")
+	p.keys("0")
+	p.until(`!document.querySelector(".apply")`)
+	require.True(t, evaluate[bool](p, `document.querySelector(".group details").open`), "10 is in force, and on the way to 100")
+	p.keys("0")
+	p.shows("Waiting publishers 10 → 100")
 }

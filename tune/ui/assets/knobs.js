@@ -1,6 +1,6 @@
 // Settings: what can be turned, within which bounds, and who holds it.
 
-import { html, useState } from './vendor/preact.js';
+import { html, useRef, useState } from './vendor/preact.js';
 import { get, pathOf } from './api.js';
 import { ask, say } from './dialog.js';
 import { goDuration, plural, seconds, time, value as show } from './format.js';
@@ -41,11 +41,13 @@ function Group({ name, part, of, at, idle, draft, setDraft }) {
   const knob = (n) => html`<${Knob} key=${n} id=${`${kind}-${n}`} kind=${kind} name=${n} of=${of.settings[n]} at=${at} value=${draft[n]}
     set=${(v) => setDraft((d) => { const next = { ...d, [n]: v }; if (v === undefined || same(v, of.settings[n].value)) delete next[n]; return next; })} />`;
   const touched = rest.some((n) => n in draft) || rest.some((n) => of.settings[n].owner);
+  const opened = useRef(false); // it does not close by itself: a hand may only be passing the value in force
+  opened.current ||= touched;
   return html`<section class="group" aria-label=${titles[part]}>
     ${!idle && html`<h3>${titles[part]}</h3>`}
     ${part === 'shedder' && model.now?.bus.shedding_off && html`<p class="owner">All shedding is off: <a href="#/bus">limits of the bus</a>.</p>`}
     ${first.map(knob)}
-    <details open=${touched || undefined}><summary>${idle ? 'Credit settings, not in use' : plural(rest.length, 'more setting')}</summary>${rest.map(knob)}</details>
+    <details open=${opened.current || undefined} onToggle=${(e) => { opened.current = e.target.open; }}><summary>${idle ? 'Credit settings, not in use' : plural(rest.length, 'more setting')}</summary>${rest.map(knob)}</details>
     <${Apply} name=${name} part=${part} of=${of} draft=${draft} setDraft=${setDraft} />
   </section>`;
 }
