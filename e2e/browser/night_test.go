@@ -334,4 +334,8 @@ func TestControlsTakeWhatTheHandMeans(t *testing.T) {
 	require.True(t, evaluate[bool](p, `document.querySelector(".group details").open`), "10 is in force, and on the way to 100")
 	p.keys("0")
 	p.shows("Waiting publishers 10 → 100")
+
+	p.fill("#stages-max_waiters", "2,000")
+	p.waitFor("#stages-max_waiters[aria-invalid]")
+	require.NotContains(t, p.once(""), "10 → 2", "the beginning of what cannot be read is no change")
 }

@@ -141,13 +141,13 @@ function Control({ id, label, of, least, value, set }) {
   </div>`;
 }
 
-// Field keeps what is typed until it can be read.
+// Field keeps what is typed until it can be read. Till then it is no change: "2,000" is not 2.
 function Field({ id, value, long, set, bad }) {
   const [text, setText] = useState(null);
   const read = (t) => (long ? (Number.isNaN(seconds(t)) ? undefined : t.trim()) : t.trim() === '' || !Number.isFinite(Number(t)) ? undefined : Number(t));
   const wrong = bad || (text !== null && read(text) === undefined);
   return html`<input id=${id} class="value" type="text" inputmode=${long ? 'text' : 'decimal'} autocomplete="off" aria-describedby=${id + '-help'} aria-invalid=${wrong ? 'true' : undefined}
-    value=${text ?? show(value)} onInput=${(e) => { setText(e.target.value); const v = read(e.target.value); if (v !== undefined) set(v); }} onBlur=${() => setText(null)} />`;
+    value=${text ?? show(value)} onInput=${(e) => { setText(e.target.value); set(read(e.target.value)); }} onBlur=${() => setText(null)} />`;
 }
 
 // scaleOf maps a slider to values: evenly where the range is small, else so that
