@@ -338,4 +338,8 @@ func TestControlsTakeWhatTheHandMeans(t *testing.T) {
 	p.fill("#stages-max_waiters", "2,000")
 	p.waitFor("#stages-max_waiters[aria-invalid]")
 	require.NotContains(t, p.once(""), "10 → 2", "the beginning of what cannot be read is no change")
+
+	p.do(chromedp.Evaluate[chromedp.Void](`((e) => { e.value = e.max / 2; e.dispatchEvent(new Event("input")); })(document.querySelector("#shedder-max_share").previousElementSibling)`))
+	p.shows("Most that it may refuse 0 → ")
+	require.Equal(t, "0.5", evaluate[string](p, `document.querySelector("#shedder-max_share").value`), "the middle of a share")
 }

@@ -153,6 +153,10 @@ function Field({ id, value, long, set, bad }) {
 // scaleOf maps a slider to values: evenly where the range is small, else so that
 // each step is a like part of the value.
 function scaleOf(of, number, least) {
+  if (of.unit?.startsWith('share')) { // also if it is 0 or 1 now, and looks like a count
+    const [from, to] = [Math.ceil(100 * (of.min ?? 0)), Math.floor(100 * Math.min(1, of.max ?? 1))];
+    return { steps: to - from, place: (v) => Math.round(100 * v) - from, at: (x) => (from + x) / 100 };
+  }
   const values = [number(of.value), number(of.baseline)].filter(Number.isFinite);
   const whole = of.unit !== 'duration' && values.every(Number.isInteger);
   const lo = of.min ?? least;
