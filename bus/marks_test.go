@@ -232,3 +232,25 @@ func TestGaugesStayAboveZeroWhileWorkMoves(t *testing.T) {
 		require.Zero(t, least)
 	}
 }
+
+// What has left its handler is in flight until the journal has it.
+func TestMaxInFlightCoversWhatWaitsForTheJournal(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		bustest.Run(t, bus.Config{Shards: shards, Journal: &tardyJournal{op: bus.OpSettle}}, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "s", bus.StageConfig{Batch: 16, NoHandler: bus.NoHandlerHold}, nil)
+			bustest.Start(t, b)
+			for range 16 {
+				require.NoError(t, s.TryPublish(&bus.Envelope{}))
+			}
+			require.NoError(t, s.Handle(acknowledge))
+			time.Sleep(time.Second / 2)
+			st := readStage(s)
+			require.Greater(t, st.InFlight, st.Concurrency)
+			require.GreaterOrEqual(t, st.MaxInFlight, st.InFlight)
+			time.Sleep(time.Minute)
+			require.GreaterOrEqual(t, readStage(s).MaxInFlight, st.InFlight, "a mark does not fall")
+			s.ResetMarks()
+			require.Zero(t, readStage(s).MaxInFlight)
+		})
+	}
+}

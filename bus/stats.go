@@ -83,7 +83,7 @@ type StageStats struct {
 	Detached  uint64 // subscribers
 
 	Depth     int // queued + delayed + parked
-	InFlight  int // in handlers, with pull consumers, or copied to subscribers and not ended
+	InFlight  int // in handlers, with pull consumers, copied to subscribers and not ended, or done and waiting for the journal or a hook
 	Delayed   int // of Depth: retries and later publishes that wait for their time
 	Postponed int // of Delayed: later publishes, and letters that were redriven for later
 	Parked    int // of Depth: acknowledged, without room at the next stage
@@ -97,7 +97,8 @@ type StageStats struct {
 	// High-water marks since the last call of Stage.ResetMarks. With Full Credit
 	// MaxDepth is what was out at most: credits in hand, what waited and what was
 	// in handlers. Of what waits in the lanes of many Producers it may miss a part. In
-	// sharded mode both are upper bounds: the sums of the shards' own marks.
+	// sharded mode both are upper bounds: the sums of the shards' own marks. What
+	// waits for the journal or a hook is in MaxInFlight as far as a reading has seen it.
 	MaxDepth, MaxInFlight int
 
 	// In sharded mode: the shard that has delivered most of late, with its share of
@@ -354,12 +355,13 @@ func (s *Stage) readGaugesLocked(dst *StageStats, now int64) {
 	s.noteDepthLocked(0)
 	m.maxDepth = max(m.maxDepth, dst.Depth)
 	dst.MaxDepth = m.maxDepth
-	dst.MaxInFlight = m.maxInFlight
 	dst.OldestWaiting = 0
 	if first := s.oldestLocked(); first != 0 {
 		dst.OldestWaiting = time.Duration(max(0, now-first))
 	}
 	s.readInFlightLocked(dst, now)
+	m.maxInFlight = max(m.maxInFlight, dst.InFlight) // no claim counts what waits for the journal or a hook
+	dst.MaxInFlight = m.maxInFlight
 }
 
 func (s *Stage) readInFlightLocked(dst *StageStats, now int64) {

@@ -84,7 +84,8 @@ func (s *Stage) readParts(dst *StageStats) {
 	s.discountStarted(dst)
 	s.mu.Lock()
 	dst.Capacity, dst.Concurrency = s.mu.cfg.Capacity, s.mu.cfg.mostInFlight()
-	most = max(most, dst.InFlight, s.mu.maxInFlight, dst.Concurrency)
+	s.mu.maxInFlight = max(s.mu.maxInFlight, dst.InFlight)
+	most = max(most, s.mu.maxInFlight, dst.Concurrency)
 	dst.MaxDepth = min(dst.MaxDepth, max(dst.Capacity, dst.Depth, s.mu.maxDepth)) // the parts were not all at their highest at once
 	s.mu.maxDepth = max(s.mu.maxDepth, dst.MaxDepth)                              // a mark that was read does not fall
 	turn := s.mu.heat.isOver(s.bus.clock.Now(), dst.Delivered)
