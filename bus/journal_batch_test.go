@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/assert"
@@ -219,4 +220,30 @@ func TestAJournaledBatchLeavesPlacesToOthersWithDropOldest(t *testing.T) {
 		require.NoError(t, err)
 		bustest.Drain(t, b)
 	})
+}
+
+// stalledJournal takes a tenth of a second over an accept, and a minute over its refusal.
+type stalledJournal struct{}
+
+func (*stalledJournal) Append(entries []bus.Entry) error {
+	time.Sleep(map[bus.Op]time.Duration{bus.OpAccept: time.Second / 10, bus.OpRefuse: time.Minute}[entries[0].Op])
+	return nil
+}
+
+// Who is told that all is well closes the journal, whose last word on a refused publish would be its accept.
+func TestCloseSaysThatARefusalIsNotRecorded(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		bustest.Run(t, bus.Config{Shards: shards, Journal: &stalledJournal{}}, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "s", bus.StageConfig{}, acknowledge)
+			bustest.Start(t, b)
+			require.NoError(t, s.TryPublish(&bus.Envelope{OnDone: func(bus.Result) { time.Sleep(time.Second / 2) }})) // Close waits for it
+			late := make(chan error, 1)
+			go func() { late <- s.TryPublish(&bus.Envelope{}) }()
+			synctest.Wait()
+			err := b.Close()
+			require.ErrorIs(t, <-late, bus.ErrClosed)
+			require.ErrorIs(t, err, bus.ErrNotDrained)
+			require.ErrorContains(t, err, "1 publishes in a journal that has not returned")
+		})
+	}
 }

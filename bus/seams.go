@@ -98,13 +98,10 @@ func (s *Stage) enterJournaled(ctx context.Context, v Envelope, par *parent, ask
 // enterRecorded enters e, which has a place and an id, unless err, the journal's answer, or the end of the bus is against it.
 func (s *Stage) enterRecorded(e *Envelope, par *parent, err error) error {
 	s.mu.Lock()
-	s.mu.journaled--
-	if err != nil || s.mu.closed {
-		closed := s.mu.closed
+	if late := s.leaveJournalLocked(e, err); late || err != nil {
 		s.releaseAsideLocked(1)
 		s.unlockAndStart()
-		if err == nil && closed {
-			s.record([]Entry{{Op: OpRefuse, Stage: s.name, Envelope: e}})
+		if late {
 			return s.refuse(reason.Closed, nil)
 		}
 		return s.refuse(reason.Store, err)
@@ -139,14 +136,22 @@ func (s *Stage) askJournalLocked(e *Envelope, delay time.Duration) error {
 	s.mu.Unlock()
 	err := s.journalAccept(e, delay)
 	s.mu.Lock()
-	if err == nil && s.mu.closed {
+	if s.leaveJournalLocked(e, err) {
+		return ErrClosed
+	}
+	return err
+}
+
+// leaveJournalLocked ends e's wait for the journal, which has answered err. An accept that is too late for the bus
+// is taken back first, with s.mu released: until then the report of the end has to tell of it.
+func (s *Stage) leaveJournalLocked(e *Envelope, err error) (late bool) {
+	if late = err == nil && s.mu.closed; late {
 		s.mu.Unlock()
 		s.record([]Entry{{Op: OpRefuse, Stage: s.name, Envelope: e}})
 		s.mu.Lock()
-		err = ErrClosed
 	}
 	s.mu.journaled--
-	return err
+	return late
 }
 
 // reserve takes a place for an envelope that is entered later.
