@@ -24,6 +24,7 @@ package otel
 
 import (
 	"context"
+	"fmt"
 	"strconv"
 	"time"
 
@@ -102,6 +103,7 @@ func (t *Tracer) Handle(ctx context.Context, stage string, e *bus.Envelope, wait
 	}
 	known := trace.SpanContextFromContext(from).IsValid()
 	return inner, func(err error) {
+		defer span.End() // also if the error's Error method panics
 		switch {
 		case err == nil && e.Slip.Len() > 0 && (span.IsRecording() || !known):
 			t.propagator.Inject(inner, carrier{e}) // the next stage goes on from here
@@ -109,10 +111,9 @@ func (t *Tracer) Handle(ctx context.Context, stage string, e *bus.Envelope, wait
 			t.propagator.Inject(inner, carrier{e}) // a retry belongs to the same trace
 		}
 		if err != nil && span.IsRecording() {
+			span.SetStatus(codes.Error, fmt.Sprint(err)) // which survives that
 			span.RecordError(err)
-			span.SetStatus(codes.Error, err.Error())
 		}
-		span.End()
 	}
 }
 

@@ -3,6 +3,7 @@ package otel_test
 import (
 	"context"
 	"errors"
+	"strconv"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -204,6 +205,20 @@ func TestSpanOfALease(t *testing.T) {
 		require.Equal(t, codes.Unset, acked.Status.Code)
 		require.Equal(t, acked.SpanContext.SpanID(), work.Parent.SpanID())
 		require.Equal(t, acked.SpanContext.SpanID(), last.Parent.SpanID())
+	})
+}
+
+// A nil pointer as an error is a common slip. Its text cannot be had, and the bus goes on without.
+func TestSpanEndsAlthoughTheErrorHasNoText(t *testing.T) {
+	provider, kept := traced(sdk.AlwaysSample())
+	bustest.Run(t, bus.Config{Tracer: otel.New(otel.Options{Provider: provider})}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{}, func(context.Context, *bus.Envelope) error { return (*strconv.NumError)(nil) })
+		bustest.Start(t, b)
+		require.NoError(t, s.TryPublish(&bus.Envelope{}))
+		synctest.Wait()
+		spans := kept.GetSpans()
+		require.Len(t, spans, 1)
+		require.Equal(t, codes.Error, spans[0].Status.Code)
 	})
 }
 
