@@ -101,14 +101,17 @@ func (t *Tracer) Handle(ctx context.Context, stage string, e *bus.Envelope, wait
 		)
 		span.AddEvent("waited", trace.WithAttributes(KeyWaited.Float64(waited.Seconds())))
 	}
-	known := trace.SpanContextFromContext(from).IsValid()
+	parent := trace.SpanContextFromContext(from)
+	carried := parent.IsValid() && !parent.Equal(trace.SpanContextFromContext(ctx)) // else it is a consumer's, or none
 	return inner, func(err error) {
 		defer span.End() // also if the error's Error method panics
 		switch {
-		case err == nil && e.Slip.Len() > 0 && (span.IsRecording() || !known):
+		case err == nil && e.Slip.Len() > 0 && (span.IsRecording() || !carried):
 			t.propagator.Inject(inner, carrier{e}) // the next stage goes on from here
-		case err != nil && !known:
+		case err != nil && !parent.IsValid():
 			t.propagator.Inject(inner, carrier{e}) // a retry belongs to the same trace
+		case err != nil && !carried:
+			t.propagator.Inject(from, carrier{e}) // whichever consumer gets it
 		}
 		if err != nil && span.IsRecording() {
 			span.SetStatus(codes.Error, fmt.Sprint(err)) // which survives that

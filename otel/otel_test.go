@@ -259,6 +259,36 @@ func TestLinksOfABatch(t *testing.T) {
 	})
 }
 
+// What has no trace joins that of the first consumer who gets it, and stays in it, kept or not.
+func TestTraceOfAConsumerGoesOn(t *testing.T) {
+	for _, sampled := range []bool{true, false} {
+		turn := 0
+		provider, kept := traced(sdk.ParentBased(samplerFunc(func() bool { turn++; return sampled || turn > 1 })))
+		bustest.Run(t, bus.Config{Tracer: otel.New(otel.Options{Provider: provider})}, func(t *testing.T, b *bus.Bus) {
+			pull := bustest.Stage(t, b, "pull", bus.StageConfig{Pull: true, Retry: retry.Policy{MaxAttempts: 2}}, nil)
+			bustest.Stage(t, b, "last", bus.StageConfig{}, acknowledge)
+			bustest.Start(t, b)
+			require.NoError(t, pull.TryPublish(&bus.Envelope{Slip: bus.Via("last")}))
+			ctx, poll := provider.Tracer("test").Start(t.Context(), "poll")
+			defer poll.End()
+			l, err := pull.Receive(ctx)
+			require.NoError(t, err)
+			if sampled {
+				require.NoError(t, l.Nack(errFails))
+				l, err = pull.Receive(t.Context())
+				require.NoError(t, err)
+			}
+			require.NoError(t, l.Ack())
+			synctest.Wait()
+			require.Equal(t, 1, turn, "no other trace begins")
+			if spans := kept.GetSpans(); sampled {
+				require.Equal(t, []string{"pull", "pull", "last"}, names(spans))
+				require.Equal(t, poll.SpanContext().SpanID(), spans[1].Parent.SpanID(), "a sibling")
+			}
+		})
+	}
+}
+
 // BenchmarkPublish is a publish and its handling: without a tracer, with one
 // whose trace is not sampled, and with one whose trace is.
 func BenchmarkPublish(b *testing.B) {
