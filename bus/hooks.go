@@ -2,6 +2,7 @@ package bus
 
 import (
 	"log/slog"
+	"runtime"
 	"runtime/debug"
 	"slices"
 	"sync"
@@ -293,9 +294,10 @@ const (
 // dropQueue hands dropped envelopes to the drop hook, in batches, off the
 // locks and off the publisher that caused the drop.
 type dropQueue struct {
-	bus  *Bus
-	loop func() // run, bound once: go would allocate for that each time
-	mu   struct {
+	bus     *Bus
+	loop    func()      // run, bound once: go would allocate for that each time
+	calling atomic.Bool // the hook has not returned; set with mu held
+	mu      struct {
 		sync.Mutex
 		todo    []DropInfo
 		box     *[]DropInfo // in which todo came from dropsPool, and goes back
@@ -307,6 +309,9 @@ type dropQueue struct {
 
 // dropsAtMost bounds the drops that wait for the hook, and what they hold on to.
 const dropsAtMost = 1 << 16
+
+// dropsYield is after how many that wait the processor is given away: the hook may wait for this one.
+const dropsYield = dropsAtMost / 4
 
 // dropsSpare is for how many a batch is kept however little of it was used.
 const dropsSpare = 4096
@@ -320,6 +325,11 @@ func (q *dropQueue) add(s *Stage, e *Envelope, why reason.Reason, err error) {
 		return
 	}
 	q.mu.Lock()
+	for len(q.mu.todo) == dropsAtMost && !q.calling.Load() { // run is about to take them, and waits for nobody
+		q.mu.Unlock()
+		runtime.Gosched()
+		q.mu.Lock()
+	}
 	if len(q.mu.todo) == dropsAtMost { // running, then
 		q.mu.untold++
 		q.mu.Unlock()
@@ -332,11 +342,14 @@ func (q *dropQueue) add(s *Stage, e *Envelope, why reason.Reason, err error) {
 	q.mu.todo = append(q.mu.todo, DropInfo{Stage: s.name, Reason: why, Err: err, Envelope: *e})
 	shown := &q.mu.todo[len(q.mu.todo)-1].Envelope
 	shown.OnDone, shown.par = nil, nil // they are told by others, and once
-	start := !q.mu.running
+	start, yield := !q.mu.running, len(q.mu.todo)%dropsYield == 0
 	q.mu.running = true
 	q.mu.Unlock()
 	if start {
 		go q.loop() // ends when there is nothing left to tell
+	}
+	if yield {
+		runtime.Gosched()
 	}
 }
 
@@ -358,8 +371,10 @@ func (q *dropQueue) run() {
 			q.bus.settled()
 			return
 		}
+		q.calling.Store(true)
 		q.mu.Unlock()
 		q.bus.contain("hook", batch[0].Stage, 0, func() { q.bus.cfg.Hooks.Drop(batch) })
+		q.calling.Store(false)
 		if invariant.Enabled {
 			endDropLoans(batch)
 		} else if cap(batch) <= max(dropsSpare, 8*len(batch)) { // a trickle does not keep the memory of a burst

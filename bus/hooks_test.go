@@ -331,6 +331,38 @@ func TestASlowDropHookMissesDrops(t *testing.T) {
 	})
 }
 
+// A hook that takes no time is not too slow because its goroutine has yet to get a processor.
+func TestAQuickDropHookMissesNothingOfABurst(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	const subscribers, each = 8, 1000
+	batches := 50
+	if underRace { // too slow to do it in one time slice
+		batches = 9
+	}
+	told := 0
+	hook := func(drops []bus.DropInfo) { told += len(drops) }
+	bustest.Run(t, bus.Config{Hooks: bus.Hooks{Drop: hook}}, func(t *testing.T, b *bus.Bus) {
+		gate := bustest.NewGate()
+		topic := bustest.Stage(t, b, "topic", bus.StageConfig{Delivery: bus.PubSub}, nil)
+		for i := range subscribers {
+			_, err := topic.Subscribe(fmt.Sprint("s", i), bus.StageConfig{Capacity: 1}, bus.LagDrop, gate.Handler(nil))
+			require.NoError(t, err)
+		}
+		bustest.Start(t, b)
+		batch := make([]bus.Envelope, each)
+		for range batches {
+			_, err := topic.PublishBatch(t.Context(), batch, nil)
+			require.NoError(t, err)
+		}
+		synctest.Wait()
+		gate.Open()
+		st := bustest.Drain(t, b).Stats
+		require.Zero(t, st.DropsUntold)
+		require.EqualValues(t, st.Copies.Dropped[reason.Lag], told)
+		require.Greater(t, told, 1<<16, "more than may wait for the hook")
+	})
+}
+
 // Who discards an envelope says why, and so does a handler that was cancelled or ran
 // out of time: the text gets to the publisher and to the hook.
 func TestDropsSayWhatTheHandlerSaid(t *testing.T) {
