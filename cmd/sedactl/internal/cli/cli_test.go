@@ -71,6 +71,8 @@ func TestUsage(t *testing.T) {
 		"budget out of bound":   {[]string{"demo", "--budget", "NaN"}, 2, "", "--budget is NaN, must be from 1 to 1000000"},
 		"speed without trace":   {[]string{"demo", "--speed", "2"}, 2, "", "--speed and --load need --trace"},
 		"load without trace":    {[]string{"demo", "--load", "2"}, 2, "", "--speed and --load need --trace"},
+		"empty trace":           {[]string{"demo", "--duration", "10ms", "--trace", ""}, 2, "", "--trace is empty"},
+		"empty address":         {[]string{"demo", "--duration", "10ms", "--serve", ""}, 2, "", "--serve is empty"},
 		"for and duration":      {[]string{"demo", "--for", "2s", "--duration", "2s"}, 2, "", "--for excludes --duration and --trace"},
 		"for below 0":           {[]string{"demo", "--for", "-2s"}, 2, "", "--for is -2s, must be above 0"},
 		"for too short":         {[]string{"demo", "--for", "1ms"}, 2, "", "--for is 1ms, must be from 35ms to 84h0m0s"},

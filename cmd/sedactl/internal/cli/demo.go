@@ -87,6 +87,9 @@ func newDemo(env *Env) *cobra.Command {
 		Long:  demoLong,
 		Args:  atMost(0),
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			if err := refuseEmpty(cmd); err != nil {
+				return err
+			}
 			f.hasLength = cmd.Flags().Changed("duration")
 			f.hasReplay = cmd.Flags().Changed("speed") || cmd.Flags().Changed("load")
 			return runDemo(env, f)

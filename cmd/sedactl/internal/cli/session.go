@@ -60,10 +60,10 @@ func remote(env *Env, cmd *cobra.Command, run func(context.Context, *session, []
 	return cmd
 }
 
-// refuseEmpty refuses flags that narrow or end a change and were given without a value, as by a variable
-// that is not set: left out they mean all, for ever, or another bus.
+// refuseEmpty refuses flags that were given without a value, as by a variable
+// that is not set: left out they mean all, for ever, another bus, or another demo.
 func refuseEmpty(cmd *cobra.Command) error {
-	for _, name := range []string{"for", "hold", "lease", "holder", "stage", "letter-reason", "text", "delay", "on-expiry", configFlag} {
+	for _, name := range []string{"for", "hold", "lease", "holder", "stage", "letter-reason", "text", "delay", "on-expiry", "trace", "serve", configFlag} {
 		if f := cmd.Flags().Lookup(name); f != nil && f.Changed && f.Value.String() == "" {
 			return fmt.Errorf("--%s is empty: give a value, or leave it out", name)
 		}
