@@ -512,7 +512,7 @@ func (t *Timing) Count() uint64 { return t.h.Count() }
 // there are none. The bucket adds an error of at most 3.2 %.
 func (t *Timing) Quantile(q float64) time.Duration { return t.h.Quantile(q) }
 
-// Mean is the mean duration. Buckets add no error to it, nor to Max.
+// Mean is the mean duration. Buckets add no error to it, nor to Max, but see [Timing.Since].
 func (t *Timing) Mean() time.Duration { return t.h.Mean() }
 
 // Max is the longest duration.
@@ -526,7 +526,7 @@ func (t *Timing) Sum() time.Duration { return t.h.Sum() }
 func (t *Timing) Seconds() float64 { return t.h.Seconds() }
 
 // Since returns what was added after old, an earlier reading of the same
-// stage; all of it if that is nil.
+// stage; all of it if that is nil. Its Max is known by the bucket only, and may be 6.25 % too high.
 func (t *Timing) Since(old *Timing) Timing {
 	d := *t
 	if old != nil {
