@@ -13,7 +13,8 @@
 // is 0 when everything was read and the account balances, 1 when a file could
 // not be read, work was abandoned or the account does not balance, 2 for wrong
 // usage, and 130 when the run was interrupted: what was read by then is
-// reported. A second interrupt ends the program at once.
+// reported. A second interrupt, a quarter of a second later or more, ends the
+// program at once.
 package main
 
 import (
@@ -40,10 +41,10 @@ const (
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	context.AfterFunc(ctx, stop) // the next signal has its usual effect again
-	code := run(ctx, os.Args[1:], os.Stdin, os.Stdout, os.Stderr)
-	stop()
-	os.Exit(code)
+	// The next signal has its usual effect again, but not at once: some tools, like
+	// timeout(1), signal both a process and its group.
+	context.AfterFunc(ctx, func() { time.AfterFunc(250*time.Millisecond, stop) })
+	os.Exit(run(ctx, os.Args[1:], os.Stdin, os.Stdout, os.Stderr))
 }
 
 // options are the settings of a run.

@@ -310,6 +310,22 @@ func TestProbes(t *testing.T) {
 	require.NoError(t, s.bus.Close())
 }
 
+// timeout(1) signals the process and then its group: that is one request to stop, not two.
+func TestASignalThatComesTwiceAtOnceDoesNotCut(t *testing.T) {
+	for apart, want := range map[time.Duration]int{0: exitDrained, sameSignal - 1: exitDrained, sameSignal: exitCut} {
+		synctest.Test(t, func(t *testing.T) {
+			s := testService(t, bus.StageConfig{})
+			s.o.endpointsWait = time.Second
+			require.NoError(t, s.bus.Start())
+			signals := make(chan os.Signal, 2)
+			signals <- os.Interrupt
+			time.AfterFunc(apart, func() { signals <- os.Interrupt })
+			assert.Equal(t, want, s.untilDown(signals, func(err error) { t.Error(err) }), "%v apart", apart)
+			finish(t, s)
+		})
+	}
+}
+
 // The drain begins when the wait for the endpoints is over, and has all of its grace from then on.
 func TestTheDrainFollowsTheEndpointsWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -18,6 +18,10 @@ import (
 
 const stageWork = "work"
 
+// sameSignal is the time after the first signal within which its like counts as the same:
+// some tools, like timeout(1), signal both a process and its group.
+const sameSignal = 250 * time.Millisecond
+
 // service is one server with its bus. It lives once.
 type service struct {
 	o      options
@@ -97,13 +101,16 @@ func (s *service) start() error {
 func (s *service) untilDown(signals <-chan os.Signal, complain func(error)) int {
 	code := exitDrained
 	wait := s.o.endpointsWait
+	var first os.Signal
+	var firstAt time.Time
 	select {
-	case sig := <-signals:
+	case first = <-signals:
+		firstAt = time.Now()
 		s.ready.Store(false)
 		// Clients on a connection that stays open would never meet another
 		// endpoint: make them dial again.
 		s.server.SetKeepAlivesEnabled(false)
-		s.say("%v: not ready, serving for %v more", sig, wait)
+		s.say("%v: not ready, serving for %v more", first, wait)
 	case err := <-s.served: // the listener broke
 		complain(err)
 		s.ready.Store(false)
@@ -112,20 +119,25 @@ func (s *service) untilDown(signals <-chan os.Signal, complain func(error)) int 
 	cut := make(chan struct{})
 	drained := make(chan bool, 1)
 	go func() { drained <- s.drain(wait, cut) }() // ends by the deadline or with the process
-	select {
-	case ok := <-drained:
-		if ok {
-			return max(code, s.summary("drained"))
+	for {
+		select {
+		case ok := <-drained:
+			if ok {
+				return max(code, s.summary("drained"))
+			}
+			s.summary("deadline passed")
+			return exitFailed
+		case sig := <-signals:
+			if sig == first && time.Since(firstAt) < sameSignal {
+				continue
+			}
+			close(cut)
+			s.say("%v again: cutting", sig)
+			_ = s.server.Close()
+			_ = s.bus.Close()
+			s.summary("cut")
+			return exitCut
 		}
-		s.summary("deadline passed")
-		return exitFailed
-	case sig := <-signals:
-		close(cut)
-		s.say("%v again: cutting", sig)
-		_ = s.server.Close()
-		_ = s.bus.Close()
-		s.summary("cut")
-		return exitCut
 	}
 }
 

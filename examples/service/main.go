@@ -27,9 +27,9 @@
 //  3. At the deadline what is left is abandoned, and its callers get a 503.
 //  4. One line with the account is printed.
 //
-// A second signal cuts all of that short. In a pod, the grace period for
-// termination must be longer than --endpoints-wait and --grace together;
-// deploy/kubernetes has manifests.
+// A second signal cuts all of that short; the same one twice within a quarter of a
+// second counts once. In a pod, the grace period for termination must be longer
+// than --endpoints-wait and --grace together; deploy/kubernetes has manifests.
 //
 // The exit status is 0 when everything was drained, 1 when work or an answer
 // had to be abandoned at the deadline or the service could not start, 2 for

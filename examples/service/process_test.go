@@ -256,7 +256,7 @@ func TestStuckHandler(t *testing.T) {
 }
 
 func TestSecondSignal(t *testing.T) {
-	p := launch(t, "--concurrency", "1", "--endpoints-wait", "0s", "--grace", "1h")
+	p := launch(t, "--concurrency", "1", "--endpoints-wait", sameSignal.String(), "--grace", "1h")
 	answers := p.send(2, "/work?stuck=true")
 	p.until(func(a account) bool { return a.InFlight == 1 && a.Depth == 1 })
 	p.signal(syscall.SIGTERM)
