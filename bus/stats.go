@@ -119,7 +119,7 @@ type StageStats struct {
 	// and of the oldest call or delivery. A pub/sub stage makes none: its subscribers
 	// have the ages of what it has in flight. OldestWaiting looks at the first of each
 	// queue: it is too low while an older one stands behind a younger, as among retries,
-	// where the work of several Producers has come together, and after a change of shards.
+	// where the work of a Producer has come together with other work, and after a change of shards.
 	OldestWaiting, OldestInFlight time.Duration
 
 	// A retry has entered when its first attempt did. One that is made at once, in the same
