@@ -379,6 +379,12 @@ func (s *Stage) serveLocked() {
 			s.noteNeedLocked()
 		}
 		w := a.turns.head
+		if why := s.dueRefusal(w); why != reason.None {
+			s.leaveLineLocked(w)
+			w.ready <- why
+			s.unstretchLocked()
+			continue
+		}
 		got, all := s.serveNextLocked(a, w)
 		if !got {
 			return
@@ -389,6 +395,20 @@ func (s *Stage) serveLocked() {
 			w.ready <- reason.None
 		}
 	}
+}
+
+// dueRefusal is why w is about to be refused, or None. A pause, a shutdown and another policy reach the parts one
+// after the other, and what they have taken back from one must not serve those who wait at the next.
+func (s *Stage) dueRefusal(w *waiter) reason.Reason {
+	switch g := gates(s.gates.Load()); {
+	case g&gateClosed != 0 && !w.inside:
+		return reason.Closed
+	case g&gatePaused != 0 && !w.inside:
+		return reason.Paused
+	case w.want > 0 && s.whole != nil && s.whole.info.Load().Full != Credit:
+		return reason.NoCredit
+	}
+	return reason.None
 }
 
 // nextLocked returns the account whose turn it is, or nil.

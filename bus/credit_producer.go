@@ -92,9 +92,9 @@ func (p *Producer) Acquire(ctx context.Context, n int) error {
 		s.unlockAndStart()
 		return s.refuse(reason.Invalid, err)
 	}
-	if s.shutToLocked(ctx) {
+	if why := s.barsAcquireLocked(ctx); why != reason.None {
 		s.unlockAndStart()
-		return s.refuse(reason.Closed, nil)
+		return s.refuse(why, nil)
 	}
 	if s.acquireLocked(a, n) {
 		s.unlockAndStart()
@@ -153,24 +153,34 @@ func (p *Producer) TryAcquire(n int) error {
 		s.unlockAndStart()
 		return s.refuse(reason.Invalid, err)
 	}
-	ok, draining := false, s.mu.draining
-	if !draining {
-		take := func() bool { return s.acquireLocked(a, n) }
-		ok = take() || s.insistLocked(n, take)
+	if why := s.barsAcquireLocked(nil); why != reason.None { //nolint:staticcheck // no context: never waits
+		s.unlockAndStart()
+		return s.refuse(why, nil)
 	}
+	take := func() bool { return s.acquireLocked(a, n) }
+	ok := take() || s.insistLocked(n, take)
 	if !ok && s.mu.desk != nil {
 		all.unspent.missed.Store(true)
 		s.watchUnspentLocked()
 	}
 	s.unlockAndStart()
 	runtime.KeepAlive(p)
-	switch {
-	case draining:
-		return s.refuse(reason.Closed, nil)
-	case !ok:
+	if !ok {
 		return s.refuse(reason.NoCredit, nil)
 	}
 	return nil
+}
+
+// barsAcquireLocked is why nothing may be acquired with ctx, or None. Credits may have been taken back since the
+// caller has passed the gates, and nobody would come for its own.
+func (s *Stage) barsAcquireLocked(ctx context.Context) reason.Reason {
+	switch {
+	case s.shutToLocked(ctx):
+		return reason.Closed
+	case gates(s.gates.Load())&gatePaused != 0 && (ctx == nil || !s.bus.isInside(ctx)):
+		return reason.Paused
+	}
+	return reason.None
 }
 
 // stretchNeeded is how many credits there have to be for a TryAcquire of more than an adaptive

@@ -212,3 +212,39 @@ func TestNoShardGrantsWhileParkedCopiesFillTheWindowOfATopic(t *testing.T) {
 		})
 	}
 }
+
+// What one shard takes back is free for a moment, while those who wait at the next have not been answered.
+func TestCreditsThatAreTakenBackServeNobodyWhoIsToBeRefused(t *testing.T) {
+	for name, c := range map[string]struct {
+		do   func(*bus.Bus, *bus.Stage)
+		want error
+	}{
+		"pause":    {func(b *bus.Bus, _ *bus.Stage) { b.Pause(bus.Hold{}) }, bus.ErrPaused},
+		"shutdown": {func(b *bus.Bus, _ *bus.Stage) { _, _ = b.Shutdown(context.Background()) }, bus.ErrClosed},
+		"policy":   {func(_ *bus.Bus, s *bus.Stage) { _ = s.Tune(func(c *bus.StageConfig) { c.Full = bus.Block }) }, bus.ErrNoCredit},
+	} {
+		for holder := range 2 {
+			onShards(t, name, 2, func(t *testing.T, b *bus.Bus) {
+				s := bustest.Stage(t, b, "s", lasting(4), ack)
+				both, said := []*bus.Producer{s.Producer(), s.Producer()}, make(chan error, 1)
+				defer both[holder].Close()
+				require.NoError(t, both[holder].TryAcquire(4))
+				go func() { said <- both[1-holder].Acquire(t.Context(), 1) }()
+				comeToRest()
+				c.do(b, s)
+				require.ErrorIs(t, <-said, c.want)
+			})
+		}
+	}
+}
+
+func TestNoCreditIsAcquiredBehindTheBackOfAPause(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		onShards(t, strconv.Itoa(shards), shards, func(t *testing.T, b *bus.Bus) {
+			p := bustest.Stage(t, b, "s", lasting(4), ack).Producer()
+			defer p.Close()
+			require.ErrorIs(t, p.Acquire(interrupted{t.Context(), func() { b.Pause(bus.Hold{}) }}, 4), bus.ErrPaused)
+			require.Zero(t, p.Credits())
+		})
+	}
+}
