@@ -144,9 +144,8 @@ func (p *Producer) TryAcquire(n int) error {
 		}
 	}
 	all := cmp.Or(s.whole, s)
-	if need := all.stretchNeeded(n); need > 0 {
-		all.stretchToTry(need)
-		defer all.stretchToTry(0)
+	if need := all.stretchNeeded(n); need > 0 && all.stretchToTry(need) {
+		defer all.endTry()
 	}
 	s.lockToAcquire(n)
 	if err := s.checkAcquireLocked(a, n); err != nil {
@@ -197,9 +196,18 @@ func (s *Stage) stretchNeeded(n int) int {
 	return n + out
 }
 
-// stretchToTry gives the window room for that; 0 ends it.
-func (s *Stage) stretchToTry(n int) {
-	s.tried.Store(int32(n))
+// stretchToTry gives the window room for that until endTry, and reports whether it has. It does so for one
+// at a time: two would take the room from each other, and both be refused.
+func (s *Stage) stretchToTry(n int) bool {
+	if !s.tried.CompareAndSwap(0, int32(n)) {
+		return false
+	}
+	s.fitOnce()
+	return true
+}
+
+func (s *Stage) endTry() {
+	s.tried.Store(0)
 	s.fitOnce()
 }
 

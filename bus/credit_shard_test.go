@@ -248,3 +248,20 @@ func TestNoCreditIsAcquiredBehindTheBackOfAPause(t *testing.T) {
 		})
 	}
 }
+
+func TestALargeTryAcquireThatFailsLeavesAnotherOneItsRoom(t *testing.T) {
+	onShards(t, "1", 1, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", credit(0), ack)
+		p, other, said := s.Producer(), s.Producer(), make(chan error, 1)
+		defer p.Close()
+		other.Close()
+		release := s.HoldAcquirer(func() {
+			go func() { said <- p.TryAcquire(500) }()
+			synctest.Wait()
+		})
+		require.Empty(t, said)
+		require.ErrorIs(t, other.TryAcquire(1000), bus.ErrInvalid)
+		release()
+		require.NoError(t, <-said)
+	})
+}

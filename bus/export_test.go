@@ -35,3 +35,19 @@ func (s *Stage) HoldCopy(topic *Stage) (book func()) {
 		s.bus.settled()
 	}
 }
+
+// HoldAcquirer stops whoever asks a part of s for credits during begin, as the scheduler may. Later ones pass.
+func (s *Stage) HoldAcquirer(begin func()) (release func()) {
+	empty := func(on bool) {
+		for _, p := range s.parts() {
+			p.mu.Lock()
+			p.mu.emptied = on
+			p.mu.Unlock()
+		}
+	}
+	release = s.HoldStrays()
+	empty(true)
+	begin()
+	empty(false)
+	return release
+}
