@@ -213,9 +213,9 @@ func (c *clog) letLocked(n int) {
 	}
 }
 
-// passLocked lets a publish through that need not wait.
-func (c *clog) passLocked() bool {
-	if c.on.Load() && c.mu.pace.room() < 1 {
+// passLocked lets a publish through that need not wait. Its door may just have left Credit, see letInto.
+func (c *clog) passLocked(door *Stage) bool {
+	if c.on.Load() && c.mu.pace.room() < 1 && door.info.Load().Full == Credit {
 		return false
 	}
 	c.mu.pace.setOut()
@@ -234,12 +234,12 @@ func (c *clog) passed(entered bool) {
 }
 
 // lineUpLocked lets a publish wait in the class of e.
-func (c *clog) lineUpLocked(e *Envelope, part *Stage, inside bool) *pathWaiter {
+func (c *clog) lineUpLocked(e *Envelope, door, part *Stage, inside bool) *pathWaiter {
 	line, from := &c.mu.line, c.from.workers()[0] // all have the same classes
 	if line.turns == nil {
 		line.open(from.info.Load().Classes)
 	}
-	return line.join(from.classOf(e), part, inside)
+	return line.join(from.classOf(e), door, part, inside)
 }
 
 // giveUp takes w out of the line; if it was answered meanwhile, that stands.
@@ -268,6 +268,17 @@ func (c *clog) answer(why reason.Reason, outside bool) {
 		}
 	}
 	c.lookLocked()
+}
+
+// letInto lets all through who publish to that stage.
+func (c *clog) letInto(door *Stage) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for w := range c.mu.line.all {
+		if w.door == door {
+			c.spareLocked(w)
+		}
+	}
 }
 
 // letAll lets all through who wait, and unmarks the edge.

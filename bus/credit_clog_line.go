@@ -25,6 +25,7 @@ type pathLine struct {
 type pathWaiter struct {
 	ready      chan reason.Reason
 	line       *pathLine // nil unless it is in one
+	door       *Stage    // that it is published to; no part
 	part       *Stage    // of the next stage
 	inside     bool
 	next, prev *pathWaiter
@@ -43,9 +44,9 @@ func (q *clogLine) open(classes []Class) {
 }
 
 // join puts a publish at the end of its class.
-func (q *clogLine) join(class int, part *Stage, inside bool) *pathWaiter {
+func (q *clogLine) join(class int, door, part *Stage, inside bool) *pathWaiter {
 	l := &q.classes[class]
-	w := &pathWaiter{ready: make(chan reason.Reason, 1), part: part, inside: inside, line: l, prev: l.tail}
+	w := &pathWaiter{ready: make(chan reason.Reason, 1), door: door, part: part, inside: inside, line: l, prev: l.tail}
 	if l.tail == nil {
 		l.head = w
 		q.turns.Want(l.acct, 1)

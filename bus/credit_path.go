@@ -130,6 +130,17 @@ func (s *Stage) answerPathsLocked(why reason.Reason, outside bool) {
 	}
 }
 
+// openPaths lets those go on who publish to s, which is no part and has left Credit, and wait for an edge of a later stage.
+func (s *Stage) openPaths() {
+	for _, to := range s.bus.named() {
+		if list := to.upstream.list.Load(); list != nil {
+			for _, e := range *list {
+				e.clog.letInto(s)
+			}
+		}
+	}
+}
+
 // cloggedAhead returns the first clogged edge on the way of an envelope that is
 // published to s, and the part that it leads to, or nil.
 func (s *Stage) cloggedAhead(e *Envelope) (*clog, *Stage) {
@@ -200,7 +211,8 @@ func (s *Stage) awaitPath(ctx context.Context, e *Envelope, asked *asking) (rest
 	if e.Slip.route == nil || s.bus.clogs.Load() == 0 {
 		return ctx, nil, nil // nothing is in the way, which is the common case
 	}
-	cfg := cmp.Or(s.whole, s).info.Load()
+	door := cmp.Or(s.whole, s)
+	cfg := door.info.Load()
 	if cfg.Full != Credit {
 		return ctx, nil, nil
 	}
@@ -215,7 +227,7 @@ func (s *Stage) awaitPath(ctx context.Context, e *Envelope, asked *asking) (rest
 		way.mu.Unlock()
 		return ctx, nil, s.refuse(why, nil)
 	}
-	if way.passLocked() {
+	if way.passLocked(door) {
 		way.mu.Unlock()
 		return ctx, way, nil
 	}
@@ -228,7 +240,7 @@ func (s *Stage) awaitPath(ctx context.Context, e *Envelope, asked *asking) (rest
 		return ctx, nil, err
 	}
 	defer s.leaveEdge()
-	w := way.lineUpLocked(e, part, inside)
+	w := way.lineUpLocked(e, door, part, inside)
 	way.mu.Unlock()
 	asked.stepAside()
 	way.expect(s.tripTo(way, e))

@@ -132,3 +132,18 @@ func TestNobodyBeginsToWaitForASlowBranchBehindTheBackOfAShutdown(t *testing.T) 
 		require.Zero(t, time.Since(began))
 	})
 }
+
+func TestTheWaitForASlowBranchFurtherOnEndsWithThePolicy(t *testing.T) {
+	clogged(t, func(t *testing.T, b *bus.Bus, s *bus.Stage) {
+		front, said, stays := bustest.Stage(t, b, "front", credit(8), ack), make(chan error, 1), make(chan error, 1)
+		go func() { stays <- s.Publish(t.Context(), toSlow()) }()
+		go func() { said <- front.Publish(t.Context(), &bus.Envelope{Key: "k", Slip: bus.Via("s", "slow")}) }()
+		comeToRest()
+		require.Empty(t, said)
+		require.NoError(t, front.Tune(func(c *bus.StageConfig) { c.Full = bus.Reject }))
+		comeToRest()
+		require.Len(t, said, 1)
+		require.NoError(t, <-said)
+		require.Empty(t, stays, "its own stage still has Credit")
+	})
+}

@@ -94,6 +94,9 @@ func (s *Stage) tune(change func(*StageConfig)) (changed []string, err error) {
 	default:
 		s.apply(&old, &next)
 	}
+	if old.Full == Credit && next.Full != Credit {
+		s.openPaths()
+	}
 	return changed, nil
 }
 
