@@ -147,3 +147,15 @@ func TestTheWaitForASlowBranchFurtherOnEndsWithThePolicy(t *testing.T) {
 		require.Empty(t, stays, "its own stage still has Credit")
 	})
 }
+
+func TestWhoIsRefusedForASlowBranchIsNotAdvisedToAcquire(t *testing.T) {
+	clogged(t, func(t *testing.T, _ *bus.Bus, s *bus.Stage) {
+		p := s.Producer()
+		defer p.Close()
+		require.NoError(t, p.Acquire(t.Context(), 1))
+		err := p.TryPublish(toSlow())
+		require.ErrorContains(t, err, "wait with Publish")
+		require.NotContains(t, err.Error(), "Acquire")
+		require.Equal(t, 1, p.Credits())
+	})
+}

@@ -58,7 +58,8 @@ func (s *Stage) producerClass(name string) (int, error) {
 }
 
 // Acquire waits until the producer has n further credits in hand, all at once:
-// the next n publishes with it find room without waiting. They are good for
+// the next n publishes with it find room without waiting. (One whose slip leads to a slow branch
+// may still wait for that, see "Clogged edges" in docs/policies.md.) They are good for
 // CreditConfig.Lease; what is not spent then goes back, as it does with Close,
 // when the stage is suspended and when the bus is paused. Those who wait are
 // served by class, then by weight, then first come first served.
@@ -275,7 +276,7 @@ func (a *account) handBack(n int, acquired bool) int {
 }
 
 // Credits returns how many credits the producer has in hand: that many
-// publishes find room without waiting. Of those that Acquire did not get, some
+// publishes find room without waiting, as [Producer.Acquire] says. Of those that Acquire did not get, some
 // may be called back when others wait for them. It is 0 in a stage without
 // Credit. Unlike the other methods it may be called from any goroutine.
 func (p *Producer) Credits() int {
@@ -306,7 +307,8 @@ type Blocked struct {
 // Blocked says whether a publish with the producer would wait now, and why. It
 // may be called from any goroutine. It is a forecast: a first publish may get a credit that
 // another producer could keep until then, and in sharded mode a publish waits behind
-// those on the shard that it goes to, which need not be the producer's own.
+// those on the shard that it goes to, which need not be the producer's own. It knows no slip, and so
+// nothing of a wait for a slow branch.
 func (p *Producer) Blocked() Blocked {
 	if p.parts != nil {
 		return p.blockedOfParts()

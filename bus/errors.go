@@ -199,8 +199,10 @@ func (e *RejectedError) describeStoppage(b *strings.Builder) bool {
 
 // describeCredit says whose credits are missing and what to do.
 func (e *RejectedError) describeCredit(b *strings.Builder) {
+	wait := "wait with Publish or Producer.Acquire, or "
 	if e.At != "" && e.At != e.Stage {
 		fmt.Fprintf(b, ": too much waits for stage %q on its way", e.At)
+		wait = "wait with Publish, or " // credits in hand do not help
 	} else {
 		fmt.Fprintf(b, ": %.0f of the window of %.0f credits are out", e.Value, e.Limit)
 		if e.describeStoppage(b) {
@@ -209,7 +211,7 @@ func (e *RejectedError) describeCredit(b *strings.Builder) {
 	}
 	b.WriteString("; ")
 	if e.hopTimeout == 0 && e.maxWaiters == 0 && e.Cause == nil { // else it has waited, or has tried to
-		b.WriteString("wait with Publish or Producer.Acquire, or ")
+		b.WriteString(wait)
 	}
 	fmt.Fprintf(b, "%s, see Stage.ReadCredit", e.remedy)
 }
