@@ -28,7 +28,8 @@
 //     highest class first but for the minimum shares; the calls of one producer
 //     in order.
 //   - A producer that keeps credits and stops costs the others a lease at most,
-//     and one that is closed or was collected nothing.
+//     and one that is closed nothing. The collection of one that was forgotten wakes
+//     nobody: its credits go back when the gate next looks for some.
 //
 // [Ledger] is the sequential core: who holds how many credits, who is next,
 // and when unused ones lapse. [Sizer] says how large the window should be. Both

@@ -15,7 +15,8 @@ import (
 // concurrent use. Its calls are served in the order in which they began to wait.
 //
 // A producer that is not needed any more is closed; one that is collected
-// without that is closed when its credits are needed.
+// without that is closed when the gate next looks for credits. Those who wait
+// already may do so until its lease is over.
 type Producer struct{ m *member }
 
 // Producer adds a producer. The error matches [ErrInvalid] or is [ErrClosed].
