@@ -5,6 +5,7 @@ import (
 	"os"
 	"runtime"
 	"strconv"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -34,7 +35,8 @@ func keyCounts() *bus.Local[map[string]int] {
 
 // A counter for each key, kept without a lock on the key's shard, is exact after the
 // number of shards, and the homes of the stage, have changed over and over under
-// load: 1,000 times, which with the race detector takes SEDA_LONG.
+// load: 1,000 times, which with the race detector takes SEDA_LONG. It is exact in every
+// call, too: a count that came late would be added, and not show in the end.
 func TestLocalIsExactOverReshards(t *testing.T) {
 	changes, keys := 30, 40
 	if !underRace || os.Getenv("SEDA_LONG") != "" {
@@ -42,8 +44,14 @@ func TestLocalIsExactOverReshards(t *testing.T) {
 	}
 	b := newBus(t, bus.Config{Shards: 4})
 	state := keyCounts()
+	calls := make([]atomic.Int64, keys)
+	var behind atomic.Int64
 	s := addStage(t, b, "s", bus.StageConfig{Capacity: 200, HopTimeout: time.Hour}, func(ctx context.Context, e *bus.Envelope) error {
-		(*state.Get(ctx))[e.Key]++
+		counts := *state.Get(ctx)
+		counts[e.Key]++
+		if v, _ := e.Payload.(numbered); calls[v.key].Add(1) != int64(counts[e.Key]) {
+			behind.Add(1)
+		}
 		return nil
 	})
 	require.NoError(t, state.Attach(s))
@@ -60,6 +68,7 @@ func TestLocalIsExactOverReshards(t *testing.T) {
 		wait()
 	}
 	finish(t, b)
+	require.Zero(t, behind.Load(), "calls that did not find the count of their key")
 	total := map[string]int{}
 	for _, v := range state.All {
 		for key, n := range *v {
