@@ -265,3 +265,27 @@ func TestALargeTryAcquireThatFailsLeavesAnotherOneItsRoom(t *testing.T) {
 		require.NoError(t, <-said)
 	})
 }
+
+// The hop has had no place, so that there is none for the shard at which somebody waits.
+func TestAHopAboveTheWindowLeavesNoCreditBehind(t *testing.T) {
+	for _, key := range keysApart(2) {
+		onShards(t, key, 2, func(t *testing.T, b *bus.Bus) {
+			gate := bustest.NewGate()
+			front, s := bustest.Stage(t, b, "front", bus.StageConfig{}, ack), bustest.Stage(t, b, "s", lasting(4), gate.Handler(ack))
+			p, other, said := s.Producer(), s.Producer(), make(chan error, 1)
+			require.NoError(t, p.TryAcquire(4))
+			require.NoError(t, front.TryPublish(&bus.Envelope{Key: key, Slip: bus.Via("s")}))
+			comeToRest()
+			go func() { said <- other.Acquire(t.Context(), 1) }()
+			comeToRest()
+			gate.Open()
+			comeToRest()
+			require.Equal(t, 4, checkCredit(t, s).InHand)
+			p.Close()
+			require.NoError(t, <-said)
+			other.Close()
+			comeToRest()
+			require.Equal(t, 4, checkCredit(t, s).Free)
+		})
+	}
+}

@@ -129,6 +129,10 @@ func (s *Stage) yieldBeforeHopsLocked(n int) int {
 	if to == nil || !to.idle.Load() {
 		return 0
 	}
+	if m.escape && m.desk != nil { // the place of another envelope has to pay for that hop: credits in hand may never be spent
+		m.desk.tellLocked()
+		due = min(due, s.taken()-m.desk.ledger.Unspent())
+	}
 	n = max(0, min(n, due, int(s.lent.Load())))
 	s.sendLocked(to, n)
 	return n
