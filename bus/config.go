@@ -165,7 +165,8 @@ func (c *Config) validate() error {
 }
 
 // AutoShards lets a bus have as many shards as GOMAXPROCS says, and follow when that
-// changes: within Config.Stall while the bus is at work. Setting another
+// changes: within Config.Stall while handlers are at work. Pull consumers do not count, since
+// their stages stay as they are at any change of the shards. Setting another
 // number than the present one ends that, or [Config.FixShards]. So does a change that is refused, as for a
 // handler of a stage with a [Local] that does not return in time: the State hook is told
 // "shards fixed", and AutoShards has to be set again.
