@@ -55,12 +55,41 @@ func TestTheTitleOfAHiddenTabFollows(t *testing.T) {
 func TestWhoSignsInNextWritesUnderTheirOwnName(t *testing.T) {
 	s := newShop(t)
 	const ann, eve = "the-token-of-ann-1234", "the-token-of-eve-1234"
-	p := openPage(t, serveUI(t, s.bus, tune.Options{
+	a, err := tune.New(s.bus, tune.Options{
 		Tokens: []tune.Token{{Name: "ann", Path: tokenFile(t, ann), Role: tune.Write}, {Name: "eve", Path: tokenFile(t, eve), Role: tune.Write}},
-	}), "401") // for what was being read at the sign-out
-	for _, turn := range []struct{ token, button string }{{ann, "Pause admission"}, {eve, "Resume"}} {
-		p.fill("#token", turn.token)
+	})
+	require.NoError(t, err)
+	revoked, revoke := context.WithCancel(t.Context()) // the token of eve
+	answer := make(chan struct{})
+	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		ctx, end := context.WithCancel(r.Context())
+		defer end()
+		if strings.HasSuffix(r.Header.Get("Authorization"), eve) {
+			if strings.HasSuffix(r.URL.Path, "/pause") {
+				revoke()
+				<-answer
+			}
+			if revoked.Err() != nil {
+				r.Header.Del("Authorization")
+			} else if r.URL.Path == "/v1/events" {
+				defer context.AfterFunc(revoked, end)()
+			}
+		}
+		a.ServeHTTP(w, r.WithContext(ctx))
+	}))
+	let := sync.OnceFunc(func() { close(answer) })
+	t.Cleanup(func() { let(); revoke(); a.Close(); srv.Close() })
+	p := openPage(t, srv.URL+"/ui/", "401") // also for what was being read at the sign-out
+	signIn := func(token string) {
+		t.Helper()
+		p.fill("#token", token)
 		p.press("Sign in")
+		p.waitFor("header")
+		assert.Empty(t, evaluate[string](p, `document.querySelector(".said").innerText`), "what the one before was told")
+		require.False(t, evaluate[bool](p, `!!document.querySelector("dialog")`), "what the one before was asked")
+	}
+	for _, turn := range []struct{ token, button string }{{ann, "Pause admission"}, {eve, "Resume"}} {
+		signIn(turn.token)
 		p.press(turn.button)
 		p.confirm("")
 		p.until(`!document.querySelector("dialog")`)
@@ -70,6 +99,16 @@ func TestWhoSignsInNextWritesUnderTheirOwnName(t *testing.T) {
 	}
 	p.shows(" resumed")
 	require.Contains(t, evaluate[string](p, "document.body.innerText"), "eve resumed")
+
+	p.press("Pause admission")
+	p.confirm("")
+	signIn(ann)
+	p.do(chromedp.Evaluate[chromedp.Void](`new PerformanceObserver((l) => { window.late ||= l.getEntries().some((e) => e.name.endsWith("/pause")); }).observe({ type: "resource" })`))
+	let()
+	p.until("window.late")
+	p.press("Changes")
+	p.until(`document.querySelector("#changes, #token")`)
+	require.False(t, evaluate[bool](p, `!!document.querySelector("#token")`), "the refusal of eve has signed ann out")
 }
 
 func TestUndoGoesBackToWhatWasReplaced(t *testing.T) {

@@ -4,7 +4,7 @@
 import { html, useEffect, useLayoutEffect, useRef, useState } from './vendor/preact.js';
 import { newKey, send, setToken } from './api.js';
 import { at, goDuration, seconds, time, value } from './format.js';
-import { close, model, tell } from './model.js';
+import { close, model, stillSignedIn, tell } from './model.js';
 
 let open = null; // the write that is asked about
 let said = null; // what the last one did
@@ -44,6 +44,7 @@ function shut() {
 }
 
 export function Dialog() {
+  useLayoutEffect(() => () => { open = null; said = null; }, []); // they are not for whoever signs in next
   return html`
     ${open && html`<${Form} key=${open.key} spec=${open} />`}
     <div class="said" role="status">${said && html`<p>${said.text}${said.undo && html` <button onClick=${() => { const { undo } = said; said = null; undo(); }}>Undo</button>`}</p>`}</div>`;
@@ -71,6 +72,7 @@ function Form({ spec: first }) {
     setBusy(true);
     setProblem(null);
     const sent = { ...spec, ...more };
+    const signedIn = stillSignedIn();
     setSpec(sent);
     author = name.trim();
     setLength(held); // if this is refused, the next attempt sends what is shown
@@ -81,10 +83,12 @@ function Form({ spec: first }) {
     try {
       const signed = sent.method === 'DELETE' ? '?' + new URLSearchParams({ actor: body.actor, reason: body.reason }) : '';
       const answer = await send(sent.method, sent.path + signed, sent.method === 'DELETE' ? null : body, { key: sent.key, version: sent.version });
+      if (!signedIn()) return;
       if (stillOpen()) shut();
       say(typeof sent.done === 'function' ? sent.done(answer) : sent.done, sent.undo?.(answer));
       sent.after?.(answer);
     } catch (e) {
+      if (!signedIn()) return;
       setBusy(false);
       if (e.status === 401) {
         setToken('');

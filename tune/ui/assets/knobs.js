@@ -4,7 +4,7 @@ import { html, useRef, useState } from './vendor/preact.js';
 import { get, pathOf } from './api.js';
 import { ask, say } from './dialog.js';
 import { goDuration, plural, seconds, time, value as show } from './format.js';
-import { canWrite, model } from './model.js';
+import { canWrite, model, stillSignedIn } from './model.js';
 import { usePoll } from './poll.js';
 import { settings as words } from './words.js';
 
@@ -76,10 +76,12 @@ export function change({ name, part = '', of, draft, after }) {
 
 // undo asks to take changes of one resource back.
 export async function undo(name, part, changes) {
+  const signedIn = stillSignedIn();
   try {
-    change({ name, part, of: await get(pathOf(name, part)), draft: Object.fromEntries(changes.map((c) => [c.setting, c.from])) });
+    const of = await get(pathOf(name, part));
+    if (signedIn()) change({ name, part, of, draft: Object.fromEntries(changes.map((c) => [c.setting, c.from])) });
   } catch (problem) {
-    say('Nothing was undone. ' + problem.message);
+    if (signedIn()) say('Nothing was undone. ' + problem.message);
   }
 }
 

@@ -37,6 +37,12 @@ export const isTopic = (name) => model.graph.stages.some((s) => s.name === name 
 
 export const canWrite = () => model.me?.role === 'write';
 
+// stillSignedIn returns a function that says whether the session of now lasts: an answer may come after its end.
+export function stillSignedIn() {
+  const { me } = model;
+  return () => model.me === me;
+}
+
 let session = null;
 
 // open looks who we are and starts to follow the bus. It throws what refused it.
