@@ -357,6 +357,40 @@ func TestPurgingAllTakesNoMoreThanItSays(t *testing.T) {
 	left := b.Letters().List(bus.LetterFilter{})
 	require.Len(t, left, 1)
 	require.Contains(t, left[0].Error, "never seen")
+
+	fail := func(n int) {
+		t.Helper()
+		want := b.Letters().Stats().Count + n
+		for range n {
+			require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Key: "never seen"}))
+		}
+		p.until(fmt.Sprintf(`document.querySelector("nav .badge")?.innerText === "%d"`, want))
+	}
+	p.until(`document.querySelector("nav .badge").innerText === "1"`)
+	for _, c := range []struct{ filter, button string }{{"n", "Purge these"}, {"v", "Purge those that match"}} {
+		fail(1)
+		p.fill(".filter input", c.filter)
+		p.until(`document.querySelector(".letters .badge")?.innerText === "2"`)
+		p.press(c.button)
+		p.waitFor("dialog")
+		fail(1)
+		p.confirm("")
+		p.until(`!document.querySelector("dialog")`)
+		require.Equal(t, 1, b.Letters().Stats().Count, c.button)
+		p.until(`!document.querySelector(".letters .badge")`)
+	}
+	p.fill(".filter input", "#")
+	p.shows("None matches.")
+	require.True(t, evaluate[bool](p, `document.querySelector(".head .danger").disabled`), "a limit of 0 would be none")
+
+	fail(1000)
+	p.fill(".filter input", "s")
+	p.shows("These are the oldest 1,000.")
+	p.press("Purge these")
+	p.waitFor("dialog")
+	assert.Contains(t, p.once(""), "also those that are not shown or come meanwhile")
+	p.confirm("")
+	p.shows("1,001 letters purged.")
 }
 
 func TestControlsTakeWhatTheHandMeans(t *testing.T) {

@@ -17,26 +17,33 @@ export function Letters({ query }) {
   const [turn, setTurn] = useState(0); // rises to read anew
   const stored = model.now.bus.letters;
   const asked = Object.fromEntries(Object.entries(filter).filter(([, v]) => v));
-  const { value, problem } = usePoll((signal) => get('v1/letters?' + new URLSearchParams({ ...asked, limit: most }), signal), 5000, [filter, turn]);
+  const { value, problem } = usePoll(async (signal) => ({ ...await get('v1/letters?' + new URLSearchParams({ ...asked, limit: most }), signal), filter }), 5000, [filter, turn]);
   const list = value?.letters ?? [];
   const after = () => setTurn((n) => n + 1);
   const some = Object.keys(asked).length > 0;
-  const which = some ? 'all dead letters that match' : `all ${plural(stored, 'dead letter')}`;
-  const chosen = some ? asked : { limit: stored }; // not those that come while the dialog is open
+  const partial = Boolean(value?.next);
+  const [which, chosen] = some ? counted(list.length, partial, 'of this filter', asked) : [`all ${plural(stored, 'dead letter')}`, { limit: stored }];
+  const none = some && (value?.filter !== filter || !list.length); // the list may still be that of another filter
   return html`<section class="page" aria-labelledby="letters">
     <div class="head"><h2 id="letters">Dead letters <span class="quiet">${count(stored)}</span></h2>
       ${canWrite() && stored > 0 && html`<div class="buttons">
-        <button onClick=${() => redrive(`Redrive ${which}`, chosen, after)}>Redrive ${some ? 'those that match' : 'all'}…</button>
-        <button class="danger" onClick=${() => purge(`Purge ${which}`, chosen, after)}>Purge ${some ? 'those that match' : 'all'}…</button></div>`}</div>
+        <button disabled=${none} onClick=${() => redrive(`Redrive ${which}`, chosen, after)}>Redrive ${some ? 'those that match' : 'all'}…</button>
+        <button class="danger" disabled=${none} onClick=${() => purge(`Purge ${which}`, chosen, after)}>Purge ${some ? 'those that match' : 'all'}…</button></div>`}</div>
     <${Filter} filter=${filter} set=${setFilter} />
     ${problem && html`<p class="note bad" role="alert">${problem.message}</p>`}
     ${value && !list.length && html`<p class="quiet">${some && stored ? 'None matches.' : 'There are none.'}</p>`}
     <ul class="letters">${kinds(list).map((k) => (k.letters.length === 1
     ? html`<${Letter} key=${k.letters[0].id} l=${k.letters[0]} after=${after} />`
-    : html`<${Kind} key=${k.key} of=${k} after=${after} />`))}</ul>
-    ${value?.next && html`<p class="quiet">These are the oldest ${count(most)}. A filter shows others.</p>`}
+    : html`<${Kind} key=${k.key} of=${k} partial=${partial} after=${after} />`))}</ul>
+    ${partial && html`<p class="quiet">These are the oldest ${count(most)}. A filter shows others.</p>`}
   </section>`;
 }
+
+// counted returns the words and the request for the n letters that are listed. The limit spares those
+// that come while the dialog is open. Of a partial list nobody knows how many there are.
+const counted = (n, partial, words, which) => (partial
+  ? [`all dead letters ${words}, also those that are not shown or come meanwhile`, which]
+  : [`${plural(n, 'dead letter')} ${words}`, { ...which, limit: n }]);
 
 // kinds gathers letters of one stage, reason and error, the most frequent first.
 function kinds(letters) {
@@ -49,11 +56,10 @@ function kinds(letters) {
   return [...all.values()].sort((a, b) => b.letters.length - a.letters.length);
 }
 
-function Kind({ of: { stage, reason, error, letters }, after }) {
+function Kind({ of: { stage, reason, error, letters }, partial, after }) {
   const [open, setOpen] = useState(false);
   const n = letters.length;
-  const which = { stage, letter_reason: reason, text: error, exact: true };
-  const what = `the dead letters of ${stage} with this error`;
+  const [what, which] = counted(n, partial, `of ${stage} with this error`, { stage, letter_reason: reason, text: error, exact: true });
   return html`<li><details onToggle=${(e) => { if (e.target === e.currentTarget) setOpen(e.target.open); }}>
       <summary><b class="badge">${count(n)}</b> <b>${stage}</b> <span class="tag">${reason}</span> <span class="error">${error}</span>
         <span class="quiet"> ${ago(letters[0].last)} to ${ago(letters.at(-1).last)}</span></summary>
