@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/chromedp/chromedp"
+	"github.com/chromedp/chromedp/kb"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -415,4 +416,12 @@ func TestControlsTakeWhatTheHandMeans(t *testing.T) {
 	p.do(chromedp.Evaluate[chromedp.Void](`((e) => { e.value = e.max / 2; e.dispatchEvent(new Event("input")); })(document.querySelector("#shedder-max_share").previousElementSibling)`))
 	p.shows("Most that it may refuse 0 → ")
 	require.Equal(t, "0.5", evaluate[string](p, `document.querySelector("#shedder-max_share").value`), "the middle of a share")
+
+	p.fill("#stages-capacity", "1")
+	p.shows("Queue capacity 1024 → 1")
+	p.do(chromedp.Evaluate[chromedp.Void](`document.querySelector("#stages-capacity").previousElementSibling.focus()`))
+	for _, c := range [][2]string{{kb.ArrowRight, "2"}, {kb.ArrowRight, "3"}, {kb.ArrowLeft, "2"}, {kb.End, "5000"}, {kb.Home, "1"}} {
+		p.keys(c[0])
+		require.Equal(t, c[1], evaluate[string](p, `document.querySelector("#stages-capacity").value`), "each key moves the slider")
+	}
 }

@@ -166,10 +166,12 @@ function scaleOf(of, number, least) {
   if (whole && hi - lo <= 200) return { steps: hi - lo, place: (v) => v - lo, at: (x) => lo + x };
   const steps = 120, unit = Math.max(lo, whole ? 1 : hi / 1e4), grow = Math.log(hi / unit) / (steps - 1);
   const round = (v) => (whole ? Math.round(Number(v.toPrecision(2))) : Number(v.toPrecision(2)));
+  const between = Array.from({ length: steps - 1 }, (_, x) => Math.min(hi, Math.max(lo, round(unit * Math.exp(x * grow)))));
+  const stops = [...new Set([lo, ...between, hi])]; // each once: a step to the same value would be taken back
   return {
-    steps,
-    place: (v) => (v <= lo && lo < unit ? 0 : Math.round(1 + Math.log(Math.max(v, unit) / unit) / grow)),
-    at: (x) => (x === 0 ? lo : x === steps ? hi : Math.min(hi, Math.max(lo, round(unit * Math.exp((x - 1) * grow))))),
+    steps: stops.length - 1,
+    place: (v) => stops.reduce((best, stop, x) => (Math.abs(stop - v) < Math.abs(stops[best] - v) ? x : best), 0),
+    at: (x) => stops[x],
   };
 }
 
