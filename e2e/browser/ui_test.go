@@ -100,7 +100,12 @@ func (p *page) confirm(name string) {
 func TestAChangeActs(t *testing.T) {
 	s := newShop(t)
 	s.publish(t, 5, "order")
-	p := openPage(t, serveUI(t, s.bus, tune.Options{Open: true}))
+	address := serveUI(t, s.bus, tune.Options{Open: true, History: 302, WritesPerSecond: 1e6})
+	for range 304 {
+		write(t, http.MethodPost, address, "v1/letters/purge", `{"actor":"bob","reason":"r"}`)
+	}
+	p := openPage(t, address)
+	p.shows("bob purged")
 	p.shows("1 of 1 busy") // the picture
 	p.until(`document.querySelector("tr:first-child [data-name=busy]")?.innerText.trim() === "1 / 1"`)
 	p.press("pay")
@@ -113,7 +118,10 @@ func TestAChangeActs(t *testing.T) {
 	require.Equal(t, 3, s.pay.Config().Concurrency)
 	p.until(`document.querySelector("tr:first-child [data-name=busy]")?.innerText.trim() === "3 / 3"`)
 	p.press("Changes")
-	p.shows("test of the page")
+	p.waitFor("#changes")
+	text := p.once("test of the page")
+	assert.Contains(t, text, "These are the latest 300 of 30")
+	assert.Regexp(t, "Neither shown nor searched: [23] earlier changes", text) // 3 if it was read anew
 	s.bus.SetShedding(false)
 	p.press("Overview")
 	p.shows("All shedding is off.")

@@ -1,7 +1,7 @@
 // Who changed what, when and why.
 
 import { html, useState } from './vendor/preact.js';
-import { ago, at, value } from './format.js';
+import { ago, at, count, plural, value } from './format.js';
 import { undo } from './knobs.js';
 import { canWrite, model } from './model.js';
 import { linkTo } from './parts.js';
@@ -33,15 +33,20 @@ function back(e) {
   undo(name, part, e.changes);
 }
 
+const most = 300; // entries that are shown at a time
+
 export function Changes() {
   const [text, setText] = useState('');
   const wanted = text.trim().toLowerCase();
   const list = model.changes.filter((e) => !wanted || JSON.stringify(e).toLowerCase().includes(wanted));
+  const earlier = (model.changes.at(-1)?.seq ?? 1) - 1;
   return html`<section class="page" aria-labelledby="changes">
     <div class="head"><h2 id="changes">Changes</h2>
       <input type="search" aria-label="Find in changes" placeholder="Name, stage, setting, reason" value=${text} onInput=${(e) => setText(e.target.value)} /></div>
     ${!list.length && html`<p class="quiet">${wanted ? 'No change has that.' : 'Nothing was changed since the program started.'}</p>`}
-    <ol class="entries long">${list.slice(0, 300).map((e) => html`<${Entry} key=${e.seq} entry=${e}>
+    <ol class="entries long">${list.slice(0, most).map((e) => html`<${Entry} key=${e.seq} entry=${e}>
       ${canWrite() && e.changes?.length > 0 && html`<button onClick=${() => back(e)}>Undo…</button>`}<//>`)}</ol>
+    ${list.length > most && html`<p class="quiet">These are the latest ${most} of ${count(list.length)}. A search finds others.</p>`}
+    ${earlier > 0 && html`<p class="quiet">Neither shown nor searched: ${plural(earlier, 'earlier change')}.</p>`}
   </section>`;
 }
