@@ -26,20 +26,38 @@ import (
 func TestPurgingOneKindLeavesThoseWhoseErrorIsLonger(t *testing.T) {
 	b := bustest.New(t, bus.Config{})
 	s := bustest.Stage(t, b, "pay", bus.StageConfig{}, func(_ context.Context, e *bus.Envelope) error { return bus.DeadLetter(e.Key) })
+	news, err := b.Stage("news", bus.StageConfig{Delivery: bus.PubSub})
+	require.NoError(t, err)
+	_, err = news.Subscribe("mail", bus.StageConfig{}, bus.LagWait, func(_ context.Context, e *bus.Envelope) error {
+		e.Slip = bus.Via("pay")
+		return nil
+	})
+	require.NoError(t, err)
 	bustest.Start(t, b)
+	require.NoError(t, news.Publish(t.Context(), &bus.Envelope{}))
 	for _, why := range []string{"status 40", "status 40", "status 404"} {
 		require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Key: why}))
 	}
-	_, err := b.Shutdown(t.Context())
+	_, err = b.Shutdown(t.Context())
 	require.NoError(t, err)
 	p := openPage(t, serveUI(t, b, tune.Options{Open: true}))
 	p.press("Dead letters")
 	p.press("Purge these")
 	p.confirm("ann")
 	p.shows("letters purged.")
-	require.Equal(t, 1, b.Letters().Stats().Count)
+	require.Len(t, b.Letters().List(bus.LetterFilter{Stage: "pay"}), 1)
+	require.Equal(t, 2, b.Letters().Stats().Count, "with that of the subscriber")
 	p.press("Changes")
 	p.shows("2 letters of stage pay")
+
+	p.press("Dead letters")
+	const reasons = ".filter label:nth-child(2) select"
+	p.waitFor(reasons)
+	require.Subset(t, evaluate[[]string](p, `[...document.querySelector("`+reasons+`").options].map((o) => o.value)`), []string{"invalid", "shed_deadline", "shed_rate"})
+	p.choose(reasons, "invalid")
+	p.until(`document.querySelectorAll(".letters li").length === 1`)
+	p.press("news")
+	require.NotContains(t, p.once("Attempts"), "malformed")
 }
 
 // A tab in the background gets no animation frames, and its title is all that is seen of it.

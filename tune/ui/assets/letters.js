@@ -29,7 +29,7 @@ export function Letters({ query }) {
       ${canWrite() && stored > 0 && html`<div class="buttons">
         <button disabled=${none} onClick=${() => redrive(`Redrive ${which}`, chosen, after)}>Redrive ${some ? 'those that match' : 'all'}…</button>
         <button class="danger" disabled=${none} onClick=${() => purge(`Purge ${which}`, chosen, after)}>Purge ${some ? 'those that match' : 'all'}…</button></div>`}</div>
-    <${Filter} filter=${filter} set=${setFilter} />
+    <${Filter} filter=${filter} set=${setFilter} list=${list} />
     ${problem && html`<p class="note bad" role="alert">${problem.message}</p>`}
     ${value && !list.length && html`<p class="quiet">${some && stored ? 'None matches.' : 'There are none.'}</p>`}
     <ul class="letters">${kinds(list).map((k) => (k.letters.length === 1
@@ -72,13 +72,14 @@ function Kind({ of: { stage, reason, error, letters }, partial, after }) {
   </li>`;
 }
 
-function Filter({ filter, set }) {
+function Filter({ filter, set, list }) {
+  const reasons = new Set([...Object.keys(ends), ...list.map((l) => l.reason), filter.letter_reason]); // a shedder's policy may give any
   const on = (name) => (e) => set({ ...filter, [name]: e.target.value });
   return html`<form class="filter" role="search" onSubmit=${(e) => e.preventDefault()}>
     <label>Stage <select value=${filter.stage} onChange=${on('stage')}><option value="">all</option>
       ${model.now.stages.map((s) => html`<option value=${s.name} selected=${s.name === filter.stage}>${s.name}</option>`)}</select></label>
     <label>Reason <select value=${filter.letter_reason} onChange=${on('letter_reason')}><option value="">all</option>
-      ${Object.keys(ends).map((k) => html`<option value=${k}>${k}</option>`)}</select></label>
+      ${[...reasons].filter(Boolean).map((k) => html`<option key=${k} value=${k}>${k}</option>`)}</select></label>
     <label>Error <input type="search" placeholder="part of the text" value=${filter.text} onInput=${on('text')} /></label>
   </form>`;
 }

@@ -38,6 +38,9 @@ export const ends = {
   hop_timeout: 'the next stage had no room in time',
   shutdown: 'the bus ended first',
   shed: 'the shedder refused it on its way, or its retry',
+  shed_deadline: 'the shedder refused it on its way, since its deadline would be missed',
+  shed_rate: 'it was above a rate limit on its way',
+  invalid: 'a subscriber sent its copy on, which cannot hop',
   no_stage: 'the next stage does not exist',
   type: 'a stage on its way does not take that type',
 };
