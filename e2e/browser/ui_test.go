@@ -352,6 +352,9 @@ func TestItFollowsTheWindow(t *testing.T) {
 		p.do(chromedp.EmulateViewport(width, 740))
 		p.until(`(({ scrollWidth, clientWidth }) => clientWidth < innerWidth && scrollWidth <= clientWidth)(document.querySelector(".panel"))`)
 	}
+	p.do(chromedp.Evaluate[chromedp.Void](`void (location.hash = "#/stages/news")`))
+	p.until(`document.querySelector("#stage")?.innerText.endsWith("news") && document.querySelector(".advice")`)
+	require.Contains(t, evaluate[string](p, `document.querySelector(".advice").innerText`), "A topic has no handlers")
 }
 
 func TestASlowCallbackIsTheFirstThingSaid(t *testing.T) {

@@ -7,7 +7,7 @@ import { ask, lift } from './dialog.js';
 import { at, count, perSecond, plural, share, time } from './format.js';
 import { uneven } from './health.js';
 import { Settings, useSettings } from './knobs.js';
-import { canWrite, courseOf, model } from './model.js';
+import { canWrite, courseOf, isTopic, model } from './model.js';
 import { Mark, linkTo } from './parts.js';
 import { usePoll } from './poll.js';
 import { why, whyEnded } from './words.js';
@@ -59,6 +59,7 @@ function Suspend({ name, path, s }) {
 // Advice is what the readings say about the concurrency.
 function Advice({ advice: a, of: { s, cause, serves = 1 }, set }) {
   if (s.suspended || !a) return null;
+  if (isTopic(s.name)) return html`<p class="advice">A topic has no handlers: its subscribers have.${cause && html` <a href=${linkTo(cause)}>${cause}</a> holds it up.`}</p>`;
   if (cause) return html`<p class="advice">More handlers would not help here. <a href=${linkTo(cause)}>${cause}</a> holds it up.</p>`;
   if (s.in_order) return html`<p class="advice">It is in order and does one at a time${a.for_80 > 0 && `, busy ${share(a.utilisation)} of the time with ${time(a.service)} each`}. More handlers would not help.</p>`;
   if (s.pull) return html`<p class="advice">Consumers pull its work${a.for_80 > 0 && `, and take ${time(a.service)} for each`}. How many there are, the program decides.</p>`;
