@@ -492,6 +492,12 @@ func TestWhatWaitsOrIsRefusedIsNotDenied(t *testing.T) {
 	ship.Suspend(bus.Hold{By: "ann"})
 	defer ship.Resume("ann")
 	assert.Contains(t, p.once("Suspended by ann"), "ship is suspended", "pay does work")
+	s.bus.Pause(bus.Hold{By: "ann"})
+	p.press("ship")
+	p.shows("Suspended by ann since")
+	p.shows("Admission is paused by ann")
+	p.press("Resume")
+	assert.NotRegexp(t, `(?m)(by ann|ann has held it)( since [^\n]*\d)?: ?(\.|$)`, p.once("ann has held it"), "a hold without a reason")
 }
 
 func TestAPauseHasNoBottleneck(t *testing.T) {

@@ -3,7 +3,7 @@
 import { html, render, useEffect, useLayoutEffect, useRef, useState } from './vendor/preact.js';
 import { get, setToken } from './api.js';
 import { Dialog, ask, lift } from './dialog.js';
-import { at, time } from './format.js';
+import { at, because, time } from './format.js';
 import { overall } from './health.js';
 import { Changes } from './history.js';
 import { Letters } from './letters.js';
@@ -81,7 +81,7 @@ const pause = (bus) => ask({
 
 function Holds({ bus }) {
   return (bus.holds ?? []).map((h) => html`<p class="banner bad" key=${h.by}>
-    <span><b>Admission is paused</b> by ${h.by} since ${at(h.since)}: ${h.why}${h.until && `, until ${at(h.until)}`}</span>
+    <span><b>Admission is paused</b> by ${h.by} since ${at(h.since)}${because(h)}${h.until && `, until ${at(h.until)}`}</span>
     ${canWrite() && html`<button onClick=${() => lift(h, 'Resume admission', 'v1/bus', 'The hold is lifted.')}>Resume</button>`}
   </p>`);
 }

@@ -3,7 +3,7 @@
 
 import { html, useEffect, useLayoutEffect, useRef, useState } from './vendor/preact.js';
 import { newKey, send, setToken } from './api.js';
-import { at, goDuration, seconds, time, value } from './format.js';
+import { at, because, goDuration, seconds, time, value } from './format.js';
 import { close, model, stillSignedIn, tell } from './model.js';
 
 let open = null; // the write that is asked about
@@ -27,7 +27,7 @@ export function ask(spec) {
 // lift ends a hold of the bus or a stage, whoever made it.
 export const lift = (h, title, path, done) => ask({
   title, verb: 'Resume', method: 'POST', path: path + '/resume', body: { holder: h.by }, done,
-  text: `${h.by} has held it since ${at(h.since)}: ${h.why}.`,
+  text: `${h.by} has held it since ${at(h.since)}${because(h)}.`,
 });
 
 export function say(text, undo) {

@@ -71,4 +71,7 @@ export function ago(t, now = Date.now()) {
 // value shows a setting's value.
 export const value = (v) => (typeof v === 'number' ? whole.format(v) === 'NaN' ? '?' : String(v) : String(v));
 
+// because is the reason of a hold as the end of a sentence. The program need not give one.
+export const because = (hold) => (hold.why ? ': ' + hold.why : '');
+
 export const plural = (n, one, many = one + 's') => count(n) + ' ' + (n === 1 ? one : many);

@@ -1,6 +1,6 @@
 // Is it healthy, and if not, what is wrong where? The worst comes first.
 
-import { count, perSecond, plural, seconds, share, time } from './format.js';
+import { because, count, perSecond, plural, seconds, share, time } from './format.js';
 import { refusals, why, whyEnded } from './words.js';
 
 const rank = { bad: 2, warn: 1, ok: 0 };
@@ -16,7 +16,7 @@ export function judge(s, r, point, held = []) {
   const forLoad = refused.filter((x) => refusals[x.why].load).reduce((n, x) => n + x.rate, 0); // only that has a bottleneck
   if (s.suspended) {
     const h = s.holds?.[0];
-    note('bad', (h ? `Suspended by ${h.by}: ${h.why}.` : 'Suspended.') + ` ${plural(s.depth, 'envelope')} ${s.depth === 1 ? 'waits' : 'wait'}.`, 1e9);
+    note('bad', (h ? `Suspended by ${h.by}${because(h)}.` : 'Suspended.') + ` ${plural(s.depth, 'envelope')} ${s.depth === 1 ? 'waits' : 'wait'}.`, 1e9);
   }
   if (sum > 0) {
     note('bad', `Refuses ${perSecond(sum)}, ${share(sum / (sum + r.in))} of what comes: ${refused.map((x) => why(x.why)).join('; ')}.`, sum);

@@ -4,7 +4,7 @@ import { html, useMemo, useState } from './vendor/preact.js';
 import { get, pathOf } from './api.js';
 import { Chart } from './chart.js';
 import { ask, lift } from './dialog.js';
-import { at, count, perSecond, plural, share, time } from './format.js';
+import { at, because, count, perSecond, plural, share, time } from './format.js';
 import { uneven } from './health.js';
 import { Settings, useSettings } from './knobs.js';
 import { canWrite, courseOf, isTopic, model } from './model.js';
@@ -22,7 +22,7 @@ export function Stage({ name, of }) {
     <a class="back" href="#/">← All stages</a>
     <div class="head"><h2 id="stage"><${Mark} level=${health.level} />${name}</h2><${Suspend} name=${name} path=${path} s=${s} /></div>
     ${health.notes.map((n) => html`<p class=${'say ' + n.level}>${n.text}</p>`)}
-    ${(s.holds ?? []).map((h) => html`<p class="note bad" key=${h.by}>Suspended by ${h.by} since ${at(h.since)}: ${h.why}${h.until && `, until ${at(h.until)}`}</p>`)}
+    ${(s.holds ?? []).map((h) => html`<p class="note bad" key=${h.by}>Suspended by ${h.by} since ${at(h.since)}${because(h)}${h.until && `, until ${at(h.until)}`}</p>`)}
     <${Advice} advice=${advice} of=${of} set=${(n) => setDraft({ ...draft, '': { ...draft[''], concurrency: n } })} />
     <${Heat} s=${s} shards=${model.now.bus.shards} />
     <${Settings} name=${name} of=${settings} draft=${draft} setDraft=${setDraft} />
