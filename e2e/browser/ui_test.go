@@ -436,8 +436,9 @@ func serveBriskly(t *testing.T, b *bus.Bus, latest map[string]api.Point) string 
 	mux.HandleFunc("/v1/recent", func(w http.ResponseWriter, _ *http.Request) {
 		assert.NoError(t, json.NewEncoder(w).Encode(api.Recent{Points: []api.Point{}, Latest: latest}))
 	})
+	began := time.Now()
+	var readings atomic.Int64 // of all streams: a page that was kept waiting connects again
 	mux.HandleFunc("/v1/events", func(w http.ResponseWriter, r *http.Request) {
-		at := time.Now()
 		for tick := time.Tick(50 * time.Millisecond); r.Context().Err() == nil; <-tick {
 			answer := httptest.NewRecorder()
 			ask := r.Clone(r.Context())
@@ -445,8 +446,7 @@ func serveBriskly(t *testing.T, b *bus.Bus, latest map[string]api.Point) string 
 			a.ServeHTTP(answer, ask)
 			var stats api.Stages
 			assert.NoError(t, json.Unmarshal(answer.Body.Bytes(), &stats))
-			at = at.Add(time.Millisecond)
-			stats.At = at
+			stats.At = began.Add(time.Duration(readings.Add(1)) * time.Millisecond)
 			data, err := json.Marshal(stats)
 			assert.NoError(t, err)
 			_, _ = fmt.Fprintf(w, "event: stats\ndata: %s\n\n", data)
