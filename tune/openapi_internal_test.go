@@ -184,12 +184,38 @@ func (g *generator) operation(r *route, o *operation) object {
 	if r.stream == nil {
 		content = object{api.TypeJSON: object{"schema": g.schema(reflect.TypeOf(o.out))}}
 	}
-	answers := object{"200": object{"description": "Done.", "content": content}, "default": object{
+	done := object{"description": "Done.", "content": content}
+	if h := headersOf(r, o); h != nil {
+		done["headers"] = h
+	}
+	refused := object{
 		"description": "Refused; reason says why.",
 		"content":     object{api.TypeProblem: object{"schema": g.schema(reflect.TypeFor[api.Problem]())}},
-	}}
-	out["responses"] = answers
+	}
+	if r.role == Write {
+		refused["headers"] = object{"Retry-After": header("integer", "The retry_wait of the problem, if it has one, in whole seconds.")}
+	}
+	out["responses"] = object{"200": done, "default": refused}
 	return out
+}
+
+func header(kind, text string) object {
+	return object{"schema": object{"type": kind}, "description": text}
+}
+
+// headersOf returns those that an operation answers with when it is done.
+func headersOf(r *route, o *operation) object {
+	switch o.out.(type) {
+	case api.BusDetail, api.StageDetail, api.Resource, api.Written:
+		return object{"ETag": required(header("string", "The version of the settings, in quotes; for If-Match."))}
+	}
+	if r.stream == nil {
+		return nil
+	}
+	return object{
+		api.HeaderStart: required(header("string", "Tells this start of the program from others; to be sent back beside Last-Event-ID.")),
+		api.HeaderAfter: required(header("integer", "The id behind which the stream begins: the Last-Event-ID until a change has come.")),
+	}
 }
 
 func (g *generator) schema(t reflect.Type) object {

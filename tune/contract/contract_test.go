@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"maps"
+	"net/http"
 	"net/http/httptest"
 	"slices"
 	"strconv"
@@ -101,6 +102,27 @@ func (d description) holds(t *testing.T, text string, at ...string) {
 	require.NoError(t, schema.Validate(v), "%s: %s", at, text)
 }
 
+// names checks that the place below the paths has the headers that were sent, but for those
+// that are for proxies and browsers, and requires no other.
+func (d description) names(t *testing.T, sent http.Header, at ...string) {
+	t.Helper()
+	described := d.paths
+	for _, s := range at {
+		described, _ = described[s].(map[string]any)
+	}
+	rest := sent.Clone()
+	for name, h := range described {
+		if h.(map[string]any)["required"] == true {
+			require.NotEmpty(t, sent.Get(name), "%s: %s", at, name)
+		}
+		rest.Del(name)
+	}
+	for _, name := range []string{"Content-Type", "Content-Length", "Cache-Control", "X-Content-Type-Options", "X-Accel-Buffering"} {
+		rest.Del(name)
+	}
+	require.Empty(t, rest, "%s", at)
+}
+
 func TestTheServerKeepsToItsDescription(t *testing.T) {
 	a, letter, inFlight := program(t)
 	send := func(method, path, body string) *httptest.ResponseRecorder {
@@ -141,6 +163,7 @@ func TestTheServerKeepsToItsDescription(t *testing.T) {
 		if status != 200 {
 			code = "default"
 		}
+		d.names(t, w.Header(), path, method, "responses", code, "headers")
 		if kind != "text/event-stream" {
 			d.holds(t, w.Body.String(), "paths", path, method, "responses", code, "content", kind, "schema")
 			return
@@ -169,4 +192,5 @@ func TestTheServerKeepsToItsDescription(t *testing.T) {
 	}
 	check("get", "/v1/stages/{name}", 404, "none", "")
 	check("patch", "/v1/stages/{name}", 422, "parse", set(`{"concurrency":10}`))
+	check("patch", "/v1/stages/{name}", 409, "parse", `{"actor":"b","reason":"r","settings":{"concurrency":4}}`)
 }
