@@ -224,18 +224,26 @@ func (a *API) getHistory(c *call) (any, *api.Problem) {
 
 const maxPage = 1000
 
+// afterOf reads the query parameter after.
+func afterOf(c *call) (uint64, *api.Problem) {
+	v := c.URL.Query().Get("after")
+	if v == "" {
+		return 0, nil
+	}
+	n, err := strconv.ParseUint(v, 10, 64)
+	if err != nil {
+		return 0, withFaults(http.StatusBadRequest, api.Invalid, "bad query", []api.Fault{{Field: "after", Value: clip(v), Bound: "must be a number of a page"}})
+	}
+	return n, nil
+}
+
 // paging reads the query parameters after and limit (1 to 1000, default 100).
 func paging(c *call) (after uint64, limit int, p *api.Problem) {
-	limit = 100
-	q := c.URL.Query()
-	if v := q.Get("after"); v != "" {
-		n, err := strconv.ParseUint(v, 10, 64)
-		if err != nil {
-			return 0, 0, withFaults(http.StatusBadRequest, api.Invalid, "bad query", []api.Fault{{Field: "after", Value: clip(v), Bound: "must be a number of a page"}})
-		}
-		after = n
+	if after, p = afterOf(c); p != nil {
+		return 0, 0, p
 	}
-	if v := q.Get("limit"); v != "" {
+	limit = 100
+	if v := c.URL.Query().Get("limit"); v != "" {
 		n, err := strconv.Atoi(v)
 		if err != nil || n < 1 || n > maxPage {
 			return 0, 0, withFaults(http.StatusBadRequest, api.Invalid, "bad query", []api.Fault{{Field: "limit", Value: clip(v), Bound: "must be from 1 to 1000"}})

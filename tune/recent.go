@@ -184,7 +184,7 @@ func (r *recorder) sinceLocked(t *trail, after uint64) []api.Point {
 // getRecent returns the course of the bus with the latest point of each stage,
 // or that of one stage.
 func (a *API) getRecent(c *call) (any, *api.Problem) {
-	after, _, p := paging(c)
+	after, p := afterOf(c)
 	if p != nil {
 		return nil, p
 	}

@@ -114,3 +114,14 @@ func TestRecentShowsHandlersOfLongCallsAsBusy(t *testing.T) {
 		bustest.Drain(t, b)
 	})
 }
+
+func TestRecentTakesNoLimit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a := newAPI(t, newBus(t), tune.Options{})
+		time.Sleep(16 * time.Second)
+		for _, path := range []string{"/v1/recent", "/v1/stages/parse/recent"} {
+			require.Len(t, recent(t, a, path+"?limit=0").Points, 3, "an error would name bounds of what has no effect")
+			problemOf(t, do(a, "GET", path+"?after=x", ""), 400, api.Invalid)
+		}
+	})
+}
