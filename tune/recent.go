@@ -92,7 +92,7 @@ func (r *recorder) take() {
 		in: perSecond(now.Accepted, old.Accepted, secs), out: perSecond(now.Completed, old.Completed, secs),
 		refused: perSecond(sum(&now.Refused), sum(&old.Refused), secs),
 		failed:  perSecond(now.DeadLettered+now.Abandoned+sum(&now.Dropped), old.DeadLettered+old.Abandoned+sum(&old.Dropped), secs),
-		depth:   int(min(now.Pending, math.MaxInt32)), inFlight: now.Handlers,
+		depth:   int(min(now.Pending, math.MaxInt32)),
 	}
 	for i := range now.Stages {
 		s := &now.Stages[i]
@@ -108,6 +108,9 @@ func (r *recorder) take() {
 		p := sampleOf(s, was, secs)
 		t.ring[slot] = p
 		whole.concurrency += p.concurrency
+		if s.Delivery != bus.PubSub { // what a topic has under way is counted by its subscribers
+			whole.inFlight += p.inFlight
+		}
 		whole.wait, whole.service, whole.used = max(whole.wait, p.wait), max(whole.service, p.service), max(whole.used, p.used)
 	}
 	m.whole.ring[slot] = whole

@@ -125,3 +125,28 @@ func TestRecentTakesNoLimit(t *testing.T) {
 		}
 	})
 }
+
+func TestRecentOfTheBusHasAllThatIsInFlightOnce(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		g := bustest.NewGate()
+		defer g.Open()
+		news, err := b.Stage("news", bus.StageConfig{Delivery: bus.PubSub})
+		require.NoError(t, err)
+		_, err = news.Subscribe("mail", bus.StageConfig{}, bus.LagWait, g.Handler(func(context.Context, *bus.Envelope) error { return nil }))
+		require.NoError(t, err)
+		pulled, err := b.Stage("pulled", bus.StageConfig{Pull: true})
+		require.NoError(t, err)
+		bustest.Start(t, b)
+		a := newAPI(t, b, tune.Options{})
+		defer a.Close()
+		require.NoError(t, news.Publish(t.Context(), &bus.Envelope{}))
+		require.NoError(t, pulled.Publish(t.Context(), &bus.Envelope{}))
+		lease, err := pulled.Receive(t.Context())
+		require.NoError(t, err)
+		time.Sleep(6 * time.Second)
+		r := recent(t, a, "/v1/recent")
+		require.NoError(t, lease.Ack())
+		require.Equal(t, 1, r.Latest["news"].InFlight)
+		require.Equal(t, 2, r.Points[0].InFlight, "one with the subscriber, one with the consumer")
+	})
+}

@@ -283,13 +283,13 @@ const (
 type Point struct {
 	Seq         uint64    `json:"seq"` // rises by 1
 	At          time.Time `json:"at"`
-	In          float64   `json:"in"`      // entered; of the bus: accepted
-	Out         float64   `json:"out"`     // completed or gone to the next stage
-	Refused     float64   `json:"refused"` // publishes
-	Failed      float64   `json:"failed"`  // dead-lettered, dropped or abandoned
-	Depth       int       `json:"depth"`   // at the end; of the bus: pending
-	InFlight    int       `json:"in_flight"`
-	Concurrency int       `json:"concurrency"`
+	In          float64   `json:"in"`          // entered; of the bus: accepted
+	Out         float64   `json:"out"`         // completed or gone to the next stage
+	Refused     float64   `json:"refused"`     // publishes
+	Failed      float64   `json:"failed"`      // dead-lettered, dropped or abandoned
+	Depth       int       `json:"depth"`       // at the end; of the bus: pending
+	InFlight    int       `json:"in_flight"`   // at the end; of the bus: the sum of its stages that are no topics
+	Concurrency int       `json:"concurrency"` // of the bus: the sum of its stages
 	Utilisation float64   `json:"utilisation"` // of the concurrency, 0 to 1, with calls of several seconds at the end; of the bus: the highest of its stages
 	WaitP99     string    `json:"wait_p99"`    // of what was started; if nothing was, what the oldest has waited; of the bus: the longest of its stages
 	Service     string    `json:"service"`     // mean time of a handler call; of the bus: the longest of its stages
