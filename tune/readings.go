@@ -19,6 +19,7 @@ type readings struct {
 	bus    *bus.Bus
 	clock  *clock.Clock
 	writes atomic.Uint64 // what was read before the last one is old
+	turns  atomic.Uint64 // beginnings and ends of readings, whose order a coarse clock does not tell
 
 	whole shared[reading]
 	// Of *shared[bus.StageStats] by *bus.Stage, for those that were asked for alone.
@@ -35,10 +36,13 @@ type reading struct {
 type moment struct {
 	at     int64
 	writes uint64
+	turn   uint64 // of readings.turns; 0 is before all
 }
 
+func (m moment) before(o moment) bool { return m.at < o.at || m.writes < o.writes || m.turn < o.turn }
+
 func (r *readings) ago(d time.Duration) moment {
-	return moment{max(1, r.clock.Now()-int64(d)), r.writes.Load()}
+	return moment{at: max(1, r.clock.Now()-int64(d)), writes: r.writes.Load()}
 }
 
 // look calls f with a reading that is not older, and not from before a write. f must not
@@ -59,21 +63,27 @@ func (r *readings) lookAt(s *bus.Stage, f func(*bus.StageStats)) {
 		known, _ = r.stages.LoadOrStore(s, new(shared[bus.StageStats]))
 	}
 	own, _ := known.(*shared[bus.StageStats])
-	// The newer of the two, or counters would go back from one answer to the next.
-	for since := r.ago(readingLasts); !r.useOfWhole(s, own.orLater(since), f) && !own.use(since, f); {
+	for since := r.ago(readingLasts); !r.useEither(s, own, since, f); {
 		<-own.ask(r, s.ReadStats)
 	}
 }
 
-func (r *readings) useOfWhole(s *bus.Stage, since moment, f func(*bus.StageStats)) (found bool) {
-	r.whole.use(since, func(all *reading) {
-		for i := 0; i < len(all.Stages) && !found; i++ {
-			if found = all.Stages[i].Name == s.Name(); found {
-				f(&all.Stages[i])
+// useEither keeps counters from going back from one answer to the next. The reading of the whole goes first, since
+// lists are answered with it. The stage's own counts only between two of those: of readings that overlap, either may be the newer.
+func (r *readings) useEither(s *bus.Stage, own *shared[bus.StageStats], since moment, f func(*bus.StageStats)) bool {
+	all := &r.whole.latest
+	all.RLock()
+	defer all.RUnlock()
+	if !all.begun.before(since) {
+		for i := range all.reading.Stages {
+			if st := &all.reading.Stages[i]; st.Name == s.Name() {
+				f(st)
+				return true
 			}
 		}
-	})
-	return found
+	}
+	since.turn = all.ended
+	return own.use(since, f)
 }
 
 // shared is the latest reading of one thing.
@@ -82,6 +92,7 @@ type shared[T any] struct {
 		sync.RWMutex
 		reading T
 		begun   moment
+		ended   uint64 // of readings.turns
 	}
 	next struct {
 		sync.Mutex
@@ -89,19 +100,11 @@ type shared[T any] struct {
 	}
 }
 
-// orLater returns m, or when the reading was begun if that is later.
-func (s *shared[T]) orLater(m moment) moment {
-	s.latest.RLock()
-	defer s.latest.RUnlock()
-	m.at = max(m.at, s.latest.begun.at)
-	return m
-}
-
 func (s *shared[T]) use(since moment, f func(*T)) bool {
 	l := &s.latest
 	l.RLock()
 	defer l.RUnlock()
-	if l.begun.at < since.at || l.begun.writes < since.writes {
+	if l.begun.before(since) {
 		return false
 	}
 	f(&l.reading)
@@ -123,7 +126,9 @@ func (s *shared[T]) take(r *readings, read func(*T)) {
 	l := &s.latest
 	l.Lock()
 	l.begun = r.ago(0)
+	l.begun.turn = r.turns.Add(1)
 	read(&l.reading)
+	l.ended = r.turns.Add(1)
 	l.Unlock()
 	s.next.Lock()
 	defer s.next.Unlock()
