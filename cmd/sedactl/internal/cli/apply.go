@@ -248,7 +248,8 @@ func takeBack(ctx context.Context, s *session, writes []*resourceWrite) error {
 }
 
 // undo writes the old values, also those that are the same: that ends a hold or lease on
-// them. It ends one that the actor had before as well, which is therefore made anew.
+// them. One from before has ended as well, and is therefore made anew: the actor's own, or the lease
+// of a controller, whose number would stay for ever if it is gone.
 func (w *resourceWrite) undo(ctx context.Context, s *session) error {
 	const why = "taken back: another part of the file was refused"
 	old := maps.Clone(w.settings)
@@ -264,7 +265,7 @@ func (w *resourceWrite) undo(ctx context.Context, s *session) error {
 	}
 	for _, name := range slices.Sorted(maps.Keys(old)) {
 		o := w.was[name].Owner
-		if o == nil || o.Actor != s.actor { // a controller takes its lease again
+		if o == nil {
 			continue
 		}
 		left, _ := time.ParseDuration(o.Left) // else the least that there is
@@ -272,7 +273,11 @@ func (w *resourceWrite) undo(ctx context.Context, s *session) error {
 		if o.Kind == "lease" {
 			t.hold, t.lease = "", t.hold
 		}
-		if done, err = s.client.Write(ctx, w.resource, done.Version, t.write(s, map[string]json.RawMessage{name: old[name]})); err != nil {
+		again := t.write(s, map[string]json.RawMessage{name: old[name]})
+		if o.Actor != s.actor {
+			again.Actor, again.Reason = o.Actor, "given back by "+s.actor+": another part of the file was refused"
+		}
+		if done, err = s.client.Write(ctx, w.resource, done.Version, again); err != nil {
 			return err
 		}
 	}

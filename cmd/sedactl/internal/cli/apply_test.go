@@ -104,6 +104,19 @@ func TestApplyTakesBackItsHolds(t *testing.T) {
 	assert.Regexp(t, `hop_timeout +7s .*\(hold\) for (2h|1h59m).*, then the default again`, parse, "the hold from before")
 }
 
+// Without its lease the number of a controller that is gone would stay for ever.
+func TestApplyGivesBackTheLeaseThatItsHoldTookOver(t *testing.T) {
+	t.Parallel()
+	_, _, call := serveTwo(t, 0, true)
+	require.Zero(t, call("", "set", "parse", "concurrency=7", "--actor", "agent", "--lease", "2h", "--on-expiry", "revert", "-m", "before").code)
+	const file = "stages: {parse: {capacity: 9, concurrency: 3}, store: {capacity: 9}}"
+	got := call(file, "apply", "-f", "-", "--actor", "ann", "--hold", "30m", "-m", "test")
+	require.Equal(t, ExitConflict, got.code, got.errors)
+	require.Contains(t, got.errors, "nothing was changed")
+	assert.Regexp(t, `concurrency +7 .*agent \(lease\) for (2h|1h59m).*, then the default again`, call("", "get", "parse").out)
+	assert.Contains(t, call("", "history").out, "given back by ann")
+}
+
 // The code of a conflict tells a script that nothing was changed.
 func TestApplyThatCannotBeTakenBackFails(t *testing.T) {
 	t.Parallel()
