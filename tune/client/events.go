@@ -41,8 +41,8 @@ const (
 //
 // When the stream breaks, the loop gets the error and, if it goes on, a new
 // stream that repeats no change and misses none that the server remembers, also if
-// the program was started anew. An error that a new stream cannot mend ends the
-// loop, as does the end of ctx, of which nothing is told.
+// the program was started anew; so it goes on after [api.Closed], too. An error that
+// a new stream cannot mend ends the loop, as does the end of ctx, of which nothing is told.
 func (c *Client) Events(ctx context.Context, after string) iter.Seq2[Event, error] {
 	return func(yield func(Event, error) bool) {
 		at := place{after: after}
@@ -54,7 +54,11 @@ func (c *Client) Events(ctx context.Context, after string) iter.Seq2[Event, erro
 			if errors.Is(err, errEnough) || ctx.Err() != nil {
 				return
 			}
-			if pause, again := comeAgain(err, wait); !yield(Event{}, err) || !again || !sleep(ctx, pause) {
+			pause, again := comeAgain(err, wait)
+			if p, ok := errors.AsType[*api.Problem](err); ok && p.Reason == api.Closed {
+				again = true // the program is ending, and another may follow
+			}
+			if !yield(Event{}, err) || !again || !sleep(ctx, pause) {
 				return
 			}
 		}

@@ -31,6 +31,12 @@ type streams struct {
 func (s *streams) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	s.from = append(s.from, r.Header.Get("Last-Event-ID"))
 	n := len(s.from)
+	if n > len(s.texts)+1 {
+		w.Header().Set("Content-Type", api.TypeProblem)
+		w.WriteHeader(http.StatusUnauthorized)
+		_, _ = io.WriteString(w, `{"status":401,"reason":"unauthorized","detail":"no token"}`)
+		return
+	}
 	if n > len(s.texts) {
 		w.Header().Set("Content-Type", api.TypeProblem)
 		w.WriteHeader(http.StatusServiceUnavailable)
@@ -74,8 +80,10 @@ func TestEventsGoOnWhereTheyBroke(t *testing.T) {
 				got = append(got, e.Kind+string(e.Data))
 			}
 		}
-		assert.Equal(t, []string{"stats", "change7", "broken", "change8", "colourred", "broken", "lost3", "stateclosed", "broken", "closed: the bus is closed"}, got)
-		assert.Equal(t, []string{"5", "7", "8", "8"}, s.from)
+		assert.Equal(t, []string{
+			"stats", "change7", "broken", "change8", "colourred", "broken", "lost3", "stateclosed", "broken", "closed: the bus is closed", "unauthorized: no token",
+		}, got)
+		assert.Equal(t, []string{"5", "7", "8", "8", "8"}, s.from)
 	})
 }
 
@@ -194,5 +202,33 @@ func TestEventsOfWhatIsNoAPI(t *testing.T) {
 			n++
 		}
 		assert.Equal(t, 1, n)
+	})
+}
+
+// A program closes its API before its server, which answers "closed" meanwhile.
+func TestEventsGoOnAfterAnOrderlyEnd(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var serving atomic.Pointer[tune.API]
+		serving.Store(newAPI(t, newBus(t), tune.Options{}))
+		c, _ := serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { serving.Load().ServeHTTP(w, r) }), client.Config{})
+		ctx, cancel := contextWithTimeout(t, time.Minute)
+		defer cancel()
+		restarted, got := false, ""
+		for e, err := range c.Events(ctx, "") {
+			if e.Change != nil {
+				got = string(e.Change.Changes[0].To)
+				break
+			}
+			if p, ok := errors.AsType[*api.Problem](err); ok && p.Reason == api.Closed {
+				restarted = true
+				serving.Store(newAPI(t, newBus(t), tune.Options{}))
+				_, err := c.Write(ctx, "stages/parse", 0, person(`{"concurrency":4}`))
+				require.NoError(t, err)
+			}
+			if !restarted {
+				serving.Load().Close()
+			}
+		}
+		assert.Equal(t, "4", got)
 	})
 }

@@ -124,7 +124,7 @@ a document that begins with ---.`,
 		var last error
 		for e, err := range s.client.Events(ctx, after) {
 			if last = err; err != nil {
-				if text := firstLine(err); errors.Is(err, client.ErrUnreachable) && text != trouble {
+				if text := firstLine(err); goesOn(err) && text != trouble {
 					trouble = text // once, however long it lasts
 					say(env.Stderr, "sedactl: %s; trying again\n", text)
 				}
@@ -146,6 +146,12 @@ a document that begins with ---.`,
 		}
 		return last
 	})
+}
+
+// goesOn says whether a stream of events is asked for again after err, for as long as that lasts.
+func goesOn(err error) bool {
+	p, ok := errors.AsType[*api.Problem](err)
+	return ok && p.Reason == api.Closed || errors.Is(err, client.ErrUnreachable)
 }
 
 // event prints one event of the stream.
