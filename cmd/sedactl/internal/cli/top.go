@@ -24,6 +24,7 @@ const (
 	goHome      = "\x1b[H"
 
 	resizeEvery = 250 * time.Millisecond // how soon another size of the terminal is seen
+	followAgain = 2 * time.Second
 	maxOrders   = 64
 	topReason   = "changed in sedactl top"
 )
@@ -183,14 +184,21 @@ func (l *live) readKeys(ctx context.Context) {
 	}
 }
 
-// follow ends with ctx.
+// follow ends with ctx. Whether an error is the end, the loop decides: the client gives up at more of them.
 func (l *live) follow(ctx context.Context) {
-	for e, err := range l.s.client.Events(ctx, "") {
-		if e.Stats == nil && err == nil {
-			continue
+	for {
+		for e, err := range l.s.client.Events(ctx, "") {
+			if e.Stats == nil && err == nil {
+				continue
+			}
+			select {
+			case l.news <- news{e.Stats, err}:
+			case <-ctx.Done():
+				return
+			}
 		}
 		select {
-		case l.news <- news{e.Stats, err}:
+		case <-time.After(followAgain):
 		case <-ctx.Done():
 			return
 		}

@@ -1,0 +1,71 @@
+package cli
+
+import (
+	"io"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/internal/pipes"
+	"github.com/sedabus/seda/tune"
+	"github.com/sedabus/seda/tune/client"
+)
+
+// topOf runs top in a bubble on a bus with the stage parse, whose API stands behind front. It types
+// one group of keys each ten seconds, and returns the concurrency a minute after the end.
+func topOf(t *testing.T, front func(w http.ResponseWriter, r *http.Request, a *tune.API), keys ...string) (concurrency int, err error) {
+	t.Helper()
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		parse := bustest.Stage(t, b, "parse", bus.StageConfig{Concurrency: 1}, nil)
+		bustest.Start(t, b)
+		a, e := tune.New(b, tune.Options{Open: true, Bounds: map[string]tune.Bound{"concurrency": {Max: 3}}})
+		require.NoError(t, e)
+		defer a.Close()
+		ln, srv := pipes.Listen(), &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { front(w, r, a) })}
+		go func() { _ = srv.Serve(ln) }() // ends with the test
+		defer func() { assert.NoError(t, srv.Close()) }()
+		c, e := client.New(client.Config{Dial: ln.Dial})
+		require.NoError(t, e)
+		defer c.Close()
+		in, typed := io.Pipe()
+		defer func() { assert.NoError(t, in.Close()) }()
+		go func() {
+			for _, k := range keys {
+				time.Sleep(10 * time.Second)
+				_, _ = io.WriteString(typed, k) // top may have ended
+			}
+		}()
+		env := &Env{
+			Stdin: in, Stdout: io.Discard,
+			Size: func(io.Writer) (int, int, bool) { return 100, 30, true },
+			Raw:  func() (func(), error) { return func() {}, nil },
+		}
+		err = runTop(t.Context(), &session{env: env, client: c, actor: "ann", form: formTable}, nil)
+		synctest.Wait()
+		time.Sleep(time.Minute)
+		concurrency = parse.Config().Concurrency
+	})
+	return concurrency, err
+}
+
+func TestTopDoesWhatItSaysAndTriesAgain(t *testing.T) {
+	t.Parallel()
+	var asked atomic.Int64
+	concurrency, err := topOf(t, func(w http.ResponseWriter, r *http.Request, a *tune.API) {
+		if strings.HasSuffix(r.URL.Path, "/events") && asked.Add(1) == 1 {
+			w.WriteHeader(http.StatusNotFound) // a proxy that has no route while the program is away
+			return
+		}
+		a.ServeHTTP(w, r)
+	}, "+", "q")
+	require.NoError(t, err)
+	assert.Equal(t, 2, concurrency, "without a reading there is no stage to change")
+}
