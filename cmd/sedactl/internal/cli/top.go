@@ -34,7 +34,8 @@ func newTop(env *Env) *cobra.Command {
 		Use:   "top",
 		Short: "Shows all stages live, and changes them by key",
 		Long: `Shows all stages live: sort and filter them, change their concurrency, suspend and
-resume them by key. The key ? lists the keys.`,
+resume them by key. The key ? lists the keys. The key q waits for changes that are
+under way; a second q, or Ctrl-C, does not.`,
 		Example: "  sedactl top --server prod",
 		Args:    atMost(0),
 	}, runTop)
@@ -48,8 +49,18 @@ type live struct {
 	keys   chan []byte
 	news   chan news
 	orders chan top.Order // one after the other, so that the last one counts
-	told   chan string
+	told   chan outcome
 	heard  time.Time // of the last reading
+
+	pending int     // orders whose outcome is not known
+	leaving bool    // the user has had enough, and waits for them
+	refused []error // since then: the screen that would tell is about to go
+}
+
+// outcome is what came of an order.
+type outcome struct {
+	text string
+	err  error
 }
 
 // news is a reading or why there is none.
@@ -78,7 +89,7 @@ func runTop(ctx context.Context, s *session, _ []string) (err error) {
 			err = e
 		}
 	}()
-	l := &live{s: s, keys: make(chan []byte), news: make(chan news), orders: make(chan top.Order, maxOrders), told: make(chan string)}
+	l := &live{s: s, keys: make(chan []byte), news: make(chan news), orders: make(chan top.Order, maxOrders), told: make(chan outcome)}
 	if l.screen, err = table.NewScreen(s.env.Stdout, s.colour); err != nil {
 		return err
 	}
@@ -95,7 +106,7 @@ func (l *live) run(ctx context.Context) error {
 	go l.obey(ctx)
 	resize := time.NewTicker(resizeEvery)
 	defer resize.Stop()
-	for {
+	for !l.leaving || l.pending > 0 {
 		width, height, ok := l.s.env.Size(l.s.env.Stdout)
 		if !ok {
 			return errNoTerminal
@@ -113,27 +124,59 @@ func (l *live) run(ctx context.Context) error {
 				return n.err
 			}
 			l.take(n)
-		case text := <-l.told:
-			l.model.Told(text)
+		case o := <-l.told:
+			l.settle(o)
 		case sent, open := <-l.keys:
 			if !open {
 				return errNoTerminal
 			}
 			if l.press(sent) {
-				return nil
+				return l.end()
 			}
 		}
 	}
+	return l.end()
 }
 
-var errNoTerminal = errors.New("the terminal is gone")
+// end tells of the orders of which the screen has not.
+func (l *live) end() error {
+	if l.pending > 0 {
+		return &failure{errors.Join(append(l.refused, errUnderWay)...), ExitCut}
+	}
+	if len(l.refused) > 0 {
+		return &failure{errors.Join(l.refused...), codeOf(l.refused[0])}
+	}
+	return nil
+}
 
-// press gives keys to the model, and returns true when the user has had enough.
+func (l *live) settle(o outcome) {
+	l.pending--
+	switch {
+	case l.leaving && o.err != nil:
+		l.refused = append(l.refused, explained(o.err))
+	case l.leaving:
+	case o.err != nil:
+		l.model.Told(strings.Join(strings.Fields(explained(o.err).Error()), " "))
+	default:
+		l.model.Told(o.text)
+	}
+}
+
+var (
+	errNoTerminal = errors.New("the terminal is gone")
+	errUnderWay   = errors.New("changes were still under way; sedactl history tells which were made")
+)
+
+// press gives keys to the model, and returns true when the user will wait for nothing more.
 func (l *live) press(sent []byte) bool {
 	for _, k := range top.Keys(sent) {
 		switch order := l.model.Key(k); order.Verb {
 		case top.Quit:
-			return true
+			if l.pending == 0 || l.leaving || k == top.Interrupt {
+				return true
+			}
+			l.leaving = true
+			l.model.Told("changes are still under way; another q does not wait for them")
 		case top.Nothing:
 		default:
 			l.order(order)
@@ -208,6 +251,7 @@ func (l *live) follow(ctx context.Context) {
 func (l *live) order(o top.Order) {
 	select {
 	case l.orders <- o:
+		l.pending++
 	default:
 		l.model.Told("the server is slow: earlier changes are still under way")
 	}
@@ -220,9 +264,9 @@ func (l *live) obey(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case o := <-l.orders:
-			text := l.done(ctx, o)
+			text, err := l.done(ctx, o)
 			select {
-			case l.told <- text:
+			case l.told <- outcome{text, err}:
 			case <-ctx.Done():
 				return
 			}
@@ -231,10 +275,8 @@ func (l *live) obey(ctx context.Context) {
 }
 
 // done carries an order out and says what came of it.
-func (l *live) done(ctx context.Context, o top.Order) string {
+func (l *live) done(ctx context.Context, o top.Order) (text string, err error) {
 	c, hold := l.s.client, &api.HoldRequest{Actor: l.s.actor, Reason: topReason}
-	var err error
-	text := ""
 	switch o.Verb {
 	case top.Resize:
 		text = fmt.Sprintf("%s: concurrency %d", o.Stage, o.To)
@@ -252,8 +294,5 @@ func (l *live) done(ctx context.Context, o top.Order) string {
 		}
 	case top.Nothing, top.Quit:
 	}
-	if err != nil {
-		return strings.Join(strings.Fields(explained(err).Error()), " ")
-	}
-	return text
+	return text, err
 }

@@ -69,3 +69,28 @@ func TestTopDoesWhatItSaysAndTriesAgain(t *testing.T) {
 	require.NoError(t, err)
 	assert.Equal(t, 2, concurrency, "without a reading there is no stage to change")
 }
+
+func TestTopDoesNotLeaveOrdersUndoneInSilence(t *testing.T) {
+	t.Parallel()
+	slow := func(w http.ResponseWriter, r *http.Request, a *tune.API) {
+		if r.Method == http.MethodPatch {
+			time.Sleep(time.Second)
+		}
+		a.ServeHTTP(w, r)
+	}
+	concurrency, err := topOf(t, slow, "++q")
+	require.NoError(t, err)
+	assert.Equal(t, 3, concurrency)
+
+	concurrency, err = topOf(t, slow, "c9\rc2\rq")
+	require.ErrorContains(t, err, "must be at most 3", "the screen that would tell is gone")
+	assert.Equal(t, 2, concurrency)
+
+	for _, keys := range []string{"++qq", "++\x03"} {
+		_, err = topOf(t, slow, keys)
+		require.ErrorContains(t, err, "sedactl history tells")
+		var f *failure
+		require.ErrorAs(t, err, &f)
+		assert.Equal(t, ExitCut, f.code)
+	}
+}
