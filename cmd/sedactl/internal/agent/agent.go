@@ -87,6 +87,12 @@ type mark struct {
 	pausing                  int     // retries that are not due yet
 }
 
+// below says that a count has gone back. Any one of them may have overtaken that of a program which ran for a short time.
+func (m *mark) below(old *mark) bool {
+	return m.load.Calls < old.load.Calls || m.load.Arrivals < old.load.Arrivals || m.started < old.started ||
+		m.failed < old.failed || m.retried < old.retried
+}
+
 // look takes one reading and does what follows from it. Only what cannot be
 // mended is an error. A reading that is missing says nothing about the load, so
 // the concurrency stays as it is.
@@ -254,7 +260,7 @@ func (k *keeper) reading(s *api.Stage) *Reading {
 	for len(k.marks) > 1 && now.load.At.Sub(k.marks[1].load.At) >= span {
 		k.marks = k.marks[1:]
 	}
-	if len(k.marks) > 0 && now.load.Calls < k.marks[0].load.Calls {
+	if len(k.marks) > 0 && now.below(&k.marks[len(k.marks)-1]) {
 		k.marks = nil // the program was started anew
 	}
 	k.marks = append(k.marks, now)

@@ -527,3 +527,31 @@ func TestAHistoryThatWasNotToBeHadMakesNoTwin(t *testing.T) {
 		p.run(p.agent("agent", Stage{OfferedLoad: 0.8, Max: 20}), 75*time.Second, constant(5))
 	})
 }
+
+// A program whose calls all failed has ended, and the next has made more when the agent sees it first.
+func TestARestartIsSeenByAnyCountThatGoesBack(t *testing.T) {
+	t.Parallel()
+	counts := func(calls, failed uint64) *api.Stage {
+		all := api.Timing{Count: calls, Seconds: float64(calls) / 100}
+		return &api.Stage{Concurrency: 4, Entered: calls, Delivered: calls, Nacked: failed, Wait: all, Service: all}
+	}
+	for name, before := range map[string][]*api.Stage{
+		"more calls than ever":           {counts(10, 10)},
+		"more calls than a span earlier": {counts(10, 0), counts(900, 0)},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			k := &keeper{}
+			for _, s := range before {
+				k.reading(s)
+				time.Sleep(4 * time.Second)
+			}
+			r := k.reading(counts(500, 0))
+			assert.Zero(t, r.Failing, name)
+			assert.False(t, r.Load.Known, name)
+			time.Sleep(5 * time.Second)
+			r = k.reading(counts(1000, 0))
+			assert.Zero(t, r.Failing, name)
+			assert.InDelta(t, 100, r.Load.Calls, .01, name)
+		})
+	}
+}
