@@ -74,7 +74,8 @@ type Stage struct {
 
 	Min Whole `yaml:"min"` // default 1
 	Max Whole `yaml:"max"` // required
-	// Step bounds a single change; default a doubling up and a half down.
+	// Step bounds a single change; default a doubling up and a half down. A number
+	// outside Min and Max is brought inside at once.
 	Step Whole `yaml:"step"`
 	// UpAfter and DownAfter are how long more handlers must be needed, or fewer do,
 	// before that is done; default 0s and 1m, at most 1h.
