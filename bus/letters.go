@@ -312,13 +312,14 @@ func (ls *Letters) sizeOf(l *Letter) int64 {
 
 // LetterFilter selects dead letters; zero fields match everything.
 type LetterFilter struct {
-	ID     uint64 // the letter of that id alone
-	Stage  string
-	Reason reason.Reason
-	Text   string // is contained in the error text
-	Exact  bool   // Text is the whole error text, also if it is empty
-	After  uint64 // letters behind the one with this Seq, whether it is still there or not: for paging
-	Limit  int    // at most so many; 0 is all, and less than that none
+	ID      uint64 // the letter of that id alone
+	Stage   string
+	Reason  reason.Reason
+	Text    string // is contained in the error text
+	Exact   bool   // Text is the whole error text, also if it is empty
+	After   uint64 // letters behind the one with this Seq, whether it is still there or not: for paging
+	Through uint64 // letters up to the one with this Seq, likewise: spares those that came since one has looked
+	Limit   int    // at most so many; 0 is all, and less than that none
 }
 
 func (f *LetterFilter) matches(l *Letter) bool {
@@ -354,6 +355,9 @@ func (ls *Letters) selectLocked(f LetterFilter) iter.Seq[*storedLetter] {
 		list, n := ls.candidatesLocked(f.ID), 0
 		first := sort.Search(len(list), func(i int) bool { return list[i].Seq > f.After })
 		for _, st := range list[first:] {
+			if f.Through != 0 && st.Seq > f.Through {
+				return
+			}
 			if st.gone || st.away || !f.matches(&st.Letter) {
 				continue
 			}
@@ -405,7 +409,7 @@ type LetterStats struct {
 	Count   int
 	Bytes   int64
 	Oldest  time.Duration // age of the oldest letter
-	Added   uint64        // letters stored so far
+	Added   uint64        // letters stored so far, which is the Seq of the latest
 	Evicted uint64        // of them: evicted by a bound
 	Purged  uint64        // of them: purged
 }

@@ -272,6 +272,20 @@ func TestPagesGoOnWhenTheirLastLetterIsGone(t *testing.T) {
 	})
 }
 
+func TestThroughSparesLaterLettersWhateverHasGone(t *testing.T) {
+	letterBus(t, bus.Config{DeadLetters: bus.LetterBounds{MaxCount: 3}}, func(t *testing.T, b *bus.Bus, s *bus.Stage) {
+		for range 3 {
+			letter(t, s, bus.Envelope{})
+		}
+		seen := bus.LetterFilter{Through: b.Letters().Stats().Added}
+		late := letter(t, s, bus.Envelope{})
+		require.Len(t, b.Letters().List(seen), 2, "the first was evicted")
+		require.Zero(t, b.Letters().Purge(bus.LetterFilter{ID: late, Through: seen.Through}))
+		require.Equal(t, 2, b.Letters().Purge(seen))
+		require.Equal(t, []uint64{late}, idsOf(b.Letters().List(bus.LetterFilter{})))
+	})
+}
+
 func TestDeadLetterStage(t *testing.T) {
 	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
 		var got []bus.Envelope

@@ -15,7 +15,7 @@ import (
 
 func wireLetter(l *bus.Letter) api.Letter {
 	return api.Letter{
-		ID: strconv.FormatUint(l.ID, 10), Stage: l.Stage, From: l.From, Reason: l.Reason.String(), Error: l.Error,
+		ID: strconv.FormatUint(l.ID, 10), Seq: l.Seq, Stage: l.Stage, From: l.From, Reason: l.Reason.String(), Error: l.Error,
 		Attempts: l.Attempts, First: l.First.UTC(), Last: l.Last.UTC(), Slip: l.Slip, Redrives: l.Redrives,
 		Payload: fmt.Sprintf("%T", l.Envelope.Payload),
 	}
@@ -84,7 +84,7 @@ func lettersOf(c *call) (q api.LettersRequest, f bus.LetterFilter, p *api.Proble
 		return q, f, malformed(faults)
 	}
 	f, p = filter(q.Stage, q.Why, q.Text)
-	f.Exact, f.Limit = q.Exact, q.Limit
+	f.Exact, f.Limit, f.Through = q.Exact, q.Limit, q.Through
 	if p != nil || q.ID == "" {
 		return q, f, p
 	}

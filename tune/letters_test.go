@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -87,6 +88,25 @@ func TestAnExactTextIsTheWholeErrorAndTheHistorySaysWhatWent(t *testing.T) {
 			require.Equal(t, c.detail, h.Entries[i].Detail)
 		}
 		require.Zero(t, b.Letters().Stats().Count)
+	})
+}
+
+func TestAPurgeStopsAtTheLetterThatWasSeenLast(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBus(t)
+		a := newAPI(t, b, tune.Options{})
+		s, _ := b.Lookup("parse")
+		require.NoError(t, s.Handle(func(context.Context, *bus.Envelope) error { return bus.DeadLetter("") }))
+		for range 3 {
+			require.NoError(t, s.Publish(t.Context(), &bus.Envelope{}))
+		}
+		synctest.Wait()
+		var page api.Letters
+		require.NoError(t, json.Unmarshal(do(a, "GET", "/v1/letters", "").Body.Bytes(), &page))
+		require.Contains(t, do(a, "GET", "/v1/stages", "").Body.String(), fmt.Sprintf(`"latest_letter":%d}`, page.Letters[2].Seq))
+		body := fmt.Sprintf(`{"actor":"a","reason":"r","through":%d}`, page.Letters[1].Seq)
+		require.Contains(t, do(a, "POST", "/v1/letters/purge", body).Body.String(), `"purged":2`)
+		require.Equal(t, page.Letters[2].Seq, b.Letters().List(bus.LetterFilter{})[0].Seq)
 	})
 }
 

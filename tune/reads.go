@@ -76,7 +76,7 @@ func (a *API) wireBus(s *reading) api.Bus {
 		Name: s.Name, Phase: a.bus.Phase(), Holds: wireHolds(a.bus.Holds()),
 		Accepted: s.Accepted, Completed: s.Completed, Lettered: s.DeadLettered, Abandoned: s.Abandoned, Pending: s.Pending,
 		Dropped: byReason(&s.Dropped), Refused: byReason(&s.Refused),
-		Handlers: s.Handlers, MaxHandlers: s.MaxHandlers, Letters: s.Letters.Count, SheddingOff: !a.bus.Shedding(),
+		Handlers: s.Handlers, MaxHandlers: s.MaxHandlers, Letters: s.Letters.Count, LatestLetter: s.Letters.Added, SheddingOff: !a.bus.Shedding(),
 		CallbacksBehind: callbacksBehind(s.CallbacksPending), Shards: a.bus.Shards(), Stalled: a.wireStalls(s),
 	}
 }

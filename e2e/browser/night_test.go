@@ -400,16 +400,21 @@ func TestPurgingAllTakesNoMoreThanItSays(t *testing.T) {
 	}
 	p.fill(".filter input", "#")
 	p.shows("None matches.")
-	require.True(t, evaluate[bool](p, `document.querySelector(".head .danger").disabled`), "a limit of 0 would be none")
+	require.True(t, evaluate[bool](p, `document.querySelector(".head .danger").disabled`), "there is no last letter to stop at")
 
 	fail(1000)
 	p.fill(".filter input", "s")
 	p.shows("These are the oldest 1,000.")
 	p.press("Purge these")
 	p.waitFor("dialog")
-	assert.Contains(t, p.once(""), "also those that are not shown or come meanwhile")
+	assert.Contains(t, p.once(""), "also those that are not shown")
+	require.NoError(t, b.Tune(func(c *bus.Config) { c.DeadLetters.MaxCount = 1001 }))
+	_, err := s.Call(t.Context(), &bus.Envelope{Key: "never seen"})
+	require.NoError(t, err)
+	require.EqualValues(t, 1, b.Letters().Stats().Evicted, "so that a count does not spare the newcomer")
 	p.confirm("")
-	p.shows("1,001 letters purged.")
+	p.shows("letters purged.")
+	require.Equal(t, 1, b.Letters().Stats().Count)
 }
 
 func TestControlsTakeWhatTheHandMeans(t *testing.T) {

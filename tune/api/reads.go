@@ -93,6 +93,8 @@ type Bus struct {
 	Handlers    int               `json:"handlers"`
 	MaxHandlers int               `json:"max_handlers"` // 0 is no bound
 	Letters     int               `json:"letters"`
+	// LatestLetter is the seq of the letter that was stored last, also if it is gone; 0 is none.
+	LatestLetter uint64 `json:"latest_letter"`
 	// CallbacksBehind is how many completion callbacks wait for a slow one, if so many do
 	// that handlers wait for it, too, or are about to.
 	CallbacksBehind int     `json:"callbacks_behind,omitempty"`
@@ -136,7 +138,8 @@ type Flights struct {
 
 // Letter is a dead letter without its payload and headers.
 type Letter struct {
-	ID       string    `json:"id"` // decimal
+	ID       string    `json:"id"`  // decimal
+	Seq      uint64    `json:"seq"` // higher than that of every earlier letter
 	Stage    string    `json:"stage"`
 	From     string    `json:"from,omitempty"`
 	Reason   string    `json:"reason"`
@@ -166,6 +169,8 @@ type LettersRequest struct {
 	Text   string `json:"text,omitempty"`  // is part of the error
 	Exact  bool   `json:"exact,omitempty"` // text is the whole error, also if it is empty
 	Limit  int    `json:"limit,omitempty"` // 0 is all
+	// Through spares the letters with a higher seq, which came since one has looked; 0 spares none.
+	Through uint64 `json:"through,omitempty"`
 	// For redrive alone: Delay is how long each waits before it is started, Rate
 	// spreads them over time (0 is no bound), and letters that were redriven
 	// MaxRedrives times stay (0 is no bound; more than 255 counts as 255).

@@ -22,7 +22,7 @@ export function Letters({ query }) {
   const after = () => setTurn((n) => n + 1);
   const some = Object.keys(asked).length > 0;
   const partial = Boolean(value?.next);
-  const [which, chosen] = some ? counted(list.length, partial, 'of this filter', asked) : [`all ${plural(stored, 'dead letter')}`, { limit: stored }];
+  const [which, chosen] = some ? counted(list, partial, 'of this filter', asked) : [`all ${plural(stored, 'dead letter')}`, { through: model.now.bus.latest_letter }];
   const none = some && (value?.filter !== filter || !list.length); // the list may still be that of another filter
   return html`<section class="page" aria-labelledby="letters">
     <div class="head"><h2 id="letters">Dead letters <span class="quiet">${count(stored)}</span></h2>
@@ -39,11 +39,14 @@ export function Letters({ query }) {
   </section>`;
 }
 
-// counted returns the words and the request for the n letters that are listed. The limit spares those
-// that come while the dialog is open. Of a partial list nobody knows how many there are.
-const counted = (n, partial, words, which) => (partial
-  ? [`all dead letters ${words}, also those that are not shown or come meanwhile`, which]
-  : [`${plural(n, 'dead letter')} ${words}`, { ...which, limit: n }]);
+// counted returns the words and the request for the letters that are listed; it spares those that
+// come while the dialog is open. Of a partial list nobody knows how many there are.
+function counted(letters, partial, words, which) {
+  const last = letters.at(-1)?.seq;
+  return partial
+    ? [`all dead letters ${words}, also those that are not shown`, { ...which, through: Math.max(last, model.now.bus.latest_letter) }]
+    : [`${plural(letters.length, 'dead letter')} ${words}`, { ...which, through: last }];
+}
 
 // kinds gathers letters of one stage, reason and error, the most frequent first.
 function kinds(letters) {
@@ -59,7 +62,7 @@ function kinds(letters) {
 function Kind({ of: { stage, reason, error, letters }, partial, after }) {
   const [open, setOpen] = useState(false);
   const n = letters.length;
-  const [what, which] = counted(n, partial, `of ${stage} with this error`, { stage, letter_reason: reason, text: error, exact: true });
+  const [what, which] = counted(letters, partial, `of ${stage} with this error`, { stage, letter_reason: reason, text: error, exact: true });
   return html`<li><details onToggle=${(e) => { if (e.target === e.currentTarget) setOpen(e.target.open); }}>
       <summary><b class="badge">${count(n)}</b> <b>${stage}</b> <span class="tag">${reason}</span> <span class="error">${error}</span>
         <span class="quiet"> ${ago(letters[0].last)} to ${ago(letters.at(-1).last)}</span></summary>
