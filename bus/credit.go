@@ -47,6 +47,7 @@ type desk struct {
 	kinds     kinds             // of those who wait
 	handoffs  int               // see handOffLocked
 	lastKind  int64             // of who was served last there
+	tookBack  uint64            // Stage.handBacks when all credits in hand were last taken back here
 	called    *account          // the credit that is being released has been sent for this one, or nil
 }
 
@@ -337,6 +338,7 @@ func (d *desk) grantLocked(a *account, least, n int) int {
 	invariant.Check(granted == got, "stage %q: took %d places for credits, but the ledger granted %d", s.name, got, granted)
 	a.held += got
 	if !a.plain {
+		a.granted = cmp.Or(s.whole, s).handBacks.Load()
 		a.toldLocked()
 		d.noteAheadLocked(a)
 		d.awaitLapseLocked()
@@ -534,6 +536,7 @@ func (s *Stage) handBackLocked() {
 	if d == nil || faults.On(faults.CreditHoldKeeps) {
 		return
 	}
+	d.tookBack = cmp.Or(s.whole, s).handBacks.Add(1)
 	for _, a := range d.accounts {
 		a.foldLocked()
 		a.returnLocked(a.held)

@@ -35,6 +35,8 @@ type account struct {
 	late   bool          // in desk.late
 	ahead  int           // place in desk.ahead, from 1; 0 is none
 
+	granted uint64 // in sharded mode, Stage.handBacks when it was last granted credits
+
 	led    *credit.Account // nil until it is needed, and in a stage without Credit
 	index  int             // in desk.accounts
 	held   int             // credits in hand, beside those that the lane has leased

@@ -289,3 +289,28 @@ func TestAHopAboveTheWindowLeavesNoCreditBehind(t *testing.T) {
 		})
 	}
 }
+
+// It is in no shard's books then. What is acquired afterwards travels as ever.
+func TestACreditOnItsWayBetweenShardsIsTakenBackToo(t *testing.T) {
+	for name, hold := range map[string]func(*bus.Bus, *bus.Stage){
+		"pause":   func(b *bus.Bus, _ *bus.Stage) { b.Pause(bus.Hold{}) },
+		"suspend": func(_ *bus.Bus, s *bus.Stage) { s.Suspend(bus.Hold{}) },
+	} {
+		for _, key := range keysApart(2) {
+			onShards(t, name, 2, func(t *testing.T, b *bus.Bus) {
+				s := bustest.Stage(t, b, "s", lasting(4), ack)
+				p := s.Producer()
+				defer p.Close()
+				require.NoError(t, p.TryAcquire(4))
+				p.CarryCredit(key, func() { hold(b, s) })
+				require.Zero(t, p.Credits())
+				b.Resume("")
+				s.Resume("")
+				require.NoError(t, p.TryAcquire(4))
+				p.CarryCredit(key, func() {})
+				require.Equal(t, 4, p.Credits())
+				require.Zero(t, checkCredit(t, s).Free)
+			})
+		}
+	}
+}

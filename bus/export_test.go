@@ -51,3 +51,11 @@ func (s *Stage) HoldAcquirer(begin func()) (release func()) {
 	empty(false)
 	return release
 }
+
+// CarryCredit takes a credit along to the part of that key, as a publish does, and stops on the way during between.
+func (p *Producer) CarryCredit(key string, between func()) {
+	if granted, ok := p.parts.acquired.acct.giveUp(); ok {
+		between()
+		p.part(p.stage.place.Load().ofKey(key).home.index).acct.takeOver(granted)
+	}
+}

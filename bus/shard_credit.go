@@ -98,8 +98,7 @@ func (b *Batch) moveCredits() {
 // bringAcquired takes a credit to that part, and reports whether there was one: from where the producer
 // has acquired last or before, or from where one was not spent after all.
 func (l *siblings) bringAcquired(to *Producer) bool {
-	if from := l.acquired; from != nil && from != to && from.acct.giveUp() {
-		to.acct.takeOver()
+	if from := l.acquired; from != nil && from != to && from.acct.carryTo(to.acct) {
 		l.away = true // the publish may be refused
 		return true
 	}
@@ -110,8 +109,7 @@ func (l *siblings) bringAcquired(to *Producer) bool {
 // bringTo takes a credit from any other shard to a's, and reports whether there was one.
 func (l *siblings) bringTo(a *account) bool {
 	for _, from := range l.all() {
-		if from != nil && from.acct != a && !from.stage.tight.Load() && from.acct.giveUp() {
-			a.takeOver()
+		if from != nil && from.acct != a && !from.stage.tight.Load() && from.acct.carryTo(a) {
 			return true
 		}
 	}
@@ -160,33 +158,43 @@ func (a *account) unhold() {
 	}
 }
 
-// giveUp takes one credit out of a's hand, and its place out of the part.
-func (a *account) giveUp() bool {
+// carryTo takes one of a's credits to the same producer's account in another part, and reports whether there was one.
+func (a *account) carryTo(to *account) bool {
+	granted, ok := a.giveUp()
+	if ok {
+		to.takeOver(granted)
+	}
+	return ok
+}
+
+// giveUp takes one credit out of a's hand, and its place out of the part. It returns a.granted.
+func (a *account) giveUp() (granted uint64, ok bool) {
 	s := a.stage
 	s.mu.Lock()
 	defer s.unlockAndStart()
 	if s.mu.desk == nil || a.led == nil {
-		return false
+		return 0, false
 	}
 	a.foldLocked()
 	if a.held == 0 {
-		return false
+		return 0, false
 	}
 	a.held--
 	s.mu.desk.ledger.Unhold(a.led, 1)
 	s.mu.desk.ledger.Return(a.led, 1)
 	s.lent.Add(-1)
-	return true
+	return a.granted, true
 }
 
-// takeOver puts a credit, whose place has left another part, into a's hand.
-func (a *account) takeOver() {
+// takeOver puts a credit, whose place has left another part, into a's hand. Not if this part has
+// taken all back since it was granted: nobody would come for it any more.
+func (a *account) takeOver(granted uint64) {
 	s := a.stage
 	s.mu.Lock()
 	defer s.unlockAndStart()
 	s.lent.Add(1)
 	d := s.mu.desk
-	if d == nil || a.closed {
+	if d == nil || a.closed || granted < d.tookBack {
 		s.releaseAsideLocked(1)
 		return
 	}
@@ -202,6 +210,7 @@ func (a *account) takeOver() {
 		return
 	}
 	a.held++
+	a.granted = max(a.granted, granted)
 	d.overtaken = s.mu.waiters.n
 	d.ledger.Hold(a.led, 1) // it was acquired, or is as good as spent
 	a.toldLocked()

@@ -200,6 +200,8 @@ type Stage struct {
 	leisure   leisure
 
 	crampedUntil int64 // bus clock, see crampedLocked; guarded by mu
+
+	handBacks atomic.Uint64 // not of a part: how often any of its desks has taken all credits back
 }
 
 // stageMu is what Stage.mu guards. Lock order: Bus.mu, Stage.mu, then the
