@@ -335,6 +335,14 @@ func TestARefusedRegisterLeavesTheFiguresOfAClosedBus(t *testing.T) {
 	require.NotContains(t, got, "seda_stage_abandoned_total bus=a stage=store")
 }
 
+func TestARefusedRegisterLeavesNoClosedBusOfItsOwn(t *testing.T) {
+	old := newBus(t, "a", "parse")
+	require.NoError(t, old.Close())
+	reg := prometheus.NewPedanticRegistry()
+	require.ErrorIs(t, metrics.Register(reg, metrics.Options{}, old, newBus(t, "a", "store"), nil), metrics.ErrNoBus)
+	require.Empty(t, scraped(t, reg))
+}
+
 func TestNoHistograms(t *testing.T) {
 	reg := prometheus.NewPedanticRegistry()
 	require.NoError(t, metrics.Register(reg, metrics.Options{NoHistograms: true}, newBus(t, "a", "parse")))

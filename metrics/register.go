@@ -3,6 +3,7 @@ package metrics
 import (
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -29,7 +30,9 @@ func Register(reg prometheus.Registerer, opts Options, buses ...*bus.Bus) error 
 				reg.Unregister(c)
 			}
 			for _, c := range replaced {
-				_ = reg.Register(c) // fails only where its place is taken again
+				if !slices.Contains(done, c) { // else it was not there before
+					_ = reg.Register(c) // fails only where its place is taken again
+				}
 			}
 			return fmt.Errorf("bus %d of %d: %w", i+1, len(buses), err)
 		}
