@@ -352,3 +352,33 @@ func TestPublishForLaterWithoutHandler(t *testing.T) {
 		})
 	}
 }
+
+func TestALeaseCanBeCanceledWhileItsDelayIsRecorded(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		journal := &tardyJournal{op: bus.OpDelay}
+		bustest.Run(t, bus.Config{Journal: journal, Shards: shards}, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "s", bus.StageConfig{Pull: true, Order: bus.ByKey}, nil)
+			bustest.Start(t, b)
+			var got ended
+			require.NoError(t, s.TryPublish(&bus.Envelope{Payload: 1, Key: "k", OnDone: got.add}))
+			require.NoError(t, s.TryPublish(&bus.Envelope{Payload: 2, Key: "k"}))
+			l, err := s.Receive(t.Context())
+			require.NoError(t, err)
+			id, settled := l.Envelope().ID(), make(chan error)
+			go func() { settled <- l.RetryAfter(time.Hour) }()
+			synctest.Wait()
+			found := s.Cancel(id) || s.CancelDelayed(id)
+			require.NoError(t, <-settled)
+			require.True(t, found)
+			synctest.Wait()
+			require.Len(t, got.results, 1)
+			require.Equal(t, reason.Canceled, got.results[0].Reason)
+			require.Equal(t, []string{"delay s 1 1h0m0s", "settle s 1 dropped canceled"}, journal.said()[2:])
+			require.False(t, s.Cancel(id) || s.CancelDelayed(id))
+			next, err := s.TryReceive()
+			require.NoError(t, err, "its key is free")
+			require.NoError(t, next.Ack())
+			require.Zero(t, bustest.RequireBalanced(t, b).Pending)
+		})
+	}
+}

@@ -124,8 +124,12 @@ func (s *Stage) Cancel(id uint64) bool {
 func (s *Stage) cancelLease(id uint64) bool {
 	l := s.mu.pull.out[id]
 	if l == nil {
+		_, found := s.mu.pull.recording[id]
+		if found {
+			s.mu.pull.recording[id] = true
+		}
 		s.mu.Unlock()
-		return false
+		return found
 	}
 	l.state = leaseCanceled
 	s.settleLeaseLocked(l, l.given, errCanceledByID, outcome{}) // unlocks

@@ -215,8 +215,8 @@ func (s *Stage) refuseLeaseLocked(l *Lease, e *Envelope, err error, o outcome, n
 	m := &s.mu
 	e.deadline = l.given.deadline // what the consumer has set was for the next hop
 	v := s.judgeLocked(e, err, o, l.state >= leaseCanceled)
-	if v.do == judgeLater && s.bus.cfg.Journal != nil {
-		s.journalDelayLocked(e, v.delay) // it counts from now
+	if v.do == judgeLater && s.bus.cfg.Journal != nil && s.canceledWhileRecordedLocked(e, v.delay) { // the delay counts from now
+		v = judgement{do: judgeDrop, why: reason.Canceled}
 	}
 	switch v.do {
 	case judgeAgain, judgeLater:
@@ -249,6 +249,16 @@ func (s *Stage) refuseLeaseLocked(l *Lease, e *Envelope, err error, o outcome, n
 		s.unlockAndStart()
 		s.toLetter(e, letterCause{why: v.why, stage: s.name, err: err})
 	}
+}
+
+// canceledWhileRecordedLocked tells the journal that e is to wait d, and says whether it was
+// cancelled meanwhile: it is no lease any more, and not in the timers yet.
+func (s *Stage) canceledWhileRecordedLocked(e *Envelope, d time.Duration) bool {
+	recording := s.mu.pull.recording
+	recording[e.id] = false
+	defer delete(recording, e.id)
+	s.journalDelayLocked(e, d)
+	return recording[e.id]
 }
 
 // releaseKeptLocked gives back the place that a delivery has kept.

@@ -19,6 +19,8 @@ type pullState struct {
 	last    int64 // when a consumer came last
 	run     int   // how many have in a row, soon after each other, since the watchdog's last look
 
+	recording map[uint64]bool // by id, those whose delay the journal is being told: whether they were cancelled
+
 	// woken counts the receivers that were woken and have not looked yet. Each who looks wakes those for
 	// what is left, so that without the count one burst would wake all, however many they are.
 	woken atomic.Int32
@@ -33,7 +35,9 @@ type pullState struct {
 	again atomic.Uint32 // how often there was one more to be had after there was none
 }
 
-func newPullState() *pullState { return &pullState{out: map[uint64]*Lease{}} }
+func newPullState() *pullState {
+	return &pullState{out: map[uint64]*Lease{}, recording: map[uint64]bool{}}
+}
 
 // briskRun is the run from which consumers are counted on to make more room soon, as fast handlers are.
 const briskRun = 16
