@@ -14,6 +14,10 @@ func (e *Envelope) begin(id uint64, par *parent, now int64) {
 	e.Headers = slices.Clip(e.Headers) // an append must not write to a shared array
 }
 
+// forgetDeliveries is for the journal, which sees e before begin: a Clone has brought what
+// was true of another envelope. f is what e is to enter with.
+func (e *Envelope) forgetDeliveries(f flags) { e.attempt, e.flags = 0, f }
+
 // fill, and then fillExtras if from has any, are a copy of from and begin in one, for e that is
 // empty. They are two so that each is inlined. They copy word by word: a wider load of what the
 // publisher has just written would wait for all its earlier stores, those to the payload, too.

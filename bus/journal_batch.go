@@ -52,6 +52,7 @@ func (s *Stage) publishRecorded(ctx context.Context, es []Envelope, by *Producer
 	defer s.bus.settled() // a shutdown waits for them, and perhaps for nothing else
 	entries, verdicts := make([]Entry, len(all)), make([]error, len(all))
 	for i := range all {
+		all[i].env.forgetDeliveries(0)
 		entries[i] = Entry{Op: OpAccept, Stage: s.name, Envelope: &all[i].env}
 	}
 	err := s.recordAccepts(entries)

@@ -247,3 +247,36 @@ func TestCloseSaysThatARefusalIsNotRecorded(t *testing.T) {
 		})
 	}
 }
+
+func TestAnAcceptShowsNothingOfEarlierDeliveries(t *testing.T) {
+	var accepts []string
+	journal := journalFunc(func(entries []bus.Entry) error {
+		for _, e := range entries {
+			if e.Op == bus.OpAccept {
+				accepts = append(accepts, fmt.Sprint(e.Stage, " ", e.Envelope.Attempt(), " ", e.Envelope.Redelivered()))
+			}
+		}
+		return nil
+	})
+	bustest.Run(t, bus.Config{Journal: &journal}, func(t *testing.T, b *bus.Bus) {
+		var kept bus.Envelope
+		first := bustest.Stage(t, b, "first", bus.StageConfig{}, func(_ context.Context, e *bus.Envelope) error {
+			if kept = e.Clone(); !e.Redelivered() {
+				return errFails
+			}
+			return nil
+		})
+		s, none := bustest.Stage(t, b, "s", bus.StageConfig{}, acknowledge), bustest.Stage(t, b, "none", bus.StageConfig{}, nil)
+		bustest.Start(t, b)
+		letter(t, first, bus.Envelope{})
+		_, err := b.Letters().Redrive(t.Context(), bus.RedriveOptions{})
+		require.NoError(t, err)
+		synctest.Wait()
+		require.NoError(t, s.TryPublish(&kept))
+		_, err = s.PublishBatch(t.Context(), []bus.Envelope{kept, kept}, nil)
+		require.NoError(t, err)
+		require.NoError(t, none.TryPublish(&kept))
+		require.Equal(t, []string{"first 0 false", "first 0 true", "s 0 false", "s 0 false", "s 0 false", "none 0 false"}, accepts)
+		require.True(t, kept.Redelivered(), "the publisher's own is as it was")
+	})
+}

@@ -121,6 +121,7 @@ func (s *Stage) sendLetter(name string, l *Letter) bool {
 		return false
 	}
 	e.id = 0
+	e.forgetDeliveries(flagLetter)
 	if to.recordAcceptLocked(&e, 0) != nil {
 		to.unlockAndStart()
 		return false

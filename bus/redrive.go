@@ -190,6 +190,7 @@ func (s *Stage) enterRedrive(e *Envelope, delay time.Duration) error {
 		return s.refusal(reason.Full, nil)
 	}
 	defer s.bus.settled() // a shutdown waits for the journal's answer
+	e.forgetDeliveries(flagRedriven)
 	if err := s.recordAcceptLocked(e, delay); err != nil {
 		closed := s.mu.closed
 		s.unlockAndStart()

@@ -88,6 +88,7 @@ func (s *Stage) enterJournaled(ctx context.Context, v Envelope, par *parent, ask
 	s.mu.Lock()
 	e.id = s.mu.ids.id(s.bus)
 	s.mu.Unlock()
+	e.forgetDeliveries(0)
 	var delay time.Duration
 	if par != nil && par.later != nil {
 		delay = time.Duration(max(0, par.later.when) - s.bus.clock.Now())

@@ -30,6 +30,7 @@ func (s *Stage) publishUnhandled(ctx context.Context, e *Envelope, par *parent) 
 	}
 	v := *e // escapes
 	v.id = 0
+	v.forgetDeliveries(0)
 	if err := s.askJournalLocked(&v, 0); err != nil {
 		closed := s.mu.closed
 		s.mu.Unlock()
