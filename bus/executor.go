@@ -67,6 +67,7 @@ type executor struct {
 	passed   bool          // the hold went on to a retry
 	retries  bool          // an envelope of a claimed slot has kept its key for a retry
 	jobDone  chan struct{} // see claimJob
+	answer   *error        // of the handler, if the tracer has ended the goroutine after it
 
 	seen   uint32 // the claim word at the watchdog's last look
 	seenAt int64  // and the claim's start

@@ -266,7 +266,8 @@ type Tracer interface {
 	// done, which may be nil, is called with the handler's error, or with an error of
 	// its own if the handler panics; for a lease with nil on Ack, and else with an error
 	// that says how it ended. Both may set headers: they travel on, and stay for a retry
-	// and in a dead letter.
+	// and in a dead letter. A runtime.Goexit in Handle keeps the handler from being called,
+	// and counts as one of its own.
 	Handle(ctx context.Context, stage string, e *Envelope, waited time.Duration) (_ context.Context, done func(error))
 }
 
@@ -293,10 +294,26 @@ func (s *Stage) traced(h Handler) Handler {
 	return func(ctx context.Context, e *Envelope) (err error) {
 		inner, done := s.beginSpan(ctx, e, time.Duration(max(0, s.bus.clock.Tick()-e.entered)))
 		err = errNotReturned
-		defer func() { s.endSpan(done, err) }()
+		defer func() { s.endCallSpan(ctx, done, err) }()
 		err = h(inner, e)
 		return err
 	}
+}
+
+// endCallSpan is endSpan for a handler call with ctx. If done ends the goroutine err cannot
+// be returned, and is left with the executor: a goroutine for each call would cost too much.
+func (s *Stage) endCallSpan(ctx context.Context, done func(error), err error) {
+	returned := false
+	defer func() {
+		if returned || err == errNotReturned { //nolint:errorlint // the bus's own, never wrapped
+			return
+		}
+		if ex := s.bus.executorOf(ctx); ex != nil {
+			ex.answer = new(err)
+		}
+	}()
+	s.endSpan(done, err)
+	returned = true
 }
 
 // beginSpan tells the tracer of a delivery. inner is never nil; done is for endSpan.

@@ -242,6 +242,43 @@ func TestGoexitInTheTracerOfALease(t *testing.T) {
 	}
 }
 
+func TestTheAnswerOfAHandlerCountsAlthoughTheTracerCallsGoexit(t *testing.T) {
+	for _, c := range []struct {
+		shards  int
+		timeout time.Duration
+	}{{0, 0}, {0, time.Hour}, {2, 0}} {
+		tr := &spans{misdeed: func(at string) {
+			if at == "done" {
+				runtime.Goexit()
+			}
+		}}
+		bustest.Run(t, bus.Config{Tracer: tr, Shards: c.shards}, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "s", bus.StageConfig{Retry: retry.Policy{MaxAttempts: 2}, HandlerTimeout: c.timeout}, func(_ context.Context, e *bus.Envelope) error {
+				switch {
+				case e.Payload == "discard":
+					return bus.Discard("asked for")
+				case e.Payload == "fail" && e.Attempt() == 1:
+					return errFails
+				case e.Payload == "goexit":
+					runtime.Goexit()
+				}
+				return nil
+			})
+			bustest.Start(t, b)
+			for _, what := range []string{"fine", "discard", "fail", "goexit", "fine"} {
+				require.NoError(t, s.TryPublish(&bus.Envelope{Payload: what}))
+			}
+			time.Sleep(time.Minute)
+			synctest.Wait() // calls are counted when their claim has ended
+			st := bustest.RequireBalanced(t, b)
+			require.EqualValues(t, 3, st.Completed)
+			require.EqualValues(t, 1, st.DeadLettered)
+			require.EqualValues(t, 7, st.Stages[0].Delivered)
+			require.EqualValues(t, 2, st.Stages[0].Panics, "only its own")
+		})
+	}
+}
+
 // Whatever a tracer does, the work goes on and is done once.
 func TestPanicsInTheTracerAreContained(t *testing.T) {
 	for _, where := range []string{"publish", "handle", "done"} {

@@ -183,6 +183,13 @@ func (ex *executor) recoverCall() {
 	if ex.ended {
 		return
 	}
+	if answer := ex.answer; answer != nil { // the handler is not to blame
+		ex.answer = nil
+		if e := ex.current(); e != nil && (*answer != nil || ex.canceled.Load() != 0) {
+			ex.redo = ex.refused(e, *answer)
+		}
+		return
+	}
 	err := &PanicError{Value: recover(), Stack: debug.Stack()}
 	e := ex.current()
 	ex.stage.panicked(e, err)
