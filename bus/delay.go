@@ -165,6 +165,17 @@ func (s *Stage) publishLater(ctx context.Context, when int64, e *Envelope) (id u
 	return par.later.id, nil
 }
 
+// refusalForLater returns what a publish of e for when is told, which a shedder has refused with err. The
+// usual advice is about load, and none of it helps if e expires before it is due.
+func (s *Stage) refusalForLater(err *RejectedError, e *Envelope, when int64) *RejectedError {
+	if err.Reason != reason.ShedDeadline || e.deadline == 0 || !s.bus.expired(e.deadline, when) {
+		return err
+	}
+	own := *err // that one is shared
+	own.dueTooLate, own.RetryAfter = true, 0
+	return &own
+}
+
 // later travels with a publish to the place where the envelope is entered.
 type later struct {
 	when int64

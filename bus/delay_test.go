@@ -13,6 +13,7 @@ import (
 	"github.com/sedabus/seda/bustest"
 	"github.com/sedabus/seda/reason"
 	"github.com/sedabus/seda/retry"
+	"github.com/sedabus/seda/shedder"
 )
 
 // handledAt returns a handler that notes what it gets and when.
@@ -381,4 +382,19 @@ func TestALeaseCanBeCanceledWhileItsDelayIsRecorded(t *testing.T) {
 			require.Zero(t, bustest.RequireBalanced(t, b).Pending)
 		})
 	}
+}
+
+func TestWhatIsDueAfterItsDeadlineIsToldSo(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		late := &asked{verdict: shedder.Verdict{Action: shedder.Refuse, Rule: shedder.RuleDeadline, Reason: reason.ShedDeadline}}
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Shedder: shell(t, late)}, acknowledge)
+		bustest.Start(t, b)
+		for range 2 { // neither gets the other's error
+			_, err := s.PublishAfter(t.Context(), time.Hour, due(time.Minute, nil, nil))
+			require.ErrorIs(t, err, bus.ErrExpired)
+			require.EqualError(t, err, `bus: stage "s" refused (shed_deadline): its deadline is before the time that it is published for; set a later one`)
+			_, err = s.PublishAfter(t.Context(), time.Hour, due(time.Hour+time.Millisecond, nil, nil))
+			require.ErrorContains(t, err, "allow more time")
+		}
+	})
 }

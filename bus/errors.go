@@ -87,7 +87,8 @@ type RejectedError struct {
 	RetryAfter      time.Duration // a hint: when to try again; 0 is unknown
 	Cause           error         // a further error that errors.Is matches, such as the context's; may be nil
 
-	keyBusy bool // it is not room that was missing, but the outcome of another publish of the idempotency key
+	keyBusy    bool // it is not room that was missing, but the outcome of another publish of the idempotency key
+	dueTooLate bool // it was published for a time after its deadline
 
 	remedy  remedy // of the stage that refused
 	jam     jam    // in which the work of Stage stands
@@ -105,6 +106,8 @@ func (e *RejectedError) Error() string {
 	switch {
 	case e.keyBusy:
 		b.WriteString(": another publish of its idempotency key is under way, and may still be refused; try again")
+	case e.dueTooLate:
+		b.WriteString(": its deadline is before the time that it is published for; set a later one")
 	case e.wanted > 0:
 		fmt.Fprintf(&b, ": it can no longer grant the %d credits that were waited for: its window is too small now, "+
 			"or it has another full policy; see Stage.ReadCredit", e.wanted)

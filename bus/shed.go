@@ -107,6 +107,8 @@ func (s *Stage) ask(e *Envelope, par *parent, nested bool) (*asking, error) {
 			err := s.refuseShed(&v, at)
 			if at == s && !a.later {
 				s.letStand(a, e, err)
+			} else if delayed {
+				err = s.refusalForLater(err, e, par.later.when)
 			}
 			a.settle(s.bus, false)
 			return nil, err
