@@ -5,8 +5,9 @@
 //
 // Each delivery is a span of its own. It is a child of the publisher's span, or
 // after a hop of the delivery in the stage before; a retry or a redrive is a
-// sibling of the one that failed. The handler's context has the span, so that
-// what it calls and publishes belongs to the trace.
+// sibling of the one that failed. Where there is no trace yet the first delivery
+// begins one, and its retries and redrives are its children. The handler's context
+// has the span, so that what it calls and publishes belongs to the trace.
 //
 // The event "waited" at the start of a span says how long ago the envelope
 // entered the stage, or was due if it was published for later. On a retry that

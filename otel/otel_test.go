@@ -136,6 +136,7 @@ func TestTraceBeginsAtTheFirstCall(t *testing.T) {
 		require.Len(t, spans, 3)
 		for _, s := range spans[1:] {
 			require.Equal(t, spans[0].SpanContext.TraceID(), s.SpanContext.TraceID(), s.Name)
+			require.Equal(t, s.Name == "parse", s.Parent.SpanID() == spans[0].SpanContext.SpanID(), "a root has no sibling: the retry is its child")
 		}
 		for _, s := range spans {
 			require.Equal(t, s.Name == "mail" || s.SpanContext.SpanID() == spans[0].SpanContext.SpanID(), s.Status.Code == codes.Error, "a panic is an error")
