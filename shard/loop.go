@@ -250,7 +250,7 @@ func (s *Shard[T]) callTurn() (more bool) {
 func (s *Shard[T]) settle() {
 	r := &s.run
 	if !r.ended {
-		defer s.failed(recover()) // last: the hook may end the goroutine in turn
+		defer s.failed(recover(), s.now) // last: the hook may end the goroutine in turn
 	}
 	n := r.done
 	switch {
@@ -270,9 +270,8 @@ func (s *Shard[T]) settle() {
 	now := s.rt.clk.Now()
 	took := time.Duration(now - s.now)
 	s.now = now
-	s.count.Longest = max(s.count.Longest, took)
-	if stall := s.rt.cfg.Stall; stall > 0 && took >= stall {
-		s.count.Stalls++
+	if r.ended {
+		s.countRun(took)
 	}
 	switch {
 	case n == 0:
@@ -280,6 +279,13 @@ func (s *Shard[T]) settle() {
 		s.length = max(1, min(s.length, int(int64(longRun)*int64(n)/int64(took))))
 	case took < shortRun && n >= s.length:
 		s.length = min(2*s.length, maxRun)
+	}
+}
+
+func (s *Shard[T]) countRun(took time.Duration) {
+	s.count.Longest = max(s.count.Longest, took)
+	if stall := s.rt.cfg.Stall; stall > 0 && took >= stall {
+		s.count.Stalls++
 	}
 }
 
@@ -300,8 +306,9 @@ func (l *lane[T]) consumed(n int, scrub, slow bool) {
 	}
 }
 
-// failed counts and tells of a call that did not return.
-func (s *Shard[T]) failed(value any) {
+// failed counts and tells of a call that did not return. The hook's time is part of the
+// run, as it is for the watch.
+func (s *Shard[T]) failed(value any, began int64) {
 	p := Panic{Shard: s.index, Value: value, Goexit: value == nil}
 	if p.Goexit {
 		s.count.Exits++
@@ -309,14 +316,14 @@ func (s *Shard[T]) failed(value any) {
 		s.count.Panics++
 		p.Stack = debug.Stack()
 	}
-	if s.rt.cfg.OnPanic == nil {
-		return
-	}
 	defer func() {
 		_ = recover() // a hook's fault is not the shard's
 		s.now = s.rt.clk.Now()
+		s.countRun(time.Duration(s.now - began))
 	}()
-	s.rt.cfg.OnPanic(p)
+	if s.rt.cfg.OnPanic != nil {
+		s.rt.cfg.OnPanic(p)
+	}
 }
 
 // due forwards the delayed items that are due.

@@ -1,8 +1,11 @@
 package shard_test
 
 import (
+	"runtime"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -34,4 +37,26 @@ func TestStandingStillIsNoTurn(t *testing.T) {
 		rt.ReadStats(&st)
 		require.Zero(t, st.Total.Turns)
 	})
+}
+
+func TestAStallInOnPanicIsCounted(t *testing.T) {
+	for _, then := range []func(){func() {}, runtime.Goexit} {
+		synctest.Test(t, func(t *testing.T) {
+			var told atomic.Bool
+			rt := start(t, shard.Config[int]{
+				Shards:  1,
+				Handle:  func(*shard.Shard[int], *int) { time.Sleep(time.Millisecond); panic("no") },
+				OnPanic: func(shard.Panic) { time.Sleep(time.Second); then() },
+				OnStall: func(shard.Stall) { told.Store(true) },
+			})
+			require.NoError(t, rt.TryPush(1, 0))
+			time.Sleep(time.Minute)
+			closeAll(t, rt)
+			var st shard.Stats
+			rt.ReadStats(&st)
+			require.True(t, told.Load())
+			require.EqualValues(t, 1, st.Total.Stalls)
+			require.Equal(t, time.Second+time.Millisecond, st.Total.Longest)
+		})
+	}
 }
