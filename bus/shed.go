@@ -493,7 +493,17 @@ func (s *Stage) pushOutHere(class int) bool {
 // there behind all that was let in meanwhile, and what is dropped would teach nothing better.
 func (s *Stage) doomed(e *Envelope, now int64) bool {
 	return s.shed.Doomed(time.Duration(now), time.Duration(e.deadline-s.bus.epoch)) &&
-		(s.shed.Bound() > 0 || !s.bus.accepting.queue.overloaded())
+		(s.shed.Bound() > 0 || !s.bus.accepting.queue.overloaded()) && !s.exempts(e)
+}
+
+// exempts says whether the class of e is never shed. No lock is held.
+func (s *Stage) exempts(e *Envelope) bool {
+	if s.mu.classes == nil { // immutable once registered
+		return s.shed.Exempts(0)
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.shed.Exempts(s.mu.classes.classOf(e))
 }
 
 // refuseShed counts and returns a refusal of the shedder of at, a stage on the

@@ -289,6 +289,27 @@ func TestDoomedWorkIsNotHandled(t *testing.T) {
 	})
 }
 
+func TestExemptClassesAreNotDoomed(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+			sh, err := shedder.New(shedder.Config{Policy: waitsAtMost(1 << 20), Guards: shedder.Guards{Exempt: []int{1}}})
+			require.NoError(t, err)
+			s := bustest.Stage(t, b, "s", bus.StageConfig{Shedder: sh, Classes: []bus.Class{{Name: "plain"}, {Name: "exempt"}}}, pause(time.Second))
+			bustest.Start(t, b)
+			publish(t, s, bus.Slip{}, nil, 1)
+			for _, class := range []string{"plain", "exempt"} {
+				time.Sleep(2 * time.Second)
+				e := due(time.Second/2, nil, nil)
+				e.Meta = &bus.Meta{Class: class}
+				require.NoError(t, s.TryPublish(e))
+				synctest.Wait()
+				require.EqualValues(t, 1, readStage(s).Dropped[reason.Doomed], class)
+			}
+			time.Sleep(time.Minute)
+		})
+	}
+}
+
 func TestShedInsideLettersHopsAndRetries(t *testing.T) {
 	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
 		refuse, gate := &bustest.Refuse{}, bustest.NewGate()

@@ -26,7 +26,7 @@ type Guards struct {
 	// policy applies it. 0 or more; 0 is none.
 	Baseline time.Duration
 	// Exempt lists classes, 0 the highest to 7, that are never shed, nor pushed
-	// out.
+	// out, nor dropped as doomed. A deadline that has passed counts for them, too.
 	Exempt []int
 }
 

@@ -388,7 +388,7 @@ func (s *Shedder) Overloaded(now time.Duration) bool {
 func (s *Shedder) Sheds() bool { return gate(s.gate.Load()).sheds() }
 
 // Exempts says whether [Guards] keep the class from being shed: it is not pushed
-// out either.
+// out either, and starts whatever [Shedder.Doomed] predicts.
 func (s *Shedder) Exempts(class int) bool {
 	return class >= 0 && class < maxClasses && s.exempt.Load()&(1<<class) != 0
 }

@@ -229,7 +229,7 @@ func (s *Shedder) startLocked(now time.Duration) {
 			sl.begin(i, now)
 			continue
 		}
-		if s.Doomed(now, w.deadline) {
+		if s.Doomed(now, w.deadline) && (now > w.deadline || !s.mu.rails.exempts(int(w.class))) {
 			why := doomed
 			if now > w.deadline {
 				why = expired

@@ -254,6 +254,24 @@ func TestAcquireKnowsADeadlineWhateverItsCause(t *testing.T) {
 	})
 }
 
+func TestAcquireDoomsNobodyWhoIsExempt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a := newAcquirer(t, shedder.Config{Concurrency: 1, Guards: shedder.Guards{Exempt: []int{1}}})
+		a.start(t.Context(), "warm", class(0))
+		a.sleep(10 * milli)
+		a.pass("warm")
+		a.start(t.Context(), "busy", class(0))
+		for c, name := range []string{"late", "exempt"} {
+			a.start(t.Context(), name, shedder.Request{Class: c, Classes: 2, Deadline: a.s.Now() + 19*milli})
+		}
+		a.sleep(10 * milli)
+		a.pass("busy")
+		require.ErrorIs(t, a.fault["late"], shedder.ErrShed)
+		require.NoError(t, a.fault["exempt"])
+		a.pass("exempt")
+	})
+}
+
 func TestAcquireDropsTheDoomedAtTheirTurn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := newAcquirer(t, shedder.Config{Concurrency: 1})
