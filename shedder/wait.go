@@ -16,13 +16,16 @@ import (
 // served within a class. So the limit is enforced, and wait and service are
 // measured exactly.
 //
-// It returns without a place, and leaves nothing behind, when
+// It returns without a place, and leaves nothing to settle, when
 //   - the work is refused at the door, or pushed out by a higher class while it
 //     waits: the error matches [ErrShed];
 //   - ctx ends or r.Deadline passes: the error matches the context's cause, and
 //     [ErrDeadline] if it was a deadline;
 //   - its turn comes too late to meet the deadline: the error matches
 //     [ErrDeadline] and [ErrShed].
+//
+// The policy is told to Undo the admission of one who gives up. One who is pushed out
+// or whose turn comes too late stays admitted, as in a bus: it has counted against a rate.
 //
 // The deadline of ctx counts if it is before r.Deadline. Promises of Allow count
 // as taking places too, but are not held back.

@@ -10,7 +10,8 @@
 // quota. It knows nothing of what the stage can do: when service gets slower,
 // work piles up below the limit as well. Put it in front of a policy that
 // adapts, with shedder.NewChain. Work that passes several stages of a bus counts
-// once at each stage that has such a policy, when it is admitted.
+// once at each stage that has such a policy, when it is admitted. What is pushed out
+// or doomed afterwards has counted all the same.
 package rate
 
 import (
