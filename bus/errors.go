@@ -76,6 +76,7 @@ func sentinelOf(r reason.Reason) error {
 // RejectedError says why a publish was refused. Values are immutable and
 // shared: the figures in one are at most 10 ms old while refusals keep coming. Where
 // they come seldom and nothing moves in the bus, up to 64 of them may share older ones.
+// The figures of a shedder, RetryAfter too, may be those of another key or sender that the same rule has refused.
 type RejectedError struct {
 	Stage           string        // the stage, or the name asked for
 	Reason          reason.Reason // why

@@ -28,6 +28,8 @@ var (
 
 // RefusedError says why Allow or Acquire refused. Values are immutable and
 // shared: the figures in one are at most 10 ms old while refusals keep coming.
+// They may be those of another request that the same rule has refused, also of
+// another key or sender; [Shedder.Decide] gives each its own.
 // It matches [ErrShed] unless the deadline or the context just ended, and
 // [ErrDeadline] where a deadline is the reason; one that has passed matches
 // context.DeadlineExceeded as well.

@@ -214,7 +214,8 @@ func (p *Policy) Tune(c Config) error {
 // Admit takes a token of the request's key or sender and one of the stage, or
 // refuses with reason.Rate. RetryAfter is when there will be a token again.
 // Limit is the limit in events a second, Value how many were asked for in about
-// the last second.
+// the last second. The errors of a shedder and a bus are shared, so that they may have
+// these figures of another key or sender.
 //
 // hot: 0 allocs for a key that is remembered, one lock
 func (p *Policy) Admit(r *shedder.Request) shedder.Verdict {
