@@ -82,9 +82,12 @@ func (e *RefusedError) Error() string {
 		} else {
 			b.WriteString("; retry later")
 		}
-		if e.Rule == RuleKey {
+		switch {
+		case e.Rule == RuleKey:
 			b.WriteString(" or send less with that key")
-		} else {
+		case e.Reason == reason.Rate: // it is the same however many work
+			b.WriteString(" or send less")
+		default:
 			b.WriteString(", send less or raise Concurrency")
 		}
 		if e.Stuck > 0 {

@@ -473,3 +473,14 @@ func BenchmarkAdmit(b *testing.B) {
 		})
 	}
 }
+
+func TestARefusalDoesNotAdviseMoreConcurrency(t *testing.T) {
+	s, err := shedder.New(shedder.Config{Policy: policy(t, rate.Config{Rate: 1e-6}), Concurrency: 1})
+	require.NoError(t, err)
+	p, err := s.Allow()
+	require.NoError(t, err)
+	p.Pass()
+	_, err = s.Allow()
+	require.ErrorContains(t, err, "send less")
+	require.NotContains(t, err.Error(), "Concurrency")
+}
