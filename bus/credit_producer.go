@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"runtime"
+	"strings"
 	"time"
 
 	"github.com/sedabus/seda/internal/names"
@@ -355,7 +356,7 @@ func (s *Stage) whyNoCreditLocked(a *account) string {
 	switch {
 	case len(m.holds.list) > 0:
 		h := &m.holds.list[0]
-		return fmt.Sprintf("the stage is suspended by %s: %s", h.By, h.Why)
+		return strings.TrimSuffix(fmt.Sprintf("the stage is suspended by %s: %s", h.By, h.Why), ": ") // it may have no reason
 	case window <= 0:
 		return "the window is 0: the stage grants no credits"
 	case m.arrivals.Len() > 0:

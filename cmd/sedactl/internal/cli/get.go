@@ -115,7 +115,10 @@ func busLines(b *api.Bus) []table.Line {
 
 func holdLines(what string, holds []api.Hold) (lines []table.Line) {
 	for _, h := range holds {
-		text := fmt.Sprintf("%s by %s since %s: %s", what, h.By, moment(h.Since), h.Why)
+		text := fmt.Sprintf("%s by %s since %s", what, h.By, moment(h.Since))
+		if h.Why != "" {
+			text += ": " + h.Why
+		}
 		if h.Until != nil {
 			text += ", until " + moment(*h.Until)
 		}
