@@ -357,6 +357,7 @@ func (q *dropQueue) run() {
 	ended := false
 	defer func() {
 		if !ended && !faults.On(faults.HookDies) { // the hook called Goexit
+			q.calling.Store(false)
 			go q.run() // ends as this one would have
 		}
 	}()
