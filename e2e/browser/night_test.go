@@ -415,6 +415,7 @@ func TestPurgingAllTakesNoMoreThanItSays(t *testing.T) {
 	p.confirm("")
 	p.shows("letters purged.")
 	require.Equal(t, 1, b.Letters().Stats().Count)
+	bustest.Drain(t, b)
 }
 
 func TestControlsTakeWhatTheHandMeans(t *testing.T) {
