@@ -40,8 +40,9 @@ type Local[T any] struct {
 // that did not come to an end, and everything stays as it was. So a handler of s
 // cannot make such a change; and since the changes of a bus are made one at a time, one that
 // calls any Tune while such a change waits for it stands until that is refused: let it
-// tune on a goroutine that it does not wait for. Nor should it wait for a handler that makes such a change. A Local belongs to one stage for good: a
-// second Attach is ErrConflict. Attach it before the stage starts handlers that use it.
+// tune on a goroutine that it does not wait for. Nor should it wait for a handler that
+// makes such a change. A Local belongs to one stage for good: a second Attach is
+// ErrConflict. Attach it before the stage starts handlers that use it.
 func (l *Local[T]) Attach(s *Stage) error {
 	if s == nil {
 		return fault("local", "stage", "nil", "must not be nil")
