@@ -166,7 +166,7 @@ func (s *Shedder) tellGatheredLocked() {
 		return
 	}
 	s.mu.slots.describe(&d.Load, s.mu.cfg.Concurrency)
-	d.gathered = d.N > 1
+	d.gathered, d.kept = d.N > 1, s.mu.adaptive != nil
 	s.doneLocked(d)
 	d.N = 0
 }

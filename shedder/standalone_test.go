@@ -192,3 +192,32 @@ func TestAllowTeachesTheSameAtAFreePlace(t *testing.T) {
 	require.Equal(t, 12, short.Promises.Outstanding)
 	require.Equal(t, 4, short.Load.Busy)
 }
+
+// The law is told of promises in lots, which are kept back for longer the slower the work is.
+func TestAllowIsFairToSendersHoweverSlowTheWork(t *testing.T) {
+	for _, service := range []time.Duration{10 * milli, time.Second, time.Minute} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newShedder(t, shedder.Config{Concurrency: 1})
+			rng := rand.New(rand.NewPCG(1, 2))
+			var out []shedder.Promise
+			var asked, got float64
+			for i := range 3000 { // four times the capacity; one sender asks for a quarter of it
+				time.Sleep(service / 8)
+				if i%4 == 0 && len(out) > 0 {
+					out[0].Pass()
+					out = out[1:]
+				}
+				time.Sleep(service / 8) // the end is still kept back then
+				sender, counts := "greedy", 0.0
+				if rng.IntN(16) == 0 {
+					sender, counts = "modest", 1
+				}
+				asked += counts
+				if p, err := s.AllowRequest(shedder.Request{Sender: sender}); err == nil {
+					out, got = append(out, p), got+counts
+				}
+			}
+			require.Greater(t, got/asked, 0.9, "with calls of %v", service)
+		})
+	}
+}
