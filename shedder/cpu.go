@@ -91,7 +91,8 @@ func NewCPU(c CPUConfig) (*CPU, error) {
 
 // Admit refuses what is over the limit that the processors leave.
 func (c *CPU) Admit(r *Request) Verdict {
-	if !c.taken || r.Now-c.sampled >= cpuEvery || r.Now < c.sampled {
+	// One who was overtaken takes no sample: that would be the first again, and the use unknown.
+	if since := r.Now - c.sampled; !c.taken || since >= cpuEvery || since < -overtaken {
 		c.sample(r.Now)
 	}
 	if !c.st.Known || c.st.Usage <= c.st.Threshold {

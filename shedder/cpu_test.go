@@ -226,3 +226,17 @@ func TestCPUInAChain(t *testing.T) {
 	require.EqualValues(t, first.undone, s.State(r.Now).Shed)
 	require.Positive(t, first.undone)
 }
+
+// Publishers read the clock before they take the lock of the shedder.
+func TestCPUBearsRequestsThatOvertakeEachOther(t *testing.T) {
+	g := newGroup(false, 1)
+	c := newCPU(t, shedder.CPUConfig{Files: g.fs})
+	busy := shedder.Load{Waiting: 100, Busy: 8, Concurrency: 8}
+	for now := time.Second; now < 2*time.Second; now += 10 * milli {
+		g.use(now)
+		for _, at := range []time.Duration{now, now - time.Microsecond, now - 50*milli} {
+			v := c.Admit(&shedder.Request{Now: at, Load: busy})
+			require.Equal(t, now >= 1100*milli, v.Action == shedder.Refuse, "at %v: known from the second sample on", at)
+		}
+	}
+}
