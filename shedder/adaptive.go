@@ -61,8 +61,9 @@ import (
 //
 // An Adaptive is a [Policy]: not safe for concurrent use.
 type Adaptive struct {
-	cfg AdaptiveConfig
-	k   constants
+	cfg        AdaptiveConfig
+	deviations float64 // of cfg, but 0 for no margin: there that is the default
+	k          constants
 
 	now     time.Duration // of the latest call; follows a clock that jumps
 	workers float64       // Load.Concurrency as last seen, at least 1
@@ -149,6 +150,7 @@ func NewAdaptive(c AdaptiveConfig) (*Adaptive, error) {
 		return nil, err
 	}
 	a := &Adaptive{cfg: c.withDefaults(), k: sweptConstants(), burst: 1, workers: 1, cap: math.Inf(1), span: float64(time.Second), perSpan: 1e-9}
+	a.deviations = max(a.cfg.Deviations, 0)
 	return a, nil
 }
 
@@ -161,7 +163,7 @@ func (a *Adaptive) Tune(c AdaptiveConfig) error {
 	if c = c.withDefaults(); c.Senders != a.cfg.Senders {
 		clear(a.fairs[:])
 	}
-	a.cfg = c
+	a.cfg, a.deviations = c, max(c.Deviations, 0)
 	a.derive()
 	return nil
 }

@@ -114,7 +114,6 @@ func (c AdaptiveConfig) withDefaults() AdaptiveConfig {
 	def(&c.MinTarget, time.Millisecond)
 	def(&c.Spend, 2)
 	def(&c.Deviations, 3)
-	c.Deviations = max(c.Deviations, 0)
 	def(&c.Warm, 4)
 	def(&c.Senders, 1024)
 	return c

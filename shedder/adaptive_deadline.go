@@ -14,7 +14,7 @@ type wait struct {
 }
 
 // margin is that of the deadline test in deviations, where that part of the standing bound waits.
-func (a *Adaptive) margin(full float64) float64 { return a.cfg.Deviations * (1 + 2*min(full, 1)) / 3 }
+func (a *Adaptive) margin(full float64) float64 { return a.deviations * (1 + 2*min(full, 1)) / 3 }
 
 // needs is the ns that w and a service of that mean and deviation take, with the margin.
 func (a *Adaptive) needs(w wait, mean, deviation float64) float64 {
@@ -70,7 +70,7 @@ func (a *Adaptive) lateFurtherOn(r *Request) {
 // enough returns nanoseconds in which late finds no work late: at once, and for each
 // that waits and the work itself. It is the tangent to that root: √(1+x) ≤ 1 + x/2.
 func (a *Adaptive) enough() (atOnce, each float64) {
-	margin := a.cfg.Deviations * a.deviation
+	margin := a.deviations * a.deviation
 	return a.mean + margin, a.each + margin/(2*a.workers*a.workers)
 }
 

@@ -110,3 +110,23 @@ func TestAllocsAdmitAndDone(t *testing.T) {
 		a.Done(d)
 	}))
 }
+
+func TestAdaptiveKeepsNoMarginThroughItsOwnConfig(t *testing.T) {
+	a := newAdaptive(t, shedder.AdaptiveConfig{Deviations: math.Inf(-1)})
+	now := time.Duration(0)
+	for i := range 200 { // 10 ms in the mean, and 8 ms off
+		service := 2*ms + time.Duration(i%2)*16*ms
+		now += service
+		a.Done(done(now, service, shedder.Load{Concurrency: 1}))
+	}
+	decide := func(left time.Duration) shedder.Action {
+		r := ask(now, 1, 1)
+		r.Deadline = now + left
+		return a.Admit(r).Action
+	}
+	for range 2 {
+		require.Equal(t, shedder.Admit, decide(32*ms))
+		require.Equal(t, shedder.Refuse, decide(28*ms), "nor is the margin below 0")
+		require.NoError(t, a.Tune(a.Config()))
+	}
+}
