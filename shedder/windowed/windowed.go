@@ -198,13 +198,16 @@ func (p *Policy) Admit(r *shedder.Request) shedder.Verdict {
 	}
 	q := p.queue()
 	w := float64(p.workers)
-	ahead := max(0, r.Busy) + max(0, r.Ahead) + max(0, r.Inbound)
+	ahead, behind := max(0, r.Busy)+max(0, r.Inbound), 0
+	if !r.Passes { // else what waits does so for its keys, and a worker is free
+		ahead, behind = ahead+max(0, r.Ahead), max(0, r.Waiting-r.Ahead)
+	}
 	v := shedder.Verdict{Service: q.service, Wait: times(q.service, (float64(ahead)-w+1)/w)}
 	limit := p.workers + q.places
 	switch {
 	case ahead >= limit:
 		v.Action = shedder.Refuse
-	case r.Evictable > 0 && ahead+max(0, r.Waiting-r.Ahead) >= limit:
+	case r.Evictable > 0 && ahead+behind >= limit:
 		v.Action = shedder.PushOut
 	default:
 		return v

@@ -426,3 +426,18 @@ func BenchmarkPolicy(b *testing.B) {
 		}
 	})
 }
+
+// What waits for a hot key is not ahead of work for which a worker is free.
+func TestWorkThatPassesIsLetIn(t *testing.T) {
+	in(t, windowed.Config{}, 4, func(r *rig) {
+		r.saturate()
+		for _, ahead := range []int{1000, 0} {
+			q := shedder.Request{Now: r.now(), Load: shedder.Load{Waiting: 1000, Ahead: ahead, Evictable: 1000 - ahead, Busy: 1, Concurrency: 4}}
+			require.NotEqual(t, shedder.Admit, r.p.Admit(&q).Action)
+			q.Passes = true
+			v := r.p.Admit(&q)
+			assert.Equal(t, shedder.Admit, v.Action)
+			assert.Zero(t, v.Wait)
+		}
+	})
+}
