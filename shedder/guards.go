@@ -7,6 +7,10 @@ import "time"
 // refused is named by [Verdict].Rule and counted in [State].Rails. They are
 // asked in the order Exempt, FloorInFlight, FloorRate, MaxShare. Work that is
 // pushed out is shed as well: where one of the last three admits, nobody is.
+//
+// Those three act at the door alone. Work that is [Shedder.Doomed] at its turn is
+// dropped whatever they say, also if one of them let it in, and does not count as
+// shed for them: it would take a worker and be late all the same.
 type Guards struct {
 	// FloorInFlight admits whatever the policy says while fewer are in service
 	// or wait. 0 or more; 0 is none.
@@ -18,9 +22,9 @@ type Guards struct {
 	// MaxTarget caps the wait that the bound is made for. The policy applies it.
 	// 0 or more; 0 is none.
 	MaxTarget time.Duration
-	// MaxShare is the largest part of requests that is shed: of any n that
-	// follow each other at most MaxShare·(n + 100), and one more. 0 to 1; 0 is
-	// no limit.
+	// MaxShare is the largest part of requests that is refused or pushed out: of
+	// any n that follow each other at most MaxShare·(n + 100), and one more. 0 to
+	// 1; 0 is no limit.
 	MaxShare float64
 	// Baseline is a service time to be used in place of the measured one. The
 	// policy applies it. 0 or more; 0 is none.

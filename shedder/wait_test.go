@@ -272,6 +272,23 @@ func TestAcquireDoomsNobodyWhoIsExempt(t *testing.T) {
 	})
 }
 
+// The other rails are about decisions at the door, as Guards says.
+func TestAcquireDropsTheDoomedWhateverTheFloors(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a := newAcquirer(t, shedder.Config{Concurrency: 1, Guards: shedder.Guards{FloorInFlight: 100, FloorRate: 1000, MaxShare: 0.001}})
+		a.start(t.Context(), "warm", class(0))
+		a.sleep(10 * milli)
+		a.pass("warm")
+		a.start(t.Context(), "busy", class(0))
+		a.start(t.Context(), "late", shedder.Request{Deadline: a.s.Now() + 19*milli})
+		a.sleep(10 * milli)
+		a.pass("busy")
+		require.ErrorIs(t, a.fault["late"], shedder.ErrShed)
+		require.EqualValues(t, 1, a.state().Promises.Doomed)
+		require.Zero(t, a.state().Shed)
+	})
+}
+
 func TestAcquireDropsTheDoomedAtTheirTurn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := newAcquirer(t, shedder.Config{Concurrency: 1})
