@@ -36,7 +36,7 @@ func parse(args []string, diag io.Writer) (*options, error) {
 	shapes := fs.String("shape", "", "run these scenarios only, or legs of --real, by name and with commas between")
 	scales := fs.String("scale", "", "run at these scales only")
 	laws := fs.String("law", "", "run these laws only; the oracle always runs")
-	fs.StringVar(&o.judged, "judge", law.OurName, "hold this law against the gates")
+	fs.StringVar(&o.judged, "judge", "", "run this law and hold it against the gates; "+law.OurName+", where it runs, if not said")
 	data := fs.String("data", "", "folder with azure-llm-code.csv and azure-llm-conv.csv, to be played as well")
 	fs.StringVar(&o.csv, "csv", "", "write the figures of every run to this file")
 	fs.StringVar(&o.svg, "svg", "", "draw the charts into this folder")
@@ -108,10 +108,24 @@ func (o *options) choosePlan(shapes, scales, laws, data string) error {
 	if o.plan.Scales, err = choose("scale", scales, shape.Scales(), func(s sim.Scale) string { return s.Name }); err != nil {
 		return err
 	}
-	if laws != "" && !slices.Contains(strings.Split(laws, ","), law.OracleName) {
-		laws = law.OracleName + "," + laws
+	return o.chooseLaws(laws)
+}
+
+// chooseLaws chooses the laws of the list, the oracle, and the law that was put
+// on trial: one that did not run would miss no gate.
+func (o *options) chooseLaws(list string) (err error) {
+	name := func(r law.Row) string { return r.Name }
+	if strings.Contains(o.judged, ",") {
+		return fmt.Errorf("--judge is %q, must be one law", o.judged)
 	}
-	o.plan.Laws, err = choose("law", laws, law.All(), func(r law.Row) string { return r.Name })
+	if _, err := choose("law", o.judged, law.All(), name); err != nil {
+		return err
+	}
+	if list != "" {
+		list += "," + law.OracleName + "," + cmp.Or(o.judged, law.OracleName)
+	}
+	o.judged = cmp.Or(o.judged, law.OurName)
+	o.plan.Laws, err = choose("law", list, law.All(), name)
 	return err
 }
 

@@ -2,9 +2,12 @@ package main
 
 import (
 	"io"
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bench/overload/internal/law"
 )
 
 // What runs without a flag, with --all and with --real is there by name, and
@@ -33,6 +36,8 @@ func TestWrongFlagsAreRefused(t *testing.T) {
 		{"--shape", "nope"},
 		{"--scale", "nope"},
 		{"--law", "nope"},
+		{"--judge", "nope"},
+		{"--judge", "none,cap64"},
 		{"--seeds", "-1"},
 		{"--seeds", "101"},
 		{"--real", "--shape", "step"},
@@ -42,5 +47,15 @@ func TestWrongFlagsAreRefused(t *testing.T) {
 	} {
 		_, err := parse(args, io.Discard)
 		require.Error(t, err, "%v", args)
+	}
+}
+
+// A law that did not run would miss no gate, and the command would end well.
+func TestTheLawOnTrialRuns(t *testing.T) {
+	t.Parallel()
+	for _, args := range [][]string{{"--judge", "vegas"}, {"--judge", "vegas", "--law", "cap64"}} {
+		o, err := parse(args, io.Discard)
+		require.NoError(t, err)
+		require.True(t, slices.ContainsFunc(o.plan.Laws, func(r law.Row) bool { return r.Name == "vegas" }), "%v", args)
 	}
 }
