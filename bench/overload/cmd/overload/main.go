@@ -49,6 +49,9 @@ func run(t *testing.T, o *options, out, diag io.Writer) (missed int, err error) 
 	if o.legs != nil {
 		return o.byClock(out, diag)
 	}
+	if err := o.prepareFiles(); err != nil {
+		return 0, err
+	}
 	p := &progress{w: diag, verbose: o.verbose, began: time.Now()}
 	p.announce(o)
 	data := o.plan.Run(t, p.finished)
@@ -76,6 +79,24 @@ func (o *options) byClock(out, diag io.Writer) (missed int, err error) {
 	}
 	_, _ = fmt.Fprintf(diag, "by the wall clock: %s, rounds: %d, about %v\n", strings.Join(names, ", "), o.rounds, takes) // progress is not worth an error
 	return real.Run(out, diag, o.legs, o.rounds)
+}
+
+// prepareFiles makes the folder of the charts and tries the file of the figures,
+// so that a wrong name does not show only after hours of runs.
+func (o *options) prepareFiles() error {
+	if o.svg != "" {
+		if err := os.MkdirAll(o.svg, 0o750); err != nil { //nolint:gosec // the user names the folder
+			return err
+		}
+	}
+	if o.csv == "" {
+		return nil
+	}
+	f, err := os.OpenFile(o.csv, os.O_RDWR|os.O_CREATE, 0o666) //nolint:gosec // as os.Create, but older figures stay until there are new ones
+	if err != nil {
+		return err
+	}
+	return f.Close()
 }
 
 func (o *options) writeCSV(data report.Data) error {
