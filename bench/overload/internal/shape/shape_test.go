@@ -75,9 +75,19 @@ func TestBrokenTracesAreRefused(t *testing.T) {
 	for _, bad := range []string{
 		"", "a,b,c\n", "a,b,c\n1,2\n", "a,b,c\nyesterday,1,2\n", "a,b,c\n2023-11-16 18:17:03.9,1,many\n",
 		"a,b,c\n2023-11-16 18:17:03.9,1,2\n2023-11-16 18:17:03.9,1,2\n",
+		someTrace + "2023-11-16 18:17:06,1,NaN\n", someTrace + "2023-11-16 18:17:06,1,Inf\n",
+		someTrace + "2023-11-16 18:17:06,1,1e308\n", someTrace + "2023-11-16 18:17:06,1,-5\n",
 	} {
 		_, err := shape.Traces(folder(t, someTrace, bad))
 		require.Error(t, err, "%q", bad)
 		require.Contains(t, err.Error(), "azure-llm-conv.csv")
 	}
+}
+
+func TestTracesMayHaveTheNewestFirst(t *testing.T) {
+	t.Parallel()
+	const back = "a,b,c\n2023-11-16 18:17:05,1,30\n2023-11-16 18:17:03,1,10\n"
+	all, err := shape.Traces(folder(t, back, back))
+	require.NoError(t, err)
+	require.Equal(t, []float64{.5, 1.5}, all[0].Make(sim.Scale{}).Sizes)
 }

@@ -106,18 +106,18 @@ func read(r io.Reader) (*trace, error) {
 		if err != nil {
 			return nil, err
 		}
-		n, err := strconv.ParseFloat(line[2], 64)
+		tokens, err := strconv.ParseUint(line[2], 10, 32)
 		if err != nil {
-			return nil, err
+			return nil, fmt.Errorf("tokens of the request at %s: %w", line[0], err)
 		}
-		n = max(1, n)
+		n := float64(max(1, tokens))
 		all = append(all, request{at, n})
 		sum += n
 	}
+	slices.SortStableFunc(all, func(a, b request) int { return a.at.Compare(b.at) })
 	if len(all) < 2 || !all[0].at.Before(all[len(all)-1].at) {
 		return nil, errors.New("too few requests")
 	}
-	slices.SortStableFunc(all, func(a, b request) int { return a.at.Compare(b.at) })
 	tr := &trace{times: make([]time.Duration, len(all)), sizes: make([]float64, len(all))}
 	for i, q := range all {
 		tr.times[i] = q.at.Sub(all[0].at)
