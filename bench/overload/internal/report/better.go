@@ -20,6 +20,10 @@ func Better(w io.Writer, p *Plan, d Data, name string) error {
 	if _, err := fmt.Fprintf(w, "\nmore goodput than %s, by more than noise:\n\n", name); err != nil {
 		return err
 	}
+	if p.Seeds < 2 {
+		_, err := fmt.Fprintln(w, "one seed does not tell what is noise")
+		return err
+	}
 	tw := tabwriter.NewWriter(w, 0, 0, 1, ' ', 0)
 	row(tw, "scenario", "stage", "law", "more, of the oracle's [99 %]", "its wait p99", "wait p99 of "+name)
 	n := 0

@@ -124,3 +124,27 @@ func TestMeanHasAnInterval(t *testing.T) {
 	one := report.Mean([]float64{7})
 	require.Equal(t, report.Estimate{Mean: 7, Low: 7, High: 7}, one)
 }
+
+// The interval is Student's for many seeds, too; the quantiles are from tables.
+func TestIntervalsOfManySeeds(t *testing.T) {
+	t.Parallel()
+	for n, want := range map[int]float64{10: 3.250, 11: 3.169, 20: 2.861, 40: 2.708, 100: 2.626} {
+		xs := make([]float64, n)
+		xs[0] = float64(n) // the standard error is 1
+		e := report.Mean(xs)
+		require.InDelta(t, want, e.High-e.Mean, .002, "%d seeds", n)
+	}
+}
+
+// One seed says nothing of the noise.
+func TestOneSeedHasNoInterval(t *testing.T) {
+	t.Parallel()
+	p := plan(t, "step", "4x100ms", "none vegas")
+	d := p.Run(t, nil)
+	var table, better bytes.Buffer
+	require.NoError(t, report.Table(&table, p, d))
+	require.NotRegexp(t, `\[[\d.]+, `, table.String())
+	require.NoError(t, report.Better(&better, p, d, "none"))
+	require.NotContains(t, better.String(), "vegas")
+	require.Contains(t, better.String(), "one seed")
+}

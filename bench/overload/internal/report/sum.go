@@ -13,6 +13,16 @@ type Estimate struct{ Mean, Low, High float64 }
 // percent at either end, for 1 degree of freedom and on.
 var student99 = []float64{63.66, 9.925, 5.841, 4.604, 4.032, 3.707, 3.499, 3.355, 3.250}
 
+// student returns that quantile for any degrees of freedom. Beyond the table it is
+// the series around the normal one (Abramowitz and Stegun, 26.7.5).
+func student(degrees int) float64 {
+	if degrees <= len(student99) {
+		return student99[degrees-1]
+	}
+	x := 1 / float64(degrees)
+	return 2.5758 + x*(4.9165+x*(8.8348+x*12.144))
+}
+
 // Mean returns the mean of xs with the 99 % interval of Student's distribution.
 // A value that is not a number makes the mean one; the interval of a single
 // value is that value.
@@ -29,7 +39,7 @@ func Mean(xs []float64) Estimate {
 	for _, x := range xs {
 		dev += (x - m) * (x - m)
 	}
-	half := student99[min(len(xs)-2, len(student99)-1)] * math.Sqrt(dev/(n-1)/n)
+	half := student(len(xs)-1) * math.Sqrt(dev/(n-1)/n)
 	return Estimate{m, m - half, m + half}
 }
 

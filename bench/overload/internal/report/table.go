@@ -46,7 +46,10 @@ func cells(scale, name string, s, oracle []*score.Score) []string {
 	goodput := "–"
 	if oracle != nil {
 		g := Against(s, oracle, Goodput)
-		goodput = fmt.Sprintf("%.4f [%.4f, %.4f]", g.Mean, g.Low, g.High)
+		goodput = fmt.Sprintf("%.4f", g.Mean)
+		if len(s) > 1 {
+			goodput += fmt.Sprintf(" [%.4f, %.4f]", g.Low, g.High)
+		}
 	}
 	secs := func(f func(*score.Score) float64) string { return seconds(mean(f)) }
 	return []string{
