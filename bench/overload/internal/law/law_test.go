@@ -94,3 +94,16 @@ func TestMaxMin(t *testing.T) {
 	require.InDeltaSlice(t, []float64{5, 5}, law.MaxMin([]float64{50, 50}, 10), 1e-9)
 	require.Empty(t, law.MaxMin(nil, 10))
 }
+
+// The documents tell by this row how much of the lead in deadlines is the
+// stage's and not the law's.
+func TestDroppingWhatHasExpiredDoesMuchWithoutALaw(t *testing.T) {
+	t.Parallel()
+	all := shape.All()
+	sh := all[slices.IndexFunc(all, func(s shape.Shape) bool { return s.Name == "deadlines" })]
+	of := func(name string) *score.Score { return score.Of(report.Simulate(t, sh.Make(small), find(t, name), 1)) }
+	best, expire := of(law.OracleName), of("expire")
+	require.Zero(t, expire.Shed)
+	require.Greater(t, report.Goodput(expire, best), .8)
+	require.Less(t, report.Goodput(of("none"), best), .1)
+}

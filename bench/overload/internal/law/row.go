@@ -56,6 +56,7 @@ func plain() []Row {
 		{Name: "oracle-3t", Kind: Oracle, New: func(s *sim.Spec) sim.Control { return newOracle(s, 3*s.Target()) }},
 		{Name: BoundName, Kind: Oracle, Grid: grid()},
 		{Name: "none", Kind: Plain, New: func(*sim.Spec) sim.Control { return none{} }},
+		{Name: "expire", Kind: Plain, New: func(*sim.Spec) sim.Control { return sim.Base{} }},
 		{Name: "cap64", Kind: Plain, New: capped(64)},
 		{Name: "cap1024", Kind: Plain, New: capped(1024)},
 	}
