@@ -84,8 +84,9 @@ func (l *Local[T]) Get(ctx context.Context) *T {
 }
 
 // All calls yield with the value of each shard, also of those given up, until it returns false. It may be
-// used only while no handler of the stage can run, such as after a shutdown. It waits for a
-// change that is under way, so New and Move must not call it.
+// used only while no handler of the stage can run, such as after a shutdown whose [Report] has none of
+// them as Stuck: nobody waits for those, nor does Close, and they may still write to their values.
+// It waits for a change that is under way, so New and Move must not call it.
 func (l *Local[T]) All(yield func(shard int, v *T) bool) {
 	if l.stage == nil || yield == nil {
 		return
