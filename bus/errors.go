@@ -51,8 +51,8 @@ var (
 	ErrLeaseExpired = errors.New("bus: lease expired")
 	// ErrEmpty: there is nothing to receive now.
 	ErrEmpty = errors.New("bus: nothing to receive")
-	// ErrConflict: a registration contradicts an earlier one.
-	ErrConflict = errors.New("bus: conflicting registration")
+	// ErrConflict: a registration or a change does not go with what is there, or with the state of the bus.
+	ErrConflict = errors.New("bus: conflict")
 )
 
 // sentinels maps reasons to sentinels.

@@ -177,7 +177,7 @@ func oneEach(n int) string {
 	if n == 0 {
 		return "1"
 	}
-	return "the number of shards, " + strconv.Itoa(n)
+	return "the number of shards, " + strconv.Itoa(n) + "; give it no more, or 0 to follow the shards"
 }
 
 // mayMove says whether the stage's state lets it have its work on other shards.

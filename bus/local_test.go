@@ -421,3 +421,20 @@ func TestAStageWhoseStateCannotMoveKeepsItsSettingsAndGoesOn(t *testing.T) {
 		require.EqualValues(t, 8, bustest.Drain(t, b).Stats.Completed)
 	})
 }
+
+// An operator who changes the shards registers nothing, and has to learn which other setting is in the way.
+func TestRefusalOfFewerShardsForALocalSaysWhatToDo(t *testing.T) {
+	bustest.Run(t, bus.Config{Shards: 4}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Concurrency: 3}, ack)
+		require.NoError(t, keyCounts().Attach(s))
+		bustest.Start(t, b)
+		two := func(c *bus.Config) { c.Shards = 2 }
+		err := b.Tune(two)
+		require.ErrorIs(t, err, bus.ErrConflict)
+		assert.NotContains(t, err.Error(), "registration")
+		require.ErrorContains(t, err, "give it no more, or 0 to follow the shards")
+		require.NoError(t, s.Tune(func(c *bus.StageConfig) { c.Concurrency = 0 }))
+		require.NoError(t, b.Tune(two))
+		finish(t, b)
+	})
+}
