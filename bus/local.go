@@ -13,7 +13,7 @@ import (
 
 // Local is state of a stage that its handlers use without a lock: one value for
 // each shard, or a single one on a bus without shards. Set its fields, then
-// Attach it. Only the handlers of that stage may use it, and only during the call.
+// Attach it. While the handlers of that stage can run only they may use it, and only during the call.
 type Local[T any] struct {
 	// New makes the value of a shard. Nil is the zero value.
 	New func() T
@@ -101,6 +101,30 @@ func (l *Local[T]) All(yield func(shard int, v *T) bool) {
 	}
 }
 
+// Of returns the value that the handlers of a key get, as Move's to does; nil before Attach.
+// With it a program puts back before Start what it has saved by [Local.All], whatever the number of
+// shards was. It may be used when All may, and a change that comes later calls Move for what was put there.
+func (l *Local[T]) Of(key string) *T {
+	if l.stage == nil {
+		return nil
+	}
+	l.stage.bus.tuning.Lock()
+	defer l.stage.bus.tuning.Unlock()
+	place := l.stage.place.Load()
+	if place == nil {
+		return l.values[0]
+	}
+	return l.ofKey(place, key, place.at(0))
+}
+
+// ofKey is the value of a key's shard, or that of the part rest for what belongs to no key.
+func (l *Local[T]) ofKey(place *placement, key string, rest *Stage) *T {
+	if key == "" && !place.empty {
+		return l.values[rest.home.index]
+	}
+	return l.values[place.ofKey(key).home.index]
+}
+
 func (l *Local[T]) grow(n int) {
 	for len(l.values) < n {
 		v := new(T)
@@ -134,14 +158,7 @@ func (l *Local[T]) move(from, to *placement) {
 		if !to.hasHome(p) {
 			rest = to.at(p.home.index)
 		}
-		l.call(func() {
-			l.Move(v, func(key string) *T {
-				if key == "" && !to.empty {
-					return l.values[rest.home.index]
-				}
-				return l.values[to.ofKey(key).home.index]
-			})
-		})
+		l.call(func() { l.Move(v, func(key string) *T { return l.ofKey(to, key, rest) }) })
 	}
 }
 

@@ -82,6 +82,57 @@ func TestLocalIsExactOverReshards(t *testing.T) {
 	}
 }
 
+// State that was saved is put back before the start, to where the handlers of each key find it.
+func TestLocalIsRestoredByKey(t *testing.T) {
+	for name, c := range map[string]struct {
+		shards, later int
+		stage         bus.StageConfig
+	}{
+		"no shards":          {},
+		"all shards":         {shards: 4},
+		"fewer homes":        {shards: 8, stage: bus.StageConfig{Concurrency: 3}},
+		"by key":             {shards: 5, stage: bus.StageConfig{Order: bus.ByKey}},
+		"in order":           {shards: 4, stage: bus.StageConfig{Order: bus.InOrder}},
+		"moved before start": {shards: 4, later: 7},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				b := newBus(t, bus.Config{Shards: c.shards})
+				addStage(t, b, "first", bus.StageConfig{Concurrency: 1}, ack) // so that s does not begin at shard 0
+				state := keyCounts()
+				var handled atomic.Int64
+				s := addStage(t, b, "s", c.stage, func(ctx context.Context, e *bus.Envelope) error {
+					handled.Add(1)
+					assert.Equal(t, e.Payload, (*state.Get(ctx))[e.Key], "key %q", e.Key)
+					return nil
+				})
+				require.Nil(t, state.Of("a"), "not attached")
+				require.NoError(t, state.Attach(s))
+				saved := map[string]int{}
+				for i := range 50 {
+					saved[strconv.Itoa(i)] = 1 + i
+				}
+				if c.stage.Order != bus.Unordered {
+					saved[""] = 99
+				}
+				for key, n := range saved {
+					(*state.Of(key))[key] = n
+				}
+				require.NotNil(t, state.Of(""))
+				if c.later > 0 {
+					setShards(t, b, c.later)
+				}
+				require.NoError(t, b.Start())
+				for key, n := range saved {
+					require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Key: key, Payload: n}))
+				}
+				finish(t, b)
+				assert.EqualValues(t, len(saved), handled.Load())
+			})
+		})
+	}
+}
+
 // What would break the state is refused with the reason, and changes nothing.
 func TestLocalRefusals(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
