@@ -24,6 +24,8 @@ func shutdownAccounting() []check {
 		{name: "Closed", run: func(d *bed) { shutdownCuts(d, 0) }},
 		{name: "LateSettlement", run: lateSettlement},
 		{name: "RetryBeyondDeadline", run: retryBeyondDeadline},
+		{name: "DrainedOnAllShards", run: drainsOnAllShards},
+		{name: "TimedOutOnAllShards", run: cutsOnAllShards},
 	}
 }
 

@@ -19,6 +19,7 @@ func retryAndDeadLetter() []check {
 		{name: "NeverSucceeds", run: neverSucceeds},
 		{name: "ToTheStore", run: letterToTheStore},
 		{name: "NoHandler", run: noHandlerLetters},
+		{name: "OnAllShards", run: attemptsOnAllShards},
 	}
 }
 

@@ -23,6 +23,7 @@ func shedderRecovers() []check {
 		{name: "WorkUnderWayFinishes", run: shedsNoHop},
 		{name: "PushedOut", run: pushesOut},
 		{name: "KillSwitch", run: killsShedding},
+		{name: "OnAllShards", run: recoversOnAllShards},
 	}
 }
 
