@@ -30,6 +30,17 @@ func TestAWrongKitIsNamed(t *testing.T) {
 			bustest.Start(t, b)
 			return b
 		}},
+		"Kit.New returned a bus with stages": {New: func(t testing.TB, c bus.Config) *bus.Bus {
+			t.Helper()
+			b := bustest.New(t, c)
+			bustest.Stage(t, b, "own", bus.StageConfig{}, nil)
+			return b
+		}},
+		"Kit.New has not kept the MaxHandlers and the Hooks": {New: func(t testing.TB, c bus.Config) *bus.Bus {
+			t.Helper()
+			c.Hooks = bus.Hooks{}
+			return bustest.New(t, c)
+		}},
 	}
 	if k, ok := kits[os.Getenv(which)]; ok {
 		conformance.Run(t, k)

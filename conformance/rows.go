@@ -3,22 +3,26 @@ package conformance
 import (
 	"context"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 
 	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
 )
 
 // Kit says how the buses under test are made.
 type Kit struct {
-	// New returns a bus that is not started and fails the test if it cannot.
-	// It is called inside a synctest bubble, except by rows that need real
+	// New returns a bus that is not started and has no stages, and fails the test if it cannot.
+	// It may add to c, but what c sets, such as Hooks and MaxHandlers, must stay, and so must
+	// the defaults of stages: with a NewShedder, rows fail for the retries and publishes that it refuses.
+	// It is called for each case, inside a synctest bubble except by rows that need real
 	// concurrency, and must not start goroutines that outlive a shutdown of
 	// the bus. Required.
 	New func(t testing.TB, c bus.Config) *bus.Bus
 	// Shards is how many shards the buses of New have; 0 is a bus without
-	// shards. It sets nothing: New does that. With shards, rows of scope Shard put one key on all that they
-	// publish, so that it meets in one shard.
+	// shards. It sets nothing: New does that. With shards, rows of scope Shard put
+	// one key on all that they publish, so that it meets in one shard.
 	Shards int
 }
 
@@ -179,7 +183,8 @@ func furtherRows() []Row {
 	}
 }
 
-// Run runs every row as a subtest of t.
+// Run runs every row as a subtest of t, which must not be in a synctest bubble. Nor may it run
+// in parallel with other tests: C06 counts the goroutines and the open files of the whole process.
 func Run(t *testing.T, k Kit) {
 	t.Helper()
 	k.check(t)
@@ -201,7 +206,9 @@ func (k Kit) check(t *testing.T) {
 		t.Fatal("conformance: Kit.New is nil")
 	}
 	synctest.Test(t, func(t *testing.T) {
-		b := k.New(t, bus.Config{})
+		const limit = 3
+		var hooked atomic.Bool
+		b := k.New(t, bus.Config{MaxHandlers: limit, Hooks: bus.Hooks{State: func(bus.StateInfo) { hooked.Store(true) }}})
 		if b == nil {
 			t.Fatal("conformance: Kit.New returned nil: it must return a bus, or fail the test")
 		}
@@ -211,6 +218,14 @@ func (k Kit) check(t *testing.T) {
 		}
 		if n := b.Shards(); n != k.Shards {
 			t.Fatalf("conformance: Kit.Shards is %d, but the buses of Kit.New have %d: it must be that number", k.Shards, n)
+		}
+		if n := len(b.Stages()); n > 0 {
+			t.Fatalf("conformance: Kit.New returned a bus with stages, %d of them: the rows register their own", n)
+		}
+		bustest.Start(t, b)
+		synctest.Wait()
+		if b.Config().MaxHandlers != limit || !hooked.Load() {
+			t.Fatal("conformance: Kit.New has not kept the MaxHandlers and the Hooks of the Config that it was given: rows depend on them")
 		}
 	})
 }
