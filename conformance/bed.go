@@ -282,8 +282,9 @@ func (d *bed) oneResultEach() {
 			d.Errorf("accepted envelope %d got %d Results: %v", n, len(got), got)
 		}
 	}
+	accepted := sorted(d.accepted)
 	for n := range d.ends {
-		if !slices.Contains(d.accepted, n) {
+		if _, ok := slices.BinarySearch(accepted, n); !ok {
 			d.Errorf("envelope %d was refused and got a Result", n)
 		}
 	}

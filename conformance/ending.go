@@ -201,15 +201,15 @@ func openFiles() int {
 func oneLife(t *testing.T, d *bed, i int) {
 	t.Helper()
 	b := d.kit.New(t, bus.Config{Hooks: bus.Hooks{Drop: func([]bus.DropInfo) {}}})
-	handled := make(chan struct{}, 64)
+	handled, way := make(chan struct{}, 64), i%5
 	s := bustest.Stage(t, b, "work", bus.StageConfig{Concurrency: 4}, func(_ context.Context, e *bus.Envelope) error {
 		handled <- struct{}{}
-		if number(e) == 0 && e.Attempt() == 1 {
+		if number(e) == 0 && e.Attempt() == 1 && way != 4 {
 			return bus.RetryAfter(time.Hour)
 		}
 		return nil
 	})
-	if i%4 != 3 {
+	if way != 3 {
 		bustest.Start(t, b)
 		for n := range 32 {
 			if err := s.Publish(d.ctx, &bus.Envelope{Payload: n, OnDone: func(bus.Result) {}}); err != nil {
@@ -221,7 +221,7 @@ func oneLife(t *testing.T, d *bed, i int) {
 		}
 	}
 	ctx, cancel := context.WithCancel(context.Background())
-	switch i % 4 {
+	switch way {
 	case 0:
 		_ = b.Close()
 	case 1:
@@ -233,6 +233,8 @@ func oneLife(t *testing.T, d *bed, i int) {
 		done()
 	case 3:
 		_ = b.Close()
+	case 4:
+		bustest.Drain(t, b) // the only way that leaves nothing to abandon
 	}
 	cancel()
 	var st bus.Stats

@@ -11,6 +11,7 @@ import (
 
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/reason"
+	"github.com/sedabus/seda/retry"
 )
 
 func busWideLimit() []check {
@@ -307,6 +308,8 @@ func deadlines() []check {
 		{name: "WhileWaitingForRoom", run: expiresWhileWaiting},
 		{name: "AfterHop", run: expiresAfterHop},
 		{name: "BeforeDue", run: expiresBeforeDue},
+		{name: "InHandler", run: expiresInHandler},
+		{name: "WhileParked", run: expiresWhileParked},
 		{name: "OnAllShards", run: expiresOnAllShards},
 	}
 }
@@ -415,4 +418,33 @@ func expiresBeforeDue(d *bed) {
 	d.wantEnd(0, bus.Dropped, reason.Expired)
 	d.mustDrain()
 	equal(d, "handled after the deadline", len(d.seen()), 0)
+}
+
+// expiresInHandler: the attempts that are left lapse with the deadline, also those that would not wait.
+func expiresInHandler(d *bed) {
+	s := d.stage("work", bus.StageConfig{Retry: retry.Policy{MaxAttempts: 3}}, d.noting(func(context.Context, *bus.Envelope) error {
+		pass(time.Minute) // it does not listen
+		return errWanted
+	}))
+	d.start()
+	d.want(d.publish(s, d.due(0, time.Second)) == nil, "the publish was refused")
+	d.mustDrain()
+	sameOrder(d, "a retry was handled after the deadline: handled", d.seen(), []int{0})
+	d.wantEnd(0, bus.Dropped, reason.Expired)
+}
+
+// expiresWhileParked: a hop that has expired while it waited for room is no dead letter, which a redrive would handle.
+func expiresWhileParked(d *bed) {
+	a := d.stage("a", bus.StageConfig{}, returns(nil))
+	b := d.stage("b", bus.StageConfig{Capacity: 1, HopTimeout: time.Minute}, d.note)
+	d.start()
+	d.queued(b, func() {
+		d.mustPublish(a, 0, 2, "b") // the place, and the one above capacity
+		rest()
+		d.want(d.publish(a, d.due(2, time.Second, "b")) == nil, "the publish was refused")
+		pass(time.Hour)
+	})
+	d.mustDrain()
+	d.wantEnd(2, bus.Dropped, reason.Expired)
+	d.want(!slices.Contains(d.seen(), 2), "an envelope was handled after its deadline")
 }

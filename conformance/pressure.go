@@ -121,6 +121,21 @@ func blockGivesUp(d *bed) {
 	equal(d, "handled", len(d.seen()), n+1)
 }
 
+// publishAtOnce publishes envelope n with a context that would let it wait, which it must not: a wait
+// that gives up ends with the same error as a refusal.
+func (d *bed) publishAtOnce(s *bus.Stage, n int) error {
+	d.Helper()
+	ctx, cancel := context.WithTimeout(d.ctx, patience)
+	defer cancel()
+	before := time.Now()
+	err := s.Publish(ctx, d.env(n))
+	if err == nil {
+		d.noteAccepted(n)
+	}
+	equal(d, "how long a publish waited at a full stage that does not block", time.Since(before), 0)
+	return err
+}
+
 func rejectRefuses(d *bed) {
 	gate := d.gate()
 	s := d.stage("work", bus.StageConfig{Capacity: 3, Full: bus.Reject}, gate.Handler(d.note))
@@ -128,7 +143,7 @@ func rejectRefuses(d *bed) {
 	n := d.fill(s)
 	const refusals = 7
 	for i := range refusals {
-		err := d.publish(s, d.env(n+i))
+		err := d.publishAtOnce(s, n+i)
 		d.want(errors.Is(err, bus.ErrFull) && errors.Is(err, bus.ErrRejected), "publish to a full Reject stage: got %v, want full", err)
 		st := d.stageStats(s)
 		equal(d, "refused{full} after each refusal", st.Refused[reason.Full], uint64(i+1))
@@ -146,7 +161,7 @@ func dropNewestTells(d *bed) {
 	n := d.fill(s)
 	const refusals = 7
 	for i := range refusals {
-		err := s.Publish(d.ctx, d.env(n+i))
+		err := d.publishAtOnce(s, n+i)
 		d.want(errors.Is(err, bus.ErrDropped) && errors.Is(err, bus.ErrRejected),
 			"publish to a full DropNewest stage: got %v, want dropped", err)
 	}
@@ -166,7 +181,7 @@ func dropOldestEvicts(d *bed) {
 	n := d.fill(s)
 	const more = 7
 	for i := range more {
-		err := d.publish(s, d.env(n+i))
+		err := d.publishAtOnce(s, n+i)
 		d.want(err == nil, "publish to a full DropOldest stage: got %v, want accepted", err)
 		st := d.stageStats(s)
 		d.want(st.Depth <= 3, "depth %d exceeds the capacity 3", st.Depth)
