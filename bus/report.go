@@ -15,6 +15,7 @@ type Report struct {
 	Stats Stats
 	// Abandoned names the envelopes that were given up, at most 1000 of them. A publish that a pub/sub stage
 	// had copied is there by its copies: they have its TextID, and the IDs of its Result's Copies.
+	// To do the work again later, keep it in a [Journal].
 	Abandoned []AbandonedInfo
 	// Stuck names the handler calls and deliveries that were under way when the
 	// bus cut its work off. Their contexts are cancelled at that moment, and

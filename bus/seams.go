@@ -45,9 +45,9 @@ const (
 	OpAccept     Op = iota // the envelope is about to be accepted by Stage
 	OpRefuse               // an accept that was recorded came to nothing
 	OpAdvance              // Stage has acknowledged it; Next is where it goes
-	OpSettle               // it ended with End
+	OpSettle               // it ended with End, but not as a dead letter
 	OpDelay                // it waits for Delay at Stage: for a retry, or, told with its accept, for its start
-	OpDeadLetter           // it became a dead letter of Stage
+	OpDeadLetter           // it ended as a dead letter of Stage
 )
 
 // String returns the op's name.
