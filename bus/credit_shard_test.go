@@ -2,7 +2,10 @@ package bus_test
 
 import (
 	"context"
+	"runtime"
 	"strconv"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -312,5 +315,36 @@ func TestACreditOnItsWayBetweenShardsIsTakenBackToo(t *testing.T) {
 				require.Zero(t, checkCredit(t, s).Free)
 			})
 		}
+	}
+}
+
+// Whoever comes by at a shard that is not suspended yet serves those who wait there.
+func TestCreditsThatASuspensionTakesBackServeNobody(t *testing.T) {
+	for i := range 64 {
+		bustest.Run(t, bus.Config{Shards: 8}, func(t *testing.T, b *bus.Bus) {
+			bustest.Start(t, b)
+			s := bustest.Stage(t, b, "s", lasting(8), ack)
+			holder, other, said := s.Producer(), s.Producer(), make(chan error, 1)
+			defer holder.Close()
+			require.NoError(t, holder.TryAcquire(8))
+			go func() { said <- other.Publish(t.Context(), &bus.Envelope{Key: strconv.Itoa(i)}) }()
+			comeToRest()
+			var wg sync.WaitGroup
+			var suspended atomic.Bool
+			looks := make(chan struct{})
+			wg.Go(func() {
+				for close(looks); !suspended.Load(); runtime.Gosched() {
+					other.Blocked()
+				}
+			})
+			<-looks
+			s.Suspend(bus.Hold{})
+			suspended.Store(true)
+			wg.Wait()
+			comeToRest()
+			require.Empty(t, said)
+			s.Resume("")
+			require.NoError(t, <-said)
+		})
 	}
 }

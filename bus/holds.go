@@ -179,7 +179,22 @@ func (b *Bus) Holds() []Hold {
 // Credit takes the credits back that its producers have not spent, and grants
 // none until Resume.
 func (s *Stage) Suspend(h Hold) {
-	_ = s.together(func(p *Stage) (func(), error) { return p.suspend(h), nil })
+	_ = s.together(func(p *Stage) (func(), error) {
+		then := p.suspend(h)
+		if all := s.workers(); p == all[len(all)-1] {
+			handBackAll(all)
+		}
+		return then, nil
+	})
+}
+
+// handBackAll takes the unspent credits back once all parts are suspended: one that was not yet would grant them.
+func handBackAll(parts []*Stage) {
+	for _, p := range parts {
+		p.mu.Lock()
+		p.handBackLocked()
+		p.mu.Unlock() // whoever has suspended it goes on from there
+	}
 }
 
 func (s *Stage) suspend(h Hold) (then func()) {
@@ -188,7 +203,6 @@ func (s *Stage) suspend(h Hold) (then func()) {
 	told := s.mu.holds.set(s.bus, h, s.endHold)
 	s.noteStoppageLocked()
 	jobs := s.stopLocked()
-	s.handBackLocked()
 	return func() {
 		s.goOn(jobs)
 		if told != nil && s.leads() {
