@@ -134,7 +134,8 @@ func neverMet(err error, n int) error {
 }
 
 // TryAcquire is Acquire that never waits: without enough free credits it is
-// refused with ErrNoCredit and has none more. It gets more than an adaptive window has while half of that is free.
+// refused with ErrNoCredit and has none more. It gets more than an adaptive window has while half of that is free
+// and nobody waits.
 func (p *Producer) TryAcquire(n int) error {
 	if p.parts != nil {
 		return p.toAcquire().TryAcquire(n)
@@ -185,17 +186,27 @@ func (s *Stage) barsAcquireLocked(ctx context.Context) reason.Reason {
 }
 
 // stretchNeeded is how many credits there have to be for a TryAcquire of more than an adaptive
-// window has, if half of that is free; else 0. s is no part.
+// window has, if half of that is free; else 0. Those who wait come first, and would get them instead. s is no part.
 func (s *Stage) stretchNeeded(n int) int {
 	if c := s.info.Load(); n <= 1 || n > c.Capacity || c.Full != Credit || c.Credit.Window != 0 {
 		return 0
 	}
 	onTop := s.roomOnTop()
 	most, out := s.mostOfParts()-onTop, max(0, s.takenInAll()-onTop)
-	if n <= most || 2*out > most {
+	if n <= most || 2*out > most || s.anybodyWaits() {
 		return 0
 	}
 	return n + out
+}
+
+// anybodyWaits says whether a publish or an Acquire is in line at s, which is no part.
+func (s *Stage) anybodyWaits() bool {
+	if s.parts() != nil {
+		return s.waiting.Load() > 0
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.mu.waiters.n > 0
 }
 
 // stretchToTry gives the window room for that until endTry, and reports whether it has. It does so for one

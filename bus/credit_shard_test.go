@@ -348,3 +348,32 @@ func TestCreditsThatASuspensionTakesBackServeNobody(t *testing.T) {
 		})
 	}
 }
+
+// They come first, and would get the room that is made for it.
+func TestALargeTryAcquireLetsNobodyInWhoWaits(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		onShards(t, strconv.Itoa(shards), shards, func(t *testing.T, b *bus.Bus) {
+			gate := bustest.NewGate()
+			defer gate.Open()
+			s := bustest.Stage(t, b, "s", lasting(0), gate.Handler(ack))
+			window := checkCredit(t, s).Window
+			require.NoError(t, s.TryPublish(&bus.Envelope{}))
+			go func() { _ = s.Producer().Acquire(t.Context(), window) }()
+			comeToRest()
+			for range 50 {
+				go func() { _ = s.Publish(t.Context(), &bus.Envelope{}) }()
+			}
+			comeToRest()
+			before := checkCredit(t, s)
+			require.Positive(t, before.Waiting)
+			p := s.Producer()
+			require.ErrorIs(t, p.TryAcquire(1000), bus.ErrNoCredit)
+			p.Close()
+			require.ErrorIs(t, p.TryAcquire(1000), bus.ErrInvalid)
+			comeToRest()
+			after := checkCredit(t, s)
+			require.Equal(t, before.Waiting, after.Waiting)
+			require.Equal(t, before.Used, after.Used)
+		})
+	}
+}
