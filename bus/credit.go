@@ -146,6 +146,10 @@ func (s *Stage) grantsLocked() bool {
 	return d == nil || (d.windowNow() > 0 && !s.mu.closed && !s.mu.holds.any())
 }
 
+// paused says that admission is. Nothing is granted ahead then: the pause may have taken all back since a
+// publish has passed the gates, and does not come again.
+func (s *Stage) paused() bool { return gates(s.gates.Load())&gatePaused != 0 }
+
 // spendLocked takes the place of one publish: a credit that its producer holds,
 // or a free one for which nobody waits.
 func (s *Stage) spendLocked(e *Envelope, par *parent) bool {
@@ -172,6 +176,9 @@ func (s *Stage) passLocked() bool {
 // and with several producers at work the ledger is what they contend for.
 func (d *desk) aheadLocked(a *account, n int) int {
 	s := d.stage
+	if s.paused() {
+		n = 1
+	}
 	if s.whole != nil {
 		return d.grantLocked(a, 1, n)
 	}
@@ -325,7 +332,7 @@ func (d *desk) grantLocked(a *account, least, n int) int {
 	if free < int64(least) || !s.grantsLocked() {
 		return 0
 	}
-	if !a.plain && a.lane == nil && !s.othersWaitLocked() {
+	if !a.plain && a.lane == nil && !s.othersWaitLocked() && !s.paused() {
 		n += d.ledger.Ahead(a.led, int(free)-least)
 	}
 	got := s.takeLeaving(s.mu.shut, least, n)

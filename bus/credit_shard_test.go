@@ -377,3 +377,25 @@ func TestALargeTryAcquireLetsNobodyInWhoWaits(t *testing.T) {
 		})
 	}
 }
+
+func TestAPublishThatAPauseOvertakesLeavesNoCreditsInHand(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		onShards(t, "with a lane, "+strconv.Itoa(shards), shards, func(t *testing.T, b *bus.Bus) {
+			p := bustest.Stage(t, b, "s", lasting(64), ack).Producer()
+			defer p.Close()
+			b.Pause(bus.Hold{})
+			require.NoError(t, p.PublishPastGates(t.Context(), &bus.Envelope{}))
+			require.Zero(t, p.Credits())
+		})
+	}
+	bustest.Run(t, bus.Config{Shards: 2, Tracer: doorTracer{}}, func(t *testing.T, b *bus.Bus) {
+		bustest.Start(t, b)
+		c := lasting(64)
+		c.Order = bus.InOrder // has no lanes
+		p := bustest.Stage(t, b, "s", c, ack).Producer()
+		defer p.Close()
+		time.AfterFunc(time.Second, func() { b.Pause(bus.Hold{}) })
+		require.NoError(t, p.Publish(t.Context(), &bus.Envelope{Payload: time.Minute}))
+		require.Zero(t, p.Credits())
+	})
+}

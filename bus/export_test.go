@@ -1,5 +1,7 @@
 package bus
 
+import "context"
+
 // Claims is how many the stage has made, on all shards. One costs as much as tens of envelopes
 // whose handlers do nothing, and unlike time it can be counted in a test.
 func (s *Stage) Claims() (n int) {
@@ -58,4 +60,12 @@ func (p *Producer) CarryCredit(key string, between func()) {
 		between()
 		p.part(p.stage.place.Load().ofKey(key).home.index).acct.takeOver(granted)
 	}
+}
+
+// PublishPastGates is what is left of a publish through a lane that has found all gates open.
+func (p *Producer) PublishPastGates(ctx context.Context, e *Envelope) error {
+	if p.parts != nil {
+		p = p.partFor(e)
+	}
+	return p.lane.put(ctx, e)
 }
