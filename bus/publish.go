@@ -335,8 +335,9 @@ func (s *Stage) enterSlow(ctx context.Context, v *Envelope, par *parent, g gates
 	if err != nil {
 		return err
 	}
+	first, afterwards := s.whenToPushOut(ctx, asked)
 	switch {
-	case asked != nil && asked.pushOut >= 0 && !s.pushOut(asked.pushOut):
+	case first && !s.pushOut(asked.pushOut):
 		err = s.refuseShed(&asked.instead, s) // others were quicker
 	case g&gateJournal != 0:
 		err = s.enterJournaled(ctx, *v, par, asked)
@@ -344,7 +345,24 @@ func (s *Stage) enterSlow(ctx context.Context, v *Envelope, par *parent, g gates
 		err = s.enterAsked(ctx, v, par, asked)
 	}
 	way.passed(err == nil)
+	if afterwards && err == nil {
+		s.pushOut(asked.pushOut)
+	}
 	return err
+}
+
+// whenToPushOut says when a publish that the shedder lets in for another one ends that. As a rule that is first, since it
+// may need the place. One that does not wait, and would not get that place, has to find another before it costs an envelope.
+func (s *Stage) whenToPushOut(ctx context.Context, asked *asking) (first, afterwards bool) {
+	if asked == nil || asked.pushOut < 0 {
+		return false, false
+	}
+	m := &s.mu
+	m.Lock()
+	defer m.Unlock()
+	notItsOwn := m.waiters.n > 0 || (m.desk != nil && m.holds.any())
+	afterwards = notItsOwn && !s.waitsLocked(ctx)
+	return !afterwards, afterwards
 }
 
 // enterAsked is enter for a publish that may be at the doors of later stages.

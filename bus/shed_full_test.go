@@ -1,6 +1,7 @@
 package bus_test
 
 import (
+	"fmt"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -10,6 +11,7 @@ import (
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/bustest"
 	"github.com/sedabus/seda/reason"
+	"github.com/sedabus/seda/shedder"
 )
 
 // smallQueues are full long before a burst is over for the default shedder, whose handlers take that long.
@@ -67,4 +69,56 @@ func TestAQueueThatIsFullByChanceGetsNothingShed(t *testing.T) {
 		require.Positive(t, st.Refused[reason.Full])
 		require.Zero(t, st.Refused[reason.Shed])
 	})
+}
+
+// The place of the one that is pushed out would go to the first who waits, or with a suspension to nobody.
+func TestNothingIsPushedOutForAPublishThatCannotHaveItsPlace(t *testing.T) {
+	for name, c := range map[string]struct {
+		full    bus.FullPolicy
+		waiting int
+		want    error
+	}{
+		"block":     {bus.Block, 2, bus.ErrFull},
+		"credit":    {bus.Credit, 2, bus.ErrNoCredit},
+		"suspended": {bus.Credit, 0, bus.ErrNoCredit},
+	} {
+		for _, shards := range []int{0, 2} {
+			onShards(t, fmt.Sprint(name, shards), shards, func(t *testing.T, b *bus.Bus) {
+				s := unconsumed(t, b, c.full, 4+c.waiting)
+				for range 4 + c.waiting {
+					publishApart(t, s, bus.Envelope{Key: "k", Meta: &bus.Meta{Class: "low"}})
+				}
+				if c.waiting == 0 {
+					s.Suspend(bus.Hold{})
+				}
+				require.ErrorIs(t, s.TryPublish(&bus.Envelope{Key: "k", Meta: &bus.Meta{Class: "high"}}), c.want)
+				require.Zero(t, readStage(s).Dropped[reason.PushedOut])
+			})
+		}
+	}
+}
+
+func TestAPublishThatBringsItsCreditPushesOutAlsoWhileOthersWait(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		onShards(t, fmt.Sprint(shards), shards, func(t *testing.T, b *bus.Bus) {
+			s := unconsumed(t, b, bus.Credit, 5)
+			p := s.Producer()
+			defer p.Close()
+			require.NoError(t, p.TryAcquire(1))
+			for range 5 {
+				publishApart(t, s, bus.Envelope{Key: "k", Meta: &bus.Meta{Class: "low"}})
+			}
+			require.NoError(t, p.TryPublish(&bus.Envelope{Key: "k", Meta: &bus.Meta{Class: "high"}}))
+			require.EqualValues(t, 1, readStage(s).Dropped[reason.PushedOut])
+		})
+	}
+}
+
+// unconsumed is a stage with classes and four places, of which nothing is taken. Its shedder lets in up to limit.
+func unconsumed(t *testing.T, b *bus.Bus, full bus.FullPolicy, limit int) *bus.Stage {
+	t.Helper()
+	return bustest.Stage(t, b, "s", bus.StageConfig{
+		Capacity: 4, Full: full, Pull: true, Classes: highAndLow(0), Credit: bus.CreditConfig{Window: 4},
+		Shedder: must(shedder.New(shedder.Config{Policy: must(shedder.NewFixed(limit))})),
+	}, nil)
 }
