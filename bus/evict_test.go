@@ -257,3 +257,25 @@ func TestHopsBesideAHotKeyDoNotEvictEachOther(t *testing.T) {
 		})
 	}
 }
+
+func TestPublishesThatTheJournalRefusesOneAfterTheOtherEvictOne(t *testing.T) {
+	journal := journalFunc(func(es []bus.Entry) error {
+		if es[0].Op == bus.OpAccept && es[0].Envelope.Payload == "refused" {
+			return assert.AnError
+		}
+		return nil
+	})
+	for _, shards := range []int{0, 2} {
+		bustest.Run(t, bus.Config{Shards: shards, Journal: &journal}, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "s", bus.StageConfig{Capacity: 4, Full: bus.DropOldest}, ack)
+			bustest.Start(t, b)
+			s.Suspend(bus.Hold{})
+			publish(t, s, bus.Slip{}, nil, 0, 1, 2, 3)
+			for i := range 8 {
+				require.ErrorIs(t, s.TryPublish(&bus.Envelope{Key: strconv.Itoa(i), Payload: "refused"}), bus.ErrStore)
+			}
+			s.Resume("")
+			require.EqualValues(t, 1, bustest.Drain(t, b).Stats.Dropped[reason.Evicted])
+		})
+	}
+}

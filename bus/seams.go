@@ -16,6 +16,7 @@ import (
 // Up to 64 envelopes of a [Batch] or a [Stage.PublishBatch] are accepted in one call, as far as they find room at once. They
 // come one by one in a bus with a tracer or a shedder, to a stage with DropOldest, and with an idempotency key to one with DedupWindow.
 // With Reject or DropNewest what a batch has beyond the free places may be refused, as without a journal: the handlers get no time to make room.
+// A publish takes its place before the journal is asked: what it has evicted or pushed out for that stays dropped if the journal refuses it.
 //
 // The ends of a claim are one call, too. Under a backlog claims grow until their handlers take as long as the journal, or a millisecond;
 // with keys only for a few handlers. A shedder or an adaptive window of credits may keep the backlog too short for that.
