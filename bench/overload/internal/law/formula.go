@@ -31,9 +31,6 @@ type flight struct {
 	n int
 }
 
-// Blind says that nothing looks at deadlines.
-func (*flight) Blind() {}
-
 // Gone counts down.
 func (f *flight) Gone(*sim.World, *sim.Job) { f.n-- }
 

@@ -21,6 +21,7 @@ type rttWindow struct {
 	lastFlight  int
 	slowest     time.Duration
 	windowStart time.Duration
+	dropped     bool // a job had expired at its turn
 }
 
 // Of Netflix's concurrency-limits: windows of a second with ten samples at
@@ -46,7 +47,8 @@ func newLimit(l limiter, start float64) *limit { return &limit{law: l, max: star
 // Admit holds the number in flight against the limit.
 func (l *limit) Admit(*sim.World, *sim.Job) sim.Action { return l.enter(float64(l.n) < l.max) }
 
-// Gone samples.
+// Gone samples. What was thrown away as expired is told as Netflix's gRPC
+// interceptor tells an exceeded deadline, by onDropped: a sample, and a loss.
 func (l *limit) Gone(w *sim.World, j *sim.Job) {
 	s := &l.seen
 	rtt := w.Now - j.At
@@ -57,6 +59,7 @@ func (l *limit) Gone(w *sim.World, j *sim.Job) {
 		s.n++
 		s.sum += rtt
 		s.slowest = max(s.slowest, rtt)
+		s.dropped = s.dropped || j.Fate == sim.Dropped
 	}
 	s.mostFlight = max(s.mostFlight, l.n)
 	if w.Now-s.windowStart >= netflixWindow && s.n >= netflixSamples {
@@ -79,10 +82,13 @@ func (v *vegas) update(limit float64, w *rttWindow) float64 {
 		v.noLoad, v.probe = w.least, 0
 		return limit
 	}
+	log := max(1, math.Log10(limit))
+	if w.dropped {
+		return limit - log
+	}
 	if float64(w.mostFlight)*2 < limit {
 		return limit
 	}
-	log := max(1, math.Log10(limit))
 	queue := math.Ceil(limit * (1 - float64(v.noLoad)/float64(w.least)))
 	switch {
 	case queue <= log:
@@ -95,7 +101,7 @@ func (v *vegas) update(limit float64, w *rttWindow) float64 {
 	return limit
 }
 
-// gradient2 is Netflix's Gradient2Limit.
+// gradient2 is Netflix's Gradient2Limit, which does not look at losses.
 type gradient2 struct{ long float64 }
 
 func (g *gradient2) update(limit float64, w *rttWindow) float64 {
@@ -118,7 +124,7 @@ func (g *gradient2) update(limit float64, w *rttWindow) float64 {
 type aimd struct{}
 
 func (aimd) update(limit float64, w *rttWindow) float64 {
-	if w.slowest > 5*time.Second {
+	if w.dropped || w.slowest > 5*time.Second {
 		return limit * .9
 	}
 	if float64(w.mostFlight)*2 >= limit {

@@ -26,9 +26,6 @@ type codel struct {
 
 func newCodel() *codel { return &codel{reset: true} }
 
-// Blind says that nothing looks at deadlines.
-func (*codel) Blind() {}
-
 // Start applies the rule.
 func (c *codel) Start(w *sim.World, j *sim.Job, _ int) bool {
 	delay := w.Now - j.Entered
@@ -54,9 +51,6 @@ type lifo struct {
 
 	empty time.Duration // when the queue was last seen empty
 }
-
-// Blind says that nothing looks at deadlines.
-func (*lifo) Blind() {}
 
 // Admit notes an empty queue.
 func (l *lifo) Admit(w *sim.World, _ *sim.Job) sim.Action {

@@ -73,9 +73,6 @@ type dagor struct {
 	until time.Duration
 }
 
-// Blind says that nothing looks at deadlines.
-func (*dagor) Blind() {}
-
 // Admit compares the job's priority, which is spread evenly, with the level.
 func (d *dagor) Admit(_ *sim.World, j *sim.Job) sim.Action {
 	const golden = .6180339887498949
@@ -118,9 +115,6 @@ type seda struct {
 }
 
 func newSeda(s *sim.Spec) *seda { return &seda{target: s.Budget(), rate: 10} }
-
-// Blind says that nothing looks at deadlines.
-func (*seda) Blind() {}
 
 // Admit takes a token.
 func (s *seda) Admit(w *sim.World, _ *sim.Job) sim.Action {
@@ -168,9 +162,6 @@ type cinnamon struct {
 	in, out         float64
 	until           time.Duration
 }
-
-// Blind says that nothing looks at deadlines.
-func (*cinnamon) Blind() {}
 
 // Admit sheds the part, spread evenly.
 func (c *cinnamon) Admit(w *sim.World, j *sim.Job) sim.Action {

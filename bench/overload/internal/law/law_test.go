@@ -107,3 +107,45 @@ func TestDroppingWhatHasExpiredDoesMuchWithoutALaw(t *testing.T) {
 	require.Greater(t, report.Goodput(expire, best), .8)
 	require.Less(t, report.Goodput(of("none"), best), .1)
 }
+
+// Whoever is careful looks at the context before starting work, whatever is at
+// the door. Only none does not, to show what that costs.
+func TestOnlyNoneServesWhatHasExpired(t *testing.T) {
+	law.Silence()
+	spec := &sim.Spec{Scale: small, Load: []sim.Piece{sim.Flat(200*time.Millisecond, 3)}, LooseIn: small.Service / 2}
+	for _, row := range runs() {
+		served := slices.ContainsFunc(report.Simulate(t, spec, row, 1).Jobs, func(j sim.Job) bool {
+			return j.Attempts > 0 && j.Started > j.Deadline
+		})
+		if served != (row.Name == "none") {
+			t.Errorf("%s serves what has expired: %v", row.Name, served)
+		}
+	}
+}
+
+// Netflix's laws are told of a timeout as a drop. These two lower their limit
+// for it, which they would raise here otherwise.
+func TestWhatHasExpiredIsADropToLawsOfLoss(t *testing.T) {
+	t.Parallel()
+	for _, name := range []string{"vegas", "aimd"} {
+		w := &sim.World{}
+		c := find(t, name).New(nil)
+		fill := func() (n int) {
+			for c.Admit(w, &sim.Job{}) == sim.Admit {
+				n++
+			}
+			return n
+		}
+		first := fill()
+		n := first
+		for range 10 {
+			w.Now += time.Second
+			c.Gone(w, &sim.Job{At: w.Now - time.Millisecond, Fate: sim.Dropped})
+			for range n - 1 {
+				c.Gone(w, &sim.Job{At: w.Now - time.Millisecond, Fate: sim.Completed})
+			}
+			n = fill()
+		}
+		require.Less(t, n, first, name)
+	}
+}

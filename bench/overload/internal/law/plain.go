@@ -2,7 +2,7 @@ package law
 
 import "github.com/sedabus/seda/bench/overload/internal/sim"
 
-// none admits everything.
+// none admits everything, and is the one row that serves what has expired.
 type none struct{ sim.Base }
 
 // Blind says that nothing looks at deadlines.
@@ -14,9 +14,6 @@ type capacity struct {
 
 	n int
 }
-
-// Blind says that nothing looks at deadlines.
-func (capacity) Blind() {}
 
 // Admit refuses when n wait.
 func (c capacity) Admit(w *sim.World, _ *sim.Job) sim.Action {

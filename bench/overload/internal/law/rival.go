@@ -29,9 +29,6 @@ type rival struct {
 
 func newRival(a Asker) *rival { return &rival{ask: a, settle: map[int]func(bool){}} }
 
-// Blind says that the library looks at no deadlines.
-func (*rival) Blind() {}
-
 // Admit asks the library.
 func (r *rival) Admit(_ *sim.World, j *sim.Job) sim.Action {
 	settle, ok := r.ask()
@@ -42,7 +39,8 @@ func (r *rival) Admit(_ *sim.World, j *sim.Job) sim.Action {
 	return sim.Admit
 }
 
-// Gone settles.
+// Gone settles. What was thrown away as expired is a Fail to go-zero and a Drop
+// to failsafe, as their own middleware has it; aegis knows only one kind of end.
 func (r *rival) Gone(_ *sim.World, j *sim.Job) {
 	r.settle[j.ID](j.Fate == sim.Completed)
 	delete(r.settle, j.ID)
@@ -107,9 +105,6 @@ type known struct {
 
 	l *rate.Limiter
 }
-
-// Blind says that nothing looks at deadlines.
-func (known) Blind() {}
 
 // Admit takes a token.
 func (k known) Admit(w *sim.World, _ *sim.Job) sim.Action {

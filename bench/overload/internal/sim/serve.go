@@ -13,7 +13,8 @@ func (w *World) start(stage int) {
 		id := q.next(w.law.Newest(w, stage))
 		j := &w.Jobs[id]
 		j.Wait += w.Now - j.Entered
-		if w.expired(j) || !w.law.Start(w, j, stage) {
+		// The law comes first: it sits at the queue, and the handler looks at the deadline.
+		if !w.law.Start(w, j, stage) || w.expired(j) {
 			w.drop(j, stage)
 			continue
 		}

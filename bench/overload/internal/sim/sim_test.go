@@ -123,3 +123,26 @@ func TestEndOfCountsStalls(t *testing.T) {
 		require.Equal(t, c[2], spec.EndOf(c[0], c[1]), "%v", c)
 	}
 }
+
+type counting struct {
+	sim.Base
+
+	turns int
+}
+
+func (c *counting) Start(*sim.World, *sim.Job, int) bool {
+	c.turns++
+	return true
+}
+
+// Laws that measure waits when a job's turn comes would otherwise miss the longest.
+func TestALawSeesTheTurnOfWhatHasExpired(t *testing.T) {
+	t.Parallel()
+	spec := &sim.Spec{
+		Scale: sim.Scale{Workers: 1, Service: time.Second}, Dist: sim.Constant,
+		Times: []time.Duration{0, 0}, LooseIn: time.Millisecond,
+	}
+	c := &counting{}
+	require.Equal(t, sim.Dropped, sim.Run(spec, 1, c, nil).Jobs[1].Fate)
+	require.Equal(t, 2, c.turns)
+}

@@ -54,7 +54,7 @@ type Control interface {
 	// Admit decides about a job that arrives now at the first stage.
 	Admit(w *World, j *Job) Action
 	// Start says whether a job that comes to its turn is started; otherwise it
-	// is thrown away.
+	// is thrown away. It is also asked of one that has expired.
 	Start(w *World, j *Job, stage int) bool
 	// Done tells that a service at a stage ended.
 	Done(w *World, j *Job, stage int, took time.Duration, ok bool)
