@@ -9,6 +9,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -63,11 +64,20 @@ func run(t *testing.T, o *options, out, diag io.Writer) (missed int, err error) 
 	if err := report.Table(w, &o.plan, data); err != nil {
 		return 0, err
 	}
+	missed, err = o.judge(w, data)
+	return missed, errors.Join(err, w.Flush(), o.writeCSV(data), o.draw(t))
+}
+
+// judge holds the law on trial against the others and the gates, if it ran.
+func (o *options) judge(w io.Writer, data report.Data) (missed int, err error) {
+	if !slices.ContainsFunc(o.plan.Laws, func(r law.Row) bool { return r.Name == o.judged }) {
+		_, err = fmt.Fprintf(w, "\nnothing was judged: %s did not run, and --judge names no other law\n", o.judged)
+		return 0, err
+	}
 	if err := report.Better(w, &o.plan, data, o.judged); err != nil {
 		return 0, err
 	}
-	missed, err = report.Verdict(w, &o.plan, data, o.judged, gate.Table())
-	return missed, errors.Join(err, w.Flush(), o.writeCSV(data), o.draw(t))
+	return report.Verdict(w, &o.plan, data, o.judged, gate.Table())
 }
 
 // byClock runs the legs by the wall clock.

@@ -39,3 +39,18 @@ func TestFilesThatCannotBeWrittenAreToldBeforeTheRuns(t *testing.T) {
 		require.Empty(t, out, flag)
 	}
 }
+
+// "0 of 0 gates met", and nobody better than a law that did not run, read like a pass.
+func TestNothingIsSaidToBeMetWhereNothingWasJudged(t *testing.T) {
+	t.Parallel()
+	out, err := runShort(t, "--law", "cap64", "--judge", "")
+	require.NoError(t, err)
+	require.NotContains(t, out, "gates met")
+	require.NotContains(t, out, "more goodput")
+	require.Contains(t, out, "--judge")
+
+	out, err = runShort(t, "--shape", "spike")
+	require.NoError(t, err)
+	require.NotContains(t, out, "gates met")
+	require.Contains(t, out, "no gate applies")
+}

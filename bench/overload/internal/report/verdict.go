@@ -43,6 +43,10 @@ func Verdict(w io.Writer, p *Plan, d Data, name string, gates []gate.Gate) (miss
 				best(g, c, most, by), outcome, g.Source)
 		}
 	}
+	if judged == 0 {
+		_, err = fmt.Fprintln(w, "no gate applies to what ran")
+		return 0, err
+	}
 	if err := tw.Flush(); err != nil {
 		return missed, err
 	}
