@@ -3,10 +3,12 @@ package shape_test
 import (
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/sedabus/seda/bench/overload/internal/bubble"
 	"github.com/sedabus/seda/bench/overload/internal/shape"
 	"github.com/sedabus/seda/bench/overload/internal/sim"
 )
@@ -90,4 +92,15 @@ func TestTracesMayHaveTheNewestFirst(t *testing.T) {
 	all, err := shape.Traces(folder(t, back, back))
 	require.NoError(t, err)
 	require.Equal(t, []float64{.5, 1.5}, all[0].Make(sim.Scale{}).Sizes)
+}
+
+// A part of a recording would pass for the whole.
+func TestTracesThatAreTooLongAreRefused(t *testing.T) {
+	t.Parallel()
+	if bubble.Race {
+		t.Skip("a million lines, read by one goroutine")
+	}
+	long := someTrace + strings.Repeat("2023-11-16 18:17:06,1,1\n", 1<<20-2) // one too many
+	_, err := shape.Traces(folder(t, long, someTrace))
+	require.ErrorContains(t, err, "azure-llm-code.csv: more than 1048576 requests")
 }

@@ -94,13 +94,16 @@ func read(r io.Reader) (*trace, error) {
 	}
 	var all []request
 	sum := 0.
-	for len(all) < mostTrace {
+	for {
 		line, err := in.Read()
 		if errors.Is(err, io.EOF) {
 			break
 		}
 		if err != nil {
 			return nil, err
+		}
+		if len(all) == mostTrace {
+			return nil, fmt.Errorf("more than %d requests: cut it to the part that is to be played", mostTrace)
 		}
 		at, err := time.Parse("2006-01-02 15:04:05.9999999", line[0])
 		if err != nil {
