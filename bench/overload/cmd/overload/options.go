@@ -2,6 +2,7 @@ package main
 
 import (
 	"cmp"
+	"errors"
 	"flag"
 	"fmt"
 	"io"
@@ -50,6 +51,9 @@ func parse(args []string, diag io.Writer) (*options, error) {
 	if fs.NArg() > 0 {
 		return nil, fmt.Errorf("unexpected argument %q", fs.Arg(0))
 	}
+	if err := refuseIdle(fs, *byClock); err != nil {
+		return nil, err
+	}
 	if *byClock {
 		return o, o.chooseLegs(*shapes)
 	}
@@ -64,6 +68,20 @@ func parse(args []string, diag io.Writer) (*options, error) {
 		return nil, fmt.Errorf("--seeds is %d, must be from 1 to 100", o.plan.Seeds)
 	}
 	return o, o.choosePlan(cmp.Or(*shapes, def.shapes), cmp.Or(*scales, def.scales), cmp.Or(*laws, def.laws), *data)
+}
+
+// refuseIdle refuses the flags that were given and mean nothing to this kind of run.
+func refuseIdle(fs *flag.FlagSet, byClock bool) (err error) {
+	fs.Visit(func(f *flag.Flag) {
+		switch {
+		case f.Name == "real" || f.Name == "shape":
+		case f.Name == "rounds" && !byClock:
+			err = errors.New("--rounds needs --real")
+		case f.Name != "rounds" && byClock:
+			err = fmt.Errorf("--%s does not go with --real, which takes only --shape and --rounds", f.Name)
+		}
+	})
+	return err
 }
 
 // scope is what runs unless it is said otherwise; "" is everything.

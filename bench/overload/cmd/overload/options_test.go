@@ -3,6 +3,7 @@ package main
 import (
 	"io"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -57,5 +58,21 @@ func TestTheLawOnTrialRuns(t *testing.T) {
 		o, err := parse(args, io.Discard)
 		require.NoError(t, err)
 		require.True(t, slices.ContainsFunc(o.plan.Laws, func(r law.Row) bool { return r.Name == "vegas" }), "%v", args)
+	}
+}
+
+// Whoever asks for a file or a law would wait for the run, and not get it.
+func TestFlagsThatWouldBeIgnoredAreRefused(t *testing.T) {
+	t.Parallel()
+	for f := range strings.FieldsSeq("law=cap64 csv=f svg=d judge=none scale=1x1ms seeds=3 data=d workers=1 deadlines all v") {
+		name, _, _ := strings.Cut(f, "=")
+		_, err := parse([]string{"--real", "--" + f}, io.Discard)
+		require.ErrorContains(t, err, "--"+name)
+	}
+	_, err := parse([]string{"--rounds", "3"}, io.Discard)
+	require.ErrorContains(t, err, "--rounds")
+	for _, args := range []string{"--real --rounds 3 --shape cost", "--real=false --seeds 3"} {
+		_, err = parse(strings.Fields(args), io.Discard)
+		require.NoError(t, err, args)
 	}
 }
