@@ -148,3 +148,17 @@ func TestOneSeedHasNoInterval(t *testing.T) {
 	require.NotContains(t, better.String(), "vegas")
 	require.Contains(t, better.String(), "one seed")
 }
+
+func TestIntervalsThatReachBelowZeroAreRounded(t *testing.T) {
+	t.Parallel()
+	p := plan(t, "outage", "1x1ms", law.OurName)
+	p.Seeds = 2
+	g := gate.Gate{
+		Shape: "outage", Seconds: true, Limit: func(*gate.Cell) float64 { return 1 },
+		Value: func(_ *gate.Cell, seed int) float64 { return .002 * float64(seed) },
+	}
+	var out bytes.Buffer
+	_, err := report.Verdict(&out, p, p.Run(t, nil), law.OurName, []gate.Gate{g})
+	require.NoError(t, err)
+	require.Contains(t, out.String(), "1ms [-62.7ms, 64.7ms]")
+}

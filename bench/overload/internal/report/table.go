@@ -96,7 +96,7 @@ func seconds(x float64) string {
 	}
 	d := time.Duration(x * 1e9)
 	round := time.Duration(1)
-	for d/round >= 1000 {
+	for d.Abs()/round >= 1000 {
 		round *= 10
 	}
 	return d.Round(round).String()
