@@ -114,8 +114,9 @@ func (p *policies) Done(w *sim.World, j *sim.Job, stage int, took time.Duration,
 // Bound is the bound for hops.
 func (p *policies) Bound(stage int) int { return p.at[stage].Bound() }
 
-// The retry budget of a stage: a tenth of a retry for each first attempt, used
-// while the stage is overloaded.
+// The retry budget: a tenth of a retry for each arrival, and always in force. The
+// bus earns a tenth for each call, saves up to 16, and holds a stage to that only
+// from an overload on, so it retries more: the row adaptive-bus shows how much.
 const (
 	retryShare = .1
 	retryBurst = 10
