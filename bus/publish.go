@@ -351,20 +351,6 @@ func (s *Stage) enterSlow(ctx context.Context, v *Envelope, par *parent, g gates
 	return err
 }
 
-// whenToPushOut says when a publish that the shedder lets in for another one ends that. As a rule that is first, since it
-// may need the place. One that does not wait, and would not get that place, has to find another before it costs an envelope.
-func (s *Stage) whenToPushOut(ctx context.Context, asked *asking) (first, afterwards bool) {
-	if asked == nil || asked.pushOut < 0 {
-		return false, false
-	}
-	m := &s.mu
-	m.Lock()
-	defer m.Unlock()
-	notItsOwn := m.waiters.n > 0 || (m.desk != nil && m.holds.any())
-	afterwards = notItsOwn && !s.waitsLocked(ctx)
-	return !afterwards, afterwards
-}
-
 // enterAsked is enter for a publish that may be at the doors of later stages.
 func (s *Stage) enterAsked(ctx context.Context, e *Envelope, par *parent, asked *asking) error {
 	now := s.stamp()

@@ -1,6 +1,7 @@
 package bus_test
 
 import (
+	"context"
 	"fmt"
 	"testing"
 	"testing/synctest"
@@ -93,6 +94,69 @@ func TestNothingIsPushedOutForAPublishThatCannotHaveItsPlace(t *testing.T) {
 				}
 				require.ErrorIs(t, s.TryPublish(&bus.Envelope{Key: "k", Meta: &bus.Meta{Class: "high"}}), c.want)
 				require.Zero(t, readStage(s).Dropped[reason.PushedOut])
+			})
+		}
+	}
+}
+
+func TestNothingIsPushedOutIfThePlaceIsSpokenFor(t *testing.T) {
+	hops := func(n int) func(*testing.T, *bus.Bus, *bus.Stage) {
+		return func(t *testing.T, b *bus.Bus, _ *bus.Stage) {
+			t.Helper()
+			before := bustest.Stage(t, b, "before", bus.StageConfig{}, func(_ context.Context, e *bus.Envelope) error {
+				e.Slip = bus.Via("s") // not known at the door
+				return nil
+			})
+			for range n {
+				publishApart(t, before, bus.Envelope{Key: "k"})
+			}
+		}
+	}
+	for name, speakFor := range map[string]func(*testing.T, *bus.Bus, *bus.Stage){
+		"a hop above the capacity": hops(1),
+		"parked hops":              hops(3),
+		"made smaller": func(t *testing.T, _ *bus.Bus, s *bus.Stage) {
+			t.Helper()
+			require.NoError(t, s.Tune(func(c *bus.StageConfig) {
+				if c.Credit.Window = 2; c.Full != bus.Credit {
+					c.Capacity = 2
+				}
+			}))
+		},
+	} {
+		for _, full := range []bus.FullPolicy{bus.Reject, bus.Credit} {
+			for _, shards := range []int{0, 2} {
+				onShards(t, fmt.Sprint(name, " ", full, shards), shards, func(t *testing.T, b *bus.Bus) {
+					s := unconsumed(t, b, full, 4)
+					for range 4 {
+						publishApart(t, s, bus.Envelope{Key: "k", Meta: &bus.Meta{Class: "low"}})
+					}
+					speakFor(t, b, s)
+					require.ErrorIs(t, s.TryPublish(&bus.Envelope{Key: "k", Meta: &bus.Meta{Class: "high"}}), bus.ErrRejected)
+					require.Zero(t, readStage(s).Dropped[reason.PushedOut])
+				})
+			}
+		}
+	}
+}
+
+// Of eight keys some are on the shard of what is pushed out, and some are not.
+func TestAPlaceOnAnotherShardIsWorthPushingOutUnlessSomebodyWaits(t *testing.T) {
+	for waiting := range 2 {
+		for key := range 8 {
+			onShards(t, fmt.Sprint(waiting, key), 2, func(t *testing.T, b *bus.Bus) {
+				s := bustest.Stage(t, b, "s", bus.StageConfig{
+					Capacity: 4, Concurrency: 4, Blocking: true, Classes: highAndLow(0),
+					Shedder: must(shedder.New(shedder.Config{Policy: must(shedder.NewFixed(4 + waiting))})),
+				}, ack)
+				s.Suspend(bus.Hold{})
+				for range 4 + waiting {
+					publishApart(t, s, bus.Envelope{Key: "k", Meta: &bus.Meta{Class: "low"}})
+				}
+				err := s.TryPublish(&bus.Envelope{Key: fmt.Sprint(key), Meta: &bus.Meta{Class: "high"}})
+				require.Equal(t, waiting == 0, err == nil, "%v", err)
+				require.EqualValues(t, 1-waiting, readStage(s).Dropped[reason.PushedOut])
+				s.Resume("")
 			})
 		}
 	}
