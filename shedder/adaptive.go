@@ -392,11 +392,7 @@ func (a *Adaptive) Done(d *Done) {
 		a.countSpares()
 	}
 	busy := a.load.Busy >= a.load.Concurrency
-	now := d.Now
-	if d.kept { // with slow work for longer than calls cross, yet no clock was set
-		now = max(now, a.now)
-	}
-	l := a.advance(now, &d.Load)
+	l := a.advance(d.Now, &d.Load)
 	a.verify(d)
 	a.learnQuick(d)
 	if d.Allowed > 0 {

@@ -201,7 +201,6 @@ type Done struct {
 	Load // after they ended
 
 	gathered bool // they have ended one by one, as promises; else together, as the claim of one worker
-	kept     bool // the shedder has kept them back, and may have asked about later requests meanwhile
 }
 
 // State is what a shedder knows and why it refuses, at one moment. Fields that

@@ -81,6 +81,9 @@ func (p Promise) settle(end ending) {
 		return
 	}
 	now = sl.tick(now)
+	if s.mu.done.N > 0 && s.keptLongLocked(now) { // with the load that they left
+		s.tellGatheredLocked()
+	}
 	sl.account.Settled++
 	service, wait, known := now-w.start, w.start-w.arrived, true
 	var allowed time.Duration
@@ -123,11 +126,12 @@ func (s *Shedder) canceledLocked(now, service, wait, allowed time.Duration) {
 	}
 }
 
-// gatherMost is the most that is told at once, and a part of the unit of time
-// what is kept back for no longer: a policy computes much when it is told.
+// gatherMost is the most that is told at once, and gatherFor the time within which
+// these have ended: a policy computes much when it is told. That time does not go by the
+// service time: after an outage the law would hear for seconds of no call that is quick again.
 const (
 	gatherMost = 64
-	gatherPart = 64
+	gatherFor  = leastUnit / 64
 )
 
 // gatherLocked adds a unit that has ended to those that the policy is told of
@@ -150,13 +154,13 @@ func (s *Shedder) gatherLocked(now, service, wait, allowed time.Duration, failed
 	d.Service += service
 	d.Squares += float64(service) * float64(service)
 	d.Shortest, d.Longest, d.Wait = min(d.Shortest, service), max(d.Longest, service), min(d.Wait, wait)
-	if s.mu.adaptive == nil || d.N >= gatherMost || s.keptLongLocked(now) {
+	if s.mu.adaptive == nil || d.N >= gatherMost {
 		s.tellGatheredLocked()
 	}
 }
 
 func (s *Shedder) keptLongLocked(now time.Duration) bool {
-	return now-s.mu.since > s.mu.learned.unit/gatherPart
+	return now-s.mu.since > gatherFor
 }
 
 // tellGatheredLocked tells the policy of what was kept back.
@@ -166,7 +170,7 @@ func (s *Shedder) tellGatheredLocked() {
 		return
 	}
 	s.mu.slots.describe(&d.Load, s.mu.cfg.Concurrency)
-	d.gathered, d.kept = d.N > 1, s.mu.adaptive != nil
+	d.gathered = d.N > 1
 	s.doneLocked(d)
 	d.N = 0
 }

@@ -193,7 +193,7 @@ func TestAllowTeachesTheSameAtAFreePlace(t *testing.T) {
 	require.Equal(t, 4, short.Load.Busy)
 }
 
-// The law is told of promises in lots, which are kept back for longer the slower the work is.
+// The law is told of promises in lots, and a request may come long after the latest of these.
 func TestAllowIsFairToSendersHoweverSlowTheWork(t *testing.T) {
 	for _, service := range []time.Duration{10 * milli, time.Second, time.Minute} {
 		synctest.Test(t, func(t *testing.T) {
@@ -220,4 +220,33 @@ func TestAllowIsFairToSendersHoweverSlowTheWork(t *testing.T) {
 			require.Greater(t, got/asked, 0.9, "with calls of %v", service)
 		})
 	}
+}
+
+// The first call that is quick again shows that an outage is over, however long calls took in it.
+func TestAllowHearsAtOnceThatAnOutageIsOver(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newShedder(t, shedder.Config{Concurrency: 4})
+		for range 1000 {
+			p := mustAllow(t, s)
+			time.Sleep(10 * milli)
+			p.Pass()
+		}
+		for range 40 {
+			p := mustAllow(t, s)
+			time.Sleep(time.Minute)
+			p.Fail()
+		}
+		tried, refused := false, 0
+		for range 2000 {
+			p, err := s.AllowRequest(shedder.Request{Deadline: s.Now() + time.Second})
+			time.Sleep(10 * milli)
+			p.Pass()
+			time.Sleep(milli)
+			if tried = tried || err == nil; tried && err != nil {
+				refused++
+			}
+		}
+		require.True(t, tried)
+		require.Zero(t, refused, "after a call was in time")
+	})
 }
