@@ -138,6 +138,10 @@ const (
 // next. The adaptive law is told in lots.
 func (s *Shedder) gatherLocked(now, service, wait, allowed time.Duration, failed bool) {
 	d := &s.mu.done
+	alone := service > hangFrom // in the sum of a lot the law would not see that it has hung
+	if alone {
+		s.tellGatheredLocked()
+	}
 	if d.N == 0 {
 		s.mu.since = now
 		d.Failed, d.Service, d.Squares, d.Allowed, d.Urgent = 0, 0, 0, 0, 0
@@ -154,7 +158,7 @@ func (s *Shedder) gatherLocked(now, service, wait, allowed time.Duration, failed
 	d.Service += service
 	d.Squares += float64(service) * float64(service)
 	d.Shortest, d.Longest, d.Wait = min(d.Shortest, service), max(d.Longest, service), min(d.Wait, wait)
-	if s.mu.adaptive == nil || d.N >= gatherMost {
+	if s.mu.adaptive == nil || d.N >= gatherMost || alone {
 		s.tellGatheredLocked()
 	}
 }

@@ -250,3 +250,26 @@ func TestAllowHearsAtOnceThatAnOutageIsOver(t *testing.T) {
 		require.Zero(t, refused, "after a call was in time")
 	})
 }
+
+// The mean of the lot that it ends with does not show that one call has hung.
+func TestAllowTellsACallThatHungFromThoseThatEndWithIt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newShedder(t, shedder.Config{Concurrency: 32})
+		hung := mustAllow(t, s)
+		var out [30]shedder.Promise
+		for round := range 200 {
+			for i := range out {
+				out[i] = mustAllow(t, s)
+			}
+			time.Sleep(100 * milli)
+			for i, p := range out {
+				if p.Pass(); round == 199 && i == len(out)/2 {
+					hung.Fail()
+				}
+			}
+		}
+		st := s.State(s.Now())
+		require.InEpsilon(t, float64(100*milli), float64(st.Service), 0.01)
+		require.Less(t, st.ServiceDev, 10*milli)
+	})
+}
