@@ -240,3 +240,24 @@ func TestCPUBearsRequestsThatOvertakeEachOther(t *testing.T) {
 		}
 	}
 }
+
+// The count of another group has begun at another time: the difference is no use of processors.
+func TestCPUDoesNotCompareTheCountsOfTwoGroups(t *testing.T) {
+	g := &groupFiles{fs: fstest.MapFS{}}
+	g.set("proc/self/cgroup", "0::/box\n")
+	g.set("sys/fs/cgroup/box/cpu.max", "400000 100000")
+	c := newCPU(t, shedder.CPUConfig{Files: g.fs})
+	busy := shedder.Load{Waiting: 100, Busy: 8, Concurrency: 8}
+	for now := time.Duration(0); now < 10*time.Second; now += 100 * milli {
+		if now == time.Second {
+			g.set("sys/fs/cgroup/cpu.max", "200000 100000")
+		}
+		g.set("sys/fs/cgroup/box/cpu.stat", fmt.Sprintf("usage_usec %d\n", now.Microseconds()/10))
+		g.use(24*time.Hour + now/10)
+		require.Equal(t, shedder.Admit, c.Admit(&shedder.Request{Now: now, Load: busy}).Action, "at %v", now)
+	}
+	var st shedder.State
+	c.Inspect(10*time.Second, &st)
+	require.InDelta(t, 2, st.CPU.Quota, 1e-9)
+	require.InDelta(t, 0.1, st.CPU.Usage, 0.001)
+}

@@ -45,6 +45,9 @@ type Reader struct {
 	files fs.FS
 	read  func() (Sample, error) // from the files found last; nil is none
 	left  int
+
+	counter string // where read finds the use
+	told    string // and where that was found which CPU gave last
 }
 
 // New returns a Reader of the files below the root of a Linux system.
@@ -67,9 +70,14 @@ func (r *Reader) Read() (Sample, error) {
 	return s, nil
 }
 
-// CPU is Read in the words of those who only want numbers.
+// CPU is Read in the words of those who only want numbers. They cannot see that the use is
+// that of another group than before, and would subtract one from the other: so it fails once then.
 func (r *Reader) CPU() (used time.Duration, quota float64, source string, err error) {
 	s, err := r.Read()
+	if err == nil && r.told != "" && r.told != r.counter {
+		err = fmt.Errorf("%w: it is counted in %s now, and was in %s", ErrUnknown, r.counter, r.told)
+	}
+	r.told = r.counter
 	return s.Used, s.Quota, s.Source, err
 }
 
@@ -87,6 +95,7 @@ func (r *Reader) find() func() (Sample, error) {
 			}
 		}
 	}
+	r.counter = "proc/stat"
 	return r.machine
 }
 
@@ -171,6 +180,7 @@ func (r *Reader) limited(v version, processors float64) func() (Sample, error) {
 	if quotaAt == "" {
 		return nil
 	}
+	r.counter = usageAt
 	return func() (Sample, error) {
 		q, none, err := v.quota(r, quotaAt)
 		if err != nil {
