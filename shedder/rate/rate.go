@@ -184,7 +184,8 @@ func (p *Policy) Config() Config {
 }
 
 // Tune puts other settings into force for all later events; on a fault nothing
-// changes. Tokens in hand are kept, up to the new bursts. Keys are forgotten
+// changes. Tokens in hand are kept, up to the new bursts. Where the stage had no limit,
+// or no event yet, it begins with its whole burst, as after New. Keys are forgotten
 // when By changes, and the oldest where MaxKeys gets smaller.
 func (p *Policy) Tune(c Config) error {
 	if err := c.validate(); err != nil {
@@ -198,7 +199,11 @@ func (p *Policy) Tune(c Config) error {
 	p.mu.tuned++
 	now := p.mu.time.at()
 	p.mu.since = now
-	p.mu.stage.tune(now, c.Rate, c.Burst)
+	if old.Rate == 0 || !p.mu.time.started {
+		p.mu.stage = newBucket(c.Rate, c.Burst)
+	} else {
+		p.mu.stage.tune(now, c.Rate, c.Burst)
+	}
 	if c.By != old.By {
 		p.mu.table.clear()
 		p.mu.others = newBucket(c.EachRate, c.EachBurst)

@@ -276,6 +276,18 @@ func TestTuneLowersBurstOfKeyAndStage(t *testing.T) {
 	require.Equal(t, 3, admitted(p, 100, shedder.Request{Now: start}))
 }
 
+func TestALimitThatIsNewBeginsWithItsBurst(t *testing.T) {
+	r := shedder.Request{Now: start}
+	p := policy(t, rate.Config{})
+	require.Equal(t, 100, admitted(p, 100, r))
+	require.NoError(t, p.Tune(rate.Config{Rate: 1, Burst: 50}))
+	assert.Equal(t, 50, admitted(p, 100, r), "there was no limit")
+
+	p = policy(t, rate.Config{Rate: 1})
+	require.NoError(t, p.Tune(rate.Config{Rate: 1, Burst: 50}))
+	assert.Equal(t, 50, admitted(p, 100, r), "there was no event, so that the pause since is not known")
+}
+
 func TestConfigFaults(t *testing.T) {
 	for _, c := range []struct {
 		config rate.Config
