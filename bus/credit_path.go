@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	faults "github.com/sedabus/seda/internal/fault"
 	"github.com/sedabus/seda/reason"
 )
 
@@ -125,6 +126,9 @@ func (d *desk) shareWindowLocked(window int) {
 // answerPathsLocked refuses those who wait for an edge from s; with outside only
 // those who do not publish from inside a handler.
 func (s *Stage) answerPathsLocked(why reason.Reason, outside bool) {
+	if faults.On(faults.WaitersForgotten) {
+		return
+	}
 	for _, e := range s.mu.edges {
 		e.clog.answer(why, outside)
 	}

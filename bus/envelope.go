@@ -7,6 +7,7 @@ import (
 	"unsafe"
 
 	"github.com/sedabus/seda/internal/clock"
+	faults "github.com/sedabus/seda/internal/fault"
 	"github.com/sedabus/seda/internal/layout"
 )
 
@@ -236,6 +237,9 @@ func (e *Envelope) Reply(v any) {
 // hot: 0 allocs for a key that others have got of late, unless the envelope has a Meta
 func (e *Envelope) Rekey(key string) {
 	e.checkValid()
+	if faults.On(faults.RekeyIgnored) {
+		return
+	}
 	var m *Meta // others may have the old one, too
 	if e.Meta == nil || e.Meta.empty() {
 		if next := e.Slip.known(); next != nil {

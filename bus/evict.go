@@ -255,7 +255,7 @@ type evictable struct {
 // firstOf returns the first of q that was never started, or nil. In sharded mode a retry
 // whose key is in a handler waits in front of the others.
 func firstOf(q *fifo) *Envelope {
-	if e := q.Front(); e == nil || e.flags&flagRequeued == 0 {
+	if e := q.Front(); e == nil || e.flags&flagRequeued == 0 || faults.On(faults.EvictsRetries) {
 		return e
 	}
 	for e := range q.All {

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	faults "github.com/sedabus/seda/internal/fault"
 	"github.com/sedabus/seda/internal/shrink"
 	"github.com/sedabus/seda/internal/timer"
 	"github.com/sedabus/seda/reason"
@@ -128,6 +129,9 @@ func (l *Lease) settle(err error) error {
 	if l == nil || l.self != l {
 		return notALease(l)
 	}
+	if faults.On(faults.DeliverTwice) && l.given.id%64 == 0 && l.given.attempt == 1 {
+		err = RetryAfter(0)
+	}
 	s := l.stage
 	o := s.outcomeOf(&l.env, err)
 	s.mu.Lock()
@@ -218,6 +222,9 @@ func (s *Stage) refuseLeaseLocked(l *Lease, e *Envelope, err error, o outcome, n
 	if v.do == judgeLater && s.bus.cfg.Journal != nil && s.canceledWhileRecordedLocked(e, v.delay) { // the delay counts from now
 		v = judgement{do: judgeDrop, why: reason.Canceled}
 	}
+	if faults.On(faults.CreditFailKeeps) && m.desk != nil {
+		s.free.Add(-1)
+	}
 	switch v.do {
 	case judgeAgain, judgeLater:
 		e.attempt = saturate(e.attempt)
@@ -225,7 +232,7 @@ func (s *Stage) refuseLeaseLocked(l *Lease, e *Envelope, err error, o outcome, n
 		if !l.keeps {
 			s.overdrawLocked()
 		}
-		if v.do == judgeAgain {
+		if v.do == judgeAgain || faults.On(faults.DelayIgnored) {
 			m.due.Push(&m.pool, e) // its key stays held
 			s.unlockAndStart()
 			return

@@ -495,7 +495,9 @@ func (a *arrival) abandon(s *Stage) leftover {
 	} else {
 		at.leaveParkedLocked(s, 1)
 	}
-	at.endLocked(&a.env, Abandoned, reason.Shutdown)
+	if !faults.On(faults.AbandonUncounted) {
+		at.endLocked(&a.env, Abandoned, reason.Shutdown)
+	}
 	at.unlockAndStart()
 	if copied {
 		a.from.addLagging(s, -1)

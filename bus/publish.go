@@ -380,7 +380,7 @@ func (s *Stage) check(ctx context.Context, e *Envelope, g gates, inside bool) (w
 	if g&gateNotStarted != 0 {
 		return reason.NotStarted, nil
 	}
-	if g&gatePaused != 0 && !inside {
+	if g&gatePaused != 0 && (!inside || faults.On(faults.InsidePaused)) {
 		return reason.Paused, nil
 	}
 	return reason.None, nil

@@ -3,6 +3,7 @@ package bus
 import (
 	"slices"
 
+	faults "github.com/sedabus/seda/internal/fault"
 	"github.com/sedabus/seda/internal/layout"
 )
 
@@ -162,6 +163,9 @@ func (s *Stage) partAhead(to *Stage, e *Envelope) *Stage {
 
 // partIn is partAhead by that placement of the next stage.
 func (s *Stage) partIn(there *placement, e *Envelope) *Stage {
+	if faults.On(faults.ShardStays) {
+		return there.at(s.home.index)
+	}
 	if e.rekeyed() {
 		if !there.keyed(e.Meta.newKey) {
 			return there.at(int(e.id / spreadRun % uint64(there.n)))

@@ -428,7 +428,7 @@ func (s *Stage) reshare(more, add, take int) (took int) {
 	m.cfg.Capacity += more
 	now := m.cfg
 	s.info.Store(&now)
-	if take > 0 {
+	if take > 0 && !faults.On(faults.LanesKept) {
 		s.helpLocked()
 		took = s.takeLeaving(0, 1, take)
 	}

@@ -159,7 +159,9 @@ func (s *Stage) changeCapacityLocked(grow int) {
 		return
 	}
 	for _, l := range m.lanes {
-		l.revokeLocked() // what nobody uses is not above the new capacity
+		if !faults.On(faults.LanesKept) {
+			l.revokeLocked() // what nobody uses is not above the new capacity
+		}
 	}
 	s.free.Add(int64(grow))
 	for v := (Envelope{}); faults.On(faults.ShrinkDrops) && s.free.Load() < 0 && s.evictLocked(&v); {
@@ -221,7 +223,7 @@ func (b *Bus) tune(change func(*Config)) (changed []string, err error) {
 	if err != nil {
 		return nil, err
 	}
-	if next.Shards != old.Shards {
+	if next.Shards != old.Shards && !faults.On(faults.ResizeIgnored) {
 		if err := b.reshard(next.Shards); err != nil {
 			return nil, err
 		}
@@ -263,7 +265,7 @@ func (c *Config) liveChanges(next *Config) (names []string) {
 // the host of a guest, has to get a permit before its next, see lacksPermit.
 func (s *Stage) obeyLimit() {
 	s.mu.Lock()
-	if s.mu.active == 0 {
+	if s.mu.active == 0 || faults.On(faults.ResizeIgnored) {
 		s.mu.Unlock()
 		return
 	}

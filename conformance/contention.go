@@ -2,6 +2,7 @@ package conformance
 
 import (
 	"context"
+	"errors"
 	"os"
 	"sync"
 	"sync/atomic"
@@ -40,6 +41,8 @@ func contention() []check {
 			contend(t, d, bus.StageConfig{Concurrency: 2, Capacity: 16}, "b", "c")
 		}},
 		{name: "WithRetries", real: contendWithRetries},
+		{name: "InBatches", real: contendInBatches},
+		{name: "Pulled", real: contendPulled},
 	}
 }
 
@@ -179,4 +182,67 @@ func contendWithRetries(t *testing.T, d *bed) {
 	if want := uint64(producers * each / 5); r.Stats.Stages[0].Retried != want {
 		t.Fatalf("retried: got %d, want %d", r.Stats.Stages[0].Retried, want)
 	}
+}
+
+// contendInBatches: producers publish batches that are larger than the stage, and so enter in pieces.
+func contendInBatches(t *testing.T, d *bed) {
+	t.Helper()
+	const size = 50
+	each := long(10, 400) * size
+	k := newTicks(t, each, false)
+	b := d.kit.New(t, bus.Config{})
+	defer b.Close() //nolint:errcheck // for a case that failed
+	s := bustest.Stage(t, b, "a", bus.StageConfig{Concurrency: 4, Capacity: 20}, k.handle)
+	bustest.Start(t, b)
+	var wg sync.WaitGroup
+	for p := range producers {
+		wg.Go(func() {
+			own := s.Producer()
+			defer own.Close()
+			for n := p * each; n < (p+1)*each; n += size {
+				batch := own.Begin(size)
+				for i := range size {
+					*batch.Next() = bus.Envelope{Payload: n + i, Key: keyOf(p)}
+				}
+				if _, err := batch.Publish(d.ctx); err != nil {
+					t.Errorf("publish: %v", err)
+					return
+				}
+			}
+		})
+	}
+	wg.Wait()
+	bustest.Drain(t, b)
+	k.check()
+	d.checkProduced(b, each)
+}
+
+// contendPulled: consumers compete for each envelope, and give every fifth back once.
+func contendPulled(t *testing.T, d *bed) {
+	t.Helper()
+	each := long(200, 10_000)
+	k := newTicks(t, each, false)
+	b := d.kit.New(t, bus.Config{})
+	var consumers sync.WaitGroup
+	defer consumers.Wait()
+	defer b.Close() //nolint:errcheck // for a case that failed
+	s := bustest.Stage(t, b, "a", bus.StageConfig{Pull: true, Capacity: 64}, nil)
+	bustest.Start(t, b)
+	for range 4 {
+		consumers.Go(func() {
+			for l, err := s.Receive(d.ctx); err == nil; l, err = s.Receive(d.ctx) {
+				if e := l.Envelope(); number(e)%5 == 0 && e.Attempt() == 1 {
+					err = l.RetryAfter(0)
+				} else {
+					err = errors.Join(k.handle(d.ctx, e), l.Ack())
+				}
+				if err != nil {
+					t.Errorf("settling a lease: %v", err)
+				}
+			}
+		})
+	}
+	produce(t, d, s, each, bus.Slip{})
+	bustest.Drain(t, b)
+	k.check()
 }

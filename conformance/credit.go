@@ -18,6 +18,8 @@ func creditLeak() []check {
 		{name: "Closed", run: creditClosed},
 		{name: "Collected", real: creditCollected},
 		{name: "Lapsed", run: creditLapsed},
+		{name: "WhileDelayed", run: creditDelayed},
+		{name: "Pulled", run: creditPulled},
 		{name: "SuspendedAndPaused", run: creditHandedBack},
 		{name: "WindowChanges", run: creditWindowChanges},
 		{name: "WindowOfNone", run: creditNone},
@@ -195,6 +197,31 @@ func creditLapsed(d *bed) {
 	equal(d, "expired", books(d, s).Expired, window)
 }
 
+// creditDelayed: what waits for its time has a credit, which comes back if it is cancelled or expires.
+func creditDelayed(d *bed) {
+	s := d.granting(time.Hour, returns(bus.RetryAfter(time.Hour)))
+	d.start()
+	d.mustPublish(s, 0, 1)
+	rest()
+	d.cancelDelayed(s)
+	_, err := s.PublishAfter(d.ctx, time.Minute, d.due(1, time.Second))
+	d.want(err == nil, "a publish for later: %v", err)
+	d.noteAccepted(1)
+	pass(time.Minute)
+	d.free(s, "after one was cancelled and one has expired", window)
+}
+
+func creditPulled(d *bed) {
+	s := d.stage("pull", bus.StageConfig{Pull: true, Lease: time.Second, Full: bus.Credit, Credit: bus.CreditConfig{Window: window}}, nil)
+	d.start()
+	d.mustPublish(s, 0, 4)
+	err := errors.Join(d.received(s).Ack(), d.received(s).DeadLetter("as asked"), d.received(s).Nack(bus.Discard("as asked")))
+	d.want(err == nil, "settling a lease: %v", err)
+	d.received(s) // it lapses
+	pass(time.Minute)
+	d.free(s, "after leases have ended in every way", window)
+}
+
 func creditHandedBack(d *bed) {
 	s := d.granting(time.Hour, d.note)
 	d.start()
@@ -214,6 +241,11 @@ func creditHandedBack(d *bed) {
 	d.acquireAll(p)
 	d.by(p, 0, window)
 	d.free(s, "after the holds", window)
+	_, err := s.PublishAfter(d.ctx, time.Minute, &bus.Envelope{}) // keeps the shutdown waiting
+	d.want(err == nil && p.Acquire(d.ctx, 2) == nil, "no credits after the holds: %v", err)
+	go func() { _, _ = d.bus.Shutdown(d.ctx) }() // ends with that
+	rest()
+	equal(d, "credits in hand of a bus that shuts down", books(d, s).InHand, 0)
 }
 
 func creditWindowChanges(d *bed) {

@@ -18,12 +18,12 @@ func crossShard() []check {
 	}
 }
 
-// rekeying returns a handler that gives the envelope a key of another shard, if there is one.
+// rekeying returns a handler that gives the envelope another key, of another shard if there is one.
 func (d *bed) rekeying() bus.Handler {
 	layout := shard.NewLayout(d.allShards())
 	return func(_ context.Context, e *bus.Envelope) error {
 		here, n := layout.Of(shard.Hash(e.Key)), (number(e)+e.Slip.Len())%16
-		for d.kit.Shards > 1 && layout.Of(shard.Hash(keyOf(n))) == here {
+		for keyOf(n) == e.Key || (d.kit.Shards > 1 && layout.Of(shard.Hash(keyOf(n))) == here) {
 			n++
 		}
 		e.Rekey(keyOf(n))
@@ -36,8 +36,16 @@ func (d *bed) rekeying() bus.Handler {
 func keysChange(d *bed) {
 	const all = 400
 	c := bus.StageConfig{Capacity: 2, Concurrency: 64, HopTimeout: time.Hour}
-	a := d.stage("a", c, d.rekeying())
-	b := d.stage("b", c, d.rekeying())
+	var keys [2 * all]string // that each envelope had at the stage before
+	rekey := d.rekeying()
+	h := func(ctx context.Context, e *bus.Envelope) error {
+		if keys[number(e)] == e.Key {
+			return bus.DeadLetter("it has kept its key over a hop")
+		}
+		keys[number(e)] = e.Key
+		return rekey(ctx, e)
+	}
+	a, b := d.stage("a", c, h), d.stage("b", c, h)
 	d.start()
 	done := make(chan struct{}, 2)
 	for i, from := range []*bus.Stage{a, b} {
@@ -58,6 +66,8 @@ func keysChange(d *bed) {
 	}
 	d.mustDrain()
 	for n := range 2 * all {
+		r, _ := d.result(n)
+		d.want(r.Err == nil, "envelope %d: %v", n, r.Err)
 		d.wantEnd(n, bus.Completed, 0)
 	}
 }

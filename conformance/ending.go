@@ -316,6 +316,8 @@ func closeWakes() []check {
 		}},
 		{name: "Pause", run: func(d *bed) { wakes(d, bus.ErrPaused, func() { d.bus.Pause(bus.Hold{}) }) }},
 		{name: "Receivers", run: closeWakesReceivers},
+		{name: "BehindAHandler", run: wakesBehindHandler},
+		{name: "ForASlowBranch", run: wakesAtBranch},
 		{name: "EveryWayOnAllShards", run: func(d *bed) { wakesEveryWay(d, d.holding(bus.StageConfig{}), false) }},
 		{name: "EveryWayAtAClose", run: func(d *bed) { wakesEveryWay(d, d.holding(bus.StageConfig{}), true) }},
 		{name: "EveryWayAtATopic", run: func(d *bed) { wakesEveryWay(d, d.holding(bus.StageConfig{Delivery: bus.PubSub}), false) }},
@@ -372,4 +374,53 @@ func closeWakesReceivers(d *bed) {
 		err := <-errs
 		d.want(errors.Is(err, bus.ErrClosed), "a receiver that was woken: got %v", err)
 	}
+}
+
+// wakesAtEachEnd lets a publish of e wait until a pause, and another one until a shutdown begins.
+func wakesAtEachEnd(d *bed, s *bus.Stage, e *bus.Envelope) {
+	ways := []func(int) error{func(int) error { return s.Publish(d.ctx, e) }}
+	endWaits(d, ways, bus.ErrPaused, func() { d.bus.Pause(bus.Hold{}) })
+	d.bus.Resume("")
+	endWaits(d, ways, bus.ErrClosed, func() {
+		go func() { _, _ = d.bus.Shutdown(d.ctx) }() // ends with the caller's close
+	})
+}
+
+// wakesBehindHandler: a handler that waits for room stays until the close, but not who waits for its idempotency key.
+func wakesBehindHandler(d *bed) {
+	s := d.holding(bus.StageConfig{DedupWindow: 1, HopTimeout: patience})
+	meta, inside := &bus.Meta{Idempotency: "once"}, make(chan error, 1)
+	a := d.stage("a", bus.StageConfig{Blocking: true}, func(ctx context.Context, _ *bus.Envelope) error {
+		own, cancel := context.WithCancel(context.WithoutCancel(ctx)) // the close would end ctx
+		defer cancel()
+		context.AfterFunc(d.ctx, cancel) //nolint:contextcheck // or it would outlive a case that fails
+		inside <- s.Publish(own, &bus.Envelope{Meta: meta})
+		return nil
+	})
+	d.start()
+	d.mustPublishKeyed(s, 0, wideCapacity)
+	d.mustPublish(a, -1, 0)
+	rest()
+	wakesAtEachEnd(d, s, &bus.Envelope{Meta: meta})
+	_ = d.bus.Close()
+	rest()
+	equal(d, "handlers that came back when the bus was closed", len(inside), 1)
+	err := <-inside
+	d.want(errors.Is(err, bus.ErrClosed), "a handler that was woken: got %v", err)
+}
+
+// wakesAtBranch: the stage has credits, and the publisher waits because a later one of its slip has no room.
+func wakesAtBranch(d *bed) {
+	s := d.granting(time.Hour, returns(nil))
+	d.stage("stuck", bus.StageConfig{Capacity: 1, NoHandler: bus.NoHandlerHold, HopTimeout: patience}, nil)
+	d.start()
+	d.mustPublish(s, 0, 1) // not all go there
+	rest()
+	for n := 1; d.try(s, d.env(n, "stuck")) == nil; n++ {
+		rest()
+	}
+	d.want(d.try(s, d.env(-1)) == nil, "a publish that does not go to the slow branch was refused")
+	wakesAtEachEnd(d, s, &bus.Envelope{Slip: bus.Via("stuck")})
+	_ = d.bus.Close()
+	rest()
 }

@@ -154,10 +154,10 @@ func permitNotNeeded(d *bed, meanwhile func(next *bus.Stage)) {
 }
 
 // wedgedOnTheWay: what a producer has published before and behind the wedged envelope travels on.
-func wedgedOnTheWay(d *bed) {
-	const all, wedges = 100, 70
+func wedgedOnTheWay(d *bed, concurrency, wedges int) {
+	const all = 100
 	gate := d.gate()
-	s := d.stage("work", bus.StageConfig{Concurrency: d.allShards() + 1, Batch: 16, Blocking: true}, func(ctx context.Context, e *bus.Envelope) error {
+	s := d.stage("work", bus.StageConfig{Concurrency: concurrency, Batch: 16, Blocking: true}, func(ctx context.Context, e *bus.Envelope) error {
 		if number(e) == wedges {
 			return gate.Wait(ctx)
 		}

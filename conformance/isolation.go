@@ -9,6 +9,7 @@ import (
 
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/reason"
+	"github.com/sedabus/seda/retry"
 )
 
 func isolation() []check {
@@ -17,6 +18,7 @@ func isolation() []check {
 	return []check{
 		{name: "HandlerPanics", run: func(d *bed) { handlersExplode(d, panicsText, panicsNil, panicsError) }},
 		{name: "HandlerGoexits", run: func(d *bed) { handlersExplode(d, goexits) }},
+		{name: "RetriedInOrder", run: explodesInOrder, cfg: bus.Config{MaxHandlers: 1}},
 		{name: "CallbackPanics", run: func(d *bed) { callbacksExplode(d, panicsText) }},
 		{name: "CallbackGoexits", run: func(d *bed) { callbacksExplode(d, goexits) }},
 		{name: "HooksPanic", run: func(d *bed) { hooksExplode(d, &fired) }, cfg: bus.Config{Hooks: bus.Hooks{
@@ -33,6 +35,9 @@ func isolation() []check {
 		}}},
 		{name: "DropHookGoexits", run: dropHookGoexits, cfg: bus.Config{Hooks: bus.Hooks{
 			Drop: func([]bus.DropInfo) { hook(goexits) },
+		}}},
+		{name: "StateHookGoexits", run: stateHookGoexits, cfg: bus.Config{Hooks: bus.Hooks{
+			State: func(bus.StateInfo) { hook(goexits) },
 		}}},
 	}
 }
@@ -205,4 +210,36 @@ func panicHookGoexits(d *bed) {
 	}
 	d.mustDrain()
 	sameOrder(d, "handled", d.seen(), upTo(0, 12))
+}
+
+// explodesInOrder: a call that explodes costs an attempt, and neither its key nor the only permit.
+func explodesInOrder(d *bed) {
+	c := bus.StageConfig{Order: bus.ByKey, Batch: 16, Retry: retry.Policy{MaxAttempts: 2}}
+	s := d.stage("work", c, d.noting(func(_ context.Context, e *bus.Envelope) error {
+		switch n := number(e); {
+		case n == 1 && e.Attempt() == 1, n == 2:
+			panicsText.explode()
+		case n == 3 && e.Attempt() == 1:
+			goexits.explode()
+		}
+		return nil
+	}))
+	d.start()
+	d.queued(s, func() { d.mustPublish(s, 0, 5) })
+	rest()
+	sameOrder(d, "calls for one key, of which some exploded", d.seen(), []int{0, 1, 1, 2, 2, 3, 3, 4})
+	d.mustDrain()
+	equal(d, "completed", d.stats().Completed, 4)
+}
+
+// stateHookGoexits: the hook does not take along who has made the change.
+func stateHookGoexits(d *bed) {
+	s := d.stage("work", bus.StageConfig{}, d.note)
+	returned := make(chan error, 1)
+	go func() { returned <- d.bus.Start() }()
+	rest()
+	equal(d, "starts that returned after a state hook called Goexit", len(returned), 1)
+	d.queued(s, func() { d.mustPublish(s, 0, 3) })
+	d.mustDrain()
+	sameOrder(d, "handled", d.seen(), upTo(0, 3))
 }

@@ -16,6 +16,8 @@ func itinerary() []check {
 		{name: "Pause", run: itineraryUnderPause},
 		{name: "Shutdown", run: itineraryUnderShutdown},
 		{name: "ParkedUnderShutdown", run: parkedUnderShutdown},
+		{name: "FromInside", run: insideUnderPauseAndShutdown},
+		{name: "OverATopic", run: topicUnderShutdown},
 	}
 }
 
@@ -105,10 +107,43 @@ func parkedUnderShutdown(d *bed) {
 	sameOrder(d, "handled", sorted(d.seen()), upTo(0, 10))
 }
 
+// insideUnderPauseAndShutdown: a handler may publish during a pause, and keeps its place in the line for room.
+func insideUnderPauseAndShutdown(d *bed) {
+	gate := d.gate()
+	side := d.stage("side", bus.StageConfig{Capacity: 1, HopTimeout: time.Hour}, d.note)
+	a := d.stage("a", bus.StageConfig{Blocking: true}, gate.Handler(func(ctx context.Context, _ *bus.Envelope) error {
+		return errors.Join(d.publishInside(ctx, side, 1), d.publishInside(ctx, side, 2))
+	}))
+	d.start()
+	side.Suspend(bus.Hold{For: time.Minute})
+	d.mustPublish(a, 0, 1)
+	d.bus.Pause(bus.Hold{})
+	gate.Open()
+	rest()
+	d.bus.Resume("")
+	d.bus.Pause(bus.Hold{}) // the second one waits by now
+	d.mustDrain()
+	sameOrder(d, "handled of what was published from inside", d.seen(), []int{1, 2})
+}
+
+// topicUnderShutdown: copies are made, and the publish travels on.
+func topicUnderShutdown(d *bed) {
+	a := d.stage("a", bus.StageConfig{}, returns(nil))
+	d.subscribe(d.stage("topic", bus.StageConfig{Delivery: bus.PubSub}, nil), "copies", bus.StageConfig{}, d.note)
+	d.stage("last", bus.StageConfig{}, d.note)
+	d.start()
+	a.Suspend(bus.Hold{For: time.Minute})
+	d.mustPublish(a, 0, 1, "topic", "last")
+	d.bus.Pause(bus.Hold{})
+	d.mustDrain()
+	sameOrder(d, "handled by the subscriber and behind the topic", d.seen(), []int{0, 0})
+}
+
 func deadLetterSlip() []check {
 	return []check{
 		{name: "InAStage", run: letterStaysInStage},
 		{name: "InTheStore", run: letterResumesByRedrive},
+		{name: "WhereItStopped", run: lettersResumeWhereTheyStopped},
 	}
 }
 
@@ -158,6 +193,33 @@ func letterResumesByRedrive(d *bed) {
 	d.mustDrain() // and no first publisher has got a second Result
 }
 
+// lettersResumeWhereTheyStopped: a hop that has failed goes on at the stage that it did not reach, and what a
+// dead-letter stage has refused still has its slip. The deadlines that they had are over by then.
+func lettersResumeWhereTheyStopped(d *bed) {
+	a := d.stage("a", bus.StageConfig{}, d.note)
+	full := d.stage("full", bus.StageConfig{Capacity: 1}, returns(nil))
+	d.stage("refuses", bus.StageConfig{NoHandler: bus.NoHandlerReject}, nil)
+	fails := d.stage("fails", bus.StageConfig{DeadLetterTo: "refuses"}, returns(errWanted))
+	d.stage("last", bus.StageConfig{}, d.note)
+	d.start()
+	d.queued(full, func() {
+		d.mustPublish(a, 0, 2, "full") // the place, and the one above capacity
+		rest()
+		for n, to := range []string{"full", "later", "fails"} {
+			d.want(d.publish(a, d.due(2+n, time.Minute, to, "last")) == nil, "the publish was refused")
+		}
+		pass(time.Hour)
+	})
+	d.stage("later", bus.StageConfig{}, returns(nil))
+	d.want(fails.RemoveHandler() == nil && fails.Handle(returns(nil)) == nil, "the handler stays")
+	rest()
+	before := len(d.seen())
+	rep, err := d.bus.Letters().Redrive(d.ctx, bus.RedriveOptions{})
+	d.want(err == nil && rep.Redriven == 3, "redrive: %+v, %v", rep, err)
+	d.mustDrain()
+	sameOrder(d, "handled at the first and the last stage after the redrive", sorted(d.seen()[before:]), upTo(2, 5))
+}
+
 func wedgedConsumer() []check {
 	return []check{
 		{name: "OneByOne", run: func(d *bed) { wedged(d, bus.StageConfig{Concurrency: 3, Batch: 1}) }},
@@ -167,7 +229,8 @@ func wedgedConsumer() []check {
 		{name: "AloneInChunks", run: func(d *bed) { wedgedAlone(d, bus.StageConfig{Concurrency: 3, Batch: 16}) }},
 		{name: "AloneByKey", run: func(d *bed) { wedgedAlone(d, bus.StageConfig{Concurrency: 3, Batch: 16, Order: bus.ByKey}) }},
 		{name: "RoomBehindIt", run: roomBehindWedged},
-		{name: "OthersTravelOn", run: wedgedOnTheWay},
+		{name: "OthersTravelOn", run: func(d *bed) { wedgedOnTheWay(d, d.allShards()+1, 70) }},
+		{name: "LastOfItsClaim", run: func(d *bed) { wedgedOnTheWay(d, 1, 99) }},
 	}
 }
 
@@ -260,9 +323,11 @@ func ownStage() []check {
 		{name: "Reject", run: ownStageRejects},
 		{name: "Room", run: ownStageWithRoom},
 		{name: "OnAllShards", run: ownStageOnAllShards},
-		{name: "EveryWay", run: func(d *bed) { ownStageEveryWay(d, bus.StageConfig{}, bus.ErrFull) }},
-		{name: "EveryWayToACredit", run: func(d *bed) { ownStageEveryWay(d, bus.StageConfig{Full: bus.Credit}, bus.ErrNoCredit) }},
-		{name: "EveryWayFromASubscriber", run: func(d *bed) { ownStageEveryWay(d, bus.StageConfig{Delivery: bus.PubSub}, bus.ErrFull) }},
+		{name: "EveryWay", run: func(d *bed) { ownStageEveryWay(d, bus.StageConfig{}, bus.ErrFull, d.waysToWait) }},
+		{name: "EveryWayToACredit", run: func(d *bed) { ownStageEveryWay(d, bus.StageConfig{Full: bus.Credit}, bus.ErrNoCredit, d.waysToWait) }},
+		{name: "EveryWayFromASubscriber", run: func(d *bed) { ownStageEveryWay(d, bus.StageConfig{Delivery: bus.PubSub}, bus.ErrFull, d.waysToWait) }},
+		{name: "EveryWayWithAnotherContext", run: func(d *bed) { ownStageEveryWay(d, bus.StageConfig{}, bus.ErrFull, d.waysWithAnotherContext) }},
+		{name: "EveryWayOnAnotherGoroutine", run: func(d *bed) { ownStageEveryWay(d, bus.StageConfig{}, bus.ErrFull, d.waysOnAnotherGoroutine) }},
 	}
 }
 

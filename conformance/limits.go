@@ -19,6 +19,7 @@ func busWideLimit() []check {
 		{name: "MoreStagesThanPermits", run: moreStagesThanPermits, cfg: bus.Config{MaxHandlers: 2}},
 		{name: "OneWorker", run: oneWorker, cfg: bus.Config{MaxHandlers: 1}},
 		{name: "EveryStageKeepsAShare", run: everyStageKeepsAShare, cfg: bus.Config{MaxHandlers: 3}},
+		{name: "ShareComesAndGoes", run: shareComesAndGoes, cfg: bus.Config{MaxHandlers: 2}},
 		{name: "BusyStagesTakeTurns", run: busyStagesTakeTurns, cfg: bus.Config{MaxHandlers: 1}},
 		{name: "NextIsSuspended", cfg: bus.Config{MaxHandlers: 1}, run: func(d *bed) {
 			permitNotNeeded(d, func(s *bus.Stage) { s.Suspend(bus.Hold{}) })
@@ -115,6 +116,24 @@ func everyStageKeepsAShare(d *bed) {
 	d.mustDrain()
 }
 
+// shareComesAndGoes: a stage has its share again when it has used it, and passes it on with its handler.
+func shareComesAndGoes(d *bed) {
+	gate := d.gate()
+	hog := d.stage("hog", bus.StageConfig{Concurrency: 2, Blocking: true}, gate.Handler(nil))
+	other := d.stage("other", bus.StageConfig{}, d.note)
+	d.start()
+	d.mustPublish(other, 0, 1)
+	rest()
+	d.mustPublishKeyed(hog, 1, 10)
+	rest()
+	equal(d, "handlers of a busy stage beside one that has rested", gate.Waiting(), 1)
+	d.want(other.RemoveHandler() == nil, "the handler stays")
+	rest()
+	equal(d, "handlers of a busy stage when no other needs a share", gate.Waiting(), 2)
+	gate.Open()
+	d.mustDrain()
+}
+
 // busyStagesTakeTurns: with one permit, a stage that never runs dry lets the
 // others have their turn.
 func busyStagesTakeTurns(d *bed) {
@@ -155,6 +174,8 @@ func pubSub() []check {
 	return []check{
 		{name: "OwnCopies", run: ownCopies},
 		{name: "OwnRetries", run: ownRetries},
+		{name: "OwnEnds", run: ownEnds},
+		{name: "LaggardDrops", run: laggardDrops},
 		{name: "CompletesLast", run: completesLast},
 		{name: "WedgedSubscriber", run: wedgedSubscriber},
 		{name: "NoSubscriber", run: noSubscriber},
@@ -239,6 +260,58 @@ func ownRetries(d *bed) {
 	equal(d, "copies dead-lettered", d.stageStats(second).Copies.DeadLettered, 5)
 	equal(d, "envelopes dead-lettered by the bus's account", d.stats().DeadLettered, 5)
 	d.mustDrain()
+}
+
+// ownEnds: publishes that are copied together end apart, and each copy that fails is a letter of its own.
+func ownEnds(d *bed) {
+	const each = 4
+	topic := d.stage("topic", bus.StageConfig{Delivery: bus.PubSub, Batch: 16}, nil)
+	fails := func(n int) bool { return n == 1 || n == each+2 }
+	for _, name := range []string{"first", "second"} {
+		d.subscribe(topic, name, bus.StageConfig{}, func(_ context.Context, e *bus.Envelope) error {
+			p, ok := e.Payload.(*parcel)
+			if !ok || p.opened || fails(p.n) {
+				return errWanted
+			}
+			p.opened = true
+			return nil
+		})
+	}
+	d.start()
+	for first := 0; first < 2*each; first += each { // the second round gets what the first has left
+		d.queued(topic, func() {
+			for n := first; n < first+each; n++ {
+				e := d.env(n)
+				e.Key, e.Payload = "one", &parcel{n: n}
+				d.want(topic.TryPublish(e) == nil, "publish %d was refused", n)
+				d.noteAccepted(n)
+			}
+		})
+		rest()
+	}
+	for n := range 2 * each {
+		r, _ := d.result(n)
+		d.want((r.End == bus.DeadLettered) == fails(n), "publish %d, which was copied with others, ended %v", n, r.End)
+	}
+	equal(d, "letters for two publishes that failed at two subscribers", d.bus.Letters().Stats().Count, 4)
+}
+
+// laggardDrops: a subscriber with LagDrop loses its own copies, and the publisher is told.
+func laggardDrops(d *bed) {
+	topic := d.stage("topic", bus.StageConfig{Delivery: bus.PubSub}, nil)
+	laggard, err := topic.Subscribe("laggard", d.serial(bus.StageConfig{Capacity: 1}), bus.LagDrop, returns(nil))
+	d.want(err == nil, "subscribe: %v", err)
+	d.subscribe(topic, "other", bus.StageConfig{}, d.note)
+	d.start()
+	d.queued(laggard, func() {
+		for n := range 2 {
+			d.mustPublish(topic, n, n+1)
+			rest()
+		}
+		d.wantEnd(1, bus.Dropped, reason.Lag)
+	})
+	d.wantEnd(0, bus.Completed, reason.None)
+	sameOrder(d, "copies handled beside a subscriber that drops", d.seen(), upTo(0, 2))
 }
 
 func completesLast(d *bed) {

@@ -13,6 +13,7 @@ import (
 
 func oneOutcome() []check {
 	out := []check{{name: "AllAtOnce", run: everyEnd}, {name: "Call", run: everyEndOfCalls}, {name: "PulledOnAllShards", run: everyEndOfPulled}}
+	out = append(out, check{name: "InOneClaim", run: endTogether})
 	for _, e := range ends() {
 		out = append(out, check{name: e.name, run: func(d *bed) { oneEnd(d, e) }})
 	}
@@ -74,8 +75,67 @@ func waits(ctx context.Context, _ *bus.Envelope) error {
 	return ctx.Err()
 }
 
-func ends() []ending {
-	never := func(*bed, *bus.Stage, func() uint64) {}
+// never is the after of an end that comes by itself.
+func never(*bed, *bus.Stage, func() uint64) {}
+
+func ends() []ending { return slices.Concat(usualEnds(), endsElsewhere()) }
+
+// endsElsewhere meet an envelope that is neither in a queue nor in a handler, or are made by another stage.
+func endsElsewhere() []ending {
+	return []ending{
+		{name: "DeadLetteredToAStage", end: bus.DeadLettered, why: reason.Attempts, after: never, setup: func(d *bed, name string) (*bus.Stage, []string) {
+			d.stage(name+"-2", bus.StageConfig{}, returns(nil))
+			return d.stage(name, bus.StageConfig{DeadLetterTo: name + "-2"}, returns(errWanted)), nil
+		}},
+		{
+			name: "CancelledBeforeRetry", end: bus.Dropped, why: reason.Canceled, setup: simple(bus.StageConfig{}, returns(bus.RetryAfter(time.Hour))),
+			after: func(d *bed, s *bus.Stage, _ func() uint64) { d.cancelDelayed(s) },
+		},
+		{name: "EvictedByAHop", end: bus.Dropped, why: reason.Evicted, setup: func(d *bed, name string) (*bus.Stage, []string) {
+			s := d.stage(name, bus.StageConfig{Full: bus.DropOldest, Capacity: 1}, returns(nil))
+			s.Suspend(bus.Hold{})
+			return s, nil
+		}, after: func(d *bed, s *bus.Stage, _ func() uint64) {
+			from := d.stage(s.Name()+"-2", bus.StageConfig{}, returns(nil))
+			d.want(from.TryPublish(&bus.Envelope{Slip: bus.Via(s.Name())}) == nil, "the publish was refused")
+		}},
+		{name: "AbandonedWhileParked", end: bus.Abandoned, why: reason.Shutdown, after: never, setup: func(d *bed, name string) (*bus.Stage, []string) {
+			shut := bus.StageConfig{Full: bus.Credit, Credit: bus.CreditConfig{Window: bus.CreditNone}, HopTimeout: patience}
+			d.stage(name+"-2", shut, returns(nil))
+			return d.stage(name, bus.StageConfig{}, returns(nil)), []string{name + "-2"}
+		}},
+		{
+			name: "AbandonedInALease", end: bus.Abandoned, why: reason.Shutdown, setup: simple(bus.StageConfig{Pull: true}, nil),
+			after: func(d *bed, s *bus.Stage, _ func() uint64) { d.received(s) },
+		},
+	}
+}
+
+// cancelDelayed cancels the first of those that wait for their time; there must be one.
+func (d *bed) cancelDelayed(s *bus.Stage) {
+	d.Helper()
+	all := s.Delayed()
+	d.want(len(all) > 0 && s.CancelDelayed(all[0].ID), "nothing waits for its time at %q", s.Name())
+}
+
+// received returns the next delivery of a stage for pulling, and notes it as handled; there must be one.
+func (d *bed) received(s *bus.Stage) *bus.Lease {
+	d.Helper()
+	l, err := s.TryReceive()
+	d.want(err == nil, "a consumer got nothing although work is left: %v", err)
+	_ = d.note(d.ctx, l.Envelope())
+	return l
+}
+
+// endTogether: a claim that is settled as a whole has a Result for each of its envelopes.
+func endTogether(d *bed) {
+	s := d.stage("work", bus.StageConfig{Batch: 16}, returns(nil))
+	d.start()
+	d.queued(s, func() { d.mustPublish(s, 0, 20) })
+	d.mustDrain()
+}
+
+func usualEnds() []ending {
 	return []ending{
 		{name: "Acknowledged", end: bus.Completed, setup: simple(bus.StageConfig{}, returns(nil)), after: never},
 		{name: "AcknowledgedAfterHops", end: bus.Completed, after: never, setup: func(d *bed, name string) (*bus.Stage, []string) {
@@ -230,6 +290,10 @@ func everyEndOfCalls(d *bed) {
 			env := &bus.Envelope{Payload: n}
 			if len(via) > 0 {
 				env.Slip = bus.Via(via...)
+			}
+			if e.why == reason.Attempts { // who asks in both ways is told in both
+				env.OnDone = d.env(n).OnDone
+				d.noteAccepted(n)
 			}
 			r, err := s.Call(d.ctx, env)
 			if err != nil {

@@ -20,7 +20,9 @@ func TestRowsTurnRed(t *testing.T) {
 	for _, r := range reds {
 		name := r.row + "/" + r.name
 		t.Run(name+"/"+string(r.fault), func(t *testing.T) {
-			wantRed(t, r, "TestConformance/"+name)
+			if !r.needsShards() {
+				wantRed(t, r, "TestConformance/"+name)
+			}
 			if sparedByShards[name] == "" {
 				wantRed(t, r, "TestConformanceSharded/8_shards_on_2/"+name)
 			}

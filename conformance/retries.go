@@ -130,6 +130,7 @@ func retryOrder() []check {
 		{name: "ByKeyHoldsFollowersInChunks", run: func(d *bed) { byKeyHolds(d, 16) }},
 		{name: "InOrderHoldsAll", run: inOrderHolds},
 		{name: "RequeuedFirst", run: requeuedFirst},
+		{name: "Pulled", run: pulledInOrder},
 		{name: "HigherClassFirst", run: higherClassFirst},
 	}
 }
@@ -254,11 +255,26 @@ func requeuedFirst(d *bed) {
 	sameOrder(d, "order with a requeued retry of 0", d.seen(), []int{0, 0, 1, 2, 3})
 }
 
+// pulledInOrder: consumers get the same order as handlers, and followers go on when the retry is cancelled.
+func pulledInOrder(d *bed) {
+	s := d.stage("pull", bus.StageConfig{Pull: true, Order: bus.ByKey, Retry: retry.Policy{MaxAttempts: 2}}, nil)
+	d.start()
+	d.mustPublish(s, 0, 2)
+	d.want(d.received(s).Nack(errWanted) == nil && d.received(s).RetryAfter(time.Hour) == nil, "a lease could not be settled")
+	_, err := s.TryReceive()
+	d.want(err != nil, "a consumer got something before the retry of its key was due")
+	d.cancelDelayed(s)
+	d.want(d.received(s).Ack() == nil, "a lease could not be settled")
+	sameOrder(d, "order with an immediate retry of 0", d.seen(), []int{0, 0, 1})
+}
+
 func retryNotEvicted() []check {
 	return []check{
 		{name: "Requeued", run: requeuedNotEvicted},
 		{name: "Delayed", run: delayedNotEvicted},
 		{name: "ByKey", run: keyedNotEvicted},
+		{name: "BehindItsKey", run: behindKeyNotEvicted},
+		{name: "Pulled", run: pulledNotEvicted},
 		{name: "OnAllShards", run: retriesStayOnAllShards},
 	}
 }
@@ -323,4 +339,42 @@ func keyedNotEvicted(d *bed) {
 	d.want(r.End == bus.Completed, "a retry was evicted: it ended %v (%v)", r.End, r.Reason)
 	d.mustDrain()
 	sameOrder(d, "handled", d.seen(), []int{0, 0, 18, 19})
+}
+
+// behindKeyNotEvicted: with shards a retry whose key is in a handler waits among the others, as the oldest of them.
+func behindKeyNotEvicted(d *bed) {
+	gate := d.gate()
+	c := bus.StageConfig{Capacity: 3, Concurrency: 2 * d.allShards(), Full: bus.DropOldest, Blocking: true}
+	s := d.stage("work", c, func(ctx context.Context, e *bus.Envelope) error {
+		switch {
+		case number(e) > 0:
+			return gate.Wait(ctx)
+		case e.Attempt() == 1:
+			return bus.RetryAfter(time.Second)
+		}
+		return nil
+	})
+	d.start()
+	for n := range 8 {
+		e := d.env(n)
+		e.Key = "one"
+		d.want(d.try(s, e) == nil, "publish %d was refused", n)
+		pass(600 * time.Millisecond) // the retry is due when 1 is in the handler
+	}
+	gate.Open()
+	d.mustDrain()
+	r, _ := d.result(0)
+	d.want(r.End == bus.Completed, "a retry was evicted: it ended %v (%v)", r.End, r.Reason)
+}
+
+// pulledNotEvicted: what a consumer has given back stays, even if there is nothing else to evict.
+func pulledNotEvicted(d *bed) {
+	s := d.stage("pull", bus.StageConfig{Pull: true, Capacity: 1, Full: bus.DropOldest, Retry: retry.Policy{MaxAttempts: 2}}, nil)
+	d.start()
+	d.mustPublish(s, 0, 1)
+	d.want(d.received(s).Nack(errWanted) == nil, "a lease could not be settled")
+	err := d.try(s, d.env(1))
+	d.want(errors.Is(err, bus.ErrFull), "publish to a DropOldest stage full of retries: got %v, want full", err)
+	d.want(d.received(s).Ack() == nil, "a lease could not be settled")
+	d.wantEnd(0, bus.Completed, reason.None)
 }

@@ -17,6 +17,7 @@ import (
 func config() []check {
 	return []check{
 		{name: "StageBounds", run: stageBounds},
+		{name: "UpperBoundsAndMixes", run: upperBounds},
 		{name: "BusBounds", run: busBounds},
 		{name: "AllAtOnce", run: faultsAtOnce},
 		{name: "Conflict", run: conflictingRegistration},
@@ -58,6 +59,25 @@ func stageBounds(d *bed) {
 	equal(d, "stages after nothing but bad settings", len(d.bus.Stages()), 0)
 }
 
+func upperBounds(d *bed) {
+	for _, bad := range []struct {
+		field string
+		c     bus.StageConfig
+	}{
+		{"MaxWaiters", bus.StageConfig{MaxWaiters: 1<<24 + 1}},
+		{"Capacity", bus.StageConfig{Capacity: 1<<30 + 1}},
+		{"Credit.Window", bus.StageConfig{Full: bus.Credit, Credit: bus.CreditConfig{Window: bus.CreditNone - 1}}},
+		{"Order", bus.StageConfig{Order: bus.ByKey, Classes: []bus.Class{{Name: "a"}}}},
+		{"Spread", bus.StageConfig{Order: bus.ByKey, Spread: true}},
+		{"Pull", bus.StageConfig{Delivery: bus.PubSub, Pull: true}},
+	} {
+		_, err := d.bus.Stage("work", bad.c)
+		d.want(errors.Is(err, bus.ErrInvalid) && strings.Contains(err.Error(), bad.field), "a stage with a bad %s: got %v", bad.field, err)
+	}
+}
+
+// busBounds cannot ask Kit.New, which fails the test for a bad setting. So it asks bus.New, and
+// the bus of the kit for the same as a live change.
 func busBounds(d *bed) {
 	for field, c := range map[string]bus.Config{
 		"Name":                 {Name: "a/b"},
@@ -66,10 +86,16 @@ func busBounds(d *bed) {
 		"DeadLetters.MaxBytes": {DeadLetters: bus.LetterBounds{MaxBytes: -1}},
 		"DeadLetters.MaxAge":   {DeadLetters: bus.LetterBounds{MaxAge: -1}},
 		"Grace":                {Grace: -1},
+		"Stall":                {Stall: -1},
+		"Shards":               {Shards: bus.AutoShards - 1},
 	} {
 		_, err := bus.New(c)
 		d.want(errors.Is(err, bus.ErrInvalid) && strings.Contains(err.Error(), field), "a bus with a bad %s: got %v", field, err)
+		err = d.bus.Tune(func(live *bus.Config) { *live = c })
+		d.want(errors.Is(err, bus.ErrInvalid) && strings.Contains(err.Error(), field), "a live change to a bad %s: got %v", field, err)
 	}
+	_, err := bus.New(bus.Config{MaxHandlers: -1, Grace: -1})
+	d.want(err != nil && strings.Contains(err.Error(), "MaxHandlers") && strings.Contains(err.Error(), "Grace"), "a bus with two bad settings: got %v", err)
 }
 
 func faultsAtOnce(d *bed) {
@@ -78,10 +104,14 @@ func faultsAtOnce(d *bed) {
 	for _, part := range []string{"Capacity", "-1", "Concurrency", "-2", "HopTimeout", "MaxAttempts", "-4"} {
 		d.want(strings.Contains(err.Error(), part), "all faults at once: %q is missing in: %v", part, err)
 	}
+	_, err = d.bus.Stage("a/b", bus.StageConfig{Capacity: -1})
+	d.want(err != nil && strings.Contains(err.Error(), "Capacity"), "a bad name hides a bad setting: got %v", err)
 	s := d.stage("live", bus.StageConfig{}, d.note)
 	before := s.Config()
 	err = s.Tune(func(c *bus.StageConfig) { c.Capacity, c.Concurrency = 7, -1 })
 	d.want(errors.Is(err, bus.ErrInvalid), "a bad live change: got %v", err)
+	err = s.Tune(func(c *bus.StageConfig) { c.Capacity, c.Order = 7, bus.ByKey })
+	d.want(errors.Is(err, bus.ErrConflict) && strings.Contains(err.Error(), "Order"), "a change of what is not live: got %v", err)
 	equal(d, "capacity after a live change that was refused", s.Config().Capacity, before.Capacity)
 }
 
@@ -157,6 +187,14 @@ func zeroDefaults(d *bed) {
 	equal(d, "default no-handler policy", c.NoHandler, bus.NoHandlerDeadLetter)
 	equal(d, "default attempts", c.Retry.MaxAttempts, 1)
 	equal(d, "default hop timeout", c.HopTimeout, 5*time.Second)
+	equal(d, "default bound of waiters", c.MaxWaiters, 10_000)
+	equal(d, "default bound of leases", d.stage("pull", bus.StageConfig{Pull: true}, nil).Config().MaxOutstanding, c.Capacity)
+	plain := bustest.New(d.T, bus.Config{}) // a kit may set these
+	d.onEnd(func() { _ = plain.Close() })
+	equal(d, "default name", plain.Config().Name, "bus")
+	equal(d, "default grace", plain.Config().Grace, 30*time.Second)
+	equal(d, "default stall", plain.Config().Stall, 100*time.Millisecond)
+	equal(d, "default bounds of the store", plain.Config().DeadLetters, bus.LetterBounds{MaxCount: 10_000, MaxBytes: 64 << 20})
 	// What the figures say is what happens.
 	d.queued(s, func() {
 		d.mustPublishKeyed(s, 0, c.Capacity)
@@ -173,7 +211,15 @@ func zeroDefaults(d *bed) {
 func resize() []check {
 	return []check{
 		{name: "Concurrency", run: resizeConcurrency},
+		{name: "ConcurrencyInChunks", run: func(d *bed) {
+			lowerInChunks(d, func(s *bus.Stage) error { return s.Tune(func(c *bus.StageConfig) { c.Concurrency = 1 }) })
+		}},
+		{name: "MaxHandlersInChunks", run: func(d *bed) {
+			lowerInChunks(d, func(*bus.Stage) error { return d.bus.Tune(func(c *bus.Config) { c.MaxHandlers = 1 }) })
+		}},
+		{name: "Shards", run: resizeShards},
 		{name: "Capacity", run: resizeCapacity},
+		{name: "CapacityUnderAProducer", run: shrinksUnderProducer},
 		{name: "CapacityOnAllShards", run: shrinksOnAllShards},
 		{name: "FullPolicy", run: changePolicy},
 		{name: "MaxHandlers", run: resizeMaxHandlers, cfg: bus.Config{MaxHandlers: 6}},
@@ -210,6 +256,71 @@ func resizeConcurrency(d *bed) {
 	gate.Open()
 	d.mustDrain()
 	sameOrder(d, "handled once each", sorted(d.seen()), upTo(0, 40))
+}
+
+// lowerInChunks: a lower limit holds for what was claimed before it. No time passes, or
+// the claims would be taken back because their handlers are held up.
+func lowerInChunks(d *bed, toOne func(*bus.Stage) error) {
+	const all, before = 100, 4
+	gate := d.gate()
+	s := d.stage("work", bus.StageConfig{Concurrency: before, Batch: 16, Blocking: true}, gate.Handler(d.note))
+	d.start()
+	d.queued(s, func() { d.mustPublishKeyed(s, 0, all) })
+	synctest.Wait()
+	atWork := gate.Waiting()
+	d.want(toOne(s) == nil, "the change was refused")
+	synctest.Wait()
+	for range atWork {
+		gate.Pass(1)
+		synctest.Wait()
+	}
+	d.want(gate.Waiting() <= 1, "handlers after those that ran when the limit became 1: got %d", gate.Waiting())
+	gate.Open()
+	d.mustDrain()
+	sameOrder(d, "handled once each", sorted(d.seen()), upTo(0, all))
+}
+
+// resizeShards: the number changes, and changes back, while handlers are held and more work waits behind them.
+func resizeShards(d *bed) {
+	const all = 40
+	was, other := d.kit.Shards, 3
+	if was == other {
+		other++
+	}
+	tune := func(n int) error { return d.bus.Tune(func(c *bus.Config) { c.Shards = n }) }
+	if was == 0 {
+		d.want(errors.Is(tune(other), bus.ErrConflict), "a bus without shards has got some")
+		return
+	}
+	gate := d.gate()
+	s := d.zeroStage(gate.Handler(d.note))
+	d.start()
+	for round, n := range []int{other, was} {
+		d.mustPublishKeyed(s, round*all, (round+1)*all)
+		rest()
+		d.want(tune(n) == nil, "a change to %d shards was refused", n)
+		equal(d, "shards after the change", d.bus.Shards(), n)
+		equal(d, "concurrency of one handler a shard", s.Config().Concurrency, n)
+	}
+	gate.Open()
+	d.mustDrain()
+	sameOrder(d, "handled once each", sorted(d.seen()), upTo(0, 2*all))
+}
+
+// shrinksUnderProducer: the places that a producer has got ahead do not count any more.
+func shrinksUnderProducer(d *bed) {
+	const depth = 6
+	s := d.stage("work", bus.StageConfig{}, d.note)
+	d.start()
+	p := s.Producer()
+	defer p.Close()
+	d.queued(s, func() {
+		d.by(p, 0, depth)
+		d.want(s.Tune(func(c *bus.StageConfig) { c.Capacity = depth / 2 }) == nil, "the change was refused")
+		d.want(errors.Is(p.TryPublish(&bus.Envelope{}), bus.ErrFull), "a producer's publish above the new capacity was accepted")
+	})
+	d.mustDrain()
+	sameOrder(d, "handled", d.seen(), upTo(0, depth))
 }
 
 func resizeCapacity(d *bed) {

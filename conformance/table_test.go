@@ -21,7 +21,9 @@ func TestEveryRowIsSeenRed(t *testing.T) {
 			t.Errorf("%s has no cases", r.Test())
 		case r.Promise == "":
 			t.Errorf("%s promises nothing", r.Test())
-		case !slices.ContainsFunc(reds, func(x red) bool { return x.row == r.Test() && sparedByShards[x.row+"/"+x.name] == "" }):
+		case !slices.ContainsFunc(reds, func(x red) bool {
+			return x.row == r.Test() && sparedByShards[x.row+"/"+x.name] == "" && !x.needsShards()
+		}):
 			t.Errorf("%s is not seen red by any fault in both modes", r.Test())
 		}
 	}

@@ -108,13 +108,32 @@ func (d *bed) waysToWait(ctx context.Context, s *bus.Stage) []func(n int) error 
 	return ways
 }
 
+// waysWithAnotherContext is waysToWait for a handler that is known by its goroutine alone.
+func (d *bed) waysWithAnotherContext(_ context.Context, s *bus.Stage) []func(n int) error {
+	return d.waysToWait(d.ctx, s) //nolint:contextcheck // not the handler's, on purpose
+}
+
+// waysOnAnotherGoroutine is waysToWait for one that is known by its context alone.
+func (d *bed) waysOnAnotherGoroutine(ctx context.Context, s *bus.Stage) []func(n int) error {
+	ways := d.waysToWait(ctx, s)
+	for i, wait := range ways {
+		ways[i] = func(n int) error {
+			done := make(chan error)
+			go func() { done <- wait(n) }()
+			return <-done
+		}
+	}
+	return ways
+}
+
 // wakesEveryWay: all ways to wait, on all shards, end with a pause, when a shutdown begins, and with a close.
 func wakesEveryWay(d *bed, s *bus.Stage, closes bool) {
 	d.start()
 	d.mustPublishKeyed(s, 0, wideCapacity)
-	endWaits(d, s, bus.ErrPaused, func() { d.bus.Pause(bus.Hold{}) })
+	ways := slices.Repeat(d.waysToWait(d.ctx, s), 8)
+	endWaits(d, ways, bus.ErrPaused, func() { d.bus.Pause(bus.Hold{}) })
 	d.bus.Resume("")
-	endWaits(d, s, bus.ErrClosed, func() {
+	endWaits(d, ways, bus.ErrClosed, func() {
 		if closes {
 			_ = d.bus.Close()
 			return
@@ -125,9 +144,8 @@ func wakesEveryWay(d *bed, s *bus.Stage, closes bool) {
 	rest()
 }
 
-// endWaits waits at the full stage in all ways, and wants each wait to end with the error.
-func endWaits(d *bed, s *bus.Stage, want error, end func()) {
-	ways := slices.Repeat(d.waysToWait(d.ctx, s), 8)
+// endWaits waits in all these ways, and wants each wait to end with the error.
+func endWaits(d *bed, ways []func(int) error, want error, end func()) {
 	errs := make(chan error, len(ways))
 	for i, wait := range ways {
 		go func() { errs <- wait(wideCapacity + i) }()
@@ -181,7 +199,7 @@ func ownStageOnAllShards(d *bed) {
 }
 
 // ownStageEveryWay: however a handler waits for room that only it can make, the hop timeout ends that.
-func ownStageEveryWay(d *bed, c bus.StageConfig, refusal error) {
+func ownStageEveryWay(d *bed, c bus.StageConfig, refusal error, ways func(context.Context, *bus.Stage) []func(int) error) {
 	const hopTimeout = 70 * time.Millisecond
 	c.Capacity, c.HopTimeout = 1, hopTimeout
 	var s *bus.Stage
@@ -190,7 +208,7 @@ func ownStageEveryWay(d *bed, c bus.StageConfig, refusal error) {
 		if number(e) != 0 {
 			return nil
 		}
-		for i, wait := range d.waysToWait(ctx, s) {
+		for i, wait := range ways(ctx, s) {
 			before := time.Now()
 			err := wait(100 + i)
 			if waited := time.Since(before).Truncate(time.Microsecond); waited != hopTimeout || !errors.Is(err, refusal) {

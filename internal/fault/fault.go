@@ -55,9 +55,12 @@ const (
 	ReceiversAsleep   Name = "receivers-asleep"    // blocked receivers are not woken at the end
 	InsideWaits       Name = "inside-waits"        // a publish from inside waits without a limit
 	InsideRefused     Name = "inside-refused"      // a publish from inside is refused although there is room
+	InsidePaused      Name = "inside-paused"       // a pause holds for publishes from inside
 	PermitLost        Name = "permit-lost"         // a permit given back wakes no stage
 	NoShare           Name = "no-share"            // stages keep no reserved share of the permits
 	RingStands        Name = "ring-stands"         // a hop enters a free place only, also in a ring
+	RekeyIgnored      Name = "rekey-ignored"       // Rekey does nothing
+	ShardStays        Name = "shard-stays"         // a hop stays on its shard, whatever its key
 	NoDefault         Name = "no-default"          // the capacity has no default
 	HeadersShared     Name = "headers-shared"      // subscribers share one array of headers
 	CopyFailureLost   Name = "copy-failure-lost"   // a publish completes although a copy failed
@@ -65,8 +68,9 @@ const (
 	LaggardStopsAll   Name = "laggard-stops-all"   // a topic makes no copies while one subscriber lags
 	HeldForgotten     Name = "held-forgotten"      // a first subscriber does not start what the topic has held
 	DeadlineIgnored   Name = "deadline-ignored"    // no deadline ever passes
-	ResizeIgnored     Name = "resize-ignored"      // a lower concurrency does not take effect
+	ResizeIgnored     Name = "resize-ignored"      // a lower limit of handlers, or another number of shards, does not take effect
 	ShrinkDrops       Name = "shrink-drops"        // a lower capacity throws the surplus away
+	LanesKept         Name = "lanes-kept"          // a lower capacity leaves producers the places that they have got ahead
 	ShedSticks        Name = "shed-sticks"         // a stage that has shed once sheds for ever
 	ShedsHops         Name = "sheds-hops"          // the shedder is asked about hops
 	EndsUntold        Name = "ends-untold"         // the shedder hears of nothing that has ended
