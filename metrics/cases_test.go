@@ -226,3 +226,29 @@ func TestWhatIsNotDueOrWithSubscribersIsNoLoad(t *testing.T) {
 		})
 	}
 }
+
+// An autoscaler follows the highest figure of some minutes, and most scrapes see no arrival of such work.
+func TestTheLoadOfLongCallsIsNotThatOfTheLatestArrival(t *testing.T) {
+	const service, gap, every = 20 * time.Minute, 5 * time.Minute, 30 * time.Second // work for four handlers
+	bustest.Run(t, bus.Config{Name: "a"}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "encode", bus.StageConfig{Concurrency: 8}, func(context.Context, *bus.Envelope) error {
+			time.Sleep(service - time.Second)
+			return nil
+		})
+		reg := prometheus.NewRegistry()
+		require.NoError(t, metrics.Register(reg, metrics.Options{NoHistograms: true}, b))
+		bustest.Start(t, b)
+		for passed := time.Duration(0); passed < 3*service; passed += every {
+			if passed%gap == 0 {
+				require.NoError(t, s.TryPublish(&bus.Envelope{}))
+			}
+			time.Sleep(every)
+			if passed >= service-gap {
+				require.InDelta(t, 4, scraped(t, reg)["seda_stage_offered_load bus=a stage=encode"], 1, "after %v", passed)
+			} else {
+				scraped(t, reg)
+			}
+		}
+		bustest.Drain(t, b)
+	})
+}

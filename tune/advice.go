@@ -44,7 +44,7 @@ func (k *look) since(s *bus.StageStats) (l offered.Load, wait bus.Timing, refuse
 	switch {
 	case k.old.at.IsZero():
 		k.old, k.young = now, now
-	case s.At.Sub(k.young.at) >= offered.Least: // as the window of the load moves on
+	case k.load.MovesOn(markOf(s)):
 		k.old, k.young = k.young, now
 	}
 	refused = s.Refused
@@ -54,7 +54,7 @@ func (k *look) since(s *bus.StageStats) (l offered.Load, wait bus.Timing, refuse
 	return k.load.Since(markOf(s)), s.Wait.Since(&k.old.wait), refused
 }
 
-// getAdvice judges the stage by what has happened in the last ten to twenty seconds.
+// getAdvice judges the stage by what has happened in the last ten to twenty seconds, or during a long call or two.
 func (a *API) getAdvice(c *call) (any, *api.Problem) {
 	s, p := a.stage(c)
 	if p != nil {

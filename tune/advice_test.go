@@ -200,3 +200,25 @@ func TestAdviceKnowsALaterStageFromItsBeginning(t *testing.T) {
 		})
 	}
 }
+
+func TestAdviceOnLongCallsIsNotThatOfTheLatestArrival(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "encode", bus.StageConfig{Concurrency: 8}, func(context.Context, *bus.Envelope) error {
+			time.Sleep(8*time.Minute - time.Second)
+			return nil
+		})
+		bustest.Start(t, b)
+		a := newAPI(t, b, tune.Options{})
+		defer a.Close()
+		time.Sleep(1500 * time.Millisecond) // nothing happens at the instant of a reading
+		for i := range 12 {                 // work for four handlers
+			require.NoError(t, s.TryPublish(&bus.Envelope{}))
+			for _, pause := range []time.Duration{2 * time.Second, 118 * time.Second} {
+				if time.Sleep(pause); i >= 4 {
+					require.InDelta(t, 4, fetch[api.Advice](t, a, "/v1/stages/encode/advice").Load, 1.5)
+				}
+			}
+		}
+		bustest.Drain(t, b)
+	})
+}

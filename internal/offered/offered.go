@@ -135,8 +135,8 @@ func Mean(seconds float64, n uint64) time.Duration {
 }
 
 // Window remembers two marks, so that many readers do not shorten the time that
-// the figures rest on: it is at least Least once so much has passed, and less
-// than twice that if somebody looks often enough. The zero Window is empty. One
+// the figures rest on: it is at least Least, or a mean call if that is longer, once so much
+// has passed, and less than twice that if somebody looks often enough. The zero Window is empty. One
 // goroutine at a time may use it.
 type Window struct{ old, young Mark }
 
@@ -148,8 +148,17 @@ func (w *Window) Since(m Mark) Load {
 	switch {
 	case w.old.At.IsZero():
 		w.old, w.young = m, m
-	case m.At.Sub(w.young.At) >= Least:
+	case w.MovesOn(m):
 		w.old, w.young = w.young, m
 	}
 	return Between(w.old, m)
+}
+
+// MovesOn says whether m is to become a mark. The time must have room for a call, also for
+// the very first: in ten seconds a single arrival of an hour's work would need 360 workers.
+func (w *Window) MovesOn(m Mark) bool {
+	if m.Topic {
+		return m.At.Sub(w.young.At) >= Least
+	}
+	return (m.Ended > 0 || m.InFlight == 0) && m.At.Sub(w.young.At) >= max(Least, Mean(m.Busy, m.Ended))
 }

@@ -71,10 +71,11 @@ type keeper struct {
 	stage   string
 	core    *Core
 	marks   []mark
-	written int       // the concurrency that was written last, or would have been; 0 is none
-	renewed time.Time // when
-	known   uint64    // the latest entry of the history that was looked at
-	behind  bool      // the history was not to be had when it was asked for last
+	long    offered.Window // for the load of long calls
+	written int            // the concurrency that was written last, or would have been; 0 is none
+	renewed time.Time      // when
+	known   uint64         // the latest entry of the history that was looked at
+	behind  bool           // the history was not to be had when it was asked for last
 
 	unread, unwritten string // troubles that were told of and last
 }
@@ -261,7 +262,7 @@ func (k *keeper) reading(s *api.Stage) *Reading {
 		k.marks = k.marks[1:]
 	}
 	if len(k.marks) > 0 && now.below(&k.marks[len(k.marks)-1]) {
-		k.marks = nil // the program was started anew
+		k.marks, k.long = nil, offered.Window{} // the program was started anew
 	}
 	k.marks = append(k.marks, now)
 	old := &k.marks[0]
@@ -272,6 +273,9 @@ func (k *keeper) reading(s *api.Stage) *Reading {
 	}
 	if k.retriesBlur(r) {
 		r.Wait = min(r.Wait, time.Duration(float64(r.Depth)/r.Load.Calls*float64(time.Second)))
+	}
+	if long := k.long.Since(now.load); long.Service > span { // too few of such calls come within a span
+		r.Load = long
 	}
 	return r
 }

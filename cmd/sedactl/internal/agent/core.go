@@ -197,7 +197,7 @@ func (r *Reading) done() float64 {
 // waiting beyond the wait.
 func (r *Reading) needed(wait time.Duration) float64 {
 	tooMany := max(0, float64(r.Depth)-r.Load.Arrivals*wait.Seconds())
-	return r.Load.Offered + tooMany*r.Load.Service.Seconds()/catchUp.Seconds()
+	return r.Load.Offered + tooMany*min(1, r.Load.Service.Seconds()/catchUp.Seconds()) // none needs more than one
 }
 
 // wishForWait feels its way, as no formula knows the wait beforehand.

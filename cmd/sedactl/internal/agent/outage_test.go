@@ -217,3 +217,21 @@ func TestPublishesForLaterAreNoPausesBeforeRetries(t *testing.T) {
 		time.Sleep(time.Minute)
 	})
 }
+
+// Ten seconds have one arrival of such work or none, and what waits needs one handler each.
+func TestLongCallsAreNoOverload(t *testing.T) {
+	t.Parallel()
+	const long = 5 * time.Minute
+	for name, s := range map[string]Stage{"offered load": {OfferedLoad: 0.8, Max: 100}, "wait": {Wait: Duration{long / 4}, Max: 100}} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				p := newPlant(t, 3, busyFor(long))
+				a := p.agent("agent", s)
+				a.Policy.Every.Duration = 10 * time.Second
+				p.run(a, 5*long, constant(4/long.Seconds()))
+				assert.LessOrEqual(t, slices.Max(append(p.changes(), 3)), 12, "for the work of four")
+			})
+		})
+	}
+}

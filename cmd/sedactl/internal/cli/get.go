@@ -28,7 +28,7 @@ func newGet(env *Env) *cobra.Command {
 		Long: `Shows the statistics of all stages, or statistics and settings of a RESOURCE. The
 default of a setting is what the program set itself; another value is yellow.
 Counts and times are those since the program started: sedactl top shows the last
-five seconds, and sedactl advice the last ten to twenty.
+five seconds, and sedactl advice the last ten to twenty, or a long call or two.
 
 ` + resourceHelp,
 		Example: `  sedactl get
