@@ -95,3 +95,31 @@ func consumeWith(t *testing.T, s *bus.Stage, n int, h bus.Handler) {
 		}()
 	}
 }
+
+// Few calls of minutes end within seconds: the quick ones among them must not be forgotten by the clock.
+func TestFreeHandlersTakeWhatMayBeInTimeHoweverLongCallsAre(t *testing.T) {
+	for _, service := range []time.Duration{10 * time.Millisecond, time.Minute, time.Hour} {
+		t.Run(service.String(), func(t *testing.T) {
+			inBothModes(t, func(t *testing.T, b *bus.Bus) {
+				const n = 300
+				s := bustest.Stage(t, b, "encode", bus.StageConfig{Concurrency: 8, Blocking: true, Shedder: shedder.Default("")}, takesItsPayload)
+				refused := 0
+				for i := range n { // work for two handlers, of which 70 % is in time
+					e := bus.Envelope{Key: fmt.Sprint(i), Payload: service * time.Duration(50+i*37%100) / 100}
+					e.SetDeadline(time.Now().Add(service * 12 / 10))
+					if s.TryPublish(&e) != nil {
+						refused++
+					}
+					time.Sleep(service/2 + time.Microsecond)
+				}
+				bustest.Drain(t, b)
+				require.Less(t, refused, n/20)
+			})
+		})
+	}
+}
+
+func takesItsPayload(_ context.Context, e *bus.Envelope) error {
+	time.Sleep(e.Payload.(time.Duration))
+	return nil
+}

@@ -25,9 +25,10 @@ type quickest struct {
 }
 
 // quickSpan is the length of a span, and for all but long deadlines the time between two trials: so no cheap work
-// finds that the last was forgotten, and that it is too early for another try.
+// finds that the last was forgotten, and that it is too early for another try. Only a mean that an outage has made
+// long is cut short: where calls usually take minutes, none would end within a span.
 func (a *Adaptive) quickSpan() float64 {
-	return min(drain.StaleMeans*a.mean, float64(drain.StaleAfter))
+	return min(drain.StaleMeans*a.mean, max(float64(drain.StaleAfter), drain.StaleMeans*a.service.Slow))
 }
 
 // turn begins a new span when it is time.
