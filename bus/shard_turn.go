@@ -141,7 +141,7 @@ const slowestKept = 16
 // compareLocked takes in that n envelopes of s have taken so much of the loop's time. So many of them were dropped for their deadlines.
 func (c *fairClock) compareLocked(s *Stage, n, dropped int, took time.Duration, now int64) {
 	t, o := &s.mu.turn, &c.slowest
-	if t.each.add(took/time.Duration(n), now); now > o.until || o.part == s {
+	if t.each.add(took/time.Duration(n), now, false); now > o.until || o.part == s {
 		o.part, o.call = nil, 0
 	}
 	if call := t.each.mean; call >= max(slowHandler, o.call) { // not its pace, which has time that was lent, and all of a hang

@@ -189,3 +189,23 @@ func TestOneSlowCallAfterTheLastShedderShedsNothing(t *testing.T) {
 		require.EqualValues(t, 101, bustest.Drain(t, b).Stats.Completed)
 	})
 }
+
+func TestAStageAfterTheLastShedderCountsHoweverLongItsCallsAre(t *testing.T) {
+	for _, service := range []time.Duration{10 * time.Millisecond, time.Hour} {
+		t.Run(service.String(), func(t *testing.T) {
+			inBothModes(t, func(t *testing.T, b *bus.Bus) {
+				const workers, possible = 2, 400
+				entry := entryWithShedder(t, b)
+				bustest.Stage(t, b, "store", bus.StageConfig{Concurrency: workers, Blocking: true}, takesItsPayload)
+				for i := range 2 * possible {
+					e := dueIn(20*service, bus.Via("store"))
+					e.Key, e.Payload = fmt.Sprint(i), service*time.Duration(1+i*i%199)/100
+					_ = entry.TryPublish(e) // half is too much
+					time.Sleep(service/(2*workers) + time.Microsecond)
+				}
+				st := bustest.Drain(t, b).Stats
+				require.Less(t, st.Dropped[reason.Expired], uint64(possible/4))
+			})
+		})
+	}
+}

@@ -236,13 +236,17 @@ type pace struct {
 const paceSpan = 16
 
 func (p *pace) stale(now int64) bool {
-	since := time.Duration(now - p.borne)
-	return since > drain.StaleAfter || since/drain.StaleMeans > p.mean
+	return time.Duration(now-p.borne) > drain.StaleAfter || p.belied(now)
 }
 
-func (p *pace) add(per time.Duration, now int64) {
+// belied says that many services of that mean would have ended since one bore it out.
+func (p *pace) belied(now int64) bool { return time.Duration(now-p.borne)/drain.StaleMeans > p.mean }
+
+// add takes a service time in. While work is queued more of them follow, and seconds raise no doubt:
+// where calls take minutes, each that is quicker than the mean would become the mean.
+func (p *pace) add(per time.Duration, now int64, queued bool) {
 	quicker := float64(per) < drain.BearsOut*float64(p.mean)
-	if p.mean < paceSpan || (quicker && p.stale(now)) {
+	if p.mean < paceSpan || (quicker && (p.belied(now) || !queued && p.stale(now))) {
 		p.mean, quicker = per, false
 	}
 	p.mean += min((per-p.mean)/paceSpan, p.mean) // a call that has hung doubles it at most
@@ -253,7 +257,7 @@ func (p *pace) add(per time.Duration, now int64) {
 
 // notePaceLocked takes a service time into the stage's pace.
 func (s *Stage) notePaceLocked(per time.Duration, now int64) {
-	s.mu.pace.add(per, now)
+	s.mu.pace.add(per, now, s.queuedLocked() > 0)
 	if s.mu.pace.mean >= watchAfter && s.bus.permits.wanted() {
 		s.noteShortfallLocked(now)
 	}
