@@ -22,7 +22,13 @@ groups:
         expr: |
           (seda_stage_oldest_waiting_seconds > 300)
           and (
-            (rate(seda_stage_delivered_total[5m]) == 0)
+            (
+              (rate(seda_stage_delivered_total[5m]) == 0)
+              unless (seda_stage_oldest_in_flight_seconds > 0) < 3 * (
+                (seda_stage_service_seconds_sum / seda_stage_service_seconds_count)
+                or (histogram_sum(seda_stage_service_seconds) / histogram_count(seda_stage_service_seconds))
+              )
+            )
           or
             (
               (rate(seda_stage_retried_total[5m]) > 0)

@@ -69,6 +69,36 @@ tests:
             exp_annotations:
               summary: 'Work waits for 10m 0s in stage ledger of bus shop, and nothing has got on for 5 minutes'
               runbook: https://github.com/sedabus/seda/blob/main/docs/runbook.md#sedastagestandsstill
+  - name: 'SedaStageStandsStill: not while calls take about as long as they usually do'
+    interval: 1m
+    input_series:
+      - {series: 'seda_stage_oldest_waiting_seconds{bus="shop", stage="encode"}', values: '0+60x80'}
+      - {series: 'seda_stage_oldest_in_flight_seconds{bus="shop", stage="encode"}', values: '0+60x80'}
+      - {series: 'seda_stage_delivered_total{bus="shop", stage="encode"}', values: '7x80'}
+      - {series: 'seda_stage_suspended{bus="shop", stage="encode"}', values: '0x80'}
+      - {series: 'seda_stage_service_seconds_sum{bus="shop", stage="encode"}', values: '8400x80'}
+      - {series: 'seda_stage_service_seconds_count{bus="shop", stage="encode"}', values: '7x80'}
+      - {series: 'seda_stage_oldest_waiting_seconds{bus="shop", stage="parked"}', values: '0+60x20 0x60'}
+      - {series: 'seda_stage_oldest_in_flight_seconds{bus="shop", stage="parked"}', values: '0x80'}
+      - {series: 'seda_stage_delivered_total{bus="shop", stage="parked"}', values: '7x80'}
+      - {series: 'seda_stage_suspended{bus="shop", stage="parked"}', values: '0x80'}
+      - {series: 'seda_stage_service_seconds_sum{bus="shop", stage="parked"}', values: '8400x80'}
+      - {series: 'seda_stage_service_seconds_count{bus="shop", stage="parked"}', values: '7x80'}
+    alert_rule_test:
+      - eval_time: 15m
+        alertname: SedaStageStandsStill
+        exp_alerts:
+          - exp_labels: {severity: critical, bus: shop, stage: parked}
+            exp_annotations:
+              summary: 'Work waits for 15m 0s in stage parked of bus shop, and nothing has got on for 5 minutes'
+              runbook: https://github.com/sedabus/seda/blob/main/docs/runbook.md#sedastagestandsstill
+      - eval_time: 70m
+        alertname: SedaStageStandsStill
+        exp_alerts:
+          - exp_labels: {severity: critical, bus: shop, stage: encode}
+            exp_annotations:
+              summary: 'Work waits for 1h 10m 0s in stage encode of bus shop, and nothing has got on for 5 minutes'
+              runbook: https://github.com/sedabus/seda/blob/main/docs/runbook.md#sedastagestandsstill
   - name: 'SedaHandlersStuck'
     interval: 1m
     input_series:
