@@ -12,10 +12,10 @@ import (
 
 // How long the shards that have come to the fence stand for one that has not: in
 // the first attempt, and double in each further one. In between they run, at
-// least until that one has come to the end of its handler.
+// least until that one has come to the end of its handler. There is no upper bound,
+// which calls could exceed for good: an attempt fails only for a call that is longer.
 const (
 	firstPatience = time.Millisecond
-	maxPatience   = time.Minute
 	lookAgain     = time.Millisecond // doubling up to
 	lookRarely    = 50 * time.Millisecond
 )
@@ -84,7 +84,7 @@ func (rt *Runtime[T]) stop(w *world[T], patience time.Duration, done, closing <-
 // Resize changes the number of shards to n, 1 to [MaxShards]. All shards stop at
 // the end of the item in hand, what waits moves to the shards of its keys, and they
 // go on: nothing is lost, doubled, or handled out of its key's order. That takes
-// about as long as the slowest handler, and several times that while more than one shard goes
+// about as long as the slowest handler, and several times that while shards go
 // from one slow call to the next; while the items move pushes wait, and those that never
 // wait return [ErrFull]. What was moved holds no places of mailboxes and lanes any
 // more, and counts in [Stats.Inside]; the next Resize begins when it is handled.
@@ -117,8 +117,13 @@ func (rt *Runtime[T]) Resize(ctx context.Context, n int) error {
 	if len(from.shards) == n {
 		return nil
 	}
-	to := NewLayout(n)
-	for patience := firstPatience; ; patience = min(2*patience, maxPatience) {
+	return rt.standAndChange(ctx, from, NewLayout(n))
+}
+
+// standAndChange tries to stop the world until it stands, and then replaces it.
+func (rt *Runtime[T]) standAndChange(ctx context.Context, from *world[T], to *Layout) error {
+	began := rt.clk.Now()
+	for patience := firstPatience; ; patience *= 2 {
 		if rt.closed.Load() {
 			return ErrClosed
 		}
@@ -127,17 +132,22 @@ func (rt *Runtime[T]) Resize(ctx context.Context, n int) error {
 				return rt.change(from, to, f)
 			}
 		}
-		if err := rt.straggler(ctx, from); err != nil {
+		last, since := rt.longestBusy(from)
+		if err := rt.straggler(ctx, from, last, since); err != nil {
 			return err
+		}
+		// The next calls may take as long as this one. Older ones do not count, since one of them
+		// may never return; nor does the first wait, which may have been for the previous change.
+		if last != nil && since > began && patience > firstPatience {
+			patience = max(patience, time.Duration(rt.clk.Now()-since))
 		}
 	}
 }
 
-// straggler waits until the shard that has been in its handler longest has come
+// straggler waits until last, the shard that has been in its handler longest, has come
 // to the end of it, and what the previous change moved is handled: else one change
 // after the other could let in more and more.
-func (rt *Runtime[T]) straggler(ctx context.Context, w *world[T]) error {
-	last, since := rt.longestBusy(w)
+func (rt *Runtime[T]) straggler(ctx context.Context, w *world[T], last *Shard[T], since int64) error {
 	for pause := lookAgain; ; pause = min(2*pause, lookRarely) {
 		if ctx.Err() != nil {
 			cause := context.Cause(ctx)

@@ -312,3 +312,67 @@ func TestResizeKeepsTheOrderOfWhatIsDelayedForAnotherKey(t *testing.T) {
 		require.Equal(t, []int{1, 2}, got)
 	})
 }
+
+// Every shard goes from one slow call to the next, so that none is ever found at rest.
+func TestResizeTakesAFewCallsHoweverLongTheyAre(t *testing.T) {
+	for _, shards := range []int{1, 3} {
+		for _, call := range []time.Duration{10 * time.Millisecond, time.Second, 3 * time.Minute} {
+			synctest.Test(t, func(t *testing.T) {
+				var over atomic.Bool
+				rt := start(t, shard.Config[int]{Shards: shards, Handle: func(s *shard.Shard[int], v *int) {
+					if !over.Load() {
+						time.Sleep(call + call*time.Duration(s.Index())/7)
+						_ = s.Keep(*v) // the first is never refused
+					}
+				}})
+				for to := range shards {
+					require.NoError(t, rt.Push(t.Context(), hashAmong(shards, to), 0))
+				}
+				time.Sleep(call * 10 / 3)
+				ctx, cancel := context.WithTimeout(t.Context(), 5*call)
+				defer cancel()
+				err := rt.Resize(ctx, 4)
+				over.Store(true)
+				closeAll(t, rt)
+				require.NoError(t, err, "%d shards, calls of %v", shards, call)
+			})
+		}
+	}
+}
+
+// That older calls come back at last is no reason to stand for one that does not.
+func TestResizeHardlyStandsForAHandlerThatBlocksBesideSlowOnes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		rt := start(t, shard.Config[func()]{Shards: 4, Handle: func(_ *shard.Shard[func()], f *func()) { (*f)() }})
+		for to, d := range []time.Duration{10 * time.Second, 11 * time.Second, time.Hour} {
+			require.NoError(t, rt.Push(t.Context(), hashAmong(4, to), func() { time.Sleep(d) }))
+			time.Sleep(time.Second)
+		}
+		var longest time.Duration
+		var wg sync.WaitGroup
+		wg.Go(func() {
+			for range 200 {
+				pushed := time.Now()
+				_ = rt.TryPush(hashAmong(4, 3), func() { longest = max(longest, time.Since(pushed)) })
+				time.Sleep(100 * time.Millisecond)
+			}
+		})
+		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+		defer cancel()
+		err := rt.Resize(ctx, 2)
+		wg.Wait()
+		time.Sleep(time.Hour)
+		closeAll(t, rt)
+		require.ErrorIs(t, err, shard.ErrStalled)
+		require.Less(t, longest, 10*time.Millisecond)
+	})
+}
+
+// hashAmong returns the hash of a key that belongs to that one of so many shards.
+func hashAmong(shards, to int) uint64 {
+	for key, l := 0, shard.NewLayout(shards); ; key++ {
+		if h := hashOf(key); l.Of(h) == to {
+			return h
+		}
+	}
+}
