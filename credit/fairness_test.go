@@ -142,3 +142,39 @@ func TestWeightsOfOneToThree(t *testing.T) {
 		require.Greater(t, ds[0].got+ds[1].got, 19_500)
 	})
 }
+
+// TestProducersThatComeAndGoLeaveOthersTheirShare: each of four clients makes a producer for
+// every unit of work, so that one which has had nothing yet is always in line.
+func TestProducersThatComeAndGoLeaveOthersTheirShare(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newGate(t, fixed(1))
+		require.NoError(t, producer(t, g).Use(t.Context()))
+		var stays atomic.Int64
+		var wg sync.WaitGroup
+		p := producer(t, g)
+		wg.Go(func() {
+			for p.Use(t.Context()) == nil {
+				stays.Add(1)
+			}
+		})
+		for range 4 {
+			wg.Go(func() {
+				for {
+					p, err := g.Producer(credit.AccountConfig{})
+					if err != nil {
+						return
+					}
+					_ = p.Use(t.Context()) // it fails once the gate is closed
+					p.Close()
+				}
+			})
+		}
+		for range 500 {
+			synctest.Wait()
+			g.Done(1, time.Millisecond)
+		}
+		g.Close()
+		wg.Wait()
+		require.InDelta(t, 100, stays.Load(), 10)
+	})
+}

@@ -47,13 +47,16 @@ func NewLedger(c Config) (*Ledger, error) {
 	return l, nil
 }
 
-// Open adds an account. The error lists all faults of c and matches
-// [ErrInvalid].
+// Open adds an account. If others of its class want credits, it begins as if it had
+// just been granted one. The error lists all faults of c and matches [ErrInvalid].
 func (l *Ledger) Open(c AccountConfig) (*Account, error) {
 	if err := c.validate(len(l.classes)); err != nil {
 		return nil, err
 	}
 	a := &Account{ledger: l, class: &l.classes[c.Class], weight: uint64(max(c.Weight, 1)), index: len(l.all), place: -1}
+	if len(a.class.wanting) > 0 { // else the time of the class would stand for as long as new accounts keep coming
+		a.virtual = a.class.virtual + a.cost(1)
+	}
 	l.all = append(l.all, a)
 	l.checked()
 	return a, nil

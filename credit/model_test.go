@@ -72,6 +72,16 @@ func (m *model) next(class int) *modelAccount {
 	return best
 }
 
+func (m *model) open(t require.TestingT, c credit.AccountConfig) {
+	opened, err := m.l.Open(c)
+	require.NoError(t, err)
+	a := &modelAccount{a: opened, weight: uint64(c.Weight), class: c.Class}
+	if m.next(c.Class) != nil {
+		a.virtual = m.virtual[c.Class] + 1<<20/a.weight
+	}
+	m.accounts = append(m.accounts, a)
+}
+
 func (m *model) want(a *modelAccount, n int) {
 	if a.want == 0 && n > 0 {
 		m.seq++
@@ -115,10 +125,7 @@ func (a *modelAccount) giveBack(n int) int {
 func (m *model) step(t require.TestingT, op, who, n byte) {
 	count := int(n % 24)
 	if len(m.accounts) == 0 || op%16 == 0 && len(m.accounts) < 12 {
-		c := credit.AccountConfig{Weight: 1 + int(n%7), Class: int(who) % len(m.virtual)}
-		a, err := m.l.Open(c)
-		require.NoError(t, err)
-		m.accounts = append(m.accounts, &modelAccount{a: a, weight: uint64(c.Weight), class: c.Class})
+		m.open(t, credit.AccountConfig{Weight: 1 + int(n%7), Class: int(who) % len(m.virtual)})
 		return
 	}
 	i := int(who) % len(m.accounts)
