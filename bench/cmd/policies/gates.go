@@ -9,6 +9,7 @@ import (
 )
 
 const (
+	superior    = 1.3  // from where the lower end of the interval of a ratio of rates is called better
 	nonInferior = 0.95 // least lower end of the interval of a ratio of rates
 	mostWakes   = 1.05 // greatest upper end of that of wake-ups
 	mostNanos   = 30   // that a publish with credit in hand may cost over Block's

@@ -11,6 +11,7 @@ import (
 
 	"github.com/sedabus/seda/bench/internal/load"
 	"github.com/sedabus/seda/bench/internal/report"
+	"github.com/sedabus/seda/bench/internal/stat"
 )
 
 // TestMain lets the tests' own program do what a measuring child does.
@@ -99,4 +100,10 @@ func TestGates(t *testing.T) {
 		require.NoError(t, err)
 		assert.Equal(t, c.missed, missed, "%+v\n%s", c, out.String())
 	}
+}
+
+// The strong word needs as much here as in the other tables.
+func TestBetterNeedsAClearLead(t *testing.T) {
+	assert.Equal(t, "non-inferior", word(stat.Estimate{Mid: 1.24, Low: 1.19, High: 1.46}))
+	assert.Equal(t, "better", word(stat.Estimate{Mid: 1.4, Low: 1.3, High: 1.5}))
 }

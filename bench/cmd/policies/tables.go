@@ -67,7 +67,7 @@ func span(e stat.Estimate) string { return fmt.Sprintf("%.2f [%.2f, %.2f]", e.Mi
 
 func word(e stat.Estimate) string {
 	switch {
-	case e.Low >= 1:
+	case e.Low >= superior:
 		return "better"
 	case e.Low >= nonInferior:
 		return "non-inferior"
