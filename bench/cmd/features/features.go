@@ -23,6 +23,7 @@ type feature struct {
 var (
 	keys    = texts("key-", 64)
 	metas   = senders(keys)
+	classes = []*bus.Meta{{Class: "high"}, {Class: "low"}}
 	headers = []bus.Header{{Name: "tenant", Value: "blue"}, {Name: "trace", Value: "0af7651916cd43dd8448eb211c80319c"}}
 	distant = time.Now().Add(24 * time.Hour)
 )
@@ -35,7 +36,7 @@ var features = []feature{
 	{name: "`OnDone`", fill: func(e *bus.Envelope, _ int) { e.OnDone = func(bus.Result) {} }},
 	{name: "deadline", fill: func(e *bus.Envelope, _ int) { e.SetDeadline(distant) }},
 	{name: "`HandlerTimeout`", config: bus.StageConfig{HandlerTimeout: time.Second}},
-	{name: "two classes", config: bus.StageConfig{Classes: []bus.Class{{Name: "high"}, {Name: "low"}}}},
+	{name: "two classes", config: bus.StageConfig{Classes: []bus.Class{{Name: "high"}, {Name: "low"}}}, fill: mixed},
 	{name: "`Order: InOrder`", config: bus.StageConfig{Order: bus.InOrder}},
 	{name: "`Order: ByKey`, 64 keys", config: bus.StageConfig{Order: bus.ByKey}, fill: func(e *bus.Envelope, i int) { e.Key = keys[i%len(keys)] }},
 	{name: "`Full: Credit`", config: bus.StageConfig{Full: bus.Credit}},
@@ -61,6 +62,9 @@ func senders(names []string) (all []*bus.Meta) {
 	}
 	return all
 }
+
+// mixed has each publisher change the class with every envelope.
+func mixed(e *bus.Envelope, i int) { e.Meta = classes[i/publishers%len(classes)] }
 
 func unique(e *bus.Envelope, i int) { e.Meta = &bus.Meta{Idempotency: strconv.Itoa(i)} }
 

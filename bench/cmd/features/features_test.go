@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bus"
 )
 
 // Every feature has a row with a figure for each way in that it has.
@@ -34,4 +36,20 @@ func TestBadArguments(t *testing.T) {
 	some, err := choose("deadline")
 	require.NoError(t, err)
 	require.Equal(t, []string{"none", "deadline"}, []string{some[0].name, some[1].name})
+}
+
+// Classes cost most where they come mixed, and have to be sorted.
+func TestEachPublisherUsesBothClasses(t *testing.T) {
+	chosen, err := choose("two classes")
+	require.NoError(t, err)
+	for who := range publishers {
+		var classes []string
+		for i := range 2 {
+			var e bus.Envelope
+			chosen[1].prepare(&e, i, who)
+			require.NotNil(t, e.Meta)
+			classes = append(classes, e.Meta.Class)
+		}
+		require.ElementsMatch(t, []string{"high", "low"}, classes)
+	}
 }
