@@ -92,8 +92,11 @@ func (o *options) verdict(runs, first []figures, base string) string {
 	odd := len(ratios) / 5
 	low, mid, high := ratios[odd], middle(ratios), ratios[len(ratios)-1-odd]
 	text := fmt.Sprintf("%.2f times the %s of %s [%.2f to %.2f]", mid, what, base, low, high)
-	if low <= 1 && high >= 1 {
+	switch {
+	case low <= 1 && high >= 1:
 		text += ": no difference that these rounds could show"
+	case odd == 0:
+		text += ": too few rounds to tell that from chance"
 	}
 	return text
 }

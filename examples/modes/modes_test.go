@@ -72,6 +72,7 @@ func TestVerdict(t *testing.T) {
 	require.Equal(t, "1.50 times the messages a second of no shards [1.40 to 1.60]", o.verdict(runs(150, 160, 140, 10, 900), base, "no shards"))
 	require.Contains(t, o.verdict(runs(90, 110, 95, 105, 100), base, "no shards"), "no difference")
 	require.Contains(t, o.verdict(runs(50, 150), base, "no shards"), "1.00 times", "of two rounds the better one is not the median")
+	require.Contains(t, o.verdict(runs(103), base, "no shards"), "too few rounds", "one round agrees with itself")
 	require.InDelta(t, 100, median(runs(50, 150), func(f figures) float64 { return f.perSecond }), 0)
 	o.rate = 1 // no message is due in a run
 	require.Contains(t, o.verdict(runs(0), runs(0), "no shards"), "no median delay to compare")

@@ -107,3 +107,23 @@ func TestBetterNeedsAClearLead(t *testing.T) {
 	assert.Equal(t, "non-inferior", word(stat.Estimate{Mid: 1.24, Low: 1.19, High: 1.46}))
 	assert.Equal(t, "better", word(stat.Estimate{Mid: 1.4, Low: 1.3, High: 1.5}))
 }
+
+func TestTablesSayWhatIsNotToBeTrusted(t *testing.T) {
+	tables := func(others ...float64) string {
+		b := fake("cost", 1, 1)
+		for c, samples := range b.data.Samples {
+			s := samples[0]
+			b.data.Samples[c] = nil
+			for _, s.Others = range others {
+				b.data.Samples[c] = append(b.data.Samples[c], s)
+			}
+		}
+		var out bytes.Buffer
+		require.NoError(t, b.tables(&out))
+		return out.String()
+	}
+	assert.NotContains(t, tables(0, 0, 0, 0, 0, 0.5), " rows")
+	assert.Contains(t, tables(0, 0.5, 0.5, 0.5, 0.5), "In 2 of 2 rows others took more than 12 %")
+	assert.Contains(t, tables(0), "In 2 of 2 rows fewer than 5 rounds count")
+	assert.Contains(t, tables(0, 0, 0, 0.5, 0.5, 0.5), "fewer than 5 rounds count")
+}

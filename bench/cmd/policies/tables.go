@@ -106,7 +106,8 @@ func (b *book) tables(w io.Writer) error {
 	print("A stage of 16 handlers that sleep 1 ms, saturated by 8 and by 64 producers.", b.waitTable())
 	print("24 visits, round a ring and along a pipeline.", b.ringTable())
 	print("One publish while there is room.", b.costTable())
-	return errors.Join(errs...)
+	_, err := io.WriteString(w, b.data.Doubts(b.plan.Rows))
+	return errors.Join(append(errs, err)...)
 }
 
 func (b *book) rateTable() [][]string {

@@ -94,6 +94,7 @@ func table(ctx context.Context, o *options, out, diag io.Writer) error {
 	if err := report.Table(&doc, rows); err != nil {
 		return err
 	}
+	doc.WriteString(data.Doubts(plan.Rows))
 	if o.gate {
 		doc.WriteString("\nFloors (advisory):\n\n")
 		missed, err := report.Gate(&doc, rows, report.Floors())

@@ -84,7 +84,7 @@ func (d Data) Pairs(r Row) (cells, bases []load.Sample) {
 
 // pairs returns the pairs of the rounds to count, and how many there are in
 // all. Rounds in which others took too much of the machine are left out as long
-// as half of the rounds stay; otherwise all count, and the row says so.
+// as half of the rounds stay; otherwise all count, and Doubts says so.
 func (d Data) pairs(r Row) (use []pair, all int) {
 	a, b := d.Samples[r.Cell], d.Samples[r.Base]
 	var every []pair
@@ -99,6 +99,33 @@ func (d Data) pairs(r Row) (use []pair, all int) {
 		use = every
 	}
 	return use, len(every)
+}
+
+// fewestRounds is from how many rounds on an interval is about what it is called.
+// That of three holds the true median three times in four, and that of one has no width.
+const fewestRounds = 5
+
+// Doubts says of which rows the intervals, and the words and outcomes that go by them,
+// are not to be trusted. It is empty if there are none.
+func (d Data) Doubts(rows []Row) string {
+	var noisy, few []Cell
+	for _, r := range rows {
+		use, _ := d.pairs(r)
+		if slices.ContainsFunc(use, func(p pair) bool { return p.others() > noisyFrom }) {
+			noisy = append(noisy, r.Cell)
+		}
+		if len(use) > 0 && len(use) < fewestRounds {
+			few = append(few, r.Cell)
+		}
+	}
+	line := func(cells []Cell, what string) string {
+		if len(cells) == 0 {
+			return ""
+		}
+		return fmt.Sprintf("\nIn %d of %d rows %s: %s.\n", len(cells), len(rows), what, names(cells))
+	}
+	return line(noisy, fmt.Sprintf("others took more than %.0f %% of the machine in most rounds, and all of them count", 100*noisyFrom)) +
+		line(few, fmt.Sprintf("fewer than %d rounds count, too few for an interval of 95 %%", fewestRounds))
 }
 
 func names(cells []Cell) string {
