@@ -56,6 +56,11 @@
 // counts in plain variables. Both sides prove that each message was handled
 // once and, with keys, in order; the bus's account must balance as well.
 //
+// Beside the 1024 that wait, each handler of the bus holds a claim of up to 128, and
+// in W4 the topic has 1024 places before those of the subscribers. In sharded mode a
+// concurrency of 2 is one handler a shard: with more than two processors that is
+// more than the others have.
+//
 // Keys are numbers for the rivals and texts for the bus, which hashes them. Both
 // are dealt out evenly: the texts are chosen so that each shard has as many. With
 // few keys that are not, the fullest shard sets the rate, as in W5h.

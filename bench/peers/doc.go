@@ -5,8 +5,9 @@
 //
 //	go run ./cmd/table --set peers
 //
-// Each is set up as its own documentation advises for work that must not be lost.
-// What it promises with that is less than the bus promises, or something else:
+// Each is set up so that it is bounded and loses nothing while the process runs,
+// which is not the default of all of them. What it promises with that is less than
+// the bus promises, or something else:
 //
 //	goroutine-bus  a locked list a stage, a goroutine for each burst of 16; an id, a
 //	               map of contents and a callback for each message; bounded; no retries
