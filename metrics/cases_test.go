@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -251,4 +252,57 @@ func TestTheLoadOfLongCallsIsNotThatOfTheLatestArrival(t *testing.T) {
 		}
 		bustest.Drain(t, b)
 	})
+}
+
+// Calls that were long once, in a hang or an outage, stay in the mean of all calls.
+func TestTheLoadOfQuickCallsIsThatOfTheLastSecondsWhateverWasBefore(t *testing.T) {
+	const service, every, quiet = 2 * time.Second, 15 * time.Second, 10 * time.Minute
+	for name, c := range map[string]struct {
+		from, to int64 // the calls that are long
+		long     time.Duration
+		steady   time.Duration // from then on there is work for four
+	}{
+		"one has hung":        {6, 6, 6 * time.Hour, 8 * time.Hour},
+		"the first have hung": {1, 8, time.Hour, 0},
+		"an outage":           {1, 40, 9 * time.Minute, 7 * time.Hour},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bustest.Run(t, bus.Config{Name: "a"}, func(t *testing.T, b *bus.Bus) {
+				var calls atomic.Int64
+				s := bustest.Stage(t, b, "parse", bus.StageConfig{Concurrency: 8, Capacity: 8, Full: bus.Reject}, func(context.Context, *bus.Envelope) error {
+					if n := calls.Add(1); n >= c.from && n <= c.to {
+						time.Sleep(c.long)
+					}
+					time.Sleep(service)
+					return nil
+				})
+				reg := prometheus.NewRegistry()
+				require.NoError(t, metrics.Register(reg, metrics.Options{NoHistograms: true}, b))
+				bustest.Start(t, b)
+				const tick = service / 4
+				judged := max(c.steady, c.long) + 3*every
+				for passed := time.Duration(0); passed < judged+2*every; passed += every {
+					if passed >= c.steady {
+						for range every / tick {
+							_ = s.TryPublish(&bus.Envelope{}) // a refusal is part of the load
+							time.Sleep(tick)
+						}
+					} else {
+						if passed%quiet == 0 {
+							require.NoError(t, s.TryPublish(&bus.Envelope{}))
+						}
+						time.Sleep(every)
+					}
+					if passed%quiet > time.Minute && passed+time.Minute < judged-3*every {
+						continue // scrapes at which nothing happens only cost time
+					}
+					synctest.Wait()
+					if load := scraped(t, reg)["seda_stage_offered_load bus=a stage=parse"]; passed+every >= judged {
+						require.InDelta(t, 4, load, .5, "after %v", passed+every)
+					}
+				}
+				bustest.Drain(t, b)
+			})
+		})
+	}
 }

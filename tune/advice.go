@@ -2,6 +2,7 @@ package tune
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/sedabus/seda/bus"
@@ -25,11 +26,11 @@ func markOf(s *bus.StageStats) offered.Mark {
 	}
 }
 
-// look is what advice remembers of a stage: two marks of the load, and beside
+// look is what advice remembers of a stage: the marks of the load, and beside
 // them the waits and refusals of the same moments.
 type look struct {
-	load       offered.Window
-	old, young past
+	load  offered.Window
+	pasts []past // one for each time that the load keeps
 }
 
 type past struct {
@@ -40,18 +41,22 @@ type past struct {
 
 // since returns the load, the waits and the refusals since the earlier mark.
 func (k *look) since(s *bus.StageStats) (l offered.Load, wait bus.Timing, refused [reason.Count]uint64) {
-	now := past{s.At, s.Wait, s.Refused}
-	switch {
-	case k.old.at.IsZero():
-		k.old, k.young = now, now
-	case k.load.MovesOn(markOf(s)):
-		k.old, k.young = k.young, now
+	l = k.load.Since(markOf(s))
+	k.pasts = slices.DeleteFunc(k.pasts, func(p past) bool { return !k.load.Keeps(p.at) })
+	if k.load.Keeps(s.At) && !slices.ContainsFunc(k.pasts, func(p past) bool { return p.at.Equal(s.At) }) {
+		k.pasts = append(k.pasts, past{s.At, s.Wait, s.Refused})
+	}
+	old := &k.pasts[0]
+	for i := range k.pasts {
+		if s.At.Sub(k.pasts[i].at) == l.Span {
+			old = &k.pasts[i]
+		}
 	}
 	refused = s.Refused
-	for i, n := range k.old.refused {
+	for i, n := range old.refused {
 		refused[i] -= min(n, refused[i])
 	}
-	return k.load.Since(markOf(s)), s.Wait.Since(&k.old.wait), refused
+	return l, s.Wait.Since(&old.wait), refused
 }
 
 // getAdvice judges the stage by what has happened in the last ten to twenty seconds, or during a long call or two.

@@ -222,3 +222,29 @@ func TestAdviceOnLongCallsIsNotThatOfTheLatestArrival(t *testing.T) {
 		bustest.Drain(t, b)
 	})
 }
+
+func TestAdviceForgetsAFirstCallThatHungWithItsRefusals(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		back := time.Now().Add(30 * time.Minute)
+		s := bustest.Stage(t, b, "parse", bus.StageConfig{Concurrency: 1, Capacity: 2, Full: bus.Reject}, func(context.Context, *bus.Envelope) error {
+			time.Sleep(max(time.Until(back), time.Second/4))
+			return nil
+		})
+		bustest.Start(t, b)
+		a := newAPI(t, b, tune.Options{})
+		defer a.Close()
+		time.Sleep(time.Second / 3) // nothing happens at the instant of a reading
+		offer := func(until time.Time) api.Advice {
+			for time.Now().Before(until) {
+				_ = s.TryPublish(&bus.Envelope{}) // a refusal is part of the load
+				time.Sleep(time.Second)
+			}
+			return fetch[api.Advice](t, a, "/v1/stages/parse/advice")
+		}
+		require.NotEmpty(t, offer(back.Add(-time.Minute)).Refused)
+		after := offer(back.Add(35 * time.Second))
+		require.InDelta(t, .25, after.Load, .05)
+		require.Empty(t, after.Refused)
+		bustest.Drain(t, b)
+	})
+}

@@ -134,31 +134,71 @@ func Mean(seconds float64, n uint64) time.Duration {
 	return time.Duration(min(math.Round(seconds*float64(time.Second)/float64(n)), 1<<62))
 }
 
-// Window remembers two marks, so that many readers do not shorten the time that
-// the figures rest on: it is at least Least, or a mean call if that is longer, once so much
-// has passed, and less than twice that if somebody looks often enough. The zero Window is empty. One
+// Window remembers marks, so that many readers do not shorten the time that the figures
+// rest on: it is at least Least, or a usual call if that is longer, once so much has passed,
+// and less than twice that if somebody looks often enough. The zero Window is empty. One
 // goroutine at a time may use it.
-type Window struct{ old, young Mark }
+type Window struct {
+	short, long pair          // both move on all the time: when calls are quick again, the last seconds are at hand
+	lately      time.Duration // mean of the latest calls up to short.young
+}
+
+type pair struct{ old, young Mark }
+
+// moveOn makes m a mark if the young one is so old.
+func (p *pair) moveOn(m *Mark, after time.Duration) bool {
+	if m.At.Sub(p.young.At) < after {
+		return false
+	}
+	p.old, p.young = p.young, *m
+	return true
+}
 
 // Least is the shortest time that a Window looks back.
 const Least = 10 * time.Second
 
-// Since returns the load since the mark that m is to be compared with, and moves on.
+// latestCalls is over how many calls the mean of the latest moves.
+const latestCalls = 16
+
+// Since returns the load since the mark that m is to be compared with, and moves on. The time must have
+// room for a call, also for the very first: in ten seconds a single arrival of an hour's work would need 360 workers.
 func (w *Window) Since(m Mark) Load {
-	switch {
-	case w.old.At.IsZero():
-		w.old, w.young = m, m
-	case w.MovesOn(m):
-		w.old, w.young = w.young, m
+	mean := Mean(m.Busy, m.Ended)
+	if w.short.old.At.IsZero() {
+		*w = Window{pair{m, m}, pair{m, m}, mean}
 	}
-	return Between(w.old, m)
+	lately := w.latelyAt(&m)
+	if w.short.moveOn(&m, Least) {
+		w.lately = lately
+	}
+	old := &w.long.old
+	switch usual := min(mean, lately); { // a hang or an outage stays in the mean of all calls
+	case !m.Topic && m.Ended == 0 && m.InFlight > 0:
+	case !m.Topic && usual > Least:
+		w.long.moveOn(&m, usual)
+	default:
+		w.long.moveOn(&m, max(Least, mean))
+		old = &w.short.old
+	}
+	return Between(*old, m)
 }
 
-// MovesOn says whether m is to become a mark. The time must have room for a call, also for
-// the very first: in ten seconds a single arrival of an hour's work would need 360 workers.
-func (w *Window) MovesOn(m Mark) bool {
-	if m.Topic {
-		return m.At.Sub(w.young.At) >= Least
+// latelyAt is the mean of the latest calls up to m.
+func (w *Window) latelyAt(m *Mark) time.Duration {
+	old := &w.short.young
+	ended, busy := worked(old, m, m.At.Sub(old.At))
+	switch {
+	case ended == 0:
+		return w.lately
+	case old.Ended == 0:
+		return Mean(busy, ended)
 	}
-	return (m.Ended > 0 || m.InFlight == 0) && m.At.Sub(w.young.At) >= max(Least, Mean(m.Busy, m.Ended))
+	part := min(1, float64(ended)/float64(min(m.Ended, latestCalls)))
+	moved := w.lately + time.Duration(part*float64(Mean(busy, ended)-w.lately))
+	return min(moved, max(Least, 2*min(w.lately, 1<<61))) // calls that have hung double it at most
+}
+
+// Keeps says whether the mark of that time may be looked back to.
+func (w *Window) Keeps(at time.Time) bool {
+	return at.Equal(w.short.old.At) || at.Equal(w.short.young.At) || at.Equal(w.long.old.At) || at.Equal(w.long.young.At)
 }
