@@ -306,3 +306,27 @@ func TestTheLoadOfQuickCallsIsThatOfTheLastSecondsWhateverWasBefore(t *testing.T
 		})
 	}
 }
+
+// It has no earlier scrape that is a call ago.
+func TestANewCollectorTakesOneLongCallForOneWorker(t *testing.T) {
+	bustest.Run(t, bus.Config{Name: "a"}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "encode", bus.StageConfig{Concurrency: 8}, func(context.Context, *bus.Envelope) error {
+			time.Sleep(time.Hour - time.Minute)
+			return nil
+		})
+		bustest.Start(t, b)
+		for range 8 { // work for four handlers
+			require.NoError(t, s.TryPublish(&bus.Envelope{}))
+			time.Sleep(15 * time.Minute)
+		}
+		reg := prometheus.NewRegistry()
+		require.NoError(t, metrics.Register(reg, metrics.Options{NoHistograms: true}, b))
+		require.NoError(t, s.TryPublish(&bus.Envelope{}))
+		for range 20 {
+			time.Sleep(15 * time.Second)
+			require.InDelta(t, 4, scraped(t, reg)["seda_stage_offered_load bus=a stage=encode"], 1)
+		}
+		time.Sleep(time.Hour)
+		bustest.Drain(t, b)
+	})
+}

@@ -180,7 +180,11 @@ func (w *Window) Since(m Mark) Load {
 		w.long.moveOn(&m, max(Least, mean))
 		old = &w.short.old
 	}
-	return Between(*old, m)
+	l := Between(*old, m)
+	if l.Span < mean && l.Arrivals > 0 { // it cannot look back far enough yet, and no call needs more than one worker
+		l.Offered = min(l.Offered, max(float64(old.InFlight), l.Held)+due(old, &m))
+	}
+	return l
 }
 
 // latelyAt is the mean of the latest calls up to m.
