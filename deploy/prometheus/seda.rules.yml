@@ -25,8 +25,11 @@ groups:
             (
               (rate(seda_stage_delivered_total[5m]) == 0)
               unless (seda_stage_oldest_in_flight_seconds > 0) < 3 * (
-                (seda_stage_service_seconds_sum / seda_stage_service_seconds_count)
-                or (histogram_sum(seda_stage_service_seconds) / histogram_count(seda_stage_service_seconds))
+                histogram_quantile(0.75, seda_stage_service_seconds)
+                or (
+                  (seda_stage_service_seconds_sum / seda_stage_service_seconds_count)
+                  unless histogram_quantile(0.75, seda_stage_service_seconds_bucket) < 30
+                )
               )
             )
           or

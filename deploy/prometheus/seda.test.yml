@@ -99,6 +99,48 @@ tests:
             exp_annotations:
               summary: 'Work waits for 1h 10m 0s in stage encode of bus shop, and nothing has got on for 5 minutes'
               runbook: https://github.com/sedabus/seda/blob/main/docs/runbook.md#sedastagestandsstill
+  - name: 'SedaStageStandsStill: also if one call has lifted the mean, or none has ended; not if half are long'
+    interval: 1m
+    input_series:
+      - {series: 'seda_stage_oldest_waiting_seconds{bus="shop", stage="lifted"}', values: '0+60x20'}
+      - {series: 'seda_stage_oldest_in_flight_seconds{bus="shop", stage="lifted"}', values: '0+60x20'}
+      - {series: 'seda_stage_delivered_total{bus="shop", stage="lifted"}', values: '7x20'}
+      - {series: 'seda_stage_suspended{bus="shop", stage="lifted"}', values: '0x20'}
+      - {series: 'seda_stage_service_seconds_sum{bus="shop", stage="lifted"}', values: '21606x20'}
+      - {series: 'seda_stage_service_seconds_count{bus="shop", stage="lifted"}', values: '7x20'}
+      - {series: 'seda_stage_service_seconds_bucket{bus="shop", stage="lifted", le="5"}', values: '6x20'}
+      - {series: 'seda_stage_service_seconds_bucket{bus="shop", stage="lifted", le="30"}', values: '6x20'}
+      - {series: 'seda_stage_service_seconds_bucket{bus="shop", stage="lifted", le="+Inf"}', values: '7x20'}
+      - {series: 'seda_stage_oldest_waiting_seconds{bus="shop", stage="first"}', values: '0+60x20'}
+      - {series: 'seda_stage_oldest_in_flight_seconds{bus="shop", stage="first"}', values: '0+60x20'}
+      - {series: 'seda_stage_delivered_total{bus="shop", stage="first"}', values: '7x20'}
+      - {series: 'seda_stage_suspended{bus="shop", stage="first"}', values: '0x20'}
+      - {series: 'seda_stage_service_seconds_sum{bus="shop", stage="first"}', values: '0x20'}
+      - {series: 'seda_stage_service_seconds_count{bus="shop", stage="first"}', values: '0x20'}
+      - {series: 'seda_stage_service_seconds_bucket{bus="shop", stage="first", le="5"}', values: '0x20'}
+      - {series: 'seda_stage_service_seconds_bucket{bus="shop", stage="first", le="30"}', values: '0x20'}
+      - {series: 'seda_stage_service_seconds_bucket{bus="shop", stage="first", le="+Inf"}', values: '0x20'}
+      - {series: 'seda_stage_oldest_waiting_seconds{bus="shop", stage="mixed"}', values: '0+60x20'}
+      - {series: 'seda_stage_oldest_in_flight_seconds{bus="shop", stage="mixed"}', values: '0+60x20'}
+      - {series: 'seda_stage_delivered_total{bus="shop", stage="mixed"}', values: '7x20'}
+      - {series: 'seda_stage_suspended{bus="shop", stage="mixed"}', values: '0x20'}
+      - {series: 'seda_stage_service_seconds_sum{bus="shop", stage="mixed"}', values: '4804x20'}
+      - {series: 'seda_stage_service_seconds_count{bus="shop", stage="mixed"}', values: '8x20'}
+      - {series: 'seda_stage_service_seconds_bucket{bus="shop", stage="mixed", le="5"}', values: '4x20'}
+      - {series: 'seda_stage_service_seconds_bucket{bus="shop", stage="mixed", le="30"}', values: '4x20'}
+      - {series: 'seda_stage_service_seconds_bucket{bus="shop", stage="mixed", le="+Inf"}', values: '8x20'}
+    alert_rule_test:
+      - eval_time: 15m
+        alertname: SedaStageStandsStill
+        exp_alerts:
+          - exp_labels: {severity: critical, bus: shop, stage: lifted}
+            exp_annotations:
+              summary: 'Work waits for 15m 0s in stage lifted of bus shop, and nothing has got on for 5 minutes'
+              runbook: https://github.com/sedabus/seda/blob/main/docs/runbook.md#sedastagestandsstill
+          - exp_labels: {severity: critical, bus: shop, stage: first}
+            exp_annotations:
+              summary: 'Work waits for 15m 0s in stage first of bus shop, and nothing has got on for 5 minutes'
+              runbook: https://github.com/sedabus/seda/blob/main/docs/runbook.md#sedastagestandsstill
   - name: 'SedaHandlersStuck'
     interval: 1m
     input_series:
