@@ -31,11 +31,12 @@ const lotKept = 63. / 64
 // that each wait for a turn were a standstill. And the first large one would look like one by the small ones before it.
 func (a *Adaptive) noteLot(d *Done) {
 	n, was := float64(d.N), a.lot
-	a.lot = max(n, was*lotKept)
-	if d.gathered {
+	if d.gathered { // they ran side by side, but for as many as one worker gets done while ends are kept back
+		a.lot = max(min(n, 1+n*float64(gatherFor)/float64(max(d.Service, 1))), was*lotKept)
 		a.stood.since += n
 		return
 	}
+	a.lot = max(n, was*lotKept)
 	if a.stood.since++; n > was && a.warm {
 		a.deriveSilence()
 	}
@@ -60,7 +61,7 @@ func (a *Adaptive) resume(d *Done, l *Load, busy bool) (service, squares float64
 		a.leaving.Idle()
 	}
 	gap := float64(s.to - s.from)
-	if gap <= 0 || service < gap || a.now-d.Service >= s.to {
+	if gap <= 0 || float64(d.underWay()) < gap || a.now-d.underWay() >= s.to {
 		if gap = a.inLull(d); gap <= 0 {
 			return service, squares
 		}
@@ -70,6 +71,14 @@ func (a *Adaptive) resume(d *Done, l *Load, busy bool) (service, squares float64
 	n := float64(d.N)
 	service = max(service-gap*min(float64(int(service/gap)), n), 0)
 	return service, service * service / n
+}
+
+// underWay returns how long before its end d began: the calls of a claim follow each other, promises do not.
+func (d *Done) underWay() time.Duration {
+	if d.gathered {
+		return d.Longest
+	}
+	return d.Service
 }
 
 // slowFrom is how much longer than in the long term services take that got slow.
@@ -96,7 +105,7 @@ const (
 // have been in it: after a stop of the process a new one may be the quickest.
 func (a *Adaptive) inLull(d *Done) float64 {
 	l := &a.lull
-	began := max(a.now-d.Service, l.from)
+	began := max(a.now-d.underWay(), l.from)
 	in := l.to - began
 	if float64(in) <= a.alone || a.now < l.to {
 		return 0

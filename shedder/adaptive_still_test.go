@@ -177,24 +177,49 @@ func TestStandstillsAreToldApartByPromisesThatEndTogether(t *testing.T) {
 		const workers, each = 64, 5 * time.Microsecond
 		s, err := shedder.New(shedder.Config{Concurrency: workers})
 		require.NoError(t, err)
-		round := func(takes time.Duration) {
-			var out [workers]shedder.Promise
-			for i := range out {
-				out[i] = mustAllow(t, s)
-			}
-			time.Sleep(takes)
-			for _, p := range out {
-				p.Pass()
-			}
-		}
 		for range 4 {
 			for range 20 {
-				round(each)
+				endTogether(t, s, workers, each)
 			}
-			round(300 * each) // too short to be left out as calls that have hung
+			endTogether(t, s, workers, 300*each) // too short to be left out as calls that have hung
 			slower := s.State(s.Now()).ServiceRatio
 			require.Positive(t, slower)
 			require.Less(t, slower, 1.1, "a standstill was taken for slow calls")
 		}
 	})
+}
+
+// Promises that end together ran side by side: the next end is not due as much later as they are many, and
+// the sum of their times does not reach back into a pause before them.
+func TestPromisesThatEndTogetherHideNoStandstillAndFeignNone(t *testing.T) {
+	const workers, each = 60, 10 * ms
+	for name, c := range map[string]struct{ pause, takes, off time.Duration }{
+		"standstill": {takes: 13 * each, off: each / 4}, // one round in four may count as no time: all of it was silence
+		"pause":      {pause: 40 * each, takes: each, off: each / 100},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := newShedder(t, shedder.Config{Concurrency: workers})
+				for range 20 {
+					endTogether(t, s, workers, each)
+				}
+				time.Sleep(c.pause)
+				endTogether(t, s, workers, c.takes)
+				require.InDelta(t, each, s.State(s.Now()).Service, float64(c.off))
+			})
+		})
+	}
+}
+
+// endTogether makes n calls at once, which all take that long.
+func endTogether(t *testing.T, s *shedder.Shedder, n int, takes time.Duration) {
+	t.Helper()
+	out := make([]shedder.Promise, n)
+	for i := range out {
+		out[i] = mustAllow(t, s)
+	}
+	time.Sleep(takes)
+	for _, p := range out {
+		p.Pass()
+	}
 }
