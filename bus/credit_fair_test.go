@@ -279,3 +279,46 @@ func TestOneProducerAmongManyHasItsShareOfCredits(t *testing.T) {
 		})
 	}
 }
+
+// The ledger hears in one go of all that was published while nobody waited. That is no debt to those who come later.
+func TestWhatWasPublishedInQuietTimesCostsNoTurns(t *testing.T) {
+	const (
+		call   = time.Millisecond
+		others = 20
+	)
+	for _, shards := range []int{0, 2} {
+		for _, handle := range []bool{false, true} {
+			bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+				s := bustest.Stage(t, b, "s", bus.StageConfig{Full: bus.Credit, Concurrency: 2, Blocking: true}, func(context.Context, *bus.Envelope) error {
+					time.Sleep(call)
+					return nil
+				})
+				bustest.Start(t, b)
+				publish := s.Publish
+				if handle {
+					publish = s.Producer().Publish
+				}
+				for range 400 {
+					require.NoError(t, publish(t.Context(), &bus.Envelope{}))
+					time.Sleep(2 * call)
+				}
+				ctx, cancel := context.WithCancel(t.Context())
+				var flood sync.WaitGroup
+				defer flood.Wait()
+				defer cancel()
+				for range others {
+					p := s.Producer()
+					flood.Go(func() {
+						for ctx.Err() == nil {
+							_ = p.Publish(ctx, &bus.Envelope{})
+						}
+					})
+				}
+				time.Sleep(20 * call)
+				began := time.Now()
+				require.NoError(t, publish(ctx, &bus.Envelope{}))
+				require.Less(t, time.Since(began), 5*others*call, "ten rounds of all; shards %d, with a handle %v", shards, handle)
+			})
+		}
+	}
+}

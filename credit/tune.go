@@ -19,7 +19,8 @@ func (l *Ledger) Tune(exclusive int, lease time.Duration) {
 // Pass books n credits as granted to a and spent at once, whatever is free: an
 // owner that hands out places by itself while nobody waits tells of them later.
 // It does not change what is used, which such an owner counts with
-// [Ledger.SetUsed].
+// [Ledger.SetUsed]. If nobody of its class wants any they count as granted one by
+// one, so that a does not have to wait for others to get as many.
 //
 // hot: 0 allocs
 func (l *Ledger) Pass(a *Account, n int) {
@@ -33,6 +34,9 @@ func (l *Ledger) Pass(a *Account, n int) {
 	a.virtual = max(a.virtual, c.virtual)
 	l.serve(c, n)
 	c.virtual = max(c.virtual, a.virtual)
+	if len(c.wanting) == 0 {
+		c.virtual += a.cost(n - 1)
+	}
 	a.virtual += a.cost(n)
 	if a.virtual > rebaseAt {
 		l.rebase(c)
