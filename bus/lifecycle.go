@@ -358,14 +358,25 @@ func (b *Bus) abandonLate() {
 	if b.late.Add(1) > 1 {
 		return // who is at it looks again
 	}
-	for n := int32(1); ; n = b.late.Load() {
-		for _, s := range b.stagesNow() {
-			s.abandon(&Report{})
-		}
-		if b.late.CompareAndSwap(n, 0) {
-			return
-		}
+	if b.lookForLate() {
+		return
 	}
+	// Each handler that returns asks for another look. Where there are thousands one does
+	// during every look, and the caller, who may be Close, would stay for as long as they take.
+	go func() { // ends with a look during which nothing has come
+		for done := false; !done; {
+			done = b.lookForLate()
+		}
+	}()
+}
+
+// lookForLate is one look at all stages. It reports whether nothing has come meanwhile.
+func (b *Bus) lookForLate() (done bool) {
+	n := b.late.Load()
+	for _, s := range b.stagesNow() {
+		s.abandon(&Report{})
+	}
+	return b.late.CompareAndSwap(n, 0)
 }
 
 // close keeps everything from starting and takes unstarted work back.
