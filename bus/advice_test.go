@@ -249,3 +249,28 @@ func TestLocalAndClassesNameTheSettingInTheWay(t *testing.T) {
 		require.ErrorContains(t, err, "sum of Classes[].MinShare is 105: must not exceed 100 percent; one that is not set counts as 5")
 	})
 }
+
+// What is in handlers holds its credit, so that no more of them run than there are credits.
+func TestAStageWithFewerCreditsThanHandlersDoesNotAskForMoreHandlers(t *testing.T) {
+	for _, c := range []struct {
+		capacity, window int
+		want             string
+	}{
+		{4, 0, "raise Capacity"},
+		{4, 100, "raise Capacity"},
+		{100, 4, "raise Credit.Window"},
+		{100, 16, "raise Concurrency"},
+	} {
+		inBothModes(t, func(t *testing.T, b *bus.Bus) {
+			gate := bustest.NewGate()
+			defer gate.Open()
+			s := bustest.Stage(t, b, "s", bus.StageConfig{
+				Full: bus.Credit, Concurrency: 8, Blocking: true, Capacity: c.capacity, Credit: bus.CreditConfig{Window: c.window},
+			}, gate.Handler(nil))
+			for s.TryPublish(&bus.Envelope{}) == nil {
+				synctest.Wait()
+			}
+			require.ErrorContains(t, s.TryPublish(&bus.Envelope{}), c.want)
+		})
+	}
+}

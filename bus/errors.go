@@ -173,6 +173,8 @@ func (e *RejectedError) describeFull(b *strings.Builder) {
 	fmt.Fprintf(b, ": depth %d of capacity %d, full policy %s", e.Depth, e.Capacity, e.Policy)
 	switch {
 	case e.describeStoppage(b):
+	case e.remedy == morePlaces:
+		fmt.Fprintf(b, "; %s, or publish less", e.remedy)
 	case e.remedy == moreHandlers:
 		b.WriteString("; raise Capacity or Concurrency, or publish less")
 	default:

@@ -11,6 +11,8 @@ type remedy uint8
 const (
 	moreHandlers remedy = iota
 	moreConsumers
+	morePlaces
+	moreCredits
 	lessOrder
 	quickerSubscribers
 	noHold
@@ -21,6 +23,8 @@ func (r remedy) String() string {
 	return [...]string{
 		moreHandlers:       "raise Concurrency",
 		moreConsumers:      "add consumers or raise MaxOutstanding",
+		morePlaces:         "raise Capacity, which with Credit bounds the handlers at work too",
+		moreCredits:        "raise Credit.Window, which bounds the handlers at work too",
 		lessOrder:          "order ByKey instead of InOrder",
 		quickerSubscribers: "look for a slow subscriber (StageStats.Lagging)",
 		noHold:             "end the suspension (Stage.Holds, Resume)",
@@ -44,6 +48,11 @@ func (s *Stage) remedy() remedy {
 		return lessOrder
 	case info.Pull:
 		return moreConsumers
+	case info.Full != Credit:
+	case info.Credit.Window != 0 && info.Credit.Window < min(info.Capacity, info.Concurrency):
+		return moreCredits
+	case info.Capacity < info.Concurrency:
+		return morePlaces
 	}
 	return moreHandlers
 }

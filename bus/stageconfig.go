@@ -19,6 +19,7 @@ import (
 // marked live can be changed with Stage.Tune while the bus runs.
 type StageConfig struct {
 	// Capacity bounds the stage's depth: what waits, is delayed or parked here.
+	// With Full Credit what is in handlers counts too, so that it bounds the Concurrency.
 	// Default 1024, at most 1<<30. Live.
 	//
 	// Work under way is never refused, and may exceed it on each shard: arriving hops by one, and

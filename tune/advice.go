@@ -69,7 +69,7 @@ func (a *API) getAdvice(c *call) (any, *api.Problem) {
 	a.readings.lookAt(s, func(now *bus.StageStats) { st = *now })
 	load, wait, refused := a.lookBack(&st)
 	out := advise(&st, load)
-	out.Why += a.heldUp(&st)
+	out.Why += a.heldUp(&st) + fewCredits(&st, s.Config().Credit.Window)
 	if homes := min(a.bus.Shards(), st.Concurrency); homes > 1 && !st.Pull && st.Delivered >= fewCalls && st.HotKeyShare*float64(homes) >= 1 {
 		out.Why += fmt.Sprintf("; one key makes %.0f%% of the work, and more handlers do not speed that up", 100*st.HotKeyShare)
 	}
@@ -120,6 +120,18 @@ func (a *API) heldUp(s *bus.StageStats) (text string) {
 		text += "; it waits for keys that are being handled, so that more handlers do not help"
 	}
 	return text
+}
+
+// fewCredits is what advice says of a stage that has not a credit for each of its handlers: what is in one holds its own.
+func fewCredits(s *bus.StageStats, window int) string {
+	setting, most := "capacity", s.Capacity
+	if window != 0 && window < most {
+		setting, most = "window", max(0, window)
+	}
+	if s.Full != bus.Credit || most >= s.Concurrency || notByConcurrency(s.Delivery, s.Order, s.Pull) != "" {
+		return ""
+	}
+	return fmt.Sprintf("; each call holds a credit, so that its %s lets no more than %d run and more handlers do not help", setting, most)
 }
 
 // noChance is a wait beside a free handler that the scheduler does not explain.
