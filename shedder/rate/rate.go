@@ -204,7 +204,7 @@ func (p *Policy) Tune(c Config) error {
 	} else {
 		p.mu.stage.tune(now, c.Rate, c.Burst)
 	}
-	if c.By != old.By {
+	if c.By != old.By || !p.mu.time.started {
 		p.mu.table.clear()
 		p.mu.others = newBucket(c.EachRate, c.EachBurst)
 	} else {

@@ -286,6 +286,13 @@ func TestALimitThatIsNewBeginsWithItsBurst(t *testing.T) {
 	p = policy(t, rate.Config{Rate: 1})
 	require.NoError(t, p.Tune(rate.Config{Rate: 1, Burst: 50}))
 	assert.Equal(t, 50, admitted(p, 100, r), "there was no event, so that the pause since is not known")
+
+	each := rate.Config{By: rate.ByKey, EachRate: 1, EachBurst: 1, MaxKeys: 1}
+	p = policy(t, each)
+	each.EachBurst = 50
+	require.NoError(t, p.Tune(each))
+	require.Equal(t, 50, admitted(p, 100, shedder.Request{Now: start, Key: "a"}))
+	assert.Equal(t, 50, admitted(p, 100, shedder.Request{Now: start, Key: "b"}), "so it is for those without a place in the table")
 }
 
 func TestConfigFaults(t *testing.T) {
