@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -328,5 +329,38 @@ func TestANewCollectorTakesOneLongCallForOneWorker(t *testing.T) {
 		}
 		time.Sleep(time.Hour)
 		bustest.Drain(t, b)
+	})
+}
+
+// The latest calls to end are nearly always quick ones, while the long ones keep the workers.
+func TestTheLoadOfFewLongCallsIsNotHiddenByManyQuickOnes(t *testing.T) {
+	const long, gap, every, oneIn = 30 * time.Minute, 2 * time.Second, 16 * time.Second, 20 // work for 45 handlers
+	bustest.Run(t, bus.Config{Name: "a"}, func(t *testing.T, b *bus.Bus) {
+		var calls atomic.Int64
+		s := bustest.Stage(t, b, "encode", bus.StageConfig{Concurrency: 64}, func(context.Context, *bus.Envelope) error {
+			if calls.Add(1)%oneIn == 0 {
+				time.Sleep(long)
+			}
+			time.Sleep(time.Second / 10)
+			return nil
+		})
+		reg := prometheus.NewRegistry()
+		require.NoError(t, metrics.Register(reg, metrics.Options{NoHistograms: true}, b))
+		bustest.Start(t, b)
+		var loads []float64
+		for passed := time.Duration(0); passed < 2*long+10*time.Minute; passed += every {
+			for range every / gap {
+				require.NoError(t, s.TryPublish(&bus.Envelope{}))
+				time.Sleep(gap)
+			}
+			if passed >= 2*long {
+				loads = append(loads, scraped(t, reg)["seda_stage_offered_load bus=a stage=encode"])
+			}
+		}
+		time.Sleep(long)
+		bustest.Drain(t, b)
+		loads = loads[len(loads)/2:] // the first look back to the registration
+		require.Greater(t, slices.Min(loads), 20.0, "%.0f", loads)
+		require.Less(t, slices.Max(loads), 90.0, "%.0f", loads)
 	})
 }

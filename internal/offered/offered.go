@@ -140,10 +140,13 @@ func Mean(seconds float64, n uint64) time.Duration {
 // goroutine at a time may use it.
 type Window struct {
 	short, long pair          // both move on all the time: when calls are quick again, the last seconds are at hand
+	all         pair          // by the mean of all calls
 	lately      time.Duration // mean of the latest calls up to short.young
 }
 
 type pair struct{ old, young Mark }
+
+func (p *pair) has(at time.Time) bool { return at.Equal(p.old.At) || at.Equal(p.young.At) }
 
 // moveOn makes m a mark if the young one is so old.
 func (p *pair) moveOn(m *Mark, after time.Duration) bool {
@@ -165,7 +168,7 @@ const latestCalls = 16
 func (w *Window) Since(m Mark) Load {
 	mean := Mean(m.Busy, m.Ended)
 	if w.short.old.At.IsZero() {
-		*w = Window{pair{m, m}, pair{m, m}, mean}
+		*w = Window{pair{m, m}, pair{m, m}, pair{m, m}, mean}
 	}
 	lately := w.latelyAt(&m)
 	if w.short.moveOn(&m, Least) {
@@ -180,9 +183,31 @@ func (w *Window) Since(m Mark) Load {
 		w.long.moveOn(&m, max(Least, mean))
 		old = &w.short.old
 	}
-	l := Between(*old, m)
+	l := bounded(old, &m, mean)
+	if m.Ended > 0 {
+		w.all.moveOn(&m, max(Least, mean))
+	}
+	if l.Span < mean && outlast(&w.short.old, &m, lately) {
+		if far := bounded(&w.all.old, &m, mean); far.Offered > l.Offered {
+			return far
+		}
+	}
+	return l
+}
+
+// outlast says that far more calls are under way at both marks than would be if they took as long as the
+// latest. Those that end are mostly quick, then, and tell nothing of the few that keep the workers.
+func outlast(old, now *Mark, lately time.Duration) bool {
+	there := min(old.InFlight-old.Stuck, now.InFlight-now.Stuck)
+	explained := float64(rise(old.Ended, now.Ended)) * lately.Seconds() / max(now.At.Sub(old.At), Least).Seconds()
+	return !now.Topic && float64(there) > 2*explained+1
+}
+
+// bounded is Between for calls of that mean.
+func bounded(old, now *Mark, mean time.Duration) Load {
+	l := Between(*old, *now)
 	if l.Span < mean && l.Arrivals > 0 { // it cannot look back far enough yet, and no call needs more than one worker
-		l.Offered = min(l.Offered, max(float64(old.InFlight), l.Held)+due(old, &m))
+		l.Offered = min(l.Offered, max(float64(old.InFlight), l.Held)+due(old, now))
 	}
 	return l
 }
@@ -204,5 +229,5 @@ func (w *Window) latelyAt(m *Mark) time.Duration {
 
 // Keeps says whether the mark of that time may be looked back to.
 func (w *Window) Keeps(at time.Time) bool {
-	return at.Equal(w.short.old.At) || at.Equal(w.short.young.At) || at.Equal(w.long.old.At) || at.Equal(w.long.young.At)
+	return w.short.has(at) || w.long.has(at) || w.all.has(at)
 }
