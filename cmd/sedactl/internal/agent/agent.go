@@ -117,7 +117,7 @@ func (k *keeper) look(agent context.Context) error {
 	}
 	r := k.reading(&d.Stage)
 	decision := k.core.Decide(time.Now(), r)
-	decision.Concurrency = within(&setting, r.Concurrency, decision.Concurrency)
+	decision.Concurrency = within(&setting, r.Concurrency, k.credited(ctx, d, decision.Concurrency))
 	if o := setting.Owner; o != nil && k.unwritten == ownedBy(o) {
 		return nil // another attempt would look like a fight
 	}
@@ -166,6 +166,22 @@ func (k *keeper) write(ctx context.Context, resource string, to int, why string)
 		Settings: map[string]json.RawMessage{"concurrency": strconv.AppendInt(nil, int64(to), 10)},
 	})
 	return err
+}
+
+// credited ends a raise at the number of the stage's credits: each call holds one, so that further handlers never run.
+func (k *keeper) credited(ctx context.Context, d *api.StageDetail, to int) int {
+	least := max(d.Stage.Concurrency, int(k.core.policy.Min))
+	if d.Stage.Full != "credit" || to <= least {
+		return to
+	}
+	most := d.Stage.Capacity
+	if credit, err := k.agent.Client.Settings(ctx, d.Resource.Resource+"/credit"); err == nil { // else the capacity is all that is known
+		var window int
+		if json.Unmarshal(credit.Settings["window"].Value, &window) == nil && window != 0 {
+			most = min(most, window)
+		}
+	}
+	return max(least, min(to, most))
 }
 
 // within keeps a decision inside what the program allows.

@@ -15,6 +15,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
 	"github.com/sedabus/seda/retry"
 )
 
@@ -232,6 +233,28 @@ func TestLongCallsAreNoOverload(t *testing.T) {
 				p.run(a, 5*long, constant(4/long.Seconds()))
 				assert.LessOrEqual(t, slices.Max(append(p.changes(), 3)), 12, "for the work of four")
 			})
+		})
+	}
+}
+
+// Each call holds a credit, so that handlers beyond their number never run.
+func TestNoMoreHandlersAreAddedThanThereAreCredits(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct{ capacity, window, want int }{
+		"capacity": {6, 0, 6},
+		"window":   {1000, 6, 6},
+		"both":     {6, 100, 6},
+		"enough":   {1000, 100, 12},
+	} {
+		inBothModes(t, name, func(t *testing.T, shards int) {
+			p := newPlantOn(t, shards, 2, busyFor(0))
+			p.stage = bustest.Stage(t, p.bus, "credited", bus.StageConfig{
+				Full: bus.Credit, Capacity: c.capacity, Credit: bus.CreditConfig{Window: c.window}, Concurrency: 2, Blocking: shards > 0,
+			}, func(context.Context, *bus.Envelope) error { time.Sleep(service); return nil })
+			a := p.agent("agent", Stage{OfferedLoad: .8, Max: 12})
+			a.Policy.Stages = map[string]Stage{"credited": a.Policy.Stages["work"]}
+			p.run(a, time.Minute, constant(30))
+			assert.Equal(t, c.want, slices.Max(append(p.changes(), 2)), "%+v", p.events)
 		})
 	}
 }
