@@ -259,6 +259,9 @@ func TestAStageWithFewerCreditsThanHandlersDoesNotAskForMoreHandlers(t *testing.
 		{4, 0, "raise Capacity"},
 		{4, 100, "raise Capacity"},
 		{100, 4, "raise Credit.Window"},
+		{8, 0, "raise Capacity"},
+		{100, 8, "raise Credit.Window"},
+		{100, bus.CreditNone, "raise Credit.Window"},
 		{100, 16, "raise Concurrency"},
 	} {
 		inBothModes(t, func(t *testing.T, b *bus.Bus) {

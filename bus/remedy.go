@@ -49,9 +49,9 @@ func (s *Stage) remedy() remedy {
 	case info.Pull:
 		return moreConsumers
 	case info.Full != Credit:
-	case info.Credit.Window != 0 && info.Credit.Window < min(info.Capacity, info.Concurrency):
+	case info.Credit.Window != 0 && info.Credit.Window < info.Capacity && info.Credit.Window <= info.Concurrency:
 		return moreCredits
-	case info.Capacity < info.Concurrency:
+	case info.Capacity <= info.Concurrency:
 		return morePlaces
 	}
 	return moreHandlers

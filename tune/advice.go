@@ -122,13 +122,13 @@ func (a *API) heldUp(s *bus.StageStats) (text string) {
 	return text
 }
 
-// fewCredits is what advice says of a stage that has not a credit for each of its handlers: what is in one holds its own.
+// fewCredits is what advice says of a stage that has no credit for a further handler: what is in one holds its own.
 func fewCredits(s *bus.StageStats, window int) string {
 	setting, most := "capacity", s.Capacity
 	if window != 0 && window < most {
 		setting, most = "window", max(0, window)
 	}
-	if s.Full != bus.Credit || most >= s.Concurrency || notByConcurrency(s.Delivery, s.Order, s.Pull) != "" {
+	if s.Full != bus.Credit || most > s.Concurrency || notByConcurrency(s.Delivery, s.Order, s.Pull) != "" {
 		return ""
 	}
 	return fmt.Sprintf("; each call holds a credit, so that its %s lets no more than %d run and more handlers do not help", setting, most)

@@ -253,6 +253,7 @@ func TestAdviceSaysThatCreditsKeepHandlersIdle(t *testing.T) {
 	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
 		bustest.Stage(t, b, "wide", bus.StageConfig{Full: bus.Credit, Concurrency: 4000}, tenthOfASecond)
 		bustest.Stage(t, b, "fixed", bus.StageConfig{Full: bus.Credit, Concurrency: 8, Credit: bus.CreditConfig{Window: 4}}, tenthOfASecond)
+		bustest.Stage(t, b, "even", bus.StageConfig{Full: bus.Credit, Concurrency: 8, Capacity: 8}, tenthOfASecond)
 		bustest.Stage(t, b, "narrow", bus.StageConfig{Full: bus.Credit, Concurrency: 8}, tenthOfASecond)
 		bustest.Stage(t, b, "blocks", bus.StageConfig{Concurrency: 4000}, tenthOfASecond)
 		bustest.Start(t, b)
@@ -261,6 +262,7 @@ func TestAdviceSaysThatCreditsKeepHandlersIdle(t *testing.T) {
 		why := func(stage string) string { return fetch[api.Advice](t, a, "/v1/stages/"+stage+"/advice").Why }
 		require.Contains(t, why("wide"), "its capacity lets no more than 1024 run")
 		require.Contains(t, why("fixed"), "its window lets no more than 4 run")
+		require.Contains(t, why("even"), "its capacity lets no more than 8 run")
 		require.NotContains(t, why("narrow"), "credit")
 		require.NotContains(t, why("blocks"), "credit")
 	})
