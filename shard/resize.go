@@ -90,7 +90,8 @@ func (rt *Runtime[T]) stop(w *world[T], patience time.Duration, done, closing <-
 // more, and counts in [Stats.Inside]; the next Resize begins when it is handled.
 //
 // If a handler does not return until ctx ends, the answer is a [StalledError] with
-// the shard, and everything stays as it was; the other shards hardly stand for it.
+// the shard, and everything stays as it was. The other shards hardly stand for a call that
+// was under way before; for a later one up to twice as long as the slowest since took, or until ctx ends.
 // If ctx ends while no handler runs, the error wraps only the context's cause.
 // An error of OnResize is returned as it is. Called by a handler, Resize returns
 // [ErrInside]; while or after the runtime is closed, [ErrClosed].

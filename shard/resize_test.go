@@ -368,6 +368,35 @@ func TestResizeHardlyStandsForAHandlerThatBlocksBesideSlowOnes(t *testing.T) {
 	})
 }
 
+// Nobody can tell a call that blocks from one more slow one, until it has taken longer.
+func TestResizeStandsForTwiceTheSlowestCallAtMost(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const slow = 5 * time.Second
+		rt := start(t, shard.Config[func()]{Shards: 2, Handle: func(_ *shard.Shard[func()], f *func()) { (*f)() }})
+		for _, d := range []time.Duration{time.Second, slow, time.Minute} {
+			require.NoError(t, rt.Push(t.Context(), hashAmong(2, 0), func() { time.Sleep(d) }))
+		}
+		time.Sleep(time.Second / 2)
+		var longest time.Duration
+		var wg sync.WaitGroup
+		wg.Go(func() {
+			for range 30 {
+				pushed := time.Now()
+				_ = rt.TryPush(hashAmong(2, 1), func() { longest = max(longest, time.Since(pushed)) })
+				time.Sleep(time.Second)
+			}
+		})
+		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+		defer cancel()
+		err := rt.Resize(ctx, 4)
+		wg.Wait()
+		time.Sleep(time.Minute)
+		closeAll(t, rt)
+		require.ErrorIs(t, err, shard.ErrStalled)
+		require.Less(t, longest, 2*slow+time.Second)
+	})
+}
+
 // hashAmong returns the hash of a key that belongs to that one of so many shards.
 func hashAmong(shards, to int) uint64 {
 	for key, l := 0, shard.NewLayout(shards); ; key++ {
