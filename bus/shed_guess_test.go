@@ -205,6 +205,7 @@ func TestAStageAfterTheLastShedderCountsHoweverLongItsCallsAre(t *testing.T) {
 				}
 				st := bustest.Drain(t, b).Stats
 				require.Less(t, st.Dropped[reason.Expired], uint64(possible/4))
+				require.Greater(t, st.Completed, uint64(possible*3/4), "nothing expires either if all is shed")
 			})
 		})
 	}
