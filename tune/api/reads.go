@@ -192,7 +192,7 @@ type LettersDone struct {
 }
 
 // Advice is what the readings of the last ten to twenty seconds say about a
-// stage's concurrency, or those of one to two mean calls if that is longer.
+// stage's concurrency, or those of one to two usual calls if that is longer.
 type Advice struct {
 	Stage       string  `json:"stage"`
 	Why         string  `json:"why"`          // what the figures rest on, or why there are none
