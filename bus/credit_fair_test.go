@@ -322,3 +322,86 @@ func TestWhatWasPublishedInQuietTimesCostsNoTurns(t *testing.T) {
 		}
 	}
 }
+
+// repeatFor calls each of fs over and over, side by side, for so long.
+func repeatFor(t *testing.T, d time.Duration, fs ...func(context.Context)) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), d)
+	defer cancel()
+	var wg sync.WaitGroup
+	for _, f := range fs {
+		wg.Go(func() {
+			for ctx.Err() == nil {
+				f(ctx)
+			}
+		})
+	}
+	wg.Wait()
+}
+
+// flooders returns a publish for each of n new producers of a class.
+func flooders(t *testing.T, s *bus.Stage, class string, n int) (fs []func(context.Context)) {
+	t.Helper()
+	for range n {
+		p, err := s.NewProducer(bus.ProducerConfig{Class: class})
+		require.NoError(t, err)
+		fs = append(fs, func(ctx context.Context) { _ = p.Publish(ctx, &bus.Envelope{}) }) // it fails when the time is over
+	}
+	return fs
+}
+
+// publishedBeside is how many p publishes in 100 ms, once the others have filled the window and that has been worked off.
+func publishedBeside(t *testing.T, p *bus.Producer, others []func(context.Context)) (n int) {
+	t.Helper()
+	const filled = 150 * time.Millisecond // who runs first may take all of it, to one part
+	from := time.Now().Add(filled)
+	repeatFor(t, filled+100*time.Millisecond, append(others, func(ctx context.Context) {
+		time.Sleep(time.Until(from))
+		if p.Publish(ctx, &bus.Envelope{}) == nil {
+			n++
+		}
+	})...)
+	return n
+}
+
+func takeAMillisecond(context.Context, *bus.Envelope) error {
+	time.Sleep(time.Millisecond)
+	return nil
+}
+
+func TestALargeAcquireInQuietTimesCostsNoTurns(t *testing.T) {
+	const many = 200
+	for _, shards := range []int{0, 4} {
+		bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+			c := bus.StageConfig{Full: bus.Credit, Concurrency: 4, Blocking: true, Credit: bus.CreditConfig{Window: 256}}
+			s := bustest.Stage(t, b, "s", c, takeAMillisecond)
+			bustest.Start(t, b)
+			p := s.Producer()
+			require.NoError(t, p.Acquire(t.Context(), many))
+			for range many {
+				require.NoError(t, p.Publish(t.Context(), &bus.Envelope{}))
+			}
+			time.Sleep(time.Second)
+			require.Greater(t, publishedBeside(t, p, flooders(t, s, "", 9)), 20, "40 are due; shards %d", shards)
+		})
+	}
+}
+
+// The producer's part may see no grant between two overloads: others take the whole window at theirs.
+func TestALargeAcquireCostsNoTurnsInTheNextOverload(t *testing.T) {
+	const many = 200
+	bustest.Run(t, bus.Config{Shards: 4}, func(t *testing.T, b *bus.Bus) {
+		c := bus.StageConfig{Full: bus.Credit, Concurrency: 4, Blocking: true, Credit: bus.CreditConfig{Window: 256}}
+		s := bustest.Stage(t, b, "s", c, takeAMillisecond)
+		bustest.Start(t, b)
+		p := s.Producer()
+		for range 2 {
+			require.NoError(t, p.Acquire(t.Context(), many))
+			for range many {
+				require.NoError(t, p.Publish(t.Context(), &bus.Envelope{}))
+			}
+		}
+		time.Sleep(time.Second)
+		require.Greater(t, publishedBeside(t, p, flooders(t, s, "", 9)), 20, "40 are due")
+	})
+}

@@ -134,6 +134,9 @@ func (s *Stage) takeTurnLocked(w *waiter) {
 		s.mu.desk.tellLocked()
 	}
 	s.mu.desk.tellSpentLocked()
+	if s.whole != nil && s.taken() <= 0 { // siblings may have used up the window, without a grant here
+		s.mu.desk.ledger.Forgive()
+	}
 	a.turns.push(w)
 	s.mu.desk.kinds.add(a, w.batch != nil, 1)
 	if a.turns.head == w {

@@ -8,9 +8,9 @@ import (
 	"github.com/sedabus/seda/credit"
 )
 
-// TestAllocs_WantNextGrantAheadSpendReturnHoldKeepReleaseUseSetUsedExpirePass: the
+// TestAllocs_WantNextGrantAheadSpendReturnHoldKeepReleaseUseSetUsedExpirePassForgive: the
 // ledger needs no memory once it knows its accounts.
-func TestAllocs_WantNextGrantAheadSpendReturnHoldKeepReleaseUseSetUsedExpirePass(t *testing.T) {
+func TestAllocs_WantNextGrantAheadSpendReturnHoldKeepReleaseUseSetUsedExpirePassForgive(t *testing.T) {
 	l := newLedger(t, credit.Config{Window: 64, Classes: make([]credit.Class, 2)})
 	a, b := open(t, l, credit.AccountConfig{}), open(t, l, credit.AccountConfig{Class: 1})
 	now := time.Duration(0)
@@ -31,6 +31,7 @@ func TestAllocs_WantNextGrantAheadSpendReturnHoldKeepReleaseUseSetUsedExpirePass
 		l.SetUsed(0)
 		l.Expire(now, nil)
 		l.Pass(a, 3)
+		l.Forgive()
 	})
 	if got != 0 {
 		t.Fatalf("%v allocations, want 0", got)

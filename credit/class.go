@@ -10,6 +10,7 @@ import (
 type classBook struct {
 	wanting wantHeap
 	virtual uint64 // of the account served last
+	latest  uint64 // the highest at which a credit was due, had each been granted by itself
 	share   int64
 	owed    int64 // hundredths of a credit; below 0 it has had more than its share
 }
@@ -46,6 +47,36 @@ func (l *Ledger) serve(c *classBook, n int) {
 	}
 }
 
+// Forgive says that an overload is over: in the next one no account or class waits for
+// others to get as many credits as it once got at a time. It does nothing while an account
+// wants any. A grant to an account that did not want does the same.
+//
+// hot: 0 allocs
+func (l *Ledger) Forgive() {
+	if l.waiting > 0 {
+		return
+	}
+	for i := range l.classes {
+		c := &l.classes[i]
+		c.virtual, c.owed = max(c.virtual, c.latest), 0
+	}
+}
+
+// charge books n credits in the virtual time of a. That it has not waited for them tells that an overload is over.
+func (l *Ledger) charge(a *Account, n int, waited bool) {
+	c := a.class
+	l.serve(c, n)
+	c.virtual = max(c.virtual, a.virtual)
+	c.latest = max(c.latest, a.virtual+a.cost(n-1))
+	a.virtual += a.cost(n)
+	if !waited {
+		l.Forgive()
+	}
+	if a.virtual > rebaseAt {
+		l.rebase(c)
+	}
+}
+
 // rebase starts the virtual time of a class anew, with the same differences
 // between those that are ahead of it.
 func (l *Ledger) rebase(c *classBook) {
@@ -54,7 +85,7 @@ func (l *Ledger) rebase(c *classBook) {
 			a.virtual -= min(a.virtual, c.virtual)
 		}
 	}
-	c.virtual = 0
+	c.virtual, c.latest = 0, c.latest-min(c.latest, c.virtual)
 	for i := len(c.wanting)/2 - 1; i >= 0; i-- { // equals may have come about
 		c.wanting.down(i)
 	}

@@ -178,3 +178,47 @@ func TestProducersThatComeAndGoLeaveOthersTheirShare(t *testing.T) {
 		require.InDelta(t, 100, stays.Load(), 10)
 	})
 }
+
+// turnsUntil opens so many accounts of the highest class that always want a credit, and returns how many
+// they get before a gets one.
+func turnsUntil(t *testing.T, l *credit.Ledger, a *credit.Account, others int) (turns int) {
+	t.Helper()
+	for range others {
+		o, err := l.Open(credit.AccountConfig{})
+		require.NoError(t, err)
+		l.Want(o, 1)
+	}
+	for l.Want(a, 1); l.Next() != a; turns++ {
+		l.Pass(l.Next(), 1)
+	}
+	return turns
+}
+
+// TestDebtsEndWithTheOverload: many credits at once are paid for with as many turns, but not in a later overload.
+func TestDebtsEndWithTheOverload(t *testing.T) {
+	const many, others = 500, 9
+	for _, class := range []int{0, 1} {
+		for _, before := range []string{"quiet", "an overload that is over", "the same overload"} {
+			l, err := credit.NewLedger(credit.Config{Window: 2 * many, Classes: []credit.Class{{}, {MinShare: 10}}})
+			require.NoError(t, err)
+			a, err := l.Open(credit.AccountConfig{Class: class})
+			require.NoError(t, err)
+			rival, err := l.Open(credit.AccountConfig{})
+			require.NoError(t, err)
+			if before != "quiet" {
+				l.Want(a, many)
+				l.Want(rival, 1)
+			}
+			require.Equal(t, many, l.Grant(a, many, 0))
+			if before == "the same overload" {
+				require.Greater(t, turnsUntil(t, l, a, others), (many-2)*others, "class %d", class)
+				continue
+			}
+			if before != "quiet" {
+				l.Want(rival, 0)
+				require.Equal(t, 1, l.Grant(rival, 1, 0))
+			}
+			require.LessOrEqual(t, turnsUntil(t, l, a, others), 2*others, "class %d after %s", class, before)
+		}
+	}
+}

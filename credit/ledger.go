@@ -161,20 +161,15 @@ func (l *Ledger) Grant(a *Account, n int, now time.Duration) int {
 	if !l.owns(a) || n <= 0 || n < a.want {
 		return 0
 	}
-	c := a.class
-	if a.want > 0 {
+	c, waited := a.class, a.want > 0
+	if waited {
 		c.wanting.remove(a)
 		l.waiting--
 		a.want = 0
 	} else {
 		a.virtual = max(a.virtual, c.virtual)
 	}
-	l.serve(c, n)
-	c.virtual = max(c.virtual, a.virtual)
-	a.virtual += a.cost(n)
-	if a.virtual > rebaseAt {
-		l.rebase(c)
-	}
+	l.charge(a, n, waited)
 	a.unspent += n
 	a.granted += uint64(n)
 	l.unspent += n

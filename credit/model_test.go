@@ -3,6 +3,7 @@ package credit_test
 import (
 	"math/rand/v2"
 	"os"
+	"slices"
 	"testing"
 	"time"
 
@@ -43,6 +44,7 @@ type model struct {
 	now      time.Duration
 	seq      int
 	virtual  []uint64
+	latest   [16]uint64
 	accounts []*modelAccount
 	closed   credit.Counts
 }
@@ -106,6 +108,10 @@ func (m *model) grant(t require.TestingT, a *modelAccount, n int) {
 		a.virtual = max(a.virtual, m.virtual[a.class])
 	}
 	m.virtual[a.class] = max(m.virtual[a.class], a.virtual)
+	m.latest[a.class] = max(m.latest[a.class], a.virtual+uint64(n-1)<<20/a.weight)
+	if !slices.ContainsFunc(m.accounts, func(o *modelAccount) bool { return o.want > 0 }) {
+		copy(m.virtual, m.latest[:])
+	}
 	a.virtual += uint64(n) << 20 / a.weight
 	a.want = 0
 	a.unspent += n

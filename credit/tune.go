@@ -32,15 +32,10 @@ func (l *Ledger) Pass(a *Account, n int) {
 	n = min(n, maxWindow) // more makes no difference to whose turn it is
 	c := a.class
 	a.virtual = max(a.virtual, c.virtual)
-	l.serve(c, n)
-	c.virtual = max(c.virtual, a.virtual)
 	if len(c.wanting) == 0 {
-		c.virtual += a.cost(n - 1)
+		c.virtual = a.virtual + a.cost(n-1)
 	}
-	a.virtual += a.cost(n)
-	if a.virtual > rebaseAt {
-		l.rebase(c)
-	}
+	l.charge(a, n, a.want > 0)
 	if a.place >= 0 {
 		c.wanting.down(a.place)
 	}
