@@ -405,3 +405,34 @@ func TestALargeAcquireCostsNoTurnsInTheNextOverload(t *testing.T) {
 		require.Greater(t, publishedBeside(t, p, flooders(t, s, "", 9)), 20, "40 are due")
 	})
 }
+
+// A class that waits at one part gets its share of all parts there, which that part must not take for more than is due.
+// The part decides by itself once an Acquire of many waits.
+func TestAClassOwesAPartNothingForItsShareOfTheWhole(t *testing.T) {
+	bustest.Run(t, bus.Config{Shards: 4}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{
+			Full: bus.Credit, Concurrency: 4, Blocking: true, Credit: bus.CreditConfig{Window: 64},
+			Classes: []bus.Class{{Name: "high"}, {Name: "low", MinShare: 10}},
+		}, takeAMillisecond)
+		bustest.Start(t, b)
+		low, high := s.Producer(), flooders(t, s, "high", 12)
+		began := time.Now()
+		for range 4 {
+			p, err := s.NewProducer(bus.ProducerConfig{Class: "high"})
+			require.NoError(t, err)
+			high = append(high, func(ctx context.Context) {
+				time.Sleep(time.Until(began.Add(time.Second)))
+				if p.Acquire(ctx, 2) == nil {
+					_, _ = p.Publish(ctx, &bus.Envelope{}), p.Publish(ctx, &bus.Envelope{}) // they fail when the time is over
+				}
+			})
+		}
+		var longest time.Duration
+		repeatFor(t, 1400*time.Millisecond, append(high, func(ctx context.Context) {
+			from := time.Now()
+			_ = low.Publish(ctx, &bus.Envelope{}) // likewise
+			longest = max(longest, time.Since(from))
+		})...)
+		require.Less(t, longest, 300*time.Millisecond, "it is not to stand for all of the last 400 ms")
+	})
+}

@@ -25,7 +25,8 @@ const (
 // serve books n credits for class c. Each credit earns every class that wants
 // some its minimum share of one. What c gets although a higher class wants it
 // is taken from what it is owed, and may put it into debt: with a large want a
-// class gets far more at once than it was owed.
+// class gets far more at once than it was owed. The debt is that of one grant at most:
+// an owner that serves the class out of turn would else run it up without end.
 func (l *Ledger) serve(c *classBook, n int) {
 	if len(l.classes) == 1 {
 		return
@@ -36,7 +37,8 @@ func (l *Ledger) serve(c *classBook, n int) {
 		earned := int64(n) * d.share
 		switch {
 		case d == c && higher:
-			d.owed += earned - int64(n)*wholeOne
+			cost := int64(n) * wholeOne
+			d.owed = max(d.owed+earned-cost, min(d.owed, -cost))
 		case d == c || len(d.wanting) == 0:
 			d.owed = min(d.owed+earned, 0) // a share is not saved up while none is wanted
 		default:
