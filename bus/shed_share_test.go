@@ -11,6 +11,7 @@ import (
 
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/shedder"
 )
 
 // The high class alone asks for one and a half times what can be done, and the low one for as much again.
@@ -75,4 +76,34 @@ func TestWhatIsAdmittedOnAShareIsStartedOnEveryShard(t *testing.T) {
 		require.InDelta(t, 18, 100*float64(low.Load())/float64(all.Load()), 3)
 		bustest.Drain(t, b)
 	})
+}
+
+// What a class has had while no higher one wanted it is not taken from its minimum share in the next overload.
+func TestAMinimumShareDoesNotPayForEarlierTimes(t *testing.T) {
+	for _, before := range []time.Duration{time.Millisecond, 200 * time.Microsecond} { // half the capacity, and 2.5 times
+		bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+			var lows atomic.Int64
+			s := bustest.Stage(t, b, "s", bus.StageConfig{
+				Concurrency: 2, Blocking: true, Shedder: shedder.Default("s"), Classes: []bus.Class{{Name: "high"}, {Name: "low", MinShare: 10}},
+			}, func(ctx context.Context, e *bus.Envelope) error {
+				if e.Meta.Class == "low" {
+					lows.Add(1)
+				}
+				return takeAMillisecond(ctx, e)
+			})
+			bustest.Start(t, b)
+			every := func(d time.Duration, class string) func(context.Context) {
+				return func(context.Context) {
+					_ = s.TryPublish(&bus.Envelope{Meta: &bus.Meta{Class: class}}) // many are shed
+					time.Sleep(d)
+				}
+			}
+			repeatFor(t, 500*time.Millisecond, every(before, "low"))
+			overload := []func(context.Context){every(time.Millisecond, "low"), every(200*time.Microsecond, "high")}
+			repeatFor(t, 150*time.Millisecond, overload...)
+			lows.Store(0)
+			repeatFor(t, 200*time.Millisecond, overload...)
+			require.Greater(t, lows.Load(), int64(20), "of 400, after one every %v", before)
+		})
+	}
 }

@@ -221,7 +221,7 @@ func (a *Adaptive) admitted(r *Request, c *class) {
 		a.coming.add(r)
 	}
 	if c != nil && !a.coming.here {
-		c.tokens = max(c.tokens-1, -mostDebt)
+		c.tokens = max(c.tokens-1, -a.mayOwe(c))
 	}
 }
 

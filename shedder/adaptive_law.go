@@ -336,6 +336,17 @@ func (a *Adaptive) fill(c *class) {
 	c.filled = a.now
 }
 
+// mayOwe returns how far c can be ahead of its minimum share. What it gets while no higher class
+// asks costs those nothing: it would pay for that with a pause in the next overload.
+func (a *Adaptive) mayOwe(c *class) float64 {
+	for i := 0; &a.classes[i] != c; i++ {
+		if a.classes[i].asked.count(a.epoch, a.part()) > 0 {
+			return mostDebt
+		}
+	}
+	return mostTokens
+}
+
 // saved returns how many tokens c may save up. A class that comes in lumps has to get at once what
 // it is owed since the last one: as much as its share works off in the time that a burst may wait.
 func (a *Adaptive) saved(c *class) float64 {

@@ -99,7 +99,7 @@ func (a *Adaptive) came(r *Request, n int) {
 		c.share = clampTo(r.Share, 0, 1)
 		a.fill(c)
 		c.came = a.now
-		c.tokens = max(c.tokens-units, -mostDebt)
+		c.tokens = max(c.tokens-units, -a.mayOwe(c))
 	}
 }
 
