@@ -56,9 +56,9 @@ func TestAdaptiveMeetsItsGates(t *testing.T) {
 	if bubble.Race {
 		t.Skip("a simulation is one goroutine")
 	}
-	missed, text := verdict(t, plan(t, "step flash after trickle deadlines tandem cold outage", "16x5ms", law.OurName), law.OurName)
+	missed, text := verdict(t, plan(t, "step flash after trickle deadlines tandem cold outage classes mixed senders", "16x5ms", law.OurName), law.OurName)
 	require.Zero(t, missed, text)
-	require.Equal(t, 12, strings.Count(text, "| met"), text)
+	require.Equal(t, 16, strings.Count(text, "| met"), text)
 }
 
 // Laws that are broken on purpose miss gates, each where it is wrong.
