@@ -229,6 +229,9 @@ func (s *Stage) evictLocked(victim *Envelope) bool {
 	if v.count != nil {
 		*v.count--
 	}
+	if v.edge != nil { // a part can have Credit already while a sibling still evicts
+		v.edge.feelLocked()
+	}
 	switch {
 	case v.side == nil:
 	case m.classes != nil:
@@ -250,6 +253,7 @@ type evictable struct {
 	class int
 	count *int       // that includes it, or nil
 	side  *followers // whose list q is, or nil
+	edge  *edge      // at which q is set aside, or nil
 }
 
 // firstOf returns the first of q that was never started, or nil. In sharded mode a retry
@@ -269,7 +273,7 @@ func firstOf(q *fifo) *Envelope {
 // consider makes v the first of q if that has entered earlier.
 func (v *evictable) consider(q *fifo, count *int, side *followers) {
 	if e := firstOf(q); e != nil && (v.e == nil || e.entered < v.e.entered) {
-		v.q, v.e, v.count, v.side = q, e, count, side
+		v.q, v.e, v.count, v.side, v.edge = q, e, count, side, nil
 	}
 }
 
@@ -295,7 +299,9 @@ func (s *Stage) evictableLocked() evictable {
 func (s *Stage) oldestOfLocked(class int) evictable {
 	m, v := &s.mu, evictable{class: class}
 	for _, e := range m.edges {
-		v.consider(&e.held[class], nil, nil)
+		if v.consider(&e.held[class], nil, nil); v.q == &e.held[class] {
+			v.edge = e
+		}
 	}
 	switch {
 	case m.classes != nil:

@@ -1,15 +1,18 @@
 package bus
 
 import (
+	"context"
 	"runtime"
 	"slices"
 	"strconv"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 
 	"github.com/stretchr/testify/require"
 
 	"github.com/sedabus/seda/internal/queue"
+	"github.com/sedabus/seda/reason"
 )
 
 // moving is a part whose next stage moves from three shards to one at any moment, which the part's lock does not prevent.
@@ -103,4 +106,34 @@ func TestWhatIsTakenBackKeepsItsOrderWhileTheNextStageMoves(t *testing.T) {
 		func(waiting []int) {
 			require.True(t, len(waiting) == queue.Len+1 && slices.IsSorted(waiting), "%v", waiting)
 		})
+}
+
+// While a stage goes from DropOldest to Credit, a part that has not yet evicts from one that has.
+func TestAClogHearsOfWhatIsEvictedAtItsEdge(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b, err := New(Config{})
+		require.NoError(t, err)
+		defer func() { _ = b.Close() }() // what waits for next is abandoned
+		s, err := b.Stage("s", StageConfig{Full: Credit, Credit: CreditConfig{Window: 64}})
+		require.NoError(t, err)
+		require.NoError(t, s.Handle(func(context.Context, *Envelope) error { return nil }))
+		_, err = b.Stage("next", StageConfig{Capacity: 1, NoHandler: NoHandlerHold})
+		require.NoError(t, err)
+		require.NoError(t, b.Start())
+		for range 16 {
+			require.NoError(t, s.TryPublish(&Envelope{Slip: Via("next")}))
+			synctest.Wait()
+		}
+		var victim Envelope
+		s.mu.Lock()
+		e := s.mu.edges[0]
+		held, evicted := e.held.Len(), s.evictLocked(&victim)
+		left, felt, backlog := e.held.Len(), e.felt, e.backlogLocked()
+		s.releaseAsideLocked(1)
+		s.unlockAndStart()
+		require.True(t, evicted)
+		s.dropped(&victim, reason.Evicted)
+		require.Equal(t, held-1, left)
+		require.Equal(t, backlog, felt)
+	})
 }
