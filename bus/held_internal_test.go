@@ -113,7 +113,7 @@ func TestAClogHearsOfWhatIsEvictedAtItsEdge(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, err := New(Config{})
 		require.NoError(t, err)
-		defer func() { _ = b.Close() }() // what waits for next is abandoned
+		defer func() { _ = b.Close() }()
 		s, err := b.Stage("s", StageConfig{Full: Credit, Credit: CreditConfig{Window: 64}})
 		require.NoError(t, err)
 		require.NoError(t, s.Handle(func(context.Context, *Envelope) error { return nil }))
@@ -135,5 +135,10 @@ func TestAClogHearsOfWhatIsEvictedAtItsEdge(t *testing.T) {
 		s.dropped(&victim, reason.Evicted)
 		require.Equal(t, held-1, left)
 		require.Equal(t, backlog, felt)
+		require.ErrorIs(t, b.Close(), ErrNotDrained)
+		var st Stats
+		b.ReadStats(&st)
+		require.NoError(t, st.Check())
+		require.Zero(t, st.Pending)
 	})
 }
