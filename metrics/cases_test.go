@@ -364,3 +364,45 @@ func TestTheLoadOfFewLongCallsIsNotHiddenByManyQuickOnes(t *testing.T) {
 		require.Less(t, slices.Max(loads), 90.0, "%.0f", loads)
 	})
 }
+
+// The last seconds have the whole time of a call that comes back, and few others to share it.
+func TestCallsThatComeBackAreNoMoreLoadThanAllWorkers(t *testing.T) {
+	const workers, every, hang = 8, 15 * time.Second, 20 * time.Minute
+	for name, c := range map[string]struct {
+		service time.Duration
+		hung    int64
+	}{
+		"one among calls of seconds": {4 * time.Second, 1},
+		"all, until before a scrape": {time.Second, workers},
+	} {
+		t.Run(name, func(t *testing.T) {
+			bustest.Run(t, bus.Config{Name: "a"}, func(t *testing.T, b *bus.Bus) {
+				var hung atomic.Int64
+				from := time.Now().Add(4 * every)
+				back := from.Add(hang - 1600*time.Millisecond)
+				s := bustest.Stage(t, b, "parse", bus.StageConfig{Concurrency: workers, Capacity: 16, Full: bus.Reject}, func(context.Context, *bus.Envelope) error {
+					if time.Now().After(from) && hung.Add(1) <= c.hung {
+						time.Sleep(time.Until(back))
+					} else {
+						time.Sleep(c.service)
+					}
+					return nil
+				})
+				reg := prometheus.NewRegistry()
+				require.NoError(t, metrics.Register(reg, metrics.Options{NoHistograms: true}, b))
+				bustest.Start(t, b)
+				for time.Since(back) < 2*every {
+					for range every / (c.service / 4) { // work for four handlers
+						_ = s.TryPublish(&bus.Envelope{}) // a refusal is part of the load
+						time.Sleep(c.service / 4)
+					}
+					synctest.Wait()
+					if load := scraped(t, reg)["seda_stage_offered_load bus=a stage=parse"]; time.Now().After(back) {
+						require.InDelta(t, 6, load, 2.5)
+					}
+				}
+				bustest.Drain(t, b)
+			})
+		})
+	}
+}

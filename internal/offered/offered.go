@@ -62,9 +62,12 @@ func Between(old, now Mark) Load {
 	}
 	l.Known = true
 	l.Service = Mean(now.Busy, now.Ended)
-	ended, busy := worked(&old, &now, l.Span)
+	ended, busy, hung := worked(&old, &now, l.Span)
 	if ended > 0 {
 		l.Service = Mean(busy, ended)
+	}
+	if hung {
+		l.Service = afterHang(&old, &now, &l)
 	}
 	short := l.Service < l.Span/shortCall
 	held := max(0, min(now.Stuck, now.InFlight))
@@ -87,17 +90,35 @@ func Between(old, now Mark) Load {
 // worked is how many calls have ended between the marks, and their time in seconds. That of calls
 // which hung for long and have come back is no measure of what arrives: more than all workers had
 // since then it cannot have been.
-func worked(old, now *Mark, span time.Duration) (ended uint64, busy float64) {
+func worked(old, now *Mark, span time.Duration) (ended uint64, busy float64, hung bool) {
 	ended, busy = rise(old.Ended, now.Ended), max(0, now.Busy-old.Busy)
-	had := float64(max(now.Workers, now.InFlight, old.InFlight)) * span.Seconds()
-	// Without a limit none is stuck. Those that were there have hung if they bring more than
-	// another span each, while others have begun and ended within this one.
-	there := float64(old.InFlight)
-	hung := !now.Topic && there > 0 && float64(ended) > there && busy-had > there*span.Seconds()
-	if (hung || now.Stuck < old.Stuck) && Mean(old.Busy, old.Ended) < span/shortCall {
+	had := workers(old, now) * span.Seconds()
+	usual := Mean(old.Busy, old.Ended)
+	// Without a limit none is stuck. Any that was there may have hung, if others have begun and ended since.
+	back := old.Stuck - now.Stuck
+	if back <= 0 && !now.Topic && float64(ended) > float64(old.InFlight) {
+		back = old.InFlight
+	}
+	// They have if they bring more than another span each, and far more than a usual call.
+	hung = back > 0 && busy-had > float64(back)*max(span.Seconds(), shortCall*usual.Seconds())
+	if hung || now.Stuck < old.Stuck && usual < span/shortCall {
 		busy = min(busy, had)
 	}
-	return ended, busy
+	return ended, busy, hung
+}
+
+func workers(old, now *Mark) float64 { return float64(max(now.Workers, now.InFlight, old.InFlight)) }
+
+// afterHang is the time of a call where some have hung, from l with the time that all workers had.
+func afterHang(old, now *Mark, l *Load) time.Duration {
+	usual := Mean(old.Busy, old.Ended)
+	switch {
+	case usual >= l.Span/shortCall: // what the workers had is no bound for the others
+		return min(usual, Mean(now.Busy-old.Busy, rise(old.Ended, now.Ended)))
+	case usual > 0 && l.Arrivals > 0: // if most have hung, few calls share that time, and all arrivals would multiply it
+		return min(l.Service, max(usual, Mean(workers(old, now)/l.Arrivals, 1)))
+	}
+	return l.Service
 }
 
 // Workers returns the concurrency at which a share of use of the workers would
@@ -215,7 +236,7 @@ func bounded(old, now *Mark, mean time.Duration) Load {
 // latelyAt is the mean of the latest calls up to m.
 func (w *Window) latelyAt(m *Mark) time.Duration {
 	old := &w.short.young
-	ended, busy := worked(old, m, m.At.Sub(old.At))
+	ended, busy, _ := worked(old, m, m.At.Sub(old.At))
 	switch {
 	case ended == 0:
 		return w.lately
