@@ -406,3 +406,33 @@ func TestCallsThatComeBackAreNoMoreLoadThanAllWorkers(t *testing.T) {
 		})
 	}
 }
+
+// The mean of all calls is that of the quick ones for long, and not every scrape sees a slow one end.
+func TestTheLoadStaysUpWhenAllCallsHaveBecomeSlow(t *testing.T) {
+	const slow, gap, every = 44 * time.Second, 500 * time.Millisecond, 15 * time.Second // work for 88 handlers
+	bustest.Run(t, bus.Config{Name: "a"}, func(t *testing.T, b *bus.Bus) {
+		from := time.Now().Add(5 * time.Minute)
+		s := bustest.Stage(t, b, "parse", bus.StageConfig{Concurrency: 2, Capacity: 4, Full: bus.Reject}, func(context.Context, *bus.Envelope) error {
+			if time.Now().After(from) {
+				time.Sleep(slow)
+			}
+			time.Sleep(time.Second / 100)
+			return nil
+		})
+		reg := prometheus.NewRegistry()
+		require.NoError(t, metrics.Register(reg, metrics.Options{NoHistograms: true}, b))
+		bustest.Start(t, b)
+		for time.Since(from) < 10*slow {
+			for range every / gap {
+				_ = s.TryPublish(&bus.Envelope{}) // a refusal is part of the load
+				time.Sleep(gap)
+			}
+			synctest.Wait()
+			if load := scraped(t, reg)["seda_stage_offered_load bus=a stage=parse"]; time.Since(from) > 4*slow {
+				require.InDelta(t, 66, load, 33, "after %v", time.Since(from))
+			}
+		}
+		time.Sleep(4 * slow)
+		bustest.Drain(t, b)
+	})
+}

@@ -47,7 +47,11 @@ const shortCall = 8
 // one at least. If nothing arrives, what is there counts as if it had just come:
 // there is no load only where there is no work. Workers that hang are needed on top
 // of it all: with no more than those nothing would move. What is delayed arrives when it is due.
-func Between(old, now Mark) Load {
+func Between(old, now Mark) Load { return between(old, now, 0) }
+
+// between is Between for who knows the mean of the latest calls: where calls have become so long that
+// none ends between the marks, that of all is still of the quick ones before.
+func between(old, now Mark, lately time.Duration) Load {
 	if now.Topic {
 		now.InFlight, now.Stuck, now.Waiting = 0, 0, 0
 	}
@@ -61,7 +65,7 @@ func Between(old, now Mark) Load {
 		return l
 	}
 	l.Known = true
-	l.Service = Mean(now.Busy, now.Ended)
+	l.Service = max(Mean(now.Busy, now.Ended), lately)
 	ended, busy, hung := worked(&old, &now, l.Span)
 	if ended > 0 {
 		l.Service = Mean(busy, ended)
@@ -204,12 +208,12 @@ func (w *Window) Since(m Mark) Load {
 		w.long.moveOn(&m, max(Least, mean))
 		old = &w.short.old
 	}
-	l := bounded(old, &m, mean)
+	l := bounded(old, &m, mean, lately)
 	if m.Ended > 0 {
 		w.all.moveOn(&m, max(Least, mean))
 	}
 	if l.Span < mean && outlast(&w.short.old, &m, lately) {
-		if far := bounded(&w.all.old, &m, mean); far.Offered > l.Offered {
+		if far := bounded(&w.all.old, &m, mean, lately); far.Offered > l.Offered {
 			return far
 		}
 	}
@@ -225,8 +229,8 @@ func outlast(old, now *Mark, lately time.Duration) bool {
 }
 
 // bounded is Between for calls of that mean.
-func bounded(old, now *Mark, mean time.Duration) Load {
-	l := Between(*old, *now)
+func bounded(old, now *Mark, mean, lately time.Duration) Load {
+	l := between(*old, *now, lately)
 	if l.Span < mean && l.Arrivals > 0 { // it cannot look back far enough yet, and no call needs more than one worker
 		l.Offered = min(l.Offered, max(float64(old.InFlight), l.Held)+due(old, now))
 	}
