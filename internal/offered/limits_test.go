@@ -1,0 +1,118 @@
+package offered
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+// These tests hold the figures of docs/metrics.md, "Scaling".
+
+func below(sorted []float64, bound float64) float64 {
+	n, _ := slices.BinarySearch(sorted, bound)
+	return float64(n) / float64(len(sorted))
+}
+
+func TestHowFarItLooksBack(t *testing.T) {
+	for _, c := range []struct {
+		service, every float64
+		least, most    time.Duration
+	}{
+		{1, .125, Least, 2 * Least},
+		{1, 60, time.Minute, time.Minute},
+		{120, 1, 2 * time.Minute, 4 * time.Minute},
+	} {
+		p := plant{workers: 8, room: 8, gap: always(c.service / 4), service: always(c.service)}
+		var w Window
+		for now := 0.0; now < 120+10*c.service; now += c.every {
+			if l := w.Since(p.readAt(now)); now > 20+3*c.service {
+				require.True(t, c.least <= l.Span && l.Span <= c.most, "%v: %v", c, l.Span)
+				require.InEpsilon(t, 4, l.Offered, .25, "%v", c) // one arrival more or less
+			}
+		}
+	}
+}
+
+func TestHowFarChanceTakesTheLoad(t *testing.T) {
+	const mean = 60.0
+	for _, c := range []struct {
+		load      float64
+		fewLong   bool
+		low, high float64 // shares of the readings: below half and above twice the load
+	}{
+		{40, false, 0, 0},
+		{4, false, .25, .05},
+		{40, true, .2, .05},
+		{4, true, .55, .15},
+	} {
+		t.Run(fmt.Sprint(c.load, c.fewLong), func(t *testing.T) {
+			r := rand.New(rand.NewPCG(1, 2))
+			p := plant{workers: 128, room: 8, gap: byChance(r, mean/c.load), service: byChance(r, mean)}
+			if c.fewLong {
+				p.service = func(float64) float64 {
+					if r.IntN(20) == 0 {
+						return 19.81 * mean
+					}
+					return mean / 100
+				}
+			}
+			loads := p.follow(15, 60*mean, 1000*mean)
+			require.InDelta(t, c.low, below(loads, c.load/2), .05)
+			require.InDelta(t, c.high, 1-below(loads, 2*c.load), .05)
+		})
+	}
+}
+
+// hanging is work for 8 of 16 workers, of which so many hang from the time from until back.
+func hanging(service float64, hung int, from, back float64) *plant {
+	return &plant{workers: 16, room: 8, gap: always(service / 8), service: func(at float64) float64 {
+		if at > from && hung > 0 {
+			hung--
+			return back - at
+		}
+		return service
+	}}
+}
+
+func TestCallsThatComeBackAskForAllWorkersAtMost(t *testing.T) {
+	for _, service := range []float64{2, 20} {
+		for _, every := range []float64{3, 15, 60} {
+			for _, c := range []struct {
+				hung  int
+				limit float64
+			}{{1, 0}, {4, 0}, {1, 3 * service}, {16, 3 * service}} {
+				const from, back = 1200, 4803.3
+				p := hanging(service, c.hung, from, back)
+				p.limit = c.limit
+				loads := p.follow(every, back, back+300)
+				require.Greater(t, loads[0], 4.0, "%v %v %v", service, every, c)
+				require.Less(t, slices.Max(loads), 16.5, "%v %v %v", service, every, c)
+			}
+		}
+	}
+}
+
+// Nothing tells them from calls that all take an hour now.
+func TestAllThatComeBackWithoutALimitAreLoadUntilAnotherEnds(t *testing.T) {
+	const from, back = 1200, 4799.5
+	loads := hanging(1, 16, from, back).follow(1, back, back+60)
+	require.InEpsilon(t, 8*3600, loads[len(loads)-1], .01)
+	require.Less(t, loads[len(loads)-2], 16.5)
+}
+
+func TestOneArrivalCountsMuchWhileTheMeanOfAllIsOfQuickCalls(t *testing.T) {
+	const from, long = 1200, 600
+	p := plant{workers: 16, room: 8}
+	p.service = func(at float64) float64 {
+		if at < from {
+			return .1
+		}
+		return long
+	}
+	p.gap = func(at float64) float64 { return p.service(at) / 8 }
+	require.InDelta(t, long/15, slices.Max(p.follow(15, from+3*long, from+10*long)), 1)
+}
