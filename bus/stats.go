@@ -121,6 +121,9 @@ type StageStats struct {
 	// queue: it is too low while an older one stands behind a younger, as among retries,
 	// where the work of a Producer has come together with other work, and after a change of shards.
 	OldestWaiting, OldestInFlight time.Duration
+	// InFlightSeconds is the sum of the ages of the calls and deliveries under way. With Service.Seconds,
+	// which has a call only when it ends, it makes all the time that handlers have spent so far.
+	InFlightSeconds float64
 
 	// A retry has entered when its first attempt did. One that is made at once, in the same
 	// claim, is in Service alone, and what has expired by its start in Wait and Total
@@ -366,7 +369,7 @@ func (s *Stage) readGaugesLocked(dst *StageStats, now int64) {
 
 func (s *Stage) readInFlightLocked(dst *StageStats, now int64) {
 	m := &s.mu
-	dst.InFlight, dst.Lagging, dst.Stuck, dst.OldestInFlight = 0, 0, 0, 0
+	dst.InFlight, dst.Lagging, dst.Stuck, dst.OldestInFlight, dst.InFlightSeconds = 0, 0, 0, 0, 0
 	if m.topic != nil {
 		s.readTopicLocked(dst)
 		return
@@ -390,23 +393,26 @@ func (s *Stage) readInFlightLocked(dst *StageStats, now int64) {
 			}
 			continue
 		}
-		dst.InFlight++
-		dst.OldestInFlight = max(dst.OldestInFlight, time.Duration(now-max(ex.start, ex.begun.Load())))
-		if ex.overdue(now) {
-			dst.Stuck++
-		}
+		dst.addInFlight(now-max(ex.start, ex.begun.Load()), ex.overdue(now))
 	}
 	if m.pull != nil {
 		for _, l := range m.pull.out {
-			dst.InFlight++
-			dst.OldestInFlight = max(dst.OldestInFlight, time.Duration(now-l.start))
-			if l.overdue(now) {
-				dst.Stuck++
-			}
+			dst.addInFlight(now-l.start, l.overdue(now))
 		}
 	}
 	if m.telling > 0 { // what has left its handler and has not ended is neither here nor there
 		dst.InFlight = max(dst.InFlight, m.count.here()-dst.Depth)
+	}
+}
+
+// addInFlight counts a call or a delivery that began so many nanoseconds ago.
+func (s *StageStats) addInFlight(ago int64, overdue bool) {
+	age := time.Duration(max(0, ago))
+	s.InFlight++
+	s.OldestInFlight = max(s.OldestInFlight, age)
+	s.InFlightSeconds += age.Seconds()
+	if overdue {
+		s.Stuck++
 	}
 }
 

@@ -199,6 +199,7 @@ func (s *StageStats) add(o *StageStats) {
 	s.MaxInFlight += o.MaxInFlight
 	s.OldestWaiting = max(s.OldestWaiting, o.OldestWaiting)
 	s.OldestInFlight = max(s.OldestInFlight, o.OldestInFlight)
+	s.InFlightSeconds += o.InFlightSeconds
 	s.Wait.h.Merge(&o.Wait.h)
 	s.Service.h.Merge(&o.Service.h)
 	s.Total.h.Merge(&o.Total.h)

@@ -122,7 +122,7 @@ func TestB094_OfferedLoadIsNeverAFalseZero(t *testing.T) {
 			time.Sleep(time.Second)
 		}
 		scraped(t, reg)
-		for range 15 {
+		for range 60 {
 			_ = s.TryPublish(&bus.Envelope{})
 			time.Sleep(time.Second)
 		}
@@ -366,7 +366,7 @@ func TestTheLoadOfFewLongCallsIsNotHiddenByManyQuickOnes(t *testing.T) {
 }
 
 // The last seconds have the whole time of a call that comes back, and few others to share it.
-func TestCallsThatComeBackAreNoMoreLoadThanAllWorkers(t *testing.T) {
+func TestCallsThatComeBackAreOneWorkerEach(t *testing.T) {
 	const workers, every, hang = 8, 15 * time.Second, 20 * time.Minute
 	for name, c := range map[string]struct {
 		service time.Duration
@@ -398,7 +398,8 @@ func TestCallsThatComeBackAreNoMoreLoadThanAllWorkers(t *testing.T) {
 					}
 					synctest.Wait()
 					if load := scraped(t, reg)["seda_stage_offered_load bus=a stage=parse"]; time.Now().After(back) {
-						require.InDelta(t, 6, load, 2.5)
+						require.GreaterOrEqual(t, load, 3.5)
+						require.LessOrEqual(t, load, 4.5+float64(c.hung), "the work, and those that hung")
 					}
 				}
 				bustest.Drain(t, b)

@@ -21,7 +21,7 @@ const fewCalls = 1000
 func markOf(s *bus.StageStats) offered.Mark {
 	return offered.Mark{
 		At: s.At, Arrivals: s.Arrivals(), Calls: s.Delivered,
-		Ended: s.Service.Count(), Busy: s.Service.Seconds(), InFlight: s.InFlight, Stuck: s.Stuck, Workers: s.Concurrency, Waiting: s.Depth - s.Delayed - s.Parked,
+		Ended: s.Service.Count(), Busy: s.Service.Seconds(), InFlight: s.InFlight, Running: s.InFlightSeconds, Stuck: s.Stuck, Workers: s.Concurrency, Waiting: s.Depth - s.Delayed - s.Parked,
 		Delayed: s.Delayed, Topic: s.Delivery == bus.PubSub,
 	}
 }

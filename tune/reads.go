@@ -95,7 +95,7 @@ func (a *API) wireStage(s *bus.StageStats) api.Stage {
 	out := api.Stage{
 		Name: s.Name, Suspended: s.Suspended, Topic: s.Delivery == bus.PubSub, WaitsFor: a.waitsFor(s),
 		Capacity: s.Capacity, Concurrency: s.Concurrency, Pull: s.Pull, InOrder: s.Order == bus.InOrder, Full: s.Full.String(),
-		Depth: s.Depth, InFlight: s.InFlight, Delayed: s.Delayed, Postponed: s.Postponed, Parked: s.Parked, Waiters: s.Waiters, Stuck: s.Stuck,
+		Depth: s.Depth, InFlight: s.InFlight, Delayed: s.Delayed, Postponed: s.Postponed, Parked: s.Parked, Waiters: s.Waiters, Stuck: s.Stuck, Running: s.InFlightSeconds,
 		Accepted: s.Accepted, Entered: s.Entered, Hopped: s.Hopped, Completed: s.Completed, Lettered: s.DeadLettered,
 		Abandoned: s.Abandoned, Dropped: byReason(&s.Dropped), Refused: byReason(&s.Refused),
 		Delivered: s.Delivered, Nacked: s.Nacked, Retried: s.Retried,

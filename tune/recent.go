@@ -130,10 +130,7 @@ func (a *API) moveOn(now *bus.Stats) {
 
 func sampleOf(now, old *bus.StageStats, secs float64) sample {
 	wait, service := now.Wait.Since(&old.Wait), now.Service.Since(&old.Service)
-	busy := service.Seconds() / secs
-	if max(now.OldestInFlight, old.OldestInFlight).Seconds() > secs/2 { // such a call would count in one point alone, when it ends
-		busy = float64(now.InFlight)
-	}
+	busy := max(0, service.Seconds()+now.InFlightSeconds-old.InFlightSeconds) / secs
 	p := sample{
 		in:      perSecond(now.Entered, old.Entered, secs),
 		out:     perSecond(now.Hopped+now.Completed, old.Hopped+old.Completed, secs),

@@ -40,18 +40,21 @@ func TestHowFarItLooksBack(t *testing.T) {
 func TestHowFarChanceTakesTheLoad(t *testing.T) {
 	const mean = 60.0
 	for _, c := range []struct {
-		load      float64
 		fewLong   bool
+		load      float64
+		workers   int
 		low, high float64 // shares of the readings: below half and above twice the load
 	}{
-		{40, false, 0, 0},
-		{4, false, .25, .05},
-		{40, true, .2, .05},
-		{4, true, .55, .15},
+		{false, 40, 128, 0, 0},
+		{false, 40, 8, 0, .01},
+		{false, 4, 128, .07, .02},
+		{true, 40, 128, 0, 0},
+		{true, 40, 8, .09, .03},
+		{true, 4, 128, .11, .01},
 	} {
-		t.Run(fmt.Sprint(c.load, c.fewLong), func(t *testing.T) {
+		t.Run(fmt.Sprint(c.fewLong, c.load, c.workers), func(t *testing.T) {
 			r := rand.New(rand.NewPCG(1, 2))
-			p := plant{workers: 128, room: 8, gap: byChance(r, mean/c.load), service: byChance(r, mean)}
+			p := plant{workers: c.workers, room: 8, gap: byChance(r, mean/c.load), service: byChance(r, mean)}
 			if c.fewLong {
 				p.service = func(float64) float64 {
 					if r.IntN(20) == 0 {
@@ -61,8 +64,8 @@ func TestHowFarChanceTakesTheLoad(t *testing.T) {
 				}
 			}
 			loads := p.follow(15, 60*mean, 1000*mean)
-			require.InDelta(t, c.low, below(loads, c.load/2), .05)
-			require.InDelta(t, c.high, 1-below(loads, 2*c.load), .05)
+			require.InDelta(t, c.low, below(loads, c.load/2), .005)
+			require.InDelta(t, c.high, 1-below(loads, 2*c.load), .005)
 		})
 	}
 }
@@ -78,7 +81,7 @@ func hanging(service float64, hung int, from, back float64) *plant {
 	}}
 }
 
-func TestCallsThatComeBackAskForAllWorkersAtMost(t *testing.T) {
+func TestCallsThatComeBackAreOneWorkerEach(t *testing.T) {
 	for _, service := range []float64{2, 20} {
 		for _, every := range []float64{3, 15, 60} {
 			for _, c := range []struct {
@@ -90,21 +93,21 @@ func TestCallsThatComeBackAskForAllWorkersAtMost(t *testing.T) {
 				p.limit = c.limit
 				loads := p.follow(every, back, back+300)
 				require.Greater(t, loads[0], 4.0, "%v %v %v", service, every, c)
-				require.Less(t, slices.Max(loads), 16.5, "%v %v %v", service, every, c)
+				require.Less(t, slices.Max(loads), 1.25*8+float64(c.hung), "%v %v %v", service, every, c)
 			}
 		}
 	}
 }
 
 // Nothing tells them from calls that all take an hour now.
-func TestAllThatComeBackWithoutALimitAreLoadUntilAnotherEnds(t *testing.T) {
+func TestAllThatComeBackWithoutALimitMakeEachArrivalAWorkerUntilAnotherEnds(t *testing.T) {
 	const from, back = 1200, 4799.5
 	loads := hanging(1, 16, from, back).follow(1, back, back+60)
-	require.InEpsilon(t, 8*3600, loads[len(loads)-1], .01)
-	require.Less(t, loads[len(loads)-2], 16.5)
+	require.Less(t, loads[len(loads)-1], 16+8*2*Least.Seconds())
+	require.Less(t, loads[len(loads)-3], 16+8.5)
 }
 
-func TestOneArrivalCountsMuchWhileTheMeanOfAllIsOfQuickCalls(t *testing.T) {
+func TestCallsThatHaveAllBecomeLongAreTheWorkersThatTheyKeep(t *testing.T) {
 	const from, long = 1200, 600
 	p := plant{workers: 16, room: 8}
 	p.service = func(at float64) float64 {
@@ -114,5 +117,7 @@ func TestOneArrivalCountsMuchWhileTheMeanOfAllIsOfQuickCalls(t *testing.T) {
 		return long
 	}
 	p.gap = func(at float64) float64 { return p.service(at) / 8 }
-	require.InDelta(t, long/15, slices.Max(p.follow(15, from+3*long, from+10*long)), 1)
+	loads := p.follow(15, from+long, from+10*long)
+	require.InDelta(t, 8, slices.Min(loads), 1)
+	require.InDelta(t, 8, slices.Max(loads), 1)
 }

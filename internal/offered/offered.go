@@ -1,7 +1,10 @@
-// Package offered says how much work is offered to a stage, in workers: its
-// arrivals a second times the mean time of a handler call. That is how many
+// Package offered says how much work is offered to a stage, in workers: how many
 // handlers would be busy on average if every arrival were served, however many
-// may run now; so it is what a concurrency or an autoscaler should follow.
+// may run now. In a steady state that is its arrivals a second times the mean time
+// of a call; it is what a concurrency or an autoscaler should follow.
+//
+// What the workers have done is measured, with the calls that are still under way. Only
+// what they have not got round to is estimated, so a stage that keeps up needs no estimate.
 package offered
 
 import (
@@ -17,6 +20,7 @@ type Mark struct {
 	Ended    uint64  // handler calls that have ended
 	Busy     float64 // and their time in seconds: many workers outgrow a Duration in weeks
 	InFlight int     // in handlers now
+	Running  float64 // and their time so far, in seconds
 	Stuck    int     // of InFlight: over their time limit
 	Waiting  int     // for a handler now
 	Workers  int     // that may be at work
@@ -33,96 +37,105 @@ type Load struct {
 	Calls    float64       // a second
 	Service  time.Duration // mean time of a call
 	Offered  float64       // workers that the arrivals need
-	Busy     float64       // workers that were busy on average, or with long calls are busy now
-	Held     float64       // workers that hang and serve nobody; Offered and Busy have them, too
+	Busy     float64       // workers that were busy on average
+	Held     float64       // workers that are known to hang; Offered has them, too
 }
 
-// shortCall is how many calls must fit between two marks for their time to be
-// taken for work of that time: a call counts as a whole when it ends.
+// shortCall is how many calls must fit between two marks for those that straddle one not to matter.
 const shortCall = 8
 
 // Between compares a mark with an earlier one. If no call has ended between
 // them the mean of all calls counts. Before the very first has ended, each that
 // is in flight needs a worker for as long as anybody knows, and what waits needs
-// one at least. If nothing arrives, what is there counts as if it had just come:
-// there is no load only where there is no work. Workers that hang are needed on top
-// of it all: with no more than those nothing would move. What is delayed arrives when it is due.
-func Between(old, now Mark) Load { return between(old, now, 0) }
+// one at least. Workers that hang are needed on top of it all: with no more than
+// those nothing would move. What is delayed arrives when it is due.
+func Between(old, now Mark) Load {
+	old, now = old.ofWorkers(), now.ofWorkers()
+	return between(&old, &now, now.mean())
+}
 
-// between is Between for who knows the mean of the latest calls: where calls have become so long that
-// none ends between the marks, that of all is still of the quick ones before.
-func between(old, now Mark, lately time.Duration) Load {
-	if now.Topic {
-		now.InFlight, now.Stuck, now.Waiting = 0, 0, 0
-	}
+// between is Between with the service time for the case that the marks tell none.
+func between(old, now *Mark, usual time.Duration) Load {
 	l := Load{Span: max(0, now.At.Sub(old.At)), Offered: float64(max(now.InFlight, min(now.Waiting, 1), 0)), Busy: float64(now.InFlight)}
 	secs := l.Span.Seconds()
-	if secs > 0 {
-		l.Arrivals = due(&old, &now) / secs
-		l.Calls = float64(rise(old.Calls, now.Calls)) / secs
-	}
-	if secs <= 0 || now.Ended == 0 {
+	if secs <= 0 {
 		return l
 	}
-	l.Known = true
-	l.Service = max(Mean(now.Busy, now.Ended), lately)
-	ended, busy, hung := worked(&old, &now, l.Span)
-	if ended > 0 {
-		l.Service = Mean(busy, ended)
+	l.Arrivals = due(old, now) / secs
+	l.Calls = float64(rise(old.Calls, now.Calls)) / secs
+	if now.Ended == 0 {
+		return l
 	}
-	if hung {
-		l.Service = afterHang(&old, &now, &l)
+	l.Known, l.Service = true, usual
+	if mean, n := ended(old, now); n > 0 {
+		l.Service = mean
 	}
-	short := l.Service < l.Span/shortCall
-	held := max(0, min(now.Stuck, now.InFlight))
-	if short && ended == 0 && now.Calls == old.Calls { // what was there has been there all the time; the rest may just have begun
-		held = max(held, min(old.InFlight, now.InFlight))
-	}
-	l.Held = float64(held)
-	if short && ended > 0 {
-		l.Busy = busy/secs + l.Held
-	}
-	l.Offered = l.Arrivals * l.Service.Seconds()
-	if l.Arrivals == 0 {
-		there := float64(max(0, now.InFlight-held) + max(0, now.Waiting))
-		l.Offered = there * min(1, l.Service.Seconds()/max(l.Span, Least).Seconds())
-	}
-	l.Offered += l.Held
+	l.Busy = spent(old, now) / secs
+	l.Held = float64(held(old, now, l.Service))
+	l.Offered = l.Held + needed(old, now, &l)
 	return l
 }
 
-// worked is how many calls have ended between the marks, and their time in seconds. That of calls
-// which hung for long and have come back is no measure of what arrives: more than all workers had
-// since then it cannot have been.
-func worked(old, now *Mark, span time.Duration) (ended uint64, busy float64, hung bool) {
-	ended, busy = rise(old.Ended, now.Ended), max(0, now.Busy-old.Busy)
-	had := workers(old, now) * span.Seconds()
-	usual := Mean(old.Busy, old.Ended)
-	// Without a limit none is stuck. Any that was there may have hung, if others have begun and ended since.
-	back := old.Stuck - now.Stuck
-	if back <= 0 && !now.Topic && float64(ended) > float64(old.InFlight) {
-		back = old.InFlight
+// needed is how many workers the arrivals need beside those that hang.
+func needed(old, now *Mark, l *Load) float64 {
+	secs := l.Span.Seconds()
+	// A reading may miss a long call between its return and its booking, whose whole time then seems to be of this span.
+	serving := max(0, min(l.Busy, float64(max(old.Workers, now.Workers, old.InFlight, now.InFlight)))-l.Held)
+	begun := max(0, float64(rise(old.Ended, now.Ended))+float64(now.InFlight-old.InFlight)) / secs
+	each := max(l.Service, now.borneOut()).Seconds()
+	lasting := max(0, min(float64(now.InFlight), now.Running/secs)-l.Held) // long calls keep their workers, whatever arrives
+	switch {
+	case l.Arrivals == 0: // what is there counts as if it had just come: there is no load only where there is no work
+		there := max(0, float64(now.InFlight)-l.Held) + float64(max(0, now.Waiting))
+		return max(lasting, there*min(1, each/max(secs, Least.Seconds())))
+	case max(old.Running, now.Running) < l.Busy*secs/shortCall: // those that have ended tell all
+		return l.Arrivals * l.Service.Seconds()
+	case l.Arrivals < begun: // the rest of the work was a backlog
+		return max(lasting, serving*l.Arrivals/begun)
 	}
-	// They have if they bring more than another span each, and far more than a usual call.
-	hung = back > 0 && busy-had > float64(back)*max(span.Seconds(), shortCall*usual.Seconds())
-	if hung || now.Stuck < old.Stuck && usual < span/shortCall {
-		busy = min(busy, had)
-	}
-	return ended, busy, hung
+	return serving + (l.Arrivals-begun)*min(each, secs) // no call needs more than one worker
 }
 
-func workers(old, now *Mark) float64 { return float64(max(now.Workers, now.InFlight, old.InFlight)) }
+// spent is the time in seconds that calls have taken between the marks, whenever they began or will end.
+func spent(old, now *Mark) float64 { return max(0, now.Busy-old.Busy+now.Running-old.Running) }
 
-// afterHang is the time of a call where some have hung, from l with the time that all workers had.
-func afterHang(old, now *Mark, l *Load) time.Duration {
-	usual := Mean(old.Busy, old.Ended)
-	switch {
-	case usual >= l.Span/shortCall: // what the workers had is no bound for the others
-		return min(usual, Mean(now.Busy-old.Busy, rise(old.Ended, now.Ended)))
-	case usual > 0 && l.Arrivals > 0: // if most have hung, few calls share that time, and all arrivals would multiply it
-		return min(l.Service, max(usual, Mean(workers(old, now)/l.Arrivals, 1)))
+// ended is the mean and the number of the calls that have ended between the marks. It is 0 where calls
+// have come back that hung, whose time says nothing of what arrives: most of it was spent before,
+// although they were over their limit, or although others have begun and ended since.
+func ended(old, now *Mark) (mean time.Duration, n uint64) {
+	n, busy := rise(old.Ended, now.Ended), now.Busy-old.Busy
+	if busy > 2*spent(old, now) && (now.Stuck < old.Stuck || float64(n) > float64(old.InFlight)) {
+		return 0, 0
 	}
-	return l.Service
+	return Mean(busy, n), n
+}
+
+// held is how many calls are known to hang: those over their limit, or all while short ones neither begin nor end.
+func held(old, now *Mark, service time.Duration) int {
+	n := max(0, min(now.Stuck, now.InFlight))
+	if service < now.At.Sub(old.At)/shortCall && now.Ended == old.Ended && now.Calls == old.Calls {
+		return max(n, min(old.InFlight, now.InFlight)) // the rest may just have begun
+	}
+	return n
+}
+
+// ofWorkers leaves out what needs no worker.
+func (m Mark) ofWorkers() Mark {
+	if m.Topic {
+		m.InFlight, m.Running, m.Stuck, m.Waiting = 0, 0, 0, 0
+	}
+	return m
+}
+
+func (m *Mark) mean() time.Duration { return Mean(m.Busy, m.Ended) }
+
+// borneOut is the mean of all calls, as far as the age of those under way bears it out. Where a few are
+// very long, those that have just ended are mostly the quick ones; but the mean of all alone never forgets an outage.
+func (m *Mark) borneOut() time.Duration {
+	if m.Stuck > 0 || m.InFlight <= 0 {
+		return 0
+	}
+	return min(m.mean(), Mean(m.Running, uint64(m.InFlight)))
 }
 
 // Workers returns the concurrency at which a share of use of the workers would
@@ -157,102 +170,4 @@ func Mean(seconds float64, n uint64) time.Duration {
 		return 0
 	}
 	return time.Duration(min(math.Round(seconds*float64(time.Second)/float64(n)), 1<<62))
-}
-
-// Window remembers marks, so that many readers do not shorten the time that the figures
-// rest on: it is at least Least, or a usual call if that is longer, once so much has passed,
-// and less than twice that if somebody looks often enough. The zero Window is empty. One
-// goroutine at a time may use it.
-type Window struct {
-	short, long pair          // both move on all the time: when calls are quick again, the last seconds are at hand
-	all         pair          // by the mean of all calls
-	lately      time.Duration // mean of the latest calls up to short.young
-}
-
-type pair struct{ old, young Mark }
-
-func (p *pair) has(at time.Time) bool { return at.Equal(p.old.At) || at.Equal(p.young.At) }
-
-// moveOn makes m a mark if the young one is so old.
-func (p *pair) moveOn(m *Mark, after time.Duration) bool {
-	if m.At.Sub(p.young.At) < after {
-		return false
-	}
-	p.old, p.young = p.young, *m
-	return true
-}
-
-// Least is the shortest time that a Window looks back.
-const Least = 10 * time.Second
-
-// latestCalls is over how many calls the mean of the latest moves.
-const latestCalls = 16
-
-// Since returns the load since the mark that m is to be compared with, and moves on. The time must have
-// room for a call, also for the very first: in ten seconds a single arrival of an hour's work would need 360 workers.
-func (w *Window) Since(m Mark) Load {
-	mean := Mean(m.Busy, m.Ended)
-	if w.short.old.At.IsZero() {
-		*w = Window{pair{m, m}, pair{m, m}, pair{m, m}, mean}
-	}
-	lately := w.latelyAt(&m)
-	if w.short.moveOn(&m, Least) {
-		w.lately = lately
-	}
-	old := &w.long.old
-	switch usual := min(mean, lately); { // a hang or an outage stays in the mean of all calls
-	case !m.Topic && m.Ended == 0 && m.InFlight > 0:
-	case !m.Topic && usual > Least:
-		w.long.moveOn(&m, usual)
-	default:
-		w.long.moveOn(&m, max(Least, mean))
-		old = &w.short.old
-	}
-	l := bounded(old, &m, mean, lately)
-	if m.Ended > 0 {
-		w.all.moveOn(&m, max(Least, mean))
-	}
-	if l.Span < mean && outlast(&w.short.old, &m, lately) {
-		if far := bounded(&w.all.old, &m, mean, lately); far.Offered > l.Offered {
-			return far
-		}
-	}
-	return l
-}
-
-// outlast says that far more calls are under way at both marks than would be if they took as long as the
-// latest. Those that end are mostly quick, then, and tell nothing of the few that keep the workers.
-func outlast(old, now *Mark, lately time.Duration) bool {
-	there := min(old.InFlight-old.Stuck, now.InFlight-now.Stuck)
-	explained := float64(rise(old.Ended, now.Ended)) * lately.Seconds() / max(now.At.Sub(old.At), Least).Seconds()
-	return !now.Topic && float64(there) > 2*explained+1
-}
-
-// bounded is Between for calls of that mean.
-func bounded(old, now *Mark, mean, lately time.Duration) Load {
-	l := between(*old, *now, lately)
-	if l.Span < mean && l.Arrivals > 0 { // it cannot look back far enough yet, and no call needs more than one worker
-		l.Offered = min(l.Offered, max(float64(old.InFlight), l.Held)+due(old, now))
-	}
-	return l
-}
-
-// latelyAt is the mean of the latest calls up to m.
-func (w *Window) latelyAt(m *Mark) time.Duration {
-	old := &w.short.young
-	ended, busy, _ := worked(old, m, m.At.Sub(old.At))
-	switch {
-	case ended == 0:
-		return w.lately
-	case old.Ended == 0:
-		return Mean(busy, ended)
-	}
-	part := min(1, float64(ended)/float64(min(m.Ended, latestCalls)))
-	moved := w.lately + time.Duration(part*float64(Mean(busy, ended)-w.lately))
-	return min(moved, max(Least, 2*min(w.lately, 1<<61))) // calls that have hung double it at most
-}
-
-// Keeps says whether the mark of that time may be looked back to.
-func (w *Window) Keeps(at time.Time) bool {
-	return w.short.has(at) || w.long.has(at) || w.all.has(at)
 }

@@ -31,9 +31,9 @@ func TestLoadWithoutAnEndedCall(t *testing.T) {
 
 	// Handlers that take longer than the window: the mean of all calls counts.
 	old = at(0, Mark{Arrivals: 10, Calls: 10, Ended: 10, Busy: 600})
-	l = Between(old, at(10, Mark{Arrivals: 11, Calls: 11, Ended: 10, Busy: 600, InFlight: 1}))
+	l = Between(old, at(10, Mark{Arrivals: 12, Calls: 11, Ended: 10, Busy: 600, InFlight: 1, Running: 10}))
 	require.Equal(t, time.Minute, l.Service)
-	require.InDelta(t, 6, l.Offered, 1e-9)
+	require.InDelta(t, 2, l.Offered, 1e-9, "one for the call, and one for who has none")
 	require.InDelta(t, 1, l.Busy, 0)
 }
 
@@ -67,17 +67,23 @@ func TestLoadIsAlwaysANumber(t *testing.T) {
 // A worker that hangs serves nobody: whoever follows the load must not take the
 // others away.
 func TestWorkersThatHangAreNeededOnTop(t *testing.T) {
-	old := at(0, Mark{Arrivals: 1000, Calls: 1000, Ended: 996, Busy: 10, InFlight: 4, Stuck: 4})
-	l := Between(old, at(10, Mark{Arrivals: 3000, Calls: 3000, Ended: 2996, Busy: 30, InFlight: 5, Stuck: 4}))
+	old := at(0, Mark{Arrivals: 1000, Calls: 1000, Ended: 996, Busy: 10, InFlight: 4, Running: 40, Stuck: 4})
+	l := Between(old, at(10, Mark{Arrivals: 3000, Calls: 3000, Ended: 2995, Busy: 30, InFlight: 5, Workers: 8, Running: 80, Stuck: 4}))
 	require.InDelta(t, 4, l.Held, 0)
 	require.InDelta(t, 2+4, l.Offered, 1e-9)
 	require.InDelta(t, 2+4, l.Busy, 1e-9)
 
 	// All hang, and nobody has set a limit to their time.
-	l = Between(old, at(10, Mark{Arrivals: 3000, Calls: 1000, Ended: 996, Busy: 10, InFlight: 4, Waiting: 99}))
+	l = Between(old, at(10, Mark{Arrivals: 3000, Calls: 1000, Ended: 996, Busy: 10, InFlight: 4, Running: 80, Waiting: 99}))
 	require.InDelta(t, 4, l.Held, 0)
 	require.InDelta(t, 2+4, l.Offered, .01)
 	require.InDelta(t, 4, l.Busy, 0)
+
+	// Without a limit nobody knows that they hang while others go on, but they are busy.
+	old.Stuck = 0
+	l = Between(old, at(10, Mark{Arrivals: 3000, Calls: 3000, Ended: 2996, Busy: 30, InFlight: 4, Workers: 8, Running: 80}))
+	require.Zero(t, l.Held)
+	require.InDelta(t, 2+4, l.Offered, 1e-9)
 
 	// Calls that take longer than the marks are apart do not hang.
 	l = Between(at(0, Mark{Calls: 6, Ended: 2, Busy: 60, InFlight: 4}), at(10, Mark{Calls: 6, Ended: 2, Busy: 60, InFlight: 4}))
@@ -86,16 +92,22 @@ func TestWorkersThatHangAreNeededOnTop(t *testing.T) {
 
 // What hung for ten minutes and came back must not look like a hundred times the load.
 func TestCallsThatCameBackAreNoLoad(t *testing.T) {
-	old := at(0, Mark{Arrivals: 1000, Calls: 1000, Ended: 996, Busy: 10, InFlight: 4, Stuck: 4, Workers: 8})
-	now := at(10, Mark{Arrivals: 3000, Calls: 3000, Ended: 3000, Busy: 2430, Workers: 8})
+	old := at(0, Mark{Arrivals: 1000, Calls: 1000, Ended: 996, Busy: 10, InFlight: 4, Running: 2380, Stuck: 4})
+	now := at(10, Mark{Arrivals: 3000, Calls: 3000, Ended: 3000, Busy: 2430})
 	l := Between(old, now)
-	require.InDelta(t, 8, l.Offered, .1, "no more than all workers")
-	require.InDelta(t, 8, l.Busy, .1)
+	require.InDelta(t, 2+2, l.Offered, .1, "the work, and four that hung for half of the time")
+	require.InDelta(t, 2+2, l.Busy, .1)
 
 	// Where calls are long, the time of one that ends now was spent before.
-	old = at(0, Mark{Arrivals: 10, Calls: 11, Ended: 10, Busy: 600, InFlight: 1, Stuck: 1, Workers: 1})
-	l = Between(old, at(10, Mark{Arrivals: 11, Calls: 11, Ended: 11, Busy: 660, Workers: 1}))
+	old = at(0, Mark{Arrivals: 10, Calls: 11, Ended: 10, Busy: 600, InFlight: 1, Running: 55, Stuck: 1})
+	l = Between(old, at(10, Mark{Arrivals: 11, Calls: 11, Ended: 11, Busy: 660}))
 	require.Equal(t, time.Minute, l.Service)
+}
+
+func TestACallThatAReadingMissedIsNoMoreThanAllWorkers(t *testing.T) {
+	old := at(0, Mark{Arrivals: 11, Calls: 11, Ended: 9, Busy: 9 * 3600, InFlight: 2, Running: 3000, Workers: 2}) // one has returned
+	now := at(10, Mark{Arrivals: 12, Calls: 12, Ended: 10, Busy: 10 * 3600, InFlight: 2, Running: 3020, Workers: 2})
+	require.InDelta(t, 2, Between(old, now).Offered, 0)
 }
 
 func TestWindowLooksBackTenToTwentySeconds(t *testing.T) {
@@ -109,7 +121,7 @@ func TestWindowLooksBackTenToTwentySeconds(t *testing.T) {
 }
 
 func TestCallsThatHaveAllBecomeLongAreLoad(t *testing.T) {
-	old := at(0, Mark{Arrivals: 1004, Calls: 1000, Ended: 1000, Busy: 10, InFlight: 4, Workers: 4})
-	l := Between(old, at(10, Mark{Arrivals: 1008, Calls: 1004, Ended: 1004, Busy: 250, InFlight: 4, Workers: 4}))
+	old := at(0, Mark{Arrivals: 1004, Calls: 1000, Ended: 1000, Busy: 10, InFlight: 4, Running: 220})
+	l := Between(old, at(10, Mark{Arrivals: 1008, Calls: 1004, Ended: 1004, Busy: 250, InFlight: 4, Running: 20}))
 	require.Equal(t, time.Minute, l.Service)
 }

@@ -55,6 +55,7 @@ func (p *plant) reading(now float64) Mark {
 	m := at(0, p.mark)
 	m.At, m.InFlight, m.Workers = m.At.Add(time.Duration(now*float64(time.Second))), len(p.calls), p.workers
 	for _, c := range p.calls {
+		m.Running += now - c.from
 		if p.limit > 0 && now-c.from > p.limit {
 			m.Stuck++
 		}

@@ -47,6 +47,7 @@ type Stage struct {
 	Nacked      uint64            `json:"nacked"`
 	Retried     uint64            `json:"retried"`
 	OldestWait  string            `json:"oldest_waiting"`
+	Running     float64           `json:"in_flight_seconds,omitempty"` // sum of the ages of the calls under way, which service does not have yet
 	Wait        Timing            `json:"wait"`
 	Service     Timing            `json:"service"`
 	Heat        *Heat             `json:"heat,omitempty"` // only if the bus has shards

@@ -120,14 +120,10 @@ func TestHandlersThatHangAreNotTakenForIdle(t *testing.T) {
 				require.NoError(t, p.stage.Tune(func(c *bus.StageConfig) { c.HandlerTimeout = limit }))
 				a := p.agent("agent", Stage{OfferedLoad: .8, Max: 64, DownAfter: Duration{10 * time.Second}})
 				p.run(a, 5*time.Minute, func(time.Duration) float64 { return 100 })
-				if limit > 0 {
-					for _, c := range p.changes() {
-						assert.Greater(t, c, hung, "%+v", p.events)
-					}
+				for _, c := range p.changes() {
+					assert.Greater(t, c, hung, "%+v", p.events)
 				}
-				if limit == 0 { // found out by a standstill, now and then
-					assert.Less(t, len(p.changes()), 15)
-				}
+				assert.Less(t, len(p.changes()), 6)
 				done := calls.Load()
 				p.run(a, time.Minute, func(time.Duration) float64 { return 100 })
 				assert.Greater(t, calls.Load()-done, int64(2000), "it must not stand still")

@@ -49,7 +49,6 @@ type Core struct {
 	raised *raise  // not judged yet
 	most   ceiling // more than this got no more done
 	least  floor   // fewer than this made work wait too long
-	hung   hung    // handlers that serve nobody
 	// Means that forget, of the wait in seconds and of the offered load.
 	wait, load float64
 	meanAt     time.Time
@@ -82,13 +81,6 @@ func (c *ceiling) holds(now time.Time, r *Reading) bool {
 	return now.Before(c.until) && r.Load.Service >= c.service
 }
 
-// hung is a lesson about handlers without a time limit: that they hang is seen
-// only when nothing moves, and forgotten at once when others work again.
-type hung struct {
-	held  float64
-	until time.Time
-}
-
 type floor struct {
 	bound int
 	load  float64 // below it, fewer may do
@@ -118,7 +110,6 @@ func (c *Core) Decide(now time.Time, r *Reading) Decision {
 	if c.futile(now, r) || c.goesBack(now, r) {
 		return Decision{c.stepDown(r, c.most.bound), "more handlers got no more done: what they wait for is the bottleneck"}
 	}
-	c.recall(now, &r.Load)
 	w := c.wish(now, r)
 	w.at = now
 	c.past = append(c.past, w)
@@ -145,15 +136,6 @@ func (c *Core) stepDown(r *Reading, to int) int {
 func (c *Core) goesBack(now time.Time, r *Reading) bool {
 	c.most.owed = c.most.owed && r.Concurrency > c.most.bound && c.most.holds(now, r)
 	return c.most.owed
-}
-
-// recall adds handlers to a load that hung of late.
-func (c *Core) recall(now time.Time, l *offered.Load) {
-	if l.Held >= c.hung.held || now.After(c.hung.until) {
-		c.hung = hung{l.Held, now.Add(keptFor * c.policy.DownAfter.Duration)}
-	}
-	more := c.hung.held - l.Held
-	l.Held, l.Offered, l.Busy = l.Held+more, l.Offered+more, l.Busy+more
 }
 
 // wish is what a reading asks for.

@@ -41,7 +41,7 @@ var refusals = []reason.Reason{reason.Shed, reason.ShedDeadline, reason.Rate, re
 func Load(at time.Time, s *api.Stage) offered.Mark {
 	m := offered.Mark{
 		At: at, Arrivals: s.Entered + s.Retried, Calls: s.Delivered,
-		Ended: s.Service.Count, Busy: Seconds(&s.Service), InFlight: s.InFlight, Stuck: s.Stuck, Workers: s.Concurrency,
+		Ended: s.Service.Count, Busy: Seconds(&s.Service), InFlight: s.InFlight, Running: s.Running, Stuck: s.Stuck, Workers: s.Concurrency,
 		Delayed: s.Delayed, Topic: s.Topic,
 	}
 	for _, why := range refusals {
