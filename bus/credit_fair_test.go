@@ -436,3 +436,57 @@ func TestAClassOwesAPartNothingForItsShareOfTheWhole(t *testing.T) {
 		require.Less(t, longest, 300*time.Millisecond, "it is not to stand for all of the last 400 ms")
 	})
 }
+
+// With such calls credits come back in lots. While one producer reads its source the others are all woken, and take
+// the rest of a lot without waiting: that is not the end of the overload, nor of what the one owes.
+func TestWhoReadsAfterALargeAcquireGetsNoMoreThanItsShare(t *testing.T) {
+	const many = 32
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{
+			Full: bus.Credit, Concurrency: 8, Blocking: true, Credit: bus.CreditConfig{Window: 64},
+			Classes: []bus.Class{{Name: "high"}, {Name: "low", MinShare: 10}},
+		}, func(context.Context, *bus.Envelope) error {
+			time.Sleep(time.Millisecond / 2)
+			return nil
+		})
+		bustest.Start(t, b)
+		low, got := s.Producer(), 0
+		repeatFor(t, 200*time.Millisecond, append(flooders(t, s, "high", 4), func(ctx context.Context) {
+			if low.Acquire(ctx, many) != nil {
+				return
+			}
+			got += many
+			time.Sleep(1700 * time.Microsecond)
+			for range many {
+				_ = low.Publish(ctx, &bus.Envelope{}) // it fails when the time is over
+			}
+		})...)
+		var st bus.CreditState
+		s.ReadCredit(&st)
+		require.Less(t, float64(got)/float64(st.Spent), 0.2, "a tenth is due")
+	})
+}
+
+// With a reserve for hops the next overload begins after fewer publishes than a window.
+func TestTheDebtForALargeAcquireEndsWhenTheStageRunsEmpty(t *testing.T) {
+	const many = 200
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{
+			Full: bus.Credit, Concurrency: 4, Blocking: true, Credit: bus.CreditConfig{Window: 256, HopReserve: 32},
+			Classes: []bus.Class{{Name: "high"}, {Name: "low", MinShare: 10}},
+		}, takeAMillisecond)
+		bustest.Start(t, b)
+		low, high := s.Producer(), flooders(t, s, "high", 9)
+		repeatFor(t, 100*time.Millisecond, append(high, func(ctx context.Context) {
+			time.Sleep(time.Millisecond) // the others have filled the window
+			if low.Acquire(ctx, many) == nil {
+				for range many {
+					_ = low.Publish(ctx, &bus.Envelope{}) // it fails when the time is over
+				}
+			}
+			<-ctx.Done()
+		})...)
+		time.Sleep(time.Second)
+		require.Greater(t, publishedBeside(t, low, high), 20, "40 are due")
+	})
+}

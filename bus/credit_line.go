@@ -145,6 +145,14 @@ func (s *Stage) takeTurnLocked(w *waiter) {
 	}
 }
 
+// forgiveIfEmptyLocked ends the debts of an overload when its work is done. The ledger cannot see that:
+// it hears of later publishes only when the window is full again. That of a part hears of each.
+func (s *Stage) forgiveIfEmptyLocked() {
+	if d := s.mu.desk; d != nil && s.whole == nil && s.taken() <= d.ledger.Unspent() {
+		d.ledger.Forgive()
+	}
+}
+
 // leaveLineLocked takes w out of the line: it was served or gives up.
 func (s *Stage) leaveLineLocked(w *waiter) {
 	s.unlistLocked(w)

@@ -423,6 +423,7 @@ func (s *Stage) releaseLocked(n int) {
 		s.yieldLocked()
 	}
 	s.saveLocked()
+	s.forgiveIfEmptyLocked()
 	if s.mu.waiters.n > 0 && s.worthWakingLocked() {
 		s.feedWaitersLocked()
 	}

@@ -51,27 +51,32 @@ func (l *Ledger) serve(c *classBook, n int) {
 
 // Forgive says that an overload is over: in the next one no account or class waits for
 // others to get as many credits as it once got at a time. It does nothing while an account
-// wants any. A grant to an account that did not want does the same.
+// wants any. A grant to an account that did not want does the same if no credit is in use,
+// or once a whole window has been granted without a wait.
 //
 // hot: 0 allocs
 func (l *Ledger) Forgive() {
 	if l.waiting > 0 {
 		return
 	}
+	l.calm = maxWindow
 	for i := range l.classes {
 		c := &l.classes[i]
 		c.virtual, c.owed = max(c.virtual, c.latest), 0
 	}
 }
 
-// charge books n credits in the virtual time of a. That it has not waited for them tells that an overload is over.
+// charge books n credits in the virtual time of a. That it has not waited for them does not tell yet that an overload
+// is over: where credits come back in lots, those who were just woken take the rest of a lot so.
 func (l *Ledger) charge(a *Account, n int, waited bool) {
 	c := a.class
 	l.serve(c, n)
 	c.virtual = max(c.virtual, a.virtual)
 	c.latest = max(c.latest, a.virtual+a.cost(n-1))
 	a.virtual += a.cost(n)
-	if !waited {
+	if waited || l.waiting > 0 {
+		l.calm = 0
+	} else if l.calm += min(n, maxWindow-l.calm); l.used == 0 || l.calm >= l.window {
 		l.Forgive()
 	}
 	if a.virtual > rebaseAt {

@@ -26,6 +26,7 @@ type Ledger struct {
 	unspent int // in the hands of accounts
 	ceiling int // what used+unspent may reach, above window after a shrink
 	waiting int
+	calm    int // granted since anybody has waited; maxWindow once the overload is over
 	seq     uint64
 
 	gone   Counts // of closed accounts

@@ -45,6 +45,7 @@ type model struct {
 	seq      int
 	virtual  []uint64
 	latest   [16]uint64
+	calm     int // granted since anybody wanted some
 	accounts []*modelAccount
 	closed   credit.Counts
 }
@@ -109,7 +110,10 @@ func (m *model) grant(t require.TestingT, a *modelAccount, n int) {
 	}
 	m.virtual[a.class] = max(m.virtual[a.class], a.virtual)
 	m.latest[a.class] = max(m.latest[a.class], a.virtual+uint64(n-1)<<20/a.weight)
-	if !slices.ContainsFunc(m.accounts, func(o *modelAccount) bool { return o.want > 0 }) {
+	if slices.ContainsFunc(m.accounts, func(o *modelAccount) bool { return o.want > 0 }) {
+		m.calm = 0
+	} else if m.calm += n; m.used == 0 || m.calm >= m.window {
+		m.calm = 1 << 30
 		copy(m.virtual, m.latest[:])
 	}
 	a.virtual += uint64(n) << 20 / a.weight
