@@ -21,15 +21,21 @@ type permitTime struct {
 	savings savings
 }
 
-// permitTime returns that of the whole stage.
-func (s *Stage) permitTime() *permitTime { return &cmp.Or(s.whole, s).permitted }
+// permitTime returns that of the whole stage. The lock of the permits is held.
+func (s *Stage) permitTime() *permitTime {
+	c, t := &s.bus.turns, &cmp.Or(s.whole, s).permitted
+	if t.tag > c.latest { // see lastTag
+		t.tag = c.now
+	}
+	return t
+}
 
 func permitTag(s *Stage) int64 { return s.permitTime().tag }
 
 // catchUp begins a turn at the virtual time now: what was left unused does not put a stage ahead.
 func (t *permitTime) catchUp(now int64) {
 	if t.tag < now {
-		t.unused, t.tag = t.unused+now-t.tag, now
+		t.unused, t.tag = min(t.unused+now-t.tag, int64(maxDuration)), now
 	}
 }
 
@@ -43,7 +49,11 @@ func (ex *executor) chargePermitLocked(end int64) {
 	took, last := min(max(0, end-ex.start), most), s.backlogLocked() == 0
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	c, t := &s.bus.turns, s.permitTime()
+	c := &s.bus.turns
+	if c.latest > lastTag {
+		*c = permitClock{}
+	}
+	t := s.permitTime()
 	lone := last && took > leastCharge && ex.start-t.savings.ended >= took
 	charge := max(leastCharge, t.savings.cover(took, t.unused, most, lone))
 	t.unused, t.savings.ended = 0, end

@@ -28,8 +28,17 @@ type guestTime struct{ sum, longest, lent int64 }
 // lets one keep the loop.
 const leastCharge = int64(slowHandler)
 
+// lastTag is where a virtual time begins anew, and forgets who is ahead. It would overflow within months: it is quicker than the
+// real one by as many times as claims run at once, or are shorter than they count for. A tag above the highest is from before.
+const lastTag = int64(maxDuration)
+
 // tagOf is the tag of a part. What it has left unused does not put it ahead.
-func (c *fairClock) tagOf(s *Stage) int64 { return max(c.now, s.tag) }
+func (c *fairClock) tagOf(s *Stage) int64 {
+	if s.tag > c.latest {
+		return c.now
+	}
+	return max(c.now, s.tag)
+}
 
 // chargeLocked books the claim of ex that was over at end, but for the time that it has lent. It reports whether its
 // stage still comes before all that wait for the loop. A thief has only time that nobody wanted.
@@ -56,6 +65,9 @@ func (ex *executor) chargeLocked(end int64) (first bool) {
 	took = min(took, most)
 	if took >= leastCharge*int64(ex.claimed) || c.slowest.part != nil {
 		c.compareLocked(s, max(1, ex.claimed), ex.unstarted, time.Duration(took), end)
+	}
+	if c.latest > lastTag {
+		c.now, c.latest = 0, 0
 	}
 	v := &s.mu.savings
 	lone := charge > leastCharge && ex.start-v.ended >= charge && s.backlogLocked() == 0
@@ -109,13 +121,13 @@ func (v *savings) cover(charge, unused, most int64, lone bool) int64 {
 func (p *permits) allAfter(tag int64) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return !slices.ContainsFunc(p.mu.queue, func(s *Stage) bool { return s.tag <= tag })
+	return !slices.ContainsFunc(p.mu.queue, func(s *Stage) bool { return p.loop.fair.tagOf(s) <= tag })
 }
 
 // next is the place of who comes next in a line that is not empty: of equals the first.
 func (c *fairClock) next(line []*Stage) (at int) {
 	for i, s := range line {
-		if s.tag <= c.now {
+		if c.tagOf(s) == c.now {
 			return i
 		}
 		if s.tag < line[at].tag {

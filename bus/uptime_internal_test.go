@@ -2,9 +2,11 @@ package bus
 
 import (
 	"context"
+	"fmt"
 	"math"
 	"runtime"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -104,6 +106,43 @@ func TestUptimeAnExecutorThatNeverRestedGivesItsPermitAway(t *testing.T) {
 		require.LessOrEqual(t, time.Since(began), 2*time.Millisecond)
 		requireCompleted(t, b, 21)
 	})
+}
+
+// Virtual time is quicker than the real one: by as many times as handlers run at once, or as claims are shorter than they count for.
+func TestUptimeStagesShareTimeBeyondTheEndOfTheVirtualClocks(t *testing.T) {
+	const long = 4 * time.Millisecond
+	for name, c := range map[string]Config{"shard": {Shards: 1}, "permits": {MaxHandlers: 1}, "both": {Shards: 2, MaxHandlers: 1}} {
+		for _, end := range []time.Duration{maxDuration, math.MaxInt64} {
+			t.Run(fmt.Sprint(name, "/", end), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					b := startedBus(t, c)
+					at := int64(end - 2*long)
+					b.turns = permitClock{now: at, latest: at}
+					if c.Shards > 0 {
+						for _, loop := range *b.loops.Load() {
+							loop.fair.now, loop.fair.latest = at, at
+						}
+					}
+					var used [3]atomic.Int64
+					for i, call := range []time.Duration{long, long / 4, long / 8} {
+						s := handledStage(t, b, fmt.Sprint("s", i), StageConfig{}, func(context.Context, *Envelope) error {
+							time.Sleep(call)
+							used[i].Add(int64(call))
+							return nil
+						})
+						for range 40 * long / call {
+							require.NoError(t, s.TryPublish(&Envelope{}))
+						}
+					}
+					time.Sleep(90 * long)
+					for i := range used {
+						assert.InEpsilon(t, int64(30*long), used[i].Load(), 0.15, "stage %d", i)
+					}
+					requireCompleted(t, b, 40*(1+4+8))
+				})
+			})
+		}
+	}
 }
 
 // Publishers that wake together have all read the coarse clock before the first of them has set it.
