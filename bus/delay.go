@@ -118,7 +118,7 @@ type DelayedInfo struct {
 
 // PublishAt publishes e at t, or at once if t has passed. It is accepted now:
 // it counts in the depth and capacity until it is due, its deadline is checked
-// now and when it is due, and the id cancels it, see [Stage.CancelDelayed]. The zero time
+// now and when it is due, and until then the id cancels it, see [Stage.CancelDelayed]. The zero time
 // is ErrInvalid, and so is one that is more than 73 years away.
 //
 // Such envelopes join the queue in the order of their times, also of times that have passed:
@@ -232,7 +232,9 @@ func (s *Stage) Delayed() []DelayedInfo {
 }
 
 // CancelDelayed ends a delayed envelope as dropped with the reason canceled
-// and reports whether it was still waiting.
+// and reports whether it was still waiting for its time. One that has fallen due is in the
+// queue like any other, also while it cannot start, as behind a retry of its key: Delayed does
+// not list it, and nothing cancels it before it is in flight, see [Stage.Cancel].
 func (s *Stage) CancelDelayed(id uint64) bool {
 	d := s.bus.timers.takeDelayed(s, id)
 	if d != nil {

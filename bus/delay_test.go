@@ -398,3 +398,25 @@ func TestWhatIsDueAfterItsDeadlineIsToldSo(t *testing.T) {
 		}
 	})
 }
+
+// From its time on it is an envelope of the queue, also where it cannot start yet.
+func TestWhatHasFallenDueIsNotDelayedAnyMore(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		onShards(t, fmt.Sprint(shards, " shards"), shards, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "s", bus.StageConfig{Order: bus.ByKey, Pull: true}, nil)
+			require.NoError(t, s.TryPublish(&bus.Envelope{Key: "k"}))
+			require.NoError(t, must(s.TryReceive()).RetryAfter(time.Hour))
+			id := after(t, s, time.Second, "k")
+			require.Len(t, s.Delayed(), 2)
+			time.Sleep(time.Minute)
+			require.Len(t, s.Delayed(), 1)
+			require.True(t, s.Delayed()[0].Retry)
+			require.False(t, s.CancelDelayed(id))
+			time.Sleep(time.Hour)
+			require.NoError(t, must(s.TryReceive()).Ack())
+			l := must(s.TryReceive())
+			require.Equal(t, id, l.Envelope().ID(), "false means that it comes")
+			require.NoError(t, l.Ack())
+		})
+	}
+}
