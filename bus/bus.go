@@ -398,6 +398,14 @@ func (b *Bus) told() {
 	b.settled()
 }
 
+// retired is settled for an executor that ends. One whose claim was lost has brought nothing to any
+// stage, and there may be thousands of both.
+func (b *Bus) retired(lost bool) {
+	if !lost || !b.over.Load() {
+		b.settled()
+	}
+}
+
 // settled tells a waiting shutdown that something has ended.
 func (b *Bus) settled() {
 	if b.state() < stateDraining {

@@ -166,10 +166,11 @@ func (ex *executor) next() (then *executor, ok bool) {
 			return nil, true
 		}
 	}
+	lost := ex.lostLocked()
 	s.finishLocked(ex, end)
 	now = ex.tellSheddersLocked(now) // first: a policy may end the goroutine
 	if ex.mayLeaveLocked() {
-		return s.leaveLocked(ex), false
+		return s.leaveLocked(ex, lost), false
 	}
 	past := ex.pass
 	ex.pass = nil
@@ -196,10 +197,13 @@ func (ex *executor) next() (then *executor, ok bool) {
 		past.end()
 	}
 	if !ok {
-		s.bus.settled()
+		s.bus.retired(lost)
 	}
 	return then, ok
 }
+
+// lostLocked says whether the end of the bus has abandoned the envelope in ex's handler.
+func (ex *executor) lostLocked() bool { return ex.stage.mu.closed && ex.claim.Load()&claimLost != 0 }
 
 // chasesLocked says whether ex has caught up with what is published here by one or
 // few: it takes small claims one after another, and each takes the lock and what it

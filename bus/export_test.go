@@ -69,3 +69,13 @@ func (p *Producer) PublishPastGates(ctx context.Context, e *Envelope) error {
 	}
 	return p.lane.put(ctx, e)
 }
+
+// LookedAt says whether the bus, which has ended, has looked at s for something to abandon since the last call.
+func (s *Stage) LookedAt() bool {
+	s = s.workers()[0]
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	was := s.mu.idle == nil
+	s.mu.idle = []*executor{} // a look takes it away
+	return was
+}

@@ -361,7 +361,7 @@ func (b *Bus) abandonLate() {
 	if b.lookForLate() {
 		return
 	}
-	// Each handler that returns asks for another look. Where there are thousands one does
+	// Each journal write or hook that returns asks for another look. Where there are thousands one does
 	// during every look, and the caller, who may be Close, would stay for as long as they take.
 	go func() { // ends with a look during which nothing has come
 		for done := false; !done; {

@@ -7,7 +7,7 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-// After the end each handler that returns asks for a look at all stages. Where there are thousands one does during
+// After the end each hook that returns asks for a look at all stages. Where there are thousands one does during
 // every look. Who has begun with that, as Close does before it cancels their contexts, must not be kept by it.
 func TestNobodyIsKeptByWhatOthersBringAfterTheEnd(t *testing.T) {
 	b, err := New(Config{})

@@ -114,7 +114,7 @@ func (ex *executor) mayLeaveLocked() bool {
 // leaveLocked ends ex, for which mayLeaveLocked holds, and unlocks s.mu. It returns the
 // executor to go on with: one that ex has handed on to, or who gets the permit; nil is
 // none.
-func (s *Stage) leaveLocked(ex *executor) *executor {
+func (s *Stage) leaveLocked(ex *executor, lost bool) *executor {
 	s.retireLocked(ex)
 	var to *Stage
 	if ex.permit.bus != nil {
@@ -130,7 +130,7 @@ func (s *Stage) leaveLocked(ex *executor) *executor {
 	if to != nil {
 		onward = launchOne(onward, settleGrants([]grant{{to, &s.bus.permits}}, nil, true))
 	}
-	s.bus.settled()
+	s.bus.retired(lost)
 	return onward
 }
 

@@ -164,3 +164,37 @@ func TestASecondShutdownDoesNotWaitForWhatIsDueAfterItsDeadline(t *testing.T) {
 		})
 	}
 }
+
+// A look for each of them is quadratic where there are thousands of stages.
+func TestAbandonedHandlersReturnWithoutALookAtAllStages(t *testing.T) {
+	for i := range 8 {
+		config, c := bus.Config{Shards: 2 * (i % 2), MaxHandlers: 100 * (i / 2 % 2)}, bus.StageConfig{Blocking: i/4 == 1}
+		t.Run(fmt.Sprint(i), func(t *testing.T) {
+			bustest.Run(t, config, func(t *testing.T, b *bus.Bus) {
+				const stages = 8
+				other := bustest.Stage(t, b, "other", bus.StageConfig{}, ack)
+				bustest.Start(t, b)
+				for n := range stages {
+					s := bustest.Stage(t, b, fmt.Sprint("s", n), c, func(ctx context.Context, _ *bus.Envelope) error {
+						<-ctx.Done()
+						time.Sleep(time.Duration(1+n) * time.Minute)
+						return []error{nil, ctx.Err()}[n%2]
+					})
+					require.NoError(t, s.TryPublish(&bus.Envelope{Key: fmt.Sprint(n)}))
+				}
+				time.Sleep(time.Minute)
+				require.ErrorIs(t, b.Close(), bus.ErrNotDrained)
+				time.Sleep(time.Second)
+				other.LookedAt()
+				looks := 0
+				for range stages {
+					if time.Sleep(time.Minute); other.LookedAt() {
+						looks++
+					}
+				}
+				require.Zero(t, looks)
+				require.EqualValues(t, stages, bustest.RequireBalanced(t, b).Abandoned)
+			})
+		})
+	}
+}
