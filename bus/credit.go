@@ -32,6 +32,7 @@ type desk struct {
 	plain     []*account        // of publishes without a Producer, one a class
 	accounts  []*account        // all that have an entry in the ledger
 	lapsing   *timer.Item[task] // looks for leases that are over, or nil
+	watching  bool              // a look at those who have acquired credits is due, see holdersTimer
 	clamped   bool              // the window that was asked for is above the capacity
 	stretched bool              // the window is larger than usual for an Acquire that waits
 	keptUp    bool              // of a topic's part: its last copies went to fast subscribers only

@@ -129,6 +129,7 @@ func (a *account) holdLocked(n int) {
 	a.foldLocked()
 	a.stage.mu.desk.ledger.Hold(a.led, n)
 	a.stage.watchUnspentLocked()
+	a.stage.mu.desk.watchHoldersLocked()
 }
 
 // recallLocked gives back what others may have.

@@ -2,6 +2,7 @@ package bus
 
 import (
 	"cmp"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -146,6 +147,33 @@ func (s *Stage) lapseUnspentLocked(n int) {
 		}
 	}
 	s.releaseAsideLocked(n)
+}
+
+// holdersEvery is how often a stage looks whether a producer that has acquired credits was collected.
+const holdersEvery = time.Second
+
+// watchHoldersLocked has somebody do so, unless the end of the lease comes as soon.
+func (d *desk) watchHoldersLocked() {
+	if s := d.stage; !d.watching && s.mu.cfg.Credit.Lease > holdersEvery {
+		d.watching = true
+		s.bus.timers.push(s.bus.clock.Now()+int64(holdersEvery), (*holdersTimer)(d))
+	}
+}
+
+// holdersTimer makes these looks. A clean-up can wake nobody, see forgetProducer, and those
+// who wait already do not look again.
+type holdersTimer desk
+
+func (t *holdersTimer) fire(int64) {
+	d := (*desk)(t)
+	s := d.stage
+	s.mu.Lock()
+	d.watching = false
+	s.reapLanesLocked()
+	if s.mu.desk == d && slices.ContainsFunc(d.ahead, func(a *account) bool { return a.led.Held() > 0 }) {
+		d.watchHoldersLocked()
+	}
+	s.unlockAndStart()
 }
 
 // exclusiveLocked is how many credits a producer may keep beside those that it has acquired. These

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"runtime"
 	"sync"
 	"testing"
 	"time"
@@ -215,6 +216,32 @@ func TestTheRoomForCreditsInHandGrowsAtThePaceOfTheSlowestStage(t *testing.T) {
 				require.NoError(t, p.Acquire(t.Context(), 1))
 			}
 			require.InDelta(t, usual+100, p.Credits(), 20, delivery)
+		})
+	}
+}
+
+func TestWhoWaitsGetsTheCreditsOfACollectedProducer(t *testing.T) {
+	const window = 8
+	for i := range 4 {
+		c := bus.StageConfig{Full: bus.Credit, Credit: bus.CreditConfig{Window: window, Lease: 24 * time.Hour}}
+		c.Classes = [][]bus.Class{nil, {{Name: "high"}, {Name: "low"}}}[i/2] // no lanes
+		onShards(t, fmt.Sprint(i), 4*(i%2), func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "s", c, ack)
+			holder, waiter := s.Producer(), s.Producer()
+			defer waiter.Close()
+			require.NoError(t, holder.Acquire(t.Context(), window))
+			served := make(chan error, 1)
+			go func() { served <- waiter.Acquire(t.Context(), window) }()
+			time.Sleep(time.Minute)
+			require.Empty(t, served)
+			runtime.KeepAlive(holder)
+			for n := 0; n < 1000 && len(served) == 0; n++ { // its clean-up runs outside the bubble
+				runtime.GC()
+				time.Sleep(time.Second)
+			}
+			require.Len(t, served, 1, "it waits for the lease")
+			require.NoError(t, <-served)
+			checkCredit(t, s)
 		})
 	}
 }
