@@ -36,7 +36,8 @@ type Hooks struct {
 	// call that changed it returns. Shutdown waits for it until a second after its
 	// context has ended, and Close for a second. A pub/sub stage that has detached
 	// a subscriber goes on meanwhile, and so does a shard that could not be pinned.
-	// Keep it short where package tune makes the change: other requests, the kill switch included, wait for it.
+	// Keep it short where package tune makes the change: further changes of settings, or of holds, wait for it. The kill
+	// switch does not, but for a second for the call that tells of its own last change.
 	State func(StateInfo)
 }
 

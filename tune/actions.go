@@ -101,6 +101,23 @@ func holdTime(q *api.HoldRequest) (d time.Duration, keep bool, faults []api.Faul
 	return d, q.OnExpiry == keepIt, faults
 }
 
+// lockHolds takes the lock for a change of holds.
+func (a *API) lockHolds() (unlock func()) {
+	a.holding <- struct{}{}
+	a.mu.Lock()
+	return func() {
+		a.mu.Unlock()
+		<-a.holding
+	}
+}
+
+// unlocked frees the lock while f makes that change: the bus waits for its hooks, and the kill switch must not.
+func (a *API) unlocked(f func()) {
+	a.mu.Unlock()
+	defer a.mu.Lock()
+	f()
+}
+
 func (a *API) pause(c *call) (any, *api.Problem) {
 	q, on, label, p := a.heldBy(c)
 	if p != nil {
@@ -114,8 +131,7 @@ func (a *API) pause(c *call) (any, *api.Problem) {
 	if !keep {
 		h.For = d // the bus ends it, with or without this API
 	}
-	a.mu.Lock()
-	defer a.mu.Unlock()
+	defer a.lockHolds()()
 	a.expireLocked(false)
 	holds := on.Holds()
 	has := hasHold(holds, q.Actor) // the program may have lifted it
@@ -123,15 +139,14 @@ func (a *API) pause(c *call) (any, *api.Problem) {
 		return nil, problem(http.StatusConflict, api.Conflict, fmt.Sprintf("%d others hold it already; resume it for those who are gone", len(holds)))
 	}
 	action, since := "pause", a.clock.Now()
+	hold := a.bus.Pause
 	if s, ok := on.(*bus.Stage); ok {
-		action = "suspend"
-		s.Suspend(h)
-	} else {
-		a.bus.Pause(h)
+		action, hold = "suspend", s.Suspend
 	}
 	key := heldKey{label, q.Actor}
 	_, renewed := a.mu.held[key]
-	delete(a.mu.held, key)
+	delete(a.mu.held, key) // first, or it could be told to have run out meanwhile
+	a.unlocked(func() { hold(h) })
 	if d > 0 {
 		a.mu.held[key] = heldUntil{on, since + int64(min(d, maxHeld)), keep}
 	}
@@ -155,13 +170,18 @@ func (a *API) resume(c *call) (any, *api.Problem) {
 	if holder == "" {
 		holder = q.Actor
 	}
-	a.mu.Lock()
-	defer a.mu.Unlock()
+	defer a.lockHolds()()
 	a.expireLocked(false)
-	if !on.Resume(holder) {
+	key, lifted := heldKey{label, holder}, false
+	was, timed := a.mu.held[key]
+	delete(a.mu.held, key) // first, or it could be told to have run out meanwhile
+	if a.unlocked(func() { lifted = on.Resume(holder) }); !lifted {
+		if timed { // it may have done just that
+			a.mu.held[key] = was
+			a.armLocked(true)
+		}
 		return nil, problem(http.StatusConflict, api.Conflict, holdsNothing(holder, on.Holds()))
 	}
-	delete(a.mu.held, heldKey{label, holder})
 	e := api.Entry{Actor: q.Actor, Identity: c.id.name, Action: "resume", Resource: label, Reason: q.Reason}
 	if holder != q.Actor {
 		e.Reason += fmt.Sprintf(" (the hold of %q)", holder)

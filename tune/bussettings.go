@@ -2,8 +2,10 @@ package tune
 
 import (
 	"cmp"
+	"time"
 
 	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/internal/clock"
 	"github.com/sedabus/seda/shedder"
 )
 
@@ -53,9 +55,31 @@ func (b busSettings) tune(change func(*busConfig)) error {
 		}
 	}
 	if turns { // else it stays as somebody has set it while the bus waited
-		b.SetShedding(next.shedding == shedder.On)
+		b.setShedding(next.shedding == shedder.On)
 	}
 	return nil
+}
+
+// hookTimeout is how long the lock of the API is kept for the hooks that are told of the kill switch.
+const hookTimeout = time.Second
+
+// setShedding returns once the switch, which stands otherwise, is thrown. A hook that hangs
+// must not keep anybody from throwing it again.
+func (b busSettings) setShedding(on bool) {
+	told := make(chan struct{})
+	go func() { // ends with the hooks
+		defer close(told)
+		b.SetShedding(on)
+	}()
+	t := clock.NewTimer(hookTimeout)
+	defer t.Stop()
+	select {
+	case <-told:
+	case <-t.C:
+		if b.Shedding() != on { // it has not come to that yet
+			<-told
+		}
+	}
 }
 
 // alone is what change does to the configuration itself.

@@ -31,3 +31,12 @@ func (a *API) KeepLeases() {
 	defer a.mu.Unlock()
 	a.mu.closed = true
 }
+
+// Locked says whether somebody has the lock of writes.
+func (a *API) Locked() bool {
+	if !a.mu.TryLock() {
+		return true
+	}
+	a.mu.Unlock()
+	return false
+}

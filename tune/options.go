@@ -129,6 +129,8 @@ type API struct {
 	// turn is taken, before mu, by who changes settings for which the bus may wait until
 	// handlers return. One does at a time; mu is free while the bus waits.
 	turn chan struct{}
+	// holding is taken, before mu, by who makes or lifts a hold; mu is free while the bus tells its hooks.
+	holding chan struct{}
 
 	mu struct { // no request for statistics takes it
 		sync.Mutex
@@ -160,6 +162,7 @@ func New(b *bus.Bus, o Options) (*API, error) {
 	a.mu.writes = map[string]*rate.Limiter{}
 	a.mu.past = map[string]*answer{}
 	a.turn = make(chan struct{}, 1)
+	a.holding = make(chan struct{}, 1)
 	a.mu.log.ring = make([]api.Entry, 0, a.opt.History)
 	a.marks.of = map[string]*look{}
 	a.hub.init(a)

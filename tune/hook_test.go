@@ -1,0 +1,76 @@
+package tune_test
+
+import (
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/shedder"
+	"github.com/sedabus/seda/tune"
+)
+
+// withHangingHook runs f with a bus whose State hook does not return from that state before f has.
+func withHangingHook(t *testing.T, state string, f func(t *testing.T, b *bus.Bus, a *tune.API)) {
+	t.Helper()
+	for _, shards := range []int{0, 2} {
+		t.Run(fmt.Sprint(state, " on ", shards, " shards"), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				gate := make(chan struct{})
+				defer close(gate)
+				b, err := bus.New(bus.Config{Shards: shards, NewShedder: shedder.Default, Hooks: bus.Hooks{State: func(i bus.StateInfo) {
+					if i.State == state {
+						<-gate
+					}
+				}}})
+				require.NoError(t, err)
+				bustest.Stage(t, b, "parse", bus.StageConfig{}, nil)
+				require.NoError(t, b.Start())
+				t.Cleanup(func() { bustest.Drain(t, b) })
+				f(t, b, newAPI(t, b, tune.Options{}))
+			})
+		})
+	}
+}
+
+// throwKillSwitch does so once all else stands. A wait for the lock would stop the bubble's time instead of failing.
+func throwKillSwitch(t *testing.T, b *bus.Bus, a *tune.API) {
+	t.Helper()
+	synctest.Wait()
+	require.True(t, b.Shedding())
+	require.False(t, a.Locked(), "no request gets through")
+	require.Equal(t, 200, patchBus(a, `{"shedding":"off"}`, "").Code)
+	require.False(t, b.Shedding())
+	require.Equal(t, `"off"`, busSetting(t, a, "shedding"))
+}
+
+func TestTheKillSwitchDoesNotWaitForTheHookOfAHold(t *testing.T) {
+	for state, paths := range map[string][]string{
+		"paused": {"bus/pause"}, "suspended": {"stages/parse/suspend"}, "resumed": {"bus/pause", "bus/resume"},
+	} {
+		withHangingHook(t, state, func(t *testing.T, b *bus.Bus, a *tune.API) {
+			go func() {
+				for _, path := range paths {
+					do(a, "POST", "/v1/"+path, `{"actor":"ann","reason":"overload"}`)
+				}
+			}()
+			throwKillSwitch(t, b, a)
+		})
+	}
+}
+
+func TestTheKillSwitchDoesNotWaitForItsOwnHook(t *testing.T) {
+	for _, state := range []string{"shedding off", "shedding on"} {
+		withHangingHook(t, state, func(t *testing.T, b *bus.Bus, a *tune.API) {
+			answer := begin(a, `{"shedding":"off"}`, `,"lease":"30s"`)
+			time.Sleep(time.Minute)
+			require.Len(t, answer, 1)
+			require.Equal(t, 200, (<-answer).Code)
+			throwKillSwitch(t, b, a)
+		})
+	}
+}
