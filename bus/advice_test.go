@@ -3,6 +3,7 @@ package bus_test
 import (
 	"context"
 	"fmt"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -275,5 +276,42 @@ func TestAStageWithFewerCreditsThanHandlersDoesNotAskForMoreHandlers(t *testing.
 			}
 			require.ErrorContains(t, s.TryPublish(&bus.Envelope{}), c.want)
 		})
+	}
+}
+
+// A crawler's handlers find more work than they finish, however many there are.
+func TestAHandlerThatWaitsForItsOwnRoomIsNotToldToAddHandlers(t *testing.T) {
+	for policy, want := range map[bus.FullPolicy]string{bus.Block: "raise Capacity to all", bus.Credit: "set Credit.Window and Capacity to all"} {
+		for _, way := range []string{"itself", "ring", "AwaitRoom"} {
+			inBothModes(t, func(t *testing.T, b *bus.Bus) {
+				fetch := bustest.Stage(t, b, "fetch", bus.StageConfig{Full: policy, Capacity: 8, Concurrency: 1, HopTimeout: time.Second}, nil)
+				var via bus.Slip
+				var first sync.Once
+				var refusal error
+				crawl := func(ctx context.Context, _ *bus.Envelope) error {
+					first.Do(func() {
+						for range 20 {
+							_ = fetch.TryPublish(&bus.Envelope{Slip: via})
+							time.Sleep(20 * time.Millisecond) // a refusal is shared for 10
+						}
+						if way == "AwaitRoom" {
+							refusal = fetch.AwaitRoom(ctx)
+						} else {
+							refusal = fetch.Publish(ctx, &bus.Envelope{Slip: via})
+						}
+					})
+					return nil
+				}
+				if way == "ring" {
+					via = bus.Via("parse")
+					bustest.Stage(t, b, "parse", bus.StageConfig{Capacity: 2, Concurrency: 1, Blocking: true, HopTimeout: time.Hour}, crawl)
+					crawl = ack
+				}
+				require.NoError(t, fetch.Handle(crawl))
+				must(fetch.Call(t.Context(), &bus.Envelope{Slip: via}))
+				require.ErrorContains(t, refusal, want, way)
+				require.NotContains(t, refusal.Error(), "Concurrency", way)
+			})
+		}
 	}
 }

@@ -90,6 +90,7 @@ type RejectedError struct {
 
 	keyBusy    bool // it is not room that was missing, but the outcome of another publish of the idempotency key
 	dueTooLate bool // it was published for a time after its deadline
+	ownRoom    bool // the handler that has waited is one of those that have to make the room
 
 	remedy  remedy // of the stage that refused
 	jam     jam    // in which the work of Stage stands
@@ -165,7 +166,7 @@ func (e *RejectedError) describeReason(b *strings.Builder) {
 
 // describeFull says what has the places and what to do.
 func (e *RejectedError) describeFull(b *strings.Builder) {
-	if e.remedy == quickerSubscribers && e.delayed <= e.Depth/2 && (e.jam.next == "" || e.jam.subscriber) {
+	if e.remedy == quickerSubscribers && !e.ownRoom && e.delayed <= e.Depth/2 && (e.jam.next == "" || e.jam.subscriber) {
 		fmt.Fprintf(b, ": %d of %d places are taken by its queue and by copies that wait for a slow subscriber, full policy %s; "+
 			"see StageStats.Lagging and the subscribers, raise Capacity, or publish less", e.Depth, e.Capacity, e.Policy)
 		return
@@ -189,6 +190,10 @@ func (e *RejectedError) describeStoppage(b *strings.Builder) bool {
 		b.WriteString("; it is suspended, see Stage.Holds and Resume")
 	case e.remedy == anyHandler:
 		b.WriteString("; it has no handler, see Handle")
+	case e.ownRoom && e.Policy == Credit:
+		b.WriteString("; the handler waits for room that its own stage has to make: set Credit.Window and Capacity to all that may have to wait")
+	case e.ownRoom:
+		b.WriteString("; the handler waits for room that its own stage has to make: raise Capacity to all that may have to wait")
 	case e.jam.next != "":
 		fmt.Fprintf(b, "; its work waits for room in stage %q", e.jam.next)
 		if e.jam.head != e.jam.next {

@@ -229,10 +229,10 @@ func (s *Stage) waitInLine(ctx context.Context, w *waiter) error {
 	if !timedOut {
 		return s.refuse(why, cause)
 	}
-	return s.overdue.of(s.refuse(why, nil), func(e RejectedError) RejectedError {
+	return waitedBy(handler, s.overdue.of(s.refuse(why, nil), func(e RejectedError) RejectedError {
 		e.hopTimeout = hopTimeout
 		return e
-	})
+	}))
 }
 
 // await waits until w is served, or gives up.

@@ -80,3 +80,15 @@ func (s *Stage) jam() jam {
 	}
 	return jam{next: passed[1], head: head.name, remedy: head.remedy(), subscriber: subscriber}
 }
+
+// waitedBy returns the refusal for a handler, which may be nil, that has waited for room in vain.
+// If its own stage has to make that room, more handlers there would only wait as well.
+func waitedBy(handler *executor, err error) error {
+	e, ok := err.(*RejectedError) //nolint:errorlint // the bus's own, never wrapped
+	if !ok || handler == nil || e.hopTimeout == 0 || handler.stage.name != cmp.Or(e.jam.head, e.Stage) {
+		return err
+	}
+	own := *e // e is shared
+	own.ownRoom = true
+	return &own
+}

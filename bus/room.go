@@ -40,7 +40,7 @@ func (s *Stage) AwaitRoom(ctx context.Context) error {
 		if why, over := s.roomAnswerLocked(ctx, inside, late); over {
 			s.leaveRoomLineLocked(r)
 			s.unlockAndStart()
-			return s.roomError(why, hopTimeout)
+			return s.roomError(ctx, why, hopTimeout)
 		}
 		if r == nil {
 			r = s.joinRoomLineLocked()
@@ -156,7 +156,7 @@ func (s *Stage) roomAnswerLocked(ctx context.Context, inside, late bool) (why re
 }
 
 // roomError is what AwaitRoom returns. It is not counted: nothing was published.
-func (s *Stage) roomError(why reason.Reason, hopTimeout time.Duration) error {
+func (s *Stage) roomError(ctx context.Context, why reason.Reason, hopTimeout time.Duration) error {
 	if why == reason.None {
 		return nil
 	}
@@ -164,7 +164,8 @@ func (s *Stage) roomError(why reason.Reason, hopTimeout time.Duration) error {
 	if why == reason.Full || why == reason.NoCredit {
 		e.hopTimeout = hopTimeout
 	}
-	return e
+	_, handler := s.bus.whoWaits(ctx)
+	return waitedBy(handler, e)
 }
 
 // roomOrEndLocked says whether who waits for room has to look again.
