@@ -91,6 +91,7 @@ type RejectedError struct {
 	keyBusy    bool // it is not room that was missing, but the outcome of another publish of the idempotency key
 	dueTooLate bool // it was published for a time after its deadline
 	ownRoom    bool // the handler that has waited is one of those that have to make the room
+	redrive    bool // a redrive has found the window of credits used up; Limit and Value are as for no_credit
 
 	remedy  remedy // of the stage that refused
 	jam     jam    // in which the work of Stage stands
@@ -110,6 +111,9 @@ func (e *RejectedError) Error() string {
 		b.WriteString(": another publish of its idempotency key is under way, and may still be refused; try again")
 	case e.dueTooLate:
 		b.WriteString(": its deadline is before the time that it is published for; set a later one")
+	case e.redrive:
+		fmt.Fprintf(&b, ": %.0f of the window of %.0f credits are out; a redrive does not wait for them: "+
+			"redrive the rest later, see Stage.ReadCredit", e.Value, e.Limit)
 	case e.wanted > 0:
 		fmt.Fprintf(&b, ": it can no longer grant the %d credits that were waited for: its window is too small now, "+
 			"or it has another full policy; see Stage.ReadCredit", e.wanted)

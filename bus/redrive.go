@@ -142,7 +142,7 @@ func (ls *Letters) redriveOne(l *Letter, o *RedriveOptions, delay time.Duration)
 		return s.refusal(why, nil)
 	}
 	if delay > 0 && s.fullOfPostponed() {
-		return s.refusal(reason.Full, nil)
+		return s.noRoomForRedrive()
 	}
 	st := ls.begin(l)
 	if st == nil {
@@ -167,6 +167,22 @@ func (s *Stage) fullOfPostponed() bool {
 	return int(whole.postponed.Load()) >= places-places/8
 }
 
+// noRoomForRedrive is the refusal as full. Where the window of credits is the bound and
+// not the capacity, it says so.
+func (s *Stage) noRoomForRedrive() error {
+	c := cmp.Or(s.whole, s).info.Load()
+	if c.Full != Credit {
+		return s.refusal(reason.Full, nil)
+	}
+	e := s.describe(reason.NoCredit)
+	postponed := c.Credit.Window == 0 && s.fullOfPostponed() // an adaptive window makes way for these
+	if postponed || int(e.Limit) >= e.Capacity || e.remedy == noHold || e.remedy == anyHandler {
+		return s.refusal(reason.Full, nil)
+	}
+	e.Reason, e.redrive = reason.Full, true
+	return e
+}
+
 func applyIdentity(e *Envelope, id RedriveIdentity) {
 	if id != KeepID {
 		e.id = 0
@@ -187,7 +203,7 @@ func (s *Stage) enterRedrive(e *Envelope, delay time.Duration) error {
 		if closed {
 			return s.refusal(reason.Closed, nil)
 		}
-		return s.refusal(reason.Full, nil)
+		return s.noRoomForRedrive()
 	}
 	defer s.bus.settled() // a shutdown waits for the journal's answer
 	e.forgetDeliveries(flagRedriven)

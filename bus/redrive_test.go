@@ -513,3 +513,26 @@ func TestRedrivesForLaterRaiseTheMarkOfTheDepth(t *testing.T) {
 		require.Equal(t, n, st.MaxDepth)
 	})
 }
+
+// The stage is nearly empty: it is the window that takes no more.
+func TestARedriveThatFindsNoCreditDoesNotBlameTheCapacity(t *testing.T) {
+	for _, c := range []struct {
+		window int
+		delay  time.Duration
+	}{{0, 0}, {8, 0}, {8, time.Second}} {
+		inBothModes(t, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "s", bus.StageConfig{Full: bus.Credit, Blocking: true, Credit: bus.CreditConfig{Window: c.window}}, nil)
+			for range 100 {
+				require.NoError(t, s.Publish(t.Context(), &bus.Envelope{})) // a letter for want of a handler
+			}
+			synctest.Wait()
+			gate := bustest.NewGate()
+			defer gate.Open()
+			require.NoError(t, s.Handle(gate.Handler(nil)))
+			rep := must(b.Letters().Redrive(t.Context(), bus.RedriveOptions{Delay: c.delay}))
+			require.ErrorIs(t, rep.Err, bus.ErrFull)
+			require.ErrorContains(t, rep.Err, "credits are out; a redrive does not wait")
+			require.NotContains(t, rep.Err.Error(), "Capacity")
+		})
+	}
+}
