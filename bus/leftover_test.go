@@ -76,3 +76,20 @@ func leaveSomething(t *testing.T, b *bus.Bus, where string) *bus.Stage {
 		return bustest.Stage(t, b, "s", holds, nil)
 	}
 }
+
+// Copies are not in the account that the summary begins with, so its figures would not add up.
+func TestTheSummaryOfAShutdownSaysWhatOfTheAbandonedAreCopies(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		topic := must(b.Stage("out", bus.StageConfig{Delivery: bus.PubSub}))
+		sink := must(topic.Subscribe("sink", bus.StageConfig{Pull: true}, bus.LagWait, nil))
+		for range 3 {
+			require.NoError(t, topic.TryPublish(&bus.Envelope{}))
+		}
+		require.NoError(t, sink.TryPublish(&bus.Envelope{}))
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		r, err := b.Shutdown(ctx)
+		require.ErrorIs(t, err, bus.ErrNotDrained)
+		require.Contains(t, r.String(), "abandoned 4 + pending 0\n"+`left: 3 abandoned in stage "out", 4 abandoned in stage "out.sink" (copies among them: 3)`)
+	})
+}

@@ -74,7 +74,11 @@ func (r Report) left() string {
 	var parts []string
 	for i := range r.Stats.Stages {
 		if s := &r.Stats.Stages[i]; s.Abandoned > 0 {
-			parts = append(parts, fmt.Sprintf("%d abandoned in stage %q", s.Abandoned, s.Name))
+			part := fmt.Sprintf("%d abandoned in stage %q", s.Abandoned, s.Name)
+			if n := s.Copies.Abandoned; n > 0 { // the account has their publishes only
+				part += fmt.Sprintf(" (copies among them: %d)", n)
+			}
+			parts = append(parts, part)
 		}
 	}
 	if n := len(r.Stuck); n > 0 {
