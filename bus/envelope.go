@@ -157,6 +157,9 @@ func (e *Envelope) Redelivered() bool {
 // zero time removes the deadline. Call it before publishing; in a handler it
 // counts from the next hop on. The time that is left does not change when the
 // wall clock is set afterwards.
+//
+// A retry, or a [RetryAfter], that would be due after it is dropped at once, and leaves
+// no dead letter. A last attempt that fails makes one, also if the deadline has ended it.
 func (e *Envelope) SetDeadline(t time.Time) {
 	e.checkValid()
 	switch sec := t.Unix(); {

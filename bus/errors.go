@@ -338,6 +338,7 @@ func (o *outcome) Is(target error) bool { return o.kind == outWrongType && targe
 // again after d, without calling it a failure: it does not count against
 // MaxAttempts, only against the policy's MaxElapsed. A negative d counts as 0;
 // one of more than 73 years makes a dead letter with the reason retry_time.
+// If d ends after the envelope's deadline, it is dropped as expired at once.
 func RetryAfter(d time.Duration) error { return &outcome{kind: outRetry, delay: max(0, d)} }
 
 // RetryNow is RetryAfter(0): the envelope comes back before anything else.

@@ -58,7 +58,7 @@ type RedriveReport struct {
 // room. Options out of their bounds are ErrInvalid and redrive nothing; if ctx
 // ends, its error comes with the report of what was done until then.
 //
-// A redriven envelope has no deadline any more. Neither a Pause nor a DedupWindow keeps it out.
+// A redriven envelope has no deadline and no OnDone any more. Neither a Pause nor a DedupWindow keeps it out.
 // It has left the store although it is not due yet: a Shutdown that cannot wait for it abandons it.
 func (ls *Letters) Redrive(ctx context.Context, o RedriveOptions) (RedriveReport, error) {
 	if err := o.validate(); err != nil {

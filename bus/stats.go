@@ -13,7 +13,9 @@ import (
 
 // Stats is a reading of the bus's account and its stages. Counters never go
 // down. A reading takes one stage after the other, so that it balances exactly
-// when nothing is moving.
+// when nothing is moving. Work that moves can be missed: Pending may be 0, even in a
+// reading that balances, while handlers still publish more. To wait until all is
+// done, see the example of [Bus.Shutdown] that crawls.
 type Stats struct {
 	// At does not jump when the wall clock is set, so that rates can be computed from two readings wherever they were sent.
 	At   time.Time
