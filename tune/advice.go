@@ -122,13 +122,23 @@ func (a *API) heldUp(s *bus.StageStats) (text string) {
 	return text
 }
 
-// fewCredits is what advice says of a stage that has no credit for a further handler: what is in one holds its own.
-func fewCredits(s *bus.StageStats, window int) string {
-	setting, most := "capacity", s.Capacity
+// creditBound names the setting that leaves a stage no credit for a further handler, if there is one,
+// and how many it lets run: what is in a handler holds its own.
+func creditBound(s *bus.StageStats, window int) (setting string, most int) {
+	setting, most = "capacity", s.Capacity
 	if window != 0 && window < most {
 		setting, most = "window", max(0, window)
 	}
 	if s.Full != bus.Credit || most > s.Concurrency || notByConcurrency(s.Delivery, s.Order, s.Pull) != "" {
+		return "", 0
+	}
+	return setting, most
+}
+
+// fewCredits is what advice says of such a stage, also while it has little to do.
+func fewCredits(s *bus.StageStats, window int) string {
+	setting, most := creditBound(s, window)
+	if setting == "" {
 		return ""
 	}
 	return fmt.Sprintf("; each call holds a credit, so that its %s lets no more than %d run and more handlers do not help", setting, most)
@@ -147,6 +157,8 @@ func (a *API) waitsFor(s *bus.StageStats) string {
 		return api.WaitsForSubscribers
 	case a.congested(s.Name):
 		return api.WaitsForDependency
+	case a.lacksCredits(s):
+		return api.WaitsForCredits
 	case !topic && s.InFlight >= s.Concurrency:
 		return ""
 	case s.Parked > 0:
@@ -167,6 +179,16 @@ func (a *API) waitsFor(s *bus.StageStats) string {
 func (a *API) congested(stage string) bool {
 	s, ok := a.bus.Lookup(stage)
 	return ok && s.ShedderState().Window > 0 && s.Shedder().Sheds()
+}
+
+// lacksCredits says that all credits of the stage are in its handlers.
+func (a *API) lacksCredits(s *bus.StageStats) bool {
+	at, ok := a.bus.Lookup(s.Name)
+	if !ok || s.Full != bus.Credit {
+		return false
+	}
+	setting, most := creditBound(s, at.Config().Credit.Window)
+	return setting != "" && s.InFlight >= max(1, most)
 }
 
 // lacksKeys says of work that waits beside a free handler that its keys are taken. With no more

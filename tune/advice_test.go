@@ -267,3 +267,35 @@ func TestAdviceSaysThatCreditsKeepHandlersIdle(t *testing.T) {
 		require.NotContains(t, why("blocks"), "credit")
 	})
 }
+
+func TestAStageSaysThatItsCreditsAreAllInHandlers(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+			gate := bustest.NewGate()
+			fill := map[*bus.Stage]int{}
+			for name, c := range map[string]struct{ capacity, window, published int }{
+				"capacity": {4, 0, 4}, "window": {100, 4, 4}, "even": {100, 8, 8}, "spare": {100, 4, 3}, "enough": {100, 12, 12},
+			} {
+				fill[bustest.Stage(t, b, name, bus.StageConfig{
+					Full: bus.Credit, Concurrency: 8, Blocking: true, Capacity: c.capacity, Credit: bus.CreditConfig{Window: c.window},
+				}, gate.Handler(nil))] = c.published
+			}
+			bustest.Start(t, b)
+			a := newAPI(t, b, tune.Options{})
+			defer a.Close()
+			for s, n := range fill {
+				for range n {
+					require.NoError(t, s.Publish(t.Context(), &bus.Envelope{}))
+				}
+			}
+			time.Sleep(time.Second)
+			got := map[string]string{}
+			for _, s := range fetch[api.Stages](t, a, "/v1/stages").Stages {
+				got[s.Name] = s.WaitsFor
+			}
+			require.Equal(t, map[string]string{"capacity": "credits", "window": "credits", "even": "credits", "spare": "", "enough": ""}, got)
+			gate.Open()
+			bustest.Drain(t, b)
+		})
+	}
+}

@@ -449,3 +449,13 @@ func TestControlsTakeWhatTheHandMeans(t *testing.T) {
 		require.Equal(t, c[1], evaluate[string](p, `document.querySelector("#stages-capacity").value`), "each key moves the slider")
 	}
 }
+
+func TestAStageThatLacksCreditsIsNotOfferedMoreHandlers(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	store := bustest.Stage(t, s.bus, "store", bus.StageConfig{Full: bus.Credit, Concurrency: 8, Credit: bus.CreditConfig{Window: 1}}, s.gate.Handler(nil))
+	require.NoError(t, store.Publish(t.Context(), &bus.Envelope{}))
+	p := openPage(t, serveUI(t, s.bus, tune.Options{Open: true})+"#/stages/store")
+	p.waitFor(".advice")
+	require.Contains(t, evaluate[string](p, `document.querySelector(".advice").innerText`), "each call holds a credit")
+}

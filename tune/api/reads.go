@@ -26,7 +26,7 @@ type Stage struct {
 	Pull        bool              `json:"pull,omitempty"`      // consumers take its work; it has no handlers
 	InOrder     bool              `json:"in_order,omitempty"`  // it does one at a time, whatever the setting concurrency
 	Topic       bool              `json:"topic,omitempty"`     // it makes copies for subscribers and has no handlers
-	WaitsFor    string            `json:"waits_for,omitempty"` // what holds its work up now, if no want of handlers: resume, subscribers, next_stage, max_handlers, consumers, keys or dependency
+	WaitsFor    string            `json:"waits_for,omitempty"` // what holds its work up now, if no want of handlers: resume, subscribers, next_stage, max_handlers, consumers, keys, credits or dependency
 	Full        string            `json:"full"`
 	Depth       int               `json:"depth"`
 	InFlight    int               `json:"in_flight"`
@@ -61,6 +61,7 @@ const (
 	WaitsForMaxHandlers = "max_handlers" // the limit of the bus is reached
 	WaitsForConsumers   = "consumers"    // of a pull stage: they ask for less than they may hold
 	WaitsForKeys        = "keys"         // those of what waits are being handled, or retried
+	WaitsForCredits     = "credits"      // each call holds one, and its capacity or fixed window has none for a further call
 	WaitsForDependency  = "dependency"   // handlers miss deadlines, and the shedder lets fewer run: the rule congested
 )
 

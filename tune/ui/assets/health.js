@@ -37,6 +37,7 @@ export function judge(s, r, point, held = []) {
   if (s.waiters) note('warn', `${plural(s.waiters, 'publisher')} ${s.waiters === 1 ? 'waits' : 'wait'} for room.`, s.waiters);
   if (!sum && s.depth >= 0.8 * s.capacity && s.capacity > 1) note('warn', `The queue is ${share(Math.min(1, s.depth / s.capacity))} full.`, 1);
   if (s.waits_for === 'max_handlers' && notes.length) note('warn', 'The limit of the bus on handlers holds it back.', 2);
+  if (s.waits_for === 'credits' && notes.length) note('warn', `Its credits let no more than ${plural(s.in_flight, 'call')} run at once.`, 2);
   if (s.waits_for === 'dependency') note('warn', 'Its handlers are held up by something that they use, such as a database.', 2);
   if (s.parked) note('warn', `${plural(s.parked, 'envelope')} done here, without room at the next stage.`, 1);
   if (theirs.length) note('warn', toldNo(theirs), 0);
@@ -105,7 +106,7 @@ export function overall(model) {
     s, r: rates.get(s.name), health: judge(s, rates.get(s.name), latest[s.name], held.filter((h) => h.stage === s.name)),
   }));
   for (const x of stages) {
-    if (!(x.health.refuses > 0)) continue;
+    if (!(x.health.refuses > 0) || x.s.waits_for === 'credits') continue; // its notes say why
     if (x.health.busy < tight) x.cause = bottleneck(x.s.name, model.graph, stages);
     else x.health.notes.splice(1, 0, { level: 'warn', text: `It is the bottleneck: ${workersOf(x.s, x.health.busy)}.`, weight: 0 });
     const at = x.cause && stages.find((y) => y.s.name === x.cause);

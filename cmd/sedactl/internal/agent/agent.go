@@ -76,6 +76,7 @@ type keeper struct {
 	renewed time.Time      // when
 	known   uint64         // the latest entry of the history that was looked at
 	behind  bool           // the history was not to be had when it was asked for last
+	credits int            // the number of credits that was told of as a bound
 
 	unread, unwritten string // troubles that were told of and last
 }
@@ -169,9 +170,10 @@ func (k *keeper) write(ctx context.Context, resource string, to int, why string)
 }
 
 // credited ends a raise at the number of the stage's credits: each call holds one, so that further handlers never run.
+// It tells of that bound once.
 func (k *keeper) credited(ctx context.Context, d *api.StageDetail, to int) int {
 	least := max(d.Stage.Concurrency, int(k.core.policy.Min))
-	if d.Stage.Full != "credit" || to <= least {
+	if d.Stage.Full != "credit" || to <= least && d.Stage.WaitsFor != api.WaitsForCredits {
 		return to
 	}
 	most := d.Stage.Capacity
@@ -181,7 +183,11 @@ func (k *keeper) credited(ctx context.Context, d *api.StageDetail, to int) int {
 			most = min(most, window)
 		}
 	}
-	return max(least, min(to, most))
+	if to > most && most > 0 && most != k.credits {
+		k.credits = most
+		k.tell(0, 0, fmt.Sprintf("each call holds a credit, so that its capacity or window lets no more than %d run: more handlers would not help", most))
+	}
+	return min(to, max(least, most))
 }
 
 // within keeps a decision inside what the program allows.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -255,6 +256,12 @@ func TestNoMoreHandlersAreAddedThanThereAreCredits(t *testing.T) {
 			a.Policy.Stages = map[string]Stage{"credited": a.Policy.Stages["work"]}
 			p.run(a, time.Minute, constant(30))
 			assert.Equal(t, c.want, slices.Max(append(p.changes(), 2)), "%+v", p.events)
+			told := slices.DeleteFunc(slices.Clone(p.events), func(e Event) bool { return !strings.Contains(e.Text, "credit") })
+			if name == "enough" {
+				assert.Empty(t, told)
+			} else if assert.Len(t, told, 1, "once") {
+				assert.Contains(t, told[0].Text, "no more than 6 run")
+			}
 		})
 	}
 }

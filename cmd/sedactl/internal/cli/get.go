@@ -177,9 +177,8 @@ func troubleLines(s *api.Stage) (lines []table.Line) {
 	}
 	say(s.Stuck > 0, "%d of its handlers are over their time limit and not back; sedactl inflight %s lists them", s.Stuck, s.Name)
 	say(s.Parked > 0, "%s done here have no room in the next stage (parked); sedactl advice shows which stage is too busy", table.Count(s.Parked))
-	say(s.WaitsFor == api.WaitsForMaxHandlers, "it would start more, but for max_handlers of the bus")
-	say(s.WaitsFor == api.WaitsForSubscribers, "it waits for a subscriber that is full; sedactl advice shows which is too busy")
-	say(s.WaitsFor == api.WaitsForDependency, "its handlers are held up by something that they use, so the shedder lets fewer run")
+	why := reading.HeldUp(s)
+	say(why != "", "%s", why)
 	say(s.Waiters > 0, "%s publishers wait for room", table.Count(s.Waiters))
 	oldest, err := time.ParseDuration(s.OldestWait)
 	say(err == nil && oldest >= longWait, "the oldest has waited for %s", table.Duration(oldest))

@@ -50,6 +50,21 @@ func Load(at time.Time, s *api.Stage) offered.Mark {
 	return m
 }
 
+// HeldUp says what keeps a stage from starting more, where its figures do not show that; else "".
+func HeldUp(s *api.Stage) string {
+	switch s.WaitsFor {
+	case api.WaitsForMaxHandlers:
+		return "it would start more, but for max_handlers of the bus"
+	case api.WaitsForSubscribers:
+		return "it waits for a subscriber that is full; sedactl advice shows which is too busy"
+	case api.WaitsForDependency:
+		return "its handlers are held up by something that they use, so the shedder lets fewer run"
+	case api.WaitsForCredits:
+		return "all credits are in handlers; its capacity or window lets no more run"
+	}
+	return ""
+}
+
 // Unsteered says why the setting concurrency does nothing for a stage; "" if it does.
 func Unsteered(s *api.Stage) string {
 	switch {

@@ -30,6 +30,7 @@ type Row struct {
 	Letters                uint64
 	Suspended, topic, pull bool
 	unsteered              string // why its concurrency does nothing
+	heldUp                 string // why more of it does nothing now
 }
 
 // Verb is what the user wants done.
@@ -145,7 +146,7 @@ func rowOf(s, old *api.Stage, since time.Duration) Row {
 		Done: rate(s.Delivered, old.Delivered),
 		Lost: rate(refused+reading.Total(s.Dropped), reading.Total(old.Refused)+reading.Total(old.Dropped)),
 		Wait: meanSince(&s.Wait, &old.Wait), Service: meanSince(&s.Service, &old.Service),
-		Letters: s.Lettered, Suspended: s.Suspended, topic: s.Topic, pull: s.Pull, unsteered: reading.Unsteered(s),
+		Letters: s.Lettered, Suspended: s.Suspended, topic: s.Topic, pull: s.Pull, unsteered: reading.Unsteered(s), heldUp: reading.HeldUp(s),
 	}
 }
 

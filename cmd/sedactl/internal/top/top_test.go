@@ -204,3 +204,14 @@ func TestAProgramThatWasStartedAnew(t *testing.T) {
 	assert.Zero(t, m.rows[0].In)
 	assert.Zero(t, m.rows[0].Wait)
 }
+
+// The keys + and c change the concurrency of that stage.
+func TestTheSelectedStageSaysWhyMoreHandlersDoNotHelp(t *testing.T) {
+	t.Parallel()
+	m, s := &Model{}, at(1)
+	s.Stages[1].WaitsFor = "credits"
+	m.Reading(s)
+	assert.NotContains(t, text(m, 24), "credits")
+	keys(m, "j")
+	assert.Contains(t, text(m, 24), "\nwork: all credits are in handlers")
+}

@@ -59,7 +59,17 @@ func (m *Model) View(height int) []table.Line {
 		lines = append(lines, grid[0])
 		lines = append(lines, grid[1+from:min(len(grid), 1+from+room)]...)
 	}
-	return append(lines, table.Line{}, m.foot())
+	return append(lines, m.hint(), m.foot())
+}
+
+// hint says what holds the selected stage up, before somebody gives it more handlers.
+func (m *Model) hint() table.Line {
+	for i := range m.rows {
+		if r := &m.rows[i]; r.Name == m.selected && r.heldUp != "" {
+			return table.Line{{Text: table.Clean(r.Name + ": " + r.heldUp), Style: table.Yellow}}
+		}
+	}
+	return table.Line{}
 }
 
 // head is two lines: the bus, and below it what is wrong with it or with the
