@@ -99,7 +99,7 @@ func (a *API) wireStage(s *bus.StageStats) api.Stage {
 		Accepted: s.Accepted, Entered: s.Entered, Hopped: s.Hopped, Completed: s.Completed, Lettered: s.DeadLettered,
 		Abandoned: s.Abandoned, Dropped: byReason(&s.Dropped), Refused: byReason(&s.Refused),
 		Delivered: s.Delivered, Nacked: s.Nacked, Retried: s.Retried,
-		OldestWait: s.OldestWaiting.String(), Wait: wireTiming(&s.Wait), Service: wireTiming(&s.Service),
+		OldestWait: s.OldestWaiting.String(), OldestCall: s.OldestInFlight.String(), Wait: wireTiming(&s.Wait), Service: wireTiming(&s.Service),
 	}
 	if a.bus.Shards() > 0 { // the key itself is data of envelopes, and stays away from here
 		out.Heat = &api.Heat{Shard: s.HotShard, ShardShare: s.HotShardShare, KeyShare: s.HotKeyShare}

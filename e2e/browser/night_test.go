@@ -152,6 +152,9 @@ func TestUndoGoesBackToWhatWasReplaced(t *testing.T) {
 func TestAStageThatStandsStillIsNotHealthy(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
+	go s.gate.Pass(1)
+	_, err := s.pay.Call(t.Context(), &bus.Envelope{}) // so that it is known how long one takes
+	require.NoError(t, err)
 	s.publish(t, 3, "order")
 	pulled, err := s.bus.Stage("pulled", bus.StageConfig{Pull: true})
 	require.NoError(t, err)
@@ -168,6 +171,31 @@ func TestAStageThatStandsStillIsNotHealthy(t *testing.T) {
 	require.NoError(t, l.Ack())
 	s.gate.Open()
 	p.shows("Healthy")
+}
+
+// Such times cannot be waited for, so that the page judges readings that are made up.
+func TestASlowCallIsNoStandstill(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	s.publish(t, 3, "order")
+	p := openPage(t, serveUI(t, s.bus, tune.Options{Open: true}))
+	p.do(chromedp.Evaluate[chromedp.Void](`void import("./health.js").then((m) => { window.judge = m.judge; })`))
+	p.until("window.judge")
+	const first, known = `service: { count: 0, mean: "0s" }`, `service: { count: 9, mean: "30s" }`
+	for name, c := range map[string]struct {
+		reading string
+		still   bool
+	}{
+		"the first call":              {first + `, in_flight: 1, oldest_in_flight: "4m", oldest_waiting: "4m"`, false},
+		"a first call that hangs":     {first + `, in_flight: 1, oldest_in_flight: "6m", oldest_waiting: "6m"`, true},
+		"no call at all":              {first + `, in_flight: 0, oldest_waiting: "11s"`, true},
+		"a call after a suspension":   {known + `, in_flight: 1, oldest_in_flight: "20s", oldest_waiting: "10m"`, false},
+		"a call that hangs":           {known + `, in_flight: 1, oldest_in_flight: "100s", oldest_waiting: "100s"`, true},
+		"a topic with a slow partner": {first + `, in_flight: 1, topic: true, waits_for: "subscribers", oldest_waiting: "1m"`, false},
+	} {
+		assert.Equal(t, c.still, evaluate[bool](p, `judge({ `+c.reading+` }, { quiet: 600, refused: [], dropped: [] }).still`), name)
+	}
+	p.shows("The first call of pay has run for")
 }
 
 // A renewal makes no event.

@@ -48,6 +48,7 @@ type Stage struct {
 	Retried     uint64            `json:"retried"`
 	OldestWait  string            `json:"oldest_waiting"`
 	Running     float64           `json:"in_flight_seconds,omitempty"` // sum of the ages of the calls under way, which service does not have yet
+	OldestCall  string            `json:"oldest_in_flight,omitempty"`  // the age of the oldest call or delivery under way
 	Wait        Timing            `json:"wait"`
 	Service     Timing            `json:"service"`
 	Heat        *Heat             `json:"heat,omitempty"` // only if the bus has shards

@@ -55,11 +55,24 @@ export function untroubled({ now, rates }) {
   if (!refused.length && !n) return 'Nothing is refused, nothing fails, nobody waits.';
   const oldest = Math.max(0, ...now.stages.map((s) => seconds(s.oldest_waiting)));
   const waiting = n ? ` ${plural(n, 'envelope')} ${n === 1 ? 'waits' : 'wait'}${oldest >= 1 ? `, one for ${time(oldest)}` : ''}.` : '';
-  return (refused.length ? toldNo(refused) : 'Nothing is refused and nothing fails.') + waiting;
+  const first = now.stages.find((s) => s.depth && inFirstCall(s) && seconds(s.oldest_in_flight) >= 1); // it may be slow, or hang
+  const unknown = first ? ` The first call of ${first.name} has run for ${time(first.oldest_in_flight)}.` : '';
+  return (refused.length ? toldNo(refused) : 'Nothing is refused and nothing fails.') + waiting + unknown;
 }
 
+const patience = 300; // seconds for a first call, as in the alert SedaStageStandsStill
+
 // standsStill says that work waits and none was started for ten seconds, or three calls if these take longer.
-const standsStill = (s, r) => !s.suspended && Math.min(r.quiet, seconds(s.oldest_waiting)) >= Math.max(10, 3 * seconds(s.service.mean));
+// How long they take nobody knows before one has ended. For a topic its full subscriber speaks.
+function standsStill(s, r) {
+  if (s.suspended || s.waits_for === 'subscribers') return false;
+  const call = seconds(s.oldest_in_flight) || Infinity; // work may have waited long before it, as in a suspension
+  const stood = Math.min(r.quiet, seconds(s.oldest_waiting), call);
+  if (inFirstCall(s)) return stood >= 10 && call >= patience;
+  return stood >= Math.max(10, 3 * seconds(s.service.mean));
+}
+
+const inFirstCall = (s) => !s.service.count && seconds(s.oldest_in_flight) > 0;
 
 function whoHolds(s) {
   if (s.parked) return '';
