@@ -35,7 +35,7 @@ export function Chart({ label, points, series, unit = '', height = 90, beside })
       scales: { y: { range: (u, lo, hi) => [0, Math.max(hi * 1.1, unit === 's' ? 1e-3 : 1)] } },
       axes: [
         { ...axis, size: 22, gap: 4, space: 70, incrs: [60, 120, 300], values: '{HH}:{mm}', grid: { show: false } },
-        { ...axis, size: 52, gap: 4, space: 28, values: (u, all) => all.map((v) => (unit === 's' ? time(v) : count(v))) },
+        { ...axis, size: 52, gap: 4, space: 24, values: (u, all) => all.map((v) => (unit === 's' ? time(v) : count(v))) },
       ],
       series: [{}, ...series.map((s) => ({ label: s.name, stroke: css(s.colour), fill: s.fill ? css(s.colour) + '33' : undefined, width: 1.5, points: { show: false } }))],
       hooks: { setCursor: [(u) => mark(u.cursor.idx)] },

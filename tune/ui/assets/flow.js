@@ -118,8 +118,12 @@ export function Flow({ stages: all, picked }) {
 
 const short = (text, n) => (text.length > n ? text.slice(0, n - 1) + '…' : text);
 
+// fitted narrows a line that would reach out of its box.
+const fitted = (text, room) => (text.length * 6.5 > room ? { textLength: room, lengthAdjust: 'spacingAndGlyphs' } : {});
+
 function Node({ x: { s, r, health }, at, outside, picked }) {
   if (!at) return null;
+  const last = s.suspended ? 'suspended' : r.refusedSum > 0 ? `refuses ${perSecond(r.refusedSum)}` : `${perSecond(r.out)} out`;
   const fill = s.capacity > 0 ? Math.min(1, s.depth / s.capacity) : 0;
   return html`<a href=${linkTo(s.name)} tabindex="-1" class=${'node ' + health.level + (picked ? ' picked' : '')}>
     ${outside !== undefined && html`<g class=${'from' + (outside > 0 ? ' live' : '')}>
@@ -132,6 +136,6 @@ function Node({ x: { s, r, health }, at, outside, picked }) {
     ${fill > 0 && html`<rect class=${'fill' + (fill >= 0.8 ? ' high' : '')} x=${at.x + 10} y=${at.y + 26} width=${Math.max(3, fill * (at.w - 20))} height="4" rx="2" />`}
     <text x=${at.x + 10} y=${at.y + 42}>${count(s.depth)} waiting</text>
     <text x=${at.x + 10} y=${at.y + 54}>${count(s.in_flight)} ${isTopic(s.name) ? 'under way' : s.pull ? 'pulled' : `of ${count(s.concurrency)} busy`}</text>
-    <text x=${at.x + 10} y=${at.y + 66} class=${r.refusedSum > 0 ? 'no' : ''}>${s.suspended ? 'suspended' : r.refusedSum > 0 ? `refuses ${perSecond(r.refusedSum)}` : `${perSecond(r.out)} out`}</text>
+    <text x=${at.x + 10} y=${at.y + 66} class=${r.refusedSum > 0 ? 'no' : ''} ...${fitted(last, at.w - 16)}>${last}</text>
   </a>`;
 }

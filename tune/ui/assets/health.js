@@ -84,7 +84,8 @@ function whoHolds(s) {
 // consumers there are nobody knows: they have no time left if work waits for them.
 function busyOf(s, point) {
   if (!point) return 0;
-  return s.pull ? Number(s.depth > s.delayed + s.parked && seconds(point.wait_p99) > seconds(point.service)) : point.utilisation;
+  const fewer = point.concurrency < s.concurrency ? point.concurrency / s.concurrency : 1; // the point is from before a raise
+  return s.pull ? Number(s.depth > s.delayed + s.parked && seconds(point.wait_p99) > seconds(point.service)) : point.utilisation * fewer;
 }
 
 const workersOf = (s, busy) => (s.pull ? 'its consumers do not keep up' : `${plural(s.concurrency, 'handler')}, busy ${share(busy)} of the time`);
@@ -126,7 +127,9 @@ export function overall(model) {
     if (!at) continue;
     at.serves = Math.max(at.serves ?? 1, 1 + x.health.refuses / Math.max(x.r.in, 0.1));
     if (at.health.level === 'ok') at.health.level = 'warn';
-    at.health.notes.push({ level: 'warn', text: `The bottleneck: ${workersOf(at.s, at.health.busy)}.`, weight: 0 });
+    at.health.weight = Math.max(at.health.weight, x.health.refuses); // it is what has to be mended, and only the first are shown
+    if (at.health.notes.some((n) => n.bottleneck)) continue;
+    at.health.notes.splice(at.health.level === 'bad' ? 1 : 0, 0, { bottleneck: true, level: 'warn', text: `The bottleneck: ${workersOf(at.s, at.health.busy)}.`, weight: 0 });
   }
   const troubled = stages.filter((x) => x.health.level !== 'ok')
     .sort((a, b) => rank[b.health.level] - rank[a.health.level] || b.health.weight - a.health.weight);

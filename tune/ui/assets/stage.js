@@ -16,7 +16,7 @@ export function Stage({ name, of }) {
   const { s, health } = of;
   const path = pathOf(name);
   const settings = useSettings(name);
-  const advice = usePoll((signal) => get(path + '/advice', signal), 5000, [name]).value;
+  const advice = usePoll((signal) => get(path + '/advice', signal), 5000, [name, s.concurrency]).value;
   const [draft, setDraft] = useState({});
   return html`<section class="panel" aria-labelledby="stage">
     <a class="back" href="#/">← All stages</a>
@@ -68,6 +68,7 @@ function Advice({ advice: a, of: { s, cause, serves = 1 }, set }) {
   if (s.waits_for === 'keys') return html`<p class="advice">More handlers would not help here: what waits has the keys of calls that are under way.</p>`;
   if (s.waits_for === 'dependency') return html`<p class="advice">More handlers would not help here: the shedder lets fewer run, so that what they use can keep up.</p>`;
   if (!a.for_80) return html`<p class="advice quiet">No handler call has ended of late.</p>`;
+  if (a.concurrency !== s.concurrency) return null; // it is being read anew
   const want = Math.max(1, Math.ceil(a.for_80 * serves));
   const better = want > s.concurrency && a.utilisation > 0.85;
   return html`<p class="advice">${plural(s.concurrency, 'handler')}, busy ${share(a.utilisation)} of the time with ${time(a.service)} a call.

@@ -1,0 +1,89 @@
+package main
+
+import (
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"github.com/chromedp/chromedp"
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/tune"
+)
+
+// What follows is what an eye notices on a page under load.
+
+// with runs a script that has a module of the page as m, and waits for its end.
+func (p *page) with(module, script string) {
+	p.Helper()
+	p.do(chromedp.Evaluate[chromedp.Void](fmt.Sprintf(
+		`window.ran = false; void Promise.all([import("./%s"), import("./vendor/preact.js")]).then(async ([m, { html, render }]) => { %s }).finally(() => { window.ran = true; })`, module, script)))
+	p.until("window.ran")
+}
+
+// Only the first four troubled stages are shown, with two notes each.
+func TestTheBottleneckComesBeforeLesserTroubles(t *testing.T) {
+	t.Parallel()
+	p := openPage(t, serveUI(t, newShop(t).bus, tune.Options{Open: true}))
+	p.with("health.js", `
+		const stages = [{ name: "front" }, { name: "other", waiters: 8 }, { name: "back", parked: 1, depth: 9, capacity: 10 }].map((s) => ({ service: {}, concurrency: 4, ...s }));
+		const rates = new Map(["", "front", "other", "back"].map((n) => [n, { in: 100, refused: n === "front" ? [{ why: "full", rate: 50 }] : [], dropped: [] }]));
+		window.troubled = m.overall({ now: { bus: {}, stages }, rates, latest: { back: { utilisation: 1 } }, graph: { edges: [{ from: "front", to: "back" }] } }).troubled;`)
+	assert.Equal(t, []string{"front", "back", "other"}, evaluate[[]string](p, `troubled.map((x) => x.s.name)`))
+	assert.Contains(t, evaluate[string](p, `troubled.find((x) => x.s.name === "back").health.notes[0].text`), "The bottleneck")
+}
+
+func TestEveryChartHasAScale(t *testing.T) {
+	t.Parallel()
+	p := openPage(t, serveUI(t, newShop(t).bus, tune.Options{Open: true}))
+	p.with("chart.js", `
+		const box = document.body.appendChild(document.createElement("div"));
+		let marks;
+		CanvasRenderingContext2D.prototype.fillText = function (text) { if (box.contains(this.canvas) && Number(text) > 0) marks++; };
+		window.without = [];
+		for (let most = 100; most < 900; most += 10) {
+			marks = 0;
+			render(html`+"`"+`<${m.Chart} key=${most} points=${[{ at: "2030-01-02T03:04:05Z", in: most }]} series=${[{ name: "in", of: "in", colour: "in" }]} />`+"`"+`, box);
+			await new Promise((done) => { setTimeout(done); });
+			if (!marks) without.push(most);
+		}`)
+	require.Empty(t, evaluate[[]int](p, "without"), "the axis says only 0")
+}
+
+// The share of the time of fewer handlers would ask for yet more.
+func TestAdviceIsOfTheHandlersThatThereAre(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	a := newAPI(t, s.bus)
+	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if !strings.HasSuffix(r.URL.Path, "/advice") {
+			a.ServeHTTP(w, r)
+			return
+		}
+		n := s.pay.Config().Concurrency
+		w.Header().Set("Content-Type", "application/json")
+		_, _ = fmt.Fprintf(w, `{"concurrency":%d,"utilisation":%g,"for_80":2,"service":"1s"}`, n, 1/float64(n))
+	}))
+	t.Cleanup(func() { a.Close(); srv.Close() })
+	p := openPage(t, srv.URL+"/ui/#/stages/pay")
+	p.shows("1 handler, busy 100 %")
+	patch(t, srv.URL+"/ui/", `{"actor":"ann","reason":"r","settings":{"concurrency":4}}`)
+	require.Contains(t, p.once("4 handlers, busy"), "4 handlers, busy 25 %")
+	p.with("health.js", `window.busy = m.judge({ service: {}, concurrency: 4 }, { refused: [], dropped: [] }, { concurrency: 1, utilisation: 1 }).busy;`)
+	require.InDelta(t, .25, evaluate[float64](p, "busy"), .001, "nor are they the bottleneck")
+}
+
+func TestAPhoneUsesItsWidth(t *testing.T) {
+	t.Parallel()
+	p := openPage(t, serveUI(t, newShop(t).bus, tune.Options{Open: true})+"#/stages/pay")
+	p.do(chromedp.EmulateViewport(390, 740))
+	p.fill("#stages-concurrency", "3")
+	p.press("Change…")
+	p.confirm("ann")
+	p.shows("In force")
+	assert.Greater(t, evaluate[int](p, `document.querySelector(".said").offsetWidth`), 390/2)
+	assert.True(t, evaluate[bool](p, `document.querySelector("header button").offsetTop < document.querySelector("nav").offsetTop`), "beside the name, not in a third row")
+}
