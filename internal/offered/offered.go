@@ -50,7 +50,7 @@ const shortCall = 8
 // one at least. Workers that hang are needed on top of it all: with no more than
 // those nothing would move. What is delayed arrives when it is due.
 func Between(old, now Mark) Load {
-	old, now = old.ofWorkers(), now.ofWorkers()
+	old, now = ofWorkers(old), ofWorkers(now)
 	return between(&old, &now, now.mean())
 }
 
@@ -120,7 +120,7 @@ func held(old, now *Mark, service time.Duration) int {
 }
 
 // ofWorkers leaves out what needs no worker.
-func (m Mark) ofWorkers() Mark {
+func ofWorkers(m Mark) Mark {
 	if m.Topic {
 		m.InFlight, m.Running, m.Stuck, m.Waiting = 0, 0, 0, 0
 	}

@@ -20,7 +20,7 @@ type Window struct {
 // Since returns the load since the mark that m is to be compared with, and moves on. The time
 // must have room for a call, also for the very first: what is not served is work of that long.
 func (w *Window) Since(m Mark) Load {
-	m = m.ofWorkers()
+	m = ofWorkers(m)
 	if w.short.old.At.IsZero() {
 		*w = Window{pair{m, m}, pair{m, m}, m.mean()}
 	}
