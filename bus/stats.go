@@ -13,9 +13,9 @@ import (
 
 // Stats is a reading of the bus's account and its stages. Counters never go
 // down. A reading takes one stage after the other, so that it balances exactly
-// when nothing is moving. Work that moves can be missed: Pending may be 0, even in a
-// reading that balances, while handlers still publish more. To wait until all is
-// done, see the example of [Bus.Shutdown] that crawls.
+// when nothing is moving. Work that moves can be missed, but not all of it: Pending is 0
+// only if there was a moment during the reading with nothing in any stage. Completion
+// callbacks and hooks may still run then, and publish more; [Bus.Shutdown] waits for these, too.
 type Stats struct {
 	// At does not jump when the wall clock is set, so that rates can be computed from two readings wherever they were sent.
 	At   time.Time
@@ -212,6 +212,9 @@ func (b *Bus) ReadStats(dst *Stats) {
 		s.ReadStats(&dst.Stages[i])
 		dst.add(&dst.Stages[i])
 	}
+	if dst.Pending == 0 && b.missedWork(dst) {
+		dst.Pending = 1
+	}
 	for i := range dst.Refused {
 		dst.Refused[i] += b.refused[i].Load()
 	}
@@ -221,6 +224,27 @@ func (b *Bus) ReadStats(dst *Stats) {
 	dst.DropsUntold = b.drops.untold()
 	dst.CallbacksPending = b.callbacks.pending()
 	dst.Letters = b.letters.Stats()
+}
+
+// missedWork says of a reading without any that there is some: on its way between two stages, or in
+// one that was read before it came. If all that is accepted by now had ended by then, there was none.
+func (b *Bus) missedWork(read *Stats) bool {
+	ended := read.Completed + read.DeadLettered + read.Abandoned
+	for _, n := range read.Dropped {
+		ended += n
+	}
+	var accepted uint64
+	for _, s := range b.stagesNow() {
+		s.mu.Lock()
+		s.gatherLanesLocked()
+		accepted += s.mu.count.accepted
+		s.mu.Unlock()
+	}
+	if accepted == ended {
+		return false
+	}
+	pending, _, _ := b.pendingEverywhere()
+	return pending > 0
 }
 
 // CallbacksPending is the figure of that name in [Stats], without a reading of all stages.
