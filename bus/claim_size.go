@@ -32,8 +32,8 @@ func (m *stageMu) setBatch(n int) { m.batch, m.pool.Sparing = n, n <= queue.Smal
 
 // recordLocked takes the claim's times and chooses the size of the next one.
 func (s *Stage) recordLocked(ex *executor, now int64) {
-	n, repeats, unstarted, recording, shown := ex.size, ex.repeats, ex.unstarted, ex.recording, ex.waitShown
-	if ex.repeats, ex.unstarted, ex.recording, ex.waitShown = 0, 0, 0, false; n <= 0 || ex.timed {
+	n, repeats, unstarted, recording, shown, recorded := ex.size, ex.repeats, ex.unstarted, ex.recording, ex.waitShown, ex.recorded
+	if ex.repeats, ex.unstarted, ex.recording, ex.waitShown, ex.recorded = 0, 0, 0, false, 0; n <= 0 || ex.timed {
 		return
 	}
 	took := now - ex.start
@@ -49,7 +49,7 @@ func (s *Stage) recordLocked(ex *executor, now int64) {
 		s.mu.recordCalls(n-1, repeats-last-unstarted, before, ex.waited+before)
 		s.mu.recordCalls(1, last, took-before, ex.waited+took)
 	} else {
-		s.mu.recordCalls(n, repeats-unstarted, took, ex.waited+took)
+		s.mu.recordCalls(n, repeats-unstarted, max(0, took-recorded), ex.waited+took)
 	}
 	if started := n - unstarted; started > 0 { // the others say nothing of the handler
 		per := time.Duration(took / int64(started))
@@ -61,6 +61,32 @@ func (s *Stage) recordLocked(ex *executor, now int64) {
 		}
 		s.adaptLocked(per, own, n, s.mu.slowClaim(per-recording/time.Duration(started), recording))
 	}
+}
+
+// repeatLocked notes that a call has failed, and is made again now. In a claim of one each may be long, so
+// it is recorded at once: the retry is an arrival from now on, and the end of the claim may be far.
+func (ex *executor) repeatLocked() {
+	now := ex.stage.bus.clock.Now()
+	ex.begun.Store(now)
+	switch {
+	case ex.timed:
+	case ex.single:
+		ex.stage.mu.svc.Add(ex.unrecordedLocked(now), 1)
+		ex.recorded = now - ex.start
+	default:
+		ex.repeats++
+	}
+}
+
+// unrecordedLocked is the time that ex has spent, and that Service is still to get.
+func (ex *executor) unrecordedLocked(now int64) int64 {
+	switch {
+	case !ex.timed:
+		return max(0, now-ex.start-ex.recorded)
+	case ex.timing.Load():
+		return max(0, now-ex.begun.Load())
+	}
+	return 0
 }
 
 // recordCalls records the calls for n envelopes, and so many more or fewer, that took so long together, and

@@ -126,16 +126,20 @@ func (ex *executor) callTimed(e *Envelope) error {
 		ctx = &valuesContext{ctx, e.Meta.Values}
 	}
 	if ex.timed {
-		defer s.recordCall(e.entered, now) // also one that panics
+		ex.timing.Store(true)
+		defer ex.recordCall(e.entered, now) // also one that panics
 	}
 	return ex.handler(ctx, e)
 }
 
 // recordCall takes the exact times of a call that ends now.
-func (s *Stage) recordCall(entered, start int64) {
+func (ex *executor) recordCall(entered, start int64) {
+	s := ex.stage
 	end := s.bus.clock.Tick()
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	ex.timing.Store(false)
+	ex.recorded = end - ex.start // a retry may be made without ExactTiming
 	s.mu.wait.Add(start-entered, 1)
 	s.mu.svc.Add(end-start, 1)
 	s.mu.total.Add(end-entered, 1)

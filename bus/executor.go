@@ -35,6 +35,7 @@ type executor struct {
 	limited  atomic.Pointer[timedContext] // of the calls that have a time limit; nil is none yet
 	canceled atomic.Uint64                // the envelope whose call was cancelled by id; 0 is none
 	begun    atomic.Int64                 // bus clock at which the running call was started, if it is timed or a retry at once
+	timing   atomic.Bool                  // the call that has begun is timed exactly, and not recorded yet
 	timeout  time.Duration
 	deadline int64 // of the envelope before its call, if that is timed
 
@@ -78,7 +79,8 @@ type executor struct {
 	handled   uint64 // envelopes that the stage had acknowledged by then: a retry is no work that goes another way
 	size      int    // envelopes in the claim when it was made
 	claimed   int    // size, kept when the claim is handed in
-	repeats   int    // calls of the claim that were retries at once
+	repeats   int    // calls of the claim that were retries at once, and are not recorded yet
+	recorded  int64  // how much of the claim's time is in Service already; guarded by stage.mu
 	unstarted int    // envelopes of the claim that were dropped instead of handled; in a topic guarded by stage.mu
 	released  int    // places given back so far
 	counted   int    // envelopes no longer in stage.mu.claimed

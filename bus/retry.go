@@ -78,11 +78,10 @@ func (s *Stage) refuseLocked(ex *executor, e *Envelope, err error, o outcome, ca
 			return false
 		}
 		if ex.mayRepeatLocked() {
+			ex.repeatLocked()
 			s.prepareLocked(ex) // handler and timeout may be others by now
 			e.attempt = saturate(e.attempt)
-			ex.repeats++
 			s.bookRetryLocked(e)
-			ex.begun.Store(s.bus.clock.Now())
 			s.mu.Unlock()
 			return true
 		}

@@ -125,6 +125,7 @@ type StageStats struct {
 	OldestWaiting, OldestInFlight time.Duration
 	// InFlightSeconds is the sum of the ages of the calls and deliveries under way. With Service.Seconds,
 	// which has a call only when it ends, it makes all the time that handlers have spent so far.
+	// Without ExactTiming a call lasts, in both, until the journal and the hooks have let its worker go.
 	InFlightSeconds float64
 
 	// A retry has entered when its first attempt did. One that is made at once, in the same
@@ -404,6 +405,7 @@ func (s *Stage) readInFlightLocked(dst *StageStats, now int64) {
 		if !ex.working {
 			continue
 		}
+		dst.InFlightSeconds += time.Duration(ex.unrecordedLocked(now)).Seconds()
 		w, ok := ex.pinLocked()
 		if !ok {
 			continue
@@ -424,6 +426,7 @@ func (s *Stage) readInFlightLocked(dst *StageStats, now int64) {
 	if m.pull != nil {
 		for _, l := range m.pull.out {
 			dst.addInFlight(now-l.start, l.overdue(now))
+			dst.InFlightSeconds += time.Duration(max(0, now-l.start)).Seconds()
 		}
 	}
 	if m.telling > 0 { // what has left its handler and has not ended is neither here nor there
@@ -433,10 +436,8 @@ func (s *Stage) readInFlightLocked(dst *StageStats, now int64) {
 
 // addInFlight counts a call or a delivery that began so many nanoseconds ago.
 func (s *StageStats) addInFlight(ago int64, overdue bool) {
-	age := time.Duration(max(0, ago))
 	s.InFlight++
-	s.OldestInFlight = max(s.OldestInFlight, age)
-	s.InFlightSeconds += age.Seconds()
+	s.OldestInFlight = max(s.OldestInFlight, time.Duration(ago))
 	if overdue {
 		s.Stuck++
 	}

@@ -3,14 +3,17 @@ package bus_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/retry"
 )
 
 // requireSpentRises looks each second at two calls that began just now, of 3 and 7 seconds.
@@ -50,6 +53,60 @@ func TestTimeInHandlersRisesAsItIsSpent(t *testing.T) {
 				bustest.Drain(t, b)
 			})
 		})
+	}
+}
+
+// journalThatTakes takes that long for all but accepts.
+type journalThatTakes time.Duration
+
+func (j journalThatTakes) Append(entries []bus.Entry) error {
+	if entries[0].Op != bus.OpAccept {
+		time.Sleep(time.Duration(j))
+	}
+	return nil
+}
+
+// What is booked at the end of a claim must not be missing until then, nor what is booked before count twice.
+func TestTimeInHandlersNeitherFallsNorJumps(t *testing.T) {
+	const call, other = 3, 5 // seconds
+	for name, c := range map[string]struct {
+		cfg      bus.Config
+		attempts int
+		others   int // seconds for which the worker is kept beside the calls
+	}{
+		"retries at once": {attempts: 3},
+		"journal":         {bus.Config{Journal: journalThatTakes(other * time.Second)}, 1, other},
+		"letter hook":     {bus.Config{Hooks: bus.Hooks{DeadLetter: func(bus.LetterInfo) { time.Sleep(other * time.Second) }}}, 1, other},
+		"panic hook":      {bus.Config{Hooks: bus.Hooks{Panic: func(bus.PanicInfo) { time.Sleep(other * time.Second) }}}, 1, other},
+	} {
+		for i := range 4 {
+			cfg, exact, total := c.cfg, i%2 == 1, c.attempts*call
+			if cfg.Shards = i / 2 * 2; !exact {
+				total += c.others
+			}
+			t.Run(fmt.Sprint(name, ", shards ", cfg.Shards, ", exact ", exact), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					b := bustest.New(t, cfg)
+					s := bustest.Stage(t, b, "work", bus.StageConfig{ExactTiming: exact, Retry: retry.Policy{MaxAttempts: c.attempts}}, func(context.Context, *bus.Envelope) error {
+						time.Sleep(call * time.Second)
+						panic("in vain")
+					})
+					bustest.Start(t, b)
+					require.NoError(t, s.TryPublish(&bus.Envelope{}))
+					var st bus.StageStats
+					for secs := range 12 {
+						synctest.Wait()
+						s.ReadStats(&st)
+						assert.InDelta(t, min(secs, total), st.Service.Seconds()+st.InFlightSeconds, .01, "after %d s", secs)
+						if c.others == 0 {
+							assert.EqualValues(t, min(secs, total)/call, st.Service.Count(), "after %d s", secs)
+						}
+						time.Sleep(time.Second)
+					}
+					bustest.Drain(t, b)
+				})
+			})
+		}
 	}
 }
 
