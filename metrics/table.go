@@ -69,7 +69,7 @@ var stageFigures = []figure[stageReading]{
 	{"waiters", "Publishers that wait for room.", func(s *stageReading) float64 { return number(s.Waiters) }},
 	{"stuck", "Of those in flight: over their time limit and not returned.", func(s *stageReading) float64 { return number(s.Stuck) }},
 	{"offered_load", "Workers that the arrivals need: arrivals a second times mean service time, since a scrape that is 10 seconds ago or more; and those that hang.", func(s *stageReading) float64 { return s.load.Offered }},
-	{"busy_workers", "Workers that were busy on average since a scrape that is 10 seconds ago or more; of handlers that take longer than an eighth of that time, those that are busy now.", func(s *stageReading) float64 { return s.load.Busy }},
+	{"busy_workers", "Workers that were busy on average since a scrape that is 10 seconds ago or more, with the calls that are still under way.", func(s *stageReading) float64 { return s.load.Busy }},
 	{"executors", "Executors at work.", func(s *stageReading) float64 { return number(s.Executors) }},
 	{"depth_high_water", "The greatest depth since the marks were reset.", func(s *stageReading) float64 { return number(s.MaxDepth) }},
 	{"in_flight_high_water", "The most in flight since the marks were reset.", func(s *stageReading) float64 { return number(s.MaxInFlight) }},

@@ -38,6 +38,7 @@ func (w *Window) Since(m Mark) Load {
 		return near
 	}
 	far := between(&w.long.old, &m, lately)
+	far.Busy = near.Busy                      // it is measured, and needs no room for a call
 	far.Offered = max(far.Offered, near.Busy) // calls that have just begun will keep their workers
 	return far
 }

@@ -203,7 +203,7 @@ type Advice struct {
 	Offered     float64 `json:"offered"`      // arrivals a second: entered, retried, or refused for want of room
 	Load        float64 `json:"offered_load"` // Offered times Service: workers that would be busy if all were served
 	Drain       float64 `json:"drain"`        // handler calls a second
-	Utilisation float64 `json:"utilisation"`  // of the concurrency, 0 to 1
+	Utilisation float64 `json:"utilisation"`  // of the concurrency, 0 to 1, in the last seconds however long a call is
 	WaitP99     string  `json:"wait_p99"`     // of what was started, or what the oldest has waited if that is longer
 	Concurrency int     `json:"concurrency"`  // in force, as in Stage
 	For80       int     `json:"for_80"`       // that would give a utilisation of 80 %; 0 is unknown

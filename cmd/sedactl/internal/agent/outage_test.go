@@ -238,6 +238,16 @@ func TestLongCallsAreNoOverload(t *testing.T) {
 	}
 }
 
+// The mean of the last calls has the handlers of minutes ago, beside which those of now look idle.
+func TestLongCallsThatKeepAllBusyGetMoreHandlersSoon(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		p := newPlant(t, 8, busyFor(time.Minute))
+		p.run(p.agent("agent", Stage{Utilisation: 0.8, Max: 128}), 4*time.Minute, constant(0.5))
+		assert.Greater(t, p.stage.Config().Concurrency, 30, "for the work of thirty: %v", p.changes())
+	})
+}
+
 // Each call holds a credit, so that handlers beyond their number never run.
 func TestNoMoreHandlersAreAddedThanThereAreCredits(t *testing.T) {
 	t.Parallel()
