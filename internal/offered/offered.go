@@ -72,6 +72,11 @@ func between(old, now *Mark, usual time.Duration) Load {
 	}
 	l.Busy = spent(old, now) / secs
 	l.Held = float64(held(old, now, l.Service))
+	if now.InFlight > 0 && max(old.Running, now.Running) == 0 { // an older server tells only of calls that have ended
+		if l.Busy += l.Held; l.Service >= l.Span/shortCall {
+			l.Busy = float64(now.InFlight)
+		}
+	}
 	l.Offered = l.Held + needed(old, now, &l)
 	return l
 }

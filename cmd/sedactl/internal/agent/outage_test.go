@@ -248,6 +248,43 @@ func TestLongCallsThatKeepAllBusyGetMoreHandlersSoon(t *testing.T) {
 	})
 }
 
+func TestAServerThatTellsNoAgesHasNoIdleHandlersForThat(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		hung          int64
+		service       time.Duration
+		limit, length time.Duration
+	}{
+		"over their limit": {7, 20 * time.Millisecond, time.Second, 2 * time.Minute},
+		"long calls":       {0, time.Minute, 0, 3 * time.Minute},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				var calls atomic.Int64
+				p := newPlant(t, 8, func(context.Context) error {
+					if calls.Add(1) <= c.hung {
+						time.Sleep(c.length)
+					}
+					time.Sleep(c.service)
+					return nil
+				})
+				require.NoError(t, p.stage.Tune(func(s *bus.StageConfig) { s.HandlerTimeout = c.limit }))
+				p.handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { p.api.ServeHTTP(withoutAges{w}, r) })
+				p.run(p.agent("agent", Stage{Utilisation: 0.8, Max: 8, DownAfter: Duration{10 * time.Second}}), c.length, constant(2))
+				assert.Empty(t, p.changes())
+			})
+		})
+	}
+}
+
+// withoutAges gives in_flight_seconds a name that no client knows.
+type withoutAges struct{ http.ResponseWriter }
+
+func (w withoutAges) Write(b []byte) (int, error) {
+	return w.ResponseWriter.Write([]byte(strings.ReplaceAll(string(b), "in_flight_seconds", "IN-FLIGHT-SECONDS")))
+}
+
 // Each call holds a credit, so that handlers beyond their number never run.
 func TestNoMoreHandlersAreAddedThanThereAreCredits(t *testing.T) {
 	t.Parallel()
