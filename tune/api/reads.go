@@ -201,7 +201,7 @@ type Advice struct {
 	Why         string  `json:"why"`          // what the figures rest on, or why there are none
 	Service     string  `json:"service"`      // mean time of a handler call
 	Offered     float64 `json:"offered"`      // arrivals a second: entered, retried, or refused for want of room
-	Load        float64 `json:"offered_load"` // Offered times Service: workers that would be busy if all were served
+	Load        float64 `json:"offered_load"` // workers that would be busy if all were served; Offered times Service where calls are short and none hangs
 	Drain       float64 `json:"drain"`        // handler calls a second
 	Utilisation float64 `json:"utilisation"`  // of the concurrency, 0 to 1, in the last seconds however long a call is
 	WaitP99     string  `json:"wait_p99"`     // of what was started, or what the oldest has waited if that is longer
