@@ -88,9 +88,9 @@ type StageStats struct {
 	InFlight  int // in handlers, with pull consumers, copied to subscribers and not ended, or done and waiting for the journal or a hook
 	Delayed   int // of Depth: retries and later publishes that wait for their time
 	Postponed int // of Delayed: later publishes, and letters that were redriven for later
-	Parked    int // of Depth: acknowledged, without room at the next stage
+	Parked    int // of Depth: acknowledged; the next stage is full, or at the bound of its shedder or its window of credits
 	Lagging   int // copies parked for slow subscribers; they hold places here while those are subscribed
-	Waiters   int // publishers that wait for room; with Full Credit also at a later stage of their slip
+	Waiters   int // publishers that wait for room, with shards maybe on theirs alone; with Full Credit also at a later stage of their slip
 	Stuck     int // of InFlight: over their limit and not returned
 	Executors int
 	Capped    bool // it would start more, but for Config.MaxHandlers

@@ -64,7 +64,7 @@ var stageFigures = []figure[stageReading]{
 	{"depth", "Envelopes that wait: queued, delayed or parked.", func(s *stageReading) float64 { return number(s.Depth) }},
 	{"in_flight", "Envelopes in handlers, with pull consumers or copied and not ended.", func(s *stageReading) float64 { return number(s.InFlight) }},
 	{"delayed", "Of the depth: retries and later publishes that wait for their time.", func(s *stageReading) float64 { return number(s.Delayed) }},
-	{"parked", "Of the depth: acknowledged, without room at the next stage.", func(s *stageReading) float64 { return number(s.Parked) }},
+	{"parked", "Of the depth: acknowledged; the next stage is full, or its shedder or credits let no more in.", func(s *stageReading) float64 { return number(s.Parked) }},
 	{"lagging", "Copies parked for slow subscribers.", func(s *stageReading) float64 { return number(s.Lagging) }},
 	{"waiters", "Publishers that wait for room.", func(s *stageReading) float64 { return number(s.Waiters) }},
 	{"stuck", "Of those in flight: over their time limit and not returned.", func(s *stageReading) float64 { return number(s.Stuck) }},

@@ -1,17 +1,21 @@
 package main
 
 import (
+	"encoding/json"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/chromedp/chromedp"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/sedabus/seda/tune"
+	"github.com/sedabus/seda/tune/api"
 )
 
 // What follows is what an eye notices on a page under load.
@@ -34,6 +38,45 @@ func TestTheBottleneckComesBeforeLesserTroubles(t *testing.T) {
 		window.troubled = m.overall({ now: { bus: {}, stages }, rates, latest: { back: { utilisation: 1 } }, graph: { edges: [{ from: "front", to: "back" }] } }).troubled;`)
 	assert.Equal(t, []string{"front", "back", "other"}, evaluate[[]string](p, `troubled.map((x) => x.s.name)`))
 	assert.Contains(t, evaluate[string](p, `troubled.find((x) => x.s.name === "back").health.notes[0].text`), "The bottleneck")
+}
+
+// Hops stop at a shedder's bound, and a publisher waits for its own shard, long before a stage is full.
+func TestAWaitAtOneLookIsNoTrouble(t *testing.T) {
+	t.Parallel()
+	for text, waits := range map[string]api.Stage{"shedder or credits": {Depth: 1, Parked: 1}, "1 publisher waits for room": {Waiters: 1}} {
+		var now atomic.Pointer[api.Stages]
+		mux := http.NewServeMux()
+		mux.Handle("/", newAPI(t, newShop(t).bus))
+		mux.HandleFunc("/v1/events", func(w http.ResponseWriter, r *http.Request) {
+			for tick := time.Tick(50 * time.Millisecond); r.Context().Err() == nil; <-tick {
+				data, err := json.Marshal(now.Load())
+				assert.NoError(t, err)
+				_, _ = fmt.Fprintf(w, "event: stats\ndata: %s\n\n", data)
+				_ = http.NewResponseController(w).Flush() // the page may have gone
+			}
+		})
+		srv := httptest.NewServer(mux)
+		t.Cleanup(func() { srv.CloseClientConnections(); srv.Close() })
+		set := func(second int64, s api.Stage) {
+			s.Name, s.Capacity, s.Concurrency = "pay", 256, 4
+			now.Store(&api.Stages{At: time.Unix(second, 0), Bus: api.Bus{Accepted: uint64(second)}, Stages: []api.Stage{s}})
+		}
+		set(1, api.Stage{})
+		p := openPage(t, srv.URL+"/ui/")
+		p.with("model.js", "window.model = m.model;")
+		p.until("model.now")
+		look := func(second int64, s api.Stage) (verdict string) {
+			set(second, s)
+			p.until(fmt.Sprintf("model.now.bus.accepted === %d", second))
+			p.with("health.js", `const all = m.overall(model); window.verdict = [all.title, all.troubled[0]?.health.notes[0].text ?? m.untroubled(model)].join(": ");`)
+			return evaluate[string](p, "verdict")
+		}
+		first := look(2, waits)
+		assert.Contains(t, first, "Healthy")
+		assert.NotContains(t, first, "nobody waits")
+		look(3, api.Stage{})
+		assert.Contains(t, look(4, waits), text, "it keeps happening")
+	}
 }
 
 func TestEveryChartHasAScale(t *testing.T) {

@@ -34,12 +34,13 @@ export function judge(s, r, point, held = []) {
   if (s.stuck) note('bad', `${plural(s.stuck, 'handler')} over the time limit and not back.`, 1e6);
   const still = standsStill(s, r);
   if (still) note('warn', `Nothing is started, and work has waited for ${time(s.oldest_waiting)}.${whoHolds(s)}`, 1e5);
-  if (s.waiters) note('warn', `${plural(s.waiters, 'publisher')} ${s.waiters === 1 ? 'waits' : 'wait'} for room.`, s.waiters);
+  // Hops and publishers wait for a moment in a healthy bus, too: one look does not tell.
+  if (s.waiters && !r.newWaiters) note('warn', `${plural(s.waiters, 'publisher')} ${s.waiters === 1 ? 'waits' : 'wait'} for room.`, s.waiters);
   if (!sum && s.depth >= 0.8 * s.capacity && s.capacity > 1) note('warn', `The queue is ${share(Math.min(1, s.depth / s.capacity))} full.`, 1);
   if (s.waits_for === 'max_handlers' && notes.length) note('warn', 'The limit of the bus on handlers holds it back.', 2);
   if (s.waits_for === 'credits' && notes.length) note('warn', `Its credits let no more than ${plural(s.in_flight, 'call')} run at once.`, 2);
   if (s.waits_for === 'dependency') note('warn', 'Its handlers are held up by something that they use, such as a database.', 2);
-  if (s.parked) note('warn', `${plural(s.parked, 'envelope')} done here, without room at the next stage.`, 1);
+  if (s.parked && !r.newlyParked) note('warn', `${plural(s.parked, 'envelope')} done here. The next stage is full, or its shedder or credits let no more in.`, 1);
   if (theirs.length) note('warn', toldNo(theirs), 0);
   notes.sort((a, b) => rank[b.level] - rank[a.level] || b.weight - a.weight);
   return { level: notes[0]?.level ?? 'ok', notes, still, busy: busyOf(s, point), refuses: forLoad, weight: notes[0]?.weight ?? 0 };
@@ -52,7 +53,7 @@ const toldNo = (refused) => `Publishers are told no, ${perSecond(refused.reduce(
 export function untroubled({ now, rates }) {
   const { refused } = rates.get('');
   const n = now.stages.reduce((sum, s) => sum + s.depth, 0);
-  if (!refused.length && !n) return 'Nothing is refused, nothing fails, nobody waits.';
+  if (!refused.length && !n && !now.stages.some((s) => s.waiters)) return 'Nothing is refused, nothing fails, nobody waits.';
   const oldest = Math.max(0, ...now.stages.map((s) => seconds(s.oldest_waiting)));
   const waiting = n ? ` ${plural(n, 'envelope')} ${n === 1 ? 'waits' : 'wait'}${oldest >= 1 ? `, one for ${time(oldest)}` : ''}.` : '';
   const first = now.stages.find((s) => s.depth && inFirstCall(s) && seconds(s.oldest_in_flight) >= 1); // it may be slow, or hang

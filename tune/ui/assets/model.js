@@ -152,7 +152,14 @@ function ratesOf(now) {
   const old = readings[0];
   const secs = (at - old.t) / 1000;
   const rates = new Map([['', rateOf(now.bus, old.bus, secs)]]);
-  for (const s of flat.stages.values()) rates.set(s.name, { ...rateOf(s, old.stages.get(s.name), secs), quiet: (at - s.lastStart) / 1000 });
+  const earlier = readings.filter((x) => x.t < at);
+  const isNew = (s, gauge) => earlier.length > 0 && !earlier.some((x) => x.stages.get(s.name)?.[gauge]);
+  for (const s of flat.stages.values()) {
+    rates.set(s.name, {
+      ...rateOf(s, old.stages.get(s.name), secs), quiet: (at - s.lastStart) / 1000,
+      newlyParked: isNew(s, 'parked'), newWaiters: isNew(s, 'waiters'), // no earlier reading of the window has any
+    });
+  }
   return rates;
 }
 

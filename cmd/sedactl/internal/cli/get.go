@@ -176,7 +176,7 @@ func troubleLines(s *api.Stage) (lines []table.Line) {
 		}
 	}
 	say(s.Stuck > 0, "%d of its handlers are over their time limit and not back; sedactl inflight %s lists them", s.Stuck, s.Name)
-	say(s.Parked > 0, "%s done here have no room in the next stage (parked); sedactl advice shows which stage is too busy", table.Count(s.Parked))
+	say(s.Parked > 0, "%s done here are parked: the next stage is full, or its shedder or credits let no more in; sedactl advice shows which stage is too busy", table.Count(s.Parked))
 	why := reading.HeldUp(s)
 	say(why != "", "%s", why)
 	say(s.Waiters > 0, "%s publishers wait for room", table.Count(s.Waiters))
