@@ -503,7 +503,7 @@ func TestWhatWaitsOrIsRefusedIsNotDenied(t *testing.T) {
 func TestAPauseHasNoBottleneck(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
-	p := openPage(t, serveBriskly(t, s.bus, map[string]api.Point{"pay": {Utilisation: 1, WaitP99: "7s"}}))
+	p := openPage(t, serveBriskly(t, s.bus, map[string]api.Point{"pay": {Concurrency: 1, Utilisation: 1, WaitP99: "7s"}}))
 	p.shows("Healthy")
 	p.shows("7 s")
 	s.bus.Pause(bus.Hold{By: "ann"})
