@@ -175,6 +175,12 @@ func (r *Reading) done() float64 {
 	return (r.Load.Busy - r.Load.Held) / max(r.Load.Service.Seconds(), 1e-9)
 }
 
+// serviceWith is how long a call would take with so few handlers, if they got as much done. Those that hang do not share that.
+func (r *Reading) serviceWith(fewer int) time.Duration {
+	hung := min(max(0, r.Load.Busy-r.Load.Calls*r.Load.Service.Seconds()), float64(fewer-1))
+	return time.Duration(float64(r.Load.Service) * (float64(fewer) - hung) / (float64(r.Concurrency) - hung))
+}
+
 // needed is how many handlers serve what arrives, and catch up with what is
 // waiting beyond the wait.
 func (r *Reading) needed(wait time.Duration) float64 {
@@ -289,6 +295,6 @@ func (c *Core) futile(now time.Time, r *Reading) bool {
 	if !short || hoped < surely*r.chance() || r.done() >= was.done*(1+worthIt*hoped) {
 		return false
 	}
-	c.most = ceiling{was.from, r.Load.Service * time.Duration(was.from) / time.Duration(r.Concurrency) * 3 / 4, now.Add(keptFor * c.policy.DownAfter.Duration), true}
+	c.most = ceiling{was.from, r.serviceWith(was.from) * 3 / 4, now.Add(keptFor * c.policy.DownAfter.Duration), true}
 	return true
 }

@@ -172,3 +172,24 @@ func TestPolicyFaults(t *testing.T) {
 	}
 	require.ErrorContains(t, (&Policy{}).Complete(), "stages is empty")
 }
+
+// Those that hang do not queue for what the others share: these get quicker by more than the handlers get fewer.
+func TestHandlersThatHangDoNotMakeItTryAgainAtOnce(t *testing.T) {
+	t.Parallel()
+	const hung, most = 6, 100.0
+	core := NewCore(&Stage{OfferedLoad: 0.8, Min: 1, Max: 100, DownAfter: Duration{time.Minute}, Tolerance: 0.1})
+	core.past = []wish{{}} // it has run for a while
+	have, raises := 8, 0
+	for n := range 100 {
+		service := time.Second * time.Duration(have-hung) / most
+		d := core.Decide(time.Unix(int64(5*n), 0), &Reading{Concurrency: have, Load: offered.Load{
+			Known: true, Span: span, Arrivals: 4 * most, Calls: most, Service: service, Offered: hung + 4*most*service.Seconds(), Busy: float64(have),
+		}})
+		if have == 8 && d.Concurrency > have {
+			raises++
+		}
+		have = d.Concurrency
+	}
+	assert.Equal(t, 1, raises)
+	assert.Equal(t, 8, have)
+}
