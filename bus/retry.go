@@ -40,13 +40,14 @@ func (ex *executor) refused(e *Envelope, err error) (again bool) {
 	e.flags |= timedFlag(e)                           // it may have another Meta now
 	canceled = canceled || ex.canceled.Load() == e.id // it may have been meanwhile
 	again = s.refuseLocked(ex, e, err, o, canceled)   // unlocks
-	if again && e.attempt%againYield == 0 {
+	if again && (e.attempt%againYield == 0 || (e.attempt == math.MaxUint16 && ex.repeats%againYield == 0)) {
 		runtime.Gosched()
 	}
 	return again
 }
 
-// againYield is after how many attempts at once the processor is given away.
+// againYield is after how many attempts at once the processor is given away. Where their
+// count stands at its highest, those of the claim are counted.
 const againYield = 16
 
 // refuseLocked settles e, the envelope in ex's handler, which returned err or

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
+	"runtime"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -206,4 +208,27 @@ func TestRetryHasTheValuesThatItsHandlerHasSet(t *testing.T) {
 			require.Equal(t, "set", got)
 		})
 	}
+}
+
+// The count of attempts stands at its highest. With one processor another goroutine runs only when that is given away.
+func TestEndlessRetriesAtOnceGoOnGivingTheProcessorAway(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		const rounds, each = 10, 200
+		var calls int
+		var others atomic.Int32
+		s := bustest.Stage(t, b, "s", bus.StageConfig{}, func(context.Context, *bus.Envelope) error {
+			switch calls++; {
+			case calls == math.MaxUint16+rounds*each:
+				return nil
+			case calls >= math.MaxUint16 && (calls-math.MaxUint16)%each == 0:
+				at := others.Load()
+				go others.CompareAndSwap(at, at+1) // those that run together count once
+			}
+			return bus.RetryNow()
+		})
+		bustest.Start(t, b)
+		require.Equal(t, bus.Completed, must(s.Call(t.Context(), &bus.Envelope{})).End)
+		require.Greater(t, others.Load(), int32(rounds/2))
+	})
 }
