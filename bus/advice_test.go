@@ -315,3 +315,25 @@ func TestAHandlerThatWaitsForItsOwnRoomIsNotToldToAddHandlers(t *testing.T) {
 		}
 	}
 }
+
+func TestAConsumerThatWaitsForItsOwnRoomIsNotToldToAddConsumers(t *testing.T) {
+	for _, policy := range []bus.FullPolicy{bus.Block, bus.Credit} {
+		inBothModes(t, func(t *testing.T, b *bus.Bus) {
+			c := bus.StageConfig{Pull: true, Full: policy, Capacity: 8, HopTimeout: time.Second}
+			own, other := bustest.Stage(t, b, "own", c, nil), bustest.Stage(t, b, "other", c, nil)
+			require.NoError(t, own.TryPublish(&bus.Envelope{}))
+			l := take(t, own)
+			for _, s := range []*bus.Stage{own, other} {
+				for range 20 {
+					_ = s.TryPublish(&bus.Envelope{})
+				}
+			}
+			for _, err := range []error{own.Publish(l.Context(), &bus.Envelope{}), own.AwaitRoom(l.Context())} {
+				require.ErrorContains(t, err, "room that its own stage has to make")
+			}
+			require.ErrorContains(t, other.Publish(l.Context(), &bus.Envelope{}), "add consumers")
+			require.NoError(t, l.Ack())
+			require.ErrorIs(t, b.Close(), bus.ErrNotDrained)
+		})
+	}
+}

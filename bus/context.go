@@ -19,7 +19,7 @@ type handlerContext struct {
 	ex              *executor
 }
 
-// insideKey is the key under which the context of a handler or a lease names its bus. Each
+// insideKey is the key under which the context of a handler or a lease names its stage. Each
 // bus has its own: that of a lease may be derived from a handler's of another one.
 type insideKey struct{ bus *Bus }
 
@@ -28,7 +28,7 @@ func (c *handlerContext) Value(key any) any {
 	switch k := key.(type) {
 	case insideKey:
 		if k.bus == c.ex.stage.bus {
-			return k.bus
+			return c.ex.stage
 		}
 	case executorKey:
 		return c.ex
@@ -65,7 +65,13 @@ func ownValue(ctx context.Context, key any) any {
 
 // isInside says whether ctx is a handler's context of this bus.
 func (b *Bus) isInside(ctx context.Context) bool {
-	return ownValue(ctx, insideKey{b}) == b
+	return b.stageOf(ctx) != nil
+}
+
+// stageOf returns the stage from whose handler's or lease's context ctx is derived, or nil.
+func (b *Bus) stageOf(ctx context.Context) *Stage {
+	s, _ := ownValue(ctx, insideKey{b}).(*Stage)
+	return s
 }
 
 // waitedKey is the key of how long a publish, or a batch, has waited with a handler's context already.

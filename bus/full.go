@@ -229,7 +229,7 @@ func (s *Stage) waitInLine(ctx context.Context, w *waiter) error {
 	if !timedOut {
 		return s.refuse(why, cause)
 	}
-	return waitedBy(handler, s.overdue.of(s.refuse(why, nil), func(e RejectedError) RejectedError {
+	return s.bus.waitedBy(ctx, handler, s.overdue.of(s.refuse(why, nil), func(e RejectedError) RejectedError {
 		e.hopTimeout = hopTimeout
 		return e
 	}))

@@ -19,7 +19,7 @@ func (l *Lease) Context() context.Context {
 	if l.cancel != nil {
 		return l.ctx
 	}
-	ctx := context.WithValue(context.WithoutCancel(l.ctx), insideKey{l.stage.bus}, l.stage.bus)
+	ctx := context.WithValue(context.WithoutCancel(l.ctx), insideKey{l.stage.bus}, l.stage)
 	if m := l.given.Meta; m != nil && m.Values != nil {
 		ctx = &valuesContext{ctx, m.Values}
 	}

@@ -2,6 +2,7 @@ package bus
 
 import (
 	"cmp"
+	"context"
 	"slices"
 )
 
@@ -81,11 +82,15 @@ func (s *Stage) jam() jam {
 	return jam{next: passed[1], head: head.name, remedy: head.remedy(), subscriber: subscriber}
 }
 
-// waitedBy returns the refusal for a handler, which may be nil, that has waited for room in vain.
-// If its own stage has to make that room, more handlers there would only wait as well.
-func waitedBy(handler *executor, err error) error {
+// waitedBy returns the refusal for a handler, which may be nil, or a consumer that has waited for room with ctx in vain.
+// If its own stage has to make that room, more of them there would only wait as well.
+func (b *Bus) waitedBy(ctx context.Context, handler *executor, err error) error {
 	e, ok := err.(*RejectedError) //nolint:errorlint // the bus's own, never wrapped
-	if !ok || handler == nil || e.hopTimeout == 0 || handler.stage.name != cmp.Or(e.jam.head, e.Stage) {
+	if !ok || e.hopTimeout == 0 {
+		return err
+	}
+	maker, from := cmp.Or(e.jam.head, e.Stage), b.stageOf(ctx)
+	if (handler == nil || handler.stage.name != maker) && (from == nil || from.name != maker) {
 		return err
 	}
 	own := *e // e is shared

@@ -165,7 +165,7 @@ func (s *Stage) roomError(ctx context.Context, why reason.Reason, hopTimeout tim
 		e.hopTimeout = hopTimeout
 	}
 	_, handler := s.bus.whoWaits(ctx)
-	return waitedBy(handler, e)
+	return s.bus.waitedBy(ctx, handler, e)
 }
 
 // roomOrEndLocked says whether who waits for room has to look again.
