@@ -66,19 +66,25 @@ const hookTimeout = time.Second
 // setShedding returns once the switch, which stands otherwise, is thrown. A hook that hangs
 // must not keep anybody from throwing it again.
 func (b busSettings) setShedding(on bool) {
-	told := make(chan struct{})
+	begun, told := make(chan struct{}), make(chan struct{})
 	go func() { // ends with the hooks
 		defer close(told)
+		close(begun)
 		b.SetShedding(on)
 	}()
+	<-begun // under overload that may take any time
 	t := clock.NewTimer(hookTimeout)
 	defer t.Stop()
-	select {
-	case <-told:
-	case <-t.C:
-		if b.Shedding() != on { // it has not come to that yet
-			<-told
+	for range 2 { // if it stands otherwise it has not come to that yet, or the program has turned it back
+		select {
+		case <-told:
+			return
+		case <-t.C:
 		}
+		if b.Shedding() == on {
+			return
+		}
+		t.Reset(hookTimeout)
 	}
 }
 

@@ -74,3 +74,14 @@ func TestTheKillSwitchDoesNotWaitForItsOwnHook(t *testing.T) {
 		})
 	}
 }
+
+func TestTheKillSwitchDoesNotWaitForItsHookIfTheProgramHasTurnedItBack(t *testing.T) {
+	withHangingHook(t, "shedding off", func(t *testing.T, b *bus.Bus, a *tune.API) {
+		answer := begin(a, `{"shedding":"off"}`, "")
+		b.SetShedding(true)
+		time.Sleep(time.Minute)
+		require.Len(t, answer, 1)
+		require.Equal(t, `"on"`, busSetting(t, a, "shedding"))
+		throwKillSwitch(t, b, a)
+	})
+}
