@@ -558,7 +558,7 @@ func (b *Bus) Shedding() bool {
 
 // SetShedding stops all shedding of the bus in one call, or lets it go on. It
 // concerns the stages that are there and those that come; the shedders go on
-// learning.
+// learning. If it was set otherwise while the hooks were told, they are told that once more: their last word is what holds.
 func (b *Bus) SetShedding(on bool) {
 	b.mu.Lock()
 	b.mu.shedOff = !on
@@ -575,9 +575,13 @@ func (b *Bus) SetShedding(on bool) {
 			s.unlockAndStart()
 		}
 	}
-	state := "shedding on"
-	if !on {
-		state = "shedding off"
+	for ; ; on = !on { // a later call may overtake a slow hook
+		state := "shedding on"
+		if !on {
+			state = "shedding off"
+		}
+		if b.fireState(StateInfo{State: state}); b.Shedding() == on {
+			return
+		}
 	}
-	b.fireState(StateInfo{State: state})
 }

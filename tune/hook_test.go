@@ -2,6 +2,7 @@ package tune_test
 
 import (
 	"fmt"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -83,5 +84,26 @@ func TestTheKillSwitchDoesNotWaitForItsHookIfTheProgramHasTurnedItBack(t *testin
 		require.Len(t, answer, 1)
 		require.Equal(t, `"on"`, busSetting(t, a, "shedding"))
 		throwKillSwitch(t, b, a)
+	})
+}
+
+// The second request is sent when the first has its answer, and the stream of events is such a watcher.
+func TestTheLastWordOnTheKillSwitchIsHowItStands(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b, err := bus.New(bus.Config{Hooks: bus.Hooks{State: func(i bus.StateInfo) {
+			if i.State == "shedding off" {
+				time.Sleep(10 * time.Second)
+			}
+		}}})
+		require.NoError(t, err)
+		defer bustest.Drain(t, b)
+		var last atomic.Value
+		defer b.WatchStates(func(i bus.StateInfo) { last.Store(i.State) })()
+		a := newAPI(t, b, tune.Options{})
+		require.Equal(t, 200, patchBus(a, `{"shedding":"off"}`, "").Code)
+		require.Equal(t, 200, patchBus(a, `{"shedding":"on"}`, "").Code)
+		time.Sleep(time.Minute)
+		require.True(t, b.Shedding())
+		require.Equal(t, "shedding on", last.Load())
 	})
 }
