@@ -490,3 +490,43 @@ func TestTheDebtForALargeAcquireEndsWhenTheStageRunsEmpty(t *testing.T) {
 		require.Greater(t, publishedBeside(t, low, high), 20, "40 are due")
 	})
 }
+
+// shareOfALargeAcquire is what Acquire(32) gets beside four that flood, if it reads for so long before it
+// publishes. Calls take half a millisecond, and up to spread more.
+func shareOfALargeAcquire(t *testing.T, reads, spread time.Duration) (share float64) {
+	t.Helper()
+	const many = 32
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		var calls atomic.Uint64
+		c := bus.StageConfig{Full: bus.Credit, Concurrency: 8, Blocking: true, Credit: bus.CreditConfig{Window: 64}}
+		s := bustest.Stage(t, b, "s", c, func(context.Context, *bus.Envelope) error {
+			time.Sleep(time.Millisecond/2 + time.Duration(rand.New(rand.NewPCG(calls.Add(1), 1)).Float64()*float64(spread)))
+			return nil
+		})
+		bustest.Start(t, b)
+		p, got := s.Producer(), 0
+		repeatFor(t, 200*time.Millisecond, append(flooders(t, s, "", 4), func(ctx context.Context) {
+			if p.Acquire(ctx, many) != nil {
+				return
+			}
+			got += many
+			time.Sleep(reads)
+			for range many {
+				_ = p.Publish(ctx, &bus.Envelope{}) // it fails when the time is over
+			}
+		})...)
+		var st bus.CreditState
+		s.ReadCredit(&st)
+		share = float64(got) / float64(st.Spent)
+	})
+	t.Logf("reads for %v, spread %v: %.2f", reads, spread, share)
+	return share
+}
+
+// This is a limit. Of a lot of credits those who wait for one get one each and leave the line, and the Acquire gets the
+// rest out of its turn. How often depends on who runs first. To grant each by itself gives it more where calls do not end at once.
+func TestALargeAcquireGetsUpToTwiceItsShareWhereAllCallsEndAtOnce(t *testing.T) {
+	const reads = 1700 * time.Microsecond
+	require.InDelta(t, 0.37, shareOfALargeAcquire(t, reads, 0), 0.1, "a fifth is due")
+	require.InDelta(t, 0.25, shareOfALargeAcquire(t, reads, 20*time.Microsecond), 0.06)
+}
