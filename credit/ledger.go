@@ -212,7 +212,9 @@ func (l *Ledger) Spend(a *Account, n int) int {
 
 // Return takes n unspent credits of a back, or as many as it has, and returns
 // how many: the producer handed them back, or they were called back for
-// others. They do not count against it when credits are scarce.
+// others. They do not count against it among the accounts of its class. They do
+// count against the minimum share of the class: one that only takes credits and
+// hands them back would else keep higher classes waiting again and again.
 //
 // hot: 0 allocs
 func (l *Ledger) Return(a *Account, n int) int {

@@ -237,6 +237,27 @@ func TestMinimumShareOfUnequalWants(t *testing.T) {
 	}
 }
 
+// Else a low class that hands all back would have all others wait for its large want after every few credits.
+func TestReturnedCreditsCountAgainstAMinimumShare(t *testing.T) {
+	const many = 32
+	for _, uses := range []int{0, 4} {
+		l := newLedger(t, credit.Config{Window: 1 << 30, Classes: []credit.Class{{}, {MinShare: 10}}})
+		high, low := open(t, l, credit.AccountConfig{}), open(t, l, credit.AccountConfig{Class: 1})
+		for range 10000 {
+			l.Want(high, 1)
+			l.Want(low, many)
+			a := l.Next()
+			l.Grant(a, a.Wanted(), 0)
+			l.Spend(high, 1)
+			l.Spend(low, uses)
+			l.Return(low, many)
+		}
+		all := l.Counts()
+		require.InDelta(t, 0.1, float64(low.Counts().Granted)/float64(all.Granted), 0.005, "uses %d", uses)
+		require.InDelta(t, 0.11*float64(uses)/many, float64(low.Counts().Spent)/float64(all.Spent), 0.002, "uses %d", uses)
+	}
+}
+
 func TestAhead(t *testing.T) {
 	l := newLedger(t, credit.Config{Window: 1000})
 	a := open(t, l, credit.AccountConfig{})
