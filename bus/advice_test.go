@@ -258,6 +258,9 @@ func TestAStageWithFewerCreditsThanHandlersDoesNotAskForMoreHandlers(t *testing.
 		want             string
 	}{
 		{4, 0, "raise Capacity"},
+		{4, 4, "raise both Capacity and Credit.Window"},
+		{8, 8, "raise both Capacity and Credit.Window"},
+		{16, 16, "raise Concurrency"},
 		{4, 100, "raise Capacity"},
 		{100, 4, "raise Credit.Window"},
 		{8, 0, "raise Capacity"},

@@ -178,7 +178,7 @@ func (e *RejectedError) describeFull(b *strings.Builder) {
 	fmt.Fprintf(b, ": depth %d of capacity %d, full policy %s", e.Depth, e.Capacity, e.Policy)
 	switch {
 	case e.describeStoppage(b):
-	case e.remedy == morePlaces:
+	case e.remedy == morePlaces || e.remedy == moreOfBoth:
 		fmt.Fprintf(b, "; %s, or publish less", e.remedy)
 	case e.remedy == moreHandlers:
 		b.WriteString("; raise Capacity or Concurrency, or publish less")

@@ -14,6 +14,7 @@ const (
 	moreConsumers
 	morePlaces
 	moreCredits
+	moreOfBoth
 	lessOrder
 	quickerSubscribers
 	noHold
@@ -26,6 +27,7 @@ func (r remedy) String() string {
 		moreConsumers:      "add consumers or raise MaxOutstanding",
 		morePlaces:         "raise Capacity, which with Credit bounds the handlers at work too",
 		moreCredits:        "raise Credit.Window, which bounds the handlers at work too",
+		moreOfBoth:         "raise both Capacity and Credit.Window, which bound the handlers at work too",
 		lessOrder:          "order ByKey instead of InOrder",
 		quickerSubscribers: "look for a slow subscriber (StageStats.Lagging)",
 		noHold:             "end the suspension (Stage.Holds, Resume)",
@@ -49,13 +51,23 @@ func (s *Stage) remedy() remedy {
 		return lessOrder
 	case info.Pull:
 		return moreConsumers
-	case info.Full != Credit:
-	case info.Credit.Window != 0 && info.Credit.Window < info.Capacity && info.Credit.Window <= info.Concurrency:
-		return moreCredits
-	case info.Capacity <= info.Concurrency:
-		return morePlaces
+	case info.Full == Credit:
+		return creditRemedy(info.Credit.Window, info.Capacity, info.Concurrency)
 	}
 	return moreHandlers
+}
+
+// creditRemedy names what bounds the calls of a stage in which each holds a credit.
+func creditRemedy(window, capacity, concurrency int) remedy {
+	switch {
+	case window != 0 && window < capacity && window <= concurrency:
+		return moreCredits
+	case capacity > concurrency:
+		return moreHandlers
+	case window == capacity:
+		return moreOfBoth
+	}
+	return morePlaces
 }
 
 // jam is the line of full stages in which a stage's work stands. Only its head can help.

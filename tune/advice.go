@@ -128,6 +128,8 @@ func creditBound(s *bus.StageStats, window int) (setting string, most int) {
 	setting, most = "capacity", s.Capacity
 	if window != 0 && window < most {
 		setting, most = "window", max(0, window)
+	} else if window == most {
+		setting = "capacity, like its window,"
 	}
 	if s.Full != bus.Credit || most > s.Concurrency || notByConcurrency(s.Delivery, s.Order, s.Pull) != "" {
 		return "", 0
