@@ -69,7 +69,8 @@ func (a *API) getAdvice(c *call) (any, *api.Problem) {
 	a.readings.lookAt(s, func(now *bus.StageStats) { st = *now })
 	load, wait, refused := a.lookBack(&st)
 	out := advise(&st, load)
-	out.Why += a.heldUp(&st) + fewCredits(&st, s.Config().Credit.Window)
+	out.Why += a.heldUp(&st)
+	addCredits(&out, &st, s.Config().Credit.Window)
 	if homes := min(a.bus.Shards(), st.Concurrency); homes > 1 && !st.Pull && st.Delivered >= fewCalls && st.HotKeyShare*float64(homes) >= 1 {
 		out.Why += fmt.Sprintf("; one key makes %.0f%% of the work, and more handlers do not speed that up", 100*st.HotKeyShare)
 	}
@@ -122,28 +123,33 @@ func (a *API) heldUp(s *bus.StageStats) (text string) {
 	return text
 }
 
-// creditBound names the setting that leaves a stage no credit for a further handler, if there is one,
+// creditBound names the setting that bounds the credits of a stage, if these bound its handlers,
 // and how many it lets run: what is in a handler holds its own.
 func creditBound(s *bus.StageStats, window int) (setting string, most int) {
-	setting, most = "capacity", s.Capacity
-	if window != 0 && window < most {
-		setting, most = "window", max(0, window)
-	} else if window == most {
-		setting = "capacity, like its window,"
-	}
-	if s.Full != bus.Credit || most > s.Concurrency || notByConcurrency(s.Delivery, s.Order, s.Pull) != "" {
+	switch {
+	case s.Full != bus.Credit || notByConcurrency(s.Delivery, s.Order, s.Pull) != "":
 		return "", 0
+	case window == s.Capacity:
+		return "capacity, like its window,", window
+	case window != 0 && window < s.Capacity:
+		return "window", max(0, window)
 	}
-	return setting, most
+	return "capacity", s.Capacity
 }
 
-// fewCredits is what advice says of such a stage, also while it has little to do.
-func fewCredits(s *bus.StageStats, window int) string {
+// addCredits adds that bound to advice. It is put in words where it leaves no credit for a further
+// handler, also while the stage has little to do, or none for some that the load asks for.
+func addCredits(to *api.Advice, s *bus.StageStats, window int) {
+	const bound = "; each call holds a credit, so that its %s lets no more than %d run"
 	setting, most := creditBound(s, window)
-	if setting == "" {
-		return ""
+	to.Credits = most
+	switch {
+	case setting == "":
+	case most <= s.Concurrency:
+		to.Why += fmt.Sprintf(bound+" and more handlers do not help", setting, most)
+	case most < to.For80:
+		to.Why += fmt.Sprintf(bound+": raise that too", setting, most)
 	}
-	return fmt.Sprintf("; each call holds a credit, so that its %s lets no more than %d run and more handlers do not help", setting, most)
 }
 
 // noChance is a wait beside a free handler that the scheduler does not explain.
@@ -190,7 +196,7 @@ func (a *API) lacksCredits(s *bus.StageStats) bool {
 		return false
 	}
 	setting, most := creditBound(s, at.Config().Credit.Window)
-	return setting != "" && s.InFlight >= max(1, most)
+	return setting != "" && most <= s.Concurrency && s.InFlight >= max(1, most)
 }
 
 // lacksKeys says of work that waits beside a free handler that its keys are taken. With no more

@@ -301,3 +301,40 @@ func TestAStageSaysThatItsCreditsAreAllInHandlers(t *testing.T) {
 		})
 	}
 }
+
+// Work for ten handlers comes to two, and there are credits for six.
+func TestAdviceSaysThatThereAreNoCreditsForAllThatItAsksFor(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		for name, c := range map[string]bus.StageConfig{
+			"window":   {Full: bus.Credit, Credit: bus.CreditConfig{Window: 6}},
+			"capacity": {Full: bus.Credit, Capacity: 6},
+			"enough":   {Full: bus.Credit, Capacity: 20},
+			"rejects":  {Full: bus.Reject, Capacity: 6},
+		} {
+			c.Concurrency, c.Blocking = 2, true
+			bustest.Stage(t, b, name, c, tenthOfASecond)
+		}
+		bustest.Start(t, b)
+		a := newAPI(t, b, tune.Options{})
+		defer a.Close()
+		want := map[string]int{"window": 6, "capacity": 6, "enough": 20, "rejects": 0}
+		for range 500 {
+			for name := range want {
+				s, _ := b.Lookup(name)
+				_ = s.TryPublish(&bus.Envelope{}) // most are refused
+			}
+			time.Sleep(10 * time.Millisecond)
+		}
+		for name, credits := range want {
+			v := fetch[api.Advice](t, a, "/v1/stages/"+name+"/advice")
+			require.InDelta(t, 13, v.For80, 1, name)
+			if credits == 6 {
+				require.Contains(t, v.Why, "its "+name+" lets no more than 6 run: raise that too")
+			} else {
+				require.NotContains(t, v.Why, "credit", name)
+			}
+			require.Equal(t, credits, v.Credits, name)
+		}
+		bustest.Drain(t, b)
+	})
+}

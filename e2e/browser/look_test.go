@@ -119,6 +119,27 @@ func TestAdviceIsOfTheHandlersThatThereAre(t *testing.T) {
 	require.InDelta(t, .25, evaluate[float64](p, "busy"), .001, "nor are they the bottleneck")
 }
 
+func TestNoMoreHandlersAreOfferedThanThereAreCredits(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	a := newAPI(t, s.bus)
+	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if !strings.HasSuffix(r.URL.Path, "/advice") {
+			a.ServeHTTP(w, r)
+			return
+		}
+		w.Header().Set("Content-Type", "application/json")
+		_, _ = fmt.Fprintf(w, `{"concurrency":%d,"utilisation":1,"for_80":13,"credits":6,"service":"1s"}`, s.pay.Config().Concurrency)
+	}))
+	t.Cleanup(func() { a.Close(); srv.Close() })
+	p := openPage(t, srv.URL+"/ui/#/stages/pay")
+	text := p.once("13 would be busy")
+	require.Contains(t, text, "no more than 6 run")
+	require.Contains(t, text, "Try 6")
+	patch(t, srv.URL+"/ui/", `{"actor":"ann","reason":"r","settings":{"concurrency":6}}`)
+	require.NotRegexp(t, `Try \d`, p.once("6 handlers, busy"))
+}
+
 func TestAPhoneUsesItsWidth(t *testing.T) {
 	t.Parallel()
 	p := openPage(t, serveUI(t, newShop(t).bus, tune.Options{Open: true})+"#/stages/pay")

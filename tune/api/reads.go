@@ -208,6 +208,8 @@ type Advice struct {
 	Concurrency int     `json:"concurrency"`  // in force, as in Stage
 	For80       int     `json:"for_80"`       // that would give a utilisation of 80 %; 0 is unknown
 
+	Credits int `json:"credits,omitempty"` // with credits, the most handlers that its capacity or fixed window lets run; for_80 may be more
+
 	Refused      map[string]uint64 `json:"refused,omitempty"`       // publishes, by reason
 	LastRefused  string            `json:"last_refused"`            // rule of the shedder's latest refusal, at any time
 	RefusedLimit float64           `json:"refused_limit,omitempty"` // its limit

@@ -71,9 +71,11 @@ function Advice({ advice: a, of: { s, cause, serves = 1 }, set }) {
   if (a.concurrency !== s.concurrency) return null; // it is being read anew
   const want = Math.max(1, Math.ceil(a.for_80 * serves));
   const better = want > s.concurrency && a.utilisation > 0.85;
+  const most = Math.min(want, a.credits ?? want);
   return html`<p class="advice">${plural(s.concurrency, 'handler')}, busy ${share(a.utilisation)} of the time with ${time(a.service)} a call.
     ${better && html` For all that is offered${serves > 1 && ', with what is refused before it'}, <b>${want}</b> would be busy 80 %.`}
-    ${better && canWrite() && html` <button onClick=${() => set(want)}>Try ${want}</button>`}</p>`;
+    ${better && most < want && ` Each call holds a credit, so no more than ${most} run until the window or the queue capacity is raised.`}
+    ${better && most > s.concurrency && canWrite() && html` <button onClick=${() => set(most)}>Try ${most}</button>`}</p>`;
 }
 
 // Heat says that one shard has much more of the work than others.
