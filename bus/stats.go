@@ -213,7 +213,7 @@ func (b *Bus) ReadStats(dst *Stats) {
 		s.ReadStats(&dst.Stages[i])
 		dst.add(&dst.Stages[i])
 	}
-	if dst.Pending == 0 && b.missedWork(dst) {
+	if dst.Pending == 0 && !b.over.Load() && b.missedWork(dst) { // after the end nothing moves, and what is missing must show
 		dst.Pending = 1
 	}
 	for i := range dst.Refused {
