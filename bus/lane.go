@@ -408,8 +408,8 @@ func (s *Stage) gatherLanesLocked() {
 			e.entered = s.restampLocked(e.entered)
 		}
 		l.gatherLocked()
-		if l.full.Len() > 0 {
-			l.listLocked()
+		if l.full.Len() > 0 && !l.listed && !l.off {
+			s.mu.ready.push(l) // not marked as ready: its producer has to come all the same, since the caller may start nobody
 		}
 	}
 }
