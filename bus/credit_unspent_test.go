@@ -245,3 +245,31 @@ func TestWhoWaitsGetsTheCreditsOfACollectedProducer(t *testing.T) {
 		})
 	}
 }
+
+// A publish takes the credit along to the shard of its key, and is refused there.
+func TestWhoWaitsGetsTheCreditThatACollectedProducerHasCarried(t *testing.T) {
+	const window = 8
+	for i := range 8 {
+		onShards(t, fmt.Sprint(i), 4, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "s", bus.StageConfig{Order: bus.ByKey, Full: bus.Credit, Credit: bus.CreditConfig{Window: window, Lease: 24 * time.Hour}}, ack)
+			holder, waiter := s.Producer(), s.Producer()
+			defer waiter.Close()
+			require.NoError(t, holder.Acquire(t.Context(), 1))
+			late := &bus.Envelope{Key: fmt.Sprint(i)}
+			late.SetDeadline(time.Now().Add(-time.Second))
+			require.ErrorIs(t, holder.TryPublish(late), bus.ErrExpired)
+			served := make(chan error, 1)
+			go func() { served <- waiter.Acquire(t.Context(), window) }()
+			time.Sleep(time.Minute)
+			require.Empty(t, served)
+			runtime.KeepAlive(holder)
+			for n := 0; n < 1000 && len(served) == 0; n++ { // its clean-up runs outside the bubble
+				runtime.GC()
+				time.Sleep(time.Second)
+			}
+			require.Len(t, served, 1, "it waits for the lease")
+			require.NoError(t, <-served)
+			checkCredit(t, s)
+		})
+	}
+}

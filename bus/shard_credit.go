@@ -142,6 +142,7 @@ func (a *account) secure() (has, ahead bool) {
 	if ahead = a.led.Held() == 0; ahead {
 		d.tellLocked()
 		d.ledger.Hold(a.led, 1)
+		d.watchHoldersLocked()
 	}
 	return true, ahead
 }
@@ -216,6 +217,7 @@ func (a *account) takeOver(granted uint64) {
 	a.toldLocked()
 	d.noteAheadLocked(a)
 	d.awaitLapseLocked() // the publish may be refused
+	d.watchHoldersLocked()
 }
 
 // owesTurnLocked says whether a place that has come back stays here, for those who were passed by
