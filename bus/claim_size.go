@@ -80,7 +80,9 @@ func (ex *executor) repeatLocked() {
 
 // unrecordedLocked is the time that ex has spent, and that Service is still to get.
 func (ex *executor) unrecordedLocked(now int64) int64 {
-	switch {
+	w := ex.claim.Load()
+	switch begun := ex.size - (claimLim(w) - claimCur(w)); {
+	case ex.unstarted > 0 && ex.unstarted >= begun+ex.repeats: // there is no call to get it
 	case !ex.timed:
 		return max(0, now-ex.start-ex.recorded)
 	case ex.timing.Load():

@@ -160,10 +160,8 @@ func (ex *executor) tooLate(e *Envelope, now int64) error {
 	case e.deadline == 0:
 		return nil
 	case s.bus.expired(e.deadline, now):
-		ex.notStarted()
 		return errExpiredAtStart
 	case s.shed != nil && s.doomed(e, now):
-		ex.notStarted()
 		return errDoomed
 	}
 	return nil
@@ -174,9 +172,9 @@ func wasTooLate(err error) bool {
 	return err == errExpiredAtStart || err == errDoomed //nolint:errorlint // the bus's own, never wrapped
 }
 
-// notStarted takes an envelope off the tally that is dropped instead of handled:
+// notStartedLocked takes an envelope off the tally that is dropped instead of handled:
 // it was counted before, and will be once more, as failed.
-func (ex *executor) notStarted() {
+func (ex *executor) notStartedLocked() {
 	ex.tally.delivered--
 	ex.tally.failed--
 	ex.unstarted++

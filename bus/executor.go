@@ -81,7 +81,7 @@ type executor struct {
 	claimed   int    // size, kept when the claim is handed in
 	repeats   int    // calls of the claim that were retries at once, and are not recorded yet
 	recorded  int64  // how much of the claim's time is in Service already; guarded by stage.mu
-	unstarted int    // envelopes of the claim that were dropped instead of handled; in a topic guarded by stage.mu
+	unstarted int    // envelopes of the claim that were dropped instead of handled; guarded by stage.mu
 	released  int    // places given back so far
 	counted   int    // envelopes no longer in stage.mu.claimed
 	resv      reservations

@@ -26,6 +26,9 @@ func (ex *executor) refused(e *Envelope, err error) (again bool) {
 		<-s.bus.root.Done() // the end of the bus may be why it has failed: it is about to be abandoned
 	}
 	s.mu.Lock()
+	if wasTooLate(err) {
+		ex.notStartedLocked()
+	}
 	if ex.claim.Load()&claimLost != 0 {
 		s.mu.Unlock()
 		return false // abandoned meanwhile

@@ -13,6 +13,7 @@ import (
 
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/reason"
 	"github.com/sedabus/seda/retry"
 )
 
@@ -125,4 +126,28 @@ func TestTimeWithConsumersRisesAsItIsSpent(t *testing.T) {
 		requireSpentRises(t, s)
 		bustest.RequireBalanced(t, b)
 	})
+}
+
+// Service gets nothing of a claim without a call, however long the journal takes to hear of it.
+func TestWhatHasExpiredIsNoTimeInHandlers(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		bustest.Run(t, bus.Config{Shards: shards, Journal: journalThatTakes(5 * time.Second)}, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "work", bus.StageConfig{Batch: 1}, ack)
+			bustest.Start(t, b)
+			s.Suspend(bus.Hold{By: "test"})
+			e := &bus.Envelope{}
+			e.SetDeadline(time.Now().Add(time.Second))
+			require.NoError(t, s.TryPublish(e))
+			time.Sleep(2 * time.Second)
+			s.Resume("test")
+			var st bus.StageStats
+			for secs := range 7 {
+				synctest.Wait()
+				s.ReadStats(&st)
+				assert.Zero(t, st.Service.Seconds()+st.InFlightSeconds, "after %d s", secs)
+				time.Sleep(time.Second)
+			}
+			require.EqualValues(t, 1, st.Dropped[reason.Expired])
+		})
+	}
 }
