@@ -207,6 +207,7 @@ func (ex *executor) awaitCallbacks() {
 	s.mu.Unlock()
 	defer ex.lendLoop().resume()
 	s.bus.callbacks.throttle(nil)
+	ex.clock = 0 // a look for a hop was before that
 }
 
 // giveWay lets others catch up with ex before it takes more: callbacks, or a lone

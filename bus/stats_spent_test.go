@@ -151,3 +151,31 @@ func TestWhatHasExpiredIsNoTimeInHandlers(t *testing.T) {
 		})
 	}
 }
+
+// The worker has looked at the clock for the hop, before it waited for the callbacks.
+func TestTimeInHandlersKeepsTheWaitForCallbacksAfterAHop(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		const crowd = 9000
+		first := bustest.Stage(t, b, "first", bus.StageConfig{}, ack)
+		bustest.Stage(t, b, "second", bus.StageConfig{}, ack)
+		other := bustest.Stage(t, b, "other", bus.StageConfig{Capacity: crowd}, ack)
+		bustest.Start(t, b)
+		hang := make(chan struct{})
+		defer close(hang)
+		done := func(bus.Result) { <-hang }
+		for range crowd {
+			require.NoError(t, other.TryPublish(&bus.Envelope{OnDone: done}))
+		}
+		time.Sleep(time.Hour)
+		e := &bus.Envelope{OnDone: done}
+		e.Push("second")
+		require.NoError(t, first.TryPublish(e))
+		var during, after bus.StageStats
+		time.Sleep(100 * time.Microsecond)
+		first.ReadStats(&during)
+		require.Positive(t, during.InFlightSeconds)
+		time.Sleep(time.Minute)
+		first.ReadStats(&after)
+		require.GreaterOrEqual(t, after.Service.Seconds(), during.InFlightSeconds)
+	})
+}
