@@ -23,6 +23,7 @@ import (
 
 // One shop is scraped by two servers, of which one reads native histograms.
 func TestPrometheusReadsTheFigures(t *testing.T) {
+	t.Parallel()
 	program(t, "prometheus")
 	shop := openShop(t)
 	servers := []*server{start(t, shop.address, false), start(t, shop.address, true)}
