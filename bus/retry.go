@@ -50,7 +50,7 @@ func (ex *executor) refused(e *Envelope, err error) (again bool) {
 }
 
 // againYield is after how many attempts at once the processor is given away. Where their
-// count stands at its highest, those of the claim are counted.
+// count stands at its highest, those that the claim has not recorded are counted, which may be none.
 const againYield = 16
 
 // refuseLocked settles e, the envelope in ex's handler, which returned err or
