@@ -34,7 +34,6 @@ spec:
           args:
             - --listen=:8080
             - --concurrency=8 # the target in hpa.yaml is 70 % of it
-            - --capacity=64 # a full queue must be worked off well within --request-timeout, see README.md
             - --request-timeout=20s # shorter than --grace: what arrives last is still answered
             - --endpoints-wait=5s
             - --grace=25s

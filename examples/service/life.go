@@ -14,6 +14,7 @@ import (
 
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/metrics"
+	"github.com/sedabus/seda/shedder"
 )
 
 const stageWork = "work"
@@ -39,7 +40,7 @@ type service struct {
 // newService builds the parts without starting any. Its errors are faults of
 // the settings.
 func newService(o options, out io.Writer) (*service, error) {
-	b, err := bus.New(bus.Config{Name: "service", Grace: o.grace})
+	b, err := bus.New(bus.Config{Name: "service", Grace: o.grace, NewShedder: shedder.Default})
 	if err != nil {
 		return nil, err
 	}

@@ -1,6 +1,6 @@
 // Command service is the whole life of a small HTTP service in a pod: it
-// starts, turns ready, hands requests to a stage of a bus, answers refusals in
-// HTTP's words, and goes down without losing what it has accepted.
+// starts, turns ready, hands requests to a stage of a bus behind a shedder, answers
+// refusals in HTTP's words, and goes down without losing what it has accepted.
 //
 // Usage:
 //
