@@ -121,11 +121,13 @@ func TestB094_OfferedLoadIsNeverAFalseZero(t *testing.T) {
 			_ = s.TryPublish(&bus.Envelope{})
 			time.Sleep(time.Second)
 		}
+		synctest.Wait() // a call ends just now
 		scraped(t, reg)
 		for range 60 {
 			_ = s.TryPublish(&bus.Envelope{})
 			time.Sleep(time.Second)
 		}
+		synctest.Wait()
 		got := scraped(t, reg)
 		require.InDelta(t, 60, got[load], 0.01)
 		require.InDelta(t, 2, got["seda_stage_busy_workers bus=a stage=parse"], 0.01)
