@@ -121,3 +121,19 @@ func TestCallsThatHaveAllBecomeLongAreTheWorkersThatTheyKeep(t *testing.T) {
 	require.InDelta(t, 8, slices.Min(loads), 1)
 	require.InDelta(t, 8, slices.Max(loads), 1)
 }
+
+// Who gives a stage a fifth more workers than its load would else go on raising them for as long as the backlog lasts.
+func TestWorkersThatABacklogKeepsBusyAreNoLoad(t *testing.T) {
+	for _, service := range []float64{5, 10, 60} {
+		p := plant{workers: 1, room: 100_000, gap: always(service / 40), service: always(service)}
+		var w Window
+		for now := 0.0; now < 200*service; now += 5 {
+			if now >= 100*service {
+				p.workers = 64
+			}
+			if l := w.Since(p.readAt(now)); now > 50*service {
+				require.InEpsilon(t, 40, l.Offered, .1, "calls of %v s, at %v s", service, now)
+			}
+		}
+	}
+}

@@ -3,8 +3,8 @@
 // may run now. In a steady state that is its arrivals a second times the mean time
 // of a call; it is what a concurrency or an autoscaler should follow.
 //
-// What the workers have done is measured, with the calls that are still under way. Only
-// what they have not got round to is estimated, so a stage that keeps up needs no estimate.
+// What the workers have done is measured, with the calls that are still under way. So
+// a stage that keeps up needs no estimate of the time of a call.
 package offered
 
 import (
@@ -23,6 +23,7 @@ type Mark struct {
 	Running  float64 // and their time so far, in seconds
 	Stuck    int     // of InFlight: over their time limit
 	Waiting  int     // for a handler now
+	Behind   bool    // some wait, although Waiting may leave them out
 	Workers  int     // that may be at work
 	Delayed  int     // of Arrivals: not due yet
 	Topic    bool    // what it has is with subscribers or waits for them, and needs no worker here
@@ -95,6 +96,9 @@ func needed(old, now *Mark, l *Load) float64 {
 		return max(lasting, there*min(1, each/max(secs, Least.Seconds())))
 	case max(old.Running, now.Running) < l.Busy*secs/shortCall: // those that have ended tell all
 		return l.Arrivals * l.Service.Seconds()
+	case (old.behind() || now.behind()) && now.Running <= 2*each*float64(now.InFlight):
+		// A backlog keeps any number busy. Calls that outlast the usual one by far are not in this product, though.
+		return min(l.Arrivals*each, max(0, float64(old.InFlight)-l.Held)+l.Arrivals*secs)
 	case l.Arrivals < begun: // the rest of the work was a backlog
 		return max(lasting, serving*l.Arrivals/begun)
 	}
@@ -127,10 +131,12 @@ func held(old, now *Mark, service time.Duration) int {
 // ofWorkers leaves out what needs no worker.
 func ofWorkers(m Mark) Mark {
 	if m.Topic {
-		m.InFlight, m.Running, m.Stuck, m.Waiting = 0, 0, 0, 0
+		m.InFlight, m.Running, m.Stuck, m.Waiting, m.Behind = 0, 0, 0, 0, false
 	}
 	return m
 }
+
+func (m *Mark) behind() bool { return m.Behind || m.Waiting > 0 }
 
 func (m *Mark) mean() time.Duration { return Mean(m.Busy, m.Ended) }
 

@@ -38,8 +38,10 @@ func (w *Window) Since(m Mark) Load {
 		return near
 	}
 	far := between(&w.long.old, &m, lately)
-	far.Busy = near.Busy                      // it is measured, and needs no room for a call
-	far.Offered = max(far.Offered, near.Busy) // calls that have just begun will keep their workers
+	far.Busy = near.Busy // it is measured, and needs no room for a call
+	if !m.behind() && !w.short.old.behind() {
+		far.Offered = max(far.Offered, near.Busy) // calls that have just begun will keep their workers
+	}
 	return far
 }
 
