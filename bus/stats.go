@@ -230,10 +230,7 @@ func (b *Bus) ReadStats(dst *Stats) {
 // missedWork says of a reading without any that there is some: on its way between two stages, or in
 // one that was read before it came. If all that is accepted by now had ended by then, there was none.
 func (b *Bus) missedWork(read *Stats) bool {
-	ended := read.Completed + read.DeadLettered + read.Abandoned
-	for _, n := range read.Dropped {
-		ended += n
-	}
+	ended := read.Completed + read.DeadLettered + sum(&read.Dropped) + read.Abandoned
 	var accepted uint64
 	for _, s := range b.stagesNow() {
 		s.mu.Lock()
