@@ -230,17 +230,7 @@ func TestWhoWaitsGetsTheCreditsOfACollectedProducer(t *testing.T) {
 			holder, waiter := s.Producer(), s.Producer()
 			defer waiter.Close()
 			require.NoError(t, holder.Acquire(t.Context(), window))
-			served := make(chan error, 1)
-			go func() { served <- waiter.Acquire(t.Context(), window) }()
-			time.Sleep(time.Minute)
-			require.Empty(t, served)
-			runtime.KeepAlive(holder)
-			for n := 0; n < 1000 && len(served) == 0; n++ { // its clean-up runs outside the bubble
-				runtime.GC()
-				time.Sleep(time.Second)
-			}
-			require.Len(t, served, 1, "it waits for the lease")
-			require.NoError(t, <-served)
+			requireServedOnceCollected(t, waiter, holder, window)
 			checkCredit(t, s)
 		})
 	}
@@ -258,18 +248,24 @@ func TestWhoWaitsGetsTheCreditThatACollectedProducerHasCarried(t *testing.T) {
 			late := &bus.Envelope{Key: fmt.Sprint(i)}
 			late.SetDeadline(time.Now().Add(-time.Second))
 			require.ErrorIs(t, holder.TryPublish(late), bus.ErrExpired)
-			served := make(chan error, 1)
-			go func() { served <- waiter.Acquire(t.Context(), window) }()
-			time.Sleep(time.Minute)
-			require.Empty(t, served)
-			runtime.KeepAlive(holder)
-			for n := 0; n < 1000 && len(served) == 0; n++ { // its clean-up runs outside the bubble
-				runtime.GC()
-				time.Sleep(time.Second)
-			}
-			require.Len(t, served, 1, "it waits for the lease")
-			require.NoError(t, <-served)
+			requireServedOnceCollected(t, waiter, holder, window)
 			checkCredit(t, s)
 		})
 	}
+}
+
+// requireServedOnceCollected lets waiter ask for n credits, of which holder has some. Nobody may use holder afterwards.
+func requireServedOnceCollected(t *testing.T, waiter, holder *bus.Producer, n int) {
+	t.Helper()
+	served := make(chan error, 1)
+	go func() { served <- waiter.Acquire(t.Context(), n) }()
+	time.Sleep(time.Minute)
+	require.Empty(t, served)
+	runtime.KeepAlive(holder)
+	for i := 0; i < 1000 && len(served) == 0; i++ { // its clean-up runs outside the bubble
+		runtime.GC()
+		time.Sleep(time.Second)
+	}
+	require.Len(t, served, 1, "it waits for the lease")
+	require.NoError(t, <-served)
 }
