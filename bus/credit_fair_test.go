@@ -527,9 +527,8 @@ func shareOfALargeAcquire(t *testing.T, reads, spread time.Duration) (share floa
 // rest out of its turn. How often depends on who runs first. To grant each by itself gives it more where calls do not end at once.
 func TestALargeAcquireGetsUpToTwiceItsShareWhereAllCallsEndAtOnce(t *testing.T) {
 	const reads = 1700 * time.Microsecond
-	for spread, most := range map[time.Duration]float64{0: 0.47, 20 * time.Microsecond: 0.31} {
-		share := shareOfALargeAcquire(t, reads, spread)
-		require.Greater(t, share, 0.15, "a fifth is due")
-		require.Less(t, share, most)
-	}
+	share := shareOfALargeAcquire(t, reads, 0)
+	require.Greater(t, share, 0.15, "a fifth is due")
+	require.Less(t, share, 0.47)
+	require.InDelta(t, 0.25, shareOfALargeAcquire(t, reads, 20*time.Microsecond), 0.06)
 }
