@@ -307,7 +307,7 @@ func (s *Stage) waitForPath(ctx context.Context, e *Envelope, way *clog, w *path
 	if why == reason.NoCredit {
 		err := s.refuseAt(way, cause)
 		err.hopTimeout = overdue
-		return nil, err
+		return nil, s.bus.waitedBy(ctx, handler, err)
 	}
 	if why == reason.Closed {
 		cause = nil
@@ -320,6 +320,9 @@ func (s *Stage) refuseAt(way *clog, cause error) *RejectedError {
 	s.refused[reason.NoCredit].Add(1)
 	e := s.describe(reason.NoCredit)
 	e.At, e.Cause, e.remedy = way.to.name, cause, way.to.remedy()
+	if e.At != e.Stage {
+		e.jam = way.to.workers()[0].jam()
+	}
 	return e
 }
 

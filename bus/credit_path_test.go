@@ -159,3 +159,33 @@ func TestWhoIsRefusedForASlowBranchIsNotAdvisedToAcquire(t *testing.T) {
 		require.Equal(t, 1, p.Credits())
 	})
 }
+
+// More handlers there would all wait as well.
+func TestAHandlerThatWaitsForItsOwnBranchIsNotToldToAddHandlers(t *testing.T) {
+	for _, via := range [][]string{{"slow"}, {"before", "slow"}} {
+		inBothModes(t, func(t *testing.T, b *bus.Bus) {
+			c := credit(32)
+			c.HopTimeout = time.Second
+			s := bustest.Stage(t, b, "s", c, ack)
+			narrow := bus.StageConfig{Capacity: 1, Concurrency: 1, Blocking: true, HopTimeout: time.Hour}
+			bustest.Stage(t, b, "before", narrow, ack)
+			more := func() *bus.Envelope { return &bus.Envelope{Key: "k", Slip: bus.Via(via...)} }
+			var first sync.Once
+			var refusal error
+			bustest.Stage(t, b, "slow", narrow, func(ctx context.Context, _ *bus.Envelope) error {
+				first.Do(func() {
+					for s.TryPublish(more()) == nil {
+						time.Sleep(20 * time.Millisecond)
+					}
+					refusal = s.Publish(ctx, more())
+				})
+				return nil
+			})
+			must(s.Call(t.Context(), &bus.Envelope{Key: "k"}))
+			must(s.Call(t.Context(), more()))
+			require.ErrorContains(t, refusal, "too much waits for stage")
+			require.ErrorContains(t, refusal, "room that its own stage has to make")
+			require.NotContains(t, refusal.Error(), "Concurrency")
+		})
+	}
+}

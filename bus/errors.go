@@ -94,7 +94,7 @@ type RejectedError struct {
 	redrive    bool // a redrive has found the window of credits used up; Limit and Value are as for no_credit
 
 	remedy  remedy // of the stage that refused
-	jam     jam    // in which the work of Stage stands
+	jam     jam    // in which the work of Stage stands, or that of At
 	delayed int    // of Depth: retries and later publishes
 
 	maxWaiters int           // it could not wait, because so many do; else 0
@@ -217,6 +217,11 @@ func (e *RejectedError) describeCredit(b *strings.Builder) {
 	wait := "wait with Publish or Producer.Acquire, or "
 	if e.At != "" && e.At != e.Stage {
 		fmt.Fprintf(b, ": too much waits for stage %q on its way", e.At)
+		if e.ownRoom && e.remedy != noHold && e.remedy != anyHandler {
+			b.WriteString("; the handler waits for room that its own stage has to make: " +
+				"there raise Capacity, and with Credit set Credit.Window, to all that may have to wait")
+			return
+		}
 		wait = "wait with Publish, or " // credits in hand do not help
 	} else {
 		fmt.Fprintf(b, ": %.0f of the window of %.0f credits are out", e.Value, e.Limit)

@@ -101,7 +101,7 @@ func (b *Bus) waitedBy(ctx context.Context, handler *executor, err error) error 
 	if !ok || e.hopTimeout == 0 {
 		return err
 	}
-	maker, from := cmp.Or(e.jam.head, e.Stage), b.stageOf(ctx)
+	maker, from := cmp.Or(e.jam.head, e.At, e.Stage), b.stageOf(ctx)
 	if (handler == nil || handler.stage.name != maker) && (from == nil || from.name != maker) {
 		return err
 	}
