@@ -46,6 +46,7 @@ func (s *Stage) recordLocked(ex *executor, now int64) {
 		if ex.begun.Load() > ex.start+int64(watchAfter) { // it was called again after it had been held up
 			last = repeats
 		}
+		last = min(last, n-1+repeats-unstarted) // no more than there were calls: all may have expired
 		s.mu.recordCalls(n-1, repeats-last-unstarted, before, ex.waited+before)
 		s.mu.recordCalls(1, last, took-before, ex.waited+took)
 	} else {

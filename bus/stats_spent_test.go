@@ -179,3 +179,30 @@ func TestTimeInHandlersKeepsTheWaitForCallbacksAfterAHop(t *testing.T) {
 		require.GreaterOrEqual(t, after.Service.Seconds(), during.InFlightSeconds)
 	})
 }
+
+// So many expire that a worker has to tell the journal itself, in the midst of a claim.
+func TestAClaimThatIsHeldUpWithoutACallIsNotInService(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		bustest.Run(t, bus.Config{Shards: shards, Journal: journalThatTakes(time.Second)}, func(t *testing.T, b *bus.Bus) {
+			const timely, n = 3, 1030
+			s := bustest.Stage(t, b, "work", bus.StageConfig{Batch: 50, Concurrency: 1, Capacity: 4 * n}, ack)
+			bustest.Start(t, b)
+			s.Suspend(bus.Hold{By: "test"})
+			for range timely { // or the limit is met with the first of a claim
+				require.NoError(t, s.TryPublish(&bus.Envelope{Key: "k"}))
+			}
+			for range n {
+				e := &bus.Envelope{Key: "k"}
+				e.SetDeadline(time.Now().Add(time.Second))
+				require.NoError(t, s.TryPublish(e))
+			}
+			time.Sleep(2 * time.Second)
+			s.Resume("test")
+			time.Sleep(time.Minute)
+			st := readStage(s)
+			require.EqualValues(t, n, st.Dropped[reason.Expired])
+			require.EqualValues(t, timely, st.Delivered)
+			require.EqualValues(t, timely, st.Service.Count())
+		})
+	}
+}
