@@ -13,6 +13,8 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/shedder"
 )
 
 // These tests set counters to what they are after minutes of full load: where an int has
@@ -142,6 +144,26 @@ func TestUptimeStagesShareTimeBeyondTheEndOfTheVirtualClocks(t *testing.T) {
 				})
 			})
 		}
+	}
+}
+
+// The time in calls is added up until one fails, which may be after months.
+func TestUptimeHandlersThatNeverRestedHaveNoLeisure(t *testing.T) {
+	const handlers, day = 1000, 24 * time.Hour
+	for _, days := range []int{1, 110, 220, 1000} {
+		synctest.Test(t, func(t *testing.T) {
+			b := startedBus(t, Config{})
+			s := handledStage(t, b, "s", StageConfig{Concurrency: handlers}, acknowledge)
+			s.mu.Lock()
+			s.mu.pace.mean = time.Millisecond
+			for range days {
+				s.leisure.work(handlers*day, 1)
+			}
+			idle := s.atLeisureLocked(&shedder.Load{Waiting: 10 * handlers, Concurrency: handlers}, int64(days)*int64(day))
+			s.mu.Unlock()
+			assert.False(t, idle, "after %d days", days)
+			requireCompleted(t, b, 0)
+		})
 	}
 }
 
