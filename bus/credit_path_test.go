@@ -189,3 +189,25 @@ func TestAHandlerThatWaitsForItsOwnBranchIsNotToldToAddHandlers(t *testing.T) {
 		})
 	}
 }
+
+// More handlers in the stage between would only wait as well.
+func TestWhoIsRefusedForAJammedBranchIsToldOfItsHead(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", credit(32), ack)
+		narrow := bus.StageConfig{Capacity: 1, Concurrency: 1, Blocking: true, HopTimeout: time.Hour}
+		bustest.Stage(t, b, "before", narrow, ack)
+		narrow.Order = bus.InOrder
+		bustest.Stage(t, b, "slow", narrow, func(context.Context, *bus.Envelope) error {
+			time.Sleep(time.Minute)
+			return nil
+		})
+		must(s.Call(t.Context(), &bus.Envelope{Key: "k"})) // which makes the other way a branch
+		var refusal error
+		for ; refusal == nil; time.Sleep(20 * time.Millisecond) {
+			refusal = s.TryPublish(&bus.Envelope{Key: "k", Slip: bus.Via("before", "slow")})
+		}
+		require.ErrorContains(t, refusal, `too much waits for stage "before" on its way, and that in the end for stage "slow"`)
+		require.ErrorContains(t, refusal, "there order ByKey instead of InOrder")
+		require.NotContains(t, refusal.Error(), "Concurrency")
+	})
+}

@@ -214,26 +214,38 @@ func (e *RejectedError) describeStoppage(b *strings.Builder) bool {
 
 // describeCredit says whose credits are missing and what to do.
 func (e *RejectedError) describeCredit(b *strings.Builder) {
-	wait := "wait with Publish or Producer.Acquire, or "
 	if e.At != "" && e.At != e.Stage {
-		fmt.Fprintf(b, ": too much waits for stage %q on its way", e.At)
-		if e.ownRoom && e.remedy != noHold && e.remedy != anyHandler {
-			b.WriteString("; the handler waits for room that its own stage has to make: " +
-				"there raise Capacity, and with Credit set Credit.Window, to all that may have to wait")
-			return
-		}
-		wait = "wait with Publish, or " // credits in hand do not help
-	} else {
-		fmt.Fprintf(b, ": %.0f of the window of %.0f credits are out", e.Value, e.Limit)
-		if e.describeStoppage(b) {
-			return
-		}
+		e.describeBranch(b)
+		return
 	}
+	fmt.Fprintf(b, ": %.0f of the window of %.0f credits are out", e.Value, e.Limit)
+	if !e.describeStoppage(b) {
+		e.adviseOnCredit(b, "Publish or Producer.Acquire", e.remedy.String())
+	}
+}
+
+// describeBranch is describeCredit where too much waits for a later stage. Credits in hand do not help then.
+func (e *RejectedError) describeBranch(b *strings.Builder) {
+	fmt.Fprintf(b, ": too much waits for stage %q on its way", e.At)
+	switch {
+	case e.remedy == noHold || e.remedy == anyHandler || (!e.ownRoom && e.jam.head == ""):
+		e.adviseOnCredit(b, "Publish", e.remedy.String())
+	case e.ownRoom:
+		b.WriteString("; the handler waits for room that its own stage has to make: " +
+			"there raise Capacity, and with Credit set Credit.Window, to all that may have to wait")
+	default:
+		fmt.Fprintf(b, ", and that in the end for stage %q", e.jam.head)
+		e.adviseOnCredit(b, "Publish", "there "+e.jam.remedy.String())
+	}
+}
+
+// adviseOnCredit names the calls that wait for a credit, and what else to do.
+func (e *RejectedError) adviseOnCredit(b *strings.Builder, calls, advice string) {
 	b.WriteString("; ")
 	if e.hopTimeout == 0 && e.maxWaiters == 0 && e.Cause == nil { // else it has waited, or has tried to
-		b.WriteString(wait)
+		fmt.Fprintf(b, "wait with %s, or ", calls)
 	}
-	fmt.Fprintf(b, "%s, see Stage.ReadCredit", e.remedy)
+	fmt.Fprintf(b, "%s, see Stage.ReadCredit", advice)
 }
 
 // describeShed says which rule of which stage decided, against what, and what
