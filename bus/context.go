@@ -145,7 +145,6 @@ func (ex *executor) recordCall(entered, start int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	ex.timing.Store(false)
-	ex.recorded = end - ex.start // a retry may be made without ExactTiming
 	s.mu.wait.Add(start-entered, 1)
 	s.mu.svc.Add(end-start, 1)
 	s.mu.total.Add(end-entered, 1)
