@@ -137,3 +137,30 @@ func TestWorkersThatABacklogKeepsBusyAreNoLoad(t *testing.T) {
 		}
 	}
 }
+
+// The age of one call that hangs is not that of all who work a backlog off beside it.
+func TestOneThatHangsDoesNotMakeLoadOfABacklog(t *testing.T) {
+	for _, service := range []float64{.5, 10} {
+		for _, limit := range []float64{0, 3 * service} {
+			const from, raised = 100, 2000
+			hung := false
+			p := plant{workers: 4, room: 1_000_000, limit: limit, gap: always(service / 8), service: func(at float64) float64 {
+				if at > from && !hung {
+					hung = true
+					return 1e6
+				}
+				return service
+			}}
+			var w Window
+			for now := 0.0; now < raised+200; now += 5 {
+				if now >= raised {
+					p.workers = 32
+				}
+				if l := w.Since(p.readAt(now)); now > raised+80 {
+					require.Positive(t, p.mark.Waiting)
+					require.InDelta(t, 8+1, l.Offered, 1, "calls of %v s, limit %v, at %v s", service, limit, now)
+				}
+			}
+		}
+	}
+}

@@ -99,6 +99,10 @@ func needed(old, now *Mark, l *Load) float64 {
 	case (old.behind() || now.behind()) && now.Running <= 2*each*float64(now.InFlight):
 		// A backlog keeps any number busy. Calls that outlast the usual one by far are not in this product, though.
 		return min(l.Arrivals*each, max(0, float64(old.InFlight)-l.Held)+l.Arrivals*secs)
+	case l.Arrivals < begun && now.behind():
+		// One call that hangs is soon old enough for all to seem lasting. Those that do last have grown older.
+		kept := min(lasting, serving, max(0, (now.Running-old.Running)/secs-l.Held))
+		return kept + (serving-kept)*l.Arrivals/begun
 	case l.Arrivals < begun: // the rest of the work was a backlog
 		return max(lasting, serving*l.Arrivals/begun)
 	}
