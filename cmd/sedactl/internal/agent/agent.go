@@ -192,15 +192,16 @@ func (k *keeper) credited(ctx context.Context, d *api.StageDetail, to int) int {
 
 // within keeps a decision inside what the program allows.
 func within(s *api.Setting, from, to int) int {
+	whole := func(v float64) int { return int(min(max(v, 0), math.MaxInt32)) } // a bound may be beyond an int
 	if s.MaxStep != nil {
-		step := int(*s.MaxStep)
-		to = min(max(to, from-step), from+step)
+		step := whole(*s.MaxStep)
+		to = from + min(max(to-from, -step), step)
 	}
 	if s.Min != nil {
-		to = max(to, int(math.Ceil(*s.Min)))
+		to = max(to, whole(math.Ceil(*s.Min)))
 	}
 	if s.Max != nil {
-		to = min(to, int(*s.Max))
+		to = min(to, whole(*s.Max))
 	}
 	return to
 }

@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"math"
 	"testing"
 	"time"
 
@@ -8,6 +9,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/sedabus/seda/internal/offered"
+	"github.com/sedabus/seda/tune/api"
 )
 
 // drive gives a core a reading every five seconds for an hour, and returns what
@@ -192,4 +194,15 @@ func TestHandlersThatHangDoNotMakeItTryAgainAtOnce(t *testing.T) {
 	}
 	assert.Equal(t, 1, raises)
 	assert.Equal(t, 8, have)
+}
+
+// A program may well write the largest number there is for no bound.
+func TestBoundsBeyondAnIntBindNothing(t *testing.T) {
+	t.Parallel()
+	for _, huge := range []float64{math.MaxInt64, math.MaxFloat64} {
+		for _, to := range []int{4, 16} {
+			assert.Equal(t, to, within(&api.Setting{Max: &huge}, 8, to))
+			assert.Equal(t, to, within(&api.Setting{MaxStep: &huge}, 8, to))
+		}
+	}
 }
