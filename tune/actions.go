@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/internal/clock"
 	"github.com/sedabus/seda/tune/api"
 )
 
@@ -101,14 +102,30 @@ func holdTime(q *api.HoldRequest) (d time.Duration, keep bool, faults []api.Faul
 	return d, q.OnExpiry == keepIt, faults
 }
 
-// lockHolds takes the lock for a change of holds.
-func (a *API) lockHolds() (unlock func()) {
-	a.holding <- struct{}{}
-	a.mu.Lock()
-	return func() {
-		a.mu.Unlock()
-		<-a.holding
+// lockHolds takes the lock for a change of holds. It gives up, or the change would be made
+// whenever a hook comes back, long after its sender has gone.
+func (a *API) lockHolds(c *call) *api.Problem {
+	t := clock.NewTimer(turnTimeout)
+	defer t.Stop()
+	gone := c.Context().Done()
+	if len(a.holding) == 0 { // only a wait is given up, and not by chance
+		gone = nil
 	}
+	select {
+	case a.holding <- struct{}{}:
+		a.mu.Lock()
+		return nil
+	case <-t.C:
+	case <-gone:
+	}
+	p := problem(http.StatusConflict, api.Conflict, "another hold is being made or lifted, and waits for the State hook of the program; nothing was changed")
+	p.RetryWait = time.Second.String()
+	return p
+}
+
+func (a *API) unlockHolds() {
+	a.mu.Unlock()
+	<-a.holding
 }
 
 // unlocked frees the lock while f makes that change: the bus waits for its hooks, and the kill switch must not.
@@ -131,7 +148,10 @@ func (a *API) pause(c *call) (any, *api.Problem) {
 	if !keep {
 		h.For = d // the bus ends it, with or without this API
 	}
-	defer a.lockHolds()()
+	if p := a.lockHolds(c); p != nil {
+		return nil, p
+	}
+	defer a.unlockHolds()
 	a.expireLocked(false)
 	holds := on.Holds()
 	has := hasHold(holds, q.Actor) // the program may have lifted it
@@ -170,7 +190,10 @@ func (a *API) resume(c *call) (any, *api.Problem) {
 	if holder == "" {
 		holder = q.Actor
 	}
-	defer a.lockHolds()()
+	if p := a.lockHolds(c); p != nil {
+		return nil, p
+	}
+	defer a.unlockHolds()
 	a.expireLocked(false)
 	key, lifted := heldKey{label, holder}, false
 	was, timed := a.mu.held[key]

@@ -1,7 +1,10 @@
 package tune_test
 
 import (
+	"context"
 	"fmt"
+	"net/http/httptest"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -13,6 +16,7 @@ import (
 	"github.com/sedabus/seda/bustest"
 	"github.com/sedabus/seda/shedder"
 	"github.com/sedabus/seda/tune"
+	"github.com/sedabus/seda/tune/api"
 )
 
 // withHangingHook runs f with a bus whose State hook does not return from that state before f has.
@@ -105,5 +109,35 @@ func TestTheLastWordOnTheKillSwitchIsHowItStands(t *testing.T) {
 		time.Sleep(time.Minute)
 		require.True(t, b.Shedding())
 		require.Equal(t, "shedding on", last.Load())
+	})
+}
+
+const annHolds = `{"actor":"ann","reason":"overload"}`
+
+func TestAHoldDoesNotWaitForEverForTheHookOfAnother(t *testing.T) {
+	withHangingHook(t, "paused", func(t *testing.T, b *bus.Bus, a *tune.API) {
+		go do(a, "POST", "/v1/bus/pause", annHolds)
+		synctest.Wait()
+		for _, path := range []string{"/v1/stages/parse/suspend", "/v1/bus/resume"} {
+			for patience, waits := range map[time.Duration]time.Duration{time.Second: time.Second, time.Hour: 5 * time.Second} {
+				ctx, cancel := context.WithTimeout(t.Context(), patience)
+				r := httptest.NewRequestWithContext(ctx, "POST", "http://localhost"+path, strings.NewReader(annHolds))
+				r.Header.Set("Content-Type", api.TypeJSON)
+				answer := make(chan *httptest.ResponseRecorder, 1)
+				go func() {
+					w := httptest.NewRecorder()
+					a.ServeHTTP(w, r)
+					answer <- w
+				}()
+				time.Sleep(waits)
+				synctest.Wait()
+				cancel()
+				require.Len(t, answer, 1)
+				require.Contains(t, problemOf(t, <-answer, 409, api.Conflict).Detail, "State hook")
+			}
+		}
+		s, _ := b.Lookup("parse")
+		require.Empty(t, s.Holds())
+		require.Len(t, b.Holds(), 1)
 	})
 }
