@@ -128,11 +128,42 @@ func (a *API) unlockHolds() {
 	<-a.holding
 }
 
-// unlocked frees the lock while f makes that change: the bus waits for its hooks, and the kill switch must not.
-func (a *API) unlocked(f func()) {
+// holdChange is a hold that is being made or lifted.
+type holdChange struct {
+	shows func() bool // it is in force
+	note  func()      // tells the history, under the lock
+}
+
+// changeHoldLocked frees the lock while f makes that change: the bus waits for its hooks, and the kill switch must not.
+// The change is in force before they are told, so it is noted ahead of whatever follows, and if they take long.
+// It says whether it was made.
+func (a *API) changeHoldLocked(h holdChange, f func() bool) (made bool) {
+	a.mu.hold = &h
+	late := clock.AfterFunc(hookTimeout, func() {
+		a.mu.Lock()
+		defer a.mu.Unlock()
+		a.noteHoldLocked()
+	})
 	a.mu.Unlock()
-	defer a.mu.Lock()
-	f()
+	defer func() {
+		late.Stop()
+		a.mu.Lock()
+		noted := a.mu.hold == nil
+		a.mu.hold = nil
+		if made && !noted {
+			h.note()
+		}
+		made = made || noted
+	}()
+	return f()
+}
+
+// noteHoldLocked notes a change of holds that is in force and still waits for hooks.
+func (a *API) noteHoldLocked() {
+	if h := a.mu.hold; h != nil && h.shows() {
+		a.mu.hold = nil
+		h.note()
+	}
 }
 
 func (a *API) pause(c *call) (any, *api.Problem) {
@@ -166,14 +197,19 @@ func (a *API) pause(c *call) (any, *api.Problem) {
 	key := heldKey{label, q.Actor}
 	_, renewed := a.mu.held[key]
 	delete(a.mu.held, key) // first, or it could be told to have run out meanwhile
-	a.unlocked(func() { hold(h) })
-	if d > 0 {
-		a.mu.held[key] = heldUntil{on, since + int64(min(d, maxHeld)), keep}
-	}
-	a.armLocked(true)
-	if !renewed || !has || q.Lease == "" {
-		a.recordLocked(api.Entry{Actor: q.Actor, Identity: c.id.name, Action: action, Resource: label, Reason: q.Reason})
-	}
+	until := since + int64(min(d, maxHeld))
+	a.changeHoldLocked(holdChange{
+		shows: func() bool { return hasHold(on.Holds(), q.Actor) || d > 0 && a.clock.Now() >= until },
+		note: func() {
+			if d > 0 {
+				a.mu.held[key] = heldUntil{on, until, keep}
+			}
+			a.armLocked(true)
+			if !renewed || !has || q.Lease == "" {
+				a.recordLocked(api.Entry{Actor: q.Actor, Identity: c.id.name, Action: action, Resource: label, Reason: q.Reason})
+			}
+		},
+	}, func() bool { hold(h); return true })
 	return wireHolds(on.Holds()), nil
 }
 
@@ -195,21 +231,24 @@ func (a *API) resume(c *call) (any, *api.Problem) {
 	}
 	defer a.unlockHolds()
 	a.expireLocked(false)
-	key, lifted := heldKey{label, holder}, false
+	e := api.Entry{Actor: q.Actor, Identity: c.id.name, Action: "resume", Resource: label, Reason: q.Reason}
+	if holder != q.Actor {
+		e.Reason += fmt.Sprintf(" (the hold of %q)", holder)
+	}
+	key, had := heldKey{label, holder}, hasHold(on.Holds(), holder)
 	was, timed := a.mu.held[key]
 	delete(a.mu.held, key) // first, or it could be told to have run out meanwhile
-	if a.unlocked(func() { lifted = on.Resume(holder) }); !lifted {
+	lifted := a.changeHoldLocked(holdChange{
+		shows: func() bool { return had && !hasHold(on.Holds(), holder) },
+		note:  func() { a.recordLocked(e) },
+	}, func() bool { return on.Resume(holder) })
+	if !lifted {
 		if timed { // it may have done just that
 			a.mu.held[key] = was
 			a.armLocked(true)
 		}
 		return nil, problem(http.StatusConflict, api.Conflict, holdsNothing(holder, on.Holds()))
 	}
-	e := api.Entry{Actor: q.Actor, Identity: c.id.name, Action: "resume", Resource: label, Reason: q.Reason}
-	if holder != q.Actor {
-		e.Reason += fmt.Sprintf(" (the hold of %q)", holder)
-	}
-	a.recordLocked(e)
 	return wireHolds(on.Holds()), nil
 }
 

@@ -47,6 +47,7 @@ func (a *API) record(e api.Entry) {
 // in force before the rest. That gets an entry of its own if another of the bus comes first or the rest
 // is refused; ended then takes it out of e.
 func (a *API) aheadLocked(e *api.Entry, waits bool) (ended func(error)) {
+	a.noteHoldLocked()
 	if !waits || len(e.Changes) == 0 || e.Changes[0].Setting != killSwitch { // it is the first of its table
 		return func(error) {}
 	}
@@ -65,6 +66,7 @@ func (a *API) aheadLocked(e *api.Entry, waits bool) (ended func(error)) {
 }
 
 func (a *API) recordLocked(e api.Entry) {
+	a.noteHoldLocked()
 	if first := a.mu.ahead; first != nil && first.Resource == e.Resource {
 		a.mu.ahead = nil
 		a.recordLocked(*first)

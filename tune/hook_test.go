@@ -4,12 +4,14 @@ import (
 	"context"
 	"fmt"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/sedabus/seda/bus"
@@ -139,5 +141,48 @@ func TestAHoldDoesNotWaitForEverForTheHookOfAnother(t *testing.T) {
 		s, _ := b.Lookup("parse")
 		require.Empty(t, s.Holds())
 		require.Len(t, b.Holds(), 1)
+	})
+}
+
+func TestAHoldIsInTheHistoryAlthoughItsHookHangs(t *testing.T) {
+	for state, c := range map[string]struct{ paths, story []string }{
+		"paused":    {[]string{"bus/pause"}, []string{"ann pause bus: overload"}},
+		"suspended": {[]string{"stages/parse/suspend"}, []string{"ann suspend stages/parse: overload"}},
+		"resumed":   {[]string{"bus/pause", "bus/resume"}, []string{"ann pause bus: overload", "ann resume bus: overload"}},
+	} {
+		hold := func(a *tune.API) {
+			for _, path := range c.paths {
+				do(a, "POST", "/v1/"+path, annHolds)
+			}
+		}
+		withHangingHook(t, state, func(t *testing.T, b *bus.Bus, a *tune.API) {
+			go hold(a)
+			throwKillSwitch(t, b, a)
+			require.Equal(t, slices.Concat(c.story, []string{`ann set bus: test; shedding "on" > "off"`}), story(t, a))
+		})
+		withHangingHook(t, state, func(t *testing.T, _ *bus.Bus, a *tune.API) {
+			go hold(a)
+			time.Sleep(2 * time.Second)
+			require.Equal(t, c.story, story(t, a))
+		})
+	}
+}
+
+func TestAHoldWhoseHookIsSlowIsToldOfOnceAndEndsInTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b, err := bus.New(bus.Config{Hooks: bus.Hooks{State: func(i bus.StateInfo) {
+			if i.State == "paused" {
+				time.Sleep(time.Minute)
+			}
+		}}})
+		require.NoError(t, err)
+		defer bustest.Drain(t, b)
+		a := newAPI(t, b, tune.Options{})
+		go do(a, "POST", "/v1/bus/pause", `{"actor":"ann","reason":"overload","for":"10s"}`)
+		told := []string{"ann pause bus: overload", "ann expired bus: the hold ran out"}
+		time.Sleep(11 * time.Second)
+		assert.Equal(t, told, story(t, a))
+		time.Sleep(time.Minute)
+		require.Equal(t, told, story(t, a))
 	})
 }

@@ -138,7 +138,8 @@ type API struct {
 		held   map[heldKey]heldUntil
 		writes map[string]*rate.Limiter // by credential
 		log    history
-		ahead  *api.Entry // of the kill switch, while the rest of its write waits
+		ahead  *api.Entry  // of the kill switch, while the rest of its write waits
+		hold   *holdChange // that the history has not been told of yet
 		past   map[string]*answer
 		order  []string // of the keys of past
 		timer  *clock.Timer
