@@ -3,6 +3,8 @@ package tune
 import (
 	"context"
 	"net"
+
+	"github.com/sedabus/seda/tune/api"
 )
 
 // Routes is how many operations the table has.
@@ -30,6 +32,13 @@ func (a *API) KeepLeases() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.mu.closed = true
+}
+
+// OnRecord has f called with each entry of the history, under the lock of writes.
+func (a *API) OnRecord(f func(api.Entry)) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.recorded = f
 }
 
 // Locked says whether somebody has the lock of writes.

@@ -74,9 +74,5 @@ func (a *API) recordLocked(e api.Entry) {
 	e.At = a.now().UTC()
 	a.mu.log.add(&e)
 	a.hub.changed()
-	if a.opt.Audit == nil {
-		return
-	}
-	defer func() { _ = recover() }() // an audit hook that panics undoes nothing
-	a.opt.Audit(e)
+	a.recorded(e)
 }

@@ -4,8 +4,10 @@ import (
 	"context"
 	"fmt"
 	"net/http/httptest"
+	"runtime"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -185,4 +187,47 @@ func TestAHoldWhoseHookIsSlowIsToldOfOnceAndEndsInTime(t *testing.T) {
 		time.Sleep(time.Minute)
 		require.Equal(t, told, story(t, a))
 	})
+}
+
+func TestTheKillSwitchDoesNotWaitForAudit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b, gate := newBus(t), make(chan struct{})
+		free := sync.OnceFunc(func() { close(gate) })
+		defer free()
+		var audited []uint64
+		a := newAPI(t, b, tune.Options{History: 10, Audit: func(e api.Entry) {
+			<-gate
+			audited = append(audited, e.Seq)
+		}})
+		answer := begin(a, `{"max_handlers":3}`, "")
+		require.Empty(t, answer, "an answer waits a while for its audit")
+		throwKillSwitch(t, b, a)
+		require.Equal(t, 200, (<-answer).Code)
+
+		const mostWaiting = 1000
+		for n := 2; n < mostWaiting; n++ {
+			require.Equal(t, 200, patchBus(a, `{"max_handlers":3}`, "").Code)
+		}
+		require.Contains(t, problemOf(t, patchBus(a, `{"max_handlers":4,"shedding":"on"}`, ""), 409, api.Conflict).Detail, "Audit")
+		require.Equal(t, 200, patchBus(a, `{"shedding":"on"}`, "").Code)
+		require.True(t, b.Shedding())
+
+		free()
+		a.Close()
+		require.Len(t, audited, mostWaiting+1)
+		require.True(t, slices.IsSorted(audited))
+	})
+}
+
+func TestAnAuditThatDoesNotReturnLetsTheNextOneRun(t *testing.T) {
+	for _, end := range []func(){func() { panic("audit") }, runtime.Goexit} {
+		synctest.Test(t, func(t *testing.T) {
+			calls := 0
+			a := newAPI(t, newBus(t), tune.Options{Audit: func(api.Entry) { calls++; end() }})
+			for n := range 3 {
+				require.Equal(t, 200, patchBus(a, `{"max_handlers":3}`, "").Code)
+				require.Equal(t, n+1, calls)
+			}
+		})
+	}
 }

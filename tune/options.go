@@ -91,8 +91,10 @@ type Options struct {
 	// WritesPerSecond limits the writes of each credential, so that none keeps others
 	// from theirs; default 100, with bursts of twice as many.
 	WritesPerSecond float64
-	// Audit is called with each entry of the history, after what it tells of and under
-	// the lock of writes: it must not call the API. Its panics are contained.
+	// Audit is called with each entry of the history, after what it tells of, one at a time and in
+	// their order, on a goroutine of its own. A write is answered when it has returned, unless it is
+	// a second behind. While 1,000 entries wait for it, all writes but those of the kill switch are
+	// refused. Its panics are contained.
 	Audit func(api.Entry)
 	// NoUI leaves the page out that is served at ui/ and shows the bus to people.
 	NoUI bool
@@ -119,6 +121,8 @@ type API struct {
 	flows     edgeRates // of the graph
 	recent    *recorder
 	page      http.Handler
+	auditor   auditor
+	recorded  func(api.Entry) // is told of each entry under mu
 
 	marks struct { // of advice
 		sync.Mutex
@@ -158,6 +162,7 @@ func New(b *bus.Bus, o Options) (*API, error) {
 	if err := a.prepare(o); err != nil {
 		return nil, err
 	}
+	a.auditor.audit, a.auditor.clock, a.recorded = o.Audit, a.clock, a.auditor.add
 	a.mu.res = map[string]*state{}
 	a.mu.held = map[heldKey]heldUntil{}
 	a.mu.writes = map[string]*rate.Limiter{}
@@ -192,10 +197,11 @@ func (a *API) now() time.Time { return a.clock.Date(a.clock.Now()) }
 
 // Close ends all streams of events. No lease changes anything by running out from then on: settings
 // stay. A program that mounts the API in a server of its own calls it before that
-// server's Shutdown, which would wait for the streams.
+// server's Shutdown, which would wait for the streams. It waits up to five seconds for [Options].Audit to catch up.
 func (a *API) Close() {
 	a.hub.close()
 	a.recent.close()
+	defer a.auditor.flush()
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.mu.closed = true

@@ -261,14 +261,15 @@ func TestALeaseEndsAlthoughTheTimerHasMetAWrite(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			b := newBus(t)
 			s, _ := b.Lookup("parse")
-			a := newAPI(t, b, tune.Options{Audit: func(e api.Entry) {
+			a := newAPI(t, b, tune.Options{})
+			a.OnRecord(func(e api.Entry) {
 				if e.Actor == "bob" {
 					time.Sleep(time.Second)
 					for range 100 { // the timer comes as far as it can
 						runtime.Gosched()
 					}
 				}
-			}})
+			})
 			set := func(actor, settings, more string) {
 				require.Equal(t, 200, do(a, "PATCH", "/v1/stages/parse", write(actor, settings, more)).Code)
 			}

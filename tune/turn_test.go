@@ -514,12 +514,13 @@ func TestAChangeOfTheProgramBehindACheckIsNotOfTheWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBus(t)
 		finish := programTunes(t, b, 5)
-		a := newAPI(t, b, tune.Options{Audit: func(e api.Entry) {
+		a := newAPI(t, b, tune.Options{})
+		a.OnRecord(func(e api.Entry) {
 			if e.Action == "purge" { // the write has been checked, and cannot go on yet
 				finish()
 				require.NoError(t, b.Tune(func(c *bus.Config) { c.DeadLetters.MaxCount = 6 }))
 			}
-		}})
+		})
 		answer := begin(a, `{"max_handlers":3}`, "")
 		require.Equal(t, 200, do(a, "POST", "/v1/letters/purge", `{"actor":"bob","reason":"r"}`).Code)
 		require.Equal(t, 200, (<-answer).Code)

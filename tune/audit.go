@@ -1,0 +1,116 @@
+package tune
+
+import (
+	"fmt"
+	"net/http"
+	"sync"
+	"time"
+
+	"github.com/sedabus/seda/internal/clock"
+	"github.com/sedabus/seda/tune/api"
+)
+
+// maxUnaudited is how many entries may wait for Audit before writes are refused: none is left out instead.
+const maxUnaudited = 1000
+
+// auditor hands entries to Options.Audit in their order, without the lock of the API: a
+// log that hangs must not hold the kill switch up.
+type auditor struct {
+	audit func(api.Entry)
+	clock *clock.Clock
+
+	mu struct {
+		sync.Mutex
+		queue []*unaudited // the first is with Audit
+	}
+}
+
+type unaudited struct {
+	entry api.Entry
+	at    int64
+	done  chan struct{}
+}
+
+func (u *auditor) add(e api.Entry) {
+	if u.audit == nil {
+		return
+	}
+	next := &unaudited{e, u.clock.Now(), make(chan struct{})}
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if u.mu.queue = append(u.mu.queue, next); len(u.mu.queue) == 1 {
+		go u.tell(next) // ends with Audit
+	}
+}
+
+// tell starts its successor however Audit ends.
+func (u *auditor) tell(first *unaudited) {
+	defer func() {
+		_ = recover() // an audit hook that panics undoes nothing
+		u.mu.Lock()
+		defer u.mu.Unlock()
+		close(first.done)
+		u.mu.queue[0] = nil
+		if u.mu.queue = u.mu.queue[1:]; len(u.mu.queue) > 0 {
+			go u.tell(u.mu.queue[0]) // ends with Audit
+		}
+	}()
+	u.audit(first.entry)
+}
+
+// waiting returns how many entries Audit has not returned from, and the oldest and the latest of them.
+func (u *auditor) waiting() (n int, first, last *unaudited) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if n = len(u.mu.queue); n > 0 {
+		first, last = u.mu.queue[0], u.mu.queue[n-1]
+	}
+	return n, first, last
+}
+
+// await waits for the entries that there are, but not once Audit is behind by hookTimeout.
+func (u *auditor) await() {
+	if n, first, last := u.waiting(); n > 0 {
+		last.await(hookTimeout - time.Duration(u.clock.Now()-first.at))
+	}
+}
+
+// flush gives Audit a last while for the entries that there are.
+func (u *auditor) flush() {
+	if n, _, last := u.waiting(); n > 0 {
+		last.await(turnTimeout)
+	}
+}
+
+func (e *unaudited) await(d time.Duration) {
+	t := clock.NewTimer(max(0, d))
+	defer t.Stop()
+	select {
+	case <-e.done:
+	case <-t.C:
+	}
+}
+
+// audited is serve, which is a write, with what Audit means for it.
+func (a *API) audited(serve func(*call) (any, *api.Problem)) func(*call) (any, *api.Problem) {
+	return func(c *call) (any, *api.Problem) {
+		if n, _, _ := a.auditor.waiting(); n >= maxUnaudited && !throwsKillSwitch(c) {
+			p := problem(http.StatusConflict, api.Conflict,
+				fmt.Sprintf("%d entries wait for the Audit function of the program, so that only %s can be changed; nothing was", n, killSwitch))
+			p.RetryWait = time.Second.String()
+			return nil, p
+		}
+		defer a.auditor.await()
+		return serve(c)
+	}
+}
+
+// throwsKillSwitch says that c asks for nothing else.
+func throwsKillSwitch(c *call) bool {
+	var w api.Write
+	if c.Method != http.MethodPatch || decodeBody(c.body, &w) != nil {
+		return false
+	}
+	_, named := w.Settings[killSwitch]
+	return named && len(w.Settings) == 1
+}
