@@ -38,3 +38,21 @@ func TestBackingArrayIsStableUnderSteadyLoad(t *testing.T) {
 	}
 	assert.True(t, place == &h.items[0], "moved")
 }
+
+// How far append grows an array depends on its size and on the platform.
+func TestSmallBurstsTakeNoMemoryWhateverCameBefore(t *testing.T) {
+	items := make([]Item[int], 5000)
+	for _, before := range []int{1, minCap, minCap + 1, 200, 1000, len(items)} {
+		var h Heap[int]
+		burst := func(n int) {
+			for i := range n {
+				h.PushAs(&items[i], 0, i)
+			}
+			for range n {
+				h.PopDue(0)
+			}
+		}
+		burst(before)
+		assert.Zero(t, testing.AllocsPerRun(10, func() { burst(minCap) }), "after a burst of %d", before)
+	}
+}

@@ -113,7 +113,7 @@ func (h *Heap[T]) removeAt(pos int) {
 // that a burst is given back and a steady load never pays for it.
 func (h *Heap[T]) shrink() {
 	if c := cap(h.items); c > minCap && len(h.items) <= c/4 {
-		h.items = append(make([]*Item[T], 0, c/2), h.items...)
+		h.items = append(make([]*Item[T], 0, max(c/2, minCap)), h.items...)
 	}
 }
 
