@@ -96,7 +96,7 @@ func (a *API) audited(serve func(*call) (any, *api.Problem)) func(*call) (any, *
 	return func(c *call) (any, *api.Problem) {
 		if n, _, _ := a.auditor.waiting(); n >= maxUnaudited && !throwsKillSwitch(c) {
 			p := problem(http.StatusConflict, api.Conflict,
-				fmt.Sprintf("%d entries wait for the Audit function of the program, so that only %s can be changed; nothing was", n, killSwitch))
+				fmt.Sprintf("%d entries wait for the Audit function of the program, so that only %s can be set; nothing was changed", n, killSwitch))
 			p.RetryWait = time.Second.String()
 			return nil, p
 		}
