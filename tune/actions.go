@@ -23,10 +23,15 @@ func (a *API) patch(part string) func(*call) (any, *api.Problem) {
 		for name := range w.Settings {
 			waits = waits || mayWait(part, name)
 		}
-		if waits {
+		if waits && len(a.turn) > 0 || c.backlog != nil {
 			if out, p := a.renew(c, part, &w); out != nil || p != nil {
 				return out, p
 			}
+		}
+		if c.backlog != nil {
+			return nil, c.backlog
+		}
+		if waits {
 			if p := a.takeTurn(); p != nil {
 				return nil, p
 			}
@@ -166,6 +171,14 @@ func (a *API) noteHoldLocked() {
 	}
 }
 
+// holdOf returns how on is held, and what the history calls that.
+func (a *API) holdOf(on holder) (action string, hold func(bus.Hold)) {
+	if s, ok := on.(*bus.Stage); ok {
+		return "suspend", s.Suspend
+	}
+	return "pause", a.bus.Pause
+}
+
 func (a *API) pause(c *call) (any, *api.Problem) {
 	q, on, label, p := a.heldBy(c)
 	if p != nil {
@@ -189,13 +202,14 @@ func (a *API) pause(c *call) (any, *api.Problem) {
 	if len(holds) >= maxHolds && !has {
 		return nil, problem(http.StatusConflict, api.Conflict, fmt.Sprintf("%d others hold it already; resume it for those who are gone", len(holds)))
 	}
-	action, since := "pause", a.clock.Now()
-	hold := a.bus.Pause
-	if s, ok := on.(*bus.Stage); ok {
-		action, hold = "suspend", s.Suspend
-	}
+	action, hold := a.holdOf(on)
+	since := a.clock.Now()
 	key := heldKey{label, q.Actor}
-	_, renewed := a.mu.held[key]
+	_, timed := a.mu.held[key]
+	renewal := timed && has && q.Lease != ""
+	if !renewal && c.backlog != nil {
+		return nil, c.backlog
+	}
 	delete(a.mu.held, key) // first, or it could be told to have run out meanwhile
 	until := since + int64(min(d, maxHeld))
 	a.changeHoldLocked(holdChange{
@@ -205,7 +219,7 @@ func (a *API) pause(c *call) (any, *api.Problem) {
 				a.mu.held[key] = heldUntil{on, until, keep}
 			}
 			a.armLocked(true)
-			if !renewed || !has || q.Lease == "" {
+			if !renewal {
 				a.recordLocked(api.Entry{Actor: q.Actor, Identity: c.id.name, Action: action, Resource: label, Reason: q.Reason})
 			}
 		},

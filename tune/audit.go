@@ -91,17 +91,20 @@ func (e *unaudited) await(d time.Duration) {
 	}
 }
 
-// audited is serve, which is a write, with what Audit means for it.
-func (a *API) audited(serve func(*call) (any, *api.Problem)) func(*call) (any, *api.Problem) {
+// audited serves r, which is a write, with what Audit means for it.
+func (a *API) audited(r *route) func(*call) (any, *api.Problem) {
 	return func(c *call) (any, *api.Problem) {
 		if n, _, _ := a.auditor.waiting(); n >= maxUnaudited && !throwsKillSwitch(c) {
 			p := problem(http.StatusConflict, api.Conflict,
-				fmt.Sprintf("%d entries wait for the Audit function of the program, so that only %s can be set; nothing was changed", n, killSwitch))
+				fmt.Sprintf("%d entries wait for the Audit function of the program, so that one can only set %s, renew and resume; nothing was changed", n, killSwitch))
 			p.RetryWait = time.Second.String()
-			return nil, p
+			if !r.vital {
+				return nil, p
+			}
+			c.backlog = p
 		}
 		defer a.auditor.await()
-		return serve(c)
+		return r.serve(c)
 	}
 }
 

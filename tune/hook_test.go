@@ -231,3 +231,33 @@ func TestAnAuditThatDoesNotReturnLetsTheNextOneRun(t *testing.T) {
 		})
 	}
 }
+
+func TestLeasesAreRenewedAndHoldsLiftedAlthoughAuditIsFarBehind(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b, gate := newBus(t), make(chan struct{})
+		defer close(gate)
+		a := newAPI(t, b, tune.Options{History: 10, Audit: func(api.Entry) { <-gate }})
+		renew := func() {
+			assert.Equal(t, 200, patchBus(a, `{"max_handlers":3}`, `,"lease":"1m","on_expiry":"revert"`).Code)
+			assert.Equal(t, 200, do(a, "POST", "/v1/bus/pause", `{"actor":"ann","reason":"r","lease":"1m"}`).Code)
+		}
+		renew()
+		for range 998 {
+			do(a, "POST", "/v1/letters/purge", annHolds)
+		}
+		told := story(t, a)
+		for range 3 {
+			time.Sleep(40 * time.Second)
+			renew()
+		}
+		problemOf(t, patchBus(a, `{"max_handlers":4}`, `,"lease":"1m"`), 409, api.Conflict)
+		for _, path := range []string{"/v1/bus/pause", "/v1/stages/parse/suspend", "/v1/letters/purge"} {
+			problemOf(t, do(a, "POST", path, annHolds), 409, api.Conflict)
+		}
+		require.Equal(t, told, story(t, a))
+		require.Equal(t, 3, b.Config().MaxHandlers)
+		require.Len(t, b.Holds(), 1)
+		require.Equal(t, 200, do(a, "POST", "/v1/bus/resume", annHolds).Code)
+		require.Empty(t, b.Holds())
+	})
+}

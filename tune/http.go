@@ -25,6 +25,7 @@ type route struct {
 	serve        func(*call) (any, *api.Problem)
 	stream       func(http.ResponseWriter, *call) // in place of serve
 	payloads     bool                             // needs the right to see payloads
+	vital        bool                             // serve is called although Audit is far behind, see call.backlog
 }
 
 func (a *API) table() []route {
@@ -37,17 +38,17 @@ func (a *API) table() []route {
 		{method: http.MethodGet, path: "/v1/graph", role: Read, serve: a.getGraph},
 		{method: http.MethodGet, path: "/v1/stages", role: Read, serve: a.getStages},
 		{method: http.MethodGet, path: "/v1/bus", role: Read, serve: a.getBus},
-		{method: http.MethodPatch, path: "/v1/bus", role: Write, serve: a.patch("")},
-		{method: http.MethodPost, path: "/v1/bus/pause", role: Write, serve: a.pause},
-		{method: http.MethodPost, path: "/v1/bus/resume", role: Write, serve: a.resume},
+		{method: http.MethodPatch, path: "/v1/bus", role: Write, serve: a.patch(""), vital: true},
+		{method: http.MethodPost, path: "/v1/bus/pause", role: Write, serve: a.pause, vital: true},
+		{method: http.MethodPost, path: "/v1/bus/resume", role: Write, serve: a.resume, vital: true},
 		{method: http.MethodGet, path: "/v1/stages/{name}", role: Read, serve: a.getStage},
-		{method: http.MethodPatch, path: "/v1/stages/{name}", role: Write, serve: a.patch("")},
+		{method: http.MethodPatch, path: "/v1/stages/{name}", role: Write, serve: a.patch(""), vital: true},
 		{method: http.MethodGet, path: "/v1/stages/{name}/credit", role: Read, serve: a.getPart("credit")},
-		{method: http.MethodPatch, path: "/v1/stages/{name}/credit", role: Write, serve: a.patch("credit")},
+		{method: http.MethodPatch, path: "/v1/stages/{name}/credit", role: Write, serve: a.patch("credit"), vital: true},
 		{method: http.MethodGet, path: "/v1/stages/{name}/shedder", role: Read, serve: a.getPart("shedder")},
-		{method: http.MethodPatch, path: "/v1/stages/{name}/shedder", role: Write, serve: a.patch("shedder")},
-		{method: http.MethodPost, path: "/v1/stages/{name}/suspend", role: Write, serve: a.pause},
-		{method: http.MethodPost, path: "/v1/stages/{name}/resume", role: Write, serve: a.resume},
+		{method: http.MethodPatch, path: "/v1/stages/{name}/shedder", role: Write, serve: a.patch("shedder"), vital: true},
+		{method: http.MethodPost, path: "/v1/stages/{name}/suspend", role: Write, serve: a.pause, vital: true},
+		{method: http.MethodPost, path: "/v1/stages/{name}/resume", role: Write, serve: a.resume, vital: true},
 		{method: http.MethodGet, path: "/v1/stages/{name}/advice", role: Read, serve: a.getAdvice},
 		{method: http.MethodGet, path: "/v1/stages/{name}/inflight", role: Read, serve: a.getInFlight},
 		{method: http.MethodDelete, path: "/v1/stages/{name}/inflight/{id}", role: Write, serve: a.cancel},
@@ -68,6 +69,9 @@ type call struct {
 	id     identity
 	body   []byte
 	header http.Header // of the answer
+	// backlog is the answer while Audit is far behind, but to renewals, which make no entry, and to
+	// resumptions, of which there are no more than holds.
+	backlog *api.Problem
 }
 
 func (a *API) routes() *http.ServeMux {

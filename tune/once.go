@@ -48,7 +48,7 @@ func (a *API) serveWrite(w http.ResponseWriter, c *call, r *route) {
 func (a *API) answerOnce(c *call, r *route, key string) *answer {
 	v := &answer{done: make(chan struct{})}
 	if key == "" {
-		v.status, v.kind, v.body = answerOf(c, a.audited(r.serve))
+		v.status, v.kind, v.body = answerOf(c, a.audited(r))
 		return v
 	}
 	v.sum = sha256.Sum256([]byte(c.Method + "\n" + c.URL.RequestURI() + "\n" + strings.Join(c.Header.Values("If-Match"), ",") + "\n" + string(c.body)))
@@ -61,7 +61,7 @@ func (a *API) answerOnce(c *call, r *route, key string) *answer {
 	a.mu.Unlock()
 	if old == nil {
 		defer a.keep(key, v)
-		v.status, v.kind, v.body = answerOf(c, a.audited(r.serve))
+		v.status, v.kind, v.body = answerOf(c, a.audited(r))
 		for i, name := range keptHeaders {
 			v.header[i] = c.header.Get(name)
 		}

@@ -93,8 +93,8 @@ type Options struct {
 	WritesPerSecond float64
 	// Audit is called with each entry of the history, after what it tells of, one at a time and in
 	// their order, on a goroutine of its own. A write is answered when it has returned, unless it is
-	// a second behind. While 1,000 entries wait for it, all writes but those of the kill switch are
-	// refused. Its panics are contained.
+	// a second behind. While 1,000 entries wait for it, all writes are refused but those of the kill switch,
+	// renewals that change nothing, and resumptions. Its panics are contained.
 	Audit func(api.Entry)
 	// NoUI leaves the page out that is served at ui/ and shows the bus to people.
 	NoUI bool

@@ -53,10 +53,10 @@ func (a *API) endTurn() {
 	a.armLocked(true)
 }
 
-// renew answers a write that only prolongs what its actor owns while another has the turn: else
+// renew answers a write that only prolongs what its actor owns while another has the turn, or Audit is far behind: else
 // the lease of a controller that is alive would run out. For all other writes it returns nothing.
 func (a *API) renew(c *call, part string, w *api.Write) (*api.Written, *api.Problem) {
-	if len(a.turn) == 0 || w.DryRun {
+	if w.DryRun {
 		return nil, nil
 	}
 	a.mu.Lock()
