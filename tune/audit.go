@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/http"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/sedabus/seda/internal/clock"
@@ -16,8 +17,9 @@ const maxUnaudited = 1000
 // auditor hands entries to Options.Audit in their order, without the lock of the API: a
 // log that hangs must not hold the kill switch up.
 type auditor struct {
-	audit func(api.Entry)
-	clock *clock.Clock
+	audit  func(api.Entry)
+	clock  *clock.Clock
+	closed atomic.Bool // the API is: no flush is to come
 
 	mu struct {
 		sync.Mutex
@@ -29,13 +31,14 @@ type unaudited struct {
 	entry api.Entry
 	at    int64
 	done  chan struct{}
+	by    atomic.Int64 // until when flushes wait for it; 0 before the first
 }
 
 func (u *auditor) add(e api.Entry) {
 	if u.audit == nil {
 		return
 	}
-	next := &unaudited{e, u.clock.Now(), make(chan struct{})}
+	next := &unaudited{entry: e, at: u.clock.Now(), done: make(chan struct{})}
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if u.mu.queue = append(u.mu.queue, next); len(u.mu.queue) == 1 {
@@ -70,15 +73,19 @@ func (u *auditor) waiting() (n int, first, last *unaudited) {
 
 // await waits for the entries that there are, but not once Audit is behind by hookTimeout.
 func (u *auditor) await() {
-	if n, first, last := u.waiting(); n > 0 {
+	if u.closed.Load() {
+		u.flush()
+	} else if n, first, last := u.waiting(); n > 0 {
 		last.await(hookTimeout - time.Duration(u.clock.Now()-first.at))
 	}
 }
 
-// flush gives Audit a last while for the entries that there are.
+// flush gives Audit a last while for the entries that there are: one, although Close follows Serve.
 func (u *auditor) flush() {
 	if n, _, last := u.waiting(); n > 0 {
-		last.await(turnTimeout)
+		now := u.clock.Now()
+		last.by.CompareAndSwap(0, now+int64(turnTimeout))
+		last.await(time.Duration(last.by.Load() - now))
 	}
 }
 

@@ -18,6 +18,7 @@ import (
 
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/internal/pipes"
 	"github.com/sedabus/seda/shedder"
 	"github.com/sedabus/seda/tune"
 	"github.com/sedabus/seda/tune/api"
@@ -260,4 +261,32 @@ func TestLeasesAreRenewedAndHoldsLiftedAlthoughAuditIsFarBehind(t *testing.T) {
 		require.Equal(t, 200, do(a, "POST", "/v1/bus/resume", annHolds).Code)
 		require.Empty(t, b.Holds())
 	})
+}
+
+func TestASlowAuditIsWaitedForAtTheEnd(t *testing.T) {
+	set := func(a *tune.API) { patchBus(a, `{"max_handlers":3}`, "") }
+	serve := func(a *tune.API) {
+		over, cancel := context.WithCancel(context.Background())
+		cancel()
+		_ = a.ServeOn(over, pipes.Listen())
+	}
+	for name, steps := range map[string][]func(*tune.API){
+		"Serve": {set, serve}, "Serve and Close": {set, serve, (*tune.API).Close}, "a write after Close": {(*tune.API).Close, set},
+	} {
+		for takes, audits := range map[time.Duration]bool{3 * time.Second: true, time.Minute: false} {
+			t.Run(fmt.Sprint(name, " ", takes), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					var audited atomic.Bool
+					a := newAPI(t, newBus(t), tune.Options{Audit: func(api.Entry) { time.Sleep(takes); audited.Store(true) }})
+					defer time.Sleep(takes)
+					began := time.Now()
+					for _, step := range steps {
+						step(a)
+					}
+					require.Equal(t, audits, audited.Load())
+					require.LessOrEqual(t, time.Since(began), 6*time.Second)
+				})
+			})
+		}
+	}
 }

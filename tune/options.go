@@ -197,10 +197,12 @@ func (a *API) now() time.Time { return a.clock.Date(a.clock.Now()) }
 
 // Close ends all streams of events. No lease changes anything by running out from then on: settings
 // stay. A program that mounts the API in a server of its own calls it before that
-// server's Shutdown, which would wait for the streams. It waits up to five seconds for [Options].Audit to catch up.
+// server's Shutdown, which would wait for the streams. It waits up to five seconds for [Options].Audit to catch up,
+// and so does the answer to each later write.
 func (a *API) Close() {
 	a.hub.close()
 	a.recent.close()
+	a.auditor.closed.Store(true)
 	defer a.auditor.flush()
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -47,7 +47,8 @@ func Serve(ctx context.Context, b *bus.Bus, l Listen, o Options, ready func(net.
 
 // Serve serves the API until ctx ends; ready, if not nil, is called with
 // the address once it listens. Requests under way then have five seconds to end, and all
-// streams of events of the API end. It returns nil after an orderly end, and an error that
+// streams of events of the API end; after that [Options].Audit has five seconds to catch up.
+// It returns nil after an orderly end, and an error that
 // matches [ErrInvalid] for an address that is not safe to serve. An API can be served at
 // several addresses at once, such as a unix socket and a port, until the first of them ends.
 func (a *API) Serve(ctx context.Context, l Listen, ready func(net.Addr)) error {
@@ -66,6 +67,7 @@ func (a *API) serve(ctx context.Context, ln net.Listener, secure *tls.Config) er
 		Handler: a, TLSConfig: secure, MaxHeaderBytes: maxHeader, ConnContext: PeerContext,
 		ReadHeaderTimeout: headerTimeout, ReadTimeout: requestTimeout, WriteTimeout: requestTimeout, IdleTimeout: idleTimeout,
 	}
+	defer a.auditor.flush() // the program may end next
 	srv.RegisterOnShutdown(a.hub.close)
 	stopped := make(chan struct{})
 	stop := context.AfterFunc(ctx, func() {
