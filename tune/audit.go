@@ -3,6 +3,7 @@ package tune
 import (
 	"fmt"
 	"net/http"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -37,6 +38,11 @@ type unaudited struct {
 func (u *auditor) add(e api.Entry) {
 	if u.audit == nil {
 		return
+	}
+	e.Changes = slices.Clone(e.Changes) // the history and the answer are read meanwhile
+	for i := range e.Changes {
+		c := &e.Changes[i]
+		c.From, c.To = slices.Clone(c.From), slices.Clone(c.To)
 	}
 	next := &unaudited{entry: e, at: u.clock.Now(), done: make(chan struct{})}
 	u.mu.Lock()

@@ -290,3 +290,14 @@ func TestASlowAuditIsWaitedForAtTheEnd(t *testing.T) {
 		}
 	}
 }
+
+func TestAuditHasAnEntryOfItsOwn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a := newAPI(t, newBus(t), tune.Options{Audit: func(e api.Entry) {
+			c := &e.Changes[0]
+			c.Setting, c.From[0], c.To[0] = e.Resource+":"+c.Setting, '9', '9'
+		}})
+		require.Contains(t, patchBus(a, `{"max_handlers":3}`, "").Body.String(), `"setting":"max_handlers","from":0,"to":3`)
+		require.Equal(t, []string{"ann set bus: test; max_handlers 0 > 3"}, story(t, a))
+	})
+}
