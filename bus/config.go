@@ -40,7 +40,10 @@ type Config struct {
 	// of change has one line a second and stage at most, and so have panics, with
 	// the number of those left out. If that was the newest change, its line comes
 	// within a second, so that the last line is what holds. Nothing is logged for
-	// an envelope.
+	// an envelope. A line is written before the State or Panic hook is called, and
+	// waited for in the same way: a log that blocks, as on a full pipe, holds up Start, Tune,
+	// SetShedding and holds once their change is in force, a worker whose handler has panicked, and these hooks.
+	// Statistics do not wait for it, and Shutdown as for the State hook.
 	Logger *slog.Logger
 	// Shards turns sharded mode on: each stage is split into as many parts, and
 	// what the parts of one shard handle they handle one after the other, on one
@@ -81,7 +84,8 @@ type Config struct {
 	ProfileLabels bool
 	// NewShedder makes the shedder of each stage that is registered without one
 	// of its own; a nil result is none, and so is a nil NewShedder. It is called
-	// with the registry locked and must not call the bus. See shedder.Default.
+	// with the registry locked and must neither call the bus nor block: SetShedding, Pause, package tune
+	// and Shutdown, whatever its context, wait for it. See shedder.Default.
 	NewShedder func(stage string) *shedder.Shedder
 }
 

@@ -38,6 +38,7 @@ type Hooks struct {
 	// a subscriber goes on meanwhile, and so does a shard that could not be pinned.
 	// Keep it short where package tune makes the change: further changes of settings, or of holds, wait for it. The kill
 	// switch does not, but for a second for the call that tells of its own last change.
+	// A setting is in force while "tuned" is told, but that package shows it, records it and begins its lease only afterwards.
 	State func(StateInfo)
 }
 

@@ -14,6 +14,7 @@ import (
 // Local is state of a stage that its handlers use without a lock: one value for
 // each shard, or a single one on a bus without shards. Set its fields, then
 // Attach it. While the handlers of that stage can run only they may use it, and only during the call.
+// Every Tune of the bus and its stages waits for a New or Move that is under way, without a limit.
 type Local[T any] struct {
 	// New makes the value of a shard. Nil is the zero value.
 	New func() T

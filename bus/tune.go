@@ -52,7 +52,7 @@ func (b *Bus) changing() bool { return b.tuning.held.Load() || b.joining.held.Lo
 // are not live ErrConflict, all at once. Raising the concurrency starts waiting
 // work at once; lowering it or the capacity cancels nothing and throws nothing
 // away. A change of the full policy answers the publishers that wait under the
-// old one. change must not call into the bus.
+// old one. change must not call into the bus, and every other Tune of the bus and its stages waits for it.
 func (s *Stage) Tune(change func(*StageConfig)) error {
 	if change == nil {
 		return fault(s.where(), "change", "nil", "must not be nil")

@@ -89,6 +89,8 @@ func (s *Shedder) Config() Config {
 // Tune changes settings while the shedder works: change gets a copy of those in
 // force. Either all of the change takes effect or, if it returns an error, none:
 // all faults come at once. change may call the shedder, except for Tune itself.
+// It must not block: other calls of Tune wait for it, and behind one that package tune
+// makes, so do all requests for settings there, the kill switch included.
 //
 // A higher Concurrency starts those who wait in [Shedder.Acquire] at once; a
 // lower one takes effect as promises are settled. Changed settings of the

@@ -123,7 +123,7 @@ func (a *API) lockHolds(c *call) *api.Problem {
 	case <-t.C:
 	case <-gone:
 	}
-	p := problem(http.StatusConflict, api.Conflict, "another hold is being made or lifted, and waits for the State hook of the program; nothing was changed")
+	p := problem(http.StatusConflict, api.Conflict, "another hold is being made or lifted, and waits for the State hook or the log of the program; nothing was changed")
 	p.RetryWait = time.Second.String()
 	return p
 }

@@ -3,6 +3,7 @@ package tune_test
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"net/http/httptest"
 	"runtime"
 	"slices"
@@ -299,5 +300,27 @@ func TestAuditHasAnEntryOfItsOwn(t *testing.T) {
 		}})
 		require.Contains(t, patchBus(a, `{"max_handlers":3}`, "").Body.String(), `"setting":"max_handlers","from":0,"to":3`)
 		require.Equal(t, []string{"ann set bus: test; max_handlers 0 > 3"}, story(t, a))
+	})
+}
+
+// fullPipe is a log that nobody reads until it is closed.
+type fullPipe chan struct{}
+
+func (p fullPipe) Write(line []byte) (int, error) {
+	<-p
+	return len(line), nil
+}
+
+func TestAWriteBehindALogThatBlocksIsToldSo(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		pipe := make(fullPipe)
+		b, err := bus.New(bus.Config{Logger: slog.New(slog.NewTextHandler(pipe, nil))})
+		require.NoError(t, err)
+		defer bustest.Drain(t, b)
+		defer close(pipe)
+		a := newAPI(t, b, tune.Options{})
+		require.Empty(t, begin(a, `{"max_handlers":3}`, ""))
+		require.Contains(t, problemOf(t, patchBus(a, `{"max_handlers":4}`, ""), 409, api.Conflict).Detail, "its log")
+		require.Equal(t, 200, do(a, "GET", "/v1/stages", "").Code)
 	})
 }

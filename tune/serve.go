@@ -46,7 +46,7 @@ func Serve(ctx context.Context, b *bus.Bus, l Listen, o Options, ready func(net.
 }
 
 // Serve serves the API until ctx ends; ready, if not nil, is called with
-// the address once it listens. Requests under way then have five seconds to end, and all
+// the address once it listens, and nothing is answered before it has returned. At the end requests under way have five seconds to end, and all
 // streams of events of the API end; after that [Options].Audit has five seconds to catch up.
 // It returns nil after an orderly end, and an error that
 // matches [ErrInvalid] for an address that is not safe to serve. An API can be served at

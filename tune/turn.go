@@ -41,7 +41,7 @@ func (a *API) takeTurn() *api.Problem {
 	case <-t.C:
 	}
 	p := problem(http.StatusConflict, api.Conflict,
-		"another change is under way and waits until handlers return, which inflight lists; nothing was changed")
+		"another change is under way and waits until handlers return, which inflight lists, or for a function of the program, such as its State hook or its log; nothing was changed")
 	p.RetryWait = time.Second.String()
 	return p
 }
