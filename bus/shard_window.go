@@ -223,8 +223,8 @@ func (s *Stage) shareOfAcquire() int {
 	if most == 0 {
 		return 0
 	}
-	own, all := int(s.mostEver.Load()), s.whole.mostEverOfParts()
-	return min(own, (most*own+all-1)/max(1, all))
+	own, all := int64(s.mostEver.Load()), int64(s.whole.mostEverOfParts()) // the product outgrows an int of 32 bits
+	return int(min(own, (int64(most)*own+all-1)/max(1, all)))
 }
 
 // mostOfParts is how many credits one producer can have of all parts together.

@@ -167,6 +167,21 @@ func TestUptimeHandlersThatNeverRestedHaveNoLeisure(t *testing.T) {
 	}
 }
 
+// The size of the Acquire times that of a part does not fit into 32 bits.
+func TestALargeAcquireOfALargeShardedStageIsGranted(t *testing.T) {
+	for _, n := range []int{5_000, 10_000, 20_000} {
+		synctest.Test(t, func(t *testing.T) {
+			b := startedBus(t, Config{Shards: 4})
+			p := handledStage(t, b, "s", StageConfig{Full: Credit, Capacity: 1 << 20}, acknowledge).Producer()
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+			assert.NoError(t, p.Acquire(ctx, n), "%d credits", n)
+			p.Close()
+			requireCompleted(t, b, 0)
+		})
+	}
+}
+
 // Publishers that wake together have all read the coarse clock before the first of them has set it.
 func TestPublishesThatEndAnIdleTimeTogetherHaveNotWaited(t *testing.T) {
 	for name, first := range map[string]func(*Stage){
