@@ -261,3 +261,33 @@ func TestCPUDoesNotCompareTheCountsOfTwoGroups(t *testing.T) {
 	require.InDelta(t, 2, st.CPU.Quota, 1e-9)
 	require.InDelta(t, 0.1, st.CPU.Usage, 0.001)
 }
+
+// A hundred busy processors use more time in three years than a Duration holds.
+func TestCPUUseIsKnownBeyond292YearsOfProcessorTime(t *testing.T) {
+	const perSample = uint64(400 * milli)
+	for source, use := range map[string]func(g *groupFiles, ns uint64){
+		"cgroup v1": func(g *groupFiles, ns uint64) { g.set("sys/fs/cgroup/cpu,cpuacct/box/cpuacct.usage", fmt.Sprint(ns)) },
+		"cgroup v2": func(g *groupFiles, ns uint64) { g.set("sys/fs/cgroup/cpu.stat", fmt.Sprintln("usage_usec", ns/1e3)) },
+		"machine": func(g *groupFiles, ns uint64) {
+			g.set("proc/stat", fmt.Sprintf("cpu %d 0 5000 0\ncpu0\ncpu1\ncpu2\ncpu3\n", ns/1e7-5000))
+		},
+	} {
+		for _, first := range []uint64{math.MaxInt64 - 5*perSample, math.MaxInt64 + 1<<60} {
+			t.Run(fmt.Sprint(source, "/", first), func(t *testing.T) {
+				g := newGroup(source == "cgroup v1", 4)
+				c := newCPU(t, shedder.CPUConfig{Files: g.fs})
+				var st shedder.State
+				for i := range uint64(10) {
+					now := time.Duration(i) * 100 * milli
+					use(g, first+i*perSample)
+					c.Admit(&shedder.Request{Now: now})
+					c.Inspect(now, &st)
+					require.Less(t, st.CPU.Usage, 4.01, "at %v", now)
+				}
+				require.True(t, st.CPU.Known, st.CPU.Fault)
+				require.Equal(t, source, st.CPU.Source)
+				require.InDelta(t, 4, st.CPU.Usage, 0.01)
+			})
+		}
+	}
+}

@@ -19,7 +19,8 @@ import (
 // Sample is one reading.
 type Sample struct {
 	// Used is the processor time used since some moment in the past, by all who
-	// share the quota.
+	// share the quota. It begins again at 0 where a Duration ends, which a hundred
+	// busy processors reach in three years.
 	Used time.Duration
 	// Quota is how many processors may be used at once; above 0 and finite.
 	Quota float64
@@ -60,7 +61,7 @@ func (r *Reader) Read() (Sample, error) {
 	}
 	r.left--
 	s, err := r.read()
-	if err == nil && (s.Quota <= 0 || s.Used < 0) {
+	if err == nil && s.Quota <= 0 {
 		err = fmt.Errorf("%s: used %v of a quota of %v processors makes no sense", s.Source, s.Used, s.Quota)
 	}
 	if err != nil {
@@ -217,7 +218,7 @@ func (r *Reader) usageTwo(dir string) (time.Duration, error) {
 	}
 	for line := range strings.Lines(text) {
 		if n, ok := strings.CutPrefix(line, "usage_usec "); ok {
-			return nanoseconds(dir, n, int64(time.Microsecond))
+			return nanoseconds(dir, n, uint64(time.Microsecond))
 		}
 	}
 	return 0, errors.New(dir + ": cpu.stat has no usage_usec")
@@ -257,13 +258,16 @@ func ratio(dir, most, period string) (quota float64, none bool, err error) {
 	return float64(m) / float64(p), false, nil
 }
 
-// nanoseconds is a count of units of so many nanoseconds.
-func nanoseconds(dir, text string, unit int64) (time.Duration, error) {
-	n, err := strconv.ParseInt(strings.TrimSpace(text), 10, 64)
-	if err != nil || n < 0 || n > math.MaxInt64/unit {
+// mostUsed is the most nanoseconds that are believed: those of a thousand processors in 37 years.
+const mostUsed = 1 << 70
+
+// nanoseconds is a count of units of so many nanoseconds, as [Sample.Used] has it.
+func nanoseconds(dir, text string, unit uint64) (time.Duration, error) {
+	n, err := strconv.ParseUint(strings.TrimSpace(text), 10, 64)
+	if err != nil || float64(n)*float64(unit) > mostUsed {
 		return 0, fmt.Errorf("%s: a use of %.40q", dir, text)
 	}
-	return time.Duration(n * unit), nil
+	return time.Duration((n * unit) & math.MaxInt64), nil
 }
 
 // tick is the unit of the times in /proc/stat, the same on all systems that Go
@@ -287,11 +291,11 @@ func (r *Reader) machine() (Sample, error) {
 				if i == 3 || i == 4 || i > 7 {
 					continue
 				}
-				used, err := nanoseconds("proc/stat", field, int64(tick))
+				used, err := nanoseconds("proc/stat", field, uint64(tick))
 				if err != nil {
 					return Sample{}, err
 				}
-				s.Used += used
+				s.Used = (s.Used + used) & math.MaxInt64
 			}
 		case strings.HasPrefix(name, "cpu"):
 			s.Quota++
