@@ -42,15 +42,15 @@ func (s *Stage) recordLocked(ex *executor, now int64) {
 	}
 	if ex.heldUp && n > 1 { // the last call has taken the time, and those before it have not waited for that
 		before := min(int64(n-1)*int64(min(s.mu.per, slowHandler)), took/2)
-		last := 0
+		var last int64
 		if ex.begun.Load() > ex.start+int64(watchAfter) { // it was called again after it had been held up
 			last = repeats
 		}
-		last = min(last, n-1+repeats-unstarted) // no more than there were calls: all may have expired
-		s.mu.recordCalls(n-1, repeats-last-unstarted, before, ex.waited+before)
+		last = min(last, int64(n-1-unstarted)+repeats) // no more than there were calls: all may have expired
+		s.mu.recordCalls(n-1, repeats-last-int64(unstarted), before, ex.waited+before)
 		s.mu.recordCalls(1, last, took-before, ex.waited+took)
 	} else {
-		s.mu.recordCalls(n, repeats-unstarted, max(0, took-recorded), ex.waited+took)
+		s.mu.recordCalls(n, repeats-int64(unstarted), max(0, took-recorded), ex.waited+took)
 	}
 	if started := n - unstarted; started > 0 { // the others say nothing of the handler
 		per := time.Duration(took / int64(started))
@@ -83,7 +83,7 @@ func (ex *executor) repeatLocked() {
 func (ex *executor) unrecordedLocked(now int64) int64 {
 	w := ex.claim.Load()
 	switch begun := ex.size - (claimLim(w) - claimCur(w)); {
-	case ex.unstarted > 0 && ex.unstarted >= begun+ex.repeats: // there is no call to get it
+	case ex.unstarted > 0 && int64(ex.unstarted-begun) >= ex.repeats: // there is no call to get it
 	case !ex.timed:
 		return max(0, now-ex.start-ex.recorded)
 	case ex.timing.Load():
@@ -94,9 +94,9 @@ func (ex *executor) unrecordedLocked(now int64) int64 {
 
 // recordCalls records the calls for n envelopes, and so many more or fewer, that took so long together, and
 // each envelope so long from its entry.
-func (m *stageMu) recordCalls(n, more int, took, total int64) {
-	if calls := n + more; calls > 0 {
-		m.svc.Add(took/int64(calls), uint64(calls))
+func (m *stageMu) recordCalls(n int, more, took, total int64) {
+	if calls := int64(n) + more; calls > 0 {
+		m.svc.Add(took/calls, uint64(calls))
 	}
 	m.total.Add(total, uint64(n))
 }

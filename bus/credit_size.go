@@ -215,7 +215,7 @@ func (s *Stage) sizeWindowLocked(ex *executor, now int64) {
 	if faults.On(faults.CreditFailKeeps) && ex.tally.failed > 0 {
 		s.free.Add(-1)
 	}
-	n := int(ex.tally.delivered)
+	n, failed := ex.tally.calls()
 	if n == 0 { // all may have expired for want of room for a turn
 		if s.mu.cfg.Credit.Window == 0 && s.mu.desk.turn != s.turnRoomLocked() {
 			s.setWindowLocked()
@@ -225,7 +225,7 @@ func (s *Stage) sizeWindowLocked(ex *executor, now int64) {
 	took := time.Duration(max(0, now-ex.start))
 	t := &ex.sized // its own: what producers read of the desk stays in their caches
 	t.N += n
-	t.Failed += int(ex.tally.failed)
+	t.Failed += failed
 	t.Service += took
 	t.Squares += float64(took) * float64(took/time.Duration(n))
 	if since := time.Duration(now) - t.Now; !s.slow.Load() && since >= 0 && since < tellEvery {

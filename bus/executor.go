@@ -2,6 +2,7 @@ package bus
 
 import (
 	"context"
+	"math"
 	"sync/atomic"
 	"time"
 
@@ -79,7 +80,7 @@ type executor struct {
 	handled   uint64 // envelopes that the stage had acknowledged by then: a retry is no work that goes another way
 	size      int    // envelopes in the claim when it was made
 	claimed   int    // size, kept when the claim is handed in
-	repeats   int    // calls of the claim that were retries at once, and are not recorded yet
+	repeats   int64  // calls of the claim that were retries at once, and are not recorded yet
 	recorded  int64  // how much of the claim's time is in Service already; guarded by stage.mu
 	unstarted int    // envelopes of the claim that were dropped instead of handled; guarded by stage.mu
 	released  int    // places given back so far
@@ -121,6 +122,13 @@ type tally struct {
 	failed    uint64
 	hopped    uint64
 	completed [2]uint64
+}
+
+// calls is delivered and failed as shedder and sizer take them. Retries at once can
+// be more in one claim than an int of 32 bits holds.
+func (t *tally) calls() (n, failed int) {
+	most := min(t.delivered, math.MaxInt/2) // the sizer's sample adds several up
+	return int(most), int(min(t.failed, most))
 }
 
 func newExecutor(s *Stage) *executor {

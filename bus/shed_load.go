@@ -13,11 +13,11 @@ import (
 // long it took is known of all its calls together. It also earns the stage its
 // retries.
 func (ex *executor) feedLocked(now int64) {
-	n := int(ex.tally.delivered)
+	n, failed := ex.tally.calls()
 	took := time.Duration(max(0, now-ex.start))
 	each := took / time.Duration(n)
 	ex.fed = shedder.Done{
-		Now: time.Duration(now), N: n, Failed: min(int(ex.tally.failed), n), Service: took,
+		Now: time.Duration(now), N: n, Failed: failed, Service: took,
 		Squares: float64(took) * float64(each), Shortest: each, Longest: each, Wait: time.Duration(ex.least),
 	}
 	if ex.recording > 0 { // a queue at the journal must not doom work when it is long gone

@@ -182,6 +182,48 @@ func TestALargeAcquireOfALargeShardedStageIsGranted(t *testing.T) {
 	}
 }
 
+// An envelope that is retried at once without end keeps its claim, which counts the calls.
+func TestUptimeAllCallsOfOneClaimAreRecorded(t *testing.T) {
+	for _, batch := range []int{1, 2} {
+		synctest.Test(t, func(t *testing.T) {
+			b := startedBus(t, Config{})
+			shed, err := shedder.New(shedder.Config{Mode: shedder.Observe})
+			require.NoError(t, err)
+			var s *Stage
+			var calls atomic.Uint64
+			c := StageConfig{Concurrency: 1, Batch: batch, Shedder: shed}
+			c.Retry.MaxAttempts = math.MaxInt32
+			s = handledStage(t, b, "s", c, func(context.Context, *Envelope) error {
+				if calls.Add(1) > 1 {
+					return nil
+				}
+				s.mu.Lock()
+				defer s.mu.Unlock()
+				ex := s.mu.execs[0]
+				assert.Equal(t, batch, ex.size)
+				ex.tally.delivered += uint64(1<<32) - uint64(1+batch) // 2³² with those that are made
+				if batch > 1 {
+					ex.repeats += math.MaxInt32
+					ex.repeats += math.MaxInt32 - 1
+				}
+				return assert.AnError
+			})
+			s.Suspend(Hold{})
+			for range batch {
+				require.NoError(t, s.Publish(t.Context(), &Envelope{}))
+			}
+			s.Resume("")
+			requireCompleted(t, b, uint64(batch))
+			var st StageStats
+			s.ReadStats(&st)
+			require.Equal(t, uint64(1<<32), st.Delivered)
+			if batch > 1 {
+				require.Equal(t, st.Delivered, st.Service.Count())
+			}
+		})
+	}
+}
+
 // Publishers that wake together have all read the coarse clock before the first of them has set it.
 func TestPublishesThatEndAnIdleTimeTogetherHaveNotWaited(t *testing.T) {
 	for name, first := range map[string]func(*Stage){
