@@ -41,6 +41,7 @@ type desk struct {
 	keeping   int               // so many at its front have only what they may keep,
 	kept      int               // as long as so many are exclusive
 	blocked   float64           // ns for which publishes have waited, added up: more than a Duration holds
+	waited    time.Duration     // likewise, and not in blocked yet, where short waits would be rounded away one by one
 	overtaken int               // so many waited here when a credit was last brought from another part
 	ring      []*Stage          // the rings that the stage is part of
 	edgesMade uint32            // Bus.edgesMade when that was found out

@@ -1,5 +1,7 @@
 package bus
 
+import "time"
+
 // turnLink links a waiter into its account's line.
 type turnLink struct{ next, prev *waiter }
 
@@ -166,7 +168,10 @@ func (s *Stage) leaveLineLocked(w *waiter) {
 	}
 	now := int64(s.mu.desk.now())
 	a.waits.end(now)
-	s.mu.desk.blocked += float64(max(0, now-w.since))
+	d := s.mu.desk
+	if d.waited += time.Duration(max(0, now-w.since)); d.waited > maxDuration {
+		d.blocked, d.waited = d.blocked+float64(d.waited), 0
+	}
 	w.acct = nil
 }
 

@@ -89,9 +89,10 @@ func (s *Stage) readOwnCredit(dst *CreditState) {
 	}
 	dst.Free = max(0, free-int(s.beyond.Load()))
 	dst.Waiting = m.waiters.n
-	dst.Blocked, dst.BlockedSeconds = math.MaxInt64, d.blocked/float64(time.Second)
-	if d.blocked < math.MaxInt64 {
-		dst.Blocked = time.Duration(d.blocked)
+	blocked := d.blocked + float64(d.waited)
+	dst.Blocked, dst.BlockedSeconds = math.MaxInt64, blocked/float64(time.Second)
+	if blocked < math.MaxInt64 {
+		dst.Blocked = time.Duration(blocked)
 	}
 	if !s.pooledLocked() || s.leads() {
 		state := s.sizerLocked().state()

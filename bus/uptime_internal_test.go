@@ -224,6 +224,31 @@ func TestUptimeAllCallsOfOneClaimAreRecorded(t *testing.T) {
 	}
 }
 
+// A float64 of nanoseconds that is so large does not change by a short wait.
+func TestUptimeShortWaitsForCreditsCountAfterYearsOfLongOnes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const producers, years, call, n = 10_000, 5 * 365 * 24 * time.Hour, 100 * time.Microsecond, 1000
+		b := startedBus(t, Config{})
+		s := handledStage(t, b, "s", StageConfig{Full: Credit, Capacity: 1, Concurrency: 1}, func(context.Context, *Envelope) error {
+			time.Sleep(call)
+			return nil
+		})
+		s.mu.Lock()
+		s.mu.desk.blocked = producers * float64(years)
+		s.mu.Unlock()
+		var before, after CreditState
+		s.ReadCredit(&before)
+		began := time.Now()
+		for range n {
+			require.NoError(t, s.Publish(t.Context(), &Envelope{}))
+		}
+		s.ReadCredit(&after)
+		assert.InEpsilon(t, time.Since(began).Seconds(), after.BlockedSeconds-before.BlockedSeconds, 0.01)
+		assert.Equal(t, time.Duration(math.MaxInt64), after.Blocked)
+		requireCompleted(t, b, n)
+	})
+}
+
 // Publishers that wake together have all read the coarse clock before the first of them has set it.
 func TestPublishesThatEndAnIdleTimeTogetherHaveNotWaited(t *testing.T) {
 	for name, first := range map[string]func(*Stage){
