@@ -166,3 +166,48 @@ func TestAllocsWithSlowHandlers(t *testing.T) {
 		}
 	}
 }
+
+// sleepsFor is a handler that takes so long.
+func sleepsFor(d time.Duration) bus.Handler {
+	return func(context.Context, *bus.Envelope) error { time.Sleep(d); return nil }
+}
+
+// burstsTakeNothing requires that es, published in turn in bursts of that size, allocate nothing.
+func burstsTakeNothing(t *testing.T, s *bus.Stage, es []bus.Envelope, burst int) {
+	t.Helper()
+	if invariant.Enabled {
+		t.Skip("the race detector and the assertions allocate")
+	}
+	const n, within = 2000, 0.02
+	bursts := func() {
+		for i := range n {
+			require.NoError(t, s.Publish(t.Context(), &es[i%len(es)]))
+			if (i+1)%burst == 0 {
+				time.Sleep(4 * time.Duration(burst) * slowService)
+			}
+		}
+	}
+	bursts() // executors are made once, but some only late
+	require.Less(t, testing.AllocsPerRun(1, bursts)/n, within)
+}
+
+// A thief that comes to a key ends at once, and the next burst has another one started.
+func TestAllocsOfThievesThatComeToAKey(t *testing.T) {
+	for name, classes := range map[string][]bus.Class{"plain": nil, "classes": {{Name: "a"}, {Name: "b"}}} {
+		t.Run(name, func(t *testing.T) {
+			bustest.Run(t, bus.Config{Shards: 4}, func(t *testing.T, b *bus.Bus) {
+				s := bustest.Stage(t, b, "s", bus.StageConfig{Concurrency: 4, Classes: classes}, sleepsFor(slowService))
+				bustest.Stage(t, b, "next", bus.StageConfig{}, sleepsFor(slowService))
+				bustest.Start(t, b)
+				es := make([]bus.Envelope, 32)
+				for i := range es {
+					if es[i].Slip = bus.Via("next"); classes != nil || i%2 == 0 {
+						es[i].Key = strconv.Itoa(i)
+					}
+				}
+				burstsTakeNothing(t, s, es, 5)
+				bustest.Drain(t, b)
+			})
+		})
+	}
+}

@@ -276,7 +276,7 @@ func (s *Stage) retireLocked(ex *executor) {
 
 // keepLocked keeps ex, which has ended, for the next burst, or lets it go.
 func (s *Stage) keepLocked(ex *executor) {
-	if n := len(s.mu.idle); (n == 0 || n < min(idleExecutors, s.widthLocked())) && ex.canceled.Load() == 0 {
+	if n := len(s.mu.idle); (n == 0 || n < min(idleExecutors, s.widestLocked())) && ex.canceled.Load() == 0 {
 		s.mu.idle = append(s.mu.idle, ex)
 	} else {
 		ex.cancel(nil)
@@ -290,6 +290,16 @@ const idleExecutors = 1024
 func (s *Stage) widthLocked() int {
 	if s.stealableLocked() && !s.inTurnLocked() {
 		return s.whole.place.Load().homes
+	}
+	return s.mu.cfg.Concurrency
+}
+
+// widestLocked is widthLocked whatever waits now: a thief ends just when it has come to a key, and is soon needed again.
+func (s *Stage) widestLocked() int {
+	if s.home != nil {
+		if p := s.whole.place.Load(); p.steals {
+			return max(p.homes, s.mu.cfg.Concurrency)
+		}
 	}
 	return s.mu.cfg.Concurrency
 }
