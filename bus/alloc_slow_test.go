@@ -211,3 +211,21 @@ func TestAllocsOfThievesThatComeToAKey(t *testing.T) {
 		})
 	}
 }
+
+// Room that comes free at the end of a jam is told from stage to stage, back to its beginning.
+func TestAllocsOfAJamOverSeveralStages(t *testing.T) {
+	for _, shards := range []int{0, 4} {
+		t.Run(fmt.Sprint(shards), func(t *testing.T) {
+			bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+				s := bustest.Stage(t, b, "s", bus.StageConfig{Concurrency: 16}, sleepsFor(slowService))
+				topic, err := b.Stage("topic", bus.StageConfig{Delivery: bus.PubSub, Capacity: 8})
+				require.NoError(t, err)
+				_, err = topic.Subscribe("last", bus.StageConfig{Capacity: 8}, bus.LagWait, sleepsFor(3*slowService))
+				require.NoError(t, err)
+				bustest.Start(t, b)
+				burstsTakeNothing(t, s, []bus.Envelope{{Slip: bus.Via("topic")}}, 40)
+				bustest.Drain(t, b)
+			})
+		})
+	}
+}

@@ -392,23 +392,31 @@ func (s *Stage) noteLocked(up *Stage, n int, copies bool) {
 // tell delivers notes. It is a loop because an upstream that gets room may in
 // turn let its own parked hops in.
 func tell(notes []note) {
-	for len(notes) > 0 {
-		n := notes[0]
-		notes = notes[1:]
+	for next := 0; next < len(notes); {
+		n := notes[next]
+		if next++; 2*next >= len(notes) { // those that follow get the room of those that were told
+			notes, next = notes[:copy(notes, notes[next:])], 0
+		}
 		switch {
 		case n.fit:
 			n.to.whole.refuseTooMany()
 		case n.recall:
 			n.to.callBack()
 		default:
-			notes = append(notes, n.up.unparked(n)...)
+			m := &n.up.mu // here, and not in a call that is given notes: that would move them to the heap
+			m.Lock()
+			n.up.unparkedLocked(n)
+			notes, m.notes = append(notes, m.notes...), m.notes[:0] // the stage keeps its own list for the next ones
+			n.up.unlockAndStart()
+			if n.n > 0 { // else the end of the bus, which looks again then, would cause the next note
+				n.up.bus.settled()
+			}
 		}
 	}
 }
 
-// unparked books envelopes as gone to the stage they were parked for.
-func (s *Stage) unparked(n note) (more []note) {
-	s.mu.Lock()
+// unparkedLocked books envelopes as gone to the stage they were parked for.
+func (s *Stage) unparkedLocked(n note) {
 	switch {
 	case n.acct != nil:
 		s.receiveForLocked(n.acct)
@@ -424,14 +432,6 @@ func (s *Stage) unparked(n note) (more []note) {
 		s.leaveParkedLocked(n.to, n.n)
 		s.mu.count.hopped += uint64(n.n)
 	}
-	if len(s.mu.notes) > 0 {
-		more, s.mu.notes = s.mu.notes, nil
-	}
-	s.unlockAndStart()
-	if n.n > 0 { // else the end of the bus, which looks again then, would cause the next note
-		s.bus.settled()
-	}
-	return more
 }
 
 // leaveParkedLocked takes n envelopes off the books of those parked for to.
