@@ -229,3 +229,26 @@ func TestAllocsOfAJamOverSeveralStages(t *testing.T) {
 		})
 	}
 }
+
+// Stages that wait for each other in a line are no ring, and nobody has to look for one.
+func TestAllocsOfALineThatItsLastStageHoldsUp(t *testing.T) {
+	narrow := bus.StageConfig{Capacity: 16}
+	last := bus.StageConfig{Capacity: 16, Concurrency: 1}
+	for _, shards := range []int{0, 4} {
+		for _, end := range []string{"last", "topic"} {
+			t.Run(fmt.Sprint(shards, "/", end), func(t *testing.T) {
+				bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+					s := bustest.Stage(t, b, "s", narrow, sleepsFor(slowService))
+					bustest.Stage(t, b, "second", narrow, sleepsFor(slowService))
+					bustest.Stage(t, b, "third", narrow, sleepsFor(slowService))
+					bustest.Stage(t, b, "last", last, sleepsFor(3*slowService))
+					topic := must(b.Stage("topic", bus.StageConfig{Delivery: bus.PubSub, Capacity: 16}))
+					must(topic.Subscribe("last", last, bus.LagWait, sleepsFor(3*slowService)))
+					bustest.Start(t, b)
+					burstsTakeNothing(t, s, []bus.Envelope{{Slip: bus.Via("second", "third", end)}}, 100)
+					bustest.Drain(t, b)
+				})
+			})
+		}
+	}
+}

@@ -220,6 +220,7 @@ func (s *Stage) subscribe(sub *subscription) error {
 		s.mu.Unlock()
 		return s.subscribedAlready(sub.to)
 	}
+	sub.to.topics.add(s)
 	next := append(slices.Clone(*s.mu.topic.subs.Load()), sub)
 	s.mu.topic.setSubs(next)
 	s.setGateLocked(gateNoHandler, false)

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	faults "github.com/sedabus/seda/internal/fault"
+	"github.com/sedabus/seda/internal/invariant"
 )
 
 // jammedLocked says whether nothing here can be started while s waits for
@@ -13,6 +14,9 @@ import (
 func (s *Stage) jammedLocked() bool {
 	m := &s.mu
 	if s.occupiedLocked() || (m.arrivals.Len() == 0 && s.blockedOn.Load() == nil) || s.mayStartLocked() {
+		return false
+	}
+	if !invariant.Enabled && !s.mayCircle() { // the assertion build searches all the same, and has to find nothing
 		return false
 	}
 	var ahead [8]*Stage
@@ -95,6 +99,9 @@ func (s *Stage) ring() []*Stage {
 	ring := s.ringWithout(nil)
 	if s.onlySiblings(ring) {
 		return nil
+	}
+	if invariant.Enabled {
+		invariant.Check(ring == nil || s.mayCircle(), "stage %q is in a ring by a way that is not known", s.name)
 	}
 	var full []*Stage
 	for _, at := range ring {

@@ -198,6 +198,7 @@ type Stage struct {
 	unspent   unspentRoom  // not of a part
 	tried     atomic.Int32 // likewise; see stretchToTry
 	leisure   leisure
+	topics    topicsEver // not of a part
 
 	crampedUntil int64 // bus clock, see crampedLocked; guarded by mu
 
