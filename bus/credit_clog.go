@@ -28,6 +28,7 @@ type clog struct {
 		lump  int  // its part of ways.lumps
 		ahead int  // parked hops that have left since the line has last moved
 	}
+	refusals [4]doorRefusals // by Stage.index
 }
 
 // window is that of the stage before the edge, in all its parts.

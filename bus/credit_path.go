@@ -237,11 +237,7 @@ func (s *Stage) awaitPath(ctx context.Context, e *Envelope, asked *asking) (rest
 	}
 	if ctx == nil || !s.mayWaitAtEdge(cfg.MaxWaiters) {
 		way.mu.Unlock()
-		err := s.refuseAt(way, nil)
-		if ctx != nil {
-			err.maxWaiters = cfg.MaxWaiters
-		}
-		return ctx, nil, err
+		return ctx, nil, s.refuseAt(way, ctx != nil)
 	}
 	defer s.leaveEdge()
 	w := way.lineUpLocked(e, door, part, inside)
@@ -305,8 +301,9 @@ func (s *Stage) waitForPath(ctx context.Context, e *Envelope, way *clog, w *path
 		return way, nil
 	}
 	if why == reason.NoCredit {
-		err := s.refuseAt(way, cause)
-		err.hopTimeout = overdue
+		s.refused[why].Add(1)
+		err := s.describeAt(way)
+		err.Cause, err.hopTimeout = cause, overdue
 		return nil, s.bus.waitedBy(ctx, handler, err)
 	}
 	if why == reason.Closed {
@@ -315,11 +312,38 @@ func (s *Stage) waitForPath(ctx context.Context, e *Envelope, way *clog, w *path
 	return nil, s.refuse(why, cause)
 }
 
-// refuseAt is refuse for want of credits of a later stage.
-func (s *Stage) refuseAt(way *clog, cause error) *RejectedError {
-	s.refused[reason.NoCredit].Add(1)
+// doorRefusals are the shared errors of an edge for those who publish to one stage. Stages that share a cell take turns.
+type doorRefusals struct {
+	snapshot
+	tooMany variant
+}
+
+// refuseAt is refuse for who does not wait for an edge; with tooMany it would have, but for MaxWaiters.
+func (s *Stage) refuseAt(way *clog, tooMany bool) error {
+	if s.refused[reason.NoCredit].Add(1)%snapshotCheck == 0 { // nobody else may be looking at the clock
+		s.bus.clock.Tick()
+	}
+	door, now := cmp.Or(s.whole, s), s.bus.clock.Coarse()
+	shared := &way.refusals[door.index%len(way.refusals)]
+	err := shared.err.Load()
+	if err == nil || err.Stage != s.name || now-shared.at.Load() >= snapshotAge {
+		err = s.describeAt(way)
+		shared.at.Store(now)
+		shared.err.Store(err)
+	}
+	if !tooMany {
+		return err
+	}
+	return shared.tooMany.of(err, func(e RejectedError) RejectedError {
+		e.maxWaiters = door.info.Load().MaxWaiters
+		return e
+	})
+}
+
+// describeAt is describe for want of credits of a later stage.
+func (s *Stage) describeAt(way *clog) *RejectedError {
 	e := s.describe(reason.NoCredit)
-	e.At, e.Cause, e.remedy = way.to.name, cause, way.to.remedy()
+	e.At, e.remedy = way.to.name, way.to.remedy()
 	if e.At != e.Stage {
 		e.jam = way.to.workers()[0].jam()
 	}

@@ -8,10 +8,13 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/internal/invariant"
+	"github.com/sedabus/seda/reason"
 )
 
 // toSlow is an envelope whose way leads over the edge that clogged has clogged.
@@ -209,5 +212,40 @@ func TestWhoIsRefusedForAJammedBranchIsToldOfItsHead(t *testing.T) {
 		require.ErrorContains(t, refusal, `too much waits for stage "before" on its way, and that in the end for stage "slow"`)
 		require.ErrorContains(t, refusal, "there order ByKey instead of InOrder")
 		require.NotContains(t, refusal.Error(), "Concurrency")
+	})
+}
+
+// A flood for a slow branch is refused as cheaply as one for a full stage, at each of its doors.
+func TestAllocsOfRefusalsForASlowBranch(t *testing.T) {
+	if invariant.Enabled {
+		t.Skip("the race detector and the assertions allocate")
+	}
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		gate := bustest.NewGate()
+		defer gate.Open()
+		c := credit(32)
+		c.MaxWaiters = 1
+		s, other := bustest.Stage(t, b, "s", c, ack), bustest.Stage(t, b, "other", c, ack)
+		bustest.Stage(t, b, "slow", bus.StageConfig{Capacity: 1, Concurrency: 1, Blocking: true, HopTimeout: time.Hour}, gate.Handler(nil))
+		near, far := toSlow(), &bus.Envelope{Key: "k", Slip: bus.Via("s", "slow")}
+		must(s.Call(t.Context(), &bus.Envelope{Key: "k"}))
+		for s.TryPublish(near) == nil {
+			time.Sleep(20 * time.Millisecond)
+		}
+		go func() { assert.NoError(t, s.Publish(t.Context(), toSlow())) }()
+		synctest.Wait()
+		var errs [3]error
+		require.Zero(t, testing.AllocsPerRun(100, func() {
+			errs = [...]error{s.TryPublish(near), other.TryPublish(far), s.Publish(t.Context(), near)}
+		}))
+		assert.ErrorContains(t, errs[0], `stage "s" refused (no_credit): too much waits for stage "slow" on its way; wait with Publish`)
+		assert.ErrorContains(t, errs[1], `stage "other" refused (no_credit): too much waits for stage "slow"`)
+		assert.ErrorContains(t, errs[2], "the MaxWaiters of 1 are reached")
+		var st bus.StageStats
+		s.ReadStats(&st)
+		assert.EqualValues(t, 1+2*101, st.Refused[reason.NoCredit])
+		gate.Open()
+		time.Sleep(time.Minute)
+		bustest.Drain(t, b)
 	})
 }

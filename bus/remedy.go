@@ -83,7 +83,8 @@ func (s *Stage) jam() jam {
 	if head == nil {
 		return jam{}
 	}
-	passed, subscriber := []string{s.name, head.name}, s.mu.topic != nil && s.mu.topic.waitsFor(cmp.Or(head.whole, head)) // topic is immutable
+	var few [8]string
+	passed, subscriber := append(few[:0], s.name, head.name), s.mu.topic != nil && s.mu.topic.waitsFor(cmp.Or(head.whole, head)) // topic is immutable
 	for head.stopped.Load() == uint32(notStopped) {
 		to := head.inTheWay()
 		if to == nil || !to.shutsHopsOut() || slices.Contains(passed, to.name) {
