@@ -161,13 +161,13 @@ func subscriptionsChangeUnderDelivery(t *testing.T, shards int) {
 			return nil
 		}
 	}
-	extra = addStage(t, b, "extra", bus.StageConfig{}, acknowledge)
+	n := scaled(1000, 50_000)
+	extra = addStage(t, b, "extra", bus.StageConfig{Capacity: n}, acknowledge) // it drops nothing, however far it lags
 	for i, name := range []string{"a", "b"} {
 		_, err := topic.Subscribe(name, bus.StageConfig{Concurrency: 2}, bus.LagWait, write(i))
 		require.NoError(t, err)
 	}
 	require.NoError(t, b.Start())
-	n := scaled(1000, 50_000)
 	shared := &bus.Envelope{Headers: []bus.Header{{Name: "given", Value: "first"}}, Payload: counts{"given": 1}}
 	var wg sync.WaitGroup
 	wg.Go(func() { // the registry changes meanwhile
