@@ -397,7 +397,7 @@ func (s *Stage) releaseLocked(n int) {
 	if n <= 0 {
 		return
 	}
-	if s.whole != nil && s.whole.owed.Load() > 0 {
+	if s.owes() {
 		if n -= s.payLocked(n); n == 0 {
 			if s.mu.escape { // it becomes a debt like any other: no further place may come back here
 				s.mu.escape = false

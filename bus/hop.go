@@ -244,7 +244,7 @@ func (s *Stage) placeForHopLocked(victims *[]leftover) bool {
 // it was made smaller: each place that comes back would let one more in, and none pay for these.
 func (s *Stage) mayEscapeLocked() bool {
 	m := &s.mu
-	if m.escape || (s.whole != nil && s.whole.owed.Load() > 0) || s.shutToHopsLocked() {
+	if m.escape || s.owes() || s.shutToHopsLocked() {
 		return false
 	}
 	if s.free.Load() >= s.beyond.Load() {

@@ -12,16 +12,27 @@ import (
 // stages that do not get on either: then s may be part of a ring of stages that
 // only wait for each other.
 func (s *Stage) jammedLocked() bool {
-	m := &s.mu
-	if s.occupiedLocked() || (m.arrivals.Len() == 0 && s.blockedOn.Load() == nil) || s.mayStartLocked() {
+	if s.occupiedLocked() || (!s.betweenLocked() && s.mu.arrivals.Len() == 0 && s.blockedOn.Load() == nil) || s.mayStartLocked() {
 		return false
 	}
 	if !invariant.Enabled && !s.mayCircle() { // the assertion build searches all the same, and has to find nothing
 		return false
 	}
 	var ahead [8]*Stage
-	return len(s.aheadLocked(ahead[:0])) > 0
+	return (s.mu.arrivals.Len() > 0 && s.owes()) || len(s.aheadLocked(ahead[:0])) > 0
 }
+
+// betweenLocked says that hops wait here, and others of its own elsewhere. Where the parts of a stage
+// have too much together, one of the two is enough: a sibling may have the other.
+func (s *Stage) betweenLocked() bool {
+	if s.owes() {
+		return s.mu.arrivals.Len() > 0 || s.sentLocked() > 0
+	}
+	return s.mu.arrivals.Len() > 0 && s.mu.parked > 0
+}
+
+// owes says that s is a part of a stage that has more than its capacity. It lets nobody in before it or its siblings have given places up.
+func (s *Stage) owes() bool { return s.whole != nil && s.whole.owed.Load() > 0 }
 
 // mayStartLocked says whether something starts as soon as there is a permit, or a
 // consumer.
@@ -42,7 +53,7 @@ func (s *Stage) occupiedLocked() bool {
 // its own that wait elsewhere. Those that are at work may be for hours.
 func (s *Stage) wedgedLocked() bool {
 	m := &s.mu
-	if m.arrivals.Len() == 0 || m.parked <= 0 {
+	if !s.betweenLocked() {
 		return false
 	}
 	spare := m.active == m.executed && m.active < s.widthLocked()
@@ -115,11 +126,18 @@ func (s *Stage) ring() []*Stage {
 	return ring
 }
 
-// onlySiblings says that these are all parts of a stage that sends nothing to itself. They wait for each other
+// onlySiblings says that these are all parts of a stage of which no hop waits for that stage itself. They wait for each other
 // while that has more than its capacity, but get on as the next stages do.
 func (s *Stage) onlySiblings(these []*Stage) bool {
 	w := s.whole
-	return w != nil && w.upstream.from(w) == nil && !slices.ContainsFunc(these, func(o *Stage) bool { return o.whole != w })
+	return w != nil && !slices.ContainsFunc(these, func(o *Stage) bool { return o.whole != w || o.parksAtHome() })
+}
+
+// parksAtHome says whether hops of the part wait at a part of its own stage.
+func (s *Stage) parksAtHome() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.ContainsFunc(s.mu.edges, func(e *edge) bool { return e.parked > 0 && e.to.whole == s.whole })
 }
 
 // lagsBeside says whether s is a full topic whose copies wait at a subscriber outside the ring. To move the
@@ -198,8 +216,8 @@ func (s *Stage) waitsFor(list []*Stage) []*Stage {
 	s.mu.Lock()
 	list = s.aheadLocked(list)
 	s.mu.Unlock()
-	if w := s.whole; w != nil && w.owed.Load() > 0 {
-		list = append(list, w.parts()...) // it lets nobody in before they have given places up
+	if s.owes() {
+		list = append(list, s.whole.parts()...)
 	}
 	return list
 }

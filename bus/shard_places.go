@@ -164,7 +164,7 @@ func (s *Stage) passDebtOnLocked() {
 // lessOwed is what is left of n places that come back here unused, once what is owed
 // to a lower capacity is given up.
 func (s *Stage) lessOwed(n int) int {
-	if s.whole == nil || n <= 0 || s.whole.owed.Load() <= 0 {
+	if n <= 0 || !s.owes() {
 		return n
 	}
 	return n - s.payLocked(n)

@@ -101,3 +101,53 @@ func TestARingAboveALoweredBoundKeepsTheLoopsOfOtherShardsAtWork(t *testing.T) {
 		})
 	}
 }
+
+// Hops are parked on the books of one shard and wait at another, which is empty, and lets none in while
+// its stage has more than its capacity. That it has for as long as they wait. No part has both.
+func TestARingAcrossShardsGetsBelowALoweredCapacity(t *testing.T) {
+	for _, ring := range [][]string{{"a"}, {"a", "b"}, {"a", "b", "c"}} {
+		t.Run(fmt.Sprint(len(ring), " stages"), func(t *testing.T) {
+			bustest.Run(t, bus.Config{Shards: 2}, func(t *testing.T, b *bus.Bus) {
+				const hops = 8
+				layout, far := shard.NewLayout(2), keyOnShard(1, 2)
+				sending, receiving := bustest.NewGate(), bustest.NewGate()
+				defer sending.Open()
+				defer receiving.Open()
+				send, receive := sending.Handler(nil), receiving.Handler(nil)
+				c := bus.StageConfig{Capacity: 8, Concurrency: 2 * hops, Blocking: true, HopTimeout: 24 * time.Hour}
+				for i, name := range ring {
+					bustest.Stage(t, b, name, c, func(ctx context.Context, e *bus.Envelope) error {
+						if e.Key == far {
+							return receive(ctx, e)
+						}
+						e.Rekey(far)
+						e.Push(ring[(i+1)%len(ring)])
+						return send(ctx, e)
+					})
+				}
+				bustest.Start(t, b)
+				for _, s := range b.Stages() {
+					for i, n := 0, 0; n < hops; i++ {
+						if key := fmt.Sprint(i); layout.Of(shard.Hash(key)) == 0 {
+							require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Key: key}))
+							n++
+						}
+					}
+					for synctest.Wait(); s.TryPublish(&bus.Envelope{Key: far}) == nil; {
+						synctest.Wait()
+					}
+				}
+				sending.Open()
+				for _, capacity := range []int{14, 1} { // the first gives places to what is parked
+					synctest.Wait()
+					for _, s := range b.Stages() {
+						require.NoError(t, s.Tune(func(c *bus.StageConfig) { c.Capacity = capacity }))
+					}
+				}
+				receiving.Open()
+				time.Sleep(time.Hour)
+				require.Zero(t, bustest.RequireBalanced(t, b).Pending, "the ring stands still")
+			})
+		})
+	}
+}
