@@ -20,34 +20,44 @@ type roundabout struct {
 // roundaboutHops is how long that while is.
 const roundaboutHops = 32
 
-// openRoundabout does so in all stages of the ring, and reports whether a hop has got in.
-func openRoundabout(ring []*Stage) (moved bool) {
+// openRoundabout does so in all stages of the ring, and reports whether these have looked again: a hop has got in, or
+// a part has taken over what its stage owes. It waits for its siblings no more then, so the ring may have fallen into several.
+func openRoundabout(ring []*Stage) (looked bool) {
+	paid := false
 	for _, s := range ring {
 		s.mu.Lock()
+		paid = s.takeOverDebtLocked() || paid
 		s.joinRoundaboutLocked(ring)
 		s.mu.Unlock()
 	}
 	for _, s := range ring {
 		s.mu.Lock()
 		waiting := s.mu.arrivals.Len()
-		if s.feedArrivalsLocked(); s.mu.arrivals.Len() == waiting {
+		if s.feedArrivalsLocked(); s.mu.arrivals.Len() == waiting && !paid {
 			notes := s.mu.notes
 			s.mu.notes = nil
 			s.mu.Unlock() // else it would look for the ring again
 			tell(notes)
 			continue
 		}
-		moved = true
+		looked = true
 		s.unlockAndStart()
 	}
-	return moved
+	return looked
+}
+
+// takeOverDebtLocked has what the parts have too much in use here from now on, if hops wait here, and reports whether there was any.
+func (s *Stage) takeOverDebtLocked() bool {
+	if s.whole == nil || s.mu.arrivals.Len() == 0 {
+		return false
+	}
+	n := s.payLocked(math.MaxInt)
+	s.free.Add(-int64(n))
+	return n > 0
 }
 
 func (s *Stage) joinRoundaboutLocked(ring []*Stage) {
 	m := &s.mu
-	if s.whole != nil && m.arrivals.Len() > 0 { // what the parts have too much is in use here from now on
-		s.free.Add(-int64(s.payLocked(math.MaxInt)))
-	}
 	s.markRingLocked(cmp.Or(s.whole, s))
 	m.round.ring, m.round.left = ring, roundaboutHops
 	if has := s.inLineLocked() - m.due.Len(); has > s.ringLevelLocked() {
