@@ -23,12 +23,16 @@ func (s *Stage) jammedLocked() bool {
 }
 
 // betweenLocked says that hops wait here, and others of its own elsewhere. Where the parts of a stage
-// have too much together, one of the two is enough: a sibling may have the other.
+// have too much together, one of the two is enough: a sibling may have the other. And a topic is taken to
+// wait for all parts of a subscriber (appendHalted): whoever is counted into a ring is relied on to look again.
 func (s *Stage) betweenLocked() bool {
-	if s.owes() {
-		return s.mu.arrivals.Len() > 0 || s.sentLocked() > 0
+	switch arrivals := s.mu.arrivals.Len() > 0; {
+	case s.owes():
+		return arrivals || s.sentLocked() > 0
+	case arrivals:
+		return s.mu.parked > 0
 	}
-	return s.mu.arrivals.Len() > 0 && s.mu.parked > 0
+	return s.whole != nil && s.sentLocked() > 0 && len(s.whole.topics.all()) > 0
 }
 
 // owes says that s is a part of a stage that has more than its capacity. It lets nobody in before it or its siblings have given places up.

@@ -47,6 +47,13 @@ func TestARingThatFallsApartIsLookedAtAgain(t *testing.T) {
 	}
 }
 
+// In one of three schedules a part of a subscriber, at which nothing waits, is the one that is moved. It has to look again.
+func TestARingIsLookedAtAgainByEachPartOfASubscriber(t *testing.T) {
+	for range 20 {
+		runRings(t, 92686)
+	}
+}
+
 type dice struct {
 	mu sync.Mutex
 	r  *rand.Rand
