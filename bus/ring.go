@@ -87,21 +87,22 @@ func (s *Stage) aheadLocked(list []*Stage) []*Stage {
 	}
 	if t := s.mu.topic; t != nil && (t.held || t.lagging > 0) {
 		for _, sub := range *t.subs.Load() {
-			list = sub.appendHalted(list, t.lagging > 0)
+			list = sub.appendHalted(list, t.lagging > 0, t.behind[cmp.Or(sub.to.whole, sub.to)].n > 0)
 		}
 	}
 	return list
 }
 
 // appendHalted appends the subscriber if its topic waits for it, and it is full and does not get on. Copies
-// that are parked have followed their keys, to any of its parts.
-func (sub *subscription) appendHalted(list []*Stage, parked bool) []*Stage {
+// that are parked have followed their keys, to any of its parts. With behind some are parked at this subscriber:
+// it may be wedged by them, although only hops make it crowded.
+func (sub *subscription) appendHalted(list []*Stage, parked, behind bool) []*Stage {
 	parts := []*Stage{sub.to}
 	if w := sub.to.whole; w != nil && parked {
 		parts = w.parts()
 	}
 	for _, to := range parts {
-		if sub.lag == LagWait && to.hopRoom() <= 0 && to.halted() {
+		if sub.lag == LagWait && to.hopRoom() <= 0 && (to.halted() || (behind && to.wedged.Load())) {
 			list = append(list, to)
 		}
 	}

@@ -1,0 +1,65 @@
+package bus_test
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+)
+
+// ringOfATopic returns a topic whose copies all wait at its subscriber. That is suspended, and
+// full of work for the topic. Both have far more than their capacity. One of its two handlers waits for over, unless that is nil.
+func ringOfATopic(t *testing.T, b *bus.Bus, over <-chan struct{}) (topic, work *bus.Stage) {
+	t.Helper()
+	const places = 12
+	topic = bustest.Stage(t, b, "topic", bus.StageConfig{Delivery: bus.PubSub, Capacity: places, HopTimeout: 24 * time.Hour}, nil)
+	c := bus.StageConfig{Capacity: places, Concurrency: 2, Blocking: true, HopTimeout: 24 * time.Hour}
+	work = bustest.Stage(t, b, "work", c, func(_ context.Context, e *bus.Envelope) error {
+		switch e.Payload {
+		case "long":
+			<-over
+		case "push":
+			e.Payload = nil // its copy ends here
+			e.Push("topic")
+		}
+		return nil
+	})
+	require.NoError(t, topic.SubscribeStage(work, bus.LagWait))
+	bustest.Start(t, b)
+	if over != nil {
+		require.NoError(t, work.TryPublish(&bus.Envelope{Payload: "long"}))
+		synctest.Wait()
+	}
+	work.Suspend(bus.Hold{})
+	for range places {
+		require.NoError(t, work.TryPublish(&bus.Envelope{Payload: "push"}))
+	}
+	for synctest.Wait(); topic.TryPublish(&bus.Envelope{}) == nil; {
+		time.Sleep(10 * time.Millisecond)
+	}
+	resizeWithWindow(topic, 1)
+	resizeWithWindow(work, 1)
+	return topic, work
+}
+
+// Only copies wait at the subscriber, and no hop.
+func TestARingOfATopicMovesBesideWorkThatTakesLong(t *testing.T) {
+	for shards := range 2 {
+		t.Run(fmt.Sprint(shards, " shards"), func(t *testing.T) {
+			bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+				over := make(chan struct{})
+				defer close(over)
+				_, work := ringOfATopic(t, b, over)
+				work.Resume("")
+				time.Sleep(time.Hour)
+				require.EqualValues(t, 1, bustest.RequireBalanced(t, b).Pending, "the ring stands still")
+			})
+		})
+	}
+}
