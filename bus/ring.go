@@ -153,15 +153,21 @@ func (s *Stage) lagsBeside(ring []*Stage) (lags bool) {
 	}
 	for _, sub := range *s.mu.topic.subs.Load() {
 		if to := sub.to; !lags && !slices.Contains(ring, to) {
-			to.mu.Lock()
-			to.mu.arrivals.All(func(a *arrival) bool {
-				lags = a.from == s
-				return !lags
-			})
-			to.mu.Unlock()
+			lags = s.parksAt(to)
 		}
 	}
 	return lags
+}
+
+// parksAt says whether hops or copies of s wait at to.
+func (s *Stage) parksAt(to *Stage) (found bool) {
+	to.mu.Lock()
+	defer to.mu.Unlock()
+	to.mu.arrivals.All(func(a *arrival) bool {
+		found = a.from == s
+		return !found
+	})
+	return found
 }
 
 // ringWithout is ring by ways that lead through none of these stages.
@@ -216,11 +222,16 @@ func (s *Stage) waitsOverOthers() bool {
 	return false
 }
 
-// waitsFor appends to list the stages that have to get on before s can.
+// waitsFor appends to list, which is empty, the stages that have to get on before s can.
 func (s *Stage) waitsFor(list []*Stage) []*Stage {
 	s.mu.Lock()
 	list = s.aheadLocked(list)
+	t := s.mu.topic
+	held := t != nil && t.held
 	s.mu.Unlock()
+	if t != nil { // a subscriber at which nothing waits would be left to move the ring, and never look for it
+		list = slices.DeleteFunc(list, func(to *Stage) bool { return (!held || !s.feeds(to)) && !s.parksAt(to) })
+	}
 	if s.owes() {
 		list = append(list, s.whole.parts()...)
 	}

@@ -63,3 +63,24 @@ func TestARingOfATopicMovesBesideWorkThatTakesLong(t *testing.T) {
 		})
 	}
 }
+
+// The other subscriber is full and its hops wait at the topic, but no copy waits for it. It has no cause to look for a ring.
+func TestARingOfATopicIsNotLeftToAnotherSubscriber(t *testing.T) {
+	for shards := range 2 {
+		t.Run(fmt.Sprint(shards, " shards"), func(t *testing.T) {
+			bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+				other := bustest.Stage(t, b, "other", bus.StageConfig{Pull: true, Capacity: 2, HopTimeout: 24 * time.Hour}, nil)
+				topic, work := ringOfATopic(t, b, nil)
+				require.NoError(t, other.TryPublish(&bus.Envelope{Slip: bus.Via("topic")}))
+				require.NoError(t, must(other.Receive(t.Context())).Ack())
+				require.NoError(t, other.TryPublish(&bus.Envelope{}))
+				require.NoError(t, topic.SubscribeStage(other, bus.LagWait))
+				work.Resume("")
+				time.Sleep(time.Second)
+				go ackAll(other, time.Millisecond)
+				time.Sleep(time.Hour)
+				require.Zero(t, bustest.RequireBalanced(t, b).Pending, "the ring stands still")
+			})
+		})
+	}
+}
