@@ -23,8 +23,8 @@ func (s *Stage) jammedLocked() bool {
 }
 
 // betweenLocked says that hops wait here, and others of its own elsewhere. Where the parts of a stage
-// have too much together, one of the two is enough: a sibling may have the other. And a topic is taken to
-// wait for all parts of a subscriber (appendHalted): whoever is counted into a ring is relied on to look again.
+// have too much together, one of the two is enough: a sibling may have the other. And a topic that holds
+// its queue back is taken to wait for all full subscribers: whoever is counted into a ring is relied on to look again.
 func (s *Stage) betweenLocked() bool {
 	switch arrivals := s.mu.arrivals.Len() > 0; {
 	case s.owes():
@@ -32,7 +32,7 @@ func (s *Stage) betweenLocked() bool {
 	case arrivals:
 		return s.mu.parked > 0
 	}
-	return s.whole != nil && s.sentLocked() > 0 && len(s.whole.topics.all()) > 0
+	return s.sentLocked() > 0 && len(cmp.Or(s.whole, s).topics.all()) > 0
 }
 
 // owes says that s is a part of a stage that has more than its capacity. It lets nobody in before it or its siblings have given places up.
