@@ -3,6 +3,7 @@ package bus_test
 import (
 	"context"
 	"fmt"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -83,4 +84,38 @@ func TestARingOfATopicIsNotLeftToAnotherSubscriber(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A topic waits for a full subscriber also if no copy is parked there. That one is left to move the ring while it
+// waits for the only handler, and what it then handles ends, so that no other stage hears of it.
+func TestARingMovesOnAfterASubscriberForWhichNothingWaits(t *testing.T) {
+	bustest.Run(t, bus.Config{MaxHandlers: 1}, func(t *testing.T, b *bus.Bus) {
+		topic := must(b.Stage("topic", bus.StageConfig{Delivery: bus.PubSub, Capacity: 1, HopTimeout: time.Hour}))
+		backOnce := func(_ context.Context, e *bus.Envelope) error {
+			time.Sleep(time.Millisecond)
+			if e.Payload != nil {
+				e.Payload = nil
+				e.Push("topic")
+			}
+			return nil
+		}
+		c := bus.StageConfig{Capacity: 20, HopTimeout: time.Hour}
+		few, many := bustest.Stage(t, b, "few", c, backOnce), bustest.Stage(t, b, "many", c, backOnce)
+		require.NoError(t, topic.SubscribeStage(few, bus.LagWait))
+		require.NoError(t, topic.SubscribeStage(many, bus.LagWait))
+		bustest.Start(t, b)
+		var ended atomic.Int32
+		e := &bus.Envelope{Payload: "back", OnDone: func(bus.Result) { ended.Add(1) }}
+		for range 5 {
+			require.NoError(t, few.TryPublish(e))
+		}
+		for range 12 {
+			require.NoError(t, many.TryPublish(e))
+		}
+		resizeWithWindow(few, 1)
+		resizeWithWindow(many, 1)
+		time.Sleep(time.Minute)
+		synctest.Wait()
+		require.EqualValues(t, 17, ended.Load())
+	})
 }
