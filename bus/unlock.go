@@ -60,7 +60,15 @@ func (s *Stage) unlockAndFollow(by *executor, now int64) {
 func (s *Stage) calmLocked() bool {
 	m := &s.mu
 	return s.shed == nil && (s.whole == nil || s.evenLocked()) && m.waiters.n == 0 && m.room == nil && len(m.notes) == 0 && len(m.grants) == 0 &&
-		(m.handler != nil || m.pull != nil) && s.blockedOn.Load() == nil && (m.arrivals.Len() == 0 || (m.active > 0 && m.parked <= 0)) && !invariant.Enabled
+		(m.handler != nil || m.pull != nil) && s.blockedOn.Load() == nil && m.clearOfRings() && !invariant.Enabled
+}
+
+// clearOfRings is a quick look which tells that no ring counts on the stage to look for it.
+func (m *stageMu) clearOfRings() bool {
+	if m.arrivals.Len() == 0 {
+		return m.active > 0 || m.round.ring == nil // a subscriber may be of one all the same, see betweenLocked
+	}
+	return m.active > 0 && m.parked <= 0
 }
 
 // unlockAndStartAfter first gives a permit back if permit is set, so that a
