@@ -12,6 +12,7 @@ import "github.com/sedabus/seda/internal/invariant"
 func (s *Stage) checkLocked() {
 	m := &s.mu
 	s.checkCountsLocked()
+	s.checkCrowdedLocked()
 	if s.tight.Load() && !s.holdsNothingLocked() {
 		invariant.Violated("stage %q: a part has places to give back, and its siblings do not ask for them", s.name)
 	}
@@ -27,6 +28,22 @@ func (s *Stage) checkLocked() {
 	}
 	if s.whole == nil && s.free.Load() > int64(s.capacityNow()) && s.parts() == nil {
 		invariant.Violated("stage %q: %d places free of %d: one was given back twice", s.name, s.free.Load(), s.capacityNow())
+	}
+}
+
+// checkCrowdedLocked verifies that others can tell that hops are parked. The first ones are enough: there may be thousands.
+func (s *Stage) checkCrowdedLocked() {
+	if s.crowded() {
+		return
+	}
+	left := 16
+	for a := range s.mu.arrivals.All {
+		if a.isHop() {
+			invariant.Violated("stage %q: a hop is parked, and the stage does not count as crowded", s.name)
+		}
+		if left--; left == 0 {
+			return
+		}
 	}
 }
 

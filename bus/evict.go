@@ -129,7 +129,7 @@ func (s *Stage) enterHopLocked() {
 	}
 	var a arrival
 	m.arrivals.RemoveFirst(&m.arrPool, &a, (*arrival).isHop)
-	s.admitArrivalLocked(&a)
+	s.admitArrivalLocked(&a, 1) // wherever it was: that is counted anew
 	s.findLastHopLocked()
 }
 

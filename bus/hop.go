@@ -360,11 +360,12 @@ func (s *Stage) feedIdleLocked() {
 func (s *Stage) enterArrivalLocked() {
 	var a arrival
 	s.mu.arrivals.Pop(&s.mu.arrPool, &a)
-	s.admitArrivalLocked(&a)
+	s.admitArrivalLocked(&a, 1)
 }
 
-func (s *Stage) admitArrivalLocked(a *arrival) {
-	if last := s.lastHop.Load(); last > 0 {
+// admitArrivalLocked lets a enter, which was at that place among the arrivals, from 1.
+func (s *Stage) admitArrivalLocked(a *arrival, place int32) {
+	if last := s.lastHop.Load(); last >= place {
 		s.lastHop.Store(min(last-1, int32(s.mu.arrivals.Len()))) // some may have left otherwise
 	}
 	kind := EdgeHop

@@ -110,7 +110,8 @@ func (s *Stage) enterFromRingLocked(besides int) (entered bool) {
 		has += m.executed + s.outLocked()
 	}
 	var first arrival
-	if has >= s.ringLevelLocked() || !m.arrivals.RemoveFirst(&m.arrPool, &first, r.brings) {
+	var place int32
+	if has >= s.ringLevelLocked() || !m.arrivals.RemoveFirst(&m.arrPool, &first, func(a *arrival) bool { place++; return r.brings(a) }) {
 		return false
 	}
 	r.left, r.level = max(0, r.left-1), min(r.level, s.inLineLocked()+2*s.ownWorkersLocked())
@@ -118,6 +119,6 @@ func (s *Stage) enterFromRingLocked(besides int) (entered bool) {
 		r.level-- // else a flood keeps the queue at it
 	}
 	s.free.Add(-1)
-	s.admitArrivalLocked(&first)
+	s.admitArrivalLocked(&first, place)
 	return true
 }
