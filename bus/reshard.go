@@ -223,7 +223,7 @@ func (s *Stage) aimParts() {
 func (s *Stage) retune(old, next *StageConfig) error {
 	from := s.place.Load()
 	if next.Pull || (old.Concurrency == next.Concurrency && homesOf(next, from.n) == from.homes) {
-		s.applyToParts(old, next)
+		s.applyToParts(s.lowerFirst(old, next), next)
 		return nil
 	}
 	if len(s.locals) > 0 {
@@ -232,8 +232,20 @@ func (s *Stage) retune(old, next *StageConfig) error {
 		}
 		defer s.openGate()
 	}
-	s.rehome(s.placeFor(next, from.layout), old, next)
+	s.rehome(s.placeFor(next, from.layout), s.lowerFirst(old, next), next)
 	return nil
+}
+
+// lowerFirst puts a lower Capacity into force before a window of credits changes, which would else open
+// as far as the old one lets it. It returns the settings that hold then.
+func (s *Stage) lowerFirst(old, next *StageConfig) *StageConfig {
+	if next.Capacity >= old.Capacity || old.Full != Credit || (next.Full == Credit && next.Credit.Window == old.Credit.Window) {
+		return old
+	}
+	lowered := *old
+	lowered.Capacity = next.Capacity
+	s.applyToParts(old, &lowered)
+	return &lowered
 }
 
 // together changes what the parts of a stage have in common, or the stage itself if it

@@ -1,7 +1,10 @@
 package bus_test
 
 import (
+	"context"
 	"fmt"
+	"strconv"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -53,6 +56,39 @@ func TestAnAcquireOutlastsAChangeOfShards(t *testing.T) {
 				}
 				s.Resume("")
 				require.NoError(t, <-got)
+			})
+		})
+	}
+}
+
+// Neither the settings before nor those after let so many in.
+func TestAWindowOpensNoFurtherThanACapacityThatIsLoweredWithIt(t *testing.T) {
+	for name, open := range map[string]func(*bus.StageConfig){
+		"wider": func(c *bus.StageConfig) { c.Credit.Window = 64 },
+		"none":  func(c *bus.StageConfig) { c.Full, c.Credit = bus.Block, bus.CreditConfig{} },
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBothModes(t, func(t *testing.T, b *bus.Bus) {
+				gate := bustest.NewGate()
+				defer gate.Open()
+				c := bus.StageConfig{Full: bus.Credit, Capacity: 64, Blocking: true, Credit: bus.CreditConfig{Window: 4}}
+				s := bustest.Stage(t, b, "s", c, gate.Handler(nil))
+				ctx, cancel := context.WithCancel(t.Context())
+				var publishers sync.WaitGroup
+				for i := range 64 {
+					publishers.Go(func() { _ = s.Publish(ctx, &bus.Envelope{Key: strconv.Itoa(i)}) })
+				}
+				synctest.Wait()
+				require.NoError(t, s.Tune(func(c *bus.StageConfig) { open(c); c.Capacity = 8 }))
+				synctest.Wait()
+				var st bus.StageStats
+				s.ReadStats(&st)
+				cancel()
+				publishers.Wait()
+				require.LessOrEqual(t, st.Depth, 8)
+				require.GreaterOrEqual(t, st.Depth+st.InFlight, 8)
+				gate.Open()
+				bustest.Drain(t, b)
 			})
 		})
 	}
