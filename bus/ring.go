@@ -35,7 +35,7 @@ func (s *Stage) betweenLocked() bool {
 	return s.sentLocked() > 0 && len(cmp.Or(s.whole, s).topics.all()) > 0
 }
 
-// owes says that s is a part of a stage that has more than its capacity. It lets nobody in before it or its siblings have given places up.
+// owes says that s is a part of a stage that has more than its capacity, or its fixed window. It lets nobody in before it or its siblings have given places up.
 func (s *Stage) owes() bool { return s.whole != nil && s.whole.owed.Load() > 0 }
 
 // mayStartLocked says whether something starts as soon as there is a permit, or a

@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 )
 
-// mostBefore is through how many stages mayCircle looks.
+// mostBefore is through how many stages mayCircle looks. Beyond that it says yes.
 const mostBefore = 64
 
 // mayCircle says whether hops and copies could lead from s back to it. Only then is it worth to look for a ring
