@@ -208,3 +208,67 @@ func TestRingWithRetries(t *testing.T) {
 		require.Equal(t, n, r.ends.count(bus.Completed))
 	})
 }
+
+// Two rings meet in the hub, and come to stand at once. The wide one is moved at "far", which has least parked, and
+// stays in its call or has no consumer. Only "near" hears of that, and is not of the other ring.
+func TestARingMovesOnBesideAWiderOneThatTakesLong(t *testing.T) {
+	for shards := range 2 {
+		for _, pull := range []bool{false, true} {
+			t.Run(fmt.Sprint(shards, " shards, pull ", pull), func(t *testing.T) {
+				bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) { twoRingsAtAHub(t, b, pull) })
+			})
+		}
+	}
+}
+
+func twoRingsAtAHub(t *testing.T, b *bus.Bus, pull bool) {
+	t.Helper()
+	over := make(chan struct{})
+	defer close(over)
+	handle := func(_ context.Context, e *bus.Envelope) error {
+		time.Sleep(time.Millisecond)
+		if next, ok := e.Payload.(string); ok {
+			e.Payload = nil
+			e.Push(next)
+		} else if e.Key == "long" {
+			<-over
+		}
+		return nil
+	}
+	c := bus.StageConfig{Capacity: 12, Concurrency: 1, Blocking: true, HopTimeout: 24 * time.Hour}
+	hub, side, near := bustest.Stage(t, b, "hub", c, handle), bustest.Stage(t, b, "side", c, handle), bustest.Stage(t, b, "near", c, handle)
+	var far *bus.Stage
+	if pull {
+		far = bustest.Stage(t, b, "far", bus.StageConfig{Capacity: 12, Pull: true, HopTimeout: c.HopTimeout}, nil)
+	} else {
+		far = bustest.Stage(t, b, "far", c, handle)
+	}
+	bustest.Start(t, b)
+	var ended atomic.Int32
+	fill := func(s *bus.Stage, n int, e *bus.Envelope) {
+		s.Suspend(bus.Hold{})
+		for range n {
+			require.NoError(t, s.TryPublish(e))
+		}
+	}
+	fill(far, 3, &bus.Envelope{Payload: "hub"})
+	fill(near, 6, &bus.Envelope{Payload: "far", Key: "long"})
+	fill(side, 6, &bus.Envelope{Payload: "hub"})
+	fill(hub, 6, &bus.Envelope{Payload: "near"})
+	fill(hub, 6, &bus.Envelope{Payload: "side", OnDone: func(bus.Result) { ended.Add(1) }})
+	all := []*bus.Stage{far, near, side, hub}
+	for _, s := range all {
+		resizeWithWindow(s, 1)
+	}
+	for _, s := range all {
+		s.Resume("")
+		for i := 0; i < 3 && s.Config().Pull; i++ {
+			l := must(s.Receive(t.Context()))
+			require.NoError(t, handle(t.Context(), l.Envelope()))
+			require.NoError(t, l.Ack())
+		}
+		time.Sleep(time.Second)
+	}
+	time.Sleep(time.Hour)
+	require.EqualValues(t, 6, ended.Load(), "the ring of hub and side stands still")
+}

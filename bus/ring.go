@@ -110,9 +110,9 @@ func (sub *subscription) appendHalted(list []*Stage, parked, behind bool) []*Sta
 }
 
 // ring returns the stages that wait for s and that s waits for, over others,
-// itself included: none if it is part of no ring. It holds one lock at a time.
-func (s *Stage) ring() []*Stage {
-	ring := s.ringWithout(nil)
+// itself included: none if it is part of no ring, or only by way of those without. It holds one lock at a time.
+func (s *Stage) ring(without ...*Stage) []*Stage {
+	ring := s.ringWithout(without)
 	if s.onlySiblings(ring) {
 		return nil
 	}
@@ -126,7 +126,7 @@ func (s *Stage) ring() []*Stage {
 		}
 	}
 	if full != nil {
-		return s.ringWithout(full)
+		return s.ringWithout(append(full, without...))
 	}
 	return ring
 }
@@ -241,16 +241,50 @@ func (s *Stage) waitsFor(list []*Stage) []*Stage {
 // inRingLocked says whether to is a stage of the ring that is to be moved.
 func (s *Stage) inRingLocked(to *Stage) bool { return slices.Contains(s.mu.ring, to) }
 
-// unjam moves one envelope in the ring of stages that s belongs to, if it does: where fewest are
-// parked. Always at the same stage they would pile up there, while others let more in from outside.
+// unjam moves the ring of stages that s belongs to, if it does.
 func (s *Stage) unjam() {
-	if faults.On(faults.RingStands) {
-		return
+	if !faults.On(faults.RingStands) {
+		moveRing(s.ring(), nil)
 	}
-	ring := s.ring()
-	if openRoundabout(ring) {
-		return
+}
+
+// moveRing moves a ring that leads through none of going, and then the smaller ones that are left without those that get on by that. These
+// may be in their call, or without a consumer, for hours, and who hears of the move need not be of such a ring.
+func moveRing(ring, going []*Stage) {
+	if !openRoundabout(ring) {
+		at := moveOneOf(ring)
+		if at == nil {
+			return
+		}
+		going = append(going, at)
 	}
+	for _, at := range ring {
+		if at.getsOn() {
+			going = append(going, at)
+		}
+	}
+	var seen []*Stage
+	for _, at := range ring {
+		if slices.Contains(going, at) || slices.Contains(seen, at) {
+			continue
+		}
+		rest := at.ring(going...)
+		if seen = append(seen, rest...); len(rest) < len(ring) {
+			moveRing(rest, going)
+		}
+	}
+}
+
+// getsOn says whether s is at work, or will be as soon as there is a permit or a consumer.
+func (s *Stage) getsOn() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.occupiedLocked() || s.mayStartLocked()
+}
+
+// moveOneOf moves one envelope in the ring, and returns the stage that gets on by that, or nil: where fewest are
+// parked. Always at the same stage they would pile up there, while others let more in from outside.
+func moveOneOf(ring []*Stage) *Stage {
 	type member struct {
 		*Stage
 		beyond int
@@ -265,11 +299,15 @@ func (s *Stage) unjam() {
 	slices.SortStableFunc(all, func(a, b member) int { return cmp.Compare(a.beyond, b.beyond) })
 	busy := false
 	for _, at := range all {
-		if (busy && at.beyond > mostBubbles) || at.moveBubble(ring) {
-			return // who is at work looks again when it stands
+		if busy && at.beyond > mostBubbles {
+			break // who is at work looks again when it stands
+		}
+		if at.moveBubble(ring) {
+			return at.Stage
 		}
 		busy = busy || at.busy
 	}
+	return nil
 }
 
 // mostBubbles is how many a stage parks beyond its handlers for a ring in which another is still at work.
