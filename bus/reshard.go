@@ -236,15 +236,16 @@ func (s *Stage) retune(old, next *StageConfig) error {
 	return nil
 }
 
-// lowerFirst puts a lower Capacity into force before a window of credits changes, which would else open
-// as far as the old one lets it. It returns the settings that hold then.
+// lowerFirst puts a lower Capacity into force before a window of credits, or what it leaves to hops, changes: it would else open
+// as far as the old one lets it. It returns the settings that hold then, from which applyToParts has to go on.
 func (s *Stage) lowerFirst(old, next *StageConfig) *StageConfig {
-	if next.Capacity >= old.Capacity || old.Full != Credit || (next.Full == Credit && next.Credit.Window == old.Credit.Window) {
+	same := next.Full == Credit && next.Credit == old.Credit && next.Concurrency == old.Concurrency
+	if next.Capacity >= old.Capacity || old.Full != Credit || same {
 		return old
 	}
 	lowered := *old
 	lowered.Capacity = next.Capacity
-	s.applyToParts(old, &lowered)
+	s.beginRetuning(old, &lowered)
 	return &lowered
 }
 

@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/sedabus/seda/bus"
@@ -88,6 +89,40 @@ func TestAWindowOpensNoFurtherThanACapacityThatIsLoweredWithIt(t *testing.T) {
 				require.LessOrEqual(t, st.Depth, 8)
 				require.GreaterOrEqual(t, st.Depth+st.InFlight, 8)
 				gate.Open()
+				bustest.Drain(t, b)
+			})
+		})
+	}
+}
+
+// What is left to hops is shut to publishes as well. And an Acquire waits on that fits the settings before and after.
+func TestAHopReserveEndsTogetherWithALowerCapacity(t *testing.T) {
+	for _, window := range []int{64, 63} {
+		t.Run(fmt.Sprint("window ", window), func(t *testing.T) {
+			inBothModes(t, func(t *testing.T, b *bus.Bus) {
+				gate := bustest.NewGate()
+				defer gate.Open()
+				c := bus.StageConfig{Full: bus.Credit, Capacity: 64, Blocking: true, Credit: bus.CreditConfig{Window: window, HopReserve: 48}}
+				s := bustest.Stage(t, b, "s", c, gate.Handler(nil))
+				var waiting sync.WaitGroup
+				for i := range 64 {
+					waiting.Go(func() { assert.NoError(t, s.Publish(t.Context(), &bus.Envelope{Key: strconv.Itoa(i)})) })
+				}
+				synctest.Wait()
+				waiting.Go(func() {
+					p := s.Producer()
+					defer p.Close()
+					assert.NoError(t, p.Acquire(t.Context(), 10))
+				})
+				synctest.Wait()
+				var was, st bus.StageStats
+				s.ReadStats(&was)
+				require.NoError(t, s.Tune(func(c *bus.StageConfig) { c.Capacity, c.Credit.Window, c.Credit.HopReserve = 20, 64, -1 }))
+				synctest.Wait()
+				s.ReadStats(&st)
+				assert.LessOrEqual(t, st.Depth, max(was.Depth, 20))
+				gate.Open()
+				waiting.Wait()
 				bustest.Drain(t, b)
 			})
 		})

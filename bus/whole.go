@@ -30,6 +30,20 @@ func (s *Stage) delayedOfParts() []DelayedInfo {
 
 // applyToParts puts settings into force in every part.
 func (s *Stage) applyToParts(old, next *StageConfig) {
+	s.beginRetuning(old, next)
+	s.retuning.Store(false)
+	if next.Full == Credit {
+		s.fetchShut()
+		s.serveParts()
+		s.refuseTooMany()
+	} else if next.MaxOutstanding < old.MaxOutstanding {
+		s.serveParts() // a receiver may have gone by the new bound, and who should have woken it by the old
+	}
+	s.limitParts(next)
+}
+
+// beginRetuning gives the parts their settings and places. No Acquire is refused for these until applyToParts has ended the change.
+func (s *Stage) beginRetuning(old, next *StageConfig) {
 	s.mu.Lock()
 	s.mu.cfg = *next
 	s.mu.maxDepth = max(s.mu.maxDepth, old.Capacity) // the marks of a whole are the highest bounds that it has had
@@ -52,15 +66,6 @@ func (s *Stage) applyToParts(old, next *StageConfig) {
 		aside += s.resize(old.Capacity, next.Capacity, withhold)
 	}
 	s.putBack(aside+s.setAside(), next) // some may have been on their way
-	s.retuning.Store(false)
-	if next.Full == Credit {
-		s.fetchShut()
-		s.serveParts()
-		s.refuseTooMany()
-	} else if next.MaxOutstanding < old.MaxOutstanding {
-		s.serveParts() // a receiver may have gone by the new bound, and who should have woken it by the old
-	}
-	s.limitParts(next)
 }
 
 // readParts adds up the readings of the parts.
