@@ -172,7 +172,7 @@ func (s *Stage) inSiblingsLocked(own int) int {
 		return s.busyInSiblingsLocked()
 	case s.shed == nil:
 		taken := s.whole.placesTaken() - s.taken() - postponed
-		return max(0, min(taken, own*(s.whole.place.Load().homes-1))) + s.busyInSiblingsLocked()
+		return max(0, min(taken, product(own, s.whole.place.Load().homes-1))) + s.busyInSiblingsLocked()
 	}
 	return max(0, s.ofSiblings(func(l *partLoad) int32 { return l.outOfLine.Load() })-postponed)
 }
@@ -199,7 +199,7 @@ func (s *Stage) turnRoomForLocked(e *Envelope, r *shedder.Request) int {
 	if r.Place > ownTurns*(n+1) {
 		return n // a key cannot use the turns of other shards
 	}
-	return n * r.Concurrency
+	return product(n, r.Concurrency)
 }
 
 // ownTurns is for how many turns work may wait on the shard of its key, and still have the room of all.
@@ -254,7 +254,7 @@ type turnAhead struct {
 func (a *asking) allowForTurnsLocked(s *Stage, e *Envelope, r *shedder.Request) (fit int) {
 	t := &a.turn
 	if call := s.mu.pace.mean; t.n > 0 && call > 0 && s.needsLoop() {
-		fit = max(0, min(t.n, fitBeside(call, t.time)*r.Concurrency-r.Gathered))
+		fit = max(0, min(t.n, product(fitBeside(call, t.time), r.Concurrency)-r.Gathered))
 	}
 	if room := s.turnRoomForLocked(e, r); room > 0 {
 		t.n, t.time = t.n+min(r.Gathered, room), max(t.time, s.mu.turn.time)

@@ -162,14 +162,14 @@ func (s *Stage) sideBySideLocked() bool {
 func (s *Stage) lineLocked(ahead, most int) (before, workers int) {
 	m := &s.mu
 	if parts, held := s.bus.permits.rivals(s); parts > 0 {
-		return (ahead+1)*parts - 1, max(1, held)
+		return product(ahead+1, parts) - 1, max(1, held)
 	}
 	switch {
 	case s.whole == nil:
 	case m.pull != nil: // consumers serve all parts
-		return min(ahead*s.whole.place.Load().homes, max(ahead, s.whole.placesTaken())), most
+		return min(product(ahead, s.whole.place.Load().homes), max(ahead, s.whole.placesTaken())), most
 	case s.whole.limits.wanted(): // the parts in line take turns at the handlers
-		return (ahead+1)*int(max(1, s.whole.limits.waits.Load())) - 1, most
+		return product(ahead+1, int(max(1, s.whole.limits.waits.Load()))) - 1, most
 	case m.active > 0:
 		return ahead, m.active
 	}
@@ -201,3 +201,7 @@ func (s *Stage) belowLocked(e *Envelope) (class, n int) {
 	}
 	return class, n
 }
+
+// product is a times b, both counts, where an int has room for that and for a few more such to be added. With
+// 32 bits a long queue times many handlers would be negative, and pass for no queue at all.
+func product(a, b int) int { return int(min(int64(a)*int64(b), math.MaxInt/4)) }

@@ -122,7 +122,7 @@ func (s *Stage) mayRetryLocked(now int64) bool {
 		return true
 	}
 	l := s.loadLocked()
-	l.Waiting = max(0, l.Waiting-s.turnRoomLocked()*l.Concurrency) // these wait for a slower stage, however little s has to do
+	l.Waiting = max(0, l.Waiting-product(s.turnRoomLocked(), l.Concurrency)) // these wait for a slower stage, however little s has to do
 	m.slack.failed(&l)
 	batch := s.atLeisureLocked(&l, now) && (!m.sparing || m.again >= retriesAtMost)
 	over := (l.Waiting > 2*l.Concurrency && !batch) || s.shed.Overloaded(time.Duration(now))
@@ -359,7 +359,7 @@ func (s *Stage) placeInSlotLocked(key string, l *shedder.Load, before int) int {
 		return 0
 	}
 	n := slot.q.Len() + s.unstartedOfLocked(slot)
-	long := n*l.Concurrency >= l.Waiting
+	long := product(n, l.Concurrency) >= l.Waiting
 	if long || (before < mostBatch && s.lessWantedLocked(min(l.Concurrency-l.Busy, s.idleLocked())) > 0) {
 		return 1 + n
 	}
