@@ -15,7 +15,7 @@ import (
 
 // compare runs all modes in turn, round after round, and prints a line for each.
 func compare(ctx context.Context, o *options, stdout io.Writer) error {
-	o.perMicro = calibrate()
+	o.perMicro = calibrate(time.Now)
 	for i := range o.keys {
 		o.names = append(o.names, "key-"+strconv.Itoa(i))
 	}

@@ -89,3 +89,13 @@ func TestRefusesWhatItWouldMeasureWrongly(t *testing.T) {
 		assert.ErrorContains(t, err, want)
 	}
 }
+
+// A round that such a clock does not see would make a microsecond last for ever.
+func TestCalibratesByAClockWithLongSteps(t *testing.T) {
+	looks := 0
+	perMicro := calibrate(func() time.Time {
+		looks++
+		return time.Time{}.Add(time.Duration(looks/50) * time.Millisecond)
+	})
+	assert.InDelta(t, 500, perMicro, 1, "10,000 turns between two looks, and 50 looks a millisecond")
+}

@@ -75,15 +75,21 @@ func (o *options) work() {
 
 // calibrate finds out how many turns of spin take a microsecond: a loop that looked at
 // the clock instead would go on while another process has its processor.
-func calibrate() float64 {
-	const turns = 100_000
-	best := time.Hour
+func calibrate(now func() time.Time) (best float64) {
+	const turns, least = 10_000, 100 * time.Microsecond
 	for range 20 {
-		began := time.Now()
-		runtime.KeepAlive(spin(turns))
-		best = min(best, time.Since(began))
+		began := now()
+		for was := began; began.Equal(was); { // from one step of the clock to another: on Windows they are long
+			began = now()
+		}
+		done, took := 0.0, time.Duration(0)
+		for ; took < least; took = now().Sub(began) {
+			runtime.KeepAlive(spin(turns))
+			done += turns
+		}
+		best = max(best, done*float64(time.Microsecond)/float64(took))
 	}
-	return turns * float64(time.Microsecond) / float64(best)
+	return best
 }
 
 //go:noinline

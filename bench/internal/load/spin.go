@@ -16,9 +16,12 @@ func Calibrate() uint64 {
 	const turns = 200_000
 	best := time.Duration(1<<63 - 1)
 	for range 25 {
-		start := time.Now()
-		runtime.KeepAlive(spinFor(turns))
-		best = min(best, time.Since(start))
+		start, n, took := time.Now(), time.Duration(0), time.Duration(0)
+		for ; took == 0; took = time.Since(start) { // a coarse clock may not have moved
+			runtime.KeepAlive(spinFor(turns))
+			n++
+		}
+		best = min(best, took/n)
 	}
 	return uint64(turns * float64(time.Microsecond) / float64(best))
 }
