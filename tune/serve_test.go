@@ -9,8 +9,8 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
-	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -19,6 +19,7 @@ import (
 
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/internal/pipes"
+	"github.com/sedabus/seda/internal/socket"
 	"github.com/sedabus/seda/tune"
 	"github.com/sedabus/seda/tune/api"
 )
@@ -45,6 +46,7 @@ func TestServe(t *testing.T) {
 
 // One API at two addresses knows the owners of both; two APIs of one bus would not.
 func TestServeAtSeveralAddresses(t *testing.T) {
+	needUsersOfSockets(t)
 	token := filepath.Join(t.TempDir(), "t")
 	require.NoError(t, os.WriteFile(token, []byte("writer-0123456789"), 0o600))
 	a := newAPI(t, newBus(t), tune.Options{
@@ -79,13 +81,13 @@ func TestASocketThatWasLeftIsReplaced(t *testing.T) {
 	require.NoError(t, err)
 	left.SetUnlinkOnClose(false)
 	a := newAPI(t, newBus(t), tune.Options{})
-	require.ErrorIs(t, a.Serve(t.Context(), tune.Listen{Network: "unix", Address: path}, nil), syscall.EADDRINUSE, "it is in use")
+	require.ErrorIs(t, a.Serve(t.Context(), tune.Listen{Network: "unix", Address: path}, nil), socket.ErrInUse, "it is in use")
 	require.NoError(t, left.Close())
 	require.FileExists(t, path)
 	ctx, stop := context.WithCancel(t.Context())
 	require.NoError(t, a.Serve(ctx, tune.Listen{Network: "unix", Address: path}, func(net.Addr) { stop() }))
 	require.NoError(t, os.WriteFile(path, []byte("mine"), 0o600))
-	require.ErrorIs(t, a.Serve(t.Context(), tune.Listen{Network: "unix", Address: path}, nil), syscall.EADDRINUSE)
+	require.ErrorIs(t, a.Serve(t.Context(), tune.Listen{Network: "unix", Address: path}, nil), socket.ErrInUse)
 	require.FileExists(t, path, "no socket")
 }
 
@@ -214,7 +216,18 @@ func TestB068_SlowConnectionsAreCutAndHoldNobodyUp(t *testing.T) {
 	})
 }
 
+// needUsersOfSockets skips the test where they are not known, once it has seen that the error says so.
+func needUsersOfSockets(t *testing.T) {
+	t.Helper()
+	if runtime.GOOS != "linux" {
+		_, err := tune.New(newBus(t), tune.Options{Users: map[uint32]tune.Role{0: tune.Read}})
+		require.ErrorContains(t, err, "known on Linux only")
+		t.Skip(err)
+	}
+}
+
 func TestAUserOfTheSocketHasARole(t *testing.T) {
+	needUsersOfSockets(t)
 	b := newBus(t)
 	uid, gid := uint32(os.Getuid()), uint32(os.Getgid())
 	for name, c := range map[string]struct {
@@ -226,16 +239,16 @@ func TestAUserOfTheSocketHasARole(t *testing.T) {
 		"somebody else": {tune.Options{Users: map[uint32]tune.Role{uid + 1: tune.Write}}, [2]int{401, 401}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			socket := filepath.Join(t.TempDir(), "s")
+			path := filepath.Join(t.TempDir(), "s")
 			ctx, stop := context.WithCancel(t.Context())
 			ready, done := make(chan net.Addr, 1), make(chan error, 1)
 			go func() {
-				done <- tune.Serve(ctx, b, tune.Listen{Network: "unix", Address: socket}, c.o, func(a net.Addr) { ready <- a })
+				done <- tune.Serve(ctx, b, tune.Listen{Network: "unix", Address: path}, c.o, func(a net.Addr) { ready <- a })
 			}()
 			<-ready
 			web := &http.Client{Transport: &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 				var d net.Dialer
-				return d.DialContext(ctx, "unix", socket)
+				return d.DialContext(ctx, "unix", path)
 			}}}
 			defer web.CloseIdleConnections()
 			for i, body := range []string{"", write("ann", `{"batch":5}`, "")} {

@@ -6,6 +6,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"testing"
 	"testing/iotest"
@@ -136,6 +137,9 @@ type readerFunc func([]byte) (int, error)
 func (f readerFunc) Read(p []byte) (int, error) { return f(p) }
 
 func TestSources(t *testing.T) {
+	if runtime.GOOS == "windows" {
+		t.Skip("needs symbolic links")
+	}
 	dir := t.TempDir()
 	for _, name := range []string{"b.log", "a.log"} {
 		require.NoError(t, os.WriteFile(filepath.Join(dir, name), nil, 0o600))

@@ -9,6 +9,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strconv"
 	"strings"
 	"sync"
@@ -85,6 +86,9 @@ const (
 )
 
 func TestRunText(t *testing.T) {
+	if runtime.GOOS == "windows" {
+		t.Skip("needs a file with an escape character in its name")
+	}
 	t.Chdir(t.TempDir())
 	file(t, ".", "apache.log", apacheLines)
 	file(t, ".", "hdfs.log", hdfsLines)

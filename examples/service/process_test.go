@@ -307,5 +307,5 @@ func TestRunPortTaken(t *testing.T) {
 	defer func() { require.NoError(t, ln.Close()) }()
 	var out, errs bytes.Buffer
 	assert.Equal(t, exitFailed, run([]string{"--listen", ln.Addr().String()}, nil, &out, &errs))
-	assert.Contains(t, errs.String(), "address already in use")
+	assert.Contains(t, errs.String(), ": bind: ")
 }
