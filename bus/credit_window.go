@@ -36,6 +36,8 @@ type CreditConfig struct {
 	// HopReserve is how many credits publishes leave to hops that arrive from
 	// other stages. Default 0 is none, but in a ring of stages what keeps it going
 	// at full speed; -1 is none there either; at most 1<<30.
+	// With shards each has its part of it, and lends that to a busier one, also
+	// for publishes: count on the part of one shard only.
 	HopReserve int
 }
 

@@ -128,3 +128,28 @@ func TestAHopReserveEndsTogetherWithALowerCapacity(t *testing.T) {
 		})
 	}
 }
+
+func TestAFloodLeavesHopsTheReserveOfOneShardAtLeast(t *testing.T) {
+	const window, reserve = 64, 48
+	for _, shards := range []int{0, 4} {
+		for _, keys := range []int{1, 100} {
+			onShards(t, fmt.Sprint(shards, " shards, ", keys, " keys"), shards, func(t *testing.T, b *bus.Bus) {
+				gate := bustest.NewGate()
+				defer gate.Open()
+				c := bus.StageConfig{Full: bus.Credit, Capacity: window, Blocking: true, Credit: bus.CreditConfig{Window: window, HopReserve: reserve}}
+				s := bustest.Stage(t, b, "s", c, gate.Handler(nil))
+				var waiting sync.WaitGroup
+				for i := range 100 {
+					waiting.Go(func() { assert.NoError(t, s.Publish(t.Context(), &bus.Envelope{Key: strconv.Itoa(i % keys)})) })
+				}
+				synctest.Wait()
+				var st bus.StageStats
+				s.ReadStats(&st)
+				assert.LessOrEqual(t, st.Depth+st.InFlight, window-reserve/max(1, shards))
+				gate.Open()
+				waiting.Wait()
+				bustest.Drain(t, b)
+			})
+		}
+	}
+}
