@@ -267,9 +267,11 @@ func TestDemoTraceErrors(t *testing.T) {
 	t.Parallel()
 	bad := writeTrace(t, "1", "2")
 	missing := filepath.Join(t.TempDir(), "none.csv")
+	_, notThere := os.Open(missing) // in the words of this system
+	require.Error(t, notThere)
 	for path, want := range map[string]string{
 		bad:     "sedactl: read the trace: " + bad + ": not one good line; the first fault: " + bad + ":2: 1 fields, want 3 at least\n",
-		missing: "sedactl: open the trace: open " + missing + ": no such file or directory\n",
+		missing: "sedactl: open the trace: " + notThere.Error() + "\n",
 	} {
 		got := world{}.call("demo", "--trace", path)
 		assert.Equal(t, ExitUsage, got.code)
