@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/sedabus/seda/tune/api"
@@ -29,7 +30,8 @@ type credential struct {
 		sync.Mutex
 		sum  [sha256.Size]byte
 		ok   bool
-		read int64 // when
+		read int64       // when
+		file os.FileInfo // as it was before sum was read
 	}
 }
 
@@ -39,20 +41,32 @@ func (c *credential) hash(now int64) ([sha256.Size]byte, error) {
 	defer c.mu.Unlock()
 	if c.mu.read == 0 || now-c.mu.read >= int64(time.Second) {
 		c.mu.read = now
-		c.mu.ok = false
-		f, err := os.Open(c.Path)
-		if err == nil {
-			raw, err := io.ReadAll(io.LimitReader(f, 4096))
-			_ = f.Close()
-			raw = bytes.TrimSpace(raw)
-			c.mu.ok = err == nil && len(raw) >= minToken
-			c.mu.sum = sha256.Sum256(raw)
-		}
+		c.readLocked()
 	}
 	if !c.mu.ok {
 		return c.mu.sum, errToken
 	}
 	return c.mu.sum, nil
+}
+
+// readLocked keeps the token while the program can open no more files, since that is when somebody
+// has to look at it. Stat needs none, so that using them up keeps no revoked token alive.
+func (c *credential) readLocked() {
+	file, _ := os.Stat(c.Path) // nil is like no other
+	f, err := os.Open(c.Path)
+	if err != nil {
+		c.mu.ok = c.mu.ok && (errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)) && unchanged(c.mu.file, file)
+		return
+	}
+	raw, err := io.ReadAll(io.LimitReader(f, 4096))
+	_ = f.Close()
+	raw = bytes.TrimSpace(raw)
+	c.mu.ok = err == nil && len(raw) >= minToken
+	c.mu.sum, c.mu.file = sha256.Sum256(raw), file
+}
+
+func unchanged(was, is os.FileInfo) bool {
+	return os.SameFile(was, is) && was.ModTime().Equal(is.ModTime()) && was.Size() == is.Size() && was.Mode() == is.Mode()
 }
 
 // identity is who asks.
