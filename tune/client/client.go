@@ -88,6 +88,8 @@ func New(cfg Config) (*Client, error) {
 	transport := &http.Transport{
 		Proxy: http.ProxyFromEnvironment, TLSClientConfig: cfg.TLS, ForceAttemptHTTP2: true,
 		IdleConnTimeout: idleConn, TLSHandshakeTimeout: cfg.Timeout,
+		// With HTTP/2 a request that is given up leaves its connection in use, also one to a machine that is gone.
+		HTTP2: &http.HTTP2Config{SendPingTimeout: streamSilence / 2, PingTimeout: max(streamSilence/2, cfg.Timeout)},
 	}
 	dial := cfg.Dial
 	if dial == nil && socket != "" {

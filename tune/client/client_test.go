@@ -414,3 +414,48 @@ func TestARefusalOfTheRepetitionDoesNotSayThatNothingWasDone(t *testing.T) {
 		require.ErrorContains(t, err, "too many writes")
 	})
 }
+
+// cable is a connection that can be pulled: nothing comes through from then on, and nobody is told.
+type cable struct {
+	net.Conn
+	pulled atomic.Bool
+}
+
+func (c *cable) Write(p []byte) (int, error) {
+	if c.pulled.Load() {
+		return len(p), nil
+	}
+	return c.Conn.Write(p)
+}
+
+// With HTTP/2 a request that is given up leaves its connection to the next one.
+func TestAConnectionThatDiedInSilenceIsReplaced(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ln := pipes.Listen()
+		srv := &httptest.Server{Listener: ln, EnableHTTP2: true, Config: &http.Server{Handler: newAPI(t, newBus(t), tune.Options{})}}
+		srv.StartTLS()
+		defer srv.Close()
+		var last atomic.Pointer[cable]
+		c, err := client.New(client.Config{
+			Server: "https://127.0.0.1", Attempts: 1,
+			TLS: &tls.Config{InsecureSkipVerify: true},
+			Dial: func(ctx context.Context) (net.Conn, error) {
+				conn, err := ln.Dial(ctx)
+				last.Store(&cable{Conn: conn})
+				return last.Load(), err
+			},
+		})
+		require.NoError(t, err)
+		defer c.Close()
+		_, err = c.Stages(t.Context())
+		require.NoError(t, err)
+		synctest.Wait()
+		last.Load().pulled.Store(true)
+		for range 4 {
+			_, _ = c.Stages(t.Context()) // until it is found out
+			synctest.Wait()
+		}
+		_, err = c.Stages(t.Context())
+		require.NoError(t, err)
+	})
+}
