@@ -459,3 +459,17 @@ func TestAConnectionThatDiedInSilenceIsReplaced(t *testing.T) {
 		require.NoError(t, err)
 	})
 }
+
+func TestATokenThatIsGoneAtTheRepetitionDoesNotSayThatNothingWasDone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		token := filepath.Join(t.TempDir(), "token")
+		require.NoError(t, os.WriteFile(token, []byte("first-0123456789"), 0o600))
+		c, _ := serve(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			assert.NoError(t, os.Truncate(token, 0)) // as who writes another one begins
+			w.WriteHeader(http.StatusBadGateway)
+		}), client.Config{TokenFile: token})
+		_, err := c.Write(t.Context(), "stages/parse", 0, person(`{"concurrency":4}`))
+		require.ErrorIs(t, err, client.ErrUnreachable)
+		require.NotErrorIs(t, err, client.ErrInvalid)
+	})
+}

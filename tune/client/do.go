@@ -81,7 +81,7 @@ func neverLeft(err error) bool {
 // lastWord is err, unless that is of a repetition which never left or was turned away at the door, and so does not say what
 // became of the write that got no answer.
 func lastWord(unanswered, err error) error {
-	if unanswered != nil && neverLeft(err) {
+	if unanswered != nil && (neverLeft(err) || errors.Is(err, ErrInvalid)) { // the latter is of the token's file
 		return unanswered
 	}
 	p, ok := errors.AsType[*api.Problem](err)
