@@ -37,7 +37,7 @@ var (
 type Config struct {
 	// Server is http://host:port or https://host:port, with the prefix that the
 	// API is mounted below, if any; or unix:/path/of/socket, or with a prefix
-	// unix:/path/of/socket:/prefix.
+	// unix:/path/of/socket:/prefix. The path of a socket may be relative.
 	Server string
 	// TokenFile holds the bearer token. It is read for each request, so that the
 	// token can be replaced while the client is in use. "" sends none.
@@ -121,9 +121,11 @@ func parseServer(server string) (base *url.URL, socket string, err error) {
 		return fmt.Errorf("%w: Config.Server is %q: %s", ErrInvalid, redacted(server), bound)
 	}
 	if rest, ok := strings.CutPrefix(server, "unix:"); ok {
-		rest = "/" + strings.TrimLeft(rest, "/")
+		if strings.HasPrefix(rest, "/") { // unix:///path, too
+			rest = "/" + strings.TrimLeft(rest, "/")
+		}
 		file, prefix, _ := strings.Cut(rest, ":/")
-		if file == "/" {
+		if file == "" || file == "/" {
 			return nil, "", fault("needs the path of a socket, such as unix:/run/app/seda.sock")
 		}
 		return &url.URL{Scheme: "http", Host: "localhost", Path: path.Join("/", prefix)}, file, nil

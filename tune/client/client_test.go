@@ -317,8 +317,11 @@ func TestSocketAndTLS(t *testing.T) {
 	roots := x509.NewCertPool()
 	roots.AddCert(secure.Certificate())
 
+	t.Chdir(filepath.Dir(path))
 	for _, cfg := range []client.Config{
 		{Server: "unix:" + path + ":/seda"},
+		{Server: "unix:s:/seda"},
+		{Server: "unix:./s:/seda"},
 		{Server: "unix://" + path + ":/seda/"},
 		{Server: secure.URL + "/seda", TLS: &tls.Config{RootCAs: roots}},
 	} {
