@@ -16,6 +16,7 @@ import (
 	"runtime"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -145,7 +146,9 @@ func (c *configuration) readFile(env *Env, cmd *cobra.Command) (*settingsFile, e
 	}
 	s := &settingsFile{}
 	raw, err := os.ReadFile(path) //nolint:gosec // the user names the file
-	if errors.Is(err, fs.ErrNotExist) && !asked || path == "" {
+	// The home of a service's user may be /dev/null.
+	absent := errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR)
+	if absent && !asked || path == "" {
 		return s, nil
 	}
 	if err != nil {
