@@ -75,7 +75,7 @@ func (c *Client) call(ctx context.Context, r *request, out any) error {
 
 func neverLeft(err error) bool {
 	op, ok := errors.AsType[*net.OpError](err)
-	return ok && op.Op == "dial"
+	return ok && (op.Op == "dial" || op.Op == "proxyconnect")
 }
 
 // lastWord is err, unless that is of a repetition which never left or was turned away at the door, and so does not say what

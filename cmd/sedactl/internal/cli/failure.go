@@ -196,7 +196,7 @@ func inDoubt(cmd *cobra.Command, f *failure) string {
 // unanswered says whether a request may have arrived of which no answer was seen.
 // One that never left this machine has not.
 func unanswered(err error) bool {
-	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "dial" {
+	if op, ok := errors.AsType[*net.OpError](err); ok && (op.Op == "dial" || op.Op == "proxyconnect") {
 		return false
 	}
 	return codeOf(err) == ExitUnreachable || codeOf(err) == ExitCut
