@@ -3,6 +3,7 @@
 package cli
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -67,7 +68,7 @@ func terminalSize(w io.Writer) (width, height int, ok bool) {
 		return 0, 0, false
 	}
 	width, height, err := term.GetSize(int(f.Fd()))
-	return width, height, err == nil
+	return cmp.Or(width, 80), cmp.Or(height, 24), err == nil // a serial line, or one that a script has made, tells 0
 }
 
 // Main runs the command and returns the exit code.

@@ -36,6 +36,21 @@ func TestAFileIsNoTerminal(t *testing.T) {
 	assert.False(t, ok)
 }
 
+func TestATerminalWithoutASizeHasTheUsualOne(t *testing.T) {
+	t.Parallel()
+	f, err := os.OpenFile("/dev/ptmx", os.O_RDWR, 0)
+	if err != nil {
+		t.Skip("there are no pseudo-terminals here")
+	}
+	defer func() { assert.NoError(t, f.Close()) }()
+	if runtime.GOOS != "linux" {
+		t.Skip("this end of a pseudo-terminal may have no size here")
+	}
+	width, height, ok := terminalSize(f)
+	require.True(t, ok)
+	assert.Equal(t, [2]int{80, 24}, [2]int{width, height})
+}
+
 func TestProcessIsThisOne(t *testing.T) {
 	t.Setenv("NO_COLOR", "yes")
 	env := Process()
