@@ -381,3 +381,20 @@ func TestASecondInterruptIsLeftToTheSystem(t *testing.T) {
 	<-ctx.Done()
 	require.Len(t, stopped, 1)
 }
+
+// The demo takes two, and may hang in the same way.
+func TestAThirdInterruptOfTheDemoIsLeftToTheSystem(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		signals, stopped := make(chan os.Signal), make(chan struct{}, 2)
+		ctx, _, release := interrupts(&Env{Notify: func() (<-chan os.Signal, func()) { return signals, func() { stopped <- struct{}{} } }})
+		defer release()
+		signals <- os.Interrupt
+		time.Sleep(time.Second)
+		signals <- os.Interrupt
+		synctest.Wait()
+		require.Error(t, ctx.Err())
+		require.Empty(t, stopped, "an echo of the second must not cost the summary")
+		time.Sleep(time.Second)
+		require.Len(t, stopped, 1)
+	})
+}

@@ -230,7 +230,7 @@ func (f *demoFlags) readTrace(stderr io.Writer) error {
 const sameInterrupt = 250 * time.Millisecond
 
 // interrupts turns the first interrupt into the end of stop, and the second
-// one into the end of ctx.
+// one into the end of ctx. The third ends the process, which may be writing to a pipe that nobody reads.
 func interrupts(env *Env) (ctx context.Context, stop <-chan struct{}, release func()) {
 	ctx, cut := context.WithCancel(context.Background())
 	signals, stopSignals := env.Notify()
@@ -251,6 +251,8 @@ func interrupts(env *Env) (ctx context.Context, stop <-chan struct{}, release fu
 				close(drain)
 			case time.Since(first) > sameInterrupt:
 				cut()
+				time.AfterFunc(sameInterrupt, stopSignals)
+				return
 			}
 		}
 	}()
