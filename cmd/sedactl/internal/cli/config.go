@@ -110,12 +110,20 @@ func configure(env *Env, cmd *cobra.Command) (*configuration, error) {
 		c.values[optServer] = server[options[optServer].key()]
 	}
 	if _, port, err := net.SplitHostPort(c.values[optServer]); err == nil && strings.Trim(port, "0123456789") == "" {
-		c.values[optServer] = "http://" + c.values[optServer]
+		c.values[optServer] = "http://" + zoneEscaped(c.values[optServer])
 	}
 	if c.values[optActor] == "" {
 		c.values[optActor] = userName(env)
 	}
 	return c, nil
+}
+
+// zoneEscaped writes the zone of an address such as [fe80::1%eth0]:7030 as URLs do, unless it is.
+func zoneEscaped(address string) string {
+	if !strings.HasPrefix(address, "[") || strings.Contains(address, "%25") {
+		return address
+	}
+	return strings.Replace(address, "%", "%25", 1)
 }
 
 func userName(env *Env) string {
