@@ -99,7 +99,8 @@ func (m *mark) below(old *mark) bool {
 // mended is an error. A reading that is missing says nothing about the load, so
 // the concurrency stays as it is.
 func (k *keeper) look(agent context.Context) error {
-	ctx, cancel := context.WithTimeout(agent, k.agent.Policy.Every.Duration)
+	every := k.agent.Policy.Every.Duration
+	ctx, cancel := context.WithTimeoutCause(agent, every, fmt.Errorf("%w within %v", client.ErrUnreachable, every))
 	defer cancel()
 	d, err := k.agent.Client.Stage(ctx, k.stage)
 	if k.troubled(agent, &k.unread, err) {

@@ -2,6 +2,7 @@ package agent
 
 import (
 	"context"
+	"fmt"
 	"encoding/json"
 	"math"
 	"math/rand/v2"
@@ -550,4 +551,20 @@ func TestARestartIsSeenByAnyCountThatGoesBack(t *testing.T) {
 			assert.InDelta(t, 100, r.Load.Calls, .01, name)
 		})
 	}
+}
+
+func TestAProgramThatDoesNotAnswerIsNamed(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		p := newPlant(t, 4, busyFor(service))
+		began := time.Now()
+		p.handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if time.Since(began) > 7*time.Second {
+				<-r.Context().Done()
+			}
+			p.api.ServeHTTP(w, r)
+		})
+		p.run(p.agent("agent", Stage{OfferedLoad: 0.8, Max: 20}), 30*time.Second, constant(5))
+		assert.Contains(t, fmt.Sprint(p.events), "no answer within 5s from http://127.0.0.1:7030")
+	})
 }
