@@ -16,6 +16,7 @@ import (
 	"runtime"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -310,7 +311,23 @@ func (c *configuration) tls() (*tls.Config, error) {
 		if err != nil {
 			return nil, fmt.Errorf("--cert-file and --key-file: %w", err)
 		}
-		t.Certificates = []tls.Certificate{pair}
+		t.GetClientCertificate = renewing(&pair, cert, key)
 	}
 	return t, nil
+}
+
+// renewing reads the files again for each connection, since an agent outlives its certificate. While
+// they do not go together, as when one has been replaced and not yet the other, the last pair stays.
+func renewing(first *tls.Certificate, cert, key string) func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+	var last atomic.Pointer[tls.Certificate]
+	last.Store(first)
+	return func(asked *tls.CertificateRequestInfo) (*tls.Certificate, error) {
+		if pair, err := tls.LoadX509KeyPair(cert, key); err == nil {
+			last.Store(&pair)
+		}
+		if pair := last.Load(); asked.SupportsCertificate(pair) == nil {
+			return pair, nil
+		}
+		return new(tls.Certificate), nil // none, as crypto/tls does: a token may do
+	}
 }
