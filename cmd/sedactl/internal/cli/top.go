@@ -73,6 +73,9 @@ func runTop(ctx context.Context, s *session, _ []string) (err error) {
 	if _, _, terminal := s.env.Size(s.env.Stdout); !terminal {
 		return misused("top needs a terminal; use get or watch")
 	}
+	if s.env.Getenv("TERM") == "dumb" {
+		return misused("top has to move the cursor, and TERM is dumb; use get or watch")
+	}
 	if s.form != formTable {
 		return misused("--output is %s, which top has not; give -o table, or use get or watch", s.form)
 	}

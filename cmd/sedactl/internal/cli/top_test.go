@@ -45,8 +45,9 @@ func topOf(t *testing.T, front func(w http.ResponseWriter, r *http.Request, a *t
 		}()
 		env := &Env{
 			Stdin: in, Stdout: io.Discard,
-			Size: func(io.Writer) (int, int, bool) { return 100, 30, true },
-			Raw:  func() (func(), error) { return func() {}, nil },
+			Size:   func(io.Writer) (int, int, bool) { return 100, 30, true },
+			Getenv: func(string) string { return "" },
+			Raw:    func() (func(), error) { return func() {}, nil },
 		}
 		err = runTop(t.Context(), &session{env: env, client: c, actor: "ann", form: formTable}, nil)
 		synctest.Wait()
@@ -93,4 +94,11 @@ func TestTopDoesNotLeaveOrdersUndoneInSilence(t *testing.T) {
 		require.ErrorAs(t, err, &f)
 		assert.Equal(t, ExitCut, f.code)
 	}
+}
+
+func TestTopDrawsNothingOnADumbTerminal(t *testing.T) {
+	got := world{terminal: true, vars: map[string]string{"TERM": "dumb"}}.call("top")
+	assert.Equal(t, ExitUsage, got.code)
+	assert.Empty(t, got.out)
+	assert.Contains(t, got.errors, "sedactl: top has to move the cursor, and TERM is dumb; use get or watch\n")
 }
