@@ -280,7 +280,7 @@ func allocsOfLots(t *testing.T, publisher func(*bus.Stage) func(context.Context,
 	noAllocs(t, func() {
 		for range 64 {
 			if err := publish(t.Context(), &e); err != nil {
-				t.Error(err)
+				t.Fatal(err)
 			}
 		}
 		for range 64 {
