@@ -135,11 +135,12 @@ func (e *edge) behindKeyLocked() bool { return slices.ContainsFunc(e.held, e.fro
 const sortEvery = 20 * time.Microsecond
 
 // watchHeldLocked puts back to the queue what waits behind a busy key although its next stage has room: other
-// keys pass there. Under a flood that one line would never get empty. It reports whether to look again.
+// keys pass there. Under a flood that one line would never get empty. So it does in a ring that stands, where
+// room comes only if one of them is started. It reports whether to look again.
 func (s *Stage) watchHeldLocked(now int64) (again bool) {
 	for _, e := range s.mu.edges {
 		switch {
-		case !e.behindKeyLocked() || !e.openLocked():
+		case !e.behindKeyLocked() || (!e.openLocked() && !e.standsLocked()):
 		case now < e.again:
 			again = true
 		default:
@@ -148,6 +149,16 @@ func (s *Stage) watchHeldLocked(now int64) (again bool) {
 		}
 	}
 	return again
+}
+
+// standsLocked says that e is of a ring that has stood still, and that its stage is not at work.
+func (e *edge) standsLocked() bool { return e.from.mu.round.has(e.to) && !e.from.occupiedLocked() }
+
+// watchBehindKeysLocked is for a stage that has found nothing to start for a ring: there may be some behind a busy key.
+func (s *Stage) watchBehindKeysLocked() {
+	if slices.ContainsFunc(s.mu.edges, func(e *edge) bool { return e.behindKeyLocked() && s.mu.round.has(e.to) }) {
+		s.watch()
+	}
 }
 
 // heldReadyLocked says whether something set aside may be started.

@@ -391,6 +391,7 @@ func (s *Stage) bubbleLocked(p permitSet, ring []*Stage) bool {
 	}
 	// Nothing here goes on in the ring. Others of it can move; to look again
 	// for them is not for this stage.
+	s.watchBehindKeysLocked()
 	s.retireLocked(ex)
 	ex.permit = permitSet{}
 	grants := s.handBackSetLocked(p, s.mu.grants)

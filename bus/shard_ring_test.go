@@ -151,3 +151,38 @@ func TestARingAcrossShardsGetsBelowALoweredCapacity(t *testing.T) {
 		})
 	}
 }
+
+// All that is set aside for a next stage waits in one line. Its first may have a key that is in a long call, and
+// the edge is at its cap for as long as the ring stands.
+func TestARingMovesOnBehindAKeyInALongCall(t *testing.T) {
+	for range 20 { // the order of that line goes by which keys share a slot, which is left to chance
+		bustest.Run(t, bus.Config{Shards: 1}, func(t *testing.T, b *bus.Bus) {
+			const n = 16
+			over := make(chan struct{})
+			defer close(over)
+			c := bus.StageConfig{Capacity: n, Concurrency: 2, Blocking: true, HopTimeout: 24 * time.Hour}
+			s := bustest.Stage(t, b, "s", c, func(_ context.Context, e *bus.Envelope) error {
+				if e.Key == "long" {
+					<-over
+				} else {
+					time.Sleep(time.Millisecond + time.Duration(e.Key[0])*7*time.Microsecond)
+				}
+				return nil
+			})
+			bustest.Start(t, b)
+			s.Suspend(bus.Hold{})
+			var ended atomic.Int32
+			for i := range n {
+				e := &bus.Envelope{Key: fmt.Sprint(i), Slip: bus.Via("s", "s", "s", "s"), OnDone: func(bus.Result) { ended.Add(1) }}
+				if i == 6 || i == 7 {
+					e.Key = "long"
+				}
+				require.NoError(t, s.TryPublish(e))
+			}
+			resizeWithWindow(s, 1)
+			s.Resume("")
+			time.Sleep(time.Hour)
+			require.EqualValues(t, n-2, ended.Load(), "the other keys stand still")
+		})
+	}
+}
