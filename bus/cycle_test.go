@@ -272,3 +272,52 @@ func twoRingsAtAHub(t *testing.T, b *bus.Bus, pull bool) {
 	time.Sleep(time.Hour)
 	require.EqualValues(t, 6, ended.Load(), "the ring of hub and side stands still")
 }
+
+// The hub is in a ring with "side", and in one with "far", whose only consumer takes hours. The first two have
+// parked too many to start more for a ring in which another is at work, but "far" is not of theirs.
+func TestARingWithManyParkedMovesOnBesideAStageAtWork(t *testing.T) {
+	for shards := range 2 {
+		t.Run(fmt.Sprint(shards, " shards"), func(t *testing.T) {
+			bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+				const n = 20
+				handle := func(_ context.Context, e *bus.Envelope) error {
+					time.Sleep(time.Millisecond)
+					if next, ok := e.Payload.(string); ok {
+						e.Payload = nil
+						e.Push(next)
+					}
+					return nil
+				}
+				c := bus.StageConfig{Capacity: 2 * n, Concurrency: 1, Blocking: true, HopTimeout: 24 * time.Hour}
+				hub, side := bustest.Stage(t, b, "hub", c, handle), bustest.Stage(t, b, "side", c, handle)
+				far := bustest.Stage(t, b, "far", bus.StageConfig{Capacity: 2, Pull: true, HopTimeout: c.HopTimeout}, nil)
+				bustest.Start(t, b)
+				var ended atomic.Int32
+				fill := func(s *bus.Stage, n int, e *bus.Envelope) {
+					s.Suspend(bus.Hold{})
+					for range n {
+						require.NoError(t, s.TryPublish(e))
+					}
+				}
+				fill(far, 2, &bus.Envelope{Payload: "hub"})
+				fill(side, n, &bus.Envelope{Payload: "hub"})
+				fill(hub, 6, &bus.Envelope{Payload: "far"})
+				fill(hub, n, &bus.Envelope{Payload: "side", OnDone: func(bus.Result) { ended.Add(1) }})
+				for _, s := range []*bus.Stage{side, hub} {
+					resizeWithWindow(s, 1)
+				}
+				far.Resume("")
+				l := must(far.Receive(t.Context()))
+				require.NoError(t, handle(t.Context(), l.Envelope()))
+				require.NoError(t, l.Ack())
+				l = must(far.Receive(t.Context()))
+				defer func() { require.NoError(t, l.Ack()) }()
+				side.Resume("")
+				time.Sleep(time.Second)
+				hub.Resume("")
+				time.Sleep(time.Hour)
+				require.EqualValues(t, n, ended.Load(), "the ring of hub and side stands still")
+			})
+		})
+	}
+}

@@ -282,8 +282,8 @@ func (s *Stage) getsOn() bool {
 	return s.occupiedLocked() || s.mayStartLocked()
 }
 
-// moveOneOf moves one envelope in the ring, and returns the stage that gets on by that, or nil: where fewest are
-// parked. Always at the same stage they would pile up there, while others let more in from outside.
+// moveOneOf moves one envelope in the ring, where fewest are parked. Always at the same stage they would pile up there, while
+// others let more in from outside. It returns the stage that gets on by that, or one at work to which it is left, or nil.
 func moveOneOf(ring []*Stage) *Stage {
 	type member struct {
 		*Stage
@@ -297,15 +297,17 @@ func moveOneOf(ring []*Stage) *Stage {
 		at.mu.Unlock()
 	}
 	slices.SortStableFunc(all, func(a, b member) int { return cmp.Compare(a.beyond, b.beyond) })
-	busy := false
+	var busy *Stage
 	for _, at := range all {
-		if busy && at.beyond > mostBubbles {
-			break // who is at work looks again when it stands
+		if busy != nil && at.beyond > mostBubbles {
+			return busy // it looks again when it stands, but a ring without it cannot wait for that
 		}
 		if at.moveBubble(ring) {
 			return at.Stage
 		}
-		busy = busy || at.busy
+		if at.busy {
+			busy = at.Stage
+		}
 	}
 	return nil
 }
