@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -122,4 +123,31 @@ func TestFreeHandlersTakeWhatMayBeInTimeHoweverLongCallsAre(t *testing.T) {
 func takesItsPayload(_ context.Context, e *bus.Envelope) error {
 	time.Sleep(e.Payload.(time.Duration))
 	return nil
+}
+
+// By a clock with long steps, as on Windows, most quick calls take no time and one takes a whole step. So they do in virtual time.
+func TestCallsThatTakeNoTimeBesideOneThatDoesAreNotLate(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		sh, err := shedder.New(shedder.Config{})
+		require.NoError(t, err)
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Concurrency: 1, Shedder: sh}, func(_ context.Context, e *bus.Envelope) error {
+			time.Sleep(e.Payload.(time.Duration))
+			return nil
+		})
+		for i := range 12_000 {
+			e := dueIn(time.Second, bus.Slip{})
+			e.Key, e.Payload = "k", time.Duration(0)
+			if i < 8 {
+				e.Payload = time.Millisecond
+			}
+			require.NoError(t, s.TryPublish(e), "publish %d", i)
+			if i < 8 {
+				time.Sleep(time.Millisecond)
+			}
+			if i%2 == 1 { // the second of two may have to wait, and is judged
+				synctest.Wait()
+			}
+		}
+		bustest.Drain(t, b)
+	})
 }

@@ -114,7 +114,7 @@ func (s *Service) Variation() float64 {
 	if s.longSum <= 0 {
 		return 1
 	}
-	m := s.longSum / s.longN
+	m := max(s.longSum/s.longN, 1) // as in Mean, or among calls that take no time a deviation would grow without end
 	return max(s.longSquares/s.longN/(m*m)-1, 0)
 }
 
