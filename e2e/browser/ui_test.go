@@ -299,6 +299,13 @@ func TestTheKeyboardIsEnough(t *testing.T) {
 	p.until(`document.activeElement.id === "ask-reason"`)
 	p.keys("by hand", kb.Tab, "ann", kb.Enter)
 	p.shows("In force: Handlers at once 3.")
+
+	p.until(`!document.querySelector("dialog")`)
+	tabTo(`document.activeElement.id === "stages-concurrency"`) // which selects its text
+	p.keys("5", kb.Enter)
+	p.until(`document.activeElement.id === "ask-reason"`)
+	p.keys("typed", kb.Enter)
+	p.shows("In force: Handlers at once 5.")
 }
 
 func TestItFitsANarrowScreenBelowAPrefix(t *testing.T) {

@@ -43,13 +43,20 @@ function Group({ name, part, of, at, idle, draft, setDraft }) {
   const touched = rest.some((n) => n in draft) || rest.some((n) => of.settings[n].owner);
   const opened = useRef(false); // it does not close by itself: a hand may only be passing the value in force
   opened.current ||= touched;
-  return html`<section class="group" aria-label=${titles[part]}>
+  return html`<section class="group" aria-label=${titles[part]} onKeyDown=${askAtEnter}>
     ${!idle && html`<h3>${titles[part]}</h3>`}
     ${part === 'shedder' && model.now?.bus.shedding_off && html`<p class="owner">All shedding is off: <a href="#/bus">limits of the bus</a>.</p>`}
     ${first.map(knob)}
     <details open=${opened.current || undefined} onToggle=${(e) => { opened.current = e.target.open; }}><summary>${idle ? 'Credit settings, not in use' : plural(rest.length, 'more setting')}</summary>${rest.map(knob)}</details>
     <${Apply} name=${name} part=${part} of=${of} draft=${draft} setDraft=${setDraft} />
   </section>`;
+}
+
+// Enter after a typed value does what the button does: it asks, and changes nothing yet.
+function askAtEnter(e) {
+  if (e.key !== 'Enter' || e.isComposing || !e.target.matches('input.value:not([aria-invalid])')) return;
+  e.preventDefault(); // or the same stroke would reach the dialog
+  e.currentTarget.querySelector('.apply .main')?.click();
 }
 
 const same = (a, b) => a === b || (typeof a === 'string' && seconds(a) === seconds(b));
