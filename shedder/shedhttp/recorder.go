@@ -80,6 +80,10 @@ type (
 	flusher  struct{ *recorder }
 	hijacker struct{ *recorder }
 	both     struct{ *recorder }
+
+	// The writers of net/http for HTTP/2 and HTTP/1 have CloseNotify as well.
+	notifyingFlusher struct{ flusher }
+	notifyingBoth    struct{ both }
 )
 
 // Flush implements http.Flusher.
@@ -100,12 +104,32 @@ func (w both) FlushError() error { return w.flush() }
 // Hijack implements http.Hijacker.
 func (w both) Hijack() (net.Conn, *bufio.ReadWriter, error) { return w.hijack() }
 
-// as returns w with the methods Flush and Hijack if what is below has them, and
-// only then: handlers ask for them by type assertion, to find out.
+// CloseNotify implements http.CloseNotifier.
+func (w notifyingFlusher) CloseNotify() <-chan bool { return w.closeNotify() }
+
+// CloseNotify implements http.CloseNotifier.
+func (w notifyingBoth) CloseNotify() <-chan bool { return w.closeNotify() }
+
+// closeNotifier is http.CloseNotifier, which is deprecated. But frameworks such as gin
+// take it for granted where they stream, and panic without it.
+type closeNotifier interface{ CloseNotify() <-chan bool }
+
+func (w *recorder) closeNotify() <-chan bool {
+	n, _ := find[closeNotifier](w.ResponseWriter) // as has seen it
+	return n.CloseNotify()
+}
+
+// as returns w with the methods Flush, Hijack and, beside Flush, CloseNotify if what is
+// below has them, and only then: handlers ask for them by type assertion, to find out.
 func (w *recorder) as() http.ResponseWriter {
 	flushes := below[http.Flusher](w.ResponseWriter) || below[interface{ FlushError() error }](w.ResponseWriter)
 	hijacks := below[http.Hijacker](w.ResponseWriter)
+	notifies := flushes && below[closeNotifier](w.ResponseWriter)
 	switch {
+	case notifies && hijacks:
+		return notifyingBoth{both{w}}
+	case notifies:
+		return notifyingFlusher{flusher{w}}
 	case flushes && hijacks:
 		return both{w}
 	case flushes:
@@ -119,13 +143,20 @@ func (w *recorder) as() http.ResponseWriter {
 
 // below tells whether w, or one that it wraps, is a T.
 func below[T any](w http.ResponseWriter) bool {
+	_, ok := find[T](w)
+	return ok
+}
+
+// find returns the first of w and those that it wraps that is a T.
+func find[T any](w http.ResponseWriter) (T, bool) {
 	for {
-		if _, ok := w.(T); ok {
-			return true
+		t, is := w.(T)
+		if is {
+			return t, true
 		}
 		u, ok := w.(interface{ Unwrap() http.ResponseWriter })
 		if !ok {
-			return false
+			return t, false
 		}
 		w = u.Unwrap()
 	}

@@ -239,3 +239,48 @@ func TestCanceledContext(t *testing.T) {
 		require.Contains(t, rec.Body.String(), `"reason":"canceled"`)
 	}
 }
+
+type closeNotifier interface{ CloseNotify() <-chan bool }
+
+// notifying is a writer like those of net/http for HTTP/2.
+type notifying struct {
+	*httptest.ResponseRecorder
+
+	gone chan bool
+}
+
+func (w notifying) CloseNotify() <-chan bool { return w.gone }
+
+// TestCloseNotify: frameworks take it for granted, as the Stream of gin does, and panic without it.
+func TestCloseNotify(t *testing.T) {
+	s, err := shedder.New(shedder.Config{Concurrency: 1})
+	require.NoError(t, err)
+	m, err := shedhttp.New(shedhttp.Config{Shedder: s})
+	require.NoError(t, err)
+	type hijacking struct {
+		notifying
+		http.Hijacker
+	}
+	n := notifying{httptest.NewRecorder(), make(chan bool)}
+	for name, c := range map[string]struct {
+		w      http.ResponseWriter
+		gone   <-chan bool
+		hijack bool
+	}{
+		"HTTP/1": {w: hijacking{notifying: n}, gone: n.gone, hijack: true},
+		"HTTP/2": {w: n, gone: n.gone},
+		"below":  {w: wrapped{n}, gone: n.gone},
+		"none":   {w: httptest.NewRecorder()},
+	} {
+		t.Run(name, func(t *testing.T) {
+			m.Wrap(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+				_, hijack := w.(http.Hijacker)
+				assert.Equal(t, c.hijack, hijack)
+				assert.Implements(t, (*http.Flusher)(nil), w)
+				if n, ok := w.(closeNotifier); assert.Equal(t, c.gone != nil, ok) && ok {
+					assert.Equal(t, c.gone, n.CloseNotify())
+				}
+			})).ServeHTTP(c.w, httptest.NewRequest(http.MethodGet, "/", http.NoBody))
+		})
+	}
+}
