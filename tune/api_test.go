@@ -256,6 +256,15 @@ func TestIfMatchAndRetries(t *testing.T) {
 	problemOf(t, do(a, "PATCH", "/v1/stages/parse", body, "If-Match", `"1"`), 412, api.Stale)
 }
 
+// A proxy that compresses an answer marks its ETag as weak.
+func TestIfMatchTakesTheETagAsAProxyHandsItOn(t *testing.T) {
+	a := newAPI(t, newBus(t), tune.Options{})
+	tag := "W/" + do(a, "GET", "/v1/stages/parse", "").Header().Get("ETag")
+	w := do(a, "PATCH", "/v1/stages/parse", write("a", `{"batch":5}`, ""), "If-Match", tag)
+	require.Equal(t, 200, w.Code, w.Body)
+	problemOf(t, do(a, "PATCH", "/v1/stages/parse", write("a", `{"batch":6}`, ""), "If-Match", tag), 412, api.Stale)
+}
+
 func TestTenThousandWritersGetVersionsOfTheirOwn(t *testing.T) {
 	a := newAPI(t, newBus(t), tune.Options{})
 	const rounds, writers = 2, 5_000

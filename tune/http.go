@@ -243,14 +243,15 @@ func malformed(faults []api.Fault) *api.Problem {
 	return withFaults(http.StatusBadRequest, api.Invalid, "the request is malformed", faults)
 }
 
-// matches says whether If-Match, if any, names the version in force.
+// matches says whether If-Match, if any, names the version in force. A proxy that compresses
+// marks a tag as weak, but it stands for the same version, not for the bytes of an answer.
 func matches(ifMatch []string, etag string) bool {
 	if len(ifMatch) == 0 {
 		return true
 	}
 	for _, line := range ifMatch {
 		for tag := range strings.SplitSeq(line, ",") {
-			if tag = strings.TrimSpace(tag); tag == "*" || tag == etag {
+			if tag = strings.TrimSpace(tag); tag == "*" || strings.TrimPrefix(tag, "W/") == etag {
 				return true
 			}
 		}

@@ -87,7 +87,7 @@ func (f *asset) serve(w http.ResponseWriter, r *http.Request) {
 	h.Set("Cross-Origin-Resource-Policy", "same-origin")
 	h.Set("Cache-Control", "no-cache") // a new release is seen at once; what is unchanged is not sent again
 	h.Set("ETag", f.tag)
-	if r.Header.Get("If-None-Match") == f.tag {
+	if strings.TrimPrefix(r.Header.Get("If-None-Match"), "W/") == f.tag { // a proxy that compresses marks it as weak
 		w.WriteHeader(http.StatusNotModified)
 		return
 	}

@@ -68,6 +68,8 @@ func TestWhatIsUnchangedIsNotSentAgain(t *testing.T) {
 	again := do("GET", "/app.js", "If-None-Match", tag)
 	require.Equal(t, http.StatusNotModified, again.Code)
 	require.Zero(t, again.Body.Len())
+	require.Equal(t, http.StatusNotModified, do("GET", "/app.js", "If-None-Match", "W/"+tag).Code, "as a proxy that compresses hands it on")
+	require.Equal(t, http.StatusOK, do("GET", "/app.js", "If-None-Match", `W/"other"`).Code)
 	require.Zero(t, do("HEAD", "/app.js").Body.Len())
 }
 
