@@ -476,3 +476,22 @@ func TestATokenThatIsGoneAtTheRepetitionDoesNotSayThatNothingWasDone(t *testing.
 		require.NotErrorIs(t, err, client.ErrInvalid)
 	})
 }
+
+// A proxy limits the rate, or has no route any more to a program that has stopped answering.
+func TestAPageOfAProxyAtTheRepetitionLeavesAWriteInDoubt(t *testing.T) {
+	for _, status := range []int{http.StatusTooManyRequests, http.StatusNotFound} {
+		synctest.Test(t, func(t *testing.T) {
+			var asked atomic.Int32
+			c, _ := serve(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+				if asked.Add(1) > 1 {
+					http.Error(w, "no", status)
+					return
+				}
+				w.WriteHeader(http.StatusGatewayTimeout)
+			}), client.Config{})
+			_, err := c.Write(t.Context(), "stages/parse", 0, person(`{"concurrency":4}`))
+			require.ErrorIs(t, err, client.ErrUnreachable)
+			require.ErrorContains(t, err, http.StatusText(status))
+		})
+	}
+}

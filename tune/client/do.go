@@ -84,6 +84,9 @@ func lastWord(unanswered, err error) error {
 	if unanswered != nil && (neverLeft(err) || errors.Is(err, ErrInvalid)) { // the latter is of the token's file
 		return unanswered
 	}
+	if unanswered != nil && errors.Is(err, ErrNotAPI) { // a proxy's page
+		return fmt.Errorf("%w; asked again: %s", unanswered, err.Error())
+	}
 	p, ok := errors.AsType[*api.Problem](err)
 	if unanswered == nil || !ok || p.Reason != api.TooMany && p.Reason != api.Unauthorized && p.Reason != api.Forbidden {
 		return err
