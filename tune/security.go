@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"crypto/subtle"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"net/http"
@@ -137,7 +138,8 @@ func (a *API) checkSite(r *http.Request) *api.Problem {
 	for _, o := range r.Header.Values("Origin") {
 		u, err := url.Parse(o)
 		if err != nil || u.Host == "" || u.Host != r.Host {
-			return problem(http.StatusForbidden, api.Forbidden, "requests from pages of another origin are refused")
+			return problem(http.StatusForbidden, api.Forbidden, fmt.Sprintf(
+				"requests from pages of another origin are refused: the Origin is %q, the Host %q; a proxy in front has to pass the Host on, with its port", clip(o), clip(r.Host)))
 		}
 	}
 	return nil

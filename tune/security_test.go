@@ -1,6 +1,7 @@
 package tune_test
 
 import (
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"testing"
@@ -39,6 +40,20 @@ func TestTokensAndSites(t *testing.T) {
 	problemOf(t, do(a, "GET", "/v1/stages", "", "Authorization", r, "Sec-Fetch-Site", "cross-site"), 403, api.Forbidden)
 	problemOf(t, do(a, "PATCH", "/v1/stages/parse", body, "Authorization", w, "Content-Type", "text/plain"), 415, api.MediaType)
 	require.Equal(t, 200, do(a, "GET", "/healthz", "").Code)
+}
+
+// Who uses the API's own page through a proxy that replaces the Host has to learn what is wrong.
+func TestARefusedOriginIsNamedBesideTheHost(t *testing.T) {
+	a := newAPI(t, newBus(t), tune.Options{Hosts: []string{"ops.example"}})
+	patch := func(host string) *httptest.ResponseRecorder {
+		return do(a, "PATCH", "/v1/stages/parse", write("ann", `{"batch":5}`, ""), "Host", host, "Origin", "https://ops.example:8443")
+	}
+	for _, host := range []string{"127.0.0.1:7030", "ops.example"} {
+		p := problemOf(t, patch(host), 403, api.Forbidden)
+		require.Contains(t, p.Detail, `the Origin is "https://ops.example:8443", the Host "`+host+`"`)
+		require.Contains(t, p.Detail, "proxy")
+	}
+	require.Equal(t, 200, patch("ops.example:8443").Code)
 }
 
 // A name may have been made to lead here; an address was not.
