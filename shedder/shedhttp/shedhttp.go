@@ -35,6 +35,9 @@
 // [shedder.Promise.Done]. It is noticed as net/http does: not before the body of
 // its request was read.
 //
+// Put an http.TimeoutHandler around the Middleware, not inside it: it returns while
+// its handler goes on, and the place would be given back too early.
+//
 // Leave long polls and streams out with [Config.Skip], or give them a Middleware
 // with a Shedder of their own. Each holds a place, and the time that it waits
 // counts as service. Beside them, requests with a short deadline are refused for
