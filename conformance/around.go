@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"sync/atomic"
+	"testing/synctest"
 	"time"
 
 	"github.com/sedabus/seda/bus"
@@ -104,7 +105,12 @@ func drainsOnAllShards(d *bed) {
 		_ = takeTime(d.ctx, time.Hour)
 		d.ended(3*n, r)
 	}
-	d.want(d.try(s, last) == nil, "the last publish was refused")
+	err := d.try(s, last)
+	if errors.Is(err, bus.ErrFull) { // the one place that is left may be on its way between two shards, which takes no time
+		synctest.Wait()
+		err = d.try(s, last)
+	}
+	d.want(err == nil, "the last publish was refused: %v", err)
 	r, err := d.bus.Shutdown(context.Background())
 	d.want(err == nil && r.Drained, "a shutdown without a deadline did not drain: %v", err)
 	d.oneResultEach() // now, not when all has come to rest
