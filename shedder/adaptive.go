@@ -436,9 +436,7 @@ func (a *Adaptive) Inspect(now time.Duration, st *State) {
 	st.Warm = a.warm
 	st.Service = a.service0
 	st.ServiceDev = toDuration(a.deviation)
-	if a.service.Slow > 0 {
-		st.ServiceRatio = a.service.Mean() / a.service.Slow
-	}
+	st.ServiceRatio = a.service.Mean() / max(a.service.Slow, 1) // as in Mean, or among calls that take no time it would grow without end
 	st.DrainRate = a.drain * 1e9
 	if a.drain > 0 {
 		st.Target = toDuration(min(a.low, a.cap) / a.drain)

@@ -130,3 +130,16 @@ func TestAdaptiveKeepsNoMarginThroughItsOwnConfig(t *testing.T) {
 		require.NoError(t, a.Tune(a.Config()))
 	}
 }
+
+// In virtual time, or by a clock with long steps, calls may take no time at all for long.
+func TestCallsThatGotQuickerAreNotSaidToHaveGotSlow(t *testing.T) {
+	a, now := warmed(t, 1, ms, 8)
+	lot := done(now, 0, shedder.Load{Concurrency: 1})
+	lot.N = 1000
+	for i := range 10_000 {
+		a.Done(lot)
+		var st shedder.State
+		a.Inspect(now, &st)
+		require.LessOrEqual(t, st.ServiceRatio, 1.0, "after %d lots", i)
+	}
+}
