@@ -108,7 +108,7 @@ func configure(env *Env, cmd *cobra.Command) (*configuration, error) {
 		c.values[i] = pick(i, server)
 	}
 	if server != nil {
-		c.values[optServer] = server[options[optServer].key()]
+		c.values[optServer] = c.path(optServer, server[options[optServer].key()])
 	}
 	if _, port, err := net.SplitHostPort(c.values[optServer]); err == nil && strings.Trim(port, "0123456789") == "" {
 		c.values[optServer] = "http://" + zoneEscaped(c.values[optServer])
@@ -244,10 +244,23 @@ func (s *settingsFile) check(path string) error {
 
 // path takes files that the configuration names as relative to it.
 func (c *configuration) path(i int, v string) string {
+	if i == optServer {
+		return c.socket(v)
+	}
 	if i != optTokenFile && i != optCAFile && i != optCertFile && i != optKeyFile || v == "" || filepath.IsAbs(v) {
 		return v
 	}
 	return filepath.Join(filepath.Dir(c.file), v)
+}
+
+// socket does so for a server that is one. An abstract socket, @name, has no path, and unix:7030 is a host with a port.
+func (c *configuration) socket(server string) string {
+	rest, ok := strings.CutPrefix(server, "unix:")
+	file, _, _ := strings.Cut(rest, ":/")
+	if !ok || file == "" || file[0] == '/' || file[0] == '@' || filepath.IsAbs(file) || strings.Trim(rest, "0123456789") == "" {
+		return server
+	}
+	return "unix:" + filepath.Join(filepath.Dir(c.file), file) + rest[len(file):]
 }
 
 // userConfig is where the configuration is if nobody says so, or "".
