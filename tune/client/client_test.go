@@ -495,3 +495,14 @@ func TestAPageOfAProxyAtTheRepetitionLeavesAWriteInDoubt(t *testing.T) {
 		})
 	}
 }
+
+func TestAProxyThatRefusesIsNoWrongAddress(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for _, status := range []int{http.StatusUnauthorized, http.StatusForbidden, http.StatusTooManyRequests} {
+			c, _ := serve(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { http.Error(w, "no", status) }), client.Config{})
+			_, err := c.Stages(t.Context())
+			require.ErrorIs(t, err, client.ErrNotAPI)
+			require.ErrorContains(t, err, "if the address is right, a proxy before it refuses")
+		}
+	})
+}

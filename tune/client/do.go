@@ -223,7 +223,16 @@ func (c *Client) verdict(r *request, res *http.Response, body []byte) error {
 	case res.StatusCode == http.StatusBadGateway, res.StatusCode == http.StatusServiceUnavailable, res.StatusCode == http.StatusGatewayTimeout:
 		return fmt.Errorf("%w from %s: something before it says %s", ErrUnreachable, c.Server(), res.Status)
 	}
-	return fmt.Errorf("%w: %s answers %s with %s; check the address and its prefix", ErrNotAPI, c.Server(), res.Status, strconv.Quote(kind))
+	return fmt.Errorf("%w: %s answers %s with %s; %s", ErrNotAPI, c.Server(), res.Status, strconv.Quote(kind), adviceAt(res.StatusCode))
+}
+
+// adviceAt says what to look at after an answer that is not of the API.
+func adviceAt(status int) string {
+	switch status {
+	case http.StatusUnauthorized, http.StatusForbidden, http.StatusProxyAuthRequired, http.StatusTooManyRequests:
+		return "if the address is right, a proxy before it refuses"
+	}
+	return "check the address and its prefix"
 }
 
 // noPath is how servers of version 1 tell a path that they do not have from a
