@@ -51,7 +51,7 @@ func (c *credential) hash(now int64) ([sha256.Size]byte, error) {
 }
 
 // readLocked keeps the token while the program can open no more files, since that is when somebody
-// has to look at it. Stat needs none, so that using them up keeps no revoked token alive.
+// has to look at it. Stat needs none, so that using them up keeps no token alive whose file was replaced or removed.
 func (c *credential) readLocked() {
 	file, _ := os.Stat(c.Path) // nil is like no other
 	f, err := os.Open(c.Path)
