@@ -197,6 +197,7 @@ func TestBatchesShareCredits(t *testing.T) {
 		time.Sleep(3 * time.Second)
 		cancel()
 		wg.Wait()
+		synctest.Wait() // a call ends at this very instant, and counts
 		require.LessOrEqual(t, most, 16)
 		require.GreaterOrEqual(t, by[0]+by[1]+by[2], 2990)
 		require.InDelta(t, by[0], by[1], 100)
