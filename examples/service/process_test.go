@@ -307,5 +307,7 @@ func TestRunPortTaken(t *testing.T) {
 	defer func() { require.NoError(t, ln.Close()) }()
 	var out, errs bytes.Buffer
 	assert.Equal(t, exitFailed, run([]string{"--listen", ln.Addr().String()}, nil, &out, &errs))
-	assert.Contains(t, errs.String(), ": bind: ")
+	_, taken := (&net.ListenConfig{}).Listen(t.Context(), "tcp", ln.Addr().String()) // in the words of this system
+	require.Error(t, taken)
+	assert.Contains(t, errs.String(), taken.Error())
 }
