@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"sync/atomic"
-	"testing/synctest"
 	"time"
 
 	"github.com/sedabus/seda/bus"
@@ -106,10 +105,6 @@ func drainsOnAllShards(d *bed) {
 		d.ended(3*n, r)
 	}
 	err := d.try(s, last)
-	if errors.Is(err, bus.ErrFull) { // the one place that is left may be on its way between two shards, which takes no time
-		synctest.Wait()
-		err = d.try(s, last)
-	}
 	d.want(err == nil, "the last publish was refused: %v", err)
 	r, err := d.bus.Shutdown(context.Background())
 	d.want(err == nil && r.Drained, "a shutdown without a deadline did not drain: %v", err)
