@@ -26,9 +26,6 @@ import (
 // To see some runs again: SEDA_RINGS=first:count.
 func TestRandomRingsRunEmpty(t *testing.T) {
 	first, n := 0, scaled(100, 20_000)
-	if underRace { // a run takes twenty times as long
-		n = scaled(100, 2000)
-	}
 	if some := os.Getenv("SEDA_RINGS"); some != "" {
 		_, err := fmt.Sscanf(some, "%d:%d", &first, &n)
 		require.NoError(t, err)
