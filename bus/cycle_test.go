@@ -209,6 +209,15 @@ func TestRingWithRetries(t *testing.T) {
 	})
 }
 
+// suspendWith suspends s, and publishes e to it n times.
+func suspendWith(t *testing.T, s *bus.Stage, n int, e *bus.Envelope) {
+	t.Helper()
+	s.Suspend(bus.Hold{})
+	for range n {
+		require.NoError(t, s.TryPublish(e))
+	}
+}
+
 // Two rings meet in the hub, and come to stand at once. The wide one is moved at "far", which has least parked, and
 // stays in its call or has no consumer. Only "near" hears of that, and is not of the other ring.
 func TestARingMovesOnBesideAWiderOneThatTakesLong(t *testing.T) {
@@ -245,17 +254,11 @@ func twoRingsAtAHub(t *testing.T, b *bus.Bus, pull bool) {
 	}
 	bustest.Start(t, b)
 	var ended atomic.Int32
-	fill := func(s *bus.Stage, n int, e *bus.Envelope) {
-		s.Suspend(bus.Hold{})
-		for range n {
-			require.NoError(t, s.TryPublish(e))
-		}
-	}
-	fill(far, 3, &bus.Envelope{Payload: "hub"})
-	fill(near, 6, &bus.Envelope{Payload: "far", Key: "long"})
-	fill(side, 6, &bus.Envelope{Payload: "hub"})
-	fill(hub, 6, &bus.Envelope{Payload: "near"})
-	fill(hub, 6, &bus.Envelope{Payload: "side", OnDone: func(bus.Result) { ended.Add(1) }})
+	suspendWith(t, far, 3, &bus.Envelope{Payload: "hub"})
+	suspendWith(t, near, 6, &bus.Envelope{Payload: "far", Key: "long"})
+	suspendWith(t, side, 6, &bus.Envelope{Payload: "hub"})
+	suspendWith(t, hub, 6, &bus.Envelope{Payload: "near"})
+	suspendWith(t, hub, 6, &bus.Envelope{Payload: "side", OnDone: func(bus.Result) { ended.Add(1) }})
 	all := []*bus.Stage{far, near, side, hub}
 	for _, s := range all {
 		resizeWithWindow(s, 1)
@@ -293,16 +296,10 @@ func TestARingWithManyParkedMovesOnBesideAStageAtWork(t *testing.T) {
 				far := bustest.Stage(t, b, "far", bus.StageConfig{Capacity: 2, Pull: true, HopTimeout: c.HopTimeout}, nil)
 				bustest.Start(t, b)
 				var ended atomic.Int32
-				fill := func(s *bus.Stage, n int, e *bus.Envelope) {
-					s.Suspend(bus.Hold{})
-					for range n {
-						require.NoError(t, s.TryPublish(e))
-					}
-				}
-				fill(far, 2, &bus.Envelope{Payload: "hub"})
-				fill(side, n, &bus.Envelope{Payload: "hub"})
-				fill(hub, 6, &bus.Envelope{Payload: "far"})
-				fill(hub, n, &bus.Envelope{Payload: "side", OnDone: func(bus.Result) { ended.Add(1) }})
+				suspendWith(t, far, 2, &bus.Envelope{Payload: "hub"})
+				suspendWith(t, side, n, &bus.Envelope{Payload: "hub"})
+				suspendWith(t, hub, 6, &bus.Envelope{Payload: "far"})
+				suspendWith(t, hub, n, &bus.Envelope{Payload: "side", OnDone: func(bus.Result) { ended.Add(1) }})
 				for _, s := range []*bus.Stage{side, hub} {
 					resizeWithWindow(s, 1)
 				}
