@@ -280,7 +280,7 @@ func (b *Bus) newStage(name string, c StageConfig, index int) (*Stage, error) {
 	m.arrPool = queue.NewPool[arrival](b.arrs)
 	m.arrPool.Sparing = true
 	m.setBatch(max(1, c.Batch))
-	s.free.Store(int64(c.Capacity))
+	s.free.Add(int64(c.Capacity))
 	s.laneless.Store(c.Order == InOrder || c.Full == DropOldest)
 	s.idle.Store(true)
 	s.slow.Store(true) // until it is known to be fast

@@ -46,18 +46,7 @@ func (s *Stage) takeForHops(least, n int) int { return s.takeLeaving(s.slack.Loa
 
 // takeLeaving takes up to n free places but leaves slack of them, or none if
 // that makes fewer than least.
-func (s *Stage) takeLeaving(slack int64, least, n int) int {
-	for {
-		free := s.free.Load()
-		k := min(int64(n), free-slack)
-		if k < int64(least) {
-			return 0
-		}
-		if s.free.CompareAndSwap(free, free-k) {
-			return int(k)
-		}
-	}
-}
+func (s *Stage) takeLeaving(slack int64, least, n int) int { return s.free.take(slack, least, n) }
 
 // lotFor is the number of places that an upstream stage waits for before it
 // starts a chunk: in a stage of fast handlers a hand-over of few envelopes

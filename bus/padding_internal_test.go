@@ -16,6 +16,6 @@ func TestSizesThatSpeedDependsOn(t *testing.T) {
 	require.EqualValues(t, 2*line, unsafe.Sizeof(Envelope{}))
 	require.EqualValues(t, line, unsafe.Sizeof(spreadState{}))
 	require.EqualValues(t, line, unsafe.Sizeof(doneMask{}))
-	require.EqualValues(t, 40, unsafe.Offsetof(Stage{}.free)%line, "measure W1 publish before this is changed")
+	require.EqualValues(t, 40, (unsafe.Offsetof(Stage{}.free)+unsafe.Offsetof(freePlaces{}.word))%line, "measure W1 publish before this is changed")
 	require.GreaterOrEqual(t, unsafe.Sizeof(crew{})-unsafe.Sizeof(crew{}.mu), uintptr(line))
 }

@@ -172,8 +172,18 @@ func (s *Stage) takeAnyLocked() bool {
 	if s.takeFreeLocked() {
 		return true
 	}
-	s.reclaimLocked()
-	return !s.mu.closed && (s.takeFreeLocked() || s.insistLocked(1, s.takeFreeLocked))
+	for round := 1; ; round++ {
+		before := s.siblingsChanges()
+		if s.reclaimLocked(); s.mu.closed {
+			return false
+		}
+		if s.takeFreeLocked() || s.insistLocked(1, s.takeFreeLocked) {
+			return true
+		}
+		if round == insistRounds || !s.takenAheadSince(before) {
+			return false
+		}
+	}
 }
 
 // reclaimLocked frees the places that others hold and do not use, on all shards. It may

@@ -93,7 +93,7 @@ func (s *Stage) insistLocked(n int, take func() bool) bool {
 // makeRoomLocked lets what is parked enter if n places are free besides, here or in other parts, and
 // reports whether there were.
 func (s *Stage) makeRoomLocked(n int) bool {
-	if short := n + s.mu.arrivals.Len() - int(s.free.Load()); short > 0 && (!s.canBorrow(short) || s.borrow(short) == 0) {
+	if !s.fetch(n + s.mu.arrivals.Len()) {
 		return false
 	}
 	if s.shed != nil {

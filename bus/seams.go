@@ -169,11 +169,12 @@ func (s *Stage) reserve(ctx context.Context, e *Envelope, par *parent, asked *as
 		return s.reserve(ctx, e, par, asked)
 	}
 	s.helpLocked()
-	if s.whole != nil && !s.searchLocked(ctx, par) {
+	took, open := s.seekLocked(ctx, e, par)
+	if !open {
 		s.unlockAndStart()
 		return s.refuse(reason.Closed, nil)
 	}
-	if s.takeOneLocked(ctx, e, par) {
+	if took {
 		s.mu.journaled++
 		s.unlockAndStart()
 		return nil

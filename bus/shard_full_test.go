@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"runtime"
+	"strconv"
 	"sync"
 	"testing"
 	"time"
@@ -39,6 +40,32 @@ func TestDropOldestRefusesNothingWhileShardsFillAndDrain(t *testing.T) {
 	all.Wait()
 	bustest.Drain(t, b)
 	require.Zero(t, bustest.RequireBalanced(t, b).Refused)
+}
+
+// Each client has one envelope at a time, so one of as many places is free whenever it publishes.
+func TestAsManyClientsAsPlacesAreNeverTurnedAway(t *testing.T) {
+	const clients = 8
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(4))
+	each := 10_000
+	if underRace {
+		each = 500
+	}
+	for _, full := range []bus.FullPolicy{bus.Reject, bus.DropOldest} {
+		b := bustest.New(t, bus.Config{Shards: 8})
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Full: full, Capacity: clients}, ack)
+		bustest.Start(t, b)
+		var all sync.WaitGroup
+		for c := range clients {
+			all.Go(func() {
+				for i := range each {
+					_, _ = s.Call(t.Context(), &bus.Envelope{Key: strconv.Itoa(7*c + i)})
+				}
+			})
+		}
+		all.Wait()
+		bustest.Drain(t, b)
+		require.EqualValues(t, clients*each, bustest.RequireBalanced(t, b).Completed, "with %v", full)
+	}
 }
 
 // Places that a producer has leased on one shard, and does not use, are room on all.

@@ -28,27 +28,17 @@ func (s *Stage) borrow(n int) int {
 	if s.whole == nil || !slices.ContainsFunc(s.whole.parts(), (*Stage).mayLend) {
 		return 0
 	}
+	s.free.borrowers.Add(1)
 	got := s.borrowUpTo(n, 0)
-	return got + s.borrowUpTo(n-got, math.MaxInt64)
+	got += s.borrowUpTo(n-got, math.MaxInt64)
+	s.free.borrowers.Add(-1)
+	return got
 }
 
 // mayLend says that the part has free places inside its window. Stage.free counts those outside it, too.
 func (s *Stage) mayLend() bool {
 	free := s.free.Load()
 	return free > 0 && free > s.beyond.Load()
-}
-
-// canBorrow says whether the siblings have n such places.
-func (s *Stage) canBorrow(n int) bool {
-	if s.whole == nil {
-		return false
-	}
-	for _, o := range s.whole.parts() {
-		if o != s && o.mayLend() {
-			n -= int(o.free.Load() - o.beyond.Load())
-		}
-	}
-	return n <= 0
 }
 
 // borrowUpTo is borrow from those that have at most that many above their share.

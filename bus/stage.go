@@ -172,12 +172,12 @@ type Stage struct {
 	gathering gathering                                         // of a whole
 	ways      ways                                              // with Credit; not of a part
 
-	_ [64]byte
+	_ [56]byte // a line with the first word of free
 
 	// free is the number of free places: the capacity less what holds a token.
 	// Taken by anyone; given back with mu held, so that those who wait come
 	// first. Requeues and parked hops may bring it below zero.
-	free atomic.Int64
+	free freePlaces
 	mu   stageMu // follows free: both change hands together
 
 	// timed is the latest of its envelopes in the timers, whose lock guards it. Who looked for them
