@@ -506,3 +506,38 @@ func TestAProxyThatRefusesIsNoWrongAddress(t *testing.T) {
 		}
 	})
 }
+
+// net/http sends a request with an Idempotency-Key again by itself if a connection that was used before
+// breaks, and tells only of that repetition. The commands of sedactl read before they write.
+func TestAWriteWhoseUsedConnectionBreaksIsInDoubt(t *testing.T) {
+	for attempts := 1; attempts <= 2; attempts++ {
+		for _, method := range []string{http.MethodPatch, http.MethodDelete} {
+			synctest.Test(t, func(t *testing.T) {
+				var asked atomic.Int32
+				c, _ := serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+					switch {
+					case r.Method == http.MethodGet:
+						w.Header().Set("Content-Type", api.TypeJSON)
+						_, _ = w.Write([]byte("{}"))
+					case asked.Add(1) == 1:
+						panic(http.ErrAbortHandler)
+					default:
+						w.Header().Set("Content-Type", api.TypeProblem)
+						w.WriteHeader(http.StatusUnauthorized)
+						_, _ = w.Write([]byte(`{"reason":"unauthorized"}`))
+					}
+				}), client.Config{Attempts: attempts})
+				_, err := c.Settings(t.Context(), "stages/parse")
+				require.NoError(t, err)
+				synctest.Wait()
+				if method == http.MethodPatch {
+					_, err = c.Write(t.Context(), "stages/parse", 0, person(`{"concurrency":4}`))
+				} else {
+					err = c.Cancel(t.Context(), "parse", "1", "ann", "test")
+				}
+				assert.ErrorIs(t, err, client.ErrUnreachable, method)
+				assert.EqualValues(t, attempts, asked.Load(), method)
+			})
+		}
+	}
+}

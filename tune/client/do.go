@@ -50,7 +50,9 @@ func (c *Client) call(ctx context.Context, r *request, out any) error {
 	header := http.Header{}
 	if r.method != http.MethodGet {
 		header.Set("Content-Type", api.TypeJSON)
-		header.Set("Idempotency-Key", rand.Text())
+		// In lower case, by which net/http does not know it. It would else repeat the write by itself where a
+		// connection that was used before breaks, and tell only of the repetition, as if nothing had been sent.
+		header["idempotency-key"] = []string{rand.Text()}
 	}
 	if r.version != 0 {
 		header.Set("If-Match", strconv.Quote(strconv.FormatUint(r.version, 10)))
