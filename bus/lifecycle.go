@@ -14,6 +14,15 @@ import (
 // Start lets publishes in and handlers run. It is an error to start a bus
 // twice or after it was shut down.
 func (b *Bus) Start() error {
+	if err := b.start(); err != nil {
+		return err
+	}
+	b.fireState(StateInfo{State: "started"})
+	return nil
+}
+
+// start is Start without telling the hooks.
+func (b *Bus) start() error {
 	b.mu.Lock()
 	if !b.phase.CompareAndSwap(stateNew, stateRunning) {
 		b.mu.Unlock()
@@ -29,7 +38,6 @@ func (b *Bus) Start() error {
 		s.wakeAllReceiversLocked()
 		s.unlockAndStart()
 	}
-	b.fireState(StateInfo{State: "started"})
 	return nil
 }
 
@@ -43,16 +51,21 @@ func (b *Bus) Run(ctx context.Context) error {
 	if ctx == nil {
 		return fault("run", "ctx", "nil", "must not be nil")
 	}
-	if err := b.Start(); err != nil {
+	if err := b.start(); err != nil {
 		return err
 	}
+	started := make(chan struct{})
+	go func() { // ends with the hooks, which must not keep ctx from ending the bus
+		defer close(started)
+		b.fireState(StateInfo{State: "started"})
+	}()
 	select {
 	case <-ctx.Done():
 	case <-b.ended:
 	}
 	grace, cancel := context.WithTimeout(context.WithoutCancel(ctx), b.cfg.Grace)
 	defer cancel()
-	_, err := b.Shutdown(grace)
+	_, err := b.shutdown(grace, started)
 	return err
 }
 
@@ -77,6 +90,11 @@ func (b *Bus) Shutdown(ctx context.Context) (Report, error) {
 		ctx, cancel = context.WithTimeout(ctx, b.cfg.Grace)
 		defer cancel()
 	}
+	return b.shutdown(ctx, nil)
+}
+
+// shutdown tells the hooks of the draining only when started, if there is one, is closed.
+func (b *Bus) shutdown(ctx context.Context, started <-chan struct{}) (Report, error) {
 	first := b.beginShutdown()
 	if ctx.Err() == nil {
 		defer b.heldBy(ctx).lendLoop().resume() // what is to be drained may need the caller's shard
@@ -96,7 +114,7 @@ func (b *Bus) Shutdown(ctx context.Context) (Report, error) {
 	}
 	began, cuts := b.clock.Now(), ctx.Err() != nil
 	b.refuseWaiters()
-	told := b.tellDraining(ctx)
+	told := b.tellDraining(ctx, started)
 	b.drain(ctx)
 	r := b.conclude(ctx, began, cuts)
 	b.tellClosed(ctx, told, r.left())
@@ -123,10 +141,13 @@ func (b *Bus) noteDeadline(ctx context.Context) {
 
 // tellDraining tells the hooks, and waits for them until ctx ends or the bus is cut: one of
 // them may have done that, and waits for the report. told is closed when they have returned.
-func (b *Bus) tellDraining(ctx context.Context) (told chan struct{}) {
+func (b *Bus) tellDraining(ctx context.Context, started <-chan struct{}) (told chan struct{}) {
 	told = make(chan struct{})
 	go func() { // ends with the hooks
 		defer close(told)
+		if started != nil {
+			<-started
+		}
 		b.fireState(StateInfo{State: "draining"})
 	}()
 	select {
