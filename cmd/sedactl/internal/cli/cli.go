@@ -74,7 +74,12 @@ func terminalSize(w io.Writer) (width, height int, ok bool) {
 // Main runs the command and returns the exit code.
 func Main(env Env) int {
 	root := newRoot(&env)
+	out := &watched{w: env.Stdout}
+	root.SetOut(out)
 	cmd, err := root.ExecuteC()
+	if out.err != nil {
+		err = failed(out.err)
+	}
 	if err == nil {
 		return ExitOK
 	}
@@ -87,6 +92,21 @@ func Main(env Env) int {
 	// Everything else is what the parser of the command line complains about.
 	say(env.Stderr, "sedactl: %v\n\n%s", err, usage(cmd, err))
 	return ExitUsage
+}
+
+// watched remembers the first error of writing. Cobra drops that of help and
+// completions, and that of --version would pass for a fault of the command line.
+type watched struct {
+	w   io.Writer
+	err error
+}
+
+func (w *watched) Write(p []byte) (int, error) {
+	n, err := w.w.Write(p)
+	if w.err == nil {
+		w.err = err
+	}
+	return n, err
 }
 
 // usage is short where a long one would hide what is wrong.

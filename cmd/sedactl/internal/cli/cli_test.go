@@ -326,9 +326,15 @@ func (closedPipe) Write([]byte) (int, error) { return 0, errClosed }
 func TestOutputThatFails(t *testing.T) {
 	t.Parallel()
 	for name, args := range map[string][]string{
-		"version": {"version"},
-		"lines":   sparse,
-		"json":    append([]string{"demo", "--json"}, sparse[1:]...),
+		"version":      {"version"},
+		"version flag": {"--version"},
+		"help":         {"help"},
+		"help of get":  {"help", "get"},
+		"help flag":    {"get", "--help"},
+		"completion":   {"completion", "bash"},
+		"words":        {"__complete", "dem"},
+		"lines":        sparse,
+		"json":         append([]string{"demo", "--json"}, sparse[1:]...),
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -336,6 +342,7 @@ func TestOutputThatFails(t *testing.T) {
 				got := world{stdout: closedPipe{}}.call(args...)
 				assert.Equal(t, ExitFailure, got.code)
 				assert.Contains(t, got.errors, "pipe is closed")
+				assert.Equal(t, 1, strings.Count(got.errors, "pipe is closed"), got.errors)
 			})
 		})
 	}
