@@ -78,6 +78,7 @@ type configuration struct {
 	values [optCount]string
 	file   string // "" without one
 	names  []string
+	unseen error // why it is not known whether there is a file
 }
 
 // configure reads flags, environment and file.
@@ -103,6 +104,7 @@ func configure(env *Env, cmd *cobra.Command) (*configuration, error) {
 	if name == "" { // the client would take its default, where another bus may be
 		return nil, errors.New("--server is empty: give a value, or leave it out")
 	}
+	c.warnOfDefault(env, cmd)
 	server := file.Servers[name]
 	for i := range options {
 		c.values[i] = pick(i, server)
@@ -117,6 +119,13 @@ func configure(env *Env, cmd *cobra.Command) (*configuration, error) {
 		c.values[optActor] = userName(env)
 	}
 	return c, nil
+}
+
+// warnOfDefault tells that the default server is taken although a file may name another one.
+func (c *configuration) warnOfDefault(env *Env, cmd *cobra.Command) {
+	if o := &options[optServer]; c.unseen != nil && !cmd.Flags().Changed(o.flag) && env.Getenv(o.env) == "" {
+		say(env.Stderr, "sedactl: configuration: %v; going on with %s\n", c.unseen, o.value)
+	}
 }
 
 // zoneEscaped writes the zone of an address such as [fe80::1%eth0]:7030 as URLs do, unless it is.
@@ -160,6 +169,10 @@ func (c *configuration) readFile(env *Env, cmd *cobra.Command) (*settingsFile, e
 	if absent && !asked || path == "" {
 		return s, nil
 	}
+	if !asked && outOfReach(path) {
+		c.unseen = err
+		return s, nil
+	}
 	if err != nil {
 		return nil, fmt.Errorf("configuration: %w", err)
 	}
@@ -170,6 +183,13 @@ func (c *configuration) readFile(env *Env, cmd *cobra.Command) (*settingsFile, e
 	s.text = s.Rest
 	c.names = slices.Sorted(maps.Keys(s.Servers))
 	return s, s.check(path)
+}
+
+// outOfReach says that not even the directory of the file can be looked for: the
+// home is that of another user, as after su and in containers.
+func outOfReach(path string) bool {
+	_, err := os.Stat(filepath.Dir(path))
+	return errors.Is(err, fs.ErrPermission)
 }
 
 // decodeYAML reads the one document of a file, without unknown fields.
