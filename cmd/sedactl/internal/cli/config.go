@@ -355,12 +355,19 @@ func renewing(first *tls.Certificate, cert, key string) func(*tls.CertificateReq
 	var last atomic.Pointer[tls.Certificate]
 	last.Store(first)
 	return func(asked *tls.CertificateRequestInfo) (*tls.Certificate, error) {
-		if pair, err := tls.LoadX509KeyPair(cert, key); err == nil {
-			last.Store(&pair)
+		if regular(cert) && regular(key) { // a pipe or a terminal would be waited for
+			if pair, err := tls.LoadX509KeyPair(cert, key); err == nil {
+				last.Store(&pair)
+			}
 		}
 		if pair := last.Load(); asked.SupportsCertificate(pair) == nil {
 			return pair, nil
 		}
 		return new(tls.Certificate), nil // none, as crypto/tls does: a token may do
 	}
+}
+
+func regular(path string) bool {
+	info, err := os.Stat(path)
+	return err == nil && info.Mode().IsRegular()
 }

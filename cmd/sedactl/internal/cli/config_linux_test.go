@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"crypto/tls"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -56,4 +57,25 @@ func TestAHomeThatIsClosedHasNoConfiguration(t *testing.T) {
 	assert.Contains(t, got.errors, "permission denied; going on with http://127.0.0.1:7030", "the file may name another server")
 
 	assert.Contains(t, call("get", "--config", file).errors, "sedactl: configuration: open", "it was asked for")
+}
+
+// So a key is kept off the disk. To open the pipe again would wait for a writer that never comes.
+func TestAKeyFromANamedPipeIsReadOnce(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	cert, key, pipe := filepath.Join(dir, "cert"), filepath.Join(dir, "key"), filepath.Join(dir, "pipe")
+	issue(t, "piped", cert, key)
+	raw, err := os.ReadFile(key)
+	require.NoError(t, err)
+	require.NoError(t, syscall.Mkfifo(pipe, 0o600))
+	written := make(chan error, 1)
+	go func() { written <- os.WriteFile(pipe, raw, 0o600) }()
+	var c configuration
+	c.values[optCertFile], c.values[optKeyFile] = cert, pipe
+	settings, err := c.tls()
+	require.NoError(t, err)
+	require.NoError(t, <-written)
+	shown, err := settings.GetClientCertificate(&tls.CertificateRequestInfo{Version: tls.VersionTLS13, SignatureSchemes: []tls.SignatureScheme{tls.Ed25519}})
+	require.NoError(t, err)
+	assert.Len(t, shown.Certificate, 1)
 }
