@@ -376,7 +376,7 @@ func (s *Stage) whyNoCreditLocked(a *account) string {
 		return fmt.Sprintf("%d others wait for the %d credits of the window", m.waiters.n-a.waits.n, window)
 	case a.turns.head != nil && a.turns.head.want > 1:
 		return fmt.Sprintf("it waits for %d of the %d credits of the window at once", a.turns.head.want, window)
-	case s.mayLend() && m.shut > s.beyond.Load():
+	case s.mayLend(forWorkInside) && m.shut > s.beyond.Load():
 		return fmt.Sprintf("what is free of the %d credits of the window is left to hops", window)
 	default:
 		return fmt.Sprintf("all %d credits of the window are out", window)

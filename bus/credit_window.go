@@ -36,8 +36,8 @@ type CreditConfig struct {
 	// HopReserve is how many credits publishes leave to hops that arrive from
 	// other stages. Default 0 is none, but in a ring of stages what keeps it going
 	// at full speed; -1 is none there either; at most 1<<30.
-	// With shards each has its part of it, and lends that to a busier one, also
-	// for publishes: count on the part of one shard only.
+	// With shards each has its part of it, less than its part of the window, and
+	// lends that to hops only.
 	HopReserve int
 }
 
@@ -151,6 +151,7 @@ func (s *Stage) closeDeskLocked() {
 	d.shareWindowLocked(0)
 	s.most.Store(0)
 	s.mostEver.Store(0)
+	s.hopReserve.Store(0)
 	s.beyond.Store(0)
 	s.slack.Store(0) // or to the shedder's bound, when the lock is released
 	s.feedArrivalsLocked()
@@ -185,6 +186,7 @@ func (s *Stage) setWindowLocked() {
 	s.mostEver.Store(int32(c.Capacity - s.reserveForHopsLocked(c.Capacity)))
 	beyond := int64(c.Capacity - window)
 	shut := beyond + int64(s.reserveForHopsLocked(window-onTop))
+	storeChanged(&s.hopReserve, min(max(0, c.Credit.HopReserve), int(shut-beyond)))
 	if window == d.window && beyond == s.beyond.Load() && shut == m.shut {
 		return
 	}

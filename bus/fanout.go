@@ -353,7 +353,7 @@ func (s *Stage) enterCopies(g *group, sub int, c *chunk) *chunk {
 // placeForCopyLocked takes a place for one copy. One that does not wait insists, see insistLocked.
 func (s *Stage) placeForCopyLocked(lag Lag) bool {
 	for round := 0; s.mu.arrivals.Len() > 0 || s.takeForCopies(1) == 0; round++ {
-		if lag == LagWait || round == insistRounds || !s.makeRoomLocked(1+int(s.beyond.Load())) {
+		if lag == LagWait || round == insistRounds || !s.makeRoomLocked(forWorkInside, 1+int(s.beyond.Load())) {
 			return false
 		}
 	}
@@ -473,7 +473,7 @@ func (s *Stage) overdrawnLocked() bool { return s.mu.topic != nil && s.mu.topic.
 // coverLocked lets an overdrawn topic go on once it is within its capacity, by whatever way places have come.
 func (s *Stage) coverLocked() {
 	t, short := s.mu.topic, -int(s.free.Load())
-	if t.lagging <= 0 || short <= 0 || s.borrow(short) == short {
+	if t.lagging <= 0 || short <= 0 || s.borrow(forWorkInside, short) == short {
 		t.overdrawn, t.held = false, false
 	}
 }

@@ -174,7 +174,7 @@ func (l *lane) lease(ctx context.Context, e *Envelope) (leased bool, err error) 
 	if got == 0 {
 		s.helpLocked()
 		if !s.sated() {
-			s.borrow(lendLot)
+			s.borrow(forPublishes, lendLot)
 		}
 		got = s.takePlaces(l.lot())
 	}

@@ -159,7 +159,7 @@ func (s *Stage) takeFreeLocked() bool {
 	}
 	for s.free.Add(-1) < s.mu.shut { // a sibling may borrow it back
 		s.free.Add(1)
-		if s.sated() || s.borrow(lendLot) == 0 {
+		if s.sated() || s.borrow(forPublishes, lendLot) == 0 {
 			return false
 		}
 	}

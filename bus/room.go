@@ -77,7 +77,7 @@ const insistRounds = 4
 func (s *Stage) insistLocked(n int, take func() bool) bool {
 	m := &s.mu
 	for range insistRounds {
-		if m.closed || !s.makeRoomLocked(n+int(m.shut)+m.waiters.n) {
+		if m.closed || !s.makeRoomLocked(forPublishes, n+int(m.shut)+m.waiters.n) {
 			return false
 		}
 		if m.waiters.n > 0 {
@@ -92,8 +92,8 @@ func (s *Stage) insistLocked(n int, take func() bool) bool {
 
 // makeRoomLocked lets what is parked enter if n places are free besides, here or in other parts, and
 // reports whether there were.
-func (s *Stage) makeRoomLocked(n int) bool {
-	if !s.fetch(n + s.mu.arrivals.Len()) {
+func (s *Stage) makeRoomLocked(p purpose, n int) bool {
+	if !s.fetch(p, n+s.mu.arrivals.Len()) {
 		return false
 	}
 	if s.shed != nil {

@@ -36,12 +36,12 @@ func (s *Stage) gatherFor(n int) {
 	s.mu.Lock()
 	need := n + int(s.mu.shut) - int(s.free.Load())
 	s.mu.Unlock()
-	if need <= 0 || s.borrow(need) >= need {
+	if need <= 0 || s.borrow(forPublishes, need) >= need {
 		return
 	}
 	s.callBack()
 	if need -= int(s.free.Load()); need > 0 {
-		s.borrow(need)
+		s.borrow(forPublishes, need)
 	}
 }
 

@@ -71,7 +71,7 @@ func (s *Stage) hoardsLocked() bool {
 
 // borrowFirst is borrow for hops and copies, which come before an Acquire.
 func (s *Stage) borrowFirst(n int) int {
-	got := s.borrow(n)
+	got := s.borrow(forWorkInside, n)
 	if got == n || s.whole == nil {
 		return got
 	}

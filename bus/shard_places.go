@@ -21,35 +21,51 @@ func (s *Stage) capacityNow() int { return s.mu.cfg.Capacity + int(s.lent.Load()
 // taken is how many places of the part are not free. It needs no lock.
 func (s *Stage) taken() int { return s.info.Load().Capacity + int(s.lent.Load()-s.free.Load()) }
 
+// purpose is what places are borrowed for.
+type purpose bool
+
+const (
+	forWorkInside purpose = false // hops, copies, retries and debts
+	forPublishes  purpose = true  // and for credits in hand: these leave each part its HopReserve
+)
+
 // borrow takes up to n free places from the siblings and returns how many there
 // were. It needs no lock: whoever has a place to spare has it in its free. Those that
 // have borrowed some themselves are asked last, so that places gather where work is.
-func (s *Stage) borrow(n int) int {
-	if s.whole == nil || !slices.ContainsFunc(s.whole.parts(), (*Stage).mayLend) {
+func (s *Stage) borrow(p purpose, n int) int {
+	if s.whole == nil || !slices.ContainsFunc(s.whole.parts(), func(o *Stage) bool { return o.mayLend(p) }) {
 		return 0
 	}
 	s.free.borrowers.Add(1)
-	got := s.borrowUpTo(n, 0)
-	got += s.borrowUpTo(n-got, math.MaxInt64)
+	got := s.borrowUpTo(p, n, 0)
+	got += s.borrowUpTo(p, n-got, math.MaxInt64)
 	s.free.borrowers.Add(-1)
 	return got
 }
 
-// mayLend says that the part has free places inside its window. Stage.free counts those outside it, too.
-func (s *Stage) mayLend() bool {
+// mayLend says that the part has free places for that purpose.
+func (s *Stage) mayLend(p purpose) bool {
 	free := s.free.Load()
-	return free > 0 && free > s.beyond.Load()
+	return free > 0 && free > s.withheld(p)
+}
+
+// withheld is how many of Stage.free are not for that purpose: those outside the window, and a HopReserve that is set.
+func (s *Stage) withheld(p purpose) int64 {
+	if p == forPublishes {
+		return s.beyond.Load() + int64(s.hopReserve.Load())
+	}
+	return s.beyond.Load()
 }
 
 // borrowUpTo is borrow from those that have at most that many above their share.
-func (s *Stage) borrowUpTo(n int, above int64) (got int) {
+func (s *Stage) borrowUpTo(p purpose, n int, above int64) (got int) {
 	at, all := s.home.index, s.whole.parts() // there may be more at the next look
 	for i := 0; i < len(all) && got < n; i++ {
 		if at++; at >= len(all) {
 			at = 0
 		}
-		if o := all[at]; o != s && o.mayLend() && o.lent.Load() <= above {
-			k := o.takeLeaving(o.kept(), 1, o.spare(n-got))
+		if o := all[at]; o != s && o.mayLend(p) && o.lent.Load() <= above {
+			k := o.takeLeaving(o.kept(p), 1, o.spare(n-got))
 			o.lent.Add(-int64(k))
 			got += k
 		}
@@ -68,12 +84,12 @@ func (s *Stage) growTo(n int) {
 		return
 	}
 	if short := n - s.info.Load().Capacity - int(s.lent.Load()); short > 0 {
-		s.borrow(short)
+		s.borrow(forWorkInside, short)
 	}
 }
 
 // borrowAhead lets to, a next stage, have places of its siblings, unless it is sated.
-func (*Stage) borrowAhead(to *Stage, n int) bool { return !to.sated() && to.borrow(n) > 0 }
+func (*Stage) borrowAhead(to *Stage, n int) bool { return !to.sated() && to.borrow(forWorkInside, n) > 0 }
 
 // sated says that a part need not have more places although somebody wants one: it
 // has work, is at it, and the work is quick, so that its own places come back
@@ -126,7 +142,7 @@ func (s *Stage) oweEscapeLocked() {
 // overdrawLocked takes a place for a retry, even if none is free on any shard. It is the whole
 // that owes it then: nothing more may start in this part, while its siblings go on letting work in.
 func (s *Stage) overdrawLocked() {
-	if s.free.Add(-1) < 0 && s.whole != nil && s.borrow(1) == 0 {
+	if s.free.Add(-1) < 0 && s.whole != nil && s.borrow(forWorkInside, 1) == 0 {
 		s.lent.Add(1)
 		s.free.Add(1)
 		s.whole.owed.Add(1)
@@ -145,7 +161,7 @@ func (s *Stage) passDebtOnLocked() {
 		s.free.Add(-1)
 	}
 	debt := max(0, -s.capacityNow())
-	rest := int64(debt - s.borrow(debt))
+	rest := int64(debt - s.borrow(forWorkInside, debt))
 	s.lent.Add(rest)
 	s.free.Add(rest)
 	s.whole.owed.Add(rest)
@@ -173,7 +189,7 @@ func (s *Stage) shareRoomLocked() {
 	case hungry:
 		free := s.free.Load() // below 0 that has to be made up for as well: nobody tells of the same room twice
 		short := max(1, m.arrivals.Len()) - int(max(0, free-m.shut)+min(0, free))
-		borrowed := short > 0 && s.borrow(short) > 0
+		borrowed := short > 0 && s.borrow(s.purposeLocked(), short) > 0
 		s.feedArrivalsLocked() // also into the escape place, which copies do not ask for
 		s.serveWaitingLocked()
 		s.contributeLocked()
@@ -243,6 +259,14 @@ func (s *Stage) othersWantRoomLocked() bool {
 	return m.room != nil || m.arrivals.Len() > 0 || s.upstream.wanting.Load() > 0 || s.overdrawnLocked()
 }
 
+// purposeLocked is what those who wait here need places for, the first of them at least.
+func (s *Stage) purposeLocked() purpose {
+	if s.mu.arrivals.Len() > 0 || s.upstream.wanting.Load() > 0 || s.overdrawnLocked() {
+		return forWorkInside
+	}
+	return forPublishes
+}
+
 // offerLocked tells the siblings for which somebody waits of what is free here. Not those that
 // need more credits than there are: each in turn would borrow the few, for every one that comes back.
 func (s *Stage) offerLocked() {
@@ -270,7 +294,7 @@ func (s *Stage) searchLocked(ctx context.Context, par *parent) bool {
 		s.askSiblingsLocked()
 	case s.free.Load() > s.mu.shut:
 	case s.mu.cfg.Full == Block && s.sated():
-		if !s.mayStandFor(ctx) || s.borrow(s.mu.waiters.n+lendLot) == 0 {
+		if !s.mayStandFor(ctx) || s.borrow(forPublishes, s.mu.waiters.n+lendLot) == 0 {
 			s.mu.unasked = true
 			break
 		}
@@ -304,7 +328,7 @@ func (s *Stage) askSiblingsLocked() {
 	}
 	if s.free.Load() <= s.mu.shut {
 		s.helpLocked()                                   // a topic's claim and its parked copies may both have come to hold places meanwhile
-		s.borrow(max(0, int(s.mu.shut-s.free.Load()+1))) // also for what the part has beyond its places
+		s.borrow(forPublishes, max(0, int(s.mu.shut-s.free.Load()+1))) // also for what the part has beyond its places
 	}
 }
 

@@ -14,24 +14,24 @@ const surveyLooks = 8
 
 // survey looks at all parts once. places is what is free here and what the siblings may lend; changes differs
 // after any change of any part's free places.
-func (s *Stage) survey() (places, changes int64) {
+func (s *Stage) survey(p purpose) (places, changes int64) {
 	for _, o := range s.whole.parts() {
 		word := o.free.settled()
 		changes += word
 		if free := placesIn(word); o == s {
 			places += free
 		} else if free > 0 {
-			places += max(0, free-o.beyond.Load())
+			places += max(0, free-o.withheld(p))
 		}
 	}
 	return places, changes
 }
 
 // couldHave says whether a part would have n free places with what its siblings can lend. It needs no lock.
-func (s *Stage) couldHave(n int) bool {
+func (s *Stage) couldHave(p purpose, n int) bool {
 	var before int64
 	for look := range surveyLooks {
-		places, changes := s.survey()
+		places, changes := s.survey(p)
 		if places >= int64(n) {
 			return true
 		}
@@ -65,15 +65,15 @@ func (s *Stage) fullAtAGlance(own *Stage) bool {
 
 // fetch lets the stage have more free places, if it has fewer than n and its siblings can lend
 // the rest. It reports whether it has had n, or has got some.
-func (s *Stage) fetch(n int) bool {
+func (s *Stage) fetch(p purpose, n int) bool {
 	for range surveyLooks {
 		short := n - int(s.free.Load())
 		switch {
 		case short <= 0:
 			return true
-		case s.whole == nil || !s.couldHave(n):
+		case s.whole == nil || !s.couldHave(p, n):
 			return false
-		case s.borrow(short) > 0:
+		case s.borrow(p, short) > 0:
 			return true
 		}
 	}

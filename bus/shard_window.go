@@ -12,7 +12,7 @@ func (s *Stage) fetchShut() {
 		need := int(p.beyond.Load()) - p.capacityNow()
 		p.mu.Unlock()
 		if need > 0 {
-			p.borrow(need)
+			p.borrow(forWorkInside, need)
 		}
 	}
 }
@@ -38,6 +38,20 @@ func (s *Stage) repayWithLocked(n int) int {
 		}
 	}
 	return n
+}
+
+// restoreReservesLocked sends free places back that hops have borrowed from the HopReserve of siblings: here
+// they would be credits for publishes.
+func (s *Stage) restoreReservesLocked() {
+	if s.mu.cfg.Credit.HopReserve <= 0 || s.purposeLocked() == forWorkInside {
+		return
+	}
+	for _, o := range s.whole.parts() {
+		lacks := int(o.withheld(forPublishes)-o.lent.Load()) - o.info.Load().Capacity
+		if lacks > 0 && o != s && !s.whole.retuning.Load() {
+			s.sendLocked(o, s.takeLeaving(s.mu.shut, 1, lacks))
+		}
+	}
 }
 
 // repayAll is repayLocked for each part that has borrowed; s may have no parts.

@@ -129,26 +129,59 @@ func TestAHopReserveEndsTogetherWithALowerCapacity(t *testing.T) {
 	}
 }
 
-func TestAFloodLeavesHopsTheReserveOfOneShardAtLeast(t *testing.T) {
-	const window, reserve = 64, 48
-	for _, shards := range []int{0, 4} {
+// flooded is a stage with a HopReserve whose handlers stand, and a stage before it.
+type flooded struct {
+	front, back *bus.Stage
+	end         chan struct{} // lets one call end
+}
+
+const floodedWindow, floodedReserve = 64, 48
+
+func newFlooded(t *testing.T, b *bus.Bus) *flooded {
+	f := &flooded{end: make(chan struct{})}
+	c := bus.StageConfig{Full: bus.Credit, Capacity: floodedWindow, Concurrency: 4 * floodedWindow, Blocking: true}
+	c.Credit = bus.CreditConfig{Window: floodedWindow, HopReserve: floodedReserve}
+	f.back = bustest.Stage(t, b, "back", c, func(context.Context, *bus.Envelope) error {
+		<-f.end
+		return nil
+	})
+	f.front = bustest.Stage(t, b, "front", bus.StageConfig{}, ack)
+	return f
+}
+
+// inside is how many envelopes have a credit.
+func (f *flooded) inside() int {
+	time.Sleep(time.Second) // those who wait are woken in lots
+	var st bus.StageStats
+	f.back.ReadStats(&st)
+	return st.Depth + st.InFlight
+}
+
+func TestAFloodLeavesHopsTheirReserve(t *testing.T) {
+	for _, shards := range []int{0, 2, 4} {
 		for _, keys := range []int{1, 100} {
 			onShards(t, fmt.Sprint(shards, " shards, ", keys, " keys"), shards, func(t *testing.T, b *bus.Bus) {
-				gate := bustest.NewGate()
-				defer gate.Open()
-				c := bus.StageConfig{Full: bus.Credit, Capacity: window, Blocking: true, Credit: bus.CreditConfig{Window: window, HopReserve: reserve}}
-				s := bustest.Stage(t, b, "s", c, gate.Handler(nil))
+				f := newFlooded(t, b)
 				var waiting sync.WaitGroup
-				for i := range 100 {
-					waiting.Go(func() { assert.NoError(t, s.Publish(t.Context(), &bus.Envelope{Key: strconv.Itoa(i % keys)})) })
+				defer bustest.Drain(t, b)
+				defer waiting.Wait()
+				defer close(f.end)
+				for i := range 200 {
+					waiting.Go(func() { assert.NoError(t, f.back.Publish(t.Context(), &bus.Envelope{Key: strconv.Itoa(i % keys)})) })
 				}
-				synctest.Wait()
-				var st bus.StageStats
-				s.ReadStats(&st)
-				assert.LessOrEqual(t, st.Depth+st.InFlight, window-reserve/max(1, shards))
-				gate.Open()
-				waiting.Wait()
-				bustest.Drain(t, b)
+				require.Equal(t, floodedWindow-floodedReserve, f.inside())
+				require.ErrorIs(t, f.back.TryPublish(&bus.Envelope{Key: "other"}), bus.ErrNoCredit)
+
+				for range floodedReserve { // all to one shard
+					require.NoError(t, f.front.TryPublish(&bus.Envelope{Key: "hop", Slip: bus.Via("back")}))
+				}
+				require.Equal(t, floodedWindow, f.inside())
+
+				for range 2 * floodedWindow { // what the hops had is not for publishes
+					f.end <- struct{}{}
+					time.Sleep(time.Second)
+				}
+				require.Equal(t, floodedWindow-floodedReserve, f.inside())
 			})
 		}
 	}

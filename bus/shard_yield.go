@@ -105,6 +105,7 @@ func (s *Stage) yieldLocked() {
 		return
 	}
 	if s.mu.desk != nil {
+		s.restoreReservesLocked()
 		s.whole.gathering.cameBack()
 		s.contributeLocked()
 		s.arbitrateLocked()
@@ -155,11 +156,11 @@ func (s *Stage) receiveLocked(n int) {
 	s.mu.given = false
 }
 
-// kept is how many of its free places a part does not lend: those outside its window and,
-// while it starves, those for hops, which it has to have before a publish gets one.
-func (s *Stage) kept() int64 {
-	if most := s.most.Load(); most > 0 && s.starves.Load() {
-		return max(s.beyond.Load(), int64(s.info.Load().Capacity)-int64(most))
+// kept is how many of its free places a part does not lend: those that it withholds and,
+// while it starves, those that a ring leaves to hops, which it has to have before a publish gets one.
+func (s *Stage) kept(p purpose) int64 {
+	if most := s.most.Load(); most > 0 && s.starves.Load() && s.hopReserve.Load() == 0 {
+		return max(s.withheld(p), int64(s.info.Load().Capacity)-int64(most))
 	}
-	return s.beyond.Load()
+	return s.withheld(p)
 }

@@ -89,6 +89,7 @@ type Stage struct {
 	place       atomic.Pointer[placement]     // of a whole: its parts, and who has which work
 	moving      atomic.Pointer[chan struct{}] // of a whole: closed at the end of the move under way; nil is none
 	gate        atomic.Int32                  // of a whole: reasons for which nothing of it starts
+	hopReserve  atomic.Int32                  // what it leaves to hops by a HopReserve that is set
 	locals      []localState                  // guarded by Bus.tuning
 	ordered     bool                          // immutable: Order is not Unordered
 	marks       atomic.Pointer[keyed]         // marks who belongs to which slot; nil is no need

@@ -132,7 +132,7 @@ func (s *Stage) handBackSetLocked(set permitSet, grants []grant) []grant {
 // serveWaitingLocked serves those who wait for room: places may come back by
 // ways that serve nobody.
 func (s *Stage) serveWaitingLocked() {
-	if s.mu.waiters.n > 0 && (s.free.Load() > s.mu.shut || (!s.sated() && s.borrow(s.mu.waiters.n) > 0)) {
+	if s.mu.waiters.n > 0 && (s.free.Load() > s.mu.shut || (!s.sated() && s.borrow(forPublishes, s.mu.waiters.n) > 0)) {
 		switch {
 		case s.worthWakingLocked():
 			s.feedWaitersLocked()

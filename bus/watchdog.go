@@ -85,7 +85,7 @@ func (s *Stage) serveLateLocked(slow bool) {
 	if slow {
 		s.helpLocked()
 		if n := s.mu.waiters.n; n > 0 && s.free.Load() <= s.mu.shut {
-			s.borrow(n) // after the feeding it would be left for a sibling to borrow back
+			s.borrow(forPublishes, n) // after the feeding it would be left for a sibling to borrow back
 		}
 	} else if s.starving() {
 		s.revokeLanesLocked()
