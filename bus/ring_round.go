@@ -78,7 +78,12 @@ func (r *roundabout) has(s *Stage) bool {
 
 // ringLevelLocked is up to which length hops from the ring fill the queue.
 func (s *Stage) ringLevelLocked() int {
-	return max(s.mu.round.level, max(0, s.capacityNow()-int(s.slack.Load()))+s.ownWorkersLocked())
+	places := max(0, s.capacityNow()-int(s.slack.Load()))
+	if s.whole != nil && s.windowBindsLocked() {
+		// Those that it has lent may be held by the very hops that wait here, and a long call may have the one on top.
+		places = max(places, min(max(1, s.mu.desk.window), s.shareOfLocked(s.workersLocked())-1))
+	}
+	return max(s.mu.round.level, places+s.ownWorkersLocked())
 }
 
 // ownWorkersLocked is workersLocked, or a part's share of them, or all that may come to it as thieves; 1 where

@@ -186,3 +186,47 @@ func TestARingMovesOnBehindAKeyInALongCall(t *testing.T) {
 		})
 	}
 }
+
+// The other shard has borrowed all places, for publishes whose hops then wait beside the long call.
+func TestACreditRingMovesOnBesideALongCallInAPartThatHasLentItsPlaces(t *testing.T) {
+	var keys [2][]string // by shard
+	for i := 0; len(keys[0]) < 2 || len(keys[1]) < 8; i++ {
+		at := shard.NewLayout(2).Of(shard.Hash(fmt.Sprint(i)))
+		keys[at] = append(keys[at], fmt.Sprint(i))
+	}
+	long, beside, other := keys[0][0], keys[0][1], keys[1]
+	for i := range 16 {
+		shards, reserve, window := i&2, -(i & 1), 2+i/4
+		t.Run(fmt.Sprint(shards, " shards, reserve ", reserve, ", window ", window), func(t *testing.T) {
+			bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+				over := make(chan struct{})
+				defer close(over)
+				c := bus.StageConfig{Full: bus.Credit, Capacity: 8, Concurrency: 16, Blocking: true, HopTimeout: 24 * time.Hour}
+				c.Credit = bus.CreditConfig{Window: 8, HopReserve: reserve}
+				s := bustest.Stage(t, b, "s", c, func(_ context.Context, e *bus.Envelope) error {
+					if e.Key == long {
+						<-over
+						return nil
+					}
+					time.Sleep(time.Millisecond)
+					e.Rekey(beside)
+					if left := e.Payload.(int); left > 0 {
+						e.Payload = left - 1
+						e.Push("s")
+					}
+					return nil
+				})
+				bustest.Start(t, b)
+				require.NoError(t, s.TryPublish(&bus.Envelope{Key: long}))
+				const n = 40
+				for i := range n {
+					go func() { _ = s.Publish(t.Context(), &bus.Envelope{Key: other[i%8], Payload: 3}) }()
+				}
+				time.Sleep(time.Microsecond)
+				resizeWithWindow(s, window)
+				time.Sleep(time.Hour)
+				require.EqualValues(t, n, bustest.RequireBalanced(t, b).Completed)
+			})
+		})
+	}
+}
