@@ -30,7 +30,7 @@ func TestAPlaceOnItsWayToAnotherPartIsNotTakenForUsed(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			b, err := New(Config{Shards: 2})
 			require.NoError(t, err)
-			defer b.Close()
+			defer func() { require.NoError(t, b.Close()) }()
 			s, err := b.Stage("s", StageConfig{Capacity: 2, Full: full})
 			require.NoError(t, err)
 			require.NoError(t, s.Handle(func(context.Context, *Envelope) error { return nil }))
