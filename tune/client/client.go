@@ -18,6 +18,7 @@ import (
 	"net/url"
 	"path"
 	"strings"
+	"sync"
 	"time"
 )
 
@@ -40,9 +41,9 @@ type Config struct {
 	// unix:/path/of/socket:/prefix. The path of a socket may be relative.
 	Server string
 	// TokenFile holds the bearer token. It is read for each request, so that the
-	// token can be replaced while the client is in use. "" sends none.
+	// token can be replaced while the client is in use; a pipe only once. "" sends none.
 	TokenFile string
-	// TLS is for https; nil trusts the roots of the system.
+	// TLS is for https; nil trusts the roots of the system. New copies it.
 	TLS *tls.Config
 	// Timeout bounds each attempt of a request; default 10 s.
 	Timeout time.Duration
@@ -67,6 +68,9 @@ type Client struct {
 	cfg  Config
 	base *url.URL
 	http *http.Client
+
+	tokens sync.Mutex // held while the token is read
+	piped  string     // the token, if its file cannot be read again
 }
 
 // New returns a client. It sends nothing. All faults of cfg come at once and
@@ -86,7 +90,7 @@ func New(cfg Config) (*Client, error) {
 	cfg.Timeout = cmp.Or(cfg.Timeout, defaultTimeout)
 	cfg.Attempts = cmp.Or(cfg.Attempts, defaultAttempts)
 	transport := &http.Transport{
-		Proxy: http.ProxyFromEnvironment, TLSClientConfig: cfg.TLS, ForceAttemptHTTP2: true,
+		Proxy: http.ProxyFromEnvironment, TLSClientConfig: cfg.TLS.Clone(), ForceAttemptHTTP2: true,
 		IdleConnTimeout: idleConn, TLSHandshakeTimeout: cfg.Timeout,
 		// With HTTP/2 a request that is given up leaves its connection in use, also one to a machine that is gone.
 		HTTP2: &http.HTTP2Config{SendPingTimeout: streamSilence / 2, PingTimeout: max(streamSilence/2, cfg.Timeout)},

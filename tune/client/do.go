@@ -177,6 +177,11 @@ func (c *Client) token() (string, error) {
 	if c.cfg.TokenFile == "" {
 		return "", nil
 	}
+	c.tokens.Lock()
+	defer c.tokens.Unlock()
+	if c.piped != "" {
+		return c.piped, nil
+	}
 	f, err := os.Open(c.cfg.TokenFile)
 	if err != nil {
 		return "", fmt.Errorf("%w: Config.TokenFile: %w", ErrInvalid, err)
@@ -189,6 +194,9 @@ func (c *Client) token() (string, error) {
 	token := strings.TrimSpace(string(raw))
 	if token == "" || strings.ContainsFunc(token, func(r rune) bool { return r <= ' ' || r > '~' }) {
 		return "", fmt.Errorf("%w: Config.TokenFile: %s must hold one token and nothing else", ErrInvalid, c.cfg.TokenFile)
+	}
+	if info, err := f.Stat(); err == nil && !info.Mode().IsRegular() {
+		c.piped = token
 	}
 	return token, nil
 }

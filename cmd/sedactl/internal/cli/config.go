@@ -280,7 +280,11 @@ func (c *configuration) socket(server string) string {
 	if !ok || file == "" || file[0] == '/' || file[0] == '@' || filepath.IsAbs(file) || strings.Trim(rest, "0123456789") == "" {
 		return server
 	}
-	return "unix:" + filepath.Join(filepath.Dir(c.file), file) + rest[len(file):]
+	dir := filepath.Dir(c.file)
+	if dir == "." { // Join would make ./7030 a port
+		return server
+	}
+	return "unix:" + filepath.Join(dir, file) + rest[len(file):]
 }
 
 // userConfig is where the configuration is if nobody says so, or "".
