@@ -33,6 +33,7 @@ type pullState struct {
 	// Of a whole, whose parts share MaxOutstanding; used without its lock.
 	held  atomic.Int32  // deliveries that are out
 	again atomic.Uint32 // how often there was one more to be had after there was none
+	made  atomic.Uint32 // deliveries so far
 }
 
 func newPullState() *pullState {
@@ -167,7 +168,7 @@ func (s *Stage) TryReceive() (*Lease, error) {
 	var n int
 	var err error
 	if s.parts() != nil {
-		n, err = s.tryReceiveFromParts(context.Background(), one[:])
+		n, err = s.receiveAtOnceFromParts(one[:])
 	} else {
 		n, err = s.tryReceive(context.Background(), one[:])
 	}
@@ -287,6 +288,14 @@ func (p *pullState) timesAgain() uint32 {
 		return 0
 	}
 	return p.again.Load()
+}
+
+// deliveries is made, likewise.
+func (p *pullState) deliveries() uint32 {
+	if p == nil {
+		return 0
+	}
+	return p.made.Load()
 }
 
 // mayHoldLocked counts one delivery more if there may be one. It matters in sharded mode,
@@ -415,7 +424,9 @@ func (s *Stage) leaseLocked(ctx context.Context, now int64, expired *[]leftover)
 		}
 		return &Lease{}
 	}
-	m.count.delivered++
+	if m.count.delivered++; s.whole != nil {
+		s.whole.mu.pull.made.Add(1)
+	}
 	m.pull.out[l.given.id] = l
 	m.maxInFlight = max(m.maxInFlight, len(m.pull.out))
 	s.countConsumersLocked()

@@ -3,13 +3,16 @@ package bus_test
 import (
 	"context"
 	"fmt"
+	"runtime"
 	"slices"
+	"strconv"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/sedabus/seda/bus"
@@ -110,4 +113,33 @@ func TestPullShardsTakeTurnsAtMaxOutstanding(t *testing.T) {
 			finish(t, b)
 		})
 	}
+}
+
+// Each consumer publishes one before it takes one, so there is one whenever it looks.
+func TestTryReceiveFindsSomethingInShardsThatAreNeverEmpty(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(4))
+	each := 50_000
+	if underRace {
+		each = 2_000
+	}
+	b := newBus(t, bus.Config{Shards: 4})
+	s := addStage(t, b, "s", bus.StageConfig{Pull: true}, nil)
+	require.NoError(t, b.Start())
+	var missed atomic.Int64
+	var all sync.WaitGroup
+	for c := range 2 {
+		all.Go(func() {
+			for i := range each {
+				assert.NoError(t, s.TryPublish(&bus.Envelope{Key: strconv.Itoa(c + i%64)}))
+				l, err := s.TryReceive()
+				if err != nil {
+					missed.Add(1)
+					l = must(s.Receive(t.Context()))
+				}
+				assert.NoError(t, l.Ack())
+			}
+		})
+	}
+	all.Wait()
+	require.Zero(t, missed.Load())
 }

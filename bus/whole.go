@@ -258,6 +258,21 @@ func (s *Stage) tryReceiveFromParts(ctx context.Context, dst []*Lease) (n int, e
 	return 0, err
 }
 
+// receiveLooks bounds the looks of who does not wait. Where so many are in vain, others are quicker.
+const receiveLooks = 64
+
+// receiveAtOnceFromParts is tryReceiveFromParts for who is not told when there is something. One look can find nothing in a stage that
+// is never empty: an envelope comes to a part that was looked at while another consumer takes the one of a later part.
+func (s *Stage) receiveAtOnceFromParts(dst []*Lease) (n int, err error) {
+	for range receiveLooks {
+		before := s.mu.pull.deliveries()
+		if n, err = s.tryReceiveFromParts(context.Background(), dst); n > 0 || err != nil || s.mu.pull.deliveries() == before {
+			break
+		}
+	}
+	return n, err
+}
+
 // awaitPull waits until some part may have something to receive. Not if MaxOutstanding
 // has allowed more since again was read: nobody knew then that somebody waits.
 func (s *Stage) awaitPull(ctx context.Context, again uint32) error {
