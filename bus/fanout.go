@@ -293,20 +293,18 @@ func (s *Stage) arriveCopies(g *group, sub int, c *chunk) *chunk {
 		}
 		s.free.Add(int64(got))
 	}
-	return s.enterCopies(g, sub, c)
+	return s.enterCopies(g, sub, c, 1)
 }
 
 // enterCopies enters the copies one by one, as far as there is room, and does
-// with the others what the lag policy says. It unlocks s.mu.
-func (s *Stage) enterCopies(g *group, sub int, c *chunk) *chunk {
+// with the others what the lag policy says. round counts the tries, from 1. It unlocks s.mu.
+func (s *Stage) enterCopies(g *group, sub int, c *chunk, round int) *chunk {
 	m := &s.mu
 	// Once the copies are in and the lock is gone they may end, and with the last one the
 	// group.
 	from, subscription := g.stage, g.subs[sub]
 	lag := subscription.lag
-	if s.roomForCopies() < c.N+m.arrivals.Len() {
-		s.searchForCopiesLocked(lag)
-	}
+	before := s.searchForCopiesLocked(lag, c.N)
 	if m.closed {
 		s.mu.Unlock()
 		s.abandonCopies(from, c)
@@ -332,6 +330,10 @@ func (s *Stage) enterCopies(g *group, sub int, c *chunk) *chunk {
 	}
 	lost := c.Items[i:c.N]
 	if len(lost) > 0 {
+		if round < insistRounds && s.takenAheadSince(before) {
+			s.keepRestLocked(from, c, i)
+			return s.enterCopies(g, sub, c, round+1)
+		}
 		s.countLagLocked(len(lost))
 	}
 	if n := c.N - parked; n > 0 {
@@ -350,10 +352,25 @@ func (s *Stage) enterCopies(g *group, sub int, c *chunk) *chunk {
 	return c
 }
 
+// keepRestLocked counts the first n copies of c as entered, and leaves the others in it. It releases s.mu meanwhile.
+func (s *Stage) keepRestLocked(from *Stage, c *chunk, n int) {
+	if n == 0 {
+		return
+	}
+	s.cameLocked(from, EdgeCopy, n)
+	c.N = len(slices.Delete(c.Items[:c.N], 0, n))
+	s.unlockAndStart()
+	s.mu.Lock()
+}
+
 // placeForCopyLocked takes a place for one copy. One that does not wait insists, see insistLocked.
 func (s *Stage) placeForCopyLocked(lag Lag) bool {
 	for round := 0; s.mu.arrivals.Len() > 0 || s.takeForCopies(1) == 0; round++ {
-		if lag == LagWait || round == insistRounds || !s.makeRoomLocked(forWorkInside, 1+int(s.beyond.Load())) {
+		if lag == LagWait || round == insistRounds {
+			return false
+		}
+		s.helpLocked() // a claim may have got on, or been made, while the siblings were asked
+		if !s.makeRoomLocked(forWorkInside, 1+int(s.beyond.Load())) {
 			return false
 		}
 	}
@@ -364,14 +381,20 @@ func (s *Stage) placeForCopyLocked(lag Lag) bool {
 func (s *Stage) roomForCopies() int { return int(s.free.Load() - s.beyond.Load()) }
 
 // searchForCopiesLocked lets everybody give back what he holds and does not use, before
-// a copy is taken for one that finds no room. It may release s.mu meanwhile.
-func (s *Stage) searchForCopiesLocked(lag Lag) {
+// one of n copies is taken for one that finds no room. It may release s.mu meanwhile. If it asks
+// the siblings, it returns their changes until then.
+func (s *Stage) searchForCopiesLocked(lag Lag, n int) (before int64) {
+	if s.roomForCopies() >= n+s.mu.arrivals.Len() {
+		return 0
+	}
 	s.helpLocked()
 	if s.whole != nil && lag != LagWait { // else siblings tell of room
+		before = s.siblingsChanges()
 		s.mu.Unlock()
 		s.callBack()
 		s.mu.Lock()
 	}
+	return before
 }
 
 // arriveCopiesSlow is for a subscriber that may refuse copies.
@@ -389,7 +412,7 @@ func (s *Stage) arriveCopiesSlow(g *group, sub int, c *chunk) *chunk {
 		}
 		one.Items[0], one.N = *e, 1
 		s.mu.Lock()
-		one = s.enterCopies(g, sub, one)
+		one = s.enterCopies(g, sub, one, 1)
 		one.Reset()
 	}
 	s.bus.chunks.Put(one)

@@ -3,6 +3,9 @@ package bus_test
 import (
 	"context"
 	"fmt"
+	"runtime"
+	"strconv"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -179,4 +182,31 @@ func TestCopiesFindConsumersAfterAReshard(t *testing.T) {
 		}
 		require.EqualValues(t, 2*keys, finish(t, b).Stats.Completed)
 	})
+}
+
+// Each client has one envelope at a time, so a subscriber with as many places has one for each copy.
+func TestASubscriberWithAPlaceForEachClientDoesNotLag(t *testing.T) {
+	const clients = 4
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(4))
+	each := 10_000
+	if underRace {
+		each = 500
+	}
+	b := bustest.New(t, bus.Config{Shards: 32})
+	s := bustest.Stage(t, b, "s", bus.StageConfig{Delivery: bus.PubSub}, nil)
+	for _, name := range []string{"x", "y", "z"} {
+		must(s.Subscribe(name, bus.StageConfig{Capacity: clients, Concurrency: 1}, bus.LagDrop, ack))
+	}
+	bustest.Start(t, b)
+	var all sync.WaitGroup
+	for c := range clients {
+		all.Go(func() {
+			for range each {
+				_, _ = s.Call(t.Context(), &bus.Envelope{Key: strconv.Itoa(c)})
+			}
+		})
+	}
+	all.Wait()
+	bustest.Drain(t, b)
+	require.EqualValues(t, clients*each, bustest.RequireBalanced(t, b).Completed)
 }
