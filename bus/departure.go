@@ -88,11 +88,13 @@ func (d *departure) unload(to *Stage, resv *reservations, t *tally) {
 func (d *departure) enter(to *Stage, resv *reservations, t *tally) {
 	s, n := d.from, d.out.N
 	held := resv.use(to, n)
-	if s.home != nil && n-held > 1 { // several that have another key than was known before
+	switch {
+	case s.home == nil || held == n:
+	case to.info.Load().Full == DropOldest:
+		held += resv.bring(to, n-held) // else they, or others, would evict beside their own places
+		held += to.seekForHops(n - held)
+	case n-held > 1: // several that have another key than was known before
 		held += to.takeForHops(n-held, n-held)
-	}
-	if s.home != nil && held < n && to.info.Load().Full == DropOldest {
-		held += resv.bring(to, n-held) // else they would evict beside their own places
 	}
 	all := to.takesAll(d.out.Items[:n])
 	parked, ok := 0, false
@@ -133,7 +135,13 @@ func (d *departure) enterEach(to *Stage, reserved int, ask bool, t *tally) (park
 			}
 		}
 		if other := to.lockFor(c, i); other != to { // its stage has moved meanwhile
-			if n := other.arriveLocked(d.from, nil, c, i, i+1, 0, 0, t); n > 0 {
+			brought := 0
+			if other.mu.cfg.Full == DropOldest {
+				own := reservations{{to, reserved}}
+				brought = own.bring(other, 1)
+				reserved -= brought
+			}
+			if n := other.arriveLocked(d.from, nil, c, i, i+1, brought, 0, t); n > 0 {
 				d.from.addParked(other, n)
 			}
 			continue

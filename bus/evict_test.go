@@ -174,6 +174,37 @@ func TestAHopEvictsNothingWhileAClaimHasPlacesToSpare(t *testing.T) {
 	}
 }
 
+// Likewise where the claim is of another shard, and that of the hops has something to evict.
+func TestAHopEvictsNothingWhileAClaimOfAnotherShardHasPlacesToSpare(t *testing.T) {
+	const capacity, started = 16, 6
+	onShards(t, "two", 2, func(t *testing.T, b *bus.Bus) {
+		gate := bustest.NewGate()
+		from := bustest.Stage(t, b, "from", bus.StageConfig{}, ack)
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Capacity: capacity, Batch: 8, Full: bus.DropOldest, Blocking: true}, func(ctx context.Context, e *bus.Envelope) error {
+			if time.Sleep(quickCall); e.Payload == started-1 || e.Payload == "hop" {
+				return gate.Wait(ctx)
+			}
+			return nil
+		})
+		here, there := keyOnShard(0, 2), keyOnShard(1, 2)
+		for range 100 {
+			must(s.Call(t.Context(), &bus.Envelope{Key: here}))
+		}
+		s.Suspend(bus.Hold{})
+		for i := range capacity / 2 {
+			require.NoError(t, s.TryPublish(&bus.Envelope{Key: here, Payload: i}))
+		}
+		s.Resume("")
+		time.Sleep(time.Microsecond)
+		for range capacity/2 + started {
+			require.NoError(t, from.Publish(t.Context(), &bus.Envelope{Key: there, Payload: "hop", Slip: bus.Via("s")}))
+			synctest.Wait()
+		}
+		gate.Open()
+		require.Zero(t, bustest.Drain(t, b).Stats.Dropped[reason.Evicted])
+	})
+}
+
 // All hops come to one shard, whose handler is fast, but not as fast as the stage before.
 func TestHopsEvictNothingWhileOtherShardsHaveRoom(t *testing.T) {
 	const capacity = 1024

@@ -100,6 +100,36 @@ func (s *Stage) seekLocked(ctx context.Context, e *Envelope, par *parent) (took,
 	}
 }
 
+// seekForHops takes up to n places of any part for hops that would else evict, and returns how many. Those
+// that claims hold for what has been started are free, too. No lock is held.
+func (s *Stage) seekForHops(n int) int {
+	if s.slack.Load() > 0 { // they wait at the shedder's bound before the stage is full
+		return s.takeForHops(1, n)
+	}
+	got := s.fetchForHops(n)
+	for round := 1; got < n; round++ {
+		before := s.siblingsChanges()
+		if !s.tight.Load() {
+			s.giveBack()
+		}
+		s.callBack()
+		if got += s.fetchForHops(n - got); round == insistRounds || !s.takenAheadSince(before) {
+			break
+		}
+	}
+	return got
+}
+
+// fetchForHops is that for places that are free already.
+func (s *Stage) fetchForHops(n int) int {
+	got := s.takeForHops(1, n)
+	for look := 0; got < n && look < surveyLooks && s.couldHave(forWorkInside, 1); look++ {
+		s.borrow(forWorkInside, max(lendLot, n-got))
+		got += s.takeForHops(1, n-got)
+	}
+	return got
+}
+
 // siblingsChanges differs after any change of the free places of another part.
 func (s *Stage) siblingsChanges() (changes int64) {
 	if s.whole == nil {
