@@ -328,7 +328,7 @@ func (d *desk) grantLocked(a *account, least, n int) int {
 	d.tellLocked()
 	free := s.free.Load() - s.mu.shut
 	if free < int64(least) && s.whole != nil {
-		s.borrow(forPublishes, max(least, lendLot) - int(free))
+		s.borrow(forPublishes, max(least, lendLot)-int(free))
 		free = s.free.Load() - s.mu.shut
 	}
 	if free < int64(least) || !s.grantsLocked() {

@@ -53,7 +53,7 @@ func (s *Stage) displaceLocked(ctx context.Context, e *Envelope, use func()) err
 // claim no longer needs or another part has free, else that of a victim, which it appends.
 func (s *Stage) displaceForHopLocked(victims *[]leftover) bool {
 	if s.helpLocked(); s.free.Load() <= 0 {
-		s.borrow(forWorkInside, lendLot - int(s.free.Load())) // also if the part is sated: the hop does not wait for its own to come back
+		s.borrow(forWorkInside, lendLot-int(s.free.Load())) // also if the part is sated: the hop does not wait for its own to come back
 	}
 	if s.takeForHops(1, 1) == 1 {
 		return true

@@ -89,7 +89,9 @@ func (s *Stage) growTo(n int) {
 }
 
 // borrowAhead lets to, a next stage, have places of its siblings, unless it is sated.
-func (*Stage) borrowAhead(to *Stage, n int) bool { return !to.sated() && to.borrow(forWorkInside, n) > 0 }
+func (*Stage) borrowAhead(to *Stage, n int) bool {
+	return !to.sated() && to.borrow(forWorkInside, n) > 0
+}
 
 // sated says that a part need not have more places although somebody wants one: it
 // has work, is at it, and the work is quick, so that its own places come back
@@ -327,7 +329,7 @@ func (s *Stage) askSiblingsLocked() {
 		s.awaitMove()
 	}
 	if s.free.Load() <= s.mu.shut {
-		s.helpLocked()                                   // a topic's claim and its parked copies may both have come to hold places meanwhile
+		s.helpLocked()                                                 // a topic's claim and its parked copies may both have come to hold places meanwhile
 		s.borrow(forPublishes, max(0, int(s.mu.shut-s.free.Load()+1))) // also for what the part has beyond its places
 	}
 }
