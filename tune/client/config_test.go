@@ -28,7 +28,7 @@ func TestATokenFromAPipeServesEveryRequest(t *testing.T) {
 	defer server.Close()
 	r, w, err := os.Pipe()
 	require.NoError(t, err)
-	defer r.Close()
+	defer func() { require.NoError(t, r.Close()) }()
 	_, err = w.WriteString(token)
 	require.NoError(t, err)
 	require.NoError(t, w.Close())
