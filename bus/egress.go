@@ -86,6 +86,9 @@ func (s *Stage) edgeLocked(to *Stage) *edge {
 	}
 	s.mu.edges = append(s.mu.edges, e)
 	to.upstream.add(e)
+	if s.whole == nil {
+		s.tellOfWayLocked(to)
+	}
 	s.bus.edgesMade.Add(1)
 	return e
 }
@@ -101,6 +104,7 @@ func (s *Stage) leadToLocked(next *Stage) *edge {
 	for _, at := range w.ringOf() {
 		s.markRingLocked(at)
 	}
+	s.tellOfWayLocked(next)
 	return e
 }
 
@@ -277,8 +281,13 @@ func (e *edge) openLocked() bool {
 	if e.parked+e.starting < e.from.capForLocked(e.to) || e.overtakenLocked() {
 		return true
 	}
-	// The calls that have been started may take hours, and no parked hop would tell of room.
-	return e.parked <= 0 && (e.to.hopRoom() > 0 || !e.wantRoom(1) || (e.from.borrowAhead(e.to, 1) && e.to.hopRoom() > 0))
+	// The calls that have been started may take hours, and no parked hop would tell of room, or show that a ring stands.
+	return e.parked <= 0 && (e.hasRoom() || e.to.mayLeadTo(e.from))
+}
+
+// hasRoom says whether the next stage has a place for one hop. If not, it tells when it has.
+func (e *edge) hasRoom() bool {
+	return e.to.hopRoom() > 0 || !e.wantRoom(1) || (e.from.borrowAhead(e.to, 1) && e.to.hopRoom() > 0)
 }
 
 // overtakenLocked says that one may start beyond the egress cap, because it has waited for more

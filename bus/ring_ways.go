@@ -6,16 +6,19 @@ import (
 	"sync/atomic"
 )
 
-// mostBefore is through how many stages mayCircle looks. Beyond that it says yes.
+// mostBefore is through how many stages mayLeadTo looks. Beyond that it says yes.
 const mostBefore = 64
 
 // mayCircle says whether hops and copies could lead from s back to it. Only then is it worth to look for a ring
 // that stands, which takes memory and the locks of all that s waits for; a line of stages in an overload would do
 // so for each envelope. A way is known here before anything waits on it, and for good. No lock is needed.
-func (s *Stage) mayCircle() bool {
+func (s *Stage) mayCircle() bool { return s.mayLeadTo(s) }
+
+// mayLeadTo says the same of a way from s to another stage.
+func (s *Stage) mayLeadTo(to *Stage) bool {
 	var room [mostBefore]*Stage
 	s = cmp.Or(s.whole, s)
-	before := append(room[:0], s)
+	before := append(room[:0], cmp.Or(to.whole, to))
 	for i := 0; i < len(before); i++ {
 		for from := range before[i].feeders {
 			switch {
@@ -30,6 +33,35 @@ func (s *Stage) mayCircle() bool {
 		}
 	}
 	return false
+}
+
+// tellOfWayLocked is for a new way from s to next. If that closes a ring, the stages before s with an EgressCap of
+// their own look again: they may start more for a ring than for a line, see openLocked.
+func (s *Stage) tellOfWayLocked(next *Stage) {
+	if !next.mayLeadTo(s) {
+		return
+	}
+	seen := map[*Stage]bool{}
+	for look := []*Stage{cmp.Or(s.whole, s)}; len(look) > 0; look = look[1:] {
+		for from := range look[0].feeders {
+			if !seen[from] {
+				seen[from], look = true, append(look, from)
+				s.noteCappedLocked(from)
+			}
+		}
+	}
+}
+
+func (s *Stage) noteCappedLocked(up *Stage) {
+	if up.info.Load().EgressCap == 0 {
+		return
+	}
+	if up.parts() == nil {
+		s.noteLocked(up, 0, false)
+	}
+	for _, p := range up.parts() {
+		s.noteLocked(p, 0, false)
+	}
 }
 
 // feeders yields the stages whose hops have had to wait for s, and those that it has ever subscribed to. Neither s nor they are parts.
