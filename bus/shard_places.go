@@ -200,9 +200,14 @@ func (s *Stage) shareRoomLocked() {
 		}
 		if !told && s.hoardsLocked() {
 			s.offerLocked()
+		} else if !told {
+			s.offerReserveLocked()
 		}
-	case !told && s.free.Load() > m.shut:
+	case told:
+	case s.free.Load() > m.shut:
 		s.offerLocked()
+	default:
+		s.offerReserveLocked()
 	}
 }
 
@@ -243,11 +248,15 @@ func (s *Stage) evenLocked() bool {
 // wantsRoomLocked says whether somebody waits for room here.
 func (s *Stage) wantsRoomLocked() bool { return s.mu.waiters.n > 0 || s.othersWantRoomLocked() }
 
-// noteNeedLocked says to the siblings how many places the one needs whose turn it is. The part
+// noteNeedLocked says to the siblings how many credits the one needs whose turn it is: 0 for work inside. The part
 // looks for them afterwards: so it finds what a sibling has not told of for the need before.
 func (s *Stage) noteNeedLocked() {
 	need := 1
-	if d := s.mu.desk; d != nil && s.acquires.Load() > 1 && !s.othersWantRoomLocked() {
+	switch d := s.mu.desk; {
+	case d == nil:
+	case s.purposeLocked() == forWorkInside:
+		need = 0
+	case s.acquires.Load() > 1 && !s.othersWantRoomLocked():
 		if next := d.ledger.Next(); next != nil {
 			need = next.Wanted()
 		}
@@ -280,6 +289,19 @@ func (s *Stage) offerLocked() {
 	}
 	for _, o := range all {
 		if o != s && ((o.starves.Load() && int64(o.needs.Load()) <= max(1, free)) || o.upstream.wanting.Load() > 0) {
+			s.mu.notes = append(s.mu.notes, note{up: o, to: s, lend: true})
+		}
+	}
+}
+
+// offerReserveLocked tells the siblings at which hops or copies wait of what is free of a HopReserve: their own
+// places may be in calls that take long.
+func (s *Stage) offerReserveLocked() {
+	if s.hopReserve.Load() == 0 || !s.mayLend(forWorkInside) {
+		return
+	}
+	for _, o := range s.whole.parts() {
+		if o != s && ((o.starves.Load() && o.needs.Load() == 0) || o.upstream.wanting.Load() > 0) {
 			s.mu.notes = append(s.mu.notes, note{up: o, to: s, lend: true})
 		}
 	}

@@ -3,6 +3,7 @@ package bus_test
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strconv"
 	"sync"
 	"testing"
@@ -184,5 +185,42 @@ func TestAFloodLeavesHopsTheirReserve(t *testing.T) {
 				require.Equal(t, floodedWindow-floodedReserve, f.inside())
 			})
 		}
+	}
+}
+
+// Places come back on one shard, where they are of the reserve. The hops wait at the other, beside a long call.
+func TestWaitingHopsGetTheReserveOfAnotherShard(t *testing.T) {
+	const window, reserve, short = 16, 12, 5
+	for _, publishers := range []int{0, 1} {
+		onShards(t, fmt.Sprint(publishers, " publishers"), 2, func(t *testing.T, b *bus.Bus) {
+			keys, ends := keysApart(2), [2]chan struct{}{make(chan struct{}), make(chan struct{})}
+			c := bus.StageConfig{Full: bus.Credit, Capacity: window, Concurrency: 8, Blocking: true, HopTimeout: time.Minute}
+			c.Credit = bus.CreditConfig{Window: window, HopReserve: reserve}
+			back := bustest.Stage(t, b, "back", c, func(_ context.Context, e *bus.Envelope) error {
+				<-ends[slices.Index(keys, e.Key)]
+				return nil
+			})
+			front := bustest.Stage(t, b, "front", bus.StageConfig{}, ack)
+			var waiting sync.WaitGroup
+			defer bustest.Drain(t, b)
+			defer waiting.Wait()
+			defer close(ends[0])
+			defer close(ends[1])
+			for _, key := range slices.Concat(slices.Repeat(keys[1:], short), slices.Repeat(keys[:1], window)) {
+				require.NoError(t, front.TryPublish(&bus.Envelope{Key: key, Slip: bus.Via("back")}))
+				synctest.Wait()
+			}
+			for range publishers {
+				waiting.Go(func() { assert.NoError(t, back.Publish(t.Context(), &bus.Envelope{Key: keys[1]})) })
+			}
+			time.Sleep(time.Second)
+			for range short {
+				ends[1] <- struct{}{}
+				time.Sleep(time.Second)
+			}
+			var st bus.StageStats
+			front.ReadStats(&st) // a reading of back would let its shards look
+			assert.EqualValues(t, short+window, st.Hopped)
+		})
 	}
 }
