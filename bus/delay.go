@@ -218,9 +218,6 @@ func (s *Stage) admitLaterLocked(e *Envelope, l *later, now int64) {
 // Delayed lists the envelopes of the stage that wait for their time, earliest
 // first.
 func (s *Stage) Delayed() []DelayedInfo {
-	if s.parts() != nil {
-		return s.delayedOfParts()
-	}
 	var out []DelayedInfo
 	s.bus.timers.eachOf(s, func(d *delayedEnvelope) {
 		out = append(out, DelayedInfo{ID: d.env.id, Key: d.env.Key, Due: s.bus.clock.Date(d.item.When), Retry: d.retry})

@@ -17,7 +17,8 @@ type InFlight struct {
 }
 
 // InFlight lists the envelopes inside handlers and with pull consumers, oldest
-// first. Those handled in microseconds may be gone before they are listed.
+// first. Those handled in microseconds may be gone before they are listed. In sharded mode it takes
+// one shard after the other: each was in flight during the call, but not all of them at once.
 func (s *Stage) InFlight() []InFlight {
 	if s.parts() != nil {
 		return s.inFlightOfParts()
@@ -44,9 +45,11 @@ func (s *Stage) InFlight() []InFlight {
 		}
 	}
 	s.mu.Unlock()
-	slices.SortFunc(out, func(a, b InFlight) int { return cmp.Or(cmp.Compare(b.Age, a.Age), cmp.Compare(a.ID, b.ID)) })
+	slices.SortFunc(out, olderFirst)
 	return out
 }
+
+func olderFirst(a, b InFlight) int { return cmp.Or(cmp.Compare(b.Age, a.Age), cmp.Compare(a.ID, b.ID)) }
 
 // handledLocked returns the envelope that is in ex's handler, or nil: its end
 // may be booked before the claim goes on. The claim is pinned at w.

@@ -256,3 +256,48 @@ func TestCancelDropsNoOtherEnvelope(t *testing.T) {
 		require.EqualValues(t, 1, bustest.Drain(t, b).Stats.Dropped[reason.Canceled])
 	})
 }
+
+// Envelopes go from shard to shard at the instants at which they are listed.
+func TestAListingOfShardsHasNoEnvelopeTwice(t *testing.T) {
+	const shards, envelopes, rounds, pause = 64, 32, 50, time.Millisecond
+	for _, listing := range []string{"in flight", "delayed"} {
+		onShards(t, listing, shards, func(t *testing.T, b *bus.Bus) {
+			keys, delays := keysApart(shards), listing == "delayed"
+			c := bus.StageConfig{Blocking: !delays, Retry: retry.Policy{MaxAttempts: 2}}
+			s := bustest.Stage(t, b, "s", c, func(_ context.Context, e *bus.Envelope) error {
+				if !delays {
+					time.Sleep(pause)
+				} else if e.Attempt() == 1 {
+					return bus.RetryAfter(pause)
+				}
+				if at, _ := e.Payload.(int); at < rounds {
+					e.Payload = at + 1
+					e.Rekey(keys[(at*7+int(e.ID()%shards))%shards])
+					e.Push("s")
+				}
+				return nil
+			})
+			for i := range envelopes {
+				require.NoError(t, s.TryPublish(&bus.Envelope{Key: keys[i]}))
+			}
+			for range rounds {
+				time.Sleep(pause)
+				for range 50 {
+					if delays {
+						require.Zero(t, doubles(s.Delayed(), func(d bus.DelayedInfo) uint64 { return d.ID }))
+					} else {
+						require.Zero(t, doubles(s.InFlight(), func(f bus.InFlight) uint64 { return f.ID }))
+					}
+				}
+			}
+		})
+	}
+}
+
+func doubles[T any](list []T, id func(T) uint64) int {
+	seen := map[uint64]bool{}
+	for _, v := range list {
+		seen[id(v)] = true
+	}
+	return len(list) - len(seen)
+}

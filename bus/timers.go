@@ -185,12 +185,14 @@ func (ts *timers) takeOf(s *Stage) (taken []*delayedEnvelope) {
 	return taken
 }
 
-// eachOf calls f for the envelopes that wait for s.
+// eachOf calls f for the envelopes that wait for s or a part of it, as they are at one moment.
 func (ts *timers) eachOf(s *Stage, f func(*delayedEnvelope)) {
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
-	for d := s.timed; d != nil; d = d.next {
-		f(d)
+	for _, p := range s.workers() {
+		for d := p.timed; d != nil; d = d.next {
+			f(d)
+		}
 	}
 }
 

@@ -8,23 +8,15 @@ import (
 
 // What follows answers, for a stage of a bus in sharded mode, by its parts.
 
-// gather appends what f lists for each part.
-func gather[T any](s *Stage, f func(*Stage) []T) (out []T) {
+// inFlightOfParts lists an envelope once that has gone on to a later part meanwhile: as it was seen last.
+func (s *Stage) inFlightOfParts() (out []InFlight) {
 	for _, p := range s.parts() {
-		out = append(out, f(p)...)
+		out = append(out, p.InFlight()...)
 	}
-	return out
-}
-
-func (s *Stage) inFlightOfParts() []InFlight {
-	out := gather(s, (*Stage).InFlight)
-	slices.SortFunc(out, func(a, b InFlight) int { return cmp.Or(cmp.Compare(b.Age, a.Age), cmp.Compare(a.ID, b.ID)) })
-	return out
-}
-
-func (s *Stage) delayedOfParts() []DelayedInfo {
-	out := gather(s, (*Stage).Delayed)
-	slices.SortFunc(out, func(a, b DelayedInfo) int { return cmp.Or(a.Due.Compare(b.Due), cmp.Compare(a.ID, b.ID)) })
+	slices.Reverse(out)
+	slices.SortStableFunc(out, func(a, b InFlight) int { return cmp.Compare(a.ID, b.ID) })
+	out = slices.CompactFunc(out, func(a, b InFlight) bool { return a.ID == b.ID })
+	slices.SortFunc(out, olderFirst)
 	return out
 }
 
