@@ -142,4 +142,5 @@ func TestTryReceiveFindsSomethingInShardsThatAreNeverEmpty(t *testing.T) {
 	}
 	all.Wait()
 	require.Zero(t, missed.Load())
+	require.EqualValues(t, 2*each, finish(t, b).Stats.Completed)
 }
