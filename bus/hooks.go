@@ -34,8 +34,9 @@ type Hooks struct {
 	Panic func(PanicInfo)
 	// State is called after the bus or a stage changed its state, before the
 	// call that changed it returns. Shutdown waits for it until a second after its
-	// context has ended, and Close for a second. Run shuts the bus down also while "started" is told.
-	// A pub/sub stage that has detached a subscriber goes on meanwhile, and so does a shard that could not be pinned.
+	// context has ended, and Close for a second. A pub/sub stage that has detached
+	// a subscriber goes on meanwhile, and so does a shard that could not be pinned.
+	// Run shuts the bus down also while "started" is told.
 	// Keep it short where package tune makes the change: further changes of settings, or of holds, wait for it. The kill
 	// switch does not, but for a second for the call that tells of its own last change.
 	// A setting is in force while "tuned" is told, but that package shows it, records it and begins its lease only afterwards.
