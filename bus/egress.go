@@ -282,7 +282,7 @@ func (e *edge) openLocked() bool {
 		return true
 	}
 	// The calls that have been started may take hours, and no parked hop would tell of room, or show that a ring stands.
-	return e.parked <= 0 && (e.hasRoom() || e.to.mayLeadTo(e.from))
+	return e.parked <= 0 && (e.hasRoom() || e.to.hasWayTo(e.from))
 }
 
 // hasRoom says whether the next stage has a place for one hop. If not, it tells when it has.

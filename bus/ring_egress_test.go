@@ -72,3 +72,38 @@ func runCappedRing(t *testing.T, seed uint64) {
 		require.EqualValues(t, n-1, bustest.RequireBalanced(t, b).Completed)
 	})
 }
+
+// More stages lead to it than are looked through for a ring.
+func TestAnEgressCapHoldsBehindManyStages(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		stage := func(name string, c bus.StageConfig) *bus.Stage {
+			c.HopTimeout = 1000 * time.Hour
+			return bustest.Stage(t, b, name, c, func(context.Context, *bus.Envelope) error {
+				time.Sleep(time.Millisecond)
+				return nil
+			})
+		}
+		last := stage("last", bus.StageConfig{Capacity: 1})
+		capped := stage("capped", bus.StageConfig{Capacity: 8, Concurrency: 8, EgressCap: 1})
+		bustest.Start(t, b)
+		last.Suspend(bus.Hold{})
+		for range 3 { // its place, the one above, and one that is parked: the edge is known
+			require.NoError(t, capped.TryPublish(&bus.Envelope{Slip: bus.Via("last")}))
+			time.Sleep(time.Second)
+		}
+		capped.Suspend(bus.Hold{})
+		for i := range 100 {
+			require.NoError(t, stage("s"+strconv.Itoa(i), bus.StageConfig{}).TryPublish(&bus.Envelope{Slip: bus.Via("capped", "last")}))
+		}
+		time.Sleep(time.Second)
+		capped.Resume("")
+		last.Resume("")
+		var st bus.StageStats
+		for range 200 {
+			time.Sleep(time.Millisecond / 2)
+			capped.ReadStats(&st)
+			require.LessOrEqual(t, st.Parked, 1)
+		}
+		require.EqualValues(t, 103, bustest.Drain(t, b).Stats.Completed)
+	})
+}

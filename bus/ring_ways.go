@@ -6,16 +6,24 @@ import (
 	"sync/atomic"
 )
 
-// mostBefore is through how many stages mayLeadTo looks. Beyond that it says yes.
+// mostBefore is through how many stages a way is looked for. Beyond that mayCircle says yes, and hasWayTo no.
 const mostBefore = 64
 
 // mayCircle says whether hops and copies could lead from s back to it. Only then is it worth to look for a ring
 // that stands, which takes memory and the locks of all that s waits for; a line of stages in an overload would do
 // so for each envelope. A way is known here before anything waits on it, and for good. No lock is needed.
-func (s *Stage) mayCircle() bool { return s.mayLeadTo(s) }
+func (s *Stage) mayCircle() bool {
+	found, gaveUp := s.findWayTo(s)
+	return found || gaveUp
+}
 
-// mayLeadTo says the same of a way from s to another stage.
-func (s *Stage) mayLeadTo(to *Stage) bool {
+// hasWayTo says that such a way from s to another stage is known for sure.
+func (s *Stage) hasWayTo(to *Stage) bool {
+	found, _ := s.findWayTo(to)
+	return found
+}
+
+func (s *Stage) findWayTo(to *Stage) (found, gaveUp bool) {
 	var room [mostBefore]*Stage
 	s = cmp.Or(s.whole, s)
 	before := append(room[:0], cmp.Or(to.whole, to))
@@ -23,22 +31,22 @@ func (s *Stage) mayLeadTo(to *Stage) bool {
 		for from := range before[i].feeders {
 			switch {
 			case from == s:
-				return true
+				return true, false
 			case slices.Contains(before, from):
 			case len(before) == mostBefore:
-				return true
+				return false, true
 			default:
 				before = append(before, from)
 			}
 		}
 	}
-	return false
+	return false, false
 }
 
 // tellOfWayLocked is for a new way from s to next. If that closes a ring, the stages before s with an EgressCap of
 // their own look again: they may start more for a ring than for a line, see openLocked.
 func (s *Stage) tellOfWayLocked(next *Stage) {
-	if !next.mayLeadTo(s) {
+	if !next.hasWayTo(s) {
 		return
 	}
 	seen := map[*Stage]bool{}

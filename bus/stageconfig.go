@@ -44,8 +44,9 @@ type StageConfig struct {
 	// all of it in a topic, and towards a stage of a ring in which hops have had to wait.
 	// It cannot hold back hops that handlers push, what pull consumers hold, nor what subscribers of a
 	// topic have yet to handle: all that these stages hold may be parked, so let the next one's HopTimeout cover that.
-	// Towards a stage that leads back here all handlers may start while nothing is parked, so that a long call stops no ring.
 	// What it does hold back takes turns with those. A topic keeps its order, and so waits as a whole.
+	// Towards a stage that leads back here all handlers may start while nothing is parked, so that a long call
+	// stops no ring. That may fail where over 64 stages lead here.
 	EgressCap int
 	// Delivery is PointToPoint (default) or PubSub, which excludes Pull, ByKey,
 	// Classes and a Concurrency above 1: set them on the subscribers. In sharded mode subscribers
