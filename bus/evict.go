@@ -139,7 +139,13 @@ func (s *Stage) takeByForceLocked(victim *Envelope) (from *Stage, ok bool) {
 	if s.whole == nil {
 		return s.vacateLocked(victim)
 	}
+	parked := s.hopWaitsLocked()
 	s.unlockAndStart()
+	if parked && s.seekForHops(1) == 1 { // under another policy a sated part lets them wait, whatever its siblings have
+		s.mu.Lock()
+		s.feedArrivalsLocked() // more may have been borrowed
+		return nil, true
+	}
 	from, ok = s.vacate(victim)
 	if s.mu.Lock(); ok {
 		s.lent.Add(1)

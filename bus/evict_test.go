@@ -224,6 +224,27 @@ func TestHopsEvictNothingWhileOtherShardsHaveRoom(t *testing.T) {
 	}
 }
 
+// The handler is fast, so its shard has let the hops wait for its own places.
+func TestParkedHopsEvictNothingAfterAChangeOfPolicyWhileOtherShardsHaveRoom(t *testing.T) {
+	const capacity, warm, hops = 1024, 200, 900
+	for name, shards := range map[string]int{"none": 0, "two": 2, "eight": 8} {
+		onShards(t, name, shards, func(t *testing.T, b *bus.Bus) {
+			front := bustest.Stage(t, b, "front", bus.StageConfig{}, ack)
+			s := newSleeper(t, b, "s", bus.StageConfig{Capacity: capacity, Blocking: true}, quickCall)
+			for range warm {
+				must(s.Call(t.Context(), &bus.Envelope{Key: "hot"}))
+			}
+			for range hops {
+				require.NoError(t, front.Publish(t.Context(), &bus.Envelope{Key: "hot", Slip: bus.Via("s")}))
+			}
+			synctest.Wait()
+			require.NoError(t, s.Tune(func(c *bus.StageConfig) { c.Full = bus.DropOldest }))
+			bustest.Drain(t, b)
+			require.EqualValues(t, warm+hops, bustest.RequireBalanced(t, b).Completed)
+		})
+	}
+}
+
 // Their places were reserved on the shard of the old key.
 func TestRekeyedHopsEvictNothingWhileThereIsRoom(t *testing.T) {
 	const capacity, bursts = 64, 4
