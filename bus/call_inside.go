@@ -211,9 +211,17 @@ func (s *Stage) keptByCallers(d time.Duration, keyless bool) bool {
 	case byKey:
 		return true
 	case s.whole != nil && !s.needsLoop(): // the parts take turns with the handlers
-		return allCall && s.whole.allPartsCall()
+		return allCall && s.whole.allPartsCall() && s.stillHas(first)
 	}
 	return allCall
+}
+
+// stillHas says that the oldest which waits at s has entered at first. If that was started while the parts
+// were looked at, its permit may be free again, and the callers have all that are out.
+func (s *Stage) stillHas(first int64) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.oldestLocked() == first
 }
 
 // callingLocked is how many executors of s wait for a Call.

@@ -3,6 +3,7 @@ package bus_test
 import (
 	"context"
 	"fmt"
+	"runtime"
 	"strconv"
 	"sync/atomic"
 	"testing"
@@ -78,5 +79,37 @@ func TestAHandlerThatWaitsForACloggedEdgeLetsItsShardGoOn(t *testing.T) {
 		require.NoError(t, s.TryPublish(new(bus.Envelope)))
 		time.Sleep(time.Second)
 		require.EqualValues(t, 2+ahead+pieces, bustest.RequireBalanced(t, b).Completed)
+	})
+}
+
+// The other handler is in no Call. It ends at the instant at which the caller looks for a ring, and the envelope is handled meanwhile.
+func TestACallIsNotTakenForARingWhileAHandlerOfAnotherShardEnds(t *testing.T) {
+	const shards, hopTimeout = 64, time.Second
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(4))
+	rounds := 10_000
+	if underRace {
+		rounds = 500
+	}
+	onShards(t, "many", shards, func(t *testing.T, b *bus.Bus) {
+		var s *bus.Stage
+		c := bus.StageConfig{Concurrency: 2, Blocking: true, HopTimeout: hopTimeout}
+		s = bustest.Stage(t, b, "s", c, func(ctx context.Context, e *bus.Envelope) error {
+			switch e.Payload {
+			case "works":
+				time.Sleep(hopTimeout)
+			case "calls":
+				assert.NoError(t, callStage(s, ctx, new(bus.Envelope)))
+			}
+			return nil
+		})
+		keys := keysApart(shards)
+		for range rounds {
+			require.NoError(t, s.TryPublish(&bus.Envelope{Key: keys[0], Payload: "works"}))
+			synctest.Wait()
+			require.NoError(t, s.TryPublish(&bus.Envelope{Key: keys[1], Payload: "calls"}))
+			time.Sleep(2 * hopTimeout)
+		}
+		bustest.Drain(t, b)
+		require.EqualValues(t, 3*rounds, bustest.RequireBalanced(t, b).Completed)
 	})
 }
