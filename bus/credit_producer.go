@@ -290,7 +290,8 @@ func (a *account) handBack(n int, acquired bool) int {
 // Credits returns how many credits the producer has in hand: that many
 // publishes find room without waiting, as [Producer.Acquire] says. Of those that Acquire did not get, some
 // may be called back when others wait for them. It is 0 in a stage without
-// Credit. Unlike the other methods it may be called from any goroutine.
+// Credit. Unlike the other methods it may be called from any goroutine. In sharded mode it adds up one shard
+// after the other: while the producer publishes, a credit that goes to another one may be missed or counted twice.
 func (p *Producer) Credits() int {
 	if p.parts != nil {
 		return p.creditsOfParts()
