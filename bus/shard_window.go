@@ -149,11 +149,14 @@ func (s *Stage) fillShut(most int) int {
 }
 
 // serveParts lets each part look again who waits there. While their settings changed one by one, it may have
-// been told of credits that it could not use yet, or missed a wake.
+// been told of credits that it could not use yet, or missed a wake. And what it has borrowed may be a sibling's HopReserve now.
 func (s *Stage) serveParts() {
 	for _, p := range s.parts() {
 		p.mu.Lock()
 		p.feedArrivalsLocked()
+		if p.mu.desk != nil {
+			p.restoreReservesLocked()
+		}
 		p.tellRoomLocked()
 		p.unlockAndStart()
 	}

@@ -224,3 +224,36 @@ func TestWaitingHopsGetTheReserveOfAnotherShard(t *testing.T) {
 		})
 	}
 }
+
+// The shard of the key still has the places that it borrowed under the settings before.
+func TestAFloodLeavesHopsTheirReserveAfterAChange(t *testing.T) {
+	for name, c := range map[string]struct {
+		before, after bus.CreditConfig
+		moreShards    int
+	}{
+		"set":    {before: bus.CreditConfig{Window: 64}, after: bus.CreditConfig{Window: 64, HopReserve: 48}},
+		"raised": {before: bus.CreditConfig{Window: 64, HopReserve: 8}, after: bus.CreditConfig{Window: 64, HopReserve: 48}},
+		"window": {before: bus.CreditConfig{Window: 64, HopReserve: 24}, after: bus.CreditConfig{Window: 32, HopReserve: 24}},
+		"shards": {before: bus.CreditConfig{Window: 64, HopReserve: 24}, after: bus.CreditConfig{Window: 64, HopReserve: 24}, moreShards: 2},
+	} {
+		for _, shards := range []int{0, 2, 4} {
+			onShards(t, fmt.Sprint(name, " on ", shards), shards, func(t *testing.T, b *bus.Bus) {
+				s := newSleeper(t, b, "s", bus.StageConfig{Full: bus.Credit, Capacity: 64, Blocking: true, Credit: c.before}, time.Second)
+				flood := func() (n int) {
+					for s.TryPublish(&bus.Envelope{Key: "hot"}) == nil {
+						n++
+					}
+					time.Sleep(time.Hour)
+					return n
+				}
+				require.Equal(t, c.before.Window-c.before.HopReserve, flood())
+				require.NoError(t, s.Tune(func(now *bus.StageConfig) { now.Credit = c.after }))
+				if shards > 0 {
+					require.NoError(t, b.Tune(func(now *bus.Config) { now.Shards += c.moreShards }))
+				}
+				require.Equal(t, c.after.Window-c.after.HopReserve, flood())
+				bustest.Drain(t, b)
+			})
+		}
+	}
+}
