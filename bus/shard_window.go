@@ -107,6 +107,9 @@ func (s *Stage) putBack(n int, c *StageConfig) {
 		}
 		n -= p.fillShut(most)
 	}
+	for _, p := range s.parts() {
+		n -= p.fillReserve(n - int(s.owed.Load()))
+	}
 	if n < 0 {
 		s.owe(-n)
 	} else if n > 0 { // they pay what is owed first
@@ -146,6 +149,17 @@ func (s *Stage) fillShut(most int) int {
 	s.lent.Add(int64(got + n))
 	s.free.Add(int64(got + n))
 	return n
+}
+
+// fillReserve adds up to most places that the part lacks of its HopReserve, and returns how many. In any other
+// part they would be credits for the publishers that wait. Hops get them in serveParts.
+func (s *Stage) fillReserve(most int) int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	n := max(0, min(int64(most), int64(s.hopReserve.Load()), s.withheld(forPublishes)-s.free.Load()))
+	s.lent.Add(n)
+	s.free.Add(n)
+	return int(n)
 }
 
 // serveParts lets each part look again who waits there. While their settings changed one by one, it may have

@@ -257,3 +257,34 @@ func TestAFloodLeavesHopsTheirReserveAfterAChange(t *testing.T) {
 		}
 	}
 }
+
+func TestWaitingPublishersLeaveAReserveThatComesWithNewPlaces(t *testing.T) {
+	const capacity, window = 48, 96
+	for _, before := range []bus.FullPolicy{bus.Credit, bus.Block} {
+		for _, reserve := range []int{24, 72} {
+			for _, shards := range []int{0, 2, 3, 8} {
+				onShards(t, fmt.Sprint(before, " to ", reserve, " on ", shards), shards, func(t *testing.T, b *bus.Bus) {
+					c := bus.StageConfig{Full: before, Capacity: capacity, Blocking: true, Credit: bus.CreditConfig{Window: capacity}}
+					s := newSleeper(t, b, "s", c, time.Minute)
+					held := func() int {
+						time.Sleep(time.Second)
+						var st bus.StageStats
+						s.ReadStats(&st)
+						return int(st.Accepted)
+					}
+					var wg sync.WaitGroup
+					for range 2 * window {
+						wg.Go(func() { assert.NoError(t, s.Publish(t.Context(), &bus.Envelope{Key: "hot"})) })
+					}
+					uncounted := held() - capacity // a call that began under Block has no credit
+					require.NoError(t, s.Tune(func(now *bus.StageConfig) {
+						now.Full, now.Capacity, now.Credit = bus.Credit, 2*window, bus.CreditConfig{Window: window, HopReserve: reserve}
+					}))
+					assert.Equal(t, max(capacity, window-reserve), held()-uncounted)
+					wg.Wait()
+					bustest.Drain(t, b)
+				})
+			}
+		}
+	}
+}
