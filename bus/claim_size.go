@@ -30,6 +30,18 @@ func largestClaim(per time.Duration) int {
 // setBatch sets the size of claims, and with it that of the chunks which they come from.
 func (m *stageMu) setBatch(n int) { m.batch, m.pool.Sparing = n, n <= queue.Small }
 
+// tuneBatch follows a change of the settings, before which Batch was old.
+func (m *stageMu) tuneBatch(old, next int) {
+	switch {
+	case next > 0 && m.classes != nil: // it only bounds what adapts, see adaptLocked
+		m.setBatch(min(m.batch, next))
+	case next > 0:
+		m.setBatch(next)
+	case old > 0:
+		m.setBatch(1)
+	}
+}
+
 // recordLocked takes the claim's times and chooses the size of the next one.
 func (s *Stage) recordLocked(ex *executor, now int64) {
 	n, repeats, unstarted, recording, shown, recorded := ex.size, ex.repeats, ex.unstarted, ex.recording, ex.waitShown, ex.recorded

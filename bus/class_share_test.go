@@ -3,6 +3,7 @@ package bus_test
 import (
 	"context"
 	"fmt"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -121,5 +122,42 @@ func TestAHighClassPassesWhatAnOutageAheadHasLeftOfTwoOthers(t *testing.T) {
 			require.InDelta(t, 20, starts["low"], 2, "%v", starts)
 			require.InDelta(t, s.Config().Classes[1].MinShare, starts["middle"], 2, "%v", starts)
 		})
+	}
+}
+
+// A class is booked for all of a claim, of which a slow handler starts one envelope.
+func TestTuningKeepsTheSharesOfClassesWithABatch(t *testing.T) {
+	const each, call = 1000, 10 * time.Millisecond
+	for name, change := range map[string]func(*bus.StageConfig){
+		"another setting": func(c *bus.StageConfig) { c.MaxWaiters++ },
+		"the batch":       func(c *bus.StageConfig) { c.Batch = 127 - c.Batch },
+	} {
+		for _, shards := range []int{0, 2, 3} {
+			onShards(t, fmt.Sprint(name, " on ", shards), shards, func(t *testing.T, b *bus.Bus) {
+				c := bus.StageConfig{
+					Capacity: 2 * each, Batch: 64, Concurrency: 3, Blocking: true,
+					Classes: []bus.Class{{Name: "high"}, {Name: "low", MinShare: 20}},
+				}
+				var all, low atomic.Int64
+				s := bustest.Stage(t, b, "s", c, func(_ context.Context, e *bus.Envelope) error {
+					if all.Add(1); e.Meta.Class == "low" {
+						low.Add(1)
+					}
+					time.Sleep(call)
+					return nil
+				})
+				for _, class := range c.Classes {
+					for range each {
+						require.NoError(t, s.TryPublish(&bus.Envelope{Meta: &bus.Meta{Class: class.Name}}))
+					}
+				}
+				for all.Load() < each {
+					time.Sleep(5 * call)
+					require.NoError(t, s.Tune(change))
+				}
+				require.InDelta(t, 0.2, float64(low.Load())/float64(all.Load()), 0.05)
+				bustest.Drain(t, b)
+			})
+		}
 	}
 }

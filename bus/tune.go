@@ -113,11 +113,7 @@ func (s *Stage) apply(old, next *StageConfig) {
 	}
 	shown := *next
 	s.info.Store(&shown)
-	if next.Batch > 0 {
-		m.setBatch(next.Batch)
-	} else if old.Batch > 0 {
-		m.setBatch(1)
-	}
+	m.tuneBatch(old.Batch, next.Batch)
 	if next.Full != old.Full {
 		s.answerPolicyLocked(next.Full)
 	}
