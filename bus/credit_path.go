@@ -425,3 +425,19 @@ func (s *Stage) reserveForHopsLocked(window int) int {
 	}
 	return max(0, min(sum, window-s.shareOfLocked(s.workersLocked())))
 }
+
+// fitRings lets that follow a change in the number of handlers of any stage: nothing else renews a fixed window.
+// The caller holds b.tuning.
+func (b *Bus) fitRings() {
+	for _, s := range b.stagesNow() {
+		if c := s.info.Load(); c.Full != Credit || c.Credit.HopReserve != 0 {
+			continue
+		}
+		s.mu.Lock()
+		if d := s.mu.desk; d != nil && len(d.ring) > 0 {
+			s.setWindowLocked()
+			s.serveLocked()
+		}
+		s.unlockAndStart()
+	}
+}

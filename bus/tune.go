@@ -97,6 +97,9 @@ func (s *Stage) tune(change func(*StageConfig)) (changed []string, err error) {
 	if old.Full == Credit && next.Full != Credit {
 		s.openPaths()
 	}
+	if next.Concurrency != old.Concurrency {
+		s.bus.fitRings()
+	}
 	return changed, nil
 }
 
@@ -237,6 +240,9 @@ func (b *Bus) tune(change func(*Config)) (changed []string, err error) {
 		for _, s := range b.stagesNow() {
 			s.obeyLimit()
 		}
+	}
+	if next.MaxHandlers != old.MaxHandlers || next.Shards != old.Shards {
+		b.fitRings()
 	}
 	b.seekThieves()
 	return old.liveChanges(&next), nil

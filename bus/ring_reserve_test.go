@@ -1,0 +1,72 @@
+package bus_test
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+)
+
+// knownRing returns a ring of two stages at rest, in both of which hops have had to wait. The first has a window of 64.
+func knownRing(t *testing.T, b *bus.Bus, handlers, others int) (s, other *bus.Stage) {
+	t.Helper()
+	c := bus.StageConfig{Full: bus.Credit, Credit: bus.CreditConfig{Window: 64}, Concurrency: handlers, Blocking: true, HopTimeout: time.Hour}
+	slow := func(context.Context, *bus.Envelope) error {
+		time.Sleep(time.Second)
+		return nil
+	}
+	s = bustest.Stage(t, b, "s", c, slow)
+	other = bustest.Stage(t, b, "other", bus.StageConfig{Capacity: 4, Concurrency: others, Blocking: true, HopTimeout: time.Hour}, slow)
+	for _, way := range [][2]*bus.Stage{{s, other}, {other, s}} {
+		way[1].Suspend(bus.Hold{For: 10 * time.Minute})
+		for range 100 {
+			require.NoError(t, way[0].Publish(t.Context(), &bus.Envelope{Slip: bus.Via(way[1].Name())}))
+		}
+		time.Sleep(time.Hour)
+	}
+	return s, other
+}
+
+func TestARingLeavesPublishesTheHandlersThatMaxHandlersSetsFree(t *testing.T) {
+	const handlers = 32
+	for _, shards := range []int{0, 2} {
+		onShards(t, fmt.Sprint(shards), shards, func(t *testing.T, b *bus.Bus) {
+			require.NoError(t, b.Tune(func(c *bus.Config) { c.MaxHandlers = 2 }))
+			s, _ := knownRing(t, b, handlers, 2)
+			errs := make(chan error)
+			for range handlers {
+				go func() { errs <- s.Publish(t.Context(), &bus.Envelope{}) }()
+			}
+			time.Sleep(time.Millisecond)
+			require.NoError(t, b.Tune(func(c *bus.Config) { c.MaxHandlers = 0 }))
+			time.Sleep(time.Second / 2)
+			var st bus.StageStats
+			s.ReadStats(&st)
+			for range handlers {
+				require.NoError(t, <-errs)
+			}
+			require.Equal(t, handlers, st.InFlight)
+			bustest.Drain(t, b)
+		})
+	}
+}
+
+func TestTheReserveOfARingFollowsTheConcurrencyOfItsOtherStages(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		onShards(t, fmt.Sprint(shards), shards, func(t *testing.T, b *bus.Bus) {
+			s, other := knownRing(t, b, 2, 100)
+			for _, step := range []struct{ others, reserve int }{{100, 62}, {2, 48}, {100, 62}} {
+				require.NoError(t, other.Tune(func(c *bus.StageConfig) { c.Concurrency = step.others }))
+				var c bus.CreditState
+				s.ReadCredit(&c)
+				require.Equal(t, step.reserve, c.Reserve, "with %d handlers", step.others)
+			}
+			bustest.Drain(t, b)
+		})
+	}
+}
