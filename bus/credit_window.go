@@ -152,6 +152,7 @@ func (s *Stage) closeDeskLocked() {
 	s.most.Store(0)
 	s.mostEver.Store(0)
 	s.hopReserve.Store(0)
+	s.barred.Store(0)
 	s.beyond.Store(0)
 	s.slack.Store(0) // or to the shedder's bound, when the lock is released
 	s.feedArrivalsLocked()
@@ -187,6 +188,7 @@ func (s *Stage) setWindowLocked() {
 	beyond := int64(c.Capacity - window)
 	shut := beyond + int64(s.reserveForHopsLocked(window-onTop))
 	storeChanged(&s.hopReserve, min(max(0, c.Credit.HopReserve), int(shut-beyond)))
+	storeChanged(&s.barred, int(beyond)+int(s.hopReserve.Load()))
 	if window == d.window && beyond == s.beyond.Load() && shut == m.shut {
 		return
 	}

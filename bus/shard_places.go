@@ -52,7 +52,7 @@ func (s *Stage) mayLend(p purpose) bool {
 // withheld is how many of Stage.free are not for that purpose: those outside the window, and a HopReserve that is set.
 func (s *Stage) withheld(p purpose) int64 {
 	if p == forPublishes {
-		return s.beyond.Load() + int64(s.hopReserve.Load())
+		return int64(s.barred.Load())
 	}
 	return s.beyond.Load()
 }

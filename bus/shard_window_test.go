@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -287,4 +288,30 @@ func TestWaitingPublishersLeaveAReserveThatComesWithNewPlaces(t *testing.T) {
 			}
 		}
 	}
+}
+
+// Publishers borrow without the lock of the part that is getting its settings.
+func TestPublishesLeaveTheReserveWhileItMovesWithTheWindow(t *testing.T) {
+	const open = 16 // to publishes, by both settings
+	settings := [...]bus.CreditConfig{{Window: 96, HopReserve: 96 - open}, {Window: 24, HopReserve: 24 - open}}
+	onShards(t, "on 4", 4, func(t *testing.T, b *bus.Bus) {
+		s := newSleeper(t, b, "s", bus.StageConfig{Full: bus.Credit, Capacity: 96, Blocking: true, Credit: settings[0]}, time.Second)
+		var accepted atomic.Int64
+		var over atomic.Bool
+		var wg sync.WaitGroup
+		wg.Go(func() {
+			for !over.Load() {
+				if s.TryPublish(&bus.Envelope{Key: "hot"}) == nil {
+					accepted.Add(1)
+				}
+			}
+		})
+		for i := 1; i <= repeats(5_000); i++ {
+			assert.NoError(t, s.Tune(func(c *bus.StageConfig) { c.Credit = settings[i%2] }))
+		}
+		over.Store(true)
+		wg.Wait()
+		require.LessOrEqual(t, accepted.Load(), int64(open))
+		bustest.Drain(t, b)
+	})
 }

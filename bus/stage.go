@@ -92,6 +92,7 @@ type Stage struct {
 	hopReserve  atomic.Int32                  // what it leaves to hops by a HopReserve that is set
 	locals      []localState                  // guarded by Bus.tuning
 	ordered     bool                          // immutable: Order is not Unordered
+	barred      atomic.Int32                  // beyond and hopReserve in one word: a change may lower the one and raise the other
 	marks       atomic.Pointer[keyed]         // marks who belongs to which slot; nil is no need
 	produced    atomic.Bool                   // of a whole: envelopes of a Producer without a key have come here
 	holdsCredit atomic.Bool                   // not of a part: some producer has acquired credits

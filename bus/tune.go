@@ -151,6 +151,7 @@ func (s *Stage) changeCapacityLocked(grow int) {
 	if grow > 0 {
 		if m.desk != nil { // the window stays what it is for now
 			s.beyond.Add(int64(grow))
+			s.barred.Add(int32(grow))
 			s.slack.Add(int64(grow))
 			m.shut += int64(grow)
 		}
