@@ -231,6 +231,9 @@ func (s *Stage) claimLocked(ex *executor, now int64, force bool) bool {
 	for i := ex.c.Rd; s.mu.desk.hasOverdue() && i < ex.c.N; i++ {
 		s.mu.desk.unqueuedLocked(ex.c.Items[i].id)
 	}
+	if len(s.savesAt) > 0 {
+		s.askForLessLocked()
+	}
 	s.startClaimLocked(ex, now)
 	return true
 }

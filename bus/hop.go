@@ -29,7 +29,7 @@ const forever = math.MaxInt64
 type note struct {
 	up, to *Stage
 	n      int
-	places int      // up is a sibling of to, which sends it so many
+	places int      // to sends up so many: as its sibling, or those that up has saved for it
 	acct   *account // for this one, whose turn it is; nil is for anybody
 	copies bool     // they are copies of a pub/sub stage, not its own hops
 	lend   bool     // up is a sibling of to, which has places to lend

@@ -1,6 +1,7 @@
 package bus
 
 import (
+	"slices"
 	"sync/atomic"
 
 	"github.com/sedabus/seda/internal/queue"
@@ -15,6 +16,8 @@ type savedRoom struct {
 	asked atomic.Int32 // by the last of them that has come
 	has   atomic.Int32 // taken by anyone, added to with the stage's lock
 	looks atomic.Int32 // of the watchdog since it was asked
+
+	by atomic.Pointer[Stage] // that has asked
 }
 
 // savedFor is after how many looks they are given up. A turn can be as long as one.
@@ -35,8 +38,31 @@ func (s *Stage) askToSaveLocked(to *Stage, n int) {
 	if to.contested.Load() && !to.slow.Load() && s.takesTurnsWith(to) {
 		to.saved.looks.Store(0)
 		to.saved.asked.Store(int32(min(queue.Len, max(0, s.backlogLocked()-n))))
+		to.saved.by.Store(s)
+		if !slices.Contains(s.savesAt, to) {
+			s.savesAt = append(s.savesAt, to)
+		}
 		to.watch()
 	}
+}
+
+// askForLessLocked comes after a claim, and gives up what is saved for more than still waits in s: those that
+// start singly or find free places do not come for theirs.
+func (s *Stage) askForLessLocked() {
+	waiting := int32(min(queue.Len, s.backlogLocked()))
+	s.savesAt = slices.DeleteFunc(s.savesAt, func(to *Stage) (over bool) {
+		v := &to.saved
+		if v.by.Load() != s {
+			return true
+		}
+		if asked := v.asked.Load(); asked > waiting {
+			v.asked.CompareAndSwap(asked, waiting)
+		}
+		if n := v.take(int(max(0, v.has.Load()-waiting))); n > 0 {
+			s.mu.notes = append(s.mu.notes, note{up: to, to: s, places: n})
+		}
+		return v.asked.Load() == 0
+	})
 }
 
 // takesTurnsWith says that s may have to wait while to runs. Else it does better to take room as that comes.

@@ -5,6 +5,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -43,6 +44,38 @@ func TestSavedPlacesLeaveSomeToPublishers(t *testing.T) {
 					require.NoError(t, first.Publish(t.Context(), &e))
 				}
 				require.Greater(t, published.Load(), int64(n/2))
+			})
+		})
+	}
+}
+
+// The last hops of a burst go one by one, or find free places, and so do not come for those that were saved.
+func TestNoPlacesStaySavedForHopsThatHaveLeft(t *testing.T) {
+	for name, cfg := range map[string]bus.Config{"unsharded": {}, "loop": {Shards: 1}, "permit": {MaxHandlers: 1}} {
+		t.Run(name, func(t *testing.T) {
+			bustest.Run(t, cfg, func(t *testing.T, b *bus.Bus) {
+				const capacity = 32
+				first := bustest.Stage(t, b, "first", bus.StageConfig{}, quickAck)
+				next := bustest.Stage(t, b, "next", bus.StageConfig{Capacity: capacity, Full: bus.Reject}, countBriefly)
+				bustest.Start(t, b)
+				defer floodBriefly(t.Context(), next)()
+				for burst := 1; burst <= 2*capacity; burst++ {
+					var ended atomic.Int64
+					e := bus.Envelope{Slip: bus.Via("next"), OnDone: func(bus.Result) { ended.Add(1) }}
+					for range burst {
+						require.NoError(t, first.TryPublish(&e))
+					}
+					for ended.Load() < int64(burst) {
+						time.Sleep(briefCall)
+					}
+					synctest.Wait()
+					for next.TryPublish(&bus.Envelope{}) == nil {
+						synctest.Wait()
+					}
+					var st bus.StageStats
+					next.ReadStats(&st)
+					require.GreaterOrEqual(t, st.Depth, capacity, "refused after a burst of %d", burst)
+				}
 			})
 		})
 	}

@@ -202,7 +202,8 @@ type Stage struct {
 	leisure   leisure
 	topics    topicsEver // not of a part
 
-	crampedUntil int64 // bus clock, see crampedLocked; guarded by mu
+	crampedUntil int64    // bus clock, see crampedLocked; guarded by mu
+	savesAt      []*Stage // next stages that it has asked to save places; likewise
 
 	handBacks atomic.Uint64 // not of a part: how often any of its desks has taken all credits back
 }
