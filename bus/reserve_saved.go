@@ -9,7 +9,8 @@ import (
 
 // Stages that share a loop or a permit run by turns. Publishers take the room that a claim of fast handlers makes
 // before the stage in front has its turn, in which that can only park its egress cap: one hop for a hundred
-// publishes. So such a stage asks for places to be saved, which are then in use like those that it has reserved.
+// publishes. Publishers that wait are ahead of it even where it has a processor of its own. So it asks for places
+// to be saved, which are then in use like those that it has reserved.
 
 // savedRoom is what a stage keeps for the next claims of those before it.
 type savedRoom struct {
@@ -35,7 +36,7 @@ func (v *savedRoom) take(n int) int {
 
 // askToSaveLocked asks for places in to for all that waits in s, less the n that it has just got.
 func (s *Stage) askToSaveLocked(to *Stage, n int) {
-	if to.contested.Load() && !to.slow.Load() && s.takesTurnsWith(to) {
+	if to.contested.Load() && !to.slow.Load() && (s.takesTurnsWith(to) || to.servesWaiters()) {
 		to.saved.looks.Store(0)
 		to.saved.asked.Store(int32(min(queue.Len, max(0, s.backlogLocked()-n))))
 		to.saved.by.Store(s)
@@ -65,7 +66,13 @@ func (s *Stage) askForLessLocked() {
 	})
 }
 
-// takesTurnsWith says that s may have to wait while to runs. Else it does better to take room as that comes.
+// servesWaiters says that publishers wait for the room of s, and so get it in the very step that tells other stages of it.
+func (s *Stage) servesWaiters() bool {
+	full := s.info.Load().Full
+	return full == Block || full == Credit
+}
+
+// takesTurnsWith says that s may have to wait while to runs.
 func (s *Stage) takesTurnsWith(to *Stage) bool {
 	return (s.home != nil && s.home == to.home && s.needsLoop() && to.needsLoop()) || s.bus.permits.wanted()
 }

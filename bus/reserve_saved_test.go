@@ -2,6 +2,7 @@ package bus_test
 
 import (
 	"context"
+	"fmt"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -77,6 +78,27 @@ func TestNoPlacesStaySavedForHopsThatHaveLeft(t *testing.T) {
 					require.GreaterOrEqual(t, st.Depth, capacity, "refused after a burst of %d", burst)
 				}
 			})
+		})
+	}
+}
+
+// A publisher that waits gets its places under the lock, before the stage in front hears of them.
+func TestABacklogOfHopsPassesPublishersThatWait(t *testing.T) {
+	const backlog, call = 1000, 10 * time.Microsecond
+	for _, full := range []bus.FullPolicy{bus.Block, bus.Credit} {
+		onShards(t, fmt.Sprint(full), 0, func(t *testing.T, b *bus.Bus) {
+			first := newSleeper(t, b, "first", bus.StageConfig{Capacity: backlog}, call/4)
+			next := newSleeper(t, b, "next", bus.StageConfig{Capacity: 64, Full: full}, call)
+			for range 100 {
+				defer keepFull(t.Context(), next.Stage, &bus.Envelope{})()
+			}
+			time.Sleep(200 * call)
+			var ended atomic.Int64
+			for range backlog {
+				require.NoError(t, first.TryPublish(&bus.Envelope{Slip: bus.Via("next"), OnDone: func(bus.Result) { ended.Add(1) }}))
+			}
+			time.Sleep(backlog * call)
+			require.Greater(t, ended.Load(), int64(backlog/2))
 		})
 	}
 }
