@@ -53,7 +53,7 @@ func (w *waiter) awake() {
 // letWokenRun is called when ex has settled a claim. No lock is held.
 func (w *worker) letWokenRun(ex *executor) {
 	s := ex.stage
-	if !w.woke || !s.slowOnAverage.Load() {
+	if (!w.woke || !s.slowOnAverage.Load()) && !w.holdsUpExecutor(s.bus) {
 		return
 	}
 	w.woke = false

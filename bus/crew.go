@@ -83,6 +83,9 @@ func (ex *executor) run() {
 // nil.
 func (ex *executor) turn(w *worker) (then *executor) {
 	w.ex = ex
+	if ex.starter != nil {
+		ex.tellStarter()
+	}
 	ex.stage.label()
 	if ex.working { // it was started with a claim, or after a Goexit
 		ex.workOff(w)

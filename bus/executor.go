@@ -49,6 +49,7 @@ type executor struct {
 	further  *executor // the one after along, while that ends
 	onward   *executor // of a next stage, started and still without a goroutine; see unlockAndFollow
 	owner    *executor // of the turn, if this one is a guest
+	starter  *worker   // that may wait until this one runs; see unlockAndHandOff
 	guest    int       // runs in another one's turn: the hops since that began
 	clock    int64     // a look at it after the end of the claim; 0 is none
 	timed    bool      // read the clock for each envelope

@@ -32,6 +32,7 @@ type note struct {
 	places int      // to sends up so many: as its sibling, or those that up has saved for it
 	acct   *account // for this one, whose turn it is; nil is for anybody
 	copies bool     // they are copies of a pub/sub stage, not its own hops
+	rivals bool     // publishers take room in to, too
 	lend   bool     // up is a sibling of to, which has places to lend
 	fit    bool     // no up: the windows of to and its siblings are to be fitted, see fitWindows
 	recall bool     // no up: the siblings of to are to give back what they hold and do not use
@@ -387,7 +388,7 @@ func (s *Stage) noteLocked(up *Stage, n int, copies bool) {
 			return
 		}
 	}
-	s.mu.notes = append(s.mu.notes, note{up: up, to: s, n: n, copies: copies})
+	s.mu.notes = append(s.mu.notes, note{up: up, to: s, n: n, copies: copies, rivals: s.mu.count.accepted > 0})
 }
 
 // tell delivers notes. It is a loop because an upstream that gets room may in
@@ -408,7 +409,11 @@ func tell(notes []note) {
 			m.Lock()
 			n.up.unparkedLocked(n)
 			notes, m.notes = append(notes, m.notes...), m.notes[:0] // the stage keeps its own list for the next ones
-			n.up.unlockAndStart()
+			if n.rivals {
+				n.up.unlockAndHandOff()
+			} else {
+				n.up.unlockAndStart()
+			}
 			if n.n > 0 { // else the end of the bus, which looks again then, would cause the next note
 				n.up.bus.settled()
 			}

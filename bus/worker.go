@@ -3,6 +3,7 @@ package bus
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 
 	faults "github.com/sedabus/seda/internal/fault"
 	"github.com/sedabus/seda/internal/goroutine"
@@ -12,14 +13,16 @@ import (
 // it often calls code that has none, or an own one. So the bus also knows the goroutines on which it runs handlers.
 // Only waits ask: what is let in during a pause or a shutdown goes by the context alone.
 
-// worker is such a goroutine, or that of a hook for which one waits. Nobody else reads or writes it.
+// worker is such a goroutine, or that of a hook for which one waits. Others only tell it that they run.
 type worker struct {
-	id      goroutine.ID
-	ex      *executor      // that stands while it does; nil is none
-	woken   sync.WaitGroup // publishers that it has served and that have not run yet, see handOffLocked
-	woke    bool           // it has added to woken since it last waited for them
-	handles bool           // it calls the handler of ex
-	_       [30]byte       // the next one is another processor's
+	id        goroutine.ID
+	ex        *executor      // that stands while it does; nil is none
+	woken     sync.WaitGroup // who was woken by it and has not run yet, see handOffLocked and unlockAndHandOff
+	overdueAt int64          // bus clock at which it waits for the executors among them
+	unrun     atomic.Int32   // how many these are
+	woke      bool           // it has added publishers since it last waited for them
+	handles   bool           // it calls the handler of ex
+	_         [18]byte       // the next one is another processor's
 }
 
 // enrol makes the caller a worker, until it calls discharge.
