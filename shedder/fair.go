@@ -103,6 +103,9 @@ const (
 	mostDue    = 4
 	// adjustEvery is after how many requests the levels move.
 	adjustEvery = 64
+	// adjustDone is how many units the stage has to have had time for by then. Units pass whole: where so many
+	// requests come in less time, too much would always seem to have passed, and the levels would fall to nothing.
+	adjustDone = 4
 )
 
 // start begins with no memory of an overload that is over.
@@ -117,11 +120,11 @@ func (f *fair) start(a *Adaptive) {
 // adjust moves the level so that a little more passes than is worked off: the
 // bound refuses that, so that the stage does not run dry.
 func (f *fair) adjust(a *Adaptive) {
-	gone := float64(a.now) - f.from
-	if f.total < adjustEvery || gone <= 0 {
+	done := a.drain * (float64(a.now) - f.from)
+	if f.total < adjustEvery || done < adjustDone {
 		return
 	}
-	done, part := a.drain*gone, a.partFor(f)
+	part := a.partFor(f)
 	moved := func(level, passed, want float64) float64 {
 		return clampTo(level*clampTo(want/max(passed, 1), 0.5, 2), a.drain*1e-6, a.drain)
 	}
