@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -42,7 +43,7 @@ func TestARingLeavesPublishesTheHandlersThatMaxHandlersSetsFree(t *testing.T) {
 			for range handlers {
 				go func() { errs <- s.Publish(t.Context(), &bus.Envelope{}) }()
 			}
-			time.Sleep(time.Millisecond)
+			synctest.Wait()
 			require.NoError(t, b.Tune(func(c *bus.Config) { c.MaxHandlers = 0 }))
 			time.Sleep(time.Second / 2)
 			var st bus.StageStats

@@ -47,7 +47,6 @@ func TestSendersKeepTheirSharesInAStormOfRetries(t *testing.T) {
 					}
 					slower, all := done[0].Load(), done[0].Load()+done[1].Load()
 					bustest.Drain(t, b)
-					t.Log(slower, all)
 					require.Greater(t, all, int64(calls/2*9/10))
 					require.Greater(t, slower, all/5)
 				})
