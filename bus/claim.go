@@ -232,7 +232,7 @@ func (s *Stage) claimLocked(ex *executor, now int64, force bool) bool {
 		s.mu.desk.unqueuedLocked(ex.c.Items[i].id)
 	}
 	if len(s.savesAt) > 0 {
-		s.askForLessLocked()
+		s.askForLessLocked(ex)
 	}
 	s.startClaimLocked(ex, now)
 	return true

@@ -47,15 +47,15 @@ func (s *Stage) askToSaveLocked(to *Stage, n int) {
 	}
 }
 
-// askForLessLocked comes after a claim, and gives up what is saved for more than still waits in s: those that
+// askForLessLocked comes after a claim of ex, and gives up what is saved for more than still waits in s: those that
 // start singly or find free places do not come for theirs.
-func (s *Stage) askForLessLocked() {
-	waiting := int32(min(queue.Len, s.backlogLocked()))
+func (s *Stage) askForLessLocked(ex *executor) {
 	s.savesAt = slices.DeleteFunc(s.savesAt, func(to *Stage) (over bool) {
 		v := &to.saved
 		if v.by.Load() != s {
 			return true
 		}
+		waiting := int32(min(queue.Len, ex.comingForLocked(to)))
 		if asked := v.asked.Load(); asked > waiting {
 			v.asked.CompareAndSwap(asked, waiting)
 		}
@@ -64,6 +64,32 @@ func (s *Stage) askForLessLocked() {
 		}
 		return v.asked.Load() == 0
 	})
+}
+
+// comingForLocked is how many that wait behind the claim of ex are taken to go to to. If that runs meanwhile, and most of the
+// claim goes elsewhere, it is only those set aside for it: its handlers would be idle for want of the places.
+func (ex *executor) comingForLocked(to *Stage) int {
+	s := ex.stage
+	if !to.servesWaiters() || s.takesTurnsWith(to) || 2*ex.boundFor(to) >= ex.c.Size() {
+		return s.backlogLocked()
+	}
+	if e := s.findEdge(to); e != nil {
+		return e.held.Len()
+	}
+	return 0
+}
+
+// boundFor is how many of the claim that ex has just made go to any part of the stage of to.
+func (ex *executor) boundFor(to *Stage) (n int) {
+	if ex.way != nil && ex.way.to.name == to.name {
+		return 1
+	}
+	for _, r := range ex.resv {
+		if r.to.name == to.name {
+			n += r.held
+		}
+	}
+	return n
 }
 
 // servesWaiters says that publishers wait for the room of s, and so get it in the very step that tells other stages of it.

@@ -102,3 +102,43 @@ func TestABacklogOfHopsPassesPublishersThatWait(t *testing.T) {
 		})
 	}
 }
+
+// The stage in front has a long backlog, of which little goes to the next one.
+func TestNoPlacesAreSavedForABacklogThatGoesElsewhere(t *testing.T) {
+	const backlog, call = 3000, 10 * time.Microsecond
+	for name, c := range map[string]struct{ window, handlers, acquire, hopsOf100 int }{
+		"a credit for each handler": {8, 8, 1, 1},
+		"runs of hops":              {8, 8, 1, 10},
+		"a large Acquire":           {16, 1, 10, 10},
+	} {
+		onShards(t, name, 0, func(t *testing.T, b *bus.Bus) {
+			first := newSleeper(t, b, "first", bus.StageConfig{Capacity: backlog, Concurrency: 1}, call)
+			next := newSleeper(t, b, "next", bus.StageConfig{Concurrency: c.handlers, Full: bus.Credit, Credit: bus.CreditConfig{Window: c.window}}, call)
+			var published atomic.Int64
+			ctx, cancel := context.WithCancel(t.Context())
+			var publisher sync.WaitGroup
+			defer publisher.Wait()
+			defer cancel()
+			publisher.Go(func() {
+				p := next.Producer()
+				defer p.Close()
+				for p.Acquire(ctx, c.acquire) == nil {
+					for i := 0; i < c.acquire && p.Publish(ctx, &bus.Envelope{}) == nil; i++ {
+						published.Add(1)
+					}
+				}
+			})
+			time.Sleep(500 * call)
+			for i := range backlog {
+				var e bus.Envelope
+				if i%100 < c.hopsOf100 {
+					e.Slip = bus.Via("next")
+				}
+				require.NoError(t, first.TryPublish(&e))
+			}
+			published.Store(0)
+			time.Sleep(backlog * call)
+			require.Greater(t, published.Load(), int64(c.handlers*backlog*2/3))
+		})
+	}
+}
