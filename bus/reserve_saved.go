@@ -111,7 +111,7 @@ func (s *Stage) saveLocked() {
 	if asked == 0 && has == 0 {
 		return
 	}
-	if s.backlogLocked()+s.mu.claimed+s.mu.waiters.n == 0 { // the flood is over
+	if s.backlogLocked()+s.mu.claimed+s.mu.waiters.n == 0 && !s.askerComes() { // the flood is over
 		asked = 0
 		v.asked.Store(0)
 	}
@@ -122,6 +122,13 @@ func (s *Stage) saveLocked() {
 		s.free.Add(int64(s.lessOwed(v.take(has - due))))
 		s.feedArrivalsLocked()
 	}
+}
+
+// askerComes says that the stage which has asked is at work. Then s may be empty only until the publisher
+// that it has just served runs, which would take all places.
+func (s *Stage) askerComes() bool {
+	by := s.saved.by.Load()
+	return by != nil && by != s && !by.idle.Load() && s.servesWaiters()
 }
 
 // watchSavedLocked frees them if nobody has come. It reports whether to look again.
