@@ -226,7 +226,7 @@ func (s *Stage) chasesLocked(ex *executor, since time.Duration) bool {
 		return false
 	}
 	first := &ex.c.Items[ex.c.Rd]
-	if m.due.Len()+m.waiters.n > 0 || s.queuedLocked() >= s.enoughForClaimsLocked() || first.par != nil {
+	if m.due.Len()+m.waiters.n > 0 || s.queuedLocked()+s.heldLocked() >= s.enoughForClaimsLocked() || first.par != nil {
 		return false // there is more already, or a caller waits instead of publishing
 	}
 	if s.home == nil {
