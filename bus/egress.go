@@ -191,6 +191,7 @@ func (s *Stage) tellUpstreamLocked() {
 	if s.upstream.wanting.Load() == 0 {
 		return
 	}
+	s.mu.contest.told = true
 	all := *s.upstream.list.Load()
 	first := rand.IntN(len(all))
 	for i := range all {

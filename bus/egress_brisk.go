@@ -38,6 +38,7 @@ func (s *Stage) expectWorkLocked() {
 type contest struct {
 	accepted uint64 // by the last claim
 	left     int    // claims for which it lasts
+	told     bool   // some that waited have been told since the last publish, and may not have come yet
 }
 
 // contestLasts is how many claims without a publish end it.
@@ -51,7 +52,7 @@ func (s *Stage) noteContestLocked() {
 	}
 	c, accepted := &s.mu.contest, s.mu.count.accepted
 	switch {
-	case accepted != c.accepted && (c.left > 0 || s.upstream.wanting.Load() > 0):
+	case accepted != c.accepted && (c.left > 0 || c.told || s.upstream.wanting.Load() > 0):
 		if c.left = contestLasts; !s.contested.Load() {
 			s.contested.Store(true)
 			s.tellUpstreamLocked()
@@ -62,7 +63,7 @@ func (s *Stage) noteContestLocked() {
 		}
 	}
 	if c.accepted != accepted { // else the line need not change hands
-		c.accepted = accepted
+		c.accepted, c.told = accepted, false
 	}
 }
 

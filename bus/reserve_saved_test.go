@@ -114,20 +114,8 @@ func TestNoPlacesAreSavedForABacklogThatGoesElsewhere(t *testing.T) {
 		onShards(t, name, 0, func(t *testing.T, b *bus.Bus) {
 			first := newSleeper(t, b, "first", bus.StageConfig{Capacity: backlog, Concurrency: 1}, call)
 			next := newSleeper(t, b, "next", bus.StageConfig{Concurrency: c.handlers, Full: bus.Credit, Credit: bus.CreditConfig{Window: c.window}}, call)
-			var published atomic.Int64
-			ctx, cancel := context.WithCancel(t.Context())
-			var publisher sync.WaitGroup
-			defer publisher.Wait()
-			defer cancel()
-			publisher.Go(func() {
-				p := next.Producer()
-				defer p.Close()
-				for p.Acquire(ctx, c.acquire) == nil {
-					for i := 0; i < c.acquire && p.Publish(ctx, &bus.Envelope{}) == nil; i++ {
-						published.Add(1)
-					}
-				}
-			})
+			published, stop := acquireAndPublish(t.Context(), next.Stage, c.acquire)
+			defer stop()
 			time.Sleep(500 * call)
 			for i := range backlog {
 				var e bus.Envelope
@@ -140,5 +128,49 @@ func TestNoPlacesAreSavedForABacklogThatGoesElsewhere(t *testing.T) {
 			time.Sleep(backlog * call)
 			require.Greater(t, published.Load(), int64(c.handlers*backlog*2/3))
 		})
+	}
+}
+
+// The stage in front is told of room each time that the next one runs empty, but is in a claim of other work until that is full again.
+func TestHopsEnterBesideAProducerThatAcquiresTheWholeWindow(t *testing.T) {
+	const backlog, window, call = 6000, 16, 10 * time.Microsecond
+	onShards(t, "none", 0, func(t *testing.T, b *bus.Bus) {
+		first := newSleeper(t, b, "first", bus.StageConfig{Capacity: backlog}, call)
+		next := newSleeper(t, b, "next", bus.StageConfig{Full: bus.Credit, Credit: bus.CreditConfig{Window: window}}, call)
+		published, stop := acquireAndPublish(t.Context(), next.Stage, window)
+		defer stop()
+		time.Sleep(500 * call)
+		var hopped atomic.Int64
+		for i := range backlog {
+			var e bus.Envelope
+			if i%100 == 0 {
+				e.Slip, e.OnDone = bus.Via("next"), func(bus.Result) { hopped.Add(1) }
+			}
+			require.NoError(t, first.TryPublish(&e))
+		}
+		published.Store(0)
+		time.Sleep(backlog * call)
+		require.Greater(t, hopped.Load(), int64(backlog/100*3/4))
+		require.Greater(t, published.Load(), int64(backlog/2))
+	})
+}
+
+// acquireAndPublish does so in lots of n without a pause, until stop is called.
+func acquireAndPublish(ctx context.Context, s *bus.Stage, n int) (published *atomic.Int64, stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	published = new(atomic.Int64)
+	var publisher sync.WaitGroup
+	publisher.Go(func() {
+		p := s.Producer()
+		defer p.Close()
+		for p.Acquire(ctx, n) == nil {
+			for i := 0; i < n && p.Publish(ctx, &bus.Envelope{}) == nil; i++ {
+				published.Add(1)
+			}
+		}
+	})
+	return published, func() {
+		cancel()
+		publisher.Wait()
 	}
 }
