@@ -434,7 +434,7 @@ func (b *Bus) fitRings() {
 			continue
 		}
 		s.mu.Lock()
-		if d := s.mu.desk; d != nil && len(d.ring) > 0 {
+		if d := s.mu.desk; d != nil && (len(d.ring) > 0 || d.edgesMade != b.edgesMade.Load()) { // it may not have heard of its ring yet
 			s.setWindowLocked()
 			s.serveLocked()
 		}

@@ -60,7 +60,7 @@ func TestARingLeavesPublishesTheHandlersThatMaxHandlersSetsFree(t *testing.T) {
 func TestTheReserveOfARingFollowsTheConcurrencyOfItsOtherStages(t *testing.T) {
 	for _, shards := range []int{0, 2} {
 		onShards(t, fmt.Sprint(shards), shards, func(t *testing.T, b *bus.Bus) {
-			s, other := knownRing(t, b, 2, 100)
+			s, other := knownRing(t, b, 2, 50)
 			for _, step := range []struct{ others, reserve int }{{100, 62}, {2, 48}, {100, 62}} {
 				require.NoError(t, other.Tune(func(c *bus.StageConfig) { c.Concurrency = step.others }))
 				var c bus.CreditState
