@@ -382,8 +382,7 @@ preempting_overlay() {
 
 stage_preempt() {
   # With the counts of the short form, which take several times as long here.
-  # One test counts what a goroutine gets done once it has the processor, which is taken from it here.
-  local held=(env -u SEDA_LONG go test -overlay "$(preempting_overlay)" -shuffle=on -skip '^TestHopsComeFirstWhileHandlersHaveAllProcessors$')
+  local held=(env -u SEDA_LONG go test -overlay "$(preempting_overlay)" -shuffle=on)
   step 'go test with goroutines held up' "${held[@]}" -tags invariants -count=3 ./bus ./conformance ./credit ./shard ./shedder ./internal/spin
   # The assertion build leaves the short ways out.
   step 'and without assertions' "${held[@]}" -count=2 ./bus ./conformance
