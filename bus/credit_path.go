@@ -406,13 +406,16 @@ func (s *Stage) follows(them map[*Stage]bool) bool {
 func (s *Stage) reserveForHopsLocked(window int) int {
 	c, d := &s.mu.cfg, s.mu.desk
 	if made := s.bus.edgesMade.Load(); made != d.edgesMade {
-		d.edgesMade, d.ring = made, s.ringOf()
+		d.edgesMade, d.ring = made, cmp.Or(s.whole, s).ringOf()
 	}
 	if c.Credit.HopReserve != 0 {
 		return max(0, min(c.Credit.HopReserve, window-1))
 	}
 	sum := 0
 	for _, at := range d.ring {
+		if s.whole != nil { // hops stay on their shard, as a rule
+			at = at.place.Load().at(s.home.index)
+		}
 		sum += at.info.Load().Concurrency
 		if at.slow.Load() {
 			sum++
@@ -430,14 +433,18 @@ func (s *Stage) reserveForHopsLocked(window int) int {
 // The caller holds b.tuning.
 func (b *Bus) fitRings() {
 	for _, s := range b.stagesNow() {
-		if c := s.info.Load(); c.Full != Credit || c.Credit.HopReserve != 0 {
-			continue
+		if c := s.info.Load(); c.Full == Credit && c.Credit.HopReserve == 0 {
+			s.fitToRing()
 		}
-		s.mu.Lock()
-		if d := s.mu.desk; d != nil && (len(d.ring) > 0 || d.edgesMade != b.edgesMade.Load()) { // it may not have heard of its ring yet
-			s.setWindowLocked()
-			s.serveLocked()
-		}
-		s.unlockAndStart()
 	}
+}
+
+// fitToRing renews what s leaves to hops, if it has Credit and is in a ring, or may not have heard of that yet.
+func (s *Stage) fitToRing() {
+	s.mu.Lock()
+	if d := s.mu.desk; d != nil && (len(d.ring) > 0 || d.edgesMade != s.bus.edgesMade.Load()) {
+		s.setWindowLocked()
+		s.serveLocked()
+	}
+	s.unlockAndStart()
 }

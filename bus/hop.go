@@ -36,6 +36,7 @@ type note struct {
 	lend   bool     // up is a sibling of to, which has places to lend
 	fit    bool     // no up: the windows of to and its siblings are to be fitted, see fitWindows
 	recall bool     // no up: the siblings of to are to give back what they hold and do not use
+	ring   bool     // no up: a ring has been closed that to is part of
 }
 
 // takesAll says whether none of these hops or copies can be refused.
@@ -404,6 +405,8 @@ func tell(notes []note) {
 			n.to.whole.refuseTooMany()
 		case n.recall:
 			n.to.callBack()
+		case n.ring:
+			n.to.fitToRing()
 		default:
 			m := &n.up.mu // here, and not in a call that is given notes: that would move them to the heap
 			m.Lock()

@@ -60,12 +60,34 @@ func TestARingLeavesPublishesTheHandlersThatMaxHandlersSetsFree(t *testing.T) {
 func TestTheReserveOfARingFollowsTheConcurrencyOfItsOtherStages(t *testing.T) {
 	for _, shards := range []int{0, 2} {
 		onShards(t, fmt.Sprint(shards), shards, func(t *testing.T, b *bus.Bus) {
-			s, other := knownRing(t, b, 2, 50)
+			s, other := knownRing(t, b, 2, 100)
 			for _, step := range []struct{ others, reserve int }{{100, 62}, {2, 48}, {100, 62}} {
 				require.NoError(t, other.Tune(func(c *bus.StageConfig) { c.Concurrency = step.others }))
 				var c bus.CreditState
 				s.ReadCredit(&c)
 				require.Equal(t, step.reserve, c.Reserve, "with %d handlers", step.others)
+			}
+			bustest.Drain(t, b)
+		})
+	}
+}
+
+func TestAllShardsKnowOfARingThatOneKeyHasClosed(t *testing.T) {
+	for _, shards := range []int{0, 2, 4} {
+		onShards(t, fmt.Sprint(shards), shards, func(t *testing.T, b *bus.Bus) {
+			c := bus.StageConfig{Full: bus.Credit, Credit: bus.CreditConfig{Window: 64}, Concurrency: 4, Blocking: true, HopTimeout: time.Hour}
+			s, other := bustest.Stage(t, b, "s", c, ack), bustest.Stage(t, b, "other", c, ack)
+			for _, way := range [][2]*bus.Stage{{s, other}, {other, s}} {
+				way[1].Suspend(bus.Hold{For: time.Minute})
+				for range 100 {
+					require.NoError(t, way[0].Publish(t.Context(), &bus.Envelope{Key: "one", Slip: bus.Via(way[1].Name())}))
+				}
+				time.Sleep(time.Hour)
+			}
+			for _, at := range []*bus.Stage{s, other} {
+				var state bus.CreditState
+				at.ReadCredit(&state)
+				require.GreaterOrEqual(t, state.Reserve, 48, at.Name())
 			}
 			bustest.Drain(t, b)
 		})

@@ -44,10 +44,19 @@ func (s *Stage) findWayTo(to *Stage) (found, gaveUp bool) {
 }
 
 // tellOfWayLocked is for a new way from s to next. If that closes a ring, the stages before s with an EgressCap of
-// their own look again: they may start more for a ring than for a line, see openLocked.
+// their own look again: they may start more for a ring than for a line, see openLocked. And those in it with Credit
+// leave hops their reserve, also on shards that no work has come to yet.
 func (s *Stage) tellOfWayLocked(next *Stage) {
 	if !next.hasWayTo(s) {
 		return
+	}
+	for _, at := range cmp.Or(s.whole, s).ringOf() {
+		if at.info.Load().Full != Credit {
+			continue
+		}
+		for _, p := range at.workers() {
+			s.mu.notes = append(s.mu.notes, note{to: p, ring: true})
+		}
 	}
 	seen := map[*Stage]bool{}
 	for look := []*Stage{cmp.Or(s.whole, s)}; len(look) > 0; look = look[1:] {
