@@ -53,13 +53,21 @@ func (w *waiter) awake() {
 // letWokenRun is called when ex has settled a claim. No lock is held.
 func (w *worker) letWokenRun(ex *executor) {
 	s := ex.stage
-	if (!w.woke || !s.slowOnAverage.Load()) && !w.holdsUpExecutor(s.bus) {
-		return
+	switch {
+	case (w.woke && s.slowOnAverage.Load()) || w.holdsUpExecutor(s.bus):
+		w.woke = false
+		ex.pauseFor(w.woken.Wait)
+	case w.inBus.Load() > 0:
+		w.yieldToPreempted(ex)
 	}
-	w.woke = false
+}
+
+// pauseFor calls wait between two claims, and keeps that out of the service time.
+func (ex *executor) pauseFor(wait func()) {
+	s := ex.stage
 	ex.letGo()
 	began := s.bus.clock.Now()
-	w.woken.Wait()
+	wait()
 	timed := cmp.Or(ex.along, ex) // whose claim would have that in its service time
 	timed.paused, timed.clock = timed.paused+s.bus.clock.Now()-began, 0
 }

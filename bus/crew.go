@@ -84,7 +84,7 @@ func (ex *executor) run() {
 func (ex *executor) turn(w *worker) (then *executor) {
 	w.ex = ex
 	if ex.starter != nil {
-		ex.tellStarter()
+		ex.tellStarter(w)
 	}
 	ex.stage.label()
 	if ex.working { // it was started with a claim, or after a Goexit
@@ -97,7 +97,8 @@ func (ex *executor) turn(w *worker) (then *executor) {
 		ex.goAlong(w)
 		then, ok = ex.next()
 	}
-	w.ex = nil
+	w.step(-1)
+	w.ex, w.starter = nil, nil
 	return then
 }
 

@@ -1,5 +1,11 @@
 package bus
 
+import (
+	"math"
+	"runtime"
+	"time"
+)
+
 // Hops come before publishes only once they are parked, and for that the stage before has to run. Its executor is started
 // on the processor of one that has made room, and goes on with its next call. While all processors are busy it stays there until the
 // runtime preempts that one, some 10 ms later, and publishers on the others take all the room that is made meanwhile. So who has
@@ -22,15 +28,50 @@ func (s *Stage) unlockAndHandOff() {
 	ex.launch()
 }
 
-// tellStarter is the first that such an executor does.
-func (ex *executor) tellStarter() {
-	w := ex.starter
-	ex.starter = nil
-	w.unrun.Add(-1)
-	w.woken.Done()
+// tellStarter is the first that such an executor does, on w.
+func (ex *executor) tellStarter(w *worker) {
+	w.starter, ex.starter = ex.starter, nil
+	w.step(+1)
+	w.starter.unrun.Add(-1)
+	w.starter.woken.Done()
+}
+
+// step tells the starter of w, if it has one, that w has come into the code of the bus (+1) or has left it (-1).
+func (w *worker) step(into int32) {
+	if by := w.starter; by != nil {
+		by.steps.Add(1)
+		by.inBus.Add(into)
+	}
 }
 
 // holdsUpExecutor says whether one that w has started is overdue.
 func (w *worker) holdsUpExecutor(b *Bus) bool {
 	return w.unrun.Load() > 0 && b.clock.Now() >= w.overdueAt
+}
+
+// Both bound the pause for one standstill, which may be a wait for a hook. Virtual time ends it only by the count.
+const (
+	mostYields = 256
+	yieldsFor  = time.Millisecond
+)
+
+// yieldToPreempted comes after a claim of ex. If those that w has started stand still in the code of the bus, they have lost the
+// processor again, and w lets all others run, once. In a handler that is not told from a wait, for which it would be in vain.
+func (w *worker) yieldToPreempted(ex *executor) {
+	b := ex.stage.bus
+	now, steps := b.clock.Now(), w.steps.Load()
+	if steps != w.stepsSeen {
+		w.stepsSeen, w.yieldAt = steps, now+int64(handoffFrom)
+	}
+	if now < w.yieldAt {
+		return
+	}
+	w.yieldAt = math.MaxInt64
+	ex.pauseFor(func() {
+		for range mostYields {
+			if runtime.Gosched(); w.steps.Load() != steps || b.clock.Now()-now >= int64(yieldsFor) {
+				return
+			}
+		}
+	})
 }

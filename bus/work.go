@@ -15,11 +15,13 @@ func (ex *executor) workOff(w *worker) {
 	}
 	ex.sampling = ex.stage.shed != nil
 	w.handles = true
+	w.step(-1)
 	if ex.stopwatch.on {
 		ex.workTimed()
 	} else {
 		ex.workAll()
 	}
+	w.step(+1)
 	w.handles = false
 	ex.settle()
 	w.letWokenRun(ex)

@@ -20,9 +20,14 @@ type worker struct {
 	woken     sync.WaitGroup // who was woken by it and has not run yet, see handOffLocked and unlockAndHandOff
 	overdueAt int64          // bus clock at which it waits for the executors among them
 	unrun     atomic.Int32   // how many these are
+	inBus     atomic.Int32   // how many others are at work outside their handlers, see yieldToPreempted
+	steps     atomic.Uint32  // counts the changes of that
+	stepsSeen uint32         // when it last looked
+	yieldAt   int64          // bus clock from which they stand still
+	starter   *worker        // that is told so of this one
 	woke      bool           // it has added publishers since it last waited for them
 	handles   bool           // it calls the handler of ex
-	_         [18]byte       // the next one is another processor's
+	_         [54]byte       // the next one is another processor's
 }
 
 // enrol makes the caller a worker, until it calls discharge.
