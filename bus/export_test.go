@@ -13,6 +13,9 @@ func (s *Stage) Claims() (n int) {
 	return n
 }
 
+// CountsHandlers says whether the parts of s need a permit of the whole for each executor.
+func (s *Stage) CountsHandlers() bool { return s.limits.limited.Load() }
+
 // HoldStrays stops whoever brings an envelope from one part of s to another, as the scheduler may.
 func (s *Stage) HoldStrays() (release func()) {
 	open := make(chan struct{})

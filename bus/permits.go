@@ -393,9 +393,13 @@ func (p *permits) checkOverLocked() {
 }
 
 // setLimit changes the limit and returns the stages that get permits by it.
-func (p *permits) setLimit(n int) (grants []*Stage) {
+func (p *permits) setLimit(n int) []*Stage {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	return p.setLimitLocked(n)
+}
+
+func (p *permits) setLimitLocked(n int) (grants []*Stage) {
 	p.mu.limit = n
 	p.limited.Store(n > 0)
 	p.checkOverLocked()

@@ -32,6 +32,7 @@ func (mv *move) noteHandlers(p *Stage) {
 		}
 		if ex.pass == nil {
 			ex.pass = &passage{whole: mv.whole, from: p}
+			mv.whole.limits.beginPassage()
 		}
 		ex.slot, ex.locked, ex.holding, ex.passed, ex.retries = nil, nil, false, false, false
 		w, ok := ex.pinLocked()
@@ -138,6 +139,7 @@ func (p *passage) end() {
 	if gates {
 		p.whole.openGate()
 	}
+	p.whole.endPassage()
 }
 
 // newLoose returns the queue of an unordered part that has to keep keys apart:

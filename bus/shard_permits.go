@@ -9,8 +9,9 @@ import "sync/atomic"
 
 // limits are what a whole keeps of its Concurrency.
 type limits struct {
-	permits             // of all its executors
-	beside  atomic.Bool // there are more than homes: some run beside the loops
+	permits              // of all its executors
+	beside   atomic.Bool // there are more than homes: some run beside the loops
+	passages int32       // that have not ended; guarded by mu
 }
 
 // countLocked enters s among the stages that keep a reserved share of the bus's
@@ -89,23 +90,59 @@ func (s *Stage) permitLocked(set *permitSet, p *permits) bool {
 }
 
 // limitParts puts a stage's Concurrency into force for what its parts run
-// together. Where it is not set there is one handler a shard, and nothing to
-// count.
+// together. Where it is not set there is one handler a shard, and nothing to count
+// once the calls from before a move have ended: these may run beside the loops, or in one that is gone.
 func (s *Stage) limitParts(c *StageConfig) {
 	n, l := c.Concurrency, &s.limits
-	if c.Pull || c.Delivery == PubSub || (c.anyShard && !c.Blocking) {
+	l.mu.Lock()
+	if c.Pull || c.Delivery == PubSub || (c.onePerLoop() && l.passages == 0) {
 		n = 0
 	}
 	l.beside.Store(n > s.place.Load().homes)
 	counted := l.limited.Load()
-	grants := l.setLimit(n)
+	grants := l.setLimitLocked(n)
+	l.mu.Unlock()
 	if n > 0 && !counted {
 		for _, p := range s.parts() {
 			p.adopt()
 		}
 	}
-	for _, p := range grants {
+	l.grantTo(grants)
+}
+
+// onePerLoop says that the loops alone keep a stage to its Concurrency.
+func (c *StageConfig) onePerLoop() bool { return c.anyShard && !c.Blocking }
+
+// grantTo lets parts use the permits that they have got.
+func (l *limits) grantTo(parts []*Stage) {
+	for _, p := range parts {
 		settleGrants([]grant{{p, &l.permits}}, nil, false)
+	}
+}
+
+// beginPassage counts one.
+func (l *limits) beginPassage() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.passages++
+}
+
+// endPassage ends, with the last one, the counting that was only for these. No lock is held.
+func (s *Stage) endPassage() {
+	l := &s.limits
+	var grants []*Stage
+	l.mu.Lock()
+	counted := l.limited.Load()
+	if l.passages--; l.passages == 0 && s.info.Load().onePerLoop() {
+		grants = l.setLimitLocked(0)
+	}
+	l.mu.Unlock()
+	l.grantTo(grants)
+	if !counted || !s.place.Load().steals {
+		return
+	}
+	for _, p := range s.parts() {
+		p.seekAnew() // the call may have left a permit, but no loop that would look for work
 	}
 }
 

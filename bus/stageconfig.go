@@ -33,8 +33,6 @@ type StageConfig struct {
 	// beside their loops, one at a time for each key.
 	// Live: raising starts waiting work at once, lowering cancels nothing. Writing
 	// the number that is shown while it is not set changes nothing: it stays unset.
-	// With shards and without Blocking, one that is not set is not counted over the shards: after it was
-	// unset, or shards were given up, each may start a call although earlier ones still run elsewhere. Set it where it is a hard limit.
 	Concurrency int
 	// Batch is how many envelopes an executor claims at a time. Default 0 adapts
 	// from 1 (handlers above 20 µs) to 64, or 128 below 2 µs, and to deadlines that are near; else fixed, at most 64. With
