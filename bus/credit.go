@@ -377,10 +377,14 @@ func (d *desk) now() time.Duration {
 }
 
 // serveLocked serves those who wait for credits, in the order of the ledger,
-// while there are some.
+// while there are some. Not while the parts get new settings: what looks free here
+// may be what a sibling has to withhold. serveParts comes afterwards.
 func (s *Stage) serveLocked() {
 	m := &s.mu
 	d := m.desk
+	if s.whole != nil && s.whole.retuning.Load() {
+		return
+	}
 	for m.waiters.n > 0 && m.arrivals.Len() == 0 && !m.emptied && (m.active == 0 || !faults.On(faults.CreditWaits)) {
 		a := d.nextLocked()
 		if a == nil {

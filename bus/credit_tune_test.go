@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"math"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -114,5 +115,41 @@ func TestAnAcquireThatNoWindowCanHaveDoesNotWaitForOne(t *testing.T) {
 			defer cancel()
 			require.ErrorIs(t, p.Acquire(ctx, math.MaxInt), bus.ErrInvalid)
 		})
+	}
+}
+
+// The shard of the key has borrowed all credits, and the shares of the new reserve are uneven: one part has a place
+// too many at first, and another one too few.
+func TestWaitingPublishersGetNoneOfAHopReserveThatIsTuned(t *testing.T) {
+	for _, c := range []struct {
+		shards   int
+		from, to bus.CreditConfig
+	}{
+		{0, bus.CreditConfig{Window: 131, HopReserve: 96}, bus.CreditConfig{Window: 48, HopReserve: 13}},
+		{2, bus.CreditConfig{Window: 131, HopReserve: 96}, bus.CreditConfig{Window: 48, HopReserve: 13}},
+		{8, bus.CreditConfig{Window: 61, HopReserve: 24}, bus.CreditConfig{Window: 48, HopReserve: 13}},
+		{4, bus.CreditConfig{Window: 61, HopReserve: 24}, bus.CreditConfig{Window: 64, HopReserve: 25}},
+	} {
+		for _, hot := range []string{"a", "b", "c", "d", "e", "f"} {
+			onShards(t, fmt.Sprint(c.shards, hot), c.shards, func(t *testing.T, b *bus.Bus) {
+				s, gate := heldUp(t, b, bus.StageConfig{Capacity: 131, Credit: c.from})
+				defer gate.Open()
+				var waiting sync.WaitGroup
+				defer waiting.Wait()
+				ctx, cancel := context.WithCancel(t.Context())
+				defer cancel()
+				for range 64 {
+					waiting.Go(func() { _ = s.Publish(ctx, &bus.Envelope{Key: hot}) })
+				}
+				time.Sleep(knownSlow)
+				var was, st bus.StageStats
+				s.ReadStats(&was)
+				require.EqualValues(t, c.from.Window-c.from.HopReserve, was.Entered)
+				require.NoError(t, s.Tune(func(s *bus.StageConfig) { s.Credit = c.to }))
+				time.Sleep(knownSlow)
+				s.ReadStats(&st)
+				require.EqualValues(t, max(int(was.Entered), c.to.Window-c.to.HopReserve), st.Entered)
+			})
+		}
 	}
 }

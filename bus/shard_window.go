@@ -136,30 +136,32 @@ func (s *Stage) owe(n int) {
 func (s *Stage) fillShut(most int) int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	lacks, got := max(0, int(s.beyond.Load()-max(0, s.free.Load()))), 0
+	return s.fillLocked(forWorkInside, int(s.beyond.Load()-max(0, s.free.Load())), most)
+}
+
+// fillLocked gets places that the part lacks from those that its siblings have for that purpose. It adds up to most more, and returns how many.
+func (s *Stage) fillLocked(p purpose, lacks, most int) int {
+	lacks, got := max(0, lacks), 0
 	for _, o := range s.whole.parts() {
 		if got == lacks {
 			break
 		}
-		k := o.takeLeaving(o.beyond.Load(), 1, lacks-got)
+		k := o.takeLeaving(o.withheld(p), 1, lacks-got)
 		o.lent.Add(-int64(k))
 		got += k
 	}
-	n := min(lacks-got, most)
+	n := max(0, min(lacks-got, most))
 	s.lent.Add(int64(got + n))
 	s.free.Add(int64(got + n))
 	return n
 }
 
-// fillReserve adds up to most places that the part lacks of its HopReserve, and returns how many. In any other
+// fillReserve is fillShut for the places that the part lacks of its HopReserve. In any other
 // part they would be credits for the publishers that wait. Hops get them in serveParts.
 func (s *Stage) fillReserve(most int) int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	n := max(0, min(int64(most), int64(s.hopReserve.Load()), s.withheld(forPublishes)-s.free.Load()))
-	s.lent.Add(n)
-	s.free.Add(n)
-	return int(n)
+	return s.fillLocked(forPublishes, int(min(int64(s.hopReserve.Load()), s.withheld(forPublishes)-s.free.Load())), most)
 }
 
 // serveParts lets each part look again who waits there. While their settings changed one by one, it may have
@@ -170,6 +172,7 @@ func (s *Stage) serveParts() {
 		p.feedArrivalsLocked()
 		if p.mu.desk != nil {
 			p.restoreReservesLocked()
+			p.serveLocked()
 		}
 		p.tellRoomLocked()
 		p.unlockAndStart()
