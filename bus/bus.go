@@ -279,7 +279,7 @@ func (b *Bus) newStage(name string, c StageConfig, index int) (*Stage, error) {
 	m.pool = queue.NewPool[Envelope](b.chunks)
 	m.arrPool = queue.NewPool[arrival](b.arrs)
 	m.arrPool.Sparing = true
-	m.setBatch(max(1, c.Batch))
+	m.setBatch(max(1, c.fixedBatch()))
 	s.free.Add(int64(c.Capacity))
 	s.laneless.Store(c.Order == InOrder || c.Full == DropOldest)
 	s.idle.Store(true)

@@ -30,6 +30,14 @@ func largestClaim(per time.Duration) int {
 // setBatch sets the size of claims, and with it that of the chunks which they come from.
 func (m *stageMu) setBatch(n int) { m.batch, m.pool.Sparing = n, n <= queue.Small }
 
+// fixedBatch is Batch, but for consumers, whose claims are of one envelope whatever is set.
+func (c *StageConfig) fixedBatch() int {
+	if c.Pull {
+		return 1
+	}
+	return c.Batch
+}
+
 // tuneBatch follows a change of the settings, before which Batch was old.
 func (m *stageMu) tuneBatch(old, next int) {
 	switch {

@@ -475,7 +475,6 @@ func (s *Stage) claimerLocked() *executor {
 	if m.pull.claimer == nil {
 		m.pull.claimer = &executor{stage: s}
 	}
-	m.setBatch(1)
 	return m.pull.claimer
 }
 

@@ -142,7 +142,7 @@ type StageStats struct {
 	Delivery    Delivery
 	Order       Order
 	Full        FullPolicy
-	Batch       int // the claim size in force
+	Batch       int // the claim size in force; with Pull 1
 }
 
 // Arrivals is how often the stage was asked to handle something: all that

@@ -116,7 +116,7 @@ func (s *Stage) apply(old, next *StageConfig) {
 	}
 	shown := *next
 	s.info.Store(&shown)
-	m.tuneBatch(old.Batch, next.Batch)
+	m.tuneBatch(old.fixedBatch(), next.fixedBatch())
 	if next.Full != old.Full {
 		s.answerPolicyLocked(next.Full)
 	}
