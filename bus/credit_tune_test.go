@@ -2,6 +2,7 @@ package bus_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math"
 	"sync"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/retry"
 )
 
 // knownSlow is when handlers are known to be slow. Until then a shard waits for its own credits.
@@ -151,5 +153,98 @@ func TestWaitingPublishersGetNoneOfAHopReserveThatIsTuned(t *testing.T) {
 				require.EqualValues(t, max(int(was.Entered), c.to.Window-c.to.HopReserve), st.Entered)
 			})
 		}
+	}
+}
+
+// crowdAt has n publishers wait at s, and returns what sends those away who still do.
+func crowdAt(t *testing.T, s *bus.Stage, n int) (leave func()) {
+	t.Helper()
+	var waiting sync.WaitGroup
+	ctx, cancel := context.WithCancel(t.Context())
+	for range n {
+		waiting.Go(func() { _ = s.Publish(ctx, &bus.Envelope{}) })
+	}
+	time.Sleep(knownSlow)
+	return func() {
+		cancel()
+		waiting.Wait()
+	}
+}
+
+func requireHeld(t *testing.T, s *bus.Stage, want int) {
+	t.Helper()
+	time.Sleep(knownSlow)
+	var st bus.StageStats
+	s.ReadStats(&st)
+	require.Equal(t, want, st.Depth+st.InFlight)
+}
+
+func requireAllCreditsFree(t *testing.T, s *bus.Stage, window int) {
+	t.Helper()
+	requireHeld(t, s, 0)
+	var c bus.CreditState
+	s.ReadCredit(&c)
+	require.Zero(t, c.Used)
+	require.Equal(t, window, c.Free)
+}
+
+// Publishers wait under Block at a full stage. Each call fails once, so that those from before the change wait again.
+func TestAChangeToCreditCountsTheCallsThatRun(t *testing.T) {
+	const running, capacity = 4, 12
+	for _, shards := range []int{0, 2, 4} {
+		for _, batch := range []int{1, 8} {
+			for _, to := range []struct{ window, concurrency int }{{8, running}, {12, running}, {24, running}, {24, 1}} {
+				onShards(t, fmt.Sprint(shards, batch, to), shards, func(t *testing.T, b *bus.Bus) {
+					gate := bustest.NewGate()
+					defer gate.Open()
+					c := bus.StageConfig{Capacity: capacity, Concurrency: running, Batch: batch, Blocking: true, Retry: retry.Policy{MaxAttempts: 2}}
+					s := bustest.Stage(t, b, "s", c, gate.Handler(func(_ context.Context, e *bus.Envelope) error {
+						if e.Attempt() == 1 {
+							return errors.New("once")
+						}
+						return nil
+					}))
+					leave := crowdAt(t, s, 64)
+					defer leave()
+					requireHeld(t, s, capacity+running)
+					require.NoError(t, s.Tune(func(c *bus.StageConfig) {
+						c.Full, c.Credit.Window, c.Capacity, c.Concurrency = bus.Credit, to.window, max(capacity, to.window), to.concurrency
+					}))
+					requireHeld(t, s, max(capacity+running, to.window))
+					var st bus.CreditState
+					s.ReadCredit(&st)
+					require.Equal(t, max(capacity+running, to.window), st.Used)
+					gate.Pass(3 * capacity)
+					requireHeld(t, s, to.window)
+					gate.Open()
+					requireAllCreditsFree(t, s, to.window)
+				})
+			}
+		}
+	}
+}
+
+func TestAChangeToCreditCountsWhatConsumersHave(t *testing.T) {
+	const window = 8
+	for _, shards := range []int{0, 2} {
+		onShards(t, fmt.Sprint(shards), shards, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "s", bus.StageConfig{Pull: true, Retry: retry.Policy{MaxAttempts: 2}}, nil)
+			receive := func() *bus.Lease {
+				l, err := s.Receive(t.Context())
+				require.NoError(t, err)
+				return l
+			}
+			crowdAt(t, s, 2)()
+			acked, nacked := receive(), receive()
+			require.NoError(t, s.Tune(func(c *bus.StageConfig) { c.Full, c.Credit.Window = bus.Credit, window }))
+			crowdAt(t, s, 2*window)()
+			requireHeld(t, s, window)
+			require.NoError(t, acked.Ack())
+			require.NoError(t, nacked.Nack(nil))
+			for range window - 1 {
+				require.NoError(t, receive().Ack())
+			}
+			requireAllCreditsFree(t, s, window)
+		})
 	}
 }

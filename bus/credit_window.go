@@ -96,6 +96,7 @@ func (s *Stage) tuneCreditLocked() {
 	}
 	if m.desk == nil {
 		s.revokeLanesLocked() // leased as places: nobody would call them back any more
+		s.keepPlacesLocked()
 		m.desk = newDesk(s)
 		now := s.bus.clock.Tick()
 		for w := m.waiters.head; w != nil; w = w.next {
@@ -117,6 +118,30 @@ func (s *Stage) tuneCreditLocked() {
 		s.whole.sizer.tune(&m.cfg.Credit)
 	}
 	s.setWindowLocked()
+}
+
+// keepPlacesLocked has what is in handlers, or with consumers, take back the place that it gave up under
+// another policy, even if none is free: a credit is spent until its work has left.
+func (s *Stage) keepPlacesLocked() {
+	m := &s.mu
+	for _, ex := range m.execs {
+		if !ex.working || ex.keeps || m.topic != nil {
+			continue
+		}
+		if ex.keeps = true; ex.released > 0 {
+			ex.released--
+			s.overdrawLocked()
+		}
+	}
+	if m.pull == nil {
+		return
+	}
+	for _, l := range m.pull.out {
+		if !l.keeps {
+			l.keeps = true
+			s.overdrawLocked()
+		}
+	}
 }
 
 // closeDeskLocked ends the use of credits. Publishes that wait go on waiting;

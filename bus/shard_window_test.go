@@ -277,11 +277,11 @@ func TestWaitingPublishersLeaveAReserveThatComesWithNewPlaces(t *testing.T) {
 					for range 2 * window {
 						wg.Go(func() { assert.NoError(t, s.Publish(t.Context(), &bus.Envelope{Key: "hot"})) })
 					}
-					uncounted := held() - capacity // a call that began under Block has no credit
+					was := held()
 					require.NoError(t, s.Tune(func(now *bus.StageConfig) {
 						now.Full, now.Capacity, now.Credit = bus.Credit, 2*window, bus.CreditConfig{Window: window, HopReserve: reserve}
 					}))
-					assert.Equal(t, max(capacity, window-reserve), held()-uncounted)
+					assert.Equal(t, max(was, window-reserve), held())
 					wg.Wait()
 					bustest.Drain(t, b)
 				})
