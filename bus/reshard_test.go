@@ -3,6 +3,7 @@ package bus_test
 import (
 	"context"
 	"fmt"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -101,6 +102,9 @@ func TestReshardKeepsOrder(t *testing.T) {
 					n := []int{7, 2, 1, 8, 3, 4}[changes%6]
 					require.NoError(t, b.Tune(func(c *bus.Config) { c.Shards = n }))
 					require.Equal(t, n, b.Shards())
+				}
+				if changes%256 == 255 {
+					runtime.Gosched() // on one processor the runtime can leave it to this loop for minutes, if it collects garbage often
 				}
 			}
 			require.EqualValues(t, keys*each, finish(t, b).Stats.Completed)
