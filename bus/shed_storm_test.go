@@ -54,3 +54,45 @@ func TestSendersKeepTheirSharesInAStormOfRetries(t *testing.T) {
 		}
 	}
 }
+
+// The lumps come every 20 service times. Only as much of one gets in as may wait, so an equal share is out of reach.
+func TestASenderThatAsksInLumpsIsNotCrowdedOutByASteadyFlood(t *testing.T) {
+	const service, steps, period, calls = 50 * time.Microsecond, 5, 20, 1200
+	for _, shards := range []int{0, 2} {
+		for _, lump := range []int{60, 160} { // of 40 that are done in a period
+			onShards(t, fmt.Sprintf("%d shards, lumps of %d", shards, lump), shards, func(t *testing.T, b *bus.Bus) {
+				var done [2]atomic.Int64
+				c := bus.StageConfig{Capacity: 64, Concurrency: 2, Shedder: shedder.Default("s")}
+				s := bustest.Stage(t, b, "s", c, bus.Typed(func(_ context.Context, who int, _ *bus.Envelope) error {
+					time.Sleep(service)
+					done[who].Add(1)
+					return nil
+				}))
+				senders := [2]*bus.Meta{{Sender: "lumps"}, {Sender: "flood"}}
+				ask := func(who, times int) {
+					for range times {
+						if err := s.TryPublish(&bus.Envelope{Payload: who, Meta: senders[who]}); err != nil {
+							require.ErrorIs(t, err, bus.ErrRejected)
+						}
+					}
+				}
+				for step := range calls * steps {
+					if step == calls*steps/2 {
+						done[0].Store(0)
+						done[1].Store(0)
+					}
+					if step%(period*steps) == 0 {
+						ask(0, lump)
+					}
+					ask(1, 4) // 10 times the capacity
+					time.Sleep(service / steps)
+				}
+				lumpy, all := done[0].Load(), done[0].Load()+done[1].Load()
+				bustest.Drain(t, b)
+				t.Logf("%d of %d", lumpy, all)
+				require.Greater(t, all, int64(calls*9/10))
+				require.Greater(t, lumpy, all/4)
+			})
+		}
+	}
+}

@@ -1,6 +1,9 @@
 package shedder
 
-import "strings"
+import (
+	"math"
+	"strings"
+)
 
 // fair shares admissions among the senders of a class by their demand, max-min: nobody gets
 // more than it asks for, and who asks for more gets the level. It passes each
@@ -19,6 +22,7 @@ type fair struct {
 	due    float64 // what would have, since from
 	asked  float64 // rate of the latest sender
 	usual  float64 // its mean over the latest requests
+	got    float64 // likewise, of what their senders were let in with in an epoch
 	passed float64 // since from
 	total  float64
 	from   float64 // ns
@@ -30,6 +34,7 @@ type fair struct {
 type sender struct {
 	name   string
 	asked  counter
+	got    counter // admitted
 	tried  counter // at the window of congestion
 	credit float64
 }
@@ -38,7 +43,7 @@ type sender struct {
 const others = 0
 
 // admit says whether one more unit of name may wait, behind queue others, and
-// whether the sender asks for less than its share.
+// whether the sender asks for less than its share, or gets less.
 func (f *fair) admit(a *Adaptive, name string, queue float64) (ok, modest bool) {
 	s := f.count(a, name)
 	f.latest = s
@@ -49,12 +54,22 @@ func (f *fair) admit(a *Adaptive, name string, queue float64) (ok, modest bool) 
 	ok = s.credit >= 1 || queue < a.low*a.k.fairShort && s.credit > -mostDue // never let the stage run dry
 	if ok {
 		s.credit--
+		s.got.add(a.epoch)
 		f.passed++
 	}
 	// Who is not thinned would fall below its share if the bound refused it like those who ask for far more.
-	modest = f.asked <= max(f.share, min(f.level, f.usual/(1+a.k.fairOver)))
+	modest = f.isBehind(a, s) || f.asked <= max(f.share, min(f.level, f.usual/(1+a.k.fairOver)))
 	f.adjust(a)
 	return ok, modest
+}
+
+// isBehind says that s, the latest sender, gets clearly less than those who ask for more. The levels do not see that of one
+// who asks in lumps: they rise between these, and the others keep the queue at the bound.
+func (f *fair) isBehind(a *Adaptive, s *sender) bool {
+	got := s.got.count(a.epoch, a.part())
+	f.got += (got - f.got) / adjustEvery
+	byChance := 2 * math.Sqrt(f.got) // of a Poisson count: else equal senders of a low class would take turns at the room above the bound
+	return f.asked*(1+a.k.fairOver) < f.usual && max(got+byChance, got*behindBy) < f.got
 }
 
 // count notes that name asks for one more unit.
@@ -101,6 +116,8 @@ const (
 	// what it was let in with while the queue was short.
 	mostCredit = 2
 	mostDue    = 4
+	// behindBy is how many times as much others have to get for a sender to be behind them.
+	behindBy = 1.15
 	// adjustEvery is after how many requests the levels move.
 	adjustEvery = 64
 	// adjustDone is how many units the stage has to have had time for by then. Units pass whole: where so many
@@ -113,7 +130,7 @@ func (f *fair) start(a *Adaptive) {
 	f.on = true
 	clear(f.index)
 	f.senders, f.latest = f.senders[:0], nil
-	f.level, f.share, f.usual = a.drain, a.drain, 0
+	f.level, f.share, f.usual, f.got = a.drain, a.drain, 0, 0
 	f.passed, f.due, f.total, f.from = 0, 0, 0, float64(a.now)
 }
 
@@ -178,14 +195,18 @@ func (f *fair) sweep(epoch uint32) {
 // undo gives back what an admission took.
 func (f *fair) undo(name string) {
 	if i, ok := f.index[name]; ok && f.on && i < len(f.senders) {
-		s := &f.senders[i]
-		s.credit = min(s.credit+1, mostCredit)
+		f.senders[i].undo()
 	}
 }
 
 // undoLatest is undo for the request under way, if admit was asked about it.
 func (f *fair) undoLatest() {
 	if s := f.latest; s != nil {
-		s.credit = min(s.credit+1, mostCredit)
+		s.undo()
 	}
+}
+
+func (s *sender) undo() {
+	s.credit = min(s.credit+1, mostCredit)
+	s.got.cur = max(0, s.got.cur-1)
 }
