@@ -93,3 +93,18 @@ func TestAllShardsKnowOfARingThatOneKeyHasClosed(t *testing.T) {
 		})
 	}
 }
+
+func TestShardsThatAreAddedKnowOfARing(t *testing.T) {
+	for _, c := range []struct{ from, to int }{{1, 4}, {2, 4}, {2, 8}, {4, 2}} {
+		onShards(t, fmt.Sprint(c), c.from, func(t *testing.T, b *bus.Bus) {
+			s, _ := knownRing(t, b, 8, 8)
+			var was, now bus.CreditState
+			s.ReadCredit(&was)
+			require.GreaterOrEqual(t, was.Reserve, 48)
+			setShards(t, b, c.to)
+			s.ReadCredit(&now)
+			require.GreaterOrEqual(t, now.Reserve, 48)
+			bustest.Drain(t, b)
+		})
+	}
+}

@@ -85,6 +85,9 @@ func (b *Bus) newPart(s *Stage, place *placement, c *StageConfig, i int) (*Stage
 	}
 	part.home, part.whole, part.blocking = (*b.loops.Load())[i], s, c.Blocking
 	s.ways.window.Add(part.ways.window.Swap(0)) // it had a window before it was a part
+	if d := part.mu.desk; d != nil {
+		d.edgesMade-- // and has looked for a ring of its own, not for that of s
+	}
 	part.shareShedder(s)
 	if !part.ordered {
 		part.mu.keyed, part.mu.locks = keyedFor(&part.mu.cfg), keyLocksFor(&part.mu.cfg)
