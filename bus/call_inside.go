@@ -210,7 +210,7 @@ func (s *Stage) keptByCallers(d time.Duration, keyless bool) bool {
 		return false
 	case byKey:
 		return true
-	case s.whole != nil && !s.needsLoop(): // the parts take turns with the handlers
+	case s.whole != nil && (!s.needsLoop() || s.whole.limits.awaited(s)): // the parts take turns with the handlers
 		return allCall && s.whole.allPartsCall() && s.stillHas(first)
 	}
 	return allCall

@@ -94,3 +94,40 @@ func TestIdleShardsGetThePermitsOfOldCalls(t *testing.T) {
 		require.Equal(t, shards, fresh.Waiting())
 	})
 }
+
+// Two calls on shards that are given up have both permits. One of them calls its own stage, which has to wait for the other one.
+func TestACallWaitsForThePermitOfAnOldCallThatWillEnd(t *testing.T) {
+	const shards, hopTimeout = 4, time.Second
+	for _, set := range []int{0, shards} {
+		for _, bothCall := range []bool{false, true} {
+			onShards(t, fmt.Sprint(set, bothCall), shards, func(t *testing.T, b *bus.Bus) {
+				gate, errs := bustest.NewGate(), make(chan error, 2)
+				defer gate.Open()
+				var s *bus.Stage
+				s = bustest.Stage(t, b, "s", bus.StageConfig{Concurrency: set, HopTimeout: hopTimeout}, gate.Handler(func(ctx context.Context, e *bus.Envelope) error {
+					switch e.Payload {
+					case true:
+						_, err := s.Call(ctx, &bus.Envelope{})
+						errs <- err
+					case false:
+						time.Sleep(7 * hopTimeout / 2)
+					}
+					return nil
+				}))
+				require.NoError(t, s.TryPublish(&bus.Envelope{Key: keyOnShard(2, shards), Payload: true}))
+				require.NoError(t, s.TryPublish(&bus.Envelope{Key: keyOnShard(3, shards), Payload: bothCall}))
+				synctest.Wait()
+				require.Equal(t, 2, gate.Waiting())
+				setShards(t, b, 2)
+				setConcurrency(t, s, set/2)
+				gate.Open()
+				if bothCall {
+					require.ErrorIs(t, <-errs, context.DeadlineExceeded)
+				} else {
+					require.NoError(t, <-errs)
+				}
+				bustest.Drain(t, b)
+			})
+		}
+	}
+}
