@@ -408,12 +408,13 @@ func (s *Shard[T]) dropLanes(turns int) {
 		}
 		l.idle = 0
 		l.ready.Store(false)
+		closed := l.closed.Load() // first: a producer pushes before it closes
 		switch {
 		case l.tail.Load()&^sealBit != l.rd:
 			if l.ready.CompareAndSwap(false, true) {
 				kept = append(kept, l)
 			}
-		case l.closed.Load():
+		case closed:
 			s.forget(l)
 		}
 	}

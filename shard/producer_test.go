@@ -2,10 +2,14 @@ package shard_test
 
 import (
 	"context"
+	"runtime"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/sedabus/seda/shard"
@@ -34,5 +38,33 @@ func TestAProducerGetsThePlaceThatASlowHandlerHasFreed(t *testing.T) {
 		closeAll(t, rt)
 		require.NoError(t, err)
 		got.check(t, n)
+	})
+}
+
+// A loop lets go of an empty lane while its producer pushes once more, and closes. That is a matter
+// of two instructions, and found where goroutines are held up at atomic operations.
+func TestTheLastPushOfAProducerIsNotForgottenWithItsLane(t *testing.T) {
+	const producers, rounds = 16, 800
+	synctest.Test(t, func(t *testing.T) {
+		for round := range rounds {
+			var handled atomic.Int64
+			rt := start(t, shard.Config[item]{Shards: 1, Handle: func(*shard.Shard[item], *item) { handled.Add(1) }})
+			var wg sync.WaitGroup
+			for i := range producers {
+				wg.Go(func() {
+					p := rt.Producer()
+					defer p.Close()
+					assert.NoError(t, p.Push(t.Context(), 1, item{}))
+					for range i * (1 + round%4) {
+						runtime.Gosched()
+					}
+					assert.NoError(t, p.Push(t.Context(), 1, item{}))
+				})
+			}
+			wg.Wait()
+			require.NoError(t, rt.Resize(t.Context(), 2))
+			closeAll(t, rt)
+			require.EqualValues(t, 2*producers, handled.Load())
+		}
 	})
 }
