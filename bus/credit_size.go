@@ -180,6 +180,14 @@ func (s *Stage) fitToRoomOnTop() {
 	}
 }
 
+// dropRoomOnTopLocked takes away the room of a publish for later after which no call ends, and renews the window: it
+// was dropped, or is due in a topic. The siblings of a part follow later, see addRoomForLaterLocked.
+func (s *Stage) dropRoomOnTopLocked() {
+	if d := s.mu.desk; d != nil && s.mu.cfg.Credit.Window == 0 && d.onTop > s.shareOfRoomOnTop() {
+		s.setWindowLocked()
+	}
+}
+
 // takeBeyondWindowLocked takes a place of any part outside an adaptive window, for what cannot wait for a credit.
 func (s *Stage) takeBeyondWindowLocked() bool {
 	if m := &s.mu; m.desk == nil || m.cfg.Credit.Window != 0 || m.closed || m.emptied {

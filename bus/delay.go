@@ -61,6 +61,7 @@ func (d *delayedEnvelope) fire(now int64) {
 		defer s.endsByTime()()
 		s.endLocked(e, Dropped, reason.Expired)
 		s.endRetryLocked(d)
+		s.dropRoomOnTopLocked()
 		s.releaseBesideLocked(1)
 		s.letNextEnterLocked()
 		s.dropped(e, reason.Expired)
@@ -72,6 +73,9 @@ func (d *delayedEnvelope) fire(now int64) {
 		e.entered = now
 		s.fellDueLocked(e)
 		s.enqueueLocked(e)
+		if s.mu.topic != nil {
+			s.dropRoomOnTopLocked()
+		}
 		if s.mu.pull != nil {
 			defer s.bus.settled() // it may follow a retry that is too late for a shutdown, and no executor tells
 		}
@@ -249,6 +253,7 @@ func (s *Stage) dropDelayed(d *delayedEnvelope, why reason.Reason) {
 	}
 	s.endLocked(&d.env, Dropped, why)
 	s.endRetryLocked(d)
+	s.dropRoomOnTopLocked()
 	s.releaseBesideLocked(1)
 	s.unlockAndStart()
 	s.dropped(&d.env, why)
