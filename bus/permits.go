@@ -417,6 +417,10 @@ func (p *permits) setLimitLocked(n int) (grants []*Stage) {
 func (p *permits) count(s *Stage, on bool) (grant *Stage) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	return p.countLocked(s, on)
+}
+
+func (p *permits) countLocked(s *Stage, on bool) (grant *Stage) {
 	k := p.share(s)
 	if k.counted == on {
 		return nil

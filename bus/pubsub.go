@@ -166,7 +166,10 @@ func (s *Stage) SubscribeStage(to *Stage, lag Lag) error {
 	if to.leadsTo(s) {
 		return s.ringThrough(to)
 	}
-	return s.subscribe(&subscription{from: s, to: to, lag: lag})
+	if err := s.subscribe(&subscription{from: s, to: to, lag: lag}); err != nil {
+		return err
+	}
+	return to.together((*Stage).takeShareBack)
 }
 
 func (s *Stage) ringThrough(to *Stage) error {
@@ -239,7 +242,8 @@ func (s *Stage) subscribe(sub *subscription) error {
 // it still handles, and what is parked for it, which holds the publishers back no more.
 // With Pull, receive and settle that rest: else it stays for the next one of that name, and holds up a shutdown.
 // Its stage stays, so that Subscribe can take it up again, and takes
-// about 32 KiB, and 22 more for each shard: use names again. An
+// about 32 KiB, and 22 more for each shard: use names again. Unless it is
+// pub/sub itself or was given to another topic, it keeps no share of [Config].MaxHandlers meanwhile. An
 // unknown name is ErrNoStage.
 func (s *Stage) Unsubscribe(name string) error {
 	if s.mu.topic == nil {
@@ -262,6 +266,10 @@ func (s *Stage) removeSubscription(f func(*subscription) bool) bool {
 		s.mu.Unlock()
 		return false
 	}
+	var freed []grant
+	if old[i].own {
+		freed = old[i].to.giveUpShare() // while Subscribe cannot take the stage up again
+	}
 	next := slices.Delete(slices.Clone(old), i, i+1)
 	s.mu.topic.setSubs(next)
 	s.mu.topic.held = false // it may have waited for that one
@@ -271,6 +279,7 @@ func (s *Stage) removeSubscription(f func(*subscription) bool) bool {
 	s.recountLaggingLocked()
 	s.unlockAndStart()
 	s.aimParts()
+	settleGrants(freed, nil, false)
 	return true
 }
 

@@ -158,7 +158,6 @@ func (s *Stage) adoptState(from *Stage) {
 	if h != nil {
 		s.mu.handler = h
 		s.setGateLocked(gateNoHandler, false)
-		s.countLocked(true)
 	}
 	s.mu.Lock() // the timers come to know it here, and may end a hold at once
 	defer s.mu.Unlock()
