@@ -19,6 +19,7 @@ type Service struct {
 	n, sum, squares float64 // decayed
 	late            float64 // mean of the last few, in ns
 	slowN           float64
+	former          float64 // Slow before calls got far quicker; 0 is none
 
 	longN, longSum, longSquares float64 // for the shape of the distribution
 }
@@ -70,7 +71,31 @@ func (s *Service) Add(count int, sum, squares, window float64) {
 		weight /= grudging
 	}
 	s.Slow += (sum/n - s.Slow) * weight
+	s.recall(window)
 }
+
+// recall goes back to what was usual before a time of far quicker calls, such as those of a fallback, when
+// that is over. Else sound ones would look degraded, and for long, since these count for less.
+func (s *Service) recall(window float64) {
+	switch {
+	case s.former == 0:
+		if s.slowN > established*window && s.Mean()*atOnce < s.Slow {
+			s.former = s.Slow
+		}
+	case s.Mean()*degraded > s.former:
+		if s.former > dented*s.Slow {
+			s.Slow = s.former
+		}
+		s.former = 0
+	}
+}
+
+const (
+	// established is after how many windows a long-term mean is more than that of a slow start.
+	established = 32
+	// dented is by how much it must have fallen. Less comes of each lull between rare slow calls, and belongs in the mean.
+	dented = 1.1
+)
 
 // AddFailed is Add for work that failed. Calls that fail at once stay out of the
 // long-term mean: after them sound ones would look degraded for hours.
