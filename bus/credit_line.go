@@ -186,7 +186,7 @@ func (s *Stage) leftLargestLocked() {
 	if s.whole == nil {
 		return
 	}
-	s.whole.gathering.end(s)
+	s.passTurnLocked()
 	if most < was && s.whole.stretched.Load() {
 		s.fitLaterLocked()
 	}

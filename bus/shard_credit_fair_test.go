@@ -8,9 +8,12 @@ import (
 	"slices"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/sedabus/seda/bus"
@@ -140,6 +143,100 @@ func TestProducersThatAcquireForAKeyEachKeepAllShardsAtWork(t *testing.T) {
 			}.run(t)
 			require.Greater(t, busy, least)
 			require.Greater(t, slices.Min(shares), .005)
+		})
+	}
+}
+
+// Who acquires several credits at a time has more than these at work: else it would wait for all of its calls before each Acquire.
+func TestAnAcquireOfSeveralIsNotHeldToAsManyCreditsBesideABusyShard(t *testing.T) {
+	const lot, warm, calls = 8, 500, 1500
+	bustest.Run(t, bus.Config{Shards: 2}, func(t *testing.T, b *bus.Bus) {
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		var n, acquired atomic.Uint64
+		c := bus.StageConfig{Full: bus.Credit, Concurrency: 16, Credit: bus.CreditConfig{Window: 48}}
+		s := bustest.Stage(t, b, "s", c, func(_ context.Context, e *bus.Envelope) error {
+			i := n.Add(1)
+			if i > warm+calls {
+				cancel()
+			} else if i > warm && e.Payload == 1 {
+				acquired.Add(1)
+			}
+			time.Sleep(time.Duration(rand.New(rand.NewPCG(i, 1)).ExpFloat64() * float64(time.Millisecond)))
+			return nil
+		})
+		bustest.Start(t, b)
+		single, several := s.Producer(), s.Producer()
+		defer several.Close()
+		var wg sync.WaitGroup
+		wg.Go(func() { contest{}.publish(ctx, single, 0) })
+		for several.Acquire(ctx, lot) == nil {
+			for range lot {
+				require.NoError(t, several.Publish(t.Context(), &bus.Envelope{Payload: 1}))
+			}
+		}
+		wg.Wait()
+		require.Greater(t, float64(acquired.Load())/calls, .28, "its share of the calls")
+	})
+}
+
+// What shards save up for those who acquire there comes together for one of them, also when the one before has given up.
+func TestAcquiresOnSeveralShardsDoNotWaitBesideEnoughCredits(t *testing.T) {
+	const window = 48
+	c := bus.StageConfig{Full: bus.Credit, Concurrency: 8 * window, Credit: bus.CreditConfig{Window: window, Exclusive: -1, Lease: time.Hour}}
+	for seed := range uint64(100) {
+		bustest.Run(t, bus.Config{Shards: 8}, func(t *testing.T, b *bus.Bus) {
+			r, soon, late := rand.New(rand.NewPCG(seed, 1)), make(chan struct{}), make(chan struct{})
+			defer close(soon)
+			defer close(late)
+			s := bustest.Stage(t, b, "s", c, func(_ context.Context, e *bus.Envelope) error {
+				<-e.Payload.(chan struct{})
+				return nil
+			})
+			bustest.Start(t, b)
+			ps, busy := [...]*bus.Producer{s.Producer(), s.Producer(), s.Producer(), s.Producer()}, s.Producer()
+			defer busy.Close()
+			for range window / 4 {
+				require.NoError(t, ps[0].Publish(t.Context(), &bus.Envelope{Payload: late}))
+			}
+			for range window - window/4 {
+				require.NoError(t, busy.Publish(t.Context(), &bus.Envelope{Payload: soon}))
+			}
+			var free atomic.Int64 // ReadCredit would let each shard look for credits
+			var wants [len(ps)]atomic.Int64
+			var giveUp [len(ps)]context.CancelFunc
+			for i, most := range [...]int{16, 4, 4, 4} {
+				ctx, cancel := context.WithCancel(t.Context())
+				t.Cleanup(ps[i].Close)
+				n := 2 + r.IntN(most)
+				wants[i].Store(int64(n))
+				giveUp[i] = cancel
+				go func() {
+					defer wants[i].Store(0)
+					if err := ps[i].Acquire(ctx, n); err != nil {
+						assert.ErrorIs(t, err, bus.ErrNoCredit)
+						return
+					}
+					free.Add(-int64(n))
+				}()
+				synctest.Wait()
+			}
+			for range 20 {
+				if r.IntN(5) == 0 {
+					giveUp[r.IntN(len(ps))]()
+				} else {
+					free.Add(1)
+					soon <- struct{}{}
+				}
+				synctest.Wait()
+				if most := max(wants[0].Load(), wants[1].Load(), wants[2].Load(), wants[3].Load()); most > 0 {
+					require.Less(t, free.Load(), most, "free credits, seed %d", seed)
+				}
+			}
+			for _, cancel := range giveUp {
+				cancel()
+			}
+			synctest.Wait()
 		})
 	}
 }

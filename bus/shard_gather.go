@@ -63,6 +63,22 @@ func (s *Stage) spare(n int) int {
 	return n
 }
 
+// savesUp says that the part keeps its free places for an Acquire, and from the publishers of o: a sibling has over twice as many.
+// It would else never have more than one Acquire's worth. It keeps none from the part whose turn it is, so two cannot block each other.
+func (s *Stage) savesUp(o *Stage) bool {
+	return s.acquires.Load() > 1 && s.whole.gathering.at.Load() != o && s.hasRichSibling()
+}
+
+// passTurnLocked ends the part's turn, and tells the next one, which may now have what others have saved up.
+func (s *Stage) passTurnLocked() {
+	g := &s.whole.gathering
+	had := g.at.Load() == s
+	g.end(s)
+	if next := g.at.Load(); had && next != nil && next != s {
+		s.mu.notes = append(s.mu.notes, note{up: next, to: s, lend: true})
+	}
+}
+
 // hoardsLocked says that free places lie here which other parts may have, and which are of no use to
 // those who wait: they are too few for an Acquire, or the stage is suspended.
 func (s *Stage) hoardsLocked() bool {

@@ -64,7 +64,7 @@ func (s *Stage) borrowUpTo(p purpose, n int, above int64) (got int) {
 		if at++; at >= len(all) {
 			at = 0
 		}
-		if o := all[at]; o != s && o.mayLend(p) && o.lent.Load() <= above {
+		if o := all[at]; o != s && o.mayLend(p) && o.lent.Load() <= above && (p == forWorkInside || !o.savesUp(s)) {
 			k := o.takeLeaving(o.kept(p), 1, o.spare(n-got))
 			o.lent.Add(-int64(k))
 			got += k
