@@ -386,6 +386,8 @@ stage_preempt() {
   step 'go test with goroutines held up' "${held[@]}" -tags invariants -count=3 ./bus ./conformance ./credit ./shard ./shedder ./internal/spin
   # The assertion build leaves the short ways out.
   step 'and without assertions' "${held[@]}" -count=2 ./bus ./conformance
+  # Its races are between neighbouring instructions, and its tests are quick.
+  step 'package shard more often' "${held[@]}" -count=20 ./shard
 }
 
 # ---- compare (long)
