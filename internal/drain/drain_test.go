@@ -158,3 +158,37 @@ func TestRecentKnowsSoonWhatGotSlow(t *testing.T) {
 	}
 	require.InDelta(t, s.Mean(), s.Recent(4, window), 0, "what got quick is believed slowly")
 }
+
+// What an outage has added to the long-term mean was never usual, and the sound calls after it are no time of quick ones.
+func TestOutagesFarApartDoNotAddUpInWhatIsUsual(t *testing.T) {
+	const window = 16
+	var s drain.Service
+	calls := func(n int, each float64) (usual float64) {
+		for range n {
+			s.Add(1, each, each*each, window)
+		}
+		return s.Usual(s.Mean(), 0)
+	}
+	calls(100_000, ms)
+	first := calls(2000, 1000*ms)
+	for range 10 {
+		calls(100_000, ms)
+		require.InEpsilon(t, first, calls(2000, 1000*ms), 0.01)
+	}
+}
+
+func TestHiccupsDoNotKeepUpWhatWasUsualLongAgo(t *testing.T) {
+	const window = 16
+	var s drain.Service
+	calls := func(n int, each float64) {
+		for range n {
+			s.Add(1, each, each*each, window)
+		}
+	}
+	calls(100_000, 10*ms)
+	for range 3 {
+		calls(100_000, ms/2)
+		calls(1, 200*ms)
+	}
+	require.Less(t, s.Slow, ms)
+}

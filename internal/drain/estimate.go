@@ -20,6 +20,7 @@ type Service struct {
 	late            float64 // mean of the last few, in ns
 	slowN           float64
 	former          float64 // Slow before calls got far quicker; 0 is none
+	steady          float64 // completions that took about Slow, since calls last took far longer
 
 	longN, longSum, longSquares float64 // for the shape of the distribution
 }
@@ -71,27 +72,33 @@ func (s *Service) Add(count int, sum, squares, window float64) {
 		weight /= grudging
 	}
 	s.Slow += (sum/n - s.Slow) * weight
-	s.recall(window)
+	s.recall(n, window)
 }
 
 // recall goes back to what was usual before a time of far quicker calls, such as those of a fallback, when
 // that is over. Else sound ones would look degraded, and for long, since these count for less.
-func (s *Service) recall(window float64) {
+func (s *Service) recall(n, window float64) {
+	if mean := s.Mean(); mean > atOnce*s.Slow {
+		s.steady = 0
+	} else if mean*degraded > s.Slow && mean < degraded*s.Slow {
+		s.steady += n
+	}
 	switch {
 	case s.former == 0:
-		if s.slowN > established*window && s.Mean()*atOnce < s.Slow {
+		if s.steady > established*window && s.Mean()*atOnce < s.Slow {
 			s.former = s.Slow
 		}
 	case s.Mean()*degraded > s.former:
 		if s.former > dented*s.Slow {
-			s.Slow = s.former
+			s.Slow, s.steady = s.former, 0 // it may be back for a moment only
 		}
 		s.former = 0
 	}
 }
 
 const (
-	// established is after how many windows a long-term mean is more than that of a slow start.
+	// established is for how many windows calls must have borne a long-term mean out. Else it may be that of a slow start,
+	// or what an outage has left, and each outage would go on from that of the last.
 	established = 32
 	// dented is by how much it must have fallen. Less comes of each lull between rare slow calls, and belongs in the mean.
 	dented = 1.1
