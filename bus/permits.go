@@ -38,6 +38,8 @@ type permitBook struct {
 	loans   int32 // of its loop, see shard_lend.go
 	queued  bool  // in line for one
 	counted bool  // keeps a reserved share
+	leaving bool  // and gives it up when its work is done, see permits_departed.go
+	watched bool  // a timer will look at that
 }
 
 func (p *permits) book(s *Stage) *permitBook { return &s.permits[p.kind] }
@@ -422,7 +424,7 @@ func (p *permits) count(s *Stage, on bool) (grant *Stage) {
 
 func (p *permits) countLocked(s *Stage, on bool) (grant *Stage) {
 	k := p.share(s)
-	if k.counted == on {
+	if k.leaving = false; k.counted == on {
 		return nil
 	}
 	k.counted = on

@@ -1,21 +1,52 @@
 package bus
 
-// The stage of a subscriber that has left stays, with its handler. If it kept its reserved share of the bus's permits,
-// each name that was ever used would take one from the others for good. For what it has queued it needs none:
-// a stage that holds no permit gets any that is free, such as that of its topic, or else the next.
+import "time"
 
-// giveUpShare is for a stage that Subscribe has made, when that subscription ends. It returns who gets a permit by that.
-func (s *Stage) giveUpShare() []grant {
+// The stage of a subscriber that has left stays, with its handler. If it kept its reserved share of the bus's permits,
+// each name that was ever used would take one from the others for good. It keeps it for the work that it still has:
+// for that it would else take the share of an idle stage, such as its topic, and perhaps hang with it.
+
+// departedLook is how often it is looked at meanwhile: that work may end in many ways.
+const departedLook = time.Second
+
+// departed is the task of such a look.
+type departed Stage
+
+// noteLeaving is for a stage that Subscribe has made, when that subscription ends. The caller has to call giveUpShare afterwards.
+func (s *Stage) noteLeaving() {
 	p := &s.bus.permits
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if s.mu.topic != nil || len(s.topics.all()) > 1 { // under the lock, so that takeShareBack has the last word
-		return nil
+	k := p.share(s)
+	k.leaving = k.counted && s.mu.topic == nil && len(s.topics.all()) == 1 // under the lock, so that takeShareBack has the last word
+}
+
+func (d *departed) fire(int64) { (*Stage)(d).giveUpShare(true) }
+
+// giveUpShare does so if the stage is leaving and its work is done, or else looks again later. No lock is held.
+func (s *Stage) giveUpShare(byTimer bool) {
+	left := 0
+	for _, part := range s.workers() {
+		n, _, _ := part.pending()
+		left += n
 	}
-	if to := p.countLocked(s, false); to != nil {
-		return []grant{{to, p}}
+	p := &s.bus.permits
+	p.mu.Lock()
+	k := p.share(s)
+	looked := k.watched && !byTimer
+	again := k.leaving && left > 0 && !looked
+	k.watched = looked || again
+	var to *Stage
+	if k.leaving && left <= 0 {
+		to = p.countLocked(s, false)
 	}
-	return nil
+	p.mu.Unlock()
+	if again {
+		s.bus.timers.push(s.bus.clock.Now()+int64(departedLook), (*departed)(s))
+	}
+	if to != nil {
+		settleGrants([]grant{{to, p}}, nil, false)
+	}
 }
 
 // takeShareBack is for a stage, or each of its parts, that SubscribeStage has been given.

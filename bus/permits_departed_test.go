@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -106,11 +107,53 @@ func TestSubscriberThatHasLeftWorksItsQueueOffBesideLongCalls(t *testing.T) {
 		}
 		synctest.Wait()
 		require.NoError(d, d.topic.Unsubscribe("client"))
-		require.Equal(d, 7, d.atWork())
+		require.Equal(d, 6, d.atWork())
 		s.Resume("")
 		synctest.Wait()
 		var st bus.StageStats
 		s.ReadStats(&st)
 		require.EqualValues(d, 10, st.Completed)
+		time.Sleep(time.Minute)
+		require.EqualValues(d, 7, d.running.Load())
+	})
+}
+
+// Without a share it would take that of the topic for a call, which may hang: that is often why it had to go.
+func TestWhatASubscriberHasLeftStarvesNoOtherStage(t *testing.T) {
+	withDepartures(t, func(d *departures) {
+		names := []string{"one", "other"}
+		for _, name := range names {
+			s, err := d.topic.Subscribe(name, bus.StageConfig{Blocking: true}, bus.LagDrop, func(context.Context, *bus.Envelope) error {
+				<-d.gate
+				return nil
+			})
+			require.NoError(d, err)
+			s.Suspend(bus.Hold{For: time.Minute})
+		}
+		require.NoError(d, d.topic.Publish(d.Context(), &bus.Envelope{}))
+		synctest.Wait()
+		sound := d.subscribe("sound")
+		for _, name := range names {
+			require.NoError(d, d.topic.Unsubscribe(name))
+		}
+		d.atWork()
+		time.Sleep(2 * time.Minute)
+		require.NoError(d, d.topic.Publish(d.Context(), &bus.Envelope{}))
+		synctest.Wait()
+		var st bus.StageStats
+		sound.ReadStats(&st)
+		require.EqualValues(d, 1, st.Completed)
+	})
+}
+
+func TestSubscriberThatComesBackToItsQueueKeepsItsShare(t *testing.T) {
+	withDepartures(t, func(d *departures) {
+		d.subscribe("client").Suspend(bus.Hold{For: time.Minute})
+		require.NoError(d, d.topic.Publish(d.Context(), &bus.Envelope{}))
+		synctest.Wait()
+		require.NoError(d, d.topic.Unsubscribe("client"))
+		d.subscribe("client")
+		time.Sleep(2 * time.Minute)
+		require.Equal(d, 6, d.atWork())
 	})
 }

@@ -243,7 +243,7 @@ func (s *Stage) subscribe(sub *subscription) error {
 // With Pull, receive and settle that rest: else it stays for the next one of that name, and holds up a shutdown.
 // Its stage stays, so that Subscribe can take it up again, and takes
 // about 32 KiB, and 22 more for each shard: use names again. Unless it is
-// pub/sub itself or was given to another topic, it keeps no share of [Config].MaxHandlers meanwhile. An
+// pub/sub itself or was given to another topic, it gives up its share of [Config].MaxHandlers within a second of the end of its work. An
 // unknown name is ErrNoStage.
 func (s *Stage) Unsubscribe(name string) error {
 	if s.mu.topic == nil {
@@ -266,9 +266,8 @@ func (s *Stage) removeSubscription(f func(*subscription) bool) bool {
 		s.mu.Unlock()
 		return false
 	}
-	var freed []grant
 	if old[i].own {
-		freed = old[i].to.giveUpShare() // while Subscribe cannot take the stage up again
+		old[i].to.noteLeaving() // while Subscribe cannot take the stage up again
 	}
 	next := slices.Delete(slices.Clone(old), i, i+1)
 	s.mu.topic.setSubs(next)
@@ -279,7 +278,9 @@ func (s *Stage) removeSubscription(f func(*subscription) bool) bool {
 	s.recountLaggingLocked()
 	s.unlockAndStart()
 	s.aimParts()
-	settleGrants(freed, nil, false)
+	if old[i].own {
+		old[i].to.giveUpShare(false)
+	}
 	return true
 }
 
