@@ -263,15 +263,18 @@ fuzz_targets() { # prints "directory package function" for each
 }
 
 fuzz_one() { # directory package function seconds
-  local log rc=0 args=(-run '^$' -fuzz "^$3\$" -fuzztime "$4s" -fuzzminimizetime 10x "$2")
+  local log execs rc=0 time=$4s args=(-run '^$' -fuzz "^$3\$" -fuzzminimizetime 10x "$2")
   [[ -n ${SEDA_LONG:-} ]] || args+=("$NO_INLINING")
-  log=$(go -C "$1" test "${args[@]}" 2>&1) || rc=$?
+  log=$(go -C "$1" test -fuzztime "$time" "${args[@]}" 2>&1) || rc=$?
   printf '%s\n' "$log" | tail -n 40
   # The fuzzing engine may lose a race against the end of its own time; then it
-  # names no input. Such a run is repeated once, any other failure stands.
+  # names no input. Such a run is repeated once, for as many inputs and without a
+  # time, so that it cannot lose again. Any other failure stands.
   if ((rc)) && grep -q 'context deadline exceeded' <<<"$log" && ! grep -q 'Failing input' <<<"$log"; then
     echo 'no failing input named: once more'
-    go -C "$1" test "${args[@]}"
+    execs=$(sed -nE 's/.* execs: ([1-9][0-9]*) .*/\1/p' <<<"$log" | tail -n 1)
+    [[ -z $execs ]] || time=${execs}x
+    go -C "$1" test -fuzztime "$time" "${args[@]}"
     return
   fi
   return "$rc"
