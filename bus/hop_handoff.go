@@ -49,7 +49,8 @@ func (w *worker) holdsUpExecutor(b *Bus) bool {
 	return w.unrun.Load() > 0 && b.clock.Now() >= w.overdueAt
 }
 
-// Both bound the pause for one standstill, which may be a wait for a hook. Virtual time ends it only by the count.
+// After so many yields, or so long, no further one begins for the same standstill: it may be a wait for a hook.
+// In virtual time only the count ends them.
 const (
 	mostYields = 256
 	yieldsFor  = time.Millisecond
