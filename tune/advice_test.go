@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/sedabus/seda/bus"
@@ -337,4 +338,27 @@ func TestAdviceSaysThatThereAreNoCreditsForAllThatItAsksFor(t *testing.T) {
 		}
 		bustest.Drain(t, b)
 	})
+}
+
+// A publish starts an executor, which learns only when it runs that the key is taken. An agent that
+// met such a moment doubled the concurrency of a stage with one key.
+func TestAHandlerThatHasOnlyBeenStartedIsFree(t *testing.T) {
+	for _, shards := range []int{0, 1} {
+		bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+			gate := bustest.NewGate()
+			s := bustest.Stage(t, b, "keyed", bus.StageConfig{Order: bus.ByKey, Concurrency: 2, Blocking: true}, gate.Handler(nil))
+			bustest.Start(t, b)
+			a := newAPI(t, b, tune.Options{})
+			defer a.Close()
+			for i := range 200 {
+				time.Sleep(time.Second)
+				require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Key: "one"}))
+				if i > 1 {
+					assert.Equal(t, api.WaitsForKeys, fetch[api.StageDetail](t, a, "/v1/stages/keyed").Stage.WaitsFor, "%d shards, publish %d", shards, i)
+				}
+			}
+			gate.Open()
+			bustest.Drain(t, b)
+		})
+	}
 }
