@@ -71,6 +71,7 @@ type keeper struct {
 	stage   string
 	core    *Core
 	marks   []mark
+	stops   []stop         // of the last minute
 	long    offered.Window // for the load of long calls
 	written int            // the concurrency that was written last, or would have been; 0 is none
 	renewed time.Time      // when
@@ -87,6 +88,12 @@ type mark struct {
 	started, failed, retried uint64
 	waited                   float64 // seconds
 	pausing                  int     // retries that are not due yet
+}
+
+// stop is whether a look found the stage stopped by a bound outside of it.
+type stop struct {
+	at    time.Time
+	found bool
 }
 
 // below says that a count has gone back. Any one of them may have overtaken that of a program which ran for a short time.
@@ -286,11 +293,11 @@ func (k *keeper) reading(s *api.Stage) *Reading {
 		k.marks = k.marks[1:]
 	}
 	if len(k.marks) > 0 && now.below(&k.marks[len(k.marks)-1]) {
-		k.marks, k.long = nil, offered.Window{} // the program was started anew
+		k.marks, k.stops, k.long = nil, nil, offered.Window{} // the program was started anew
 	}
 	k.marks = append(k.marks, now)
 	old := &k.marks[0]
-	r := &Reading{Concurrency: s.Concurrency, Depth: max(0, s.Depth-s.Delayed-s.Parked), HeldUp: s.WaitsFor != "", Load: offered.Between(old.load, now.load)}
+	r := &Reading{Concurrency: s.Concurrency, Depth: max(0, s.Depth-s.Delayed-s.Parked), HeldUp: k.heldUp(now.load.At, s.WaitsFor), Load: offered.Between(old.load, now.load)}
 	r.Wait = offered.Mean(now.waited-old.waited, now.started-old.started)
 	if n := now.load.Calls - old.load.Calls; n > 0 {
 		r.Failing = float64(now.failed-old.failed) / float64(n)
@@ -302,6 +309,22 @@ func (k *keeper) reading(s *api.Stage) *Reading {
 		r.Load = long
 	}
 	return r
+}
+
+// heldUp says that the stage waits for something else than handlers, or that a good part of the last minute's looks found
+// it stopped by the next stage or the limit of the bus. Single looks miss these, and what is added then stays, since
+// the load goes on asking for it. Keys are not remembered: a stage that does lack handlers names them now and then.
+func (k *keeper) heldUp(now time.Time, waitsFor string) bool {
+	const goodPart = 0.25
+	k.stops = slices.DeleteFunc(k.stops, func(s stop) bool { return now.Sub(s.at) > memory })
+	k.stops = append(k.stops, stop{now, waitsFor == api.WaitsForNextStage || waitsFor == api.WaitsForMaxHandlers})
+	found := 0.0
+	for _, s := range k.stops {
+		if s.found {
+			found++
+		}
+	}
+	return waitsFor != "" || found >= goodPart*float64(len(k.stops))
 }
 
 // retriesBlur says that retries make a good part of the mean wait. Theirs counts from the entry of the first

@@ -13,7 +13,7 @@ type Reading struct {
 	Load        offered.Load  // of the last span
 	Wait        time.Duration // mean, of what was started in that time
 	Depth       int           // waits for a handler now
-	HeldUp      bool          // it waits for something else, with handlers free
+	HeldUp      bool          // it waits for something else, with handlers free, or has often done so of late
 	Failing     float64       // share of the calls of that time that failed, 0 to 1
 }
 

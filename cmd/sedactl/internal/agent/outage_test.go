@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -18,6 +19,7 @@ import (
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/bustest"
 	"github.com/sedabus/seda/retry"
+	"github.com/sedabus/seda/tune/api"
 )
 
 // An outage lasts from the fifth to the tenth minute of fifteen.
@@ -310,5 +312,63 @@ func TestNoMoreHandlersAreAddedThanThereAreCredits(t *testing.T) {
 				assert.Contains(t, told[0].Text, "no more than 6 run")
 			}
 		})
+	}
+}
+
+// A stage before a full one starts a call for each hop that gets in. When several do in a row, nothing is parked and all its handlers are busy.
+func TestABusyMomentBeforeAFullStageIsNoWantOfHandlers(t *testing.T) {
+	t.Parallel()
+	inBothModes(t, "uneven calls", func(t *testing.T, shards int) {
+		p := newPlantOn(t, shards, 1, busyFor(0))
+		slow := bus.Typed(func(_ context.Context, d time.Duration, _ *bus.Envelope) error { time.Sleep(d); return nil })
+		next := bustest.Stage(t, p.bus, "next", bus.StageConfig{Capacity: 16, Concurrency: 2, Blocking: true}, slow)
+		s := bustest.Stage(t, p.bus, "front", bus.StageConfig{Capacity: 50, Concurrency: 4, Full: bus.Reject, Blocking: true}, slow)
+		ctx, cancel := context.WithCancel(t.Context())
+		var load sync.WaitGroup
+		defer load.Wait()
+		defer cancel()
+		load.Go(func() {
+			for ; ctx.Err() == nil; time.Sleep(130 * time.Millisecond) {
+				takes := time.Duration((.5 + p.rand.Float64()) * float64(time.Second))
+				_ = s.TryPublish(&bus.Envelope{Payload: takes, Slip: bus.Via("next")}) // most are refused
+			}
+		})
+		time.Sleep(30 * time.Second) // the next stage is full
+		a := p.agent("agent", Stage{OfferedLoad: .8, Max: 64})
+		defer a.Client.Close()
+		a.Policy.Stages, a.Policy.Every.Duration = map[string]Stage{"front": a.Policy.Stages["work"]}, time.Second
+		run := func(length time.Duration) {
+			limited, end := context.WithTimeout(ctx, length)
+			defer end()
+			require.NoError(t, a.Run(limited))
+		}
+		run(90 * time.Second)
+		assert.Empty(t, p.changes(), "%+v", p.events)
+		time.AfterFunc(20*time.Second, func() { assert.NoError(t, next.Tune(func(c *bus.StageConfig) { c.Concurrency = 16 })) })
+		run(35 * time.Second)
+		assert.Greater(t, s.Config().Concurrency, 4, "now it does lack handlers")
+	})
+}
+
+func TestWhatHasHeldAStageUpIsRememberedForLessThanAMinute(t *testing.T) {
+	t.Parallel()
+	for waitsFor, want := range map[string]int{api.WaitsForNextStage: 9, api.WaitsForMaxHandlers: 9, api.WaitsForKeys: 0, api.WaitsForResume: 0} {
+		var k keeper
+		now := time.Unix(0, 0)
+		look := func(waitsFor string) bool {
+			now = now.Add(5 * time.Second)
+			return k.heldUp(now, waitsFor)
+		}
+		for range 100 {
+			require.True(t, look(waitsFor))
+		}
+		for range want {
+			require.True(t, look(""), waitsFor)
+		}
+		for range 20 {
+			require.False(t, look(""), waitsFor)
+		}
+		require.True(t, look(waitsFor))
+		require.False(t, look(""), "once is chance")
 	}
 }
