@@ -88,6 +88,7 @@ type mark struct {
 	started, failed, retried uint64
 	waited                   float64 // seconds
 	pausing                  int     // retries that are not due yet
+	refused                  uint64  // of the arrivals
 }
 
 // stop is whether a look found the stage stopped by a bound outside of it.
@@ -288,7 +289,7 @@ func (k *keeper) troubled(agent context.Context, told *string, err error) bool {
 // reading compares the stage with what it was a span ago.
 func (k *keeper) reading(s *api.Stage) *Reading {
 	now := mark{load: reading.Load(time.Now(), s), started: s.Wait.Count, waited: reading.Seconds(&s.Wait), failed: s.Nacked, retried: s.Retried}
-	now.pausing = s.Delayed - s.Postponed
+	now.pausing, now.refused = s.Delayed-s.Postponed, now.load.Arrivals-s.Entered-s.Retried
 	for len(k.marks) > 1 && now.load.At.Sub(k.marks[1].load.At) >= span {
 		k.marks = k.marks[1:]
 	}
@@ -297,7 +298,8 @@ func (k *keeper) reading(s *api.Stage) *Reading {
 	}
 	k.marks = append(k.marks, now)
 	old := &k.marks[0]
-	r := &Reading{Concurrency: s.Concurrency, Depth: max(0, s.Depth-s.Delayed-s.Parked), HeldUp: k.heldUp(now.load.At, s.WaitsFor), Load: offered.Between(old.load, now.load)}
+	hasMore := now.load.Behind || s.Waiters > 0 || now.refused > old.refused
+	r := &Reading{Concurrency: s.Concurrency, Depth: max(0, s.Depth-s.Delayed-s.Parked), HeldUp: k.heldUp(now.load.At, s.WaitsFor, hasMore), Load: offered.Between(old.load, now.load)}
 	r.Wait = offered.Mean(now.waited-old.waited, now.started-old.started)
 	if n := now.load.Calls - old.load.Calls; n > 0 {
 		r.Failing = float64(now.failed-old.failed) / float64(n)
@@ -314,10 +316,11 @@ func (k *keeper) reading(s *api.Stage) *Reading {
 // heldUp says that the stage waits for something else than handlers, or that a good part of the last minute's looks found
 // it stopped by the next stage or the limit of the bus. Single looks miss these, and what is added then stays, since
 // the load goes on asking for it. Keys are not remembered: a stage that does lack handlers names them now and then.
-func (k *keeper) heldUp(now time.Time, waitsFor string) bool {
+// Nor is a look at which the stage had no more to do: a single parked hop names the next stage.
+func (k *keeper) heldUp(now time.Time, waitsFor string, hasMore bool) bool {
 	const goodPart = 0.25
 	k.stops = slices.DeleteFunc(k.stops, func(s stop) bool { return now.Sub(s.at) > memory })
-	k.stops = append(k.stops, stop{now, waitsFor == api.WaitsForNextStage || waitsFor == api.WaitsForMaxHandlers})
+	k.stops = append(k.stops, stop{now, hasMore && (waitsFor == api.WaitsForNextStage || waitsFor == api.WaitsForMaxHandlers)})
 	found := 0.0
 	for _, s := range k.stops {
 		if s.found {

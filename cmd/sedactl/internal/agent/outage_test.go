@@ -357,7 +357,7 @@ func TestWhatHasHeldAStageUpIsRememberedForLessThanAMinute(t *testing.T) {
 		now := time.Unix(0, 0)
 		look := func(waitsFor string) bool {
 			now = now.Add(5 * time.Second)
-			return k.heldUp(now, waitsFor)
+			return k.heldUp(now, waitsFor, true)
 		}
 		for range 100 {
 			require.True(t, look(waitsFor))
@@ -371,4 +371,42 @@ func TestWhatHasHeldAStageUpIsRememberedForLessThanAMinute(t *testing.T) {
 		require.True(t, look(waitsFor))
 		require.False(t, look(""), "once is chance")
 	}
+}
+
+// Between two lumps the stage names the next one, since a hop is parked there. But nothing waits then, and in a lump it lacks handlers.
+func TestAFewParkedHopsDoNotKeepHandlersFromLumps(t *testing.T) {
+	t.Parallel()
+	inBothModes(t, "a full branch", func(t *testing.T, shards int) {
+		p := newPlantOn(t, shards, 1, busyFor(0))
+		bustest.Stage(t, p.bus, "next", bus.StageConfig{Capacity: 1, Blocking: true}, func(context.Context, *bus.Envelope) error {
+			time.Sleep(time.Second)
+			return nil
+		})
+		s := bustest.Stage(t, p.bus, "front", bus.StageConfig{Concurrency: 4, EgressCap: 16, Blocking: true}, func(context.Context, *bus.Envelope) error {
+			time.Sleep(500 * time.Millisecond)
+			return nil
+		})
+		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+		var load sync.WaitGroup
+		defer load.Wait()
+		defer cancel()
+		every := func(d time.Duration, n int, via ...string) {
+			for ; ctx.Err() == nil; time.Sleep(d) {
+				for range n {
+					assert.NoError(t, s.TryPublish(&bus.Envelope{Slip: bus.Via(via...)}))
+				}
+			}
+		}
+		for range 3 { // the next stage just keeps up, and never catches up
+			require.NoError(t, s.TryPublish(&bus.Envelope{Slip: bus.Via("next")}))
+		}
+		load.Go(func() { every(time.Second, 1, "next") })
+		load.Go(func() { time.Sleep(20 * time.Second); every(7*time.Second, 24) })
+		time.Sleep(100 * time.Millisecond) // so that no look meets a publish on its way
+		a := p.agent("agent", Stage{Wait: Duration{300 * time.Millisecond}, Max: 64})
+		defer a.Client.Close()
+		a.Policy.Stages = map[string]Stage{"front": a.Policy.Stages["work"]}
+		require.NoError(t, a.Run(ctx))
+		assert.Greater(t, s.Config().Concurrency, 4, "%+v", p.events)
+	})
 }
