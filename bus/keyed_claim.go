@@ -25,6 +25,26 @@ func (k *keyed) claim(s *Stage, ex *executor, force bool) bool {
 	return false
 }
 
+// spareExecutorsLocked is how many executors are about to find that the keys of what is next are taken:
+// each publish and each reading may start one. In a part with classes it takes a claim to tell, and all count.
+func (s *Stage) spareExecutorsLocked() int {
+	m := &s.mu
+	if m.locks == nil && (m.keyed == nil || m.keyed.anyFirstFree()) {
+		return 0
+	}
+	return max(0, m.active-m.executed)
+}
+
+// anyFirstFree says whether the first of some slot could be started.
+func (k *keyed) anyFirstFree() bool {
+	for slot := k.ready.head; slot != nil; slot = slot.next {
+		if e := slot.q.Front(); e != nil && !slot.busy && slot.held[k.orderKey(e.Key)] == nil {
+			return true
+		}
+	}
+	return false
+}
+
 // passesRetriesLocked says that the keys which are held are presumably so by retries that pause, and tell
 // nothing of the handlers. One such key would else have all others of its slot claimed singly, maybe for hours.
 func (s *Stage) passesRetriesLocked() bool {

@@ -93,7 +93,7 @@ type StageStats struct {
 	Waiters   int  // publishers that wait for room, with shards maybe on theirs alone; with Full Credit also at a later stage of their slip
 	Stuck     int  // of InFlight: over their limit and not returned
 	Executors int  // goroutines at work for it: in a handler, between two calls, or starting
-	Starting  int  // of Executors: they have taken nothing yet, and may find that all keys are taken
+	Spare     int  // of Executors: they have taken nothing yet, and what is next has to wait for its keys
 	Capped    bool // it would start more, but for Config.MaxHandlers
 	moved     int  // of a part: what it has got from its siblings, less what it has given them
 
@@ -375,7 +375,7 @@ func (s *Stage) readCountsLocked(dst *StageStats) {
 func (s *Stage) readGaugesLocked(dst *StageStats, now int64) {
 	m := &s.mu
 	dst.Depth, dst.Delayed, dst.Parked = max(0, s.depthLocked()), m.delayed, max(0, m.parked) // a hop may be quicker than its booking
-	dst.Postponed, dst.Starting = m.postponed, max(0, m.active-m.executed)
+	dst.Postponed, dst.Spare = m.postponed, s.spareExecutorsLocked()
 	dst.Waiters, dst.Executors, dst.moved = m.waiters.n+int(s.atEdges.Load()), m.active, int(m.count.moved)
 	dst.Capacity, dst.Concurrency, dst.Batch = m.cfg.Capacity, m.cfg.mostInFlight(), m.batch
 	dst.Capped = dst.Depth > dst.Delayed+dst.Parked && s.bus.permits.awaited(s)

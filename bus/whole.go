@@ -190,7 +190,7 @@ func (s *StageStats) add(o *StageStats) {
 	s.Waiters += o.Waiters
 	s.Stuck += o.Stuck
 	s.Executors += o.Executors
-	s.Starting += o.Starting
+	s.Spare += o.Spare
 	s.Capped = s.Capped || o.Capped
 	s.moved += o.moved
 	s.MaxDepth += o.MaxDepth
