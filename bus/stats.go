@@ -93,7 +93,7 @@ type StageStats struct {
 	Waiters   int  // publishers that wait for room, with shards maybe on theirs alone; with Full Credit also at a later stage of their slip
 	Stuck     int  // of InFlight: over their limit and not returned
 	Executors int  // goroutines at work for it: in a handler, between two calls, or starting
-	Spare     int  // of Executors: they have taken nothing yet, and what is next has to wait for its keys
+	Spare     int  // of Executors: they have taken nothing yet, and what is next has to wait for its keys; with shards and classes, whatever is next
 	Capped    bool // it would start more, but for Config.MaxHandlers
 	moved     int  // of a part: what it has got from its siblings, less what it has given them
 
