@@ -28,6 +28,25 @@ func (p *page) with(module, script string) {
 	p.until("window.ran")
 }
 
+// serveScripted is serveUI with the statistics that the test stores in now.
+func serveScripted(t *testing.T) (address string, now *atomic.Pointer[api.Stages]) {
+	t.Helper()
+	now = new(atomic.Pointer[api.Stages])
+	mux := http.NewServeMux()
+	mux.Handle("/", newAPI(t, newShop(t).bus))
+	mux.HandleFunc("/v1/events", func(w http.ResponseWriter, r *http.Request) {
+		for tick := time.Tick(50 * time.Millisecond); r.Context().Err() == nil; <-tick {
+			data, err := json.Marshal(now.Load())
+			assert.NoError(t, err)
+			_, _ = fmt.Fprintf(w, "event: stats\ndata: %s\n\n", data)
+			_ = http.NewResponseController(w).Flush() // the page may have gone
+		}
+	})
+	srv := httptest.NewServer(mux)
+	t.Cleanup(func() { srv.CloseClientConnections(); srv.Close() })
+	return srv.URL + "/ui/", now
+}
+
 // Only the first four troubled stages are shown, with two notes each.
 func TestTheBottleneckComesBeforeLesserTroubles(t *testing.T) {
 	t.Parallel()
@@ -44,25 +63,13 @@ func TestTheBottleneckComesBeforeLesserTroubles(t *testing.T) {
 func TestAWaitAtOneLookIsNoTrouble(t *testing.T) {
 	t.Parallel()
 	for text, waits := range map[string]api.Stage{"shedder or credits": {Depth: 1, Parked: 1}, "1 publisher waits for room": {Waiters: 1}} {
-		var now atomic.Pointer[api.Stages]
-		mux := http.NewServeMux()
-		mux.Handle("/", newAPI(t, newShop(t).bus))
-		mux.HandleFunc("/v1/events", func(w http.ResponseWriter, r *http.Request) {
-			for tick := time.Tick(50 * time.Millisecond); r.Context().Err() == nil; <-tick {
-				data, err := json.Marshal(now.Load())
-				assert.NoError(t, err)
-				_, _ = fmt.Fprintf(w, "event: stats\ndata: %s\n\n", data)
-				_ = http.NewResponseController(w).Flush() // the page may have gone
-			}
-		})
-		srv := httptest.NewServer(mux)
-		t.Cleanup(func() { srv.CloseClientConnections(); srv.Close() })
+		address, now := serveScripted(t)
 		set := func(second int64, s api.Stage) {
 			s.Name, s.Capacity, s.Concurrency = "pay", 256, 4
 			now.Store(&api.Stages{At: time.Unix(second, 0), Bus: api.Bus{Accepted: uint64(second)}, Stages: []api.Stage{s}})
 		}
 		set(1, api.Stage{})
-		p := openPage(t, srv.URL+"/ui/")
+		p := openPage(t, address)
 		p.with("model.js", "window.model = m.model;")
 		p.until("model.now")
 		look := func(second int64, s api.Stage) (verdict string) {
@@ -77,6 +84,33 @@ func TestAWaitAtOneLookIsNoTrouble(t *testing.T) {
 		look(3, api.Stage{})
 		assert.Contains(t, look(4, waits), text, "it keeps happening")
 	}
+}
+
+// A rate takes two readings. "0/s" before that would say that a bus under load stands still.
+func TestARateIsShownOnceItIsKnown(t *testing.T) {
+	t.Parallel()
+	address, now := serveScripted(t)
+	set := func(second uint64, names ...string) {
+		stats := api.Stages{At: time.Unix(int64(second), 0), Bus: api.Bus{Accepted: 70 * second}}
+		for _, name := range names {
+			stats.Stages = append(stats.Stages, api.Stage{Name: name, Capacity: 256, Concurrency: 4, Entered: 70 * second})
+		}
+		now.Store(&stats)
+	}
+	set(1, "pay")
+	p := openPage(t, address)
+	p.with("model.js", "window.model = m.model;")
+	look := func(second uint64, names ...string) (in []string) {
+		set(second, names...)
+		p.until(fmt.Sprintf("model.now?.bus.accepted === %d", 70*second))
+		p.waitFor("table.stages")
+		p.with("model.js", "await new Promise((done) => { setTimeout(() => setTimeout(done)); });") // for it to be drawn
+		return evaluate[[]string](p, `[...document.querySelectorAll("td[data-name=in]")].map((e) => e.innerText)`)
+	}
+	assert.Equal(t, []string{"–"}, look(1, "pay"))
+	assert.NotContains(t, p.once("One moment"), "0/s")
+	assert.Equal(t, []string{"70/s", "–"}, look(2, "pay", "late"))
+	assert.Equal(t, []string{"70/s", "70/s"}, look(3, "pay", "late"), "a new stage does not wait for a whole window")
 }
 
 func TestEveryChartHasAScale(t *testing.T) {

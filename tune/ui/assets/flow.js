@@ -2,7 +2,7 @@
 // same, and more, to those who do not see it or use the keyboard.
 
 import { html, useLayoutEffect, useMemo, useRef, useState } from './vendor/preact.js';
-import { count, perSecond, plural } from './format.js';
+import { count, knownRate, perSecond, plural } from './format.js';
 import { isTopic, model } from './model.js';
 import { linkTo } from './parts.js';
 
@@ -123,7 +123,7 @@ const fitted = (text, room) => (text.length * 6.5 > room ? { textLength: room, l
 
 function Node({ x: { s, r, health }, at, outside, picked }) {
   if (!at) return null;
-  const last = s.suspended ? 'suspended' : r.refusedSum > 0 ? `refuses ${perSecond(r.refusedSum)}` : `${perSecond(r.out)} out`;
+  const last = s.suspended ? 'suspended' : r.refusedSum > 0 ? `refuses ${perSecond(r.refusedSum)}` : `${knownRate(r, 'out')} out`;
   const fill = s.capacity > 0 ? Math.min(1, s.depth / s.capacity) : 0;
   return html`<a href=${linkTo(s.name)} tabindex="-1" class=${'node ' + health.level + (picked ? ' picked' : '')}>
     ${outside !== undefined && html`<g class=${'from' + (outside > 0 ? ' live' : '')}>

@@ -52,6 +52,9 @@ export function count(n) {
 
 export const perSecond = (n) => (n > 0 && n < 0.1 ? '< 0.1' : count(n)) + '/s';
 
+// knownRate shows one of the rates of a stage or of the bus. They take two readings: "0/s" would say that nothing moves.
+export const knownRate = (rates, name) => (rates.known ? perSecond(rates[name]) : '–');
+
 export const share = (x) => (x > 0 && x < 0.01 ? '< 1' : Math.round(x * 100)) + ' %';
 
 const clock = new Intl.DateTimeFormat('en-GB', { timeStyle: 'medium' });

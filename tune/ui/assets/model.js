@@ -150,13 +150,13 @@ function ratesOf(now) {
   readings.push(flat);
   while (readings.length > 2 && at - readings[0].t > windowSize * 1000) readings.shift();
   const old = readings[0];
-  const secs = (at - old.t) / 1000;
-  const rates = new Map([['', rateOf(now.bus, old.bus, secs)]]);
+  const rates = new Map([['', rateOf(now.bus, old.bus, (at - old.t) / 1000)]]);
   const earlier = readings.filter((x) => x.t < at);
   const isNew = (s, gauge) => earlier.length > 0 && !earlier.some((x) => x.stages.get(s.name)?.[gauge]);
   for (const s of flat.stages.values()) {
+    const first = readings.find((x) => x.stages.has(s.name)); // it may be younger than the window
     rates.set(s.name, {
-      ...rateOf(s, old.stages.get(s.name), secs), quiet: (at - s.lastStart) / 1000,
+      ...rateOf(s, first.stages.get(s.name), (at - first.t) / 1000), quiet: (at - s.lastStart) / 1000,
       newlyParked: isNew(s, 'parked'), newWaiters: isNew(s, 'waiters'), // no earlier reading of the window has any
     });
   }
@@ -164,17 +164,17 @@ function ratesOf(now) {
 }
 
 function rateOf(now, old, secs) {
-  const rise = (a = 0, b = 0) => (secs > 0 && old ? Math.max(0, a - b) / secs : 0);
+  const rise = (a = 0, b = 0) => (secs > 0 ? Math.max(0, a - b) / secs : 0);
   const byReason = (field) => Object.entries(now[field] ?? {})
-    .map(([why, n]) => ({ why, rate: rise(n, old?.[field]?.[why]) }))
+    .map(([why, n]) => ({ why, rate: rise(n, old[field]?.[why]) }))
     .filter((r) => r.rate > 0).sort((a, b) => b.rate - a.rate);
   const sum = (list) => list.reduce((n, r) => n + r.rate, 0);
   const refused = byReason('refused'), dropped = byReason('dropped');
   return {
-    known: secs > 0 && Boolean(old),
-    in: rise(now.entered ?? now.accepted, old?.entered ?? old?.accepted),
-    out: rise((now.hopped ?? 0) + now.completed, (old?.hopped ?? 0) + (old?.completed ?? 0)),
+    known: secs > 0,
+    in: rise(now.entered ?? now.accepted, old.entered ?? old.accepted),
+    out: rise((now.hopped ?? 0) + now.completed, (old.hopped ?? 0) + (old.completed ?? 0)),
     refused, dropped, refusedSum: sum(refused), droppedSum: sum(dropped),
-    letters: rise(now.dead_lettered, old?.dead_lettered), abandoned: rise(now.abandoned, old?.abandoned),
+    letters: rise(now.dead_lettered, old.dead_lettered), abandoned: rise(now.abandoned, old.abandoned),
   };
 }

@@ -4,7 +4,7 @@
 import { html, useEffect, useState } from './vendor/preact.js';
 import { Chart } from './chart.js';
 import { Flow } from './flow.js';
-import { count, perSecond, seconds, time } from './format.js';
+import { count, knownRate, seconds, time } from './format.js';
 import { overall, untroubled } from './health.js';
 import { Entry } from './history.js';
 import { isTopic, model } from './model.js';
@@ -44,9 +44,9 @@ function Verdict({ all }) {
   return html`<section class=${'verdict ' + (old ? '' : all.level)} aria-label="Verdict">
     <div><h2>${old ? 'Last known: ' : all.level && html`<${Mark} level=${all.level} />`}${all.title}</h2>
     <dl class="figures">
-      <div><dt>accepted</dt><dd>${perSecond(r.in)}</dd></div>
-      <div class=${r.refusedSum ? 'bad' : ''}><dt>refused</dt><dd>${perSecond(r.refusedSum)}</dd></div>
-      <div><dt>completed</dt><dd>${perSecond(r.out)}</dd></div>
+      <div><dt>accepted</dt><dd>${knownRate(r, 'in')}</dd></div>
+      <div class=${r.refusedSum ? 'bad' : ''}><dt>refused</dt><dd>${knownRate(r, 'refusedSum')}</dd></div>
+      <div><dt>completed</dt><dd>${knownRate(r, 'out')}</dd></div>
       <div><dt>pending</dt><dd>${count(bus.pending)}</dd></div>
       <div><dt>handlers at work</dt><dd>${busy}</dd></div>
       <div class=${bus.letters ? 'warn' : ''}><dt>dead letters</dt><dd>${bus.letters ? html`<a href="#/letters">${count(bus.letters)}</a>` : 0}</dd></div>
@@ -135,9 +135,9 @@ function Row({ x: { s, r, health }, picked }) {
     <td data-name="waiting"><${Gauge} part=${s.depth} whole=${s.capacity} /></td>
     <td data-name="busy">${isTopic(s.name) ? html`<span class="quiet" title="with its subscribers">${count(s.in_flight)} under way</span>`
       : s.pull ? html`<span class="quiet" title="held by its consumers">${count(s.in_flight)} pulled</span>` : html`<${Gauge} part=${s.in_flight} whole=${s.concurrency} calm />`}</td>
-    <td data-name="in">${perSecond(r.in)}</td>
-    <td data-name="out">${perSecond(r.out)}</td>
-    <td data-name="refused" class=${r.refusedSum ? 'bad' : 'quiet'}>${perSecond(r.refusedSum)}${top && html` <small>${top.why}</small>`}</td>
+    <td data-name="in">${knownRate(r, 'in')}</td>
+    <td data-name="out">${knownRate(r, 'out')}</td>
+    <td data-name="refused" class=${r.refusedSum ? 'bad' : 'quiet'}>${knownRate(r, 'refusedSum')}${top && html` <small>${top.why}</small>`}</td>
     <td data-name="wait p99">${point ? time(point.wait_p99) : ''}</td>
   </tr>`;
 }
