@@ -29,6 +29,7 @@ type Row struct {
 	Wait, Service          time.Duration // means of late
 	Letters                uint64
 	Suspended, topic, pull bool
+	measured               bool   // Busy, rates and times: they take two readings
 	unsteered              string // why its concurrency does nothing
 	heldUp                 string // why more of it does nothing now
 }
@@ -79,6 +80,9 @@ type Model struct {
 
 // Reading takes statistics of the server in.
 func (m *Model) Reading(s *api.Stages) {
+	if n := len(m.past); n > 0 && s.Bus.Accepted < m.past[n-1].Bus.Accepted {
+		m.past = nil // the program was started anew
+	}
 	m.past = append(m.past, s)
 	if len(m.past) > window+1 {
 		m.past = slices.Delete(m.past, 0, 1)
@@ -146,7 +150,7 @@ func rowOf(s, old *api.Stage, since time.Duration) Row {
 		Done: rate(s.Delivered, old.Delivered),
 		Lost: rate(refused+reading.Total(s.Dropped), reading.Total(old.Refused)+reading.Total(old.Dropped)),
 		Wait: meanSince(&s.Wait, &old.Wait), Service: meanSince(&s.Service, &old.Service),
-		Letters: s.Lettered, Suspended: s.Suspended, topic: s.Topic, pull: s.Pull, unsteered: reading.Unsteered(s), heldUp: reading.HeldUp(s),
+		measured: since > 0, Letters: s.Lettered, Suspended: s.Suspended, topic: s.Topic, pull: s.Pull, unsteered: reading.Unsteered(s), heldUp: reading.HeldUp(s),
 	}
 }
 

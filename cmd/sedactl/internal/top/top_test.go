@@ -206,6 +206,23 @@ func TestAProgramThatWasStartedAnew(t *testing.T) {
 }
 
 // The keys + and c change the concurrency of that stage.
+// Zeros would say that a stage under load stands still.
+func TestRatesTakeTwoReadingsOfOneProgram(t *testing.T) {
+	t.Parallel()
+	const unknown, known = `work +9/10 +2/2( +-){6} +\d+\n`, `work +9/10 +2/2 +100% +100 +50.0 +50.0 +200ms +40.0ms +\d+\n`
+	m := &Model{}
+	read := func(second, uptime uint64) string {
+		s := at(uptime)
+		s.At, s.Bus.Accepted = at(second).At, 100*uptime
+		m.Reading(s)
+		return text(m, 24)
+	}
+	assert.Regexp(t, unknown, read(0, 60))
+	assert.Regexp(t, known, read(1, 61))
+	assert.Regexp(t, unknown, read(30, 1), "the program was started anew")
+	assert.Regexp(t, known, read(31, 2))
+}
+
 func TestTheSelectedStageSaysWhyMoreHandlersDoNotHelp(t *testing.T) {
 	t.Parallel()
 	m, s := &Model{}, at(1)

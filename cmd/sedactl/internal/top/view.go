@@ -146,17 +146,23 @@ func (m *Model) cells(r *Row) []table.Span {
 	case !r.topic: // what that has is with its subscribers, and no concurrency bounds it
 		running += "/" + table.Count(r.Concurrency)
 	}
+	ofLate := func(text string) string {
+		if !r.measured {
+			return "-"
+		}
+		return text
+	}
 	return []table.Span{
 		{Text: mark, Style: table.Bold},
 		{Text: name, Style: style},
 		{Text: table.Count(r.Depth) + "/" + table.Count(r.Capacity), Style: alarm(float64(r.Depth) / float64(max(1, r.Capacity)))},
 		{Text: running},
-		{Text: busy},
-		{Text: table.Rate(r.In)},
-		{Text: table.Rate(r.Done)},
-		{Text: table.Rate(r.Lost), Style: alarm(r.Lost)},
-		{Text: table.Duration(r.Wait)},
-		{Text: table.Duration(r.Service)},
+		{Text: ofLate(busy)},
+		{Text: ofLate(table.Rate(r.In))},
+		{Text: ofLate(table.Rate(r.Done))},
+		{Text: ofLate(table.Rate(r.Lost)), Style: alarm(r.Lost)},
+		{Text: ofLate(table.Duration(r.Wait))},
+		{Text: ofLate(table.Duration(r.Service))},
 		{Text: table.Count(r.Letters)},
 	}
 }
