@@ -101,8 +101,8 @@ func (a *API) wireStage(s *bus.StageStats) api.Stage {
 		Delivered: s.Delivered, Nacked: s.Nacked, Retried: s.Retried,
 		OldestWait: s.OldestWaiting.String(), OldestCall: s.OldestInFlight.String(), Wait: wireTiming(&s.Wait), Service: wireTiming(&s.Service),
 	}
-	if a.bus.Shards() > 0 { // the key itself is data of envelopes, and stays away from here
-		out.Heat = &api.Heat{Shard: s.HotShard, ShardShare: s.HotShardShare, KeyShare: s.HotKeyShare}
+	if n := a.bus.Shards(); n > 0 { // the key itself is data of envelopes, and stays away from here
+		out.Heat = &api.Heat{Shards: n, Shard: s.HotShard, ShardShare: s.HotShardShare, KeyShare: s.HotKeyShare}
 	}
 	if at, ok := a.bus.Lookup(s.Name); ok && s.Suspended {
 		out.Holds = wireHolds(at.Holds())

@@ -69,6 +69,7 @@ const (
 // Heat says how unevenly the work of a stage is spread over the shards of the bus.
 // Shares are of the work of late, 0 to 1.
 type Heat struct {
+	Shards     int     `json:"shards"`      // of the bus
 	Shard      int     `json:"shard"`       // the busiest
 	ShardShare float64 `json:"shard_share"` // what it does
 	KeyShare   float64 `json:"key_share"`   // what the hottest key makes; one below 0.1 may be missed, and 0 is none

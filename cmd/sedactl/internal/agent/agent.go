@@ -72,6 +72,7 @@ type keeper struct {
 	core    *Core
 	marks   []mark
 	stops   []stop         // of the last minute
+	queued  backlogs       // of the last minute
 	long    offered.Window // for the load of long calls
 	written int            // the concurrency that was written last, or would have been; 0 is none
 	renewed time.Time      // when
@@ -294,12 +295,13 @@ func (k *keeper) reading(s *api.Stage) *Reading {
 		k.marks = k.marks[1:]
 	}
 	if len(k.marks) > 0 && now.below(&k.marks[len(k.marks)-1]) {
-		k.marks, k.stops, k.long = nil, nil, offered.Window{} // the program was started anew
+		k.marks, k.stops, k.queued, k.long = nil, nil, nil, offered.Window{} // the program was started anew
 	}
 	k.marks = append(k.marks, now)
 	old := &k.marks[0]
 	hasMore := now.load.Behind || s.Waiters > 0 || now.refused > old.refused
 	r := &Reading{Concurrency: s.Concurrency, Depth: max(0, s.Depth-s.Delayed-s.Parked), HeldUp: k.heldUp(now.load.At, s.WaitsFor, hasMore), Load: offered.Between(old.load, now.load)}
+	r.HeldUp = k.queued.besideIdle(now.load.At, s) || r.HeldUp
 	r.Wait = offered.Mean(now.waited-old.waited, now.started-old.started)
 	if n := now.load.Calls - old.load.Calls; n > 0 {
 		r.Failing = float64(now.failed-old.failed) / float64(n)
@@ -313,12 +315,14 @@ func (k *keeper) reading(s *api.Stage) *Reading {
 	return r
 }
 
+// oftenEnough is the share of the last minute's looks from which on what they found is no chance.
+const oftenEnough = 0.25
+
 // heldUp says that the stage waits for something else than handlers, or that a good part of the last minute's looks found
 // it stopped by the next stage or the limit of the bus. Single looks miss these, and what is added then stays, since
 // the load goes on asking for it. Keys are not remembered: a stage that does lack handlers names them now and then.
 // Nor is a look at which the stage had no more to do: a single parked hop names the next stage.
 func (k *keeper) heldUp(now time.Time, waitsFor string, hasMore bool) bool {
-	const goodPart = 0.25
 	k.stops = slices.DeleteFunc(k.stops, func(s stop) bool { return now.Sub(s.at) > memory })
 	k.stops = append(k.stops, stop{now, hasMore && (waitsFor == api.WaitsForNextStage || waitsFor == api.WaitsForMaxHandlers)})
 	found := 0.0
@@ -327,7 +331,7 @@ func (k *keeper) heldUp(now time.Time, waitsFor string, hasMore bool) bool {
 			found++
 		}
 	}
-	return waitsFor != "" || found >= goodPart*float64(len(k.stops))
+	return waitsFor != "" || found >= oftenEnough*float64(len(k.stops))
 }
 
 // retriesBlur says that retries make a good part of the mean wait. Theirs counts from the entry of the first
