@@ -339,3 +339,31 @@ func TestNoCreditIsUsedByWhatWasAbandoned(t *testing.T) {
 		})
 	}
 }
+
+// A publish whose producer is closed meanwhile waits on like one without a producer.
+func TestCreditPublishOutlivesItsProducer(t *testing.T) {
+	runInBothModes(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		const window = 4
+		gate := bustest.NewGate()
+		defer gate.Open()
+		s := bustest.Stage(t, b, "s", credit(window), gate.Handler(nil))
+		bustest.Start(t, b)
+		p := s.Producer()
+		for range window {
+			require.NoError(t, p.Publish(t.Context(), &bus.Envelope{}))
+		}
+		done := make(chan error, 1)
+		go func() { done <- p.Publish(t.Context(), &bus.Envelope{}) }()
+		synctest.Wait()
+		p.Close()
+		synctest.Wait()
+		require.Empty(t, done)
+		gate.Open()
+		synctest.Wait()
+		require.Len(t, done, 1)
+		require.NoError(t, <-done)
+		requireAllCreditsFree(t, s, window)
+		checkCredit(t, s)
+		require.EqualValues(t, window+1, finish(t, b).Stats.Completed)
+	})
+}

@@ -2,6 +2,7 @@ package bus_test
 
 import (
 	"context"
+	"strings"
 	"testing"
 	"testing/synctest"
 
@@ -62,5 +63,28 @@ func TestARekeyStaysForARedriveAsAPushDoes(t *testing.T) {
 			e.Push("last")
 			return bus.DeadLetter("no")
 		}).Key)
+	})
+}
+
+// Short keys share what carries them to the next stage, and long ones do not.
+func TestRekeyTakesKeysOfAnyLength(t *testing.T) {
+	runInBothModes(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{}, bus.Typed(func(_ context.Context, key string, e *bus.Envelope) error {
+			e.Rekey(key)
+			return nil
+		}))
+		bustest.Stage(t, b, "last", bus.StageConfig{Order: bus.ByKey}, func(_ context.Context, e *bus.Envelope) error {
+			e.Reply(e.Key)
+			return nil
+		})
+		bustest.Start(t, b)
+		slip := bus.Via("last")
+		for _, n := range []int{1, 64, 65, 1000} {
+			key := strings.Repeat("k", n)
+			got, _, err := bus.CallAs[string](t.Context(), s, &bus.Envelope{Payload: key, Slip: slip})
+			require.NoError(t, err)
+			require.Equal(t, key, got)
+		}
+		finish(t, b)
 	})
 }

@@ -493,3 +493,28 @@ func TestNobodyIsPushedOutForARetryThatDoesNotCome(t *testing.T) {
 		})
 	})
 }
+
+// A retry that the handler asks for is shed like one after a failure, and lets go of its key.
+func TestRetryAfterIsShedInside(t *testing.T) {
+	runInBothModes(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		refuse := &bustest.Refuse{}
+		c := bus.StageConfig{Shedder: refuse.Shedder(), ShedInside: true, Order: bus.ByKey}
+		s := bustest.Stage(t, b, "s", c, func(_ context.Context, e *bus.Envelope) error {
+			if e.Payload == "again" && e.Attempt() == 1 {
+				return bus.RetryAfter(time.Second)
+			}
+			return nil
+		})
+		bustest.Start(t, b)
+		s.Suspend(bus.Hold{})
+		var got ended
+		require.NoError(t, s.TryPublish(&bus.Envelope{Key: "k", Payload: "again", OnDone: got.add}))
+		require.NoError(t, s.TryPublish(&bus.Envelope{Key: "k"}))
+		refuse.Shed()
+		s.Resume("")
+		require.EqualValues(t, 1, finish(t, b).Stats.Completed)
+		require.Len(t, got.results, 1)
+		require.Equal(t, bus.DeadLettered, got.results[0].End)
+		require.Equal(t, reason.Shed, got.results[0].Reason)
+	})
+}

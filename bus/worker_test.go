@@ -204,3 +204,26 @@ func TestAHookMayWaitForTheNextStageOfASubscriber(t *testing.T) {
 		})
 	}
 }
+
+// A deadline that is further away does not lengthen the wait of a handler, and is not blamed for its end.
+func TestAHandlerWaitsNoLongerThanTheHopTimeoutWhateverTheDeadline(t *testing.T) {
+	runInBothModes(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		next := bustest.Stage(t, b, "next", bus.StageConfig{Capacity: 1, HopTimeout: time.Second}, acknowledge)
+		s := bustest.Stage(t, b, "s", bus.StageConfig{}, func(ctx context.Context, e *bus.Envelope) error {
+			var more bus.Envelope
+			more.SetDeadline(time.Now().Add(time.Hour))
+			e.Reply(next.Publish(ctx, &more))
+			return nil
+		})
+		bustest.Start(t, b)
+		next.Suspend(bus.Hold{})
+		require.NoError(t, next.TryPublish(&bus.Envelope{}))
+		began := time.Now()
+		refusal, _, err := bus.CallAs[error](t.Context(), s, &bus.Envelope{})
+		require.NoError(t, err)
+		require.ErrorIs(t, refusal, bus.ErrFull)
+		require.Equal(t, time.Second, time.Since(began))
+		next.Resume("")
+		finish(t, b)
+	})
+}
