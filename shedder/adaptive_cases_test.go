@@ -252,6 +252,28 @@ func TestAdaptiveTellsABoundedNumberOfSendersApart(t *testing.T) {
 	}
 }
 
+// In an overload that lasts, senders that have fallen silent leave their places to new ones. A lower bound holds at once.
+func TestAdaptiveForgetsSilentSenders(t *testing.T) {
+	a, now := warmed(t, 16, 5*ms, 100)
+	overload := func(senders ...string) {
+		for i := range 3000 {
+			now += 250 * time.Microsecond
+			r := ask(now, 16, 1000)
+			r.Sender = senders[i%len(senders)]
+			a.Admit(r)
+			a.Done(done(now, 5*ms, r.Load))
+		}
+	}
+	require.NoError(t, a.Tune(shedder.AdaptiveConfig{Senders: 3}))
+	overload("a", "b", "c", "d")
+	require.Len(t, a.Senders(), 3)
+	overload("c", "e", "f")
+	require.Equal(t, []string{"c", "e", "f"}, a.Senders())
+	require.NoError(t, a.Tune(shedder.AdaptiveConfig{Senders: 2}))
+	overload("c", "e", "f")
+	require.Len(t, a.Senders(), 2)
+}
+
 func FuzzAdaptive(f *testing.F) {
 	f.Add([]byte("0123456789abcdefghijklmnopqrstuvwxyz"))
 	f.Add([]byte{0xff, 0, 0x80, 1, 2, 3, 4, 5, 6, 7, 8, 9})

@@ -3,6 +3,7 @@ package shedder
 import (
 	"fmt"
 	"reflect"
+	"slices"
 )
 
 // CheckSlots returns what is wrong with the lists of the slots, for tests.
@@ -83,3 +84,13 @@ func (a *Adaptive) Same(b *Adaptive) bool {
 
 // IdlePlaces is how many places the floor takes an M/M/c/K queue to need.
 func IdlePlaces(workers, load, idle float64) float64 { return idlePlaces(workers, load, idle) }
+
+// Senders returns the senders that are told apart in the first class, by the order of their names.
+func (a *Adaptive) Senders() (names []string) {
+	f := &a.fairs[0]
+	for _, i := range f.index {
+		names = append(names, f.senders[i].name)
+	}
+	slices.Sort(names)
+	return names
+}
