@@ -52,11 +52,8 @@ func staysAlike(c *chunk, e *Envelope) bool {
 	return (c.Alike || (c.N-c.Rd == 1 && !last.rekeyed())) && e.Slip == last.Slip && !e.rekeyed()
 }
 
-// staffed says that one envelope more is no reason to start an executor or a thief, or to wake a consumer.
+// staffed says that one envelope more is no reason to start an executor, or a thief.
 func (m *stageMu) staffed() bool {
-	if m.active == 0 && m.pull != nil {
-		return m.consumersBrisk() && m.pull.waiting.n == 0
-	}
 	return (m.active >= m.cfg.Concurrency && (m.tooBriefToSteal() || !m.cfg.isPart)) || (m.active > m.heldUp && m.batch > 1 && m.per <= worthSharing)
 }
 

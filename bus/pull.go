@@ -59,11 +59,8 @@ func (s *Stage) cameForLocked(now int64) {
 // pulledBrisklyLocked says that more room is about to come, so that publishers need not be woken for each place.
 func (s *Stage) pulledBrisklyLocked() bool {
 	m := &s.mu
-	return m.pull != nil && m.consumersBrisk() && s.queuedLocked()+m.ready.n > 0
+	return m.pull != nil && m.pull.run >= briskRun && m.desk == nil && s.queuedLocked()+m.ready.n > 0
 }
-
-// consumersBrisk says that they come, and look at the clock, as often as fast handlers do.
-func (m *stageMu) consumersBrisk() bool { return m.pull.run >= briskRun && m.desk == nil }
 
 // receiver is a consumer that waits in Receive, or who does in AwaitRoom.
 type receiver struct {

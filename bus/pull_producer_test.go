@@ -48,7 +48,7 @@ func TestProducersWakeConsumers(t *testing.T) {
 	}
 }
 
-// While consumers come briskly, publishes and deliveries take short ways. These keep the order and the statistics.
+// While consumers come briskly, deliveries take a short way. It keeps the order and the statistics.
 func TestBriskConsumersGetAllInOrder(t *testing.T) {
 	const backlog, n, step = 10, 300, time.Microsecond
 	for _, handle := range []bool{false, true} {
