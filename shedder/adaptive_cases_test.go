@@ -241,7 +241,7 @@ func TestAdaptiveFairnessStoresNoCredit(t *testing.T) {
 
 func TestAdaptiveTellsABoundedNumberOfSendersApart(t *testing.T) {
 	a := newAdaptive(t, shedder.AdaptiveConfig{Senders: 4})
-	now := time.Duration(0)
+	now, most := time.Duration(0), 0
 	for i := range 2000 {
 		now += ms
 		r := ask(now, 1, i%30)
@@ -249,7 +249,9 @@ func TestAdaptiveTellsABoundedNumberOfSendersApart(t *testing.T) {
 		a.Admit(r)
 		a.Undo(r)
 		a.Done(done(now, 2*ms, r.Load))
+		most = max(most, len(a.Senders()))
 	}
+	require.Equal(t, 4, most)
 }
 
 // In an overload that lasts, senders that have fallen silent leave their places to new ones. A lower bound holds at once.
