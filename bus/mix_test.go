@@ -437,6 +437,11 @@ func (m *mix) rest() {
 	if st := m.balanced(); st.Pending != 0 {
 		m.fail(fmt.Sprintf("%d are stuck\n%s", st.Pending, before))
 	}
+	m.b.CallBack()
+	time.Sleep(time.Minute)
+	if err := m.b.CheckRest(); err != nil {
+		m.fail(fmt.Sprintf("not all is back: %v\n%s", err, m.state()))
+	}
 }
 
 func (m *mix) drain() {
