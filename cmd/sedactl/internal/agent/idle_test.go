@@ -22,7 +22,7 @@ func TestNoHandlersAreAddedWhereProcessorsAreShort(t *testing.T) {
 	t.Parallel()
 	const perLook, service, wait = 1_500_000, 25e-6, 60e-3
 	inFlight := []int{4, 1, 12, 5, 2, 8, 3, 15}
-	for name, heat := range map[string]*api.Heat{"without shards": nil, "with shards": {Shards: 8}} {
+	for name, heat := range map[string]*api.Heat{"without shards": nil, "with shards": {Shards: 8}, "by key": nil} {
 		synctest.Test(t, func(t *testing.T) {
 			policy := &Policy{Stages: map[string]Stage{"work": {Wait: Duration{time.Millisecond}, Max: 256}}}
 			require.NoError(t, policy.Complete())
@@ -31,6 +31,9 @@ func TestNoHandlersAreAddedWhereProcessorsAreShort(t *testing.T) {
 			s := api.Stage{Concurrency: 12, Capacity: 20_000, Depth: 20_000, Waiters: 1, Heat: heat}
 			for look := range 120 {
 				s.InFlight = min(inFlight[look%len(inFlight)], s.Concurrency)
+				if s.WaitsFor = ""; name == "by key" && look%5 != 1 {
+					s.WaitsFor = api.WaitsForKeys
+				}
 				s.Delivered += perLook
 				s.Entered = s.Delivered
 				s.Service = api.Timing{Count: s.Delivered, Seconds: float64(s.Delivered) * service}
@@ -101,5 +104,25 @@ func TestHandlersThatWaitForTheirShardsAreNotIdle(t *testing.T) {
 			}
 		})
 		assert.Greater(t, quick.Config().Concurrency, shards, "%+v", p.events)
+	})
+}
+
+// One key always has a backlog, so that most looks find work beside idle handlers. The lumps of other keys lack them all the same.
+func TestAKeyThatStaysHotDoesNotKeepHandlersFromOthers(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const call, stepsALump = 200 * time.Millisecond, 310
+		p := newPlant(t, 1, busyFor(0))
+		s := bustest.Stage(t, p.bus, "keyed", bus.StageConfig{Concurrency: 4, Order: bus.ByKey}, sleeping(call))
+		step := 0
+		p.steer("keyed", Stage{Wait: Duration{300 * time.Millisecond}, Max: 64}, 4*time.Minute, call/2, func() {
+			if step++; step%2 == 0 || step < 40 {
+				assert.NoError(t, s.TryPublish(&bus.Envelope{Key: "hot"}))
+			}
+			for i := 0; step%stepsALump == 0 && i < 100; i++ {
+				assert.NoError(t, s.TryPublish(&bus.Envelope{Key: strconv.Itoa(i)}))
+			}
+		})
+		assert.GreaterOrEqual(t, s.Config().Concurrency, 8, "%+v", p.events)
 	})
 }
