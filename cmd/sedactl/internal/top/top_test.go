@@ -205,7 +205,6 @@ func TestAProgramThatWasStartedAnew(t *testing.T) {
 	assert.Zero(t, m.rows[0].Wait)
 }
 
-// The keys + and c change the concurrency of that stage.
 // Zeros would say that a stage under load stands still.
 func TestRatesTakeTwoReadingsOfOneProgram(t *testing.T) {
 	t.Parallel()
@@ -223,6 +222,7 @@ func TestRatesTakeTwoReadingsOfOneProgram(t *testing.T) {
 	assert.Regexp(t, known, read(31, 2))
 }
 
+// The keys + and c change the concurrency of that stage.
 func TestTheSelectedStageSaysWhyMoreHandlersDoNotHelp(t *testing.T) {
 	t.Parallel()
 	m, s := &Model{}, at(1)
