@@ -311,8 +311,20 @@ func (k *keeper) reading(s *api.Stage) *Reading {
 	}
 	if long := k.long.Since(now.load); long.Service > span { // too few of such calls come within a span
 		r.Load = long
+	} else {
+		r.Lately = k.lately()
 	}
 	return r
+}
+
+// lately is by how much the concurrency was below the present one between the marks, in the mean. A change follows its look.
+func (k *keeper) lately() (less float64) {
+	first, last := &k.marks[0].load, &k.marks[len(k.marks)-1].load
+	for i := 1; i < len(k.marks); i++ {
+		m := &k.marks[i].load
+		less += float64(last.Workers-m.Workers) * m.At.Sub(k.marks[i-1].load.At).Seconds()
+	}
+	return max(0, less/max(last.At.Sub(first.At).Seconds(), 1e-9))
 }
 
 // oftenEnough is the share of the last minute's looks from which on what they found is no chance.

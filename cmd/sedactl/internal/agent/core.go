@@ -11,6 +11,7 @@ import (
 type Reading struct {
 	Concurrency int           // in force
 	Load        offered.Load  // of the last span
+	Lately      float64       // by how much the concurrency was lower in that time, in the mean
 	Wait        time.Duration // mean, of what was started in that time
 	Depth       int           // waits for a handler now
 	HeldUp      bool          // it waits for something else, with handlers free, or has often done so of late
@@ -175,10 +176,13 @@ func (r *Reading) done() float64 {
 	return (r.Load.Busy - r.Load.Held) / max(r.Load.Service.Seconds(), 1e-9)
 }
 
+// had is the concurrency that the load was measured with.
+func (r *Reading) had() float64 { return float64(r.Concurrency) - r.Lately }
+
 // serviceWith is how long a call would take with so few handlers, if they got as much done. Those that hang do not share that.
 func (r *Reading) serviceWith(fewer int) time.Duration {
 	hung := min(max(0, r.Load.Busy-r.Load.Calls*r.Load.Service.Seconds()), float64(fewer-1))
-	return time.Duration(float64(r.Load.Service) * (float64(fewer) - hung) / (float64(r.Concurrency) - hung))
+	return time.Duration(float64(r.Load.Service) * (float64(fewer) - hung) / (r.had() - hung))
 }
 
 // needed is how many handlers serve what arrives, and catch up with what is
@@ -285,7 +289,7 @@ func (c *Core) futile(now time.Time, r *Reading) bool {
 	if c.raised == nil || now.Sub(c.raised.at) <= span+span/2 {
 		return false
 	}
-	was, have := *c.raised, float64(r.Concurrency)
+	was, have := *c.raised, r.had()
 	hoped := have/float64(was.from) - 1
 	short := r.Load.Busy >= saturated*have && r.needed(0) > have // else all that came was done
 	if short && hoped < surely*r.chance() && now.Sub(was.at) < c.policy.DownAfter.Duration {

@@ -2,6 +2,7 @@ package agent
 
 import (
 	"context"
+	"slices"
 	"strconv"
 	"sync"
 	"testing"
@@ -125,4 +126,30 @@ func TestAKeyThatStaysHotDoesNotKeepHandlersFromOthers(t *testing.T) {
 		})
 		assert.GreaterOrEqual(t, s.Config().Concurrency, 8, "%+v", p.events)
 	})
+}
+
+// Raises go on while the first is judged. So not all the handlers that there are now have been busy for a span, but all that there were.
+func TestHandlersThatCameOneByOneAreTakenBack(t *testing.T) {
+	t.Parallel()
+	for every, policy := range map[time.Duration]Stage{
+		time.Second:     {Utilisation: .8, Max: 256},
+		2 * time.Second: {Wait: Duration{10 * time.Millisecond}, Max: 256},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			database := make(chan struct{}, 2)
+			p := newPlant(t, 12, func(context.Context) error {
+				database <- struct{}{}
+				defer func() { <-database }()
+				time.Sleep(20 * time.Millisecond)
+				return nil
+			})
+			require.NoError(t, p.stage.Tune(func(c *bus.StageConfig) { c.Capacity = 100 }))
+			a := p.agent("agent", policy)
+			a.Policy.Every.Duration = every
+			p.run(a, 90*time.Second, constant(140))
+			require.NotEmpty(t, p.changes())
+			assert.LessOrEqual(t, slices.Max(p.changes()), 12*unjudged, "%v", p.changes())
+			assert.Equal(t, 12, p.stage.Config().Concurrency, "%v", p.changes())
+		})
+	}
 }
