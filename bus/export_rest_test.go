@@ -29,7 +29,7 @@ func (b *Bus) CheckRest() (err error) {
 }
 
 func (s *Stage) checkRest() (err error) {
-	free := -int64(s.owed.Load())
+	free := -s.owed.Load()
 	for _, p := range s.workers() {
 		p.mu.Lock()
 		free += p.free.Load()
