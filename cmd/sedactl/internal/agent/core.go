@@ -75,11 +75,29 @@ type ceiling struct {
 	bound   int
 	service time.Duration // below it, what the handlers call has recovered
 	until   time.Time
-	owed    bool // the way back to bound is not gone yet
+	owed    bool      // the way back to bound is not gone yet
+	aboveAt time.Time // when more than bound were at work last
+	loss    float64   // calls a second: so few with bound handlers show that the others did help; 0 once that was looked at
 }
 
 func (c *ceiling) holds(now time.Time, r *Reading) bool {
 	return now.Before(c.until) && r.Load.Service >= c.service
+}
+
+// verify drops the lesson if fewer handlers get less done after all: calls that get slower during a raise look just like
+// a bottleneck. It looks once, since chance would win in the end, and believes no reading that has no room for a call.
+func (c *ceiling) verify(now time.Time, r *Reading) {
+	bound := float64(c.bound)
+	if r.Load.Busy > bound/saturated {
+		c.aboveAt = now
+	}
+	if c.loss == 0 || r.Load.Service > span || now.Sub(c.aboveAt) <= r.Load.Span+r.Load.Service {
+		return
+	}
+	if r.Concurrency == c.bound && r.Load.Busy >= saturated*bound && max(r.done(), r.Load.Calls) <= c.loss {
+		c.until = now
+	}
+	c.loss = 0
 }
 
 type floor struct {
@@ -109,8 +127,10 @@ func (c *Core) Decide(now time.Time, r *Reading) Decision {
 		return Decision{r.Concurrency, "no call has ended yet"}
 	}
 	if c.futile(now, r) || c.goesBack(now, r) {
+		c.most.aboveAt = now
 		return Decision{c.stepDown(r, c.most.bound), "more handlers got no more done: what they wait for is the bottleneck"}
 	}
+	c.most.verify(now, r)
 	w := c.wish(now, r)
 	w.at = now
 	c.past = append(c.past, w)
@@ -299,6 +319,9 @@ func (c *Core) futile(now time.Time, r *Reading) bool {
 	if !short || hoped < surely*r.chance() || r.done() >= was.done*(1+worthIt*hoped) {
 		return false
 	}
-	c.most = ceiling{was.from, r.serviceWith(was.from) * 3 / 4, now.Add(keptFor * c.policy.DownAfter.Duration), true}
+	c.most = ceiling{
+		bound: was.from, service: r.serviceWith(was.from) * 3 / 4, until: now.Add(keptFor * c.policy.DownAfter.Duration),
+		owed: true, loss: r.done() / (1 + hoped/2),
+	}
 	return true
 }

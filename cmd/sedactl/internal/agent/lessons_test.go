@@ -1,0 +1,27 @@
+package agent
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+)
+
+// Four times the handlers get no more done, but only since each call has come to take four times as long meanwhile.
+func TestHandlersThatDidHelpComeBack(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		begin := time.Now()
+		p := newPlant(t, 4, func(ctx context.Context) error {
+			if time.Since(begin) < 6*time.Second {
+				return busyFor(service / 4)(ctx)
+			}
+			return busyFor(service)(ctx)
+		})
+		p.run(p.agent("agent", targets["offered load"]), 90*time.Second, constant(40))
+		assert.Contains(t, p.changes(), 4, "it looks like a bottleneck")
+		assert.Greater(t, p.stage.Config().Concurrency, 32, "for the work of 32: %v", p.changes())
+	})
+}
