@@ -297,7 +297,8 @@ func (c *Core) up(now time.Time, r *Reading, to int) Decision {
 		return Decision{r.Concurrency, "more are wanted, and not allowed, not known to help, or known not to"}
 	}
 	if c.raised == nil {
-		c.raised = &raise{now, r.Concurrency, r.done()}
+		share := min(1, float64(r.Concurrency)/max(r.Load.Busy, 1)) // more were at work if somebody has just taken some away
+		c.raised = &raise{now, r.Concurrency, share * r.done()}
 	}
 	return Decision{to, "more are needed"}
 }

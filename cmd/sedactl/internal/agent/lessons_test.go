@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/assert"
+
+	"github.com/sedabus/seda/bus"
 )
 
 // Four times the handlers get no more done, but only since each call has come to take four times as long meanwhile.
@@ -23,5 +25,17 @@ func TestHandlersThatDidHelpComeBack(t *testing.T) {
 		p.run(p.agent("agent", targets["offered load"]), 90*time.Second, constant(40))
 		assert.Contains(t, p.changes(), 4, "it looks like a bottleneck")
 		assert.Greater(t, p.stage.Config().Concurrency, 32, "for the work of 32: %v", p.changes())
+	})
+}
+
+// The reading after the program has gone back to its own value still has the calls of the handlers from before.
+func TestARaiseIsNotHeldAgainstHandlersThatAreGone(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		p := newPlant(t, 12, busyFor(service/2))
+		time.AfterFunc(29*time.Second, func() { assert.NoError(t, p.stage.Tune(func(c *bus.StageConfig) { c.Concurrency = 2 })) })
+		p.run(p.agent("agent", targets["offered load"]), time.Minute, constant(22))
+		assert.NotContains(t, p.changes(), 2)
+		assert.Greater(t, p.stage.Config().Concurrency, 9, "for the work of nine: %v", p.changes())
 	})
 }
