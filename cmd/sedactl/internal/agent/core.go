@@ -313,8 +313,9 @@ func (c *Core) futile(now time.Time, r *Reading) bool {
 	was, have := *c.raised, r.had()
 	hoped := have/float64(was.from) - 1
 	short := r.Load.Busy >= saturated*have && r.needed(0) > have // else all that came was done
-	if short && hoped < surely*r.chance() && now.Sub(was.at) < c.policy.DownAfter.Duration {
-		return false // too few more to tell from chance; perhaps others follow
+	open := r.Concurrency < unjudged*was.from || now.Sub(was.at) < c.policy.DownAfter.Duration
+	if short && hoped < surely*r.chance() && open {
+		return false // too few more to tell from chance; perhaps others follow, however slowly
 	}
 	c.raised = nil
 	if !short || hoped < surely*r.chance() || r.done() >= was.done*(1+worthIt*hoped) {

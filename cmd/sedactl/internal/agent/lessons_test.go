@@ -2,11 +2,13 @@ package agent
 
 import (
 	"context"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/sedabus/seda/bus"
 )
@@ -37,5 +39,25 @@ func TestARaiseIsNotHeldAgainstHandlersThatAreGone(t *testing.T) {
 		p.run(p.agent("agent", targets["offered load"]), time.Minute, constant(22))
 		assert.NotContains(t, p.changes(), 2)
 		assert.Greater(t, p.stage.Config().Concurrency, 9, "for the work of nine: %v", p.changes())
+	})
+}
+
+// No down_after has enough of these raises to tell from chance that they do not help.
+func TestSlowRaisesAreJudgedTogether(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		database := make(chan struct{}, 2)
+		p := newPlant(t, 12, func(ctx context.Context) error {
+			database <- struct{}{}
+			defer func() { <-database }()
+			return busyFor(service / 4)(ctx)
+		})
+		require.NoError(t, p.stage.Tune(func(c *bus.StageConfig) { c.Capacity = 100 }))
+		a := p.agent("agent", Stage{OfferedLoad: .8, Max: 100, Step: 1})
+		a.Policy.Every.Duration, a.Policy.Lease.Duration = 30*time.Second, 2*time.Minute
+		p.run(a, 5*time.Minute, constant(15))
+		require.NotEmpty(t, p.changes())
+		assert.LessOrEqual(t, slices.Max(p.changes()), 16, "%v", p.changes())
+		assert.Equal(t, 12, p.stage.Config().Concurrency, "%v", p.changes())
 	})
 }
