@@ -105,6 +105,7 @@ type floor struct {
 	load  float64 // below it, fewer may do
 	until time.Time
 	kept  time.Duration // doubles when the lesson has to be learnt again
+	again bool          // it was learnt while it still held, which doubles it only once
 }
 
 func (f *floor) holds(now time.Time, load float64) bool { return now.Before(f.until) && load >= f.load }
@@ -246,8 +247,13 @@ func (c *Core) forget(now time.Time, r *Reading) {
 // learn keeps in mind that the present handlers are too few for this load.
 func (c *Core) learn(now time.Time, r *Reading) {
 	f := floor{bound: r.Concurrency + 1, load: alike * c.load, kept: keptFor * c.policy.DownAfter.Duration}
-	if c.load >= c.least.load && alike*c.load <= c.least.load/alike { // it was known, and forgotten
-		f.kept = min(max(f.kept, 2*c.least.kept), mostKept)
+	if c.load >= c.least.load && alike*c.load <= c.least.load/alike { // it was known
+		f.again = now.Before(c.least.until)
+		times := time.Duration(2)
+		if f.again && c.least.again { // each look at one backlog comes here
+			times = 1
+		}
+		f.kept = min(max(f.kept, times*c.least.kept), mostKept)
 	}
 	f.until = now.Add(f.kept)
 	c.least = f

@@ -61,3 +61,16 @@ func TestSlowRaisesAreJudgedTogether(t *testing.T) {
 		assert.Equal(t, 12, p.stage.Config().Concurrency, "%v", p.changes())
 	})
 }
+
+// Each look at a backlog finds the wait too long. That is one lesson, not one that had to be learnt again and again.
+func TestOneBacklogDoesNotKeepItsHandlersForHours(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		p := newPlant(t, 2, busyFor(service))
+		for range 1000 {
+			require.NoError(t, p.stage.TryPublish(&bus.Envelope{}))
+		}
+		p.run(p.agent("agent", Stage{Wait: Duration{service / 4}, Max: 100, DownAfter: Duration{10 * time.Second}}), 7*time.Minute, constant(5))
+		assert.LessOrEqual(t, p.stage.Config().Concurrency, 10, "for the work of four: %v", p.changes())
+	})
+}
