@@ -138,6 +138,9 @@ func (c *Core) Decide(now time.Time, r *Reading) Decision {
 	w = c.stable(now)
 	switch most := int(math.Ceil(w.most)); {
 	case w.least > float64(r.Concurrency):
+		if target := p.Wait.Seconds(); c.wait >= target {
+			c.wait = ample * target // what is started next has waited for the old handlers
+		}
 		return c.up(now, r, int(math.Ceil(min(w.want, float64(p.Max)))))
 	case most < r.Concurrency:
 		return Decision{c.stepDown(r, max(most, (r.Concurrency+1)/2, int(p.Min))), "fewer would do for " + p.DownAfter.String()}
@@ -221,7 +224,7 @@ func (c *Core) wishForWait(now time.Time, r *Reading) wish {
 	switch {
 	case c.wait > target:
 		c.learn(now, r)
-		c.wait = ample * target // what is started next has waited for the old handlers
+		c.wait = target // the next reading says whether it lasts
 		return certain(max(w.want, have+1, have*(1+c.policy.Tolerance)))
 	case c.wait > ample*target:
 		w.most = max(w.most, have)

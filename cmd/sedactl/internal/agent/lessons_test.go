@@ -74,3 +74,22 @@ func TestOneBacklogDoesNotKeepItsHandlersForHours(t *testing.T) {
 		assert.LessOrEqual(t, p.stage.Config().Concurrency, 10, "for the work of four: %v", p.changes())
 	})
 }
+
+// Each lump waits four times as long as it should, and is gone before the next.
+func TestAWaitThatStaysTooLongOutlastsUpAfter(t *testing.T) {
+	t.Parallel()
+	for lumps, raises := range map[int]bool{8: false, 24: true} {
+		synctest.Test(t, func(t *testing.T) {
+			p := newPlant(t, 4, busyFor(service))
+			a := p.agent("agent", Stage{Wait: Duration{service / 4}, Min: 4, Max: 100, UpAfter: Duration{time.Minute}})
+			defer a.Client.Close()
+			for i := range 12 * lumps {
+				time.AfterFunc(time.Second+time.Duration(i/12)*a.Policy.Every.Duration, func() { assert.NoError(t, p.stage.TryPublish(&bus.Envelope{})) })
+			}
+			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+			defer cancel()
+			require.NoError(t, a.Run(ctx))
+			assert.Equal(t, raises, len(p.changes()) > 0, "%d lumps: %v", lumps, p.changes())
+		})
+	}
+}
