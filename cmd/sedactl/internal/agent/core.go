@@ -168,7 +168,9 @@ func (c *Core) wish(now time.Time, r *Reading) wish {
 	p, have := &c.policy, float64(r.Concurrency)
 	switch {
 	case p.OfferedLoad > 0:
-		return c.measured(r, r.Load.Offered/p.OfferedLoad)
+		w := c.measured(r, r.Load.Offered/p.OfferedLoad)
+		w.least = max(w.least, r.Load.Offered/(1+2*r.chance())) // the tolerance ends where an overload begins
+		return w
 	case p.Utilisation > 0 && r.Load.Busy >= saturated*have:
 		// How many would be busy if there were more, busy ones cannot tell. What
 		// arrives and waits bounds it: a backlog keeps any number busy.

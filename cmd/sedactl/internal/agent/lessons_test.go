@@ -93,3 +93,13 @@ func TestAWaitThatStaysTooLongOutlastsUpAfter(t *testing.T) {
 		})
 	}
 }
+
+// The tolerance saves changes. It must not leave a stage with fewer handlers than its load takes.
+func TestNoOverloadIsTolerated(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		p := newPlant(t, 17, busyFor(100*time.Millisecond))
+		p.run(p.agent("agent", Stage{OfferedLoad: .8, Tolerance: .5, Max: 100}), 30*time.Second, constant(200))
+		assert.Greater(t, p.stage.Config().Concurrency, 20, "for the work of 20: %v", p.changes())
+	})
+}
