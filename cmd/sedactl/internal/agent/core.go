@@ -254,11 +254,11 @@ func (c *Core) learn(now time.Time, r *Reading) {
 	f := floor{bound: r.Concurrency + 1, load: alike * c.load, kept: keptFor * c.policy.DownAfter.Duration}
 	if c.load >= c.least.load && alike*c.load <= c.least.load/alike { // it was known
 		f.again = now.Before(c.least.until)
-		times := time.Duration(2)
+		longer := 2 * c.least.kept
 		if f.again && c.least.again { // each look at one backlog comes here
-			times = 1
+			longer = c.least.kept
 		}
-		f.kept = min(max(f.kept, times*c.least.kept), mostKept)
+		f.kept = min(max(f.kept, longer), mostKept)
 	}
 	f.until = now.Add(f.kept)
 	c.least = f
