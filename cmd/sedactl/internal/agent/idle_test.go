@@ -66,10 +66,7 @@ func (p *plant) steer(stage string, policy Stage, length, step time.Duration, lo
 }
 
 func sleeping(d time.Duration) bus.Handler {
-	return func(context.Context, *bus.Envelope) error {
-		time.Sleep(d)
-		return nil
-	}
+	return func(ctx context.Context, _ *bus.Envelope) error { return busyFor(d)(ctx) }
 }
 
 // Each lump ends with one key beside idle handlers. But it begins with many, which wait for them.
