@@ -82,7 +82,7 @@ type Stage struct {
 	UpAfter   Duration `yaml:"up_after"`
 	DownAfter Duration `yaml:"down_after"`
 	// Tolerance is the share by which the number may be wrong without a change;
-	// default 0.1, at most 0.5.
+	// default 0.1, at most 0.5. It does not cover an overload.
 	Tolerance float64 `yaml:"tolerance"`
 }
 
