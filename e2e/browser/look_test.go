@@ -113,6 +113,29 @@ func TestARateIsShownOnceItIsKnown(t *testing.T) {
 	assert.Equal(t, []string{"70/s", "70/s"}, look(3, "pay", "late"), "a new stage does not wait for a whole window")
 }
 
+func TestTheQuestionBeforeSuspendingNamesOnlyAKnownRate(t *testing.T) {
+	t.Parallel()
+	address, now := serveScripted(t)
+	set := func(second uint64) {
+		now.Store(&api.Stages{
+			At: time.Unix(int64(second), 0), Bus: api.Bus{Accepted: 70 * second},
+			Stages: []api.Stage{{Name: "pay", Capacity: 256, Concurrency: 4, Entered: 70 * second}},
+		})
+	}
+	set(1)
+	p := openPage(t, address)
+	p.with("model.js", "window.model = m.model;")
+	p.press("pay")
+	p.press("Suspend")
+	assert.Contains(t, p.once("Its queue stays"), "0 of 256 wait now.")
+	p.press("Cancel")
+
+	set(2)
+	p.until("model.now.bus.accepted === 140")
+	p.press("Suspend")
+	p.shows("0 of 256 wait now, 70/s come in.")
+}
+
 func TestEveryChartHasAScale(t *testing.T) {
 	t.Parallel()
 	p := openPage(t, serveUI(t, newShop(t).bus, tune.Options{Open: true}))

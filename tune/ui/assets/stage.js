@@ -50,9 +50,10 @@ function Suspend({ name, path, s }) {
     const h = s.holds?.[0];
     return h && html`<button onClick=${() => lift(h, `Resume ${name}`, path, s.holds.length > 1 ? `The hold of ${h.by} is lifted; others stay.` : `${name} works again.`)}>Resume</button>`;
   }
+  const r = model.rates.get(name);
   return html`<button onClick=${() => ask({
     title: `Suspend ${name}`, verb: 'Suspend', danger: true, method: 'POST', path: path + '/suspend', length: 'for', done: `${name} is suspended.`,
-    text: `No handler starts until it is resumed. Its queue stays and fills: ${count(s.depth)} of ${count(s.capacity)} wait now, ${perSecond(model.rates.get(name)?.in ?? 0)} come in.`,
+    text: `No handler starts until it is resumed. Its queue stays and fills: ${count(s.depth)} of ${count(s.capacity)} wait now${r?.known ? `, ${perSecond(r.in)} come in` : ''}.`,
   })}>Suspend</button>`;
 }
 
