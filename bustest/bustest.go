@@ -175,7 +175,7 @@ func awaitStandstill(ctx context.Context, b *bus.Bus) {
 			moves += st.Stages[i].Entered + st.Stages[i].Delivered
 		}
 		switch {
-		case slices.ContainsFunc(b.Stages(), func(s *bus.Stage) bool { return len(s.Delayed()) > 0 }):
+		case slices.ContainsFunc(b.Stages(), waitsForItsTime):
 			before = 0
 		case moves == before:
 			return
@@ -183,6 +183,11 @@ func awaitStandstill(ctx context.Context, b *bus.Bus) {
 			before = moves
 		}
 	}
+}
+
+// waitsForItsTime reports whether time alone changes something in s: it has delayed envelopes, or a hold that ends by itself.
+func waitsForItsTime(s *bus.Stage) bool {
+	return len(s.Delayed()) > 0 || slices.ContainsFunc(s.Holds(), func(h bus.Hold) bool { return !h.Until.IsZero() })
 }
 
 // RequireBalanced fails the test unless every account of b balances. Nothing

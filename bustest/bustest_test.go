@@ -132,3 +132,15 @@ func TestDrainWaitsAsLongAsWorkGoesOnOrIsDue(t *testing.T) {
 		require.EqualValues(t, 4, bustest.Drain(t, b).Stats.Completed)
 	})
 }
+
+func TestDrainWaitsForTheEndOfATimedSuspension(t *testing.T) {
+	for _, c := range []bus.Config{{}, {Shards: 4}} {
+		bustest.Run(t, c, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "work", bus.StageConfig{}, func(context.Context, *bus.Envelope) error { return nil })
+			bustest.Start(t, b)
+			s.Suspend(bus.Hold{For: 100 * time.Hour})
+			require.NoError(t, s.TryPublish(&bus.Envelope{}))
+			require.EqualValues(t, 1, bustest.Drain(t, b).Stats.Completed)
+		})
+	}
+}
