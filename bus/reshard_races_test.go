@@ -186,3 +186,26 @@ func TestARetryThatIsCancelledJustAfterAMoveLeavesNothingBehind(t *testing.T) {
 		require.Less(t, r.Took, time.Hour, "it has waited for what follows a retry that comes too late")
 	})
 }
+
+// A stage that was registered for the lower number gets no further parts once the shutdown has begun.
+func TestRefusedReshardDuringAShutdownLosesNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const count = 32
+		b := newBus(t, bus.Config{Shards: 4})
+		s := addStage(t, b, "s", bus.StageConfig{HopTimeout: time.Second}, pause(time.Minute))
+		require.NoError(t, keyCounts().Attach(s))
+		require.NoError(t, b.Start())
+		require.NoError(t, s.Publish(t.Context(), &bus.Envelope{}))
+		synctest.Wait()
+		refused := make(chan error, 1)
+		go func() { refused <- b.Tune(func(c *bus.Config) { c.Shards = 2 }) }()
+		synctest.Wait()
+		addStage(t, b, "late", bus.StageConfig{Order: bus.ByKey}, ack)
+		for i := range count {
+			require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Key: fmt.Sprint(i), Slip: bus.Via("late")}))
+		}
+		require.EqualValues(t, 1+count, finish(t, b).Stats.Completed)
+		require.ErrorIs(t, <-refused, bus.ErrConflict)
+		require.Equal(t, 4, b.Shards())
+	})
+}
