@@ -124,6 +124,16 @@ func TestEachOfABatchIsCountedOnItsOwnWay(t *testing.T) {
 	})
 }
 
+// The second batch begins with one class more than the lot of the first tells apart.
+func TestABatchThatDoesNotFitTheLotIsCountedOnce(t *testing.T) {
+	withRunRigs(t, bus.StageConfig{}, func(t *testing.T, r runRig) {
+		first, _ := r.publish(4, func(i int, e *bus.Envelope) { e.Meta = &bus.Meta{Class: fmt.Sprint(i)} })
+		second, _ := r.publish(4, func(int, *bus.Envelope) {})
+		require.Equal(t, 8, first+second)
+		r.requireAdmitted(8, 0)
+	})
+}
+
 // With credits by class there is room, and a lot, for a run that may not enter.
 func TestWhatABatchLeavesToPublishIsCountedOnce(t *testing.T) {
 	c := bus.StageConfig{Full: bus.Credit, Credit: bus.CreditConfig{Window: 150}, Classes: []bus.Class{{Name: "high"}, {Name: "low"}}}

@@ -3,6 +3,7 @@ package bus_test
 import (
 	"cmp"
 	"context"
+	"math"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -365,5 +366,27 @@ func TestCreditPublishOutlivesItsProducer(t *testing.T) {
 		requireAllCreditsFree(t, s, window)
 		checkCredit(t, s)
 		require.EqualValues(t, window+1, finish(t, b).Stats.Completed)
+	})
+}
+
+// The waits of so many add up to more than a Duration holds.
+func TestWaitsForCreditsAddUpToCenturies(t *testing.T) {
+	const waiters, year = 300, 365 * 24 * time.Hour
+	onShards(t, "plain", 0, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Full: bus.Credit}, ack)
+		s.Suspend(bus.Hold{})
+		published := make(chan error, waiters)
+		for range waiters {
+			go func() { published <- s.Publish(t.Context(), &bus.Envelope{}) }()
+		}
+		time.Sleep(year)
+		s.Resume("")
+		for range waiters {
+			require.NoError(t, <-published)
+		}
+		var c bus.CreditState
+		s.ReadCredit(&c)
+		require.InEpsilon(t, waiters*year.Seconds(), c.BlockedSeconds, 1e-6)
+		require.Equal(t, time.Duration(math.MaxInt64), c.Blocked)
 	})
 }

@@ -245,3 +245,23 @@ func TestWhatHasExpiredIsNoLetterWhenTheHandlerGoes(t *testing.T) {
 		require.Len(t, b.Letters().List(bus.LetterFilter{}), 1)
 	})
 }
+
+func TestAFarDeadlineLetsNoHandlerWaitLongerThanTheHopTimeout(t *testing.T) {
+	onShards(t, "plain", 0, func(t *testing.T, b *bus.Bus) {
+		next := bustest.Stage(t, b, "next", bus.StageConfig{Capacity: 1, HopTimeout: 2 * time.Second}, ack)
+		got := make(chan error)
+		a := bustest.Stage(t, b, "a", bus.StageConfig{}, func(ctx context.Context, _ *bus.Envelope) error {
+			e := &bus.Envelope{}
+			e.SetDeadline(time.Now().Add(time.Hour))
+			got <- next.Publish(ctx, e)
+			return nil
+		})
+		next.Suspend(bus.Hold{})
+		put(t, next, 1)
+		began := time.Now()
+		put(t, a, 1)
+		require.ErrorIs(t, <-got, bus.ErrFull)
+		require.Equal(t, 2*time.Second, time.Since(began))
+		next.Resume("")
+	})
+}

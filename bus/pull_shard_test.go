@@ -16,6 +16,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
 )
 
 // MaxOutstanding holds over all shards, and nobody who waits for that is forgotten,
@@ -143,4 +144,14 @@ func TestTryReceiveFindsSomethingInShardsThatAreNeverEmpty(t *testing.T) {
 	all.Wait()
 	require.Zero(t, missed.Load())
 	require.EqualValues(t, 2*each, finish(t, b).Stats.Completed)
+}
+
+func TestNothingIsReceivedFromShardsThatPush(t *testing.T) {
+	onShards(t, "sharded", 2, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{}, ack)
+		_, err := s.Receive(t.Context())
+		require.ErrorIs(t, err, bus.ErrInvalid)
+		_, err = s.TryReceive()
+		require.ErrorIs(t, err, bus.ErrInvalid)
+	})
 }

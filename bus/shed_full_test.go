@@ -186,3 +186,26 @@ func unconsumed(t *testing.T, b *bus.Bus, full bus.FullPolicy, limit int) *bus.S
 		Shedder: must(shedder.New(shedder.Config{Policy: must(shedder.NewFixed(limit))})),
 	}, nil)
 }
+
+// What the shedder has seen may have started since, on whichever shard.
+func TestAPublishIsShedIfNoShardHasAnythingToPushOut(t *testing.T) {
+	for _, count := range []int{0, 4} { // with room, and without
+		onShards(t, fmt.Sprint(count), 2, func(t *testing.T, b *bus.Bus) {
+			var verdict shedder.Verdict
+			outdated := &judge{admit: func(r *shedder.Request) shedder.Verdict {
+				r.Evictable = 1
+				return verdict
+			}}
+			s := bustest.Stage(t, b, "s", bus.StageConfig{Capacity: 4, Classes: highAndLow(0), Shedder: shell(t, outdated)}, ack)
+			s.Suspend(bus.Hold{})
+			high := bus.Envelope{Meta: &bus.Meta{Class: "high"}}
+			for range count {
+				require.NoError(t, s.TryPublish(&high))
+			}
+			verdict.Action = shedder.PushOut
+			require.ErrorIs(t, s.TryPublish(&high), bus.ErrShed)
+			s.Resume("")
+			require.EqualValues(t, count, bustest.Drain(t, b).Stats.Completed)
+		})
+	}
+}
