@@ -74,6 +74,7 @@ type keeper struct {
 	stops   []stop         // of the last minute
 	queued  backlogs       // of the last minute
 	long    offered.Window // for the load of long calls
+	emptyAt time.Time      // of the latest look that found no work waiting, or of the first
 	written int            // the concurrency that was written last, or would have been; 0 is none
 	renewed time.Time      // when
 	known   uint64         // the latest entry of the history that was looked at
@@ -302,6 +303,10 @@ func (k *keeper) reading(s *api.Stage) *Reading {
 	hasMore := now.load.Behind || s.Waiters > 0 || now.refused > old.refused
 	r := &Reading{Concurrency: s.Concurrency, Depth: max(0, s.Depth-s.Delayed-s.Parked), HeldUp: k.heldUp(now.load.At, s.WaitsFor, hasMore), Load: offered.Between(old.load, now.load)}
 	r.HeldUp = k.queued.besideIdle(now.load.At, s) || r.HeldUp
+	if !now.load.Behind || len(k.marks) == 1 {
+		k.emptyAt = now.load.At
+	}
+	r.Queued = now.load.At.Sub(k.emptyAt)
 	r.Wait = offered.Mean(now.waited-old.waited, now.started-old.started)
 	if n := now.load.Calls - old.load.Calls; n > 0 {
 		r.Failing = float64(now.failed-old.failed) / float64(n)

@@ -14,6 +14,7 @@ type Reading struct {
 	Lately      float64       // by how much the concurrency was lower in that time, in the mean
 	Wait        time.Duration // mean, of what was started in that time
 	Depth       int           // waits for a handler now
+	Queued      time.Duration // for so long each look has found work waiting
 	HeldUp      bool          // it waits for something else, with handlers free, or has often done so of late
 	Failing     float64       // share of the calls of that time that failed, 0 to 1
 }
@@ -170,6 +171,9 @@ func (c *Core) wish(now time.Time, r *Reading) wish {
 	case p.OfferedLoad > 0:
 		w := c.measured(r, r.Load.Offered/p.OfferedLoad)
 		w.least = max(w.least, r.Load.Offered/(1+2*r.chance())) // the tolerance ends where an overload begins
+		if r.swamped() {
+			w.least = w.want
+		}
 		return w
 	case p.Utilisation > 0 && r.Load.Busy >= saturated*have:
 		// How many would be busy if there were more, busy ones cannot tell. What
@@ -204,6 +208,13 @@ func (r *Reading) done() float64 {
 
 // had is the concurrency that the load was measured with.
 func (r *Reading) had() float64 { return float64(r.Concurrency) - r.Lately }
+
+// swamped says that a queue has stood for longer than chance explains, and is filled as fast as busy handlers empty it.
+// Where senders wait for room nothing else shows an overload: no more arrives than gets done.
+func (r *Reading) swamped() bool {
+	const calls = 10
+	return min(r.Load.Busy, r.Load.Offered) >= saturated*r.had() && r.Queued >= memory && r.Queued/calls >= r.Load.Service
+}
 
 // serviceWith is how long a call would take with so few handlers, if they got as much done. Those that hang do not share that.
 func (r *Reading) serviceWith(fewer int) time.Duration {
