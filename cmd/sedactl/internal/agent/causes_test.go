@@ -34,3 +34,18 @@ func TestSendersThatWaitForRoomGetHandlers(t *testing.T) {
 		})
 	}
 }
+
+// The wait is too long with any number of handlers. Some looks come when the key is through, and name no cause.
+func TestAKeyThatIsHotAtTimesGetsNoHandlers(t *testing.T) {
+	t.Parallel()
+	inBothModes(t, "a hot key", func(t *testing.T, shards int) {
+		p := newPlantOn(t, shards, 1, busyFor(0))
+		s := bustest.Stage(t, p.bus, "keyed", bus.StageConfig{Concurrency: 8, Order: bus.ByKey, Blocking: true}, sleeping(service))
+		p.steer("keyed", Stage{Wait: Duration{service / 4}, Max: 64}, 3*time.Minute, 7*time.Second, func() {
+			for range 5 {
+				assert.NoError(t, s.TryPublish(&bus.Envelope{Key: "hot"}))
+			}
+		})
+		assert.LessOrEqual(t, s.Config().Concurrency, 9, "%v", p.changes())
+	})
+}
