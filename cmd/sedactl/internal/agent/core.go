@@ -62,6 +62,7 @@ type Core struct {
 type wish struct {
 	at                time.Time
 	least, want, most float64
+	backlog           bool // work waited while more handlers were busy than should be
 }
 
 // certain is a wish that chance has no part in.
@@ -135,9 +136,9 @@ func (c *Core) Decide(now time.Time, r *Reading) Decision {
 	}
 	c.most.verify(now, r)
 	w := c.wish(now, r)
-	w.at = now
+	w.at, w.backlog = now, c.backlog(r)
 	c.past = append(c.past, w)
-	w = c.stable(now)
+	w = c.stable(now, float64(r.Concurrency))
 	switch most := int(math.Ceil(w.most)); {
 	case w.least > float64(r.Concurrency):
 		if target := p.Wait.Seconds(); c.wait >= target {
@@ -148,6 +149,12 @@ func (c *Core) Decide(now time.Time, r *Reading) Decision {
 		return Decision{c.stepDown(r, max(most, (r.Concurrency+1)/2, int(p.Min))), "fewer would do for " + p.DownAfter.String()}
 	}
 	return Decision{r.Concurrency, "as it should be"}
+}
+
+// backlog says that a reading does not speak against more handlers, however few have arrived in it by chance.
+func (c *Core) backlog(r *Reading) bool {
+	share := max(c.policy.OfferedLoad, c.policy.Utilisation)
+	return share > 0 && r.Depth > 0 && r.Load.Busy >= max(saturated, share)*r.had()
 }
 
 // stepDown goes down as far as the step allows.
@@ -281,13 +288,14 @@ func (c *Core) learn(now time.Time, r *Reading) {
 
 // stable forgets old wishes, and returns the least of all within UpAfter and the
 // most of all within DownAfter: more must be needed, or fewer do, all the time.
-func (c *Core) stable(now time.Time) wish {
+// A lull in the arrivals that a backlog has outlasted does not end that need.
+func (c *Core) stable(now time.Time, have float64) wish {
 	out := certain(math.Inf(1))
 	out.most = 0
 	kept := c.past[:0]
 	for _, w := range c.past {
 		age := now.Sub(w.at)
-		if age <= c.policy.UpAfter.Duration {
+		if lull := w.backlog && age > 0 && w.least <= have; age <= c.policy.UpAfter.Duration && !lull {
 			out.least, out.want = min(out.least, w.least), min(out.want, w.want)
 		}
 		if age <= c.policy.DownAfter.Duration {

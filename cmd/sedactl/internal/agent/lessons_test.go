@@ -103,3 +103,20 @@ func TestNoOverloadIsTolerated(t *testing.T) {
 		assert.Greater(t, p.stage.Config().Concurrency, 20, "for the work of 20: %v", p.changes())
 	})
 }
+
+// The queue grows all the time, although some ten seconds have few arrivals, as by chance.
+func TestAnOverloadWithLullsOutlastsUpAfter(t *testing.T) {
+	t.Parallel()
+	for length, raises := range map[time.Duration]bool{110 * time.Second: false, 150 * time.Second: true} {
+		synctest.Test(t, func(t *testing.T) {
+			p, step := newPlant(t, 2, busyFor(service)), 0
+			p.steer("work", Stage{OfferedLoad: .8, Max: 100, UpAfter: Duration{2 * time.Minute}}, length, service/4, func() {
+				if step++; step%200 < 150 {
+					assert.NoError(t, p.stage.TryPublish(&bus.Envelope{}))
+				}
+			})
+			assert.Equal(t, raises, len(p.changes()) > 0, "in %v: %v", length, p.changes())
+			time.Sleep(2 * time.Minute) // for the queue
+		})
+	}
+}
