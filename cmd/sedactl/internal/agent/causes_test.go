@@ -2,8 +2,10 @@ package agent
 
 import (
 	"context"
+	"net/http"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/assert"
@@ -48,4 +50,32 @@ func TestAKeyThatIsHotAtTimesGetsNoHandlers(t *testing.T) {
 		})
 		assert.LessOrEqual(t, s.Config().Concurrency, 9, "%v", p.changes())
 	})
+}
+
+// The new program has little to do at first. That fewer would do has been seen for seconds only.
+func TestDownAfterBeginsAnewWithTheProgram(t *testing.T) {
+	t.Parallel()
+	for length, lowers := range map[time.Duration]bool{140 * time.Second: false, 170 * time.Second: true} {
+		synctest.Test(t, func(t *testing.T) {
+			p, again, begin := newPlant(t, 16, busyFor(service)), newPlant(t, 16, busyFor(service)), time.Now()
+			p.handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				switch d := time.Since(begin); {
+				case d < 20*time.Second:
+					p.api.ServeHTTP(w, r)
+				case d < 90*time.Second:
+					w.WriteHeader(http.StatusBadGateway)
+				default:
+					again.api.ServeHTTP(w, r)
+				}
+			})
+			p.steer("work", targets["offered load"], length, time.Second, func() {
+				to := p.stage
+				if time.Since(begin) > 90*time.Second {
+					to = again.stage
+				}
+				assert.NoError(t, to.TryPublish(&bus.Envelope{}))
+			})
+			assert.Equal(t, lowers, len(p.changes()) > 0, "in %v: %v", length, p.changes())
+		})
+	}
 }

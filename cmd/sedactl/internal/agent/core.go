@@ -119,11 +119,7 @@ func NewCore(p *Stage) *Core { return &Core{policy: *p} }
 // Decide takes a reading in. now must not go back.
 func (c *Core) Decide(now time.Time, r *Reading) Decision {
 	p := &c.policy
-	if len(c.past) == 0 { // what is in force counts as wished for until now
-		first := certain(float64(r.Concurrency))
-		first.at = now
-		c.past = append(c.past, first)
-	}
+	c.begin(now, r)
 	if bounded := min(max(r.Concurrency, int(p.Min)), int(p.Max)); bounded != r.Concurrency {
 		return Decision{bounded, "the policy's bounds"}
 	}
@@ -149,6 +145,17 @@ func (c *Core) Decide(now time.Time, r *Reading) Decision {
 		return Decision{c.stepDown(r, max(most, (r.Concurrency+1)/2, int(p.Min))), "fewer would do for " + p.DownAfter.String()}
 	}
 	return Decision{r.Concurrency, "as it should be"}
+}
+
+// begin lets what is in force at the first reading of a program count as wished for until now.
+// What the program before it has needed, this one may get at once.
+func (c *Core) begin(now time.Time, r *Reading) {
+	switch have := float64(r.Concurrency); {
+	case len(c.past) == 0:
+		c.past = append(c.past, wish{at: now, least: have, want: have, most: have})
+	case r.Load.Span == 0:
+		c.past = append(c.past, wish{at: now, least: math.Inf(1), want: math.Inf(1), most: have})
+	}
 }
 
 // backlog says that a reading does not speak against more handlers, however few have arrived in it by chance.
