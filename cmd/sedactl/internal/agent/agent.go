@@ -73,7 +73,7 @@ type keeper struct {
 	marks   []mark
 	stops   []stop         // of the last minute
 	queued  backlogs       // of the last minute
-	keys    keyWait        // of the last ten minutes
+	other   otherWait      // of the last ten minutes
 	long    offered.Window // for the load of long calls
 	emptyAt time.Time      // of the latest look that found no work waiting, or of the first
 	written int            // the concurrency that was written last, or would have been; 0 is none
@@ -297,7 +297,7 @@ func (k *keeper) reading(s *api.Stage) *Reading {
 		k.marks = k.marks[1:]
 	}
 	if len(k.marks) > 0 && now.below(&k.marks[len(k.marks)-1]) {
-		k.marks, k.stops, k.queued, k.keys, k.long = nil, nil, nil, keyWait{}, offered.Window{} // the program was started anew
+		k.marks, k.stops, k.queued, k.other, k.long = nil, nil, nil, otherWait{}, offered.Window{} // the program was started anew
 	}
 	k.marks = append(k.marks, now)
 	old := &k.marks[0]
@@ -308,7 +308,7 @@ func (k *keeper) reading(s *api.Stage) *Reading {
 		k.emptyAt = now.load.At
 	}
 	r.Queued = now.load.At.Sub(k.emptyAt)
-	r.ByKey = k.keys.explains(&k.marks[max(0, len(k.marks)-2)], &now, s)
+	r.WaitsElse = k.other.explains(&k.marks[max(0, len(k.marks)-2)], &now, s)
 	r.Wait = offered.Mean(now.waited-old.waited, now.started-old.started)
 	if n := now.load.Calls - old.load.Calls; n > 0 {
 		r.Failing = float64(now.failed-old.failed) / float64(n)

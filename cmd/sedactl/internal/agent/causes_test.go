@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/bustest"
@@ -78,4 +79,19 @@ func TestDownAfterBeginsAnewWithTheProgram(t *testing.T) {
 			assert.Equal(t, lowers, len(p.changes()) > 0, "in %v: %v", length, p.changes())
 		})
 	}
+}
+
+// Fewer than a quarter of the looks meet the limit of the bus, and it makes all of the wait.
+func TestALimitOfTheBusThatIsReachedAtTimesGetsNoHandlers(t *testing.T) {
+	t.Parallel()
+	inBothModes(t, "max handlers", func(t *testing.T, shards int) {
+		p := newPlantOn(t, shards, 8, busyFor(service))
+		require.NoError(t, p.bus.Tune(func(c *bus.Config) { c.MaxHandlers = 2 }))
+		p.steer("work", Stage{Wait: Duration{service / 4}, Max: 64}, 4*time.Minute, 9*time.Second, func() {
+			for range 6 {
+				assert.NoError(t, p.stage.TryPublish(&bus.Envelope{}))
+			}
+		})
+		assert.LessOrEqual(t, p.stage.Config().Concurrency, 11, "%v", p.changes())
+	})
 }

@@ -15,7 +15,7 @@ type Reading struct {
 	Wait        time.Duration // mean, of what was started in that time
 	Depth       int           // waits for a handler now
 	Queued      time.Duration // for so long each look has found work waiting
-	ByKey       bool          // work waits mostly for its keys
+	WaitsElse   bool          // work waits mostly for its keys, or for the limit of the bus
 	HeldUp      bool          // it waits for something else, with handlers free, or has often done so of late
 	Failing     float64       // share of the calls of that time that failed, 0 to 1
 }
@@ -250,7 +250,7 @@ func (c *Core) wishForWait(now time.Time, r *Reading) wish {
 	c.forget(now, r)
 	w := c.measured(r, r.needed(c.policy.Wait.Duration))
 	switch {
-	case c.wait > target && r.ByKey: // too long with any number
+	case c.wait > target && r.WaitsElse: // too long with any number
 		c.wait = target
 		w.most = max(w.most, have)
 	case c.wait > target:

@@ -53,25 +53,25 @@ func backlogOf(now time.Time, s *api.Stage) backlog {
 	return backlog{now, unexplained && 2*(s.InFlight+1) <= beside, s.InFlight >= s.Concurrency, byKey}
 }
 
-// keyWait is how much of all waiting was for keys, in sums of seconds that forget. The first is an estimate: what a
-// look has found waiting for keys counts for the time since the one before. Lumps that no look meets are in the second alone.
-type keyWait struct {
-	byKey, all float64
-	latest     bool // no look has found all handlers at work since keys were named
+// otherWait is how much of all waiting was for keys or the limit of the bus, in sums of seconds that forget. The first is an
+// estimate: what a look has found waiting for these counts for the time since the one before. Lumps that no look meets are in the second alone.
+type otherWait struct {
+	named, all float64
+	latest     bool // no look has found all handlers at work since one of these was named
 }
 
-// explains takes a look in, and says whether keys make most of the wait, also if this one does not name them.
-func (w *keyWait) explains(before, now *mark, s *api.Stage) bool {
+// explains takes a look in, and says whether these make most of the wait, also if this one does not name them.
+func (w *otherWait) explains(before, now *mark, s *api.Stage) bool {
 	const lasts = 10 * memory // a minute has too few looks
 	since := now.load.At.Sub(before.load.At).Seconds()
 	kept := math.Exp(-since / lasts.Seconds())
-	w.byKey, w.all = kept*w.byKey, kept*w.all+max(0, now.waited-before.waited)
+	w.named, w.all = kept*w.named, kept*w.all+max(0, now.waited-before.waited)
 	switch {
-	case s.WaitsFor == api.WaitsForKeys:
-		w.byKey += since * float64(max(0, s.Depth-s.Delayed-s.Parked))
+	case s.WaitsFor == api.WaitsForKeys, s.WaitsFor == api.WaitsForMaxHandlers:
+		w.named += since * float64(max(0, s.Depth-s.Delayed-s.Parked))
 		w.latest = true
 	case s.InFlight >= s.Concurrency:
 		w.latest = false
 	}
-	return w.latest && 2*w.byKey > w.all
+	return w.latest && 2*w.named > w.all
 }
