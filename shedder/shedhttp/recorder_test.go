@@ -224,6 +224,28 @@ func TestAnErrorAfterACopyOfNothingCountsAsFailed(t *testing.T) {
 	})
 }
 
+// The client has got the first status, whatever the handler says later.
+func TestTheStatusThatWasSentCounts(t *testing.T) {
+	for name, c := range map[string]struct {
+		serve  func(http.ResponseWriter)
+		failed int
+	}{
+		"an error with a text": {func(w http.ResponseWriter) { http.Error(w, "no", http.StatusInternalServerError) }, 1},
+		"an error, then 200":   {func(w http.ResponseWriter) { w.WriteHeader(http.StatusBadGateway); w.WriteHeader(http.StatusOK) }, 1},
+		"a copy, then an error": {func(w http.ResponseWriter) {
+			_, _ = io.Copy(w, io.LimitReader(strings.NewReader("text"), 4))
+			w.WriteHeader(http.StatusBadGateway)
+		}, 0},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			b := newBed(t, shedhttp.Config{}, 1, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { c.serve(w) }))
+			require.Equal(t, c.failed == 1, b.must().status >= 500, name)
+			n, failed := b.policy.learnt()
+			require.Equal(t, []int{1, c.failed}, []int{n, failed}, name)
+		})
+	}
+}
+
 // TestCanceledContext: a server that ends answers those that wait.
 func TestCanceledContext(t *testing.T) {
 	s, err := shedder.New(shedder.Config{Concurrency: 1})

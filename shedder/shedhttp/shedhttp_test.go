@@ -73,6 +73,16 @@ func TestB098_Answers(t *testing.T) {
 	}
 }
 
+func TestARefusalIsNotAnsweredInTheWordsOfTheOneBefore(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBed(t, shedhttp.Config{}, 1, fine)
+		b.policy.answer(shedder.Verdict{Action: shedder.Refuse, Reason: reason.Shed})
+		require.Equal(t, 503, b.must().status)
+		b.policy.answer(shedder.Verdict{Action: shedder.Refuse, Reason: reason.Rate})
+		require.Equal(t, 429, b.must().status)
+	})
+}
+
 func TestBodyWordForWord(t *testing.T) {
 	p := shedhttp.Problem{Title: "T", Status: 503, Detail: "d", Reason: "shed", Rule: "bound", Limit: 1.5, Value: 2, RetryAfter: 3}
 	w := httptest.NewRecorder()
@@ -264,6 +274,22 @@ func within(d time.Duration, h http.Handler) http.Handler {
 		defer cancel()
 		h.ServeHTTP(w, r.WithContext(ctx))
 	})
+}
+
+func TestTheEarlierOfTwoDeadlinesCounts(t *testing.T) {
+	for _, noWait := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			p := &script{}
+			s, err := shedder.New(shedder.Config{Policy: p, Concurrency: 1})
+			require.NoError(t, err)
+			m, err := shedhttp.New(shedhttp.Config{Shedder: s, NoWait: noWait, Timeout: func(*http.Request) time.Duration { return 2 * time.Second }})
+			require.NoError(t, err)
+			for _, d := range []time.Duration{time.Second, 3 * time.Second} {
+				within(d, m.Wrap(fine)).ServeHTTP(httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, "/", http.NoBody))
+				require.Equal(t, min(d, 2*time.Second), p.last().Deadline-p.last().Now)
+			}
+		})
+	}
 }
 
 func TestDeadlines(t *testing.T) {

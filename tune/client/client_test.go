@@ -263,6 +263,7 @@ func TestOtherServers(t *testing.T) {
 			"no JSON":        {answer(200, api.TypeJSON, "{"), client.ErrNotAPI},
 			"another form":   {answer(200, api.TypeJSON, `{"stages":7}`), client.ErrNotAPI},
 			"a bad problem":  {answer(500, api.TypeProblem, "7"), client.ErrNotAPI},
+			"a foreign one":  {answer(400, api.TypeProblem, `{"title":"no"}`), client.ErrNotAPI},
 			"a proxy's 502":  {answer(502, "text/html", "<p>"), client.ErrUnreachable},
 			"an empty place": {newAPI(t, newBus(t), tune.Options{}), errors.ErrUnsupported},
 		} {
@@ -348,6 +349,8 @@ func TestFaultsOfTheConfiguration(t *testing.T) {
 		"http://a:secret@h":      `"http://...@h": must not hold a password`,
 		"http://a:secret@h:port": "must begin with",
 		"http://h/?token=x":      "query",
+		"http://h/#/stage/pay":   "fragment",
+		"unix://":                "needs the path of a socket",
 	} {
 		_, err := client.New(client.Config{Server: server})
 		require.ErrorIs(t, err, client.ErrInvalid, server)
@@ -390,7 +393,7 @@ func TestFetchReadsBesideTheAPI(t *testing.T) {
 		require.NoError(t, c.Fetch(t.Context(), "/debug/x?seconds=1", &got))
 		assert.Equal(t, "seconds=1", got.String())
 		require.ErrorIs(t, c.Fetch(t.Context(), "/debug/y", &got), client.ErrNotAPI)
-		for _, path := range []string{"", "x", "http://elsewhere.example/x", "//elsewhere.example/x"} {
+		for _, path := range []string{"", "x", "http://elsewhere.example/x", "//elsewhere.example/x", "file:///x", "/%"} {
 			require.ErrorIs(t, c.Fetch(t.Context(), path, &got), client.ErrInvalid, "the token stays here")
 		}
 	})
