@@ -540,3 +540,24 @@ func TestCollectedProducerBlocksNobody(t *testing.T) {
 	require.NoError(t, p.TryUse())
 	require.False(t, blocked)
 }
+
+func TestUseWithAContextThatHasEndedSpendsNothing(t *testing.T) {
+	g := newGate(t, fixed(4))
+	p := producer(t, g)
+	require.NoError(t, p.Acquire(t.Context(), 1))
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	require.ErrorIs(t, p.Use(ctx), context.Canceled)
+	require.Zero(t, balanced(t, g).Spent)
+}
+
+func TestASecondPauseDoesNotMoveItsBeginning(t *testing.T) {
+	now, c := time.Second, fixed(4)
+	c.Now = func() time.Duration { return now }
+	g := newGate(t, c)
+	g.Pause()
+	now = time.Minute
+	g.Pause()
+	why, _ := producer(t, g).Blocked()
+	require.Equal(t, time.Second, why.Since)
+}

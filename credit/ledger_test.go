@@ -60,6 +60,9 @@ func TestConfigNamesAllFaults(t *testing.T) {
 	require.ErrorIs(t, err, credit.ErrInvalid)
 	require.ErrorContains(t, err, "Weight is 1001: 0 to 1000")
 	require.ErrorContains(t, err, "Class is 1: 0 to 0")
+	_, err = l.Open(credit.AccountConfig{Weight: -1, Class: -1})
+	require.ErrorContains(t, err, "Weight is -1: 0 to 1000")
+	require.ErrorContains(t, err, "Class is -1: 0 to 0")
 }
 
 func TestCreditsAreInOnePlace(t *testing.T) {

@@ -174,17 +174,24 @@ func nativeMedian(h *dto.Histogram) float64 {
 	return 0
 }
 
+// newSleeper returns a stage that takes as long as its payload says.
+func newSleeper(t *testing.T) (*bus.Bus, *bus.Stage) {
+	t.Helper()
+	b := newBus(t, "a")
+	s, err := b.Stage("parse", bus.StageConfig{ExactTiming: true})
+	require.NoError(t, err)
+	require.NoError(t, s.Handle(bus.Typed(func(_ context.Context, d time.Duration, _ *bus.Envelope) error {
+		time.Sleep(d)
+		return nil
+	})))
+	require.NoError(t, b.Start())
+	return b, s
+}
+
 // The native buckets hold every duration once, wherever it lies.
 func TestNativeHistogramsOfManyDurations(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBus(t, "a")
-		s, err := b.Stage("parse", bus.StageConfig{ExactTiming: true})
-		require.NoError(t, err)
-		require.NoError(t, s.Handle(bus.Typed(func(_ context.Context, d time.Duration, _ *bus.Envelope) error {
-			time.Sleep(d)
-			return nil
-		})))
-		require.NoError(t, b.Start())
+		b, s := newSleeper(t)
 		reg := prometheus.NewPedanticRegistry()
 		require.NoError(t, metrics.Register(reg, metrics.Options{NoClassic: true}, b))
 		n := uint64(0)
@@ -210,6 +217,45 @@ func TestNativeHistogramsOfManyDurations(t *testing.T) {
 		}
 		require.NoError(t, b.Close())
 	})
+}
+
+// Durations 4 % apart share buckets, those 20 % apart leave some empty, and the others begin new spans.
+func TestNativeHistogramsHaveEachDurationInItsPlace(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b, s := newSleeper(t)
+		reg := prometheus.NewPedanticRegistry()
+		require.NoError(t, metrics.Register(reg, metrics.Options{}, b))
+		var took []time.Duration
+		factors := []float64{1.04, 1.04, 1.04, 1.04, 1.2, 3}
+		for d := time.Millisecond; d < time.Minute; d = time.Duration(float64(d) * factors[len(took)%len(factors)]) {
+			_, err := s.Call(t.Context(), &bus.Envelope{Payload: d})
+			require.NoError(t, err)
+			took = append(took, d)
+		}
+		upTo := upperBounds(histogramOf(t, reg, "seda_stage_service_seconds"))
+		require.Len(t, upTo, len(took))
+		for i, d := range took {
+			require.GreaterOrEqual(t, upTo[i], d.Seconds())
+			require.Less(t, upTo[i], d.Seconds()*17/16*math.Exp2(1./8), "a bucket of the bus and one of these beyond %v", d)
+		}
+		require.NoError(t, b.Close())
+	})
+}
+
+// upperBounds returns that of its native bucket for each observation, in rising order.
+func upperBounds(h *dto.Histogram) (bounds []float64) {
+	index, count, deltas := int32(0), int64(0), h.GetPositiveDelta()
+	for _, span := range h.GetPositiveSpan() {
+		index += span.GetOffset()
+		for range span.GetLength() {
+			count, deltas = count+deltas[0], deltas[1:]
+			for range count {
+				bounds = append(bounds, math.Exp2(math.Ldexp(float64(index), -int(h.GetSchema()))))
+			}
+			index++
+		}
+	}
+	return bounds
 }
 
 func histogramOf(t *testing.T, reg prometheus.Gatherer, name string) *dto.Histogram {
