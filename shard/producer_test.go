@@ -68,3 +68,54 @@ func TestTheLastPushOfAProducerIsNotForgottenWithItsLane(t *testing.T) {
 		}
 	})
 }
+
+// On the real scheduler a lane is sealed while a batch is copied into it.
+func TestBatchesKeepTheirOrderBesideResizes(t *testing.T) {
+	const producers, resizes = 2, 100
+	var got ledger
+	rt := start(t, shard.Config[item]{Shards: 2, Lane: 1 << 10, Handle: func(_ *shard.Shard[item], it *item) { got.saw(it) }})
+	var over atomic.Bool
+	var pushed atomic.Int64
+	var all sync.WaitGroup
+	for key := range producers {
+		all.Go(func() {
+			p, batch := rt.Producer(), make([]item, 300)
+			defer p.Close()
+			for seq := 0; !over.Load(); seq += len(batch) {
+				for i := range batch {
+					batch[i] = item{key: key, seq: seq + i}
+				}
+				n, err := p.PushBatch(t.Context(), hashOf(key), batch)
+				assert.NoError(t, err)
+				pushed.Add(int64(n))
+			}
+		})
+	}
+	for i := range resizes {
+		assert.NoError(t, rt.Resize(t.Context(), 1+i%3))
+	}
+	over.Store(true)
+	all.Wait()
+	closeAll(t, rt)
+	got.check(t, int(pushed.Load()))
+}
+
+func TestAProducerAcceptsNothingAfterAnEnd(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		rt := start(t, shard.Config[int]{Shards: 1, Handle: func(*shard.Shard[int], *int) { t.Error("handled") }})
+		refuses := func(ctx context.Context, p *shard.Producer[int], want error) {
+			require.ErrorIs(t, p.Push(ctx, 0, 1), want)
+			n, err := p.PushBatch(ctx, 0, []int{1, 2})
+			require.ErrorIs(t, err, want)
+			require.Zero(t, n)
+		}
+		ended, cancel := context.WithCancel(t.Context())
+		cancel()
+		open, closed := rt.Producer(), rt.Producer()
+		refuses(ended, open, context.Canceled)
+		closed.Close()
+		refuses(t.Context(), closed, shard.ErrClosed)
+		closeAll(t, rt)
+		refuses(t.Context(), open, shard.ErrClosed)
+	})
+}

@@ -82,3 +82,23 @@ func TestAForgottenProducerLeavesNothingBehind(t *testing.T) {
 		closeAll(t, rt)
 	})
 }
+
+// Its lane stays for as long as a producer does.
+func TestALaneKeepsNothingThatWasHandled(t *testing.T) {
+	type parcel [64]byte
+	type wrapped struct {
+		_      int
+		inside [1]*parcel
+	}
+	synctest.Test(t, func(t *testing.T) {
+		rt := start(t, shard.Config[wrapped]{Shards: 1, Handle: func(*shard.Shard[wrapped], *wrapped) {}})
+		prod, p := rt.Producer(), new(parcel)
+		pushed := weak.Make(p)
+		require.NoError(t, prod.TryPush(0, wrapped{inside: [1]*parcel{p}}))
+		synctest.Wait()
+		runtime.GC()
+		assert.Nil(t, pushed.Value())
+		prod.Close()
+		closeAll(t, rt)
+	})
+}

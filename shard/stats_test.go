@@ -60,3 +60,26 @@ func TestAStallInOnPanicIsCounted(t *testing.T) {
 		})
 	}
 }
+
+func TestPushesWithoutAKeySpreadAndAKeyMakesItsShardTheHottest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const shards, each = 4, 200
+		rt := start(t, shard.Config[int]{Shards: shards, Handle: func(*shard.Shard[int], *int) {}})
+		var st shard.Stats
+		push := func(hash uint64) {
+			for i := range shards * each {
+				require.NoError(t, rt.Push(t.Context(), hash, i))
+			}
+			synctest.Wait()
+			rt.ReadStats(&st)
+		}
+		push(0)
+		for _, s := range st.Shards {
+			require.InDelta(t, each, s.Handled, each/2, "eight standard deviations")
+		}
+		push(hashAmong(shards, 2))
+		require.Equal(t, 2, st.Hottest)
+		require.Greater(t, st.Share, .5)
+		closeAll(t, rt)
+	})
+}
