@@ -58,6 +58,16 @@ func TestChainPushesOutForAPolicyThatNamesNoRule(t *testing.T) {
 	require.Equal(t, shedder.PushOut, v.Action)
 }
 
+func TestChainPushesOutAlthoughALaterPolicyAdmitsByARule(t *testing.T) {
+	pushes := &script{admit: func(*shedder.Request) shedder.Verdict {
+		return shedder.Verdict{Action: shedder.PushOut, Rule: shedder.RuleBound}
+	}}
+	tries := &script{admit: func(*shedder.Request) shedder.Verdict { return shedder.Verdict{Rule: shedder.RuleTrial} }}
+	r := &shedder.Request{Load: shedder.Load{Evictable: 1}}
+	require.Equal(t, shedder.Verdict{Action: shedder.PushOut, Rule: shedder.RuleBound}, newChain(t, pushes, tries).Admit(r))
+	require.Equal(t, shedder.Verdict{Rule: shedder.RuleTrial}, newChain(t, &script{}, tries, &script{}).Admit(r))
+}
+
 // nameless is a policy that leaves Inspect to Passive.
 type nameless struct{ shedder.Passive }
 

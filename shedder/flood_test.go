@@ -207,3 +207,17 @@ func TestFloodTakesNoNegativeCountForALongerQueue(t *testing.T) {
 	r.Waiting, r.Ahead, r.Starting = 1, 1, -1000
 	require.Equal(t, shedder.Admit, s.Decide(r).Action)
 }
+
+// The latest refusal must not speak for a request that a rail would let in.
+func TestAFloodPassesNoGuardRail(t *testing.T) {
+	s := newShedder(t, shedder.Config{Guards: shedder.Guards{MaxShare: .9}})
+	warm(s)
+	r := &shedder.Request{Now: time.Second, Load: shedder.Load{Waiting: 500, Ahead: 500, Busy: 4, Concurrency: 4}}
+	for range 10_000 {
+		r.Now += micro
+		s.Decide(r)
+	}
+	st := s.State(r.Now)
+	requireAccount(t, st)
+	require.InDelta(t, 9000, st.Shed, 91)
+}

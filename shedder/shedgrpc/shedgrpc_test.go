@@ -426,6 +426,13 @@ func TestSkip(t *testing.T) {
 	require.Zero(t, b.s.State(b.s.Now()).Asked)
 }
 
+func TestWhatIsNotSkippedIsAskedAbout(t *testing.T) {
+	b := newBed(t, shedgrpc.Config{Skip: func(context.Context, string) bool { return false }}, 1, &service{})
+	b.policy.answer(shedder.Verdict{Action: shedder.Refuse})
+	require.Error(t, b.check(t.Context()))
+	require.EqualValues(t, 1, b.s.State(b.s.Now()).Shed)
+}
+
 // TestNoDecision: a shedder that cannot decide lets the calls through, and
 // somebody is told.
 func TestNoDecision(t *testing.T) {
