@@ -28,3 +28,31 @@ func TestTheSettingsOfAShedderFollowItsPolicy(t *testing.T) {
 	require.NotContains(t, fetch[api.Resource](t, a, path).Settings, "floor_jobs")
 	require.Contains(t, do(a, "PATCH", path, write("ann", `{"floor_jobs":4}`, "")).Body.String(), "is no setting of")
 }
+
+// It stands for something else than a number, so that it is neither too small nor too far away.
+func TestTheProgramsOwnZeroComesBackWhateverTheBounds(t *testing.T) {
+	a := newAPI(t, newBus(t), tune.Options{Bounds: map[string]tune.Bound{
+		"max_handlers": {Min: 1, Max: 64}, "batch": {MaxStep: 10}, "retry_base": {Min: .001}, "floor_rate": {Min: 1}, "capacity": {Min: 100},
+	}})
+	for _, c := range []struct {
+		path, settings string
+		status         int
+	}{
+		{"/v1/bus", `{"max_handlers":5}`, 200},
+		{"/v1/bus", `{"max_handlers":0}`, 422},
+		{"/v1/bus", `{"max_handlers":null}`, 200},
+		{"/v1/stages/parse", `{"batch":10}`, 200},
+		{"/v1/stages/parse", `{"batch":20}`, 200},
+		{"/v1/stages/parse", `{"batch":null}`, 200},
+		{"/v1/stages/parse", `{"retry_kind":"exponential"}`, 200},
+		{"/v1/stages/parse", `{"retry_kind":null}`, 200}, // takes the base away
+		{"/v1/stages/parse/shedder", `{"floor_rate":2}`, 200},
+		{"/v1/stages/parse/shedder", `{"floor_rate":0}`, 422},
+		{"/v1/stages/parse/shedder", `{"floor_rate":null}`, 200},
+		{"/v1/stages/parse", `{"capacity":100}`, 200},
+		{"/v1/stages/parse", `{"capacity":null}`, 422}, // a number like others
+	} {
+		w := do(a, "PATCH", c.path, write("ann", c.settings, ""))
+		require.Equal(t, c.status, w.Code, "%s: %s", c.settings, w.Body)
+	}
+}

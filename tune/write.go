@@ -320,6 +320,14 @@ func (st *state) endless(asks []ask, i int, to value) (what string, written valu
 	return zero, to
 }
 
+// ownZero says that setting i goes back to a 0 of the embedder which stands for something else than a number:
+// by null, or along with another setting.
+func (st *state) ownZero(asks []ask, i int, to value) bool {
+	_, zero, _ := st.r.values(i, nil)
+	size, _ := to.size()
+	return size == 0 && zero != "" && to == st.baseline[i] && !slices.ContainsFunc(asks, func(k ask) bool { return k.i == i && !k.own })
+}
+
 // broken names the bound that a change breaks, or "".
 func (b *Bound) broken(from, to float64, endless string) (bound string, v float64) {
 	switch {
@@ -351,7 +359,7 @@ func (a *API) withinBounds(st *state, asks []ask, next []value, now int64) *api.
 			wait = max(wait, b.Interval-time.Duration(since))
 		}
 		to, ok := next[i].size()
-		if !ok {
+		if !ok || st.ownZero(asks, i, next[i]) {
 			continue
 		}
 		from, _ := st.seen[i].size()
