@@ -3,6 +3,7 @@ package tune
 import (
 	"fmt"
 	"net/http"
+	"net/url"
 	"slices"
 	"strconv"
 	"strings"
@@ -282,12 +283,14 @@ func (a *API) cancel(c *call) (any, *api.Problem) {
 	if p != nil {
 		return nil, p
 	}
-	id, err := strconv.ParseUint(c.PathValue("id"), 10, 64)
-	q := c.URL.Query()
+	q, err := url.ParseQuery(c.URL.RawQuery)
 	if faults := signed(q.Get("actor"), q.Get("reason")); len(faults) > 0 {
 		return nil, withFaults(http.StatusBadRequest, api.Invalid, "give actor and reason in the query", faults)
 	}
-	if err != nil || !s.Cancel(id) {
+	if err != nil || len(q) > 2 || len(q["actor"])+len(q["reason"]) > 2 || len(c.body) > 0 { // it may be meant to make it a dry run
+		return nil, problem(http.StatusBadRequest, api.Invalid, "this write takes one actor and one reason in the query, nothing else, and no body")
+	}
+	if id, err := strconv.ParseUint(c.PathValue("id"), 10, 64); err != nil || !s.Cancel(id) {
 		return nil, problem(http.StatusNotFound, api.NotFound, "no envelope of that id is in flight there")
 	}
 	a.record(api.Entry{
