@@ -122,3 +122,12 @@ func TestNumbersAtTheirEnds(t *testing.T) {
 	require.True(t, s.Holds()[0].Until.After(s.Holds()[0].Since))
 	require.Less(t, strings.Count(do(a, "GET", "/v1/history", "").Body.String(), `"seq"`), 5)
 }
+
+// A proxy may let the settings of stages pass, and not those of their shedders.
+func TestAnEscapedSlashLeadsToNoPartOfAStage(t *testing.T) {
+	a := newAPI(t, newBus(t), tune.Options{})
+	for part, settings := range map[string]string{"shedder": `{"mode":"off"}`, "credit": `{"window":5}`} {
+		problemOf(t, do(a, "PATCH", "/v1/stages/parse%2F"+part, write("ann", settings, "")), 404, api.NotFound)
+	}
+	require.Empty(t, story(t, a))
+}

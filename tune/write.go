@@ -58,6 +58,9 @@ func (a *API) stateLocked(stage, part string) *state {
 		}
 		a.mu.res[label] = st
 	}
+	if st.part != part { // the name has a slash, which was escaped in the path
+		return nil
+	}
 	st.follow()
 	a.followShards(st, stage)
 	return st
