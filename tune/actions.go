@@ -206,8 +206,7 @@ func (a *API) pause(c *call) (any, *api.Problem) {
 	action, hold := a.holdOf(on)
 	since := a.clock.Now()
 	key := heldKey{label, q.Actor}
-	_, timed := a.mu.held[key]
-	renewal := timed && has && q.Lease != ""
+	renewal := a.mu.held[key].lease && has && q.Lease != ""
 	if !renewal && c.backlog != nil {
 		return nil, c.backlog
 	}
@@ -217,7 +216,7 @@ func (a *API) pause(c *call) (any, *api.Problem) {
 		shows: func() bool { return hasHold(on.Holds(), q.Actor) || d > 0 && a.clock.Now() >= until },
 		note: func() {
 			if d > 0 {
-				a.mu.held[key] = heldUntil{on, until, keep}
+				a.mu.held[key] = heldUntil{on, until, keep, q.Lease != ""}
 			}
 			a.armLocked(true)
 			if !renewal {

@@ -28,6 +28,7 @@ type (
 		on    holder
 		until int64 // not later than the bus ends it
 		keep  bool  // it stays then
+		lease bool  // another lease renews it
 	}
 )
 

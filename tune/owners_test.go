@@ -298,3 +298,14 @@ func TestALeaseDoesNotEndAHoldOfTheSameName(t *testing.T) {
 		require.Equal(t, 200, set("4", `,"lease":"30s"`).Code)
 	})
 }
+
+func TestALeaseThatReplacesAHoldWithATimeIsNoRenewal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a := newAPI(t, newBus(t), tune.Options{})
+		for _, how := range []string{`"reason":"repair","for":"1h"`, `"reason":"night","lease":"1s"`, `"reason":"night","lease":"1s"`} {
+			require.Equal(t, 200, do(a, "POST", "/v1/bus/pause", `{"actor":"root",`+how+`}`).Code)
+		}
+		time.Sleep(2 * time.Second)
+		require.Equal(t, []string{"root pause bus: repair", "root pause bus: night", "root expired bus: the hold ran out"}, story(t, a))
+	})
+}
