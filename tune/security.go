@@ -87,7 +87,6 @@ func (a *API) who(r *http.Request, need Role) (identity, *api.Problem) {
 		id.role = Read
 	default:
 		id = a.known(r)
-		id.payloads = id.name != "" && slices.Contains(a.opt.Payloads, id.name)
 	}
 	switch {
 	case id.role >= need:
@@ -99,15 +98,20 @@ func (a *API) who(r *http.Request, need Role) (identity, *api.Problem) {
 }
 
 // known looks at the user of a unix socket, certificates and tokens; the highest
-// role counts. All tokens are compared, each in
+// role counts, and the right to see payloads of any that has a role. All tokens are compared, each in
 // constant time.
 func (a *API) known(r *http.Request) (id identity) {
-	id = a.ofPeer(r.Context())
+	add := func(name string, role Role) {
+		if role > id.role {
+			id.name, id.role = name, role
+		}
+		id.payloads = id.payloads || role != None && name != "" && slices.Contains(a.opt.Payloads, name)
+	}
+	user := a.ofPeer(r.Context())
+	add(user.name, user.role)
 	if r.TLS != nil && len(r.TLS.VerifiedChains) > 0 {
 		name := r.TLS.VerifiedChains[0][0].Subject.CommonName
-		if role := a.opt.Certs[name]; role > id.role {
-			id = identity{name: name, role: role}
-		}
+		add(name, a.opt.Certs[name])
 	}
 	scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " ")
 	if !strings.EqualFold(scheme, "Bearer") {
@@ -117,8 +121,8 @@ func (a *API) known(r *http.Request) (id identity) {
 	now := a.clock.Now()
 	for _, c := range a.creds {
 		sum, err := c.hash(now)
-		if subtle.ConstantTimeCompare(got[:], sum[:]) == 1 && err == nil && c.Role > id.role {
-			id = identity{name: c.Name, role: c.Role}
+		if subtle.ConstantTimeCompare(got[:], sum[:]) == 1 && err == nil {
+			add(c.Name, c.Role)
 		}
 	}
 	return id

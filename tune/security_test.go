@@ -1,6 +1,11 @@
 package tune_test
 
 import (
+	"crypto/tls"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/json"
+	"net/http"
 	"net/http/httptest"
 	"os"
 	"path/filepath"
@@ -86,4 +91,37 @@ func TestARevokedTokenLetsNobodyIn(t *testing.T) {
 		time.Sleep(time.Second)
 		require.Equal(t, 401, code("other-0123456789"))
 	})
+}
+
+// With mutual TLS everybody who has a token has a certificate as well.
+func TestOfSeveralCredentialsTheHighestRoleAndEachRightCount(t *testing.T) {
+	o := tune.Options{
+		Certs:    map[string]tune.Role{"viewer": tune.Read, "admin": tune.Write, "auditor": tune.Read, "former": tune.None},
+		Payloads: []string{"support", "auditor", "former"},
+	}
+	for name, role := range map[string]tune.Role{"support": tune.Read, "ops": tune.Write} {
+		path := filepath.Join(t.TempDir(), name)
+		require.NoError(t, os.WriteFile(path, []byte("0123456789abcdef-"+name), 0o600))
+		o.Tokens = append(o.Tokens, tune.Token{Name: name, Path: path, Role: role})
+	}
+	b := newBus(t)
+	a := newAPI(t, b, o)
+	for with, want := range map[[2]string]api.Me{ // certificate and token
+		{"viewer", "wrong"}:   {Name: "viewer", Role: "read"},
+		{"viewer", "ops"}:     {Name: "ops", Role: "write"},
+		{"former", "ops"}:     {Name: "ops", Role: "write"},
+		{"viewer", "support"}: {Name: "viewer", Role: "read", Payloads: true},
+		{"admin", "support"}:  {Name: "admin", Role: "write", Payloads: true},
+		{"auditor", "ops"}:    {Name: "ops", Role: "write", Payloads: true},
+	} {
+		r := httptest.NewRequestWithContext(t.Context(), "GET", "https://localhost/v1/me", http.NoBody)
+		r.TLS = &tls.ConnectionState{VerifiedChains: [][]*x509.Certificate{{{Subject: pkix.Name{CommonName: with[0]}}}}}
+		r.Header.Set("Authorization", "Bearer 0123456789abcdef-"+with[1])
+		w := httptest.NewRecorder()
+		a.ServeHTTP(w, r)
+		var me api.Me
+		require.NoError(t, json.Unmarshal(w.Body.Bytes(), &me))
+		want.Bus = b.Name()
+		require.Equal(t, want, me, with)
+	}
 }
