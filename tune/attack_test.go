@@ -69,15 +69,37 @@ type explosive struct{}
 
 func (explosive) MarshalJSON() ([]byte, error) { panic("boom") }
 
+// fragile panics if it is asked for its size once more.
+type fragile struct{ asked bool }
+
+func (f *fragile) Size() int {
+	if f.asked {
+		panic("boom")
+	}
+	f.asked = true
+	return 1
+}
+
+func TestASizeThatPanicsIsUnknown(t *testing.T) {
+	b := newBus(t)
+	s, _ := b.Lookup("parse")
+	require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Payload: &fragile{}}))
+	path := fmt.Sprintf("/v1/letters/%d/content", b.Letters().List(bus.LetterFilter{})[0].ID)
+	require.Equal(t, -1, fetch[api.Content](t, newAPI(t, b, tune.Options{}), path).Size)
+}
+
 func TestAPayloadThatPanicsIsNotShown(t *testing.T) {
 	b := newBus(t)
 	s, _ := b.Lookup("parse")
 	require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Payload: explosive{}}))
-	a := newAPI(t, b, tune.Options{Reveal: func(l bus.Letter) (any, map[string]string) { return l.Envelope.Payload, nil }})
+	a := newAPI(t, b, tune.Options{Reveal: func(l bus.Letter) (any, map[string]string) {
+		return l.Envelope.Payload, map[string]string{"lang": "en"}
+	}})
 	w := do(a, "GET", fmt.Sprintf("/v1/letters/%d/content", b.Letters().List(bus.LetterFilter{})[0].ID), "")
 	var c api.Content
 	require.NoError(t, json.Unmarshal(w.Body.Bytes(), &c), w.Body)
 	require.Nil(t, c.Payload)
+	require.Nil(t, c.Headers)
 	require.True(t, c.Redacted)
 	require.Contains(t, c.Type, "explosive")
 }

@@ -151,6 +151,7 @@ func TestContentIsShownToWhomTheEmbedderSays(t *testing.T) {
 	}, get(o, content))
 	for name, f := range map[string]func(bus.Letter) (any, map[string]string){
 		"panics":  func(bus.Letter) (any, map[string]string) { panic("boom") },
+		"nothing": func(bus.Letter) (any, map[string]string) { return nil, nil },
 		"no JSON": func(bus.Letter) (any, map[string]string) { return func() {}, nil },
 		"huge":    func(bus.Letter) (any, map[string]string) { return make([]byte, 1<<20), nil },
 	} {
@@ -250,4 +251,18 @@ func TestAWriteRefusesAQueryThatItWouldIgnore(t *testing.T) {
 	require.Equal(t, 1, b.Letters().Stats().Count)
 	problemOf(t, do(a, "PATCH", "/v1/bus?dry_run=true", `{"actor":"a","reason":"r","settings":{"max_handlers":3}}`), 400, api.Invalid)
 	require.Zero(t, b.Config().MaxHandlers)
+}
+
+func TestARedriveThatIsRefusedSaysWhyAndIsInTheHistory(t *testing.T) {
+	b := newBus(t)
+	a := newAPI(t, b, tune.Options{})
+	s, _ := b.Lookup("parse")
+	require.NoError(t, s.Publish(t.Context(), &bus.Envelope{}))
+	require.NoError(t, b.Close())
+	id := fetch[api.Letters](t, a, "/v1/letters").Letters[0].ID
+	var done api.LettersDone
+	require.NoError(t, json.Unmarshal(do(a, "POST", "/v1/letters/redrive", `{"actor":"a","reason":"r","id":"`+id+`"}`).Body.Bytes(), &done))
+	require.Equal(t, 1, done.Refused)
+	require.Contains(t, done.Error, "closed")
+	require.Equal(t, []string{"a redrive letters/" + id + ": r"}, story(t, a))
 }

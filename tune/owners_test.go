@@ -309,3 +309,59 @@ func TestALeaseThatReplacesAHoldWithATimeIsNoRenewal(t *testing.T) {
 		require.Equal(t, []string{"root pause bus: repair", "root pause bus: night", "root expired bus: the hold ran out"}, story(t, a))
 	})
 }
+
+func TestEachLeaseEndsAtItsOwnTimeAndInItsOwnName(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a := newAPI(t, newBus(t), tune.Options{})
+		for _, w := range [][3]string{
+			{"ann", `{"capacity":9}`, `"lease":"30s"`},
+			{"ann", `{"concurrency":2}`, `"lease":"10s"`},
+			{"bob", `{"batch":2}`, `"lease":"10s"`},
+			{"ann", `{"max_waiters":2}`, `"hold":"10s"`},
+		} {
+			require.Equal(t, 200, do(a, "PATCH", "/v1/stages/parse", write(w[0], w[1], `,"on_expiry":"revert",`+w[2])).Code)
+		}
+		require.Equal(t, 200, do(a, "POST", "/v1/bus/pause", `{"actor":"eve","reason":"r","for":"5s"}`).Code)
+		require.Equal(t, time.Now().Add(5*time.Second).UTC(), *fetch[api.BusDetail](t, a, "/v1/bus").Bus.Holds[0].Until)
+		time.Sleep(6 * time.Second)
+		require.EqualValues(t, 1, a.Expiries())
+		time.Sleep(5 * time.Second)
+		require.Equal(t, []string{
+			"eve expired bus: the hold ran out",
+			"ann expired stages/parse: the lease ran out; concurrency 2 > 1",
+			"bob expired stages/parse: the lease ran out; batch 2 > 0",
+			"ann expired stages/parse: the hold ran out; max_waiters 2 > 5",
+		}, story(t, a)[5:])
+	})
+}
+
+func TestWhatIsNotTakenBackStaysAndTheHistorySaysWhy(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b, a, hang, _ := hanging(t)
+		for _, shards := range []string{"4", "3"} { // a renewal that changes something
+			require.Equal(t, 200, patchBus(a, `{"shards":`+shards+`}`, `,"lease":"5s","on_expiry":"revert"`).Code)
+		}
+		hang()
+		time.Sleep(time.Minute)
+		require.Equal(t, 3, b.Shards())
+		told := story(t, a)
+		require.Len(t, told, 3)
+		require.Regexp(t, `^ann expired bus: the lease ran out, and its settings stay: .*parse`, told[2])
+		require.NotContains(t, told[2], "3 > 2")
+	})
+}
+
+func TestNoLeaseChangesAnythingAfterClose(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBus(t)
+		a := newAPI(t, b, tune.Options{})
+		require.Equal(t, 200, patchBus(a, `{"shedding":"off"}`, `,"lease":"5s"`).Code)
+		require.Equal(t, 200, do(a, "POST", "/v1/bus/pause", `{"actor":"ann","reason":"r","for":"5s"}`).Code)
+		a.Close()
+		time.Sleep(time.Minute)
+		require.Equal(t, `"off"`, busSetting(t, a, "shedding"))
+		require.Equal(t, 200, do(a, "PATCH", "/v1/bus", write("bob", `{"shedding":"off"}`, "")).Code, "it is nobody's any more")
+		require.Zero(t, a.Expiries())
+		problemOf(t, do(a, "GET", "/v1/events", ""), 503, api.Closed)
+	})
+}

@@ -1,6 +1,7 @@
 package tune_test
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"syscall"
@@ -22,10 +23,17 @@ func TestTokensOfAProgramThatCanOpenNoFile(t *testing.T) {
 		change func(path string) error
 		want   int
 	}{
-		"kept":     {func(string) error { return nil }, 200},
-		"removed":  {os.Remove, 401},
-		"emptied":  {func(p string) error { return os.Truncate(p, 0) }, 401},
-		"written":  {func(p string) error { return os.Chtimes(p, time.Time{}, time.Unix(1, 0)) }, 401},
+		"kept":    {func(string) error { return nil }, 200},
+		"removed": {os.Remove, 401},
+		"emptied": {func(p string) error { return os.Truncate(p, 0) }, 401},
+		"written": {func(p string) error { return os.Chtimes(p, time.Time{}, time.Unix(1, 0)) }, 401},
+		"grown, at its old time": {func(p string) error {
+			was, err := os.Stat(p)
+			if err != nil {
+				return err
+			}
+			return errors.Join(os.Truncate(p, 99), os.Chtimes(p, time.Time{}, was.ModTime()))
+		}, 401},
 		"locked":   {func(p string) error { return os.Chmod(p, 0) }, 401},
 		"replaced": {func(p string) error { return os.Rename(p+".new", p) }, 401},
 	} {

@@ -125,3 +125,19 @@ func TestOfSeveralCredentialsTheHighestRoleAndEachRightCount(t *testing.T) {
 		require.Equal(t, want, me, with)
 	}
 }
+
+func TestHeadersThatLetARequestInOrNot(t *testing.T) {
+	const token = "reader-0123456789"
+	path := filepath.Join(t.TempDir(), "t")
+	require.NoError(t, os.WriteFile(path, []byte(token), 0o600))
+	a := newAPI(t, newBus(t), tune.Options{Tokens: []tune.Token{{Name: "x", Path: path, Role: tune.Read}}})
+	for header, want := range map[[2]string]int{
+		{"Authorization", "bearer " + token}: 200, {"Authorization", "Basic " + token}: 401, {"Authorization", token}: 401,
+		{"Sec-Fetch-Site", "same-origin"}: 200, {"Sec-Fetch-Site", "none"}: 200, {"Sec-Fetch-Site", "same-site"}: 403,
+		{"Origin", "http://localhost"}: 200, {"Origin", "http://localhost:x"}: 403, {"Origin", "null"}: 403,
+	} {
+		w := do(a, "GET", "/v1/me", "", "Authorization", "Bearer "+token, header[0], header[1])
+		require.Equal(t, want, w.Code, header)
+		require.Equal(t, want == 401, w.Header().Get("WWW-Authenticate") == "Bearer", header)
+	}
+}

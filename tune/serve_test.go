@@ -3,10 +3,12 @@ package tune_test
 import (
 	"bufio"
 	"context"
+	"crypto/tls"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -29,6 +31,7 @@ func TestServe(t *testing.T) {
 	for _, l := range []tune.Listen{{Address: "0.0.0.0:0"}, {Address: "[::]:0"}, {Network: "udp"}, {Network: "unix"}} {
 		require.ErrorIs(t, tune.Serve(t.Context(), b, l, tune.Options{Open: true}, nil), tune.ErrInvalid, "%v", l)
 	}
+	require.ErrorIs(t, tune.Serve(t.Context(), b, tune.Listen{}, tune.Options{History: -1}, nil), tune.ErrInvalid)
 	ctx, stop := context.WithCancel(t.Context())
 	addr, done := make(chan string, 1), make(chan error, 1)
 	go func() {
@@ -224,6 +227,23 @@ func needUsersOfSockets(t *testing.T) {
 		require.ErrorContains(t, err, "known on Linux only")
 		t.Skip(err)
 	}
+}
+
+func TestTheUserOfASocketIsKnownBehindTLS(t *testing.T) {
+	needUsersOfSockets(t)
+	ln, err := socket.Listen(t.Context(), "unix", filepath.Join(t.TempDir(), "s"))
+	require.NoError(t, err)
+	var d net.Dialer
+	c, err := d.DialContext(t.Context(), "unix", ln.Addr().String())
+	require.NoError(t, err)
+	a, err := tune.New(newBus(t), tune.Options{Users: map[uint32]tune.Role{uint32(os.Getuid()): tune.Read}})
+	require.NoError(t, err)
+	defer a.Close()
+	ctx, w := tune.PeerContext(t.Context(), tls.Server(c, nil)), httptest.NewRecorder() // both ends are this user's
+	a.ServeHTTP(w, httptest.NewRequestWithContext(ctx, "GET", "http://localhost/v1/me", http.NoBody))
+	require.Contains(t, w.Body.String(), fmt.Sprintf(`"name":"uid:%d"`, os.Getuid()))
+	require.NoError(t, c.Close())
+	require.NoError(t, ln.Close())
 }
 
 func TestAUserOfTheSocketHasARole(t *testing.T) {

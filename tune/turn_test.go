@@ -527,3 +527,30 @@ func TestAChangeOfTheProgramBehindACheckIsNotOfTheWrite(t *testing.T) {
 		require.Equal(t, "ann set bus: test; max_handlers 0 > 3", story(t, a)[1])
 	})
 }
+
+// A renewal passes by the checks of a write, so that nothing else may pass for one.
+func TestWhatIsNoRenewalWaitsForItsTurn(t *testing.T) {
+	const same, lease = `{"capacity":9}`, `,"lease":"7s"`
+	for name, c := range map[string]struct {
+		stage, body string
+		after       time.Duration
+	}{
+		"a dry run":     {"parse", write("hpa", same, lease+`,"dry_run":true`), 0},
+		"another actor": {"parse", write("bob", same, lease), 0},
+		"another kind":  {"parse", write("hpa", same, `,"hold":"7s"`), 0},
+		"too long":      {"parse", write("hpa", same, `,"lease":"25h"`), 0},
+		"too late":      {"parse", write("hpa", same, lease), 8 * time.Second},
+		"no such stage": {"other", write("hpa", same, lease), 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				_, a, hang, _ := hanging(t)
+				require.Equal(t, 200, do(a, "PATCH", "/v1/stages/parse", write("hpa", same, lease)).Code)
+				hang()
+				begin(a, `{"shards":3}`, "")
+				time.Sleep(c.after)
+				problemOf(t, do(a, "PATCH", "/v1/stages/"+c.stage, c.body), 409, api.Conflict)
+			})
+		})
+	}
+}
