@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -152,4 +154,19 @@ func TestAnEscapedSlashLeadsToNoPartOfAStage(t *testing.T) {
 		problemOf(t, do(a, "PATCH", "/v1/stages/parse%2F"+part, write("ann", settings, "")), 404, api.NotFound)
 	}
 	require.Empty(t, story(t, a))
+}
+
+func TestByDefaultAHundredWritesASecondPass(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, err := tune.New(newBus(t), tune.Options{Open: true})
+		require.NoError(t, err)
+		defer a.Close()
+		for _, most := range []int{200, 100} {
+			for range most {
+				require.Equal(t, 200, do(a, "POST", "/v1/letters/purge", annHolds).Code)
+			}
+			problemOf(t, do(a, "POST", "/v1/letters/purge", annHolds), 429, api.TooMany)
+			time.Sleep(time.Second)
+		}
+	})
 }

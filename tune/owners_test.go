@@ -365,3 +365,15 @@ func TestNoLeaseChangesAnythingAfterClose(t *testing.T) {
 		problemOf(t, do(a, "GET", "/v1/events", ""), 503, api.Closed)
 	})
 }
+
+func TestTheKillSwitchComesBackAlthoughTheRestOfItsLeaseCannot(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b, a, hang, _ := hanging(t)
+		require.Equal(t, 200, patchBus(a, `{"shards":3,"shedding":"off"}`, `,"lease":"5s","on_expiry":"revert"`).Code)
+		hang()
+		time.Sleep(6 * time.Second)
+		require.True(t, b.Shedding())
+		time.Sleep(time.Minute)
+		require.Contains(t, story(t, a)[2], "its settings stay")
+	})
+}

@@ -5,6 +5,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/retry"
 	"github.com/sedabus/seda/shedder"
 	"github.com/sedabus/seda/tune"
 	"github.com/sedabus/seda/tune/api"
@@ -31,7 +33,10 @@ func TestTheSettingsOfAShedderFollowItsPolicy(t *testing.T) {
 
 // It stands for something else than a number, so that it is neither too small nor too far away.
 func TestTheProgramsOwnZeroComesBackWhateverTheBounds(t *testing.T) {
-	a := newAPI(t, newBus(t), tune.Options{Bounds: map[string]tune.Bound{
+	b := newBus(t)
+	_, err := b.Stage("set", bus.StageConfig{Batch: 30, Retry: retry.Policy{Kind: retry.Exponential}})
+	require.NoError(t, err)
+	a := newAPI(t, b, tune.Options{Bounds: map[string]tune.Bound{
 		"max_handlers": {Min: 1, Max: 64}, "batch": {MaxStep: 10}, "retry_base": {Min: .001}, "floor_rate": {Min: 1}, "capacity": {Min: 100},
 	}})
 	for _, c := range []struct {
@@ -43,7 +48,7 @@ func TestTheProgramsOwnZeroComesBackWhateverTheBounds(t *testing.T) {
 		{"/v1/bus", `{"max_handlers":null}`, 200},
 		{"/v1/stages/parse", `{"batch":10}`, 200},
 		{"/v1/stages/parse", `{"batch":20}`, 200},
-		{"/v1/stages/parse", `{"batch":null}`, 200},
+		{"/v1/stages/parse", `{"batch":null,"max_waiters":6}`, 200},
 		{"/v1/stages/parse", `{"retry_kind":"exponential"}`, 200},
 		{"/v1/stages/parse", `{"retry_kind":null}`, 200}, // takes the base away
 		{"/v1/stages/parse/shedder", `{"floor_rate":2}`, 200},
@@ -51,6 +56,10 @@ func TestTheProgramsOwnZeroComesBackWhateverTheBounds(t *testing.T) {
 		{"/v1/stages/parse/shedder", `{"floor_rate":null}`, 200},
 		{"/v1/stages/parse", `{"capacity":100}`, 200},
 		{"/v1/stages/parse", `{"capacity":null}`, 422}, // a number like others
+		{"/v1/stages/set", `{"batch":20}`, 200},
+		{"/v1/stages/set", `{"batch":10}`, 200},
+		{"/v1/stages/set", `{"batch":null}`, 422},
+		{"/v1/stages/set", `{"retry_kind":"immediate"}`, 422}, // that 0 is not the program's
 	} {
 		w := do(a, "PATCH", c.path, write("ann", c.settings, ""))
 		require.Equal(t, c.status, w.Code, "%s: %s", c.settings, w.Body)
