@@ -76,7 +76,7 @@ func lettersOf(c *call) (q api.LettersRequest, f bus.LetterFilter, p *api.Proble
 	if p = decodeBody(c.body, &q); p != nil {
 		return q, f, p
 	}
-	faults := signed(q.Actor, q.Reason)
+	faults := append(signed(q.Actor, q.Reason), emptyFilters(c.body, &q)...)
 	if q.Limit < 0 {
 		faults = append(faults, api.Fault{Field: "limit", Value: strconv.Itoa(q.Limit), Bound: "must be 0 (all) or more"})
 	}
@@ -92,6 +92,23 @@ func lettersOf(c *call) (q api.LettersRequest, f bus.LetterFilter, p *api.Proble
 		p = malformed([]api.Fault{{Field: "id", Value: clip(q.ID), Bound: "must be the id of a letter"}})
 	}
 	return q, f, p
+}
+
+// emptyFilters names those that are in the body without a value. They would choose all letters, and are
+// a variable that was not set more often than not.
+func emptyFilters(body []byte, q *api.LettersRequest) (faults []api.Fault) {
+	var given map[string]json.RawMessage
+	_ = json.Unmarshal(body, &given) // q was read from it
+	check := func(field string, empty bool) {
+		if _, ok := given[field]; ok && empty {
+			faults = append(faults, api.Fault{Field: field, Bound: "is empty: give a value, or leave it out to choose any"})
+		}
+	}
+	check("id", q.ID == "")
+	check("stage", q.Stage == "")
+	check("letter_reason", q.Why == "")
+	check("text", q.Text == "" && !q.Exact)
+	return faults
 }
 
 // recordLetters notes that n letters were redriven or purged. Nothing else says afterwards which.

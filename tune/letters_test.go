@@ -242,6 +242,24 @@ func TestAPurgeRefusesWhatWouldNotNarrowIt(t *testing.T) {
 	require.Equal(t, 1, b.Letters().Stats().Count)
 }
 
+// So it comes from a script whose variable is not set.
+func TestAnEmptyFilterDoesNotChooseAllLetters(t *testing.T) {
+	b := newBus(t)
+	a := newAPI(t, b, tune.Options{})
+	s, _ := b.Lookup("parse")
+	require.NoError(t, s.Publish(t.Context(), &bus.Envelope{}))
+	for _, path := range []string{"/v1/letters/purge", "/v1/letters/redrive"} {
+		for _, field := range []string{"id", "stage", "letter_reason", "text"} {
+			for _, empty := range []string{`""`, "null"} {
+				p := problemOf(t, do(a, "POST", path, `{"actor":"a","reason":"r","`+field+`": `+empty+` }`), 400, api.Invalid)
+				require.Equal(t, field, p.Faults[0].Field)
+			}
+		}
+	}
+	require.Equal(t, 200, do(a, "POST", "/v1/letters/purge", `{"actor":"a","reason":"r","stage":"other","text":"","exact":true}`).Code)
+	require.Equal(t, 1, b.Letters().Stats().Count)
+}
+
 func TestAWriteRefusesAQueryThatItWouldIgnore(t *testing.T) {
 	b := newBus(t)
 	a := newAPI(t, b, tune.Options{})
