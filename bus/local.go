@@ -237,9 +237,12 @@ func standStill(stages ...*Stage) error {
 		if busy == nil {
 			return nil
 		}
+		if b.state() >= stateClosed {
+			return fmt.Errorf("bus %q: %w", b.cfg.Name, ErrClosed)
+		}
 		s, now := busy.stage.whole, b.clock.Now()
 		d, limit := time.Duration(now-began), s.hopTimeout()
-		if d >= limit || b.state() >= stateClosed {
+		if d >= limit {
 			return fmt.Errorf("%w: %s: a handler on shard %d has not returned, and its state cannot move before; the change has waited %v",
 				ErrConflict, s.where(), busy.stage.home.index, d.Round(time.Millisecond))
 		}

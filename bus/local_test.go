@@ -489,3 +489,20 @@ func TestRefusalOfFewerShardsForALocalSaysWhatToDo(t *testing.T) {
 		finish(t, b)
 	})
 }
+
+func TestAChangeWaitsForNoHandlerOfAClosedBus(t *testing.T) {
+	onShards(t, "sharded", 4, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{HopTimeout: time.Hour}, sleepsFor(time.Minute))
+		require.NoError(t, keyCounts().Attach(s))
+		put(t, s, 1)
+		synctest.Wait()
+		tuned := make(chan error, 1)
+		go func() { tuned <- b.Tune(func(c *bus.Config) { c.Shards = 2 }) }()
+		synctest.Wait()
+		began := time.Now()
+		require.ErrorIs(t, b.Close(), bus.ErrNotDrained)
+		require.ErrorIs(t, <-tuned, bus.ErrClosed)
+		require.Less(t, time.Since(began), time.Second)
+		time.Sleep(time.Minute)
+	})
+}
