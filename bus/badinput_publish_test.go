@@ -378,3 +378,19 @@ func TestBatchesOfAnySize(t *testing.T) {
 		requireRefusals(t, st.Refused, nil)
 	})
 }
+
+func TestABatchWithoutALiveContextIsNotRecorded(t *testing.T) {
+	l := &logbook{}
+	bustest.Run(t, bus.Config{Journal: l}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{}, acknowledge)
+		bustest.Start(t, b)
+		var none context.Context
+		n, err := s.PublishBatch(none, make([]bus.Envelope, 2), nil)
+		require.Zero(t, n)
+		requireRefused(t, err, "s", reason.Invalid, bus.ErrInvalid)
+		n, err = s.PublishBatch(canceledContext(t), make([]bus.Envelope, 2), nil)
+		require.Zero(t, n)
+		require.ErrorIs(t, err, context.Canceled)
+		require.Empty(t, l.said())
+	})
+}

@@ -70,6 +70,7 @@ var badSettings = map[string]struct {
 	"class name":      {bus.StageConfig{Classes: []bus.Class{{Name: "a/b"}}}, []string{"Classes[0].Name", "a/b"}},
 	"class twice":     {bus.StageConfig{Classes: []bus.Class{{Name: "a"}, {Name: "a"}}}, []string{"Classes[1].Name", "unique"}},
 	"class share":     {bus.StageConfig{Classes: []bus.Class{{Name: "a", MinShare: 101}}}, []string{"MinShare", "101"}},
+	"negative share":  {bus.StageConfig{Classes: []bus.Class{{Name: "a", MinShare: -1}}}, []string{"MinShare", "-1"}},
 	"class shares":    {bus.StageConfig{Classes: []bus.Class{{Name: "a", MinShare: 60}, {Name: "b", MinShare: 60}}}, []string{"Classes", "120"}},
 	"too many":        {bus.StageConfig{Classes: make([]bus.Class, 17)}, []string{"Classes", "17", "16"}},
 	"class and order": {bus.StageConfig{Classes: []bus.Class{{Name: "a"}}, Order: bus.ByKey}, []string{"Order", "Classes"}},

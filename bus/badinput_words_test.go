@@ -115,6 +115,7 @@ func TestNilArgumentsDoNotPanic(t *testing.T) {
 				_, _, err := bus.CallAs[int](t.Context(), missing, &bus.Envelope{})
 				require.ErrorIs(t, err, bus.ErrInvalid)
 			},
+			"WatchStates":     func() { defer b.WatchStates(nil)(); s.Suspend(bus.Hold{}) },
 			"Bus.ReadStats":   func() { b.ReadStats(nil) },
 			"Stage.ReadStats": func() { s.ReadStats(nil) },
 			"ReadCredit":      func() { s.ReadCredit(nil) },
@@ -124,7 +125,14 @@ func TestNilArgumentsDoNotPanic(t *testing.T) {
 		} {
 			assert.NotPanics(t, f, name)
 		}
-		_, err := s.Receive(none)
+		require.Zero(t, bustest.RequireBalanced(t, b).Panics)
+		_, err := b.CheckTune(nil)
+		assert.ErrorContains(t, err, "change is nil")
+		_, err = s.CheckTune(nil)
+		assert.ErrorContains(t, err, "change is nil")
+		_, err = s.PublishAt(none, time.Now(), &bus.Envelope{})
+		assert.ErrorIs(t, err, bus.ErrInvalid)
+		_, err = s.Receive(none)
 		assert.ErrorContains(t, err, "ctx is nil")
 		_, err = s.ReceiveBatch(t.Context(), nil)
 		assert.ErrorContains(t, err, "len(dst) is 0")

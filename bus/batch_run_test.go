@@ -174,3 +174,38 @@ func TestADeadlinePassesWhileItsBatchWaits(t *testing.T) {
 		r.requireAdmitted(40, 0)
 	})
 }
+
+// All shards are at work with quick handlers, so that any would take a run.
+func TestABatchWithoutKeysKeepsItsOrderInAStageByKey(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		order := newKeyOrder()
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Order: bus.ByKey, Concurrency: 4, Capacity: 1 << 13}, func(_ context.Context, e *bus.Envelope) error {
+			if n, ok := e.Payload.(int); ok {
+				order.enter(e.Key, n)
+				defer order.leave(e.Key, true)
+			}
+			time.Sleep(2 * time.Microsecond)
+			return nil
+		})
+		for i := range 800 {
+			require.NoError(t, s.TryPublish(&bus.Envelope{Key: fmt.Sprint(i)}))
+		}
+		time.Sleep(300 * time.Microsecond)
+		es := make([]bus.Envelope, 300)
+		for i := range es {
+			es[i].Payload = i
+		}
+		require.Equal(t, len(es), must(s.PublishBatch(t.Context(), es, nil)))
+		bustest.Drain(t, b)
+		require.Empty(t, order.bad)
+	})
+}
+
+// The lot that the first publish leaves would let the second one in without a check.
+func TestALotLetsNothingInWhoseContextIsOver(t *testing.T) {
+	withRunRigs(t, bus.StageConfig{}, func(t *testing.T, r runRig) {
+		require.NoError(t, r.s.Publish(t.Context(), &bus.Envelope{}))
+		require.ErrorIs(t, r.s.Publish(canceledContext(t), &bus.Envelope{}), context.Canceled)
+		r.requireAdmitted(1, 0)
+	})
+}

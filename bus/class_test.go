@@ -247,3 +247,9 @@ func TestSharesHoldForSlowHandlersWithAFixedBatch(t *testing.T) {
 		}
 	}
 }
+
+func TestAStrictClassTakesNothingOfTheShares(t *testing.T) {
+	b := newBus(t, bus.Config{})
+	addStage(t, b, "s", bus.StageConfig{Classes: []bus.Class{{Name: "all", MinShare: 100}, {Name: "rest", Strict: true}}}, nil)
+	finish(t, b)
+}

@@ -500,3 +500,38 @@ func TestEnvelopesWithAndWithoutAKeyKeepTheirOrder(t *testing.T) {
 		})
 	}
 }
+
+// It waits for room, or for another publish of its key that does.
+func TestAWaitFromInsideEndsAtTheDeadlineOrTheHopTimeout(t *testing.T) {
+	for _, key := range []string{"", "busy"} {
+		for left, want := range map[time.Duration]error{time.Second: bus.ErrExpired, time.Hour: bus.ErrFull} {
+			inBothModes(t, func(t *testing.T, b *bus.Bus) {
+				to := bustest.Stage(t, b, "to", bus.StageConfig{DedupWindow: 10, Capacity: 1, HopTimeout: time.Minute}, ack)
+				to.Suspend(bus.Hold{For: 2 * time.Minute})
+				put(t, to, 0)
+				other := make(chan error, 1)
+				go func() { other <- to.Publish(t.Context(), keyed("busy")) }()
+				synctest.Wait()
+				from := bustest.Stage(t, b, "from", bus.StageConfig{}, func(ctx context.Context, _ *bus.Envelope) error {
+					e := keyed(key)
+					e.SetDeadline(time.Now().Add(left))
+					return to.Publish(ctx, e)
+				})
+				began := time.Now()
+				require.ErrorIs(t, must(from.Call(t.Context(), &bus.Envelope{})).Err, want)
+				require.Equal(t, min(left, time.Minute), time.Since(began))
+				require.NoError(t, <-other)
+			})
+		}
+	}
+}
+
+func TestALetterWithoutAKeyTakesNoPlaceInTheWindow(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{DedupWindow: 1}, nil)
+		require.NoError(t, s.TryPublish(keyed("a")))
+		require.NoError(t, s.TryPublish(keyed("")))
+		require.ErrorIs(t, s.TryPublish(keyed("a")), bus.ErrDuplicate)
+		require.NoError(t, bustest.Stage(t, b, "no-window", bus.StageConfig{}, nil).TryPublish(keyed("a")))
+	})
+}

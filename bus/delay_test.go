@@ -420,3 +420,16 @@ func TestWhatHasFallenDueIsNotDelayedAnyMore(t *testing.T) {
 		})
 	}
 }
+
+func TestACancelledLaterPublishFreesNoKey(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Pull: true, Order: bus.ByKey}, nil)
+		put(t, s, 1, 2)
+		first := take(t, s)
+		require.True(t, s.CancelDelayed(must(s.PublishAfter(t.Context(), time.Hour, &bus.Envelope{}))))
+		_, err := s.TryReceive()
+		require.ErrorIs(t, err, bus.ErrEmpty)
+		require.NoError(t, first.Ack())
+		require.NoError(t, take(t, s).Ack())
+	})
+}

@@ -254,3 +254,38 @@ func TestAHoldEndsWhileShardsAreAdded(t *testing.T) {
 		})
 	}
 }
+
+// The last that the hooks are told must be what holds.
+func TestTheEndOfAShortHoldIsNotToldAfterTheNextHasBegun(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{}, acknowledge)
+		told := make(chan string, 4)
+		for _, hold := range []func(bus.Hold){b.Pause, s.Suspend} {
+			stop := b.WatchStates(func(i bus.StateInfo) {
+				if told <- i.Why; i.Why == "short" {
+					time.Sleep(time.Second)
+					hold(bus.Hold{Why: "long"})
+				}
+			})
+			hold(bus.Hold{Why: "short", For: time.Millisecond})
+			synctest.Wait()
+			stop()
+			require.Len(t, told, 2)
+			require.Equal(t, []string{"short", "long"}, []string{<-told, <-told})
+		}
+	})
+}
+
+func TestAStageIsResumedByItsLastHolder(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{}, acknowledge)
+		s.Suspend(bus.Hold{By: "a"})
+		s.Suspend(bus.Hold{By: "b"})
+		var told []string
+		defer b.WatchStates(func(i bus.StateInfo) { told = append(told, i.State+" by "+i.By) })()
+		for _, by := range []string{"a", "nobody", "b"} {
+			s.Resume(by)
+		}
+		require.Equal(t, []string{"resumed by b"}, told)
+	})
+}

@@ -551,3 +551,16 @@ func TestAGoexitInThePanicHookIsCounted(t *testing.T) {
 		require.EqualValues(t, 1, bustest.Drain(t, b).Stats.Panics)
 	})
 }
+
+func TestWatchersOfStatesComeAndGoByThemselves(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		var first, second []string
+		stop := b.WatchStates(func(i bus.StateInfo) { first = append(first, i.State) })
+		defer b.WatchStates(func(i bus.StateInfo) { second = append(second, i.State) })()
+		bustest.Start(t, b)
+		stop()
+		b.Pause(bus.Hold{})
+		require.Equal(t, []string{"started"}, first)
+		require.Equal(t, []string{"started", "paused"}, second)
+	})
+}

@@ -301,3 +301,14 @@ func doubles[T any](list []T, id func(T) uint64) int {
 	}
 	return len(list) - len(seen)
 }
+
+func TestADeliveryWithinItsLeaseIsNotOverdue(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Pull: true, Lease: time.Minute}, nil)
+		put(t, s, 1)
+		l := take(t, s)
+		time.Sleep(time.Second)
+		require.Equal(t, []bus.InFlight{{ID: l.Envelope().ID(), Age: time.Second, Attempt: 1}}, s.InFlight())
+		require.NoError(t, l.Ack())
+	})
+}

@@ -112,3 +112,32 @@ func TestUnhandledPublishThatTheJournalKeepsBeyondTheEndIsClosedOut(t *testing.T
 		})
 	})
 }
+
+func TestAFailureBelowTwoTopicsEndsThePublishOnce(t *testing.T) {
+	eachMode(t, func(t *testing.T, shards int) {
+		l := &logbook{}
+		bustest.Run(t, bus.Config{Shards: shards, Journal: l}, func(t *testing.T, b *bus.Bus) {
+			topic := topicOf(t, b, bus.StageConfig{})
+			inner := subscribe(t, topic, "inner", bus.StageConfig{Delivery: bus.PubSub}, bus.LagWait, nil)
+			subscribe(t, inner, "s", bus.StageConfig{}, bus.LagWait, fails)
+			bustest.Start(t, b)
+			letter(t, topic, bus.Envelope{Payload: 1})
+			bustest.Drain(t, b)
+			require.Equal(t, []string{
+				"accept topic 1", "accept topic.inner.s 1", "dead-letter topic.inner.s 1 attempts", "settle topic 1 dead-lettered attempts",
+			}, l.said())
+		})
+	})
+}
+
+func TestALeaseThatDoesNotWaitHasNoDelayRecorded(t *testing.T) {
+	l := &logbook{}
+	bustest.Run(t, bus.Config{Journal: l}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Pull: true}, nil)
+		bustest.Start(t, b)
+		put(t, s, 1)
+		require.NoError(t, take(t, s).RetryAfter(0))
+		require.NoError(t, take(t, s).DeadLetter("no"))
+		require.Equal(t, []string{"accept s 1", "dead-letter s 1 handler"}, l.said())
+	})
+}

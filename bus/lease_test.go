@@ -263,3 +263,16 @@ func TestALeaseThatWasCancelledSaysSoAfterTheEndOfTheBus(t *testing.T) {
 		require.ErrorIs(t, l.Ack(), context.Canceled)
 	})
 }
+
+func TestALeaseHasOneContext(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Pull: true}, nil)
+		require.NoError(t, s.TryPublish(&bus.Envelope{Meta: &bus.Meta{ID: "without values"}}))
+		l := take(t, s)
+		first, second := l.Context(), l.Context()
+		require.Nil(t, first.Value(t))
+		require.NoError(t, l.Ack())
+		require.ErrorIs(t, context.Cause(first), bus.ErrSettled)
+		require.ErrorIs(t, context.Cause(second), bus.ErrSettled)
+	})
+}

@@ -93,3 +93,16 @@ func TestTheSummaryOfAShutdownSaysWhatOfTheAbandonedAreCopies(t *testing.T) {
 		require.Contains(t, r.String(), "abandoned 4 + pending 0\n"+`left: 3 abandoned in stage "out", 4 abandoned in stage "out.sink" (copies among them: 3)`)
 	})
 }
+
+// The account has the publish as dead-lettered, and nothing as abandoned.
+func TestABusThatAbandonsOnlyACopyIsNotDrained(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		topic := topicOf(t, b, bus.StageConfig{})
+		subscribe(t, topic, "fails", bus.StageConfig{}, bus.LagWait, fails)
+		subscribe(t, topic, "holds", bus.StageConfig{Pull: true}, bus.LagWait, nil)
+		put(t, topic, 1)
+		synctest.Wait()
+		require.ErrorContains(t, b.Close(), "1 copies abandoned")
+		require.Zero(t, bustest.RequireBalanced(t, b).Abandoned)
+	})
+}

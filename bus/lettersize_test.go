@@ -63,6 +63,7 @@ func TestALetterThatIsTooLargeForALoweredBoundEvictsNoOther(t *testing.T) {
 		for range 100 {
 			letter(t, s, bus.Envelope{Payload: sized(60_000)})
 		}
+		b.Letters().Purge(bus.LetterFilter{ID: letter(t, s, bus.Envelope{Payload: sized(60_000)})}) // it keeps its place in the list
 		require.NoError(t, b.Tune(func(c *bus.Config) { c.DeadLetters.MaxBytes = 50_000 }))
 		require.Equal(t, ids, idsOf(b.Letters().List(bus.LetterFilter{})))
 		require.EqualValues(t, 100, bustest.RequireBalanced(t, b).Letters.Evicted)

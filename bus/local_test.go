@@ -2,6 +2,7 @@ package bus_test
 
 import (
 	"context"
+	"fmt"
 	"os"
 	"runtime"
 	"strconv"
@@ -169,6 +170,7 @@ func TestLocalRefusals(t *testing.T) {
 		fixed := keyCounts()
 		fixed.Move = nil
 		require.NoError(t, fixed.Attach(s))
+		require.NoError(t, s.Tune(func(c *bus.StageConfig) { c.Capacity++ }), "that moves nothing")
 		three := func(c *bus.Config) { c.Shards = 3 }
 		require.ErrorContains(t, b.Tune(three), "Local.Move is nil")
 		_, err = b.CheckTune(three)
@@ -490,6 +492,39 @@ func TestRefusalOfFewerShardsForALocalSaysWhatToDo(t *testing.T) {
 	})
 }
 
+// These run one at a time, whatever their settings seem to say.
+func TestLocalOfStagesThatAreSerialAllTheSame(t *testing.T) {
+	for _, c := range []struct {
+		shards int
+		stage  bus.StageConfig
+	}{{0, bus.StageConfig{Blocking: true}}, {0, bus.StageConfig{Order: bus.InOrder, Concurrency: 8}}, {4, bus.StageConfig{Order: bus.InOrder, Concurrency: 8}}} {
+		onShards(t, fmt.Sprint(c.shards, c.stage.Order), c.shards, func(t *testing.T, b *bus.Bus) {
+			state, unattached := keyCounts(), keyCounts()
+			s := bustest.Stage(t, b, "s", c.stage, func(ctx context.Context, e *bus.Envelope) error {
+				assert.Nil(t, unattached.Get(ctx))
+				(*state.Get(ctx))[e.Key]++
+				time.Sleep(time.Millisecond)
+				return nil
+			})
+			require.NoError(t, state.Attach(s))
+			for i := range 30 {
+				require.NoError(t, s.TryPublish(&bus.Envelope{Key: fmt.Sprint(i % 3)}))
+				if c.shards > 0 {
+					setShards(t, b, 1+i%5)
+				}
+			}
+			require.EqualValues(t, 30, bustest.Drain(t, b).Stats.Completed)
+			require.Equal(t, map[string]int{"0": 10, "1": 10, "2": 10}, *state.Of("0"))
+			for range state.All {
+				break
+			}
+			for range unattached.All {
+				t.Error("it has no values")
+			}
+		})
+	}
+}
+
 func TestAChangeWaitsForNoHandlerOfAClosedBus(t *testing.T) {
 	onShards(t, "sharded", 4, func(t *testing.T, b *bus.Bus) {
 		s := bustest.Stage(t, b, "s", bus.StageConfig{HopTimeout: time.Hour}, sleepsFor(time.Minute))
@@ -504,5 +539,18 @@ func TestAChangeWaitsForNoHandlerOfAClosedBus(t *testing.T) {
 		require.ErrorIs(t, <-tuned, bus.ErrClosed)
 		require.Less(t, time.Since(began), time.Second)
 		time.Sleep(time.Minute)
+	})
+}
+
+func TestWhatBelongsToNoKeyLeavesAShardThatIsGivenUp(t *testing.T) {
+	onShards(t, "sharded", 4, func(t *testing.T, b *bus.Bus) {
+		state := bus.Local[int]{New: func() int { return 1 }, Move: func(from *int, to func(string) *int) {
+			n := *from
+			*from = 0
+			*to("") += n
+		}}
+		require.NoError(t, state.Attach(bustest.Stage(t, b, "s", bus.StageConfig{}, ack)))
+		setShards(t, b, 1)
+		require.Equal(t, 4, *state.Of(""))
 	})
 }

@@ -536,3 +536,29 @@ func TestARedriveThatFindsNoCreditDoesNotBlameTheCapacity(t *testing.T) {
 		})
 	}
 }
+
+// The first has chosen both letters, and comes to the second while the journal has it for the other.
+func TestALetterThatIsBeingRedrivenIsNobodyElses(t *testing.T) {
+	letterBus(t, bus.Config{Journal: &slowAccepts{}}, func(t *testing.T, b *bus.Bus, s *bus.Stage) {
+		letter(t, s, bus.Envelope{Payload: "slow"})
+		letter(t, s, bus.Envelope{Payload: "slow"})
+		o, first := bus.RedriveOptions{Delay: time.Minute}, make(chan bus.RedriveReport, 1)
+		go func() { first <- must(b.Letters().Redrive(t.Context(), o)) }()
+		time.Sleep(time.Second / 2)
+		require.Equal(t, bus.RedriveReport{Redriven: 1}, redrive(t, b, o))
+		require.Equal(t, 1, (<-first).Redriven)
+		require.Len(t, s.Delayed(), 2)
+	})
+}
+
+// Nor does a window count that is not in force.
+func TestRedrivesForLaterKeepNoneOutThatIsForNow(t *testing.T) {
+	broken(t, bus.StageConfig{Capacity: 8, Credit: bus.CreditConfig{Window: 2}}, func(t *testing.T, b *bus.Bus, m *brokenStage) {
+		for range 8 {
+			letter(t, m.s, bus.Envelope{})
+		}
+		m.mended.Store(true)
+		require.Equal(t, 7, redrive(t, b, bus.RedriveOptions{Delay: time.Minute}).Redriven)
+		require.Equal(t, 1, redrive(t, b, bus.RedriveOptions{}).Redriven)
+	})
+}

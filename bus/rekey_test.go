@@ -1,6 +1,7 @@
 package bus_test
 
 import (
+	"cmp"
 	"context"
 	"strings"
 	"testing"
@@ -86,5 +87,43 @@ func TestRekeyTakesKeysOfAnyLength(t *testing.T) {
 			require.Equal(t, key, got)
 		}
 		finish(t, b)
+	})
+}
+
+func TestRekeyKeepsWhateverTheMetaHas(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{}, func(_ context.Context, e *bus.Envelope) error {
+			e.Rekey("new")
+			return nil
+		})
+		bustest.Stage(t, b, "last", bus.StageConfig{}, func(ctx context.Context, e *bus.Envelope) error {
+			m := cmp.Or(e.Meta, &bus.Meta{})
+			value, _ := ctx.Value(m).(string)
+			e.Reply(e.Key + m.ID + m.Sender + m.Class + m.Idempotency + value)
+			return nil
+		})
+		values := func(key any) any {
+			if _, ours := key.(*bus.Meta); ours {
+				return "x"
+			}
+			return nil
+		}
+		slip := bus.Via("last")
+		for _, m := range []*bus.Meta{{ID: "x"}, {Sender: "x"}, {Class: "x"}, {Idempotency: "x"}, {Values: values}} {
+			got, _, err := bus.CallAs[string](t.Context(), s, &bus.Envelope{Meta: m, Slip: slip})
+			require.NoError(t, err)
+			require.Equal(t, "newx", got, m)
+		}
+	})
+}
+
+func TestTheLetterOfAFailedHopHasTheKeyForItsStage(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{}, func(_ context.Context, e *bus.Envelope) error {
+			e.Rekey("new")
+			return nil
+		})
+		l, _ := b.Letters().Get(letter(t, s, bus.Envelope{Key: "old", Slip: bus.Via("missing")}))
+		require.Equal(t, "new", l.Envelope.Key)
 	})
 }

@@ -465,3 +465,41 @@ func TestAStuckSubscriberThatKeepsComingBackBesideAPublisher(t *testing.T) {
 		require.LessOrEqual(t, n, uint64(5*capacity))
 	})
 }
+
+// Two subscribers that share a dead-letter stage are no ring.
+func TestSubscribersHaveADeadLetterStage(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		box := bustest.Stage(t, b, "box", bus.StageConfig{}, acknowledge)
+		inner := topicOf(t, b, bus.StageConfig{})
+		for _, name := range []string{"a", "b"} {
+			subscribe(t, inner, name, bus.StageConfig{DeadLetterTo: "box"}, bus.LagWait, fails)
+		}
+		outer := bustest.Stage(t, b, "outer", bus.StageConfig{Delivery: bus.PubSub}, nil)
+		require.NoError(t, outer.SubscribeStage(inner, bus.LagWait))
+		letter(t, outer, bus.Envelope{})
+		require.Zero(t, bustest.Drain(t, b).Stats.Letters.Added)
+		require.EqualValues(t, 2, readStage(box).Completed)
+	})
+}
+
+func TestAPublishEndsWhenMostOfManySubscribersHaveLeft(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		topic := topicOf(t, b, bus.StageConfig{})
+		for i := range 12 {
+			subscribe(t, topic, fmt.Sprint("s", i), bus.StageConfig{}, bus.LagWait, acknowledge)
+		}
+		for i := range 12 {
+			require.Equal(t, bus.Completed, must(topic.Call(t.Context(), &bus.Envelope{Key: "k"})).End)
+			require.NoError(t, topic.Unsubscribe(fmt.Sprint("s", i)))
+		}
+	})
+}
+
+func TestUnsubscribeTakesAStageFromElsewhereByItsWholeName(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		topic := topicOf(t, b, bus.StageConfig{})
+		require.NoError(t, topic.SubscribeStage(bustest.Stage(t, b, "topic.x", bus.StageConfig{}, acknowledge), bus.LagWait))
+		require.ErrorIs(t, topic.Unsubscribe("x"), bus.ErrNoStage)
+		require.NoError(t, topic.Unsubscribe("topic.x"))
+	})
+}

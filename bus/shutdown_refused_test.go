@@ -103,3 +103,18 @@ func TestAReportNamesAPublishByItsCopies(t *testing.T) {
 		require.Equal(t, []bus.AbandonedInfo{{Stage: "topic.sub", ID: (<-done).Copies[0].ID, TextID: "order"}}, report.Abandoned)
 	})
 }
+
+// The end comes between the checks and the look for room.
+func TestAPublishThatAShutdownOvertakesIsRefusedAsClosedNotAsFull(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Pull: true, Capacity: 1, Full: bus.Reject}, nil)
+		put(t, s, 1)
+		shutdown := func() {
+			go func() { _, _ = b.Shutdown(t.Context()) }()
+			synctest.Wait()
+		}
+		require.ErrorIs(t, s.Publish(interrupted{t.Context(), shutdown}, &bus.Envelope{}), bus.ErrClosed)
+		require.NoError(t, take(t, s).Ack())
+		finish(t, b)
+	})
+}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -15,6 +16,7 @@ import (
 	"github.com/sedabus/seda/bustest"
 	"github.com/sedabus/seda/reason"
 	"github.com/sedabus/seda/retry"
+	"github.com/sedabus/seda/shedder"
 )
 
 func TestTuneSetsEveryLiveSetting(t *testing.T) {
@@ -390,5 +392,47 @@ func TestBusTuneTellsWhatItHasChanged(t *testing.T) {
 			require.NoError(t, b.Tune(func(c *bus.Config) { c.Shards = 3 }))
 		}
 		require.Equal(t, []string{"MaxHandlers, DeadLetters", "Shards"}, told)
+	})
+}
+
+func TestBusTuneRefusesEachSettingThatIsNotLive(t *testing.T) {
+	b := newBus(t, bus.Config{Shards: 2})
+	for name, change := range map[string]func(*bus.Config){
+		"Name":          func(c *bus.Config) { c.Name = "other" },
+		"Stall":         func(c *bus.Config) { c.Stall = time.Second },
+		"ProfileLabels": func(c *bus.Config) { c.ProfileLabels = true },
+		"Journal":       func(c *bus.Config) { c.Journal = &logbook{} },
+		"Tracer":        func(c *bus.Config) { c.Tracer = idleTracer{} },
+		"Logger":        func(c *bus.Config) { c.Logger = slog.Default() },
+		"NewShedder":    func(c *bus.Config) { c.NewShedder = shedder.Default },
+		"Pin":           func(c *bus.Config) { c.Pin = pinAnywhere },
+		"Drop":          func(c *bus.Config) { c.Hooks.Drop = func([]bus.DropInfo) {} },
+		"DeadLetter":    func(c *bus.Config) { c.Hooks.DeadLetter = func(bus.LetterInfo) {} },
+		"State":         func(c *bus.Config) { c.Hooks.State = func(bus.StateInfo) {} },
+	} {
+		require.ErrorIs(t, b.Tune(change), bus.ErrConflict, name)
+	}
+	finish(t, b)
+}
+
+func TestALoweredMaxHandlersEndsTheClaimsThatAreUnderWay(t *testing.T) {
+	bustest.Run(t, bus.Config{MaxHandlers: 4}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Concurrency: 4, Batch: 8}, sleepsFor(10*time.Microsecond))
+		bustest.Start(t, b)
+		put(t, s, make([]any, 200)...)
+		time.Sleep(205 * time.Microsecond)
+		require.Len(t, s.InFlight(), 4)
+		require.NoError(t, b.Tune(func(c *bus.Config) { c.MaxHandlers = 1 }))
+		time.Sleep(10 * time.Microsecond)
+		require.Len(t, s.InFlight(), 1)
+	})
+}
+
+func TestFixingTheShardsIsToldAsAChange(t *testing.T) {
+	bustest.Run(t, bus.Config{Shards: bus.AutoShards}, func(t *testing.T, b *bus.Bus) {
+		var told []bus.StateInfo
+		defer b.WatchStates(func(i bus.StateInfo) { told = append(told, i) })()
+		require.NoError(t, b.Tune((*bus.Config).FixShards))
+		require.Equal(t, []bus.StateInfo{{State: "tuned", Why: "Shards"}}, told)
 	})
 }
