@@ -61,11 +61,19 @@ func remote(env *Env, cmd *cobra.Command, run func(context.Context, *session, []
 }
 
 // refuseEmpty refuses flags that were given without a value, as by a variable
-// that is not set: left out they mean all, for ever, another bus, or another demo.
+// that is not set: left out they mean all, for ever, somebody else, another bus, or another demo.
 func refuseEmpty(cmd *cobra.Command) error {
-	for _, name := range []string{"for", "hold", "lease", "holder", "stage", "letter-reason", "text", "delay", "on-expiry", "trace", "serve", configFlag} {
+	for _, name := range []string{"for", "hold", "lease", "holder", "stage", "letter-reason", "text", "delay", "on-expiry", "trace", "serve", "actor", configFlag} {
 		if f := cmd.Flags().Lookup(name); f != nil && f.Changed && f.Value.String() == "" {
 			return fmt.Errorf("--%s is empty: give a value, or leave it out", name)
+		}
+	}
+	// Without quotes such a variable is no word at all. These two take any text, so also a --dry-run behind them.
+	for _, name := range []string{"reason", "actor"} {
+		text, _ := cmd.Flags().GetString(name) // "" where the command has none
+		word, _, _ := strings.Cut(text, "=")
+		if next, ok := strings.CutPrefix(word, "--"); ok && cmd.Flags().Lookup(next) != nil {
+			return fmt.Errorf("--%s has no value, and would take the flag %s for it", name, word)
 		}
 	}
 	return nil

@@ -69,6 +69,9 @@ when the command ends. The value default goes back to what the program set itsel
 		if err := needReason(t.reason); err != nil {
 			return err
 		}
+		if version == 0 && cmd.Flags().Changed("if-version") { // which would be any version
+			return misused("--if-version is 0, must be 1 or more")
+		}
 		var a client.Answer
 		got, err := s.client.Write(client.Keep(ctx, &a), resource(args[0]), version, t.write(s, settings))
 		if err != nil {
