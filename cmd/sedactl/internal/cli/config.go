@@ -112,13 +112,23 @@ func configure(env *Env, cmd *cobra.Command) (*configuration, error) {
 	if server != nil {
 		c.values[optServer] = c.path(optServer, server[options[optServer].key()])
 	}
-	if _, port, err := net.SplitHostPort(c.values[optServer]); err == nil && strings.Trim(port, "0123456789") == "" {
-		c.values[optServer] = "http://" + zoneEscaped(c.values[optServer])
-	}
 	if c.values[optActor] == "" {
 		c.values[optActor] = userName(env)
 	}
-	return c, nil
+	return c, c.addScheme()
+}
+
+// addScheme takes host:port for http, but not beside files for TLS: who gives those does not mean to send a token in the clear.
+func (c *configuration) addScheme() error {
+	server := c.values[optServer]
+	if _, port, err := net.SplitHostPort(server); err == nil && strings.Trim(port, "0123456789") == "" {
+		address := zoneEscaped(server)
+		if c.values[optCAFile] != "" || c.values[optCertFile] != "" {
+			return fmt.Errorf("--server is %q, which is without TLS, but there is a --ca-file or --cert-file: say https://%s, or http://%[2]s", server, address)
+		}
+		c.values[optServer] = "http://" + address
+	}
+	return nil
 }
 
 // warnOfDefault tells that the default server is taken although a file may name another one.

@@ -65,3 +65,18 @@ func TestANewConnectionHasTheLatestCertificate(t *testing.T) {
 	issue(t, "third", cert, filepath.Join(dir, "elsewhere"))
 	assert.Equal(t, "second", shown(), "the key is still to be replaced")
 }
+
+// An address without a scheme is taken for http, where the token would go out in the clear.
+func TestFilesForTLSDoNotGoWithAGuessOfPlainHTTP(t *testing.T) {
+	t.Parallel()
+	srv := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { t.Error("a request was sent") }))
+	defer srv.Close()
+	dir, address := t.TempDir(), srv.Listener.Addr().String()
+	cert, key := filepath.Join(dir, "cert"), filepath.Join(dir, "key")
+	issue(t, "ann", cert, key)
+	for _, flags := range [][]string{{"--ca-file", cert}, {"--cert-file", cert, "--key-file", key}} {
+		got := world{}.call(append(flags, "get", "--server", address)...)
+		assert.Equal(t, ExitUsage, got.code, flags)
+		assert.Contains(t, got.errors, "https://"+address, flags)
+	}
+}
