@@ -123,13 +123,17 @@ func readDeclaration(env *Env, file string) ([]*resourceWrite, error) {
 	add("bus", v.Bus)
 	for _, stage := range slices.Sorted(maps.Keys(v.Stages)) {
 		settings := v.Stages[stage]
+		inner := map[string]map[string]any{}
 		for _, part := range parts {
-			if inner, ok := settings[part].(map[string]any); ok {
-				add("stages/"+stage+"/"+part, inner)
+			if of, ok := settings[part].(map[string]any); ok {
+				inner[part] = of
 				delete(settings, part)
 			}
 		}
-		add("stages/"+stage, settings)
+		add("stages/"+stage, settings) // first: what the server says of a window depends on the capacity
+		for _, part := range parts {
+			add("stages/"+stage+"/"+part, inner[part])
+		}
 	}
 	if err == nil && len(out) == 0 {
 		err = fmt.Errorf("%s: declares no settings; it needs bus or stages", file)
