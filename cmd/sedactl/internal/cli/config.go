@@ -219,7 +219,24 @@ func decodeYAML(raw []byte, to any) error {
 	if err == nil && !errors.Is(d.Decode(new(any)), io.EOF) {
 		err = errors.New("must hold one document")
 	}
-	return err
+	if err != nil {
+		return err
+	}
+	var doc yaml.Node
+	return errors.Join(yaml.Unmarshal(raw, &doc), nullName(&doc))
+}
+
+// nullName finds a name, as of a stage that is called null, which the parser passes over with all that is below it.
+func nullName(n *yaml.Node) error {
+	for i, c := range n.Content {
+		if n.Kind == yaml.MappingNode && i%2 == 0 && c.ShortTag() == "!!null" {
+			return fmt.Errorf("line %d: %q is no name in YAML unless it is in quotes", c.Line, c.Value)
+		}
+		if err := nullName(c); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // mistyped is what the parser says of a value that does not fit.
