@@ -172,6 +172,9 @@ func (c *Client) InFlight(ctx context.Context, stage string) (*api.Flights, erro
 
 // Cancel ends the context of the handler that has envelope id.
 func (c *Client) Cancel(ctx context.Context, stage, id, actor, reason string) error {
+	if err := segment("delivery", id); err != nil {
+		return err
+	}
 	r, err := ofStage("cancel", stage, "inflight", id)
 	if err != nil {
 		return err

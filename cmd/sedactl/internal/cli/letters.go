@@ -198,7 +198,7 @@ func lettersWrite(name, short, long, example string, do func(context.Context, *c
 		}
 		if done.Redriven+done.Refused+done.Skipped+done.Purged == 0 {
 			if q.ID != "" {
-				return &failure{fmt.Errorf("there is no dead letter with the id %s%s", q.ID, hint("sedactl dlq ls lists them")), ExitNotFound}
+				return noLetter(q)
 			}
 			if err := s.unknownStage(ctx, q.Stage); err != nil {
 				return err
@@ -221,6 +221,15 @@ func lettersWrite(name, short, long, example string, do func(context.Context, *c
 		}
 		return nil
 	}
+}
+
+// noLetter does not deny a letter that only a filter beside its ID has left out.
+func noLetter(q *api.LettersRequest) error {
+	kind := ""
+	if q.Stage+q.Why+q.Text != "" {
+		kind = " of that kind"
+	}
+	return &failure{fmt.Errorf("there is no dead letter%s with the id %s%s", kind, q.ID, hint("sedactl dlq ls lists them")), ExitNotFound}
 }
 
 // checkChoice refuses what does not say which letters. An empty value would choose all, and is

@@ -120,6 +120,9 @@ a document that begins with ---.`,
 	cmd.Flags().StringVar(&after, "after", "", "begin behind the change with this number; 0 is the whole history")
 	cmd.Flags().IntVar(&limit, "limit", 0, "end after so many events; 0 is never")
 	return remote(env, cmd, func(ctx context.Context, s *session, _ []string) error {
+		if limit < 0 {
+			return misused("--limit is %d, must be 0 or more", limit)
+		}
 		printed, trouble := 0, ""
 		var last error
 		for e, err := range s.client.Events(ctx, after) {
