@@ -365,7 +365,7 @@ func TestATraceOfCenturiesIsRefused(t *testing.T) {
 // YAML 1.1 a bare off is no text.
 func TestYAMLSaysWhatTheServerDid(t *testing.T) {
 	t.Parallel()
-	for _, text := range []string{"a\x7fb", "a\u0085b", "a\u009bb", "a\ufffeb", "a\uffffb", "ä 😀", "a\nb", "1"} {
+	for _, text := range []string{"a\x7fb", "a\u0085b", "a\u009bb", "a\ufffeb", "a\uffffb", "ä 😀", "a\nb", "\ta\nb", "1"} {
 		body, err := json.Marshal(map[string]string{"error": text})
 		require.NoError(t, err)
 		out, err := formatted(body, formYAML)
@@ -377,6 +377,9 @@ func TestYAMLSaysWhatTheServerDid(t *testing.T) {
 	out, err := formatted([]byte(`{"value":"off","options":["on","observe"]}`), formYAML)
 	require.NoError(t, err)
 	assert.Equal(t, "value: \"off\"\noptions:\n  - \"on\"\n  - observe\n", string(out))
+	out, err = formatted([]byte(`["22:30","=","a: 1"]`), formYAML)
+	require.NoError(t, err)
+	assert.Equal(t, "- \"22:30\"\n- \"=\"\n- 'a: 1'\n", string(out), "in YAML 1.1 the first is 1350, and the second an error")
 }
 
 // A command may hang where no context helps, as in a write to a pipe that nobody reads.

@@ -304,15 +304,16 @@ var rawInJSON = regexp.MustCompile(`[\x{7f}-\x{9f}\x{fffe}\x{ffff}]`)
 
 func escape(char []byte) []byte { return fmt.Appendf(nil, `\u%04x`, bytes.Runes(char)[0]) }
 
-// oldBool are the words that readers of YAML 1.1 take for true and false.
-var oldBool = regexp.MustCompile(`^(?i:y|yes|n|no|on|off)$`)
+// misread are texts that the encoder leaves without the quotes that they need: what readers of YAML 1.1
+// take for true, false, a default or a number to the base 60, and lines of which the first begins with a tab.
+var misread = regexp.MustCompile(`^(?i:y|yes|n|no|on|off|=|[-+]?\d[\d_]*(:[0-5]?\d)+(\.[\d_]*)?)$|^\t`)
 
 // blockStyle gives a document the form that people write.
 func blockStyle(n *yaml.Node) {
 	if n.Kind != yaml.ScalarNode && len(n.Content) > 0 {
 		n.Style = 0
 	}
-	if n.Kind == yaml.ScalarNode && n.Tag == "!!str" && !oldBool.MatchString(n.Value) {
+	if n.Kind == yaml.ScalarNode && n.Tag == "!!str" && !misread.MatchString(n.Value) {
 		n.Style = 0 // the encoder quotes what needs it
 	}
 	for _, c := range n.Content {
