@@ -190,8 +190,6 @@ func (f *demoFlags) checkServed() error {
 		return fmt.Errorf("--for is %v, must be above 0", f.whole)
 	case f.whole != 0 && (f.whole < least || f.whole > most):
 		return fmt.Errorf("--for is %v, must be from %v to %v", f.whole, least, most)
-	case f.serve == "unix:":
-		return errors.New("--serve unix: needs the path of the socket")
 	case f.whole == 0 && f.serve != "" && !f.hasLength && f.trace == "":
 		f.whole = servedFor
 	}
@@ -200,6 +198,7 @@ func (f *demoFlags) checkServed() error {
 	}
 	if f.serve != "" {
 		f.config.Failures = demo.ServedFailures
+		return checkAddress(f.serve)
 	}
 	return nil
 }

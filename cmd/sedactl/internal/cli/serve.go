@@ -86,6 +86,17 @@ func demoHandler(buses []*bus.Bus) (mux *http.ServeMux, end func(), err error) {
 // errOpenServer is why an address is refused.
 var errOpenServer = errors.New("whoever reaches the demo may change it, so --serve takes a loopback address or a unix socket")
 
+// checkAddress refuses what is no address on any machine.
+func checkAddress(address string) error {
+	if address == "unix:" {
+		return errors.New("--serve unix: needs the path of the socket")
+	}
+	if _, _, err := net.SplitHostPort(address); err != nil && !strings.HasPrefix(address, "unix:") {
+		return fmt.Errorf("--serve is %q, must be host:port or unix:/path", address)
+	}
+	return nil
+}
+
 // listen returns the listener and how the client calls the server.
 func listen(ctx context.Context, address string) (ln net.Listener, server string, err error) {
 	if path, ok := strings.CutPrefix(address, "unix:"); ok {
