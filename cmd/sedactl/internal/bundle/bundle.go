@@ -109,7 +109,7 @@ func (b *bundle) add(name, about string, data []byte, err error) {
 
 // chosenBy finds the error by which letters were redriven or purged, with which the detail
 // of an entry of the history ends. The page chooses by the whole text.
-var chosenBy = regexp.MustCompile(`("detail":\s*"[^"]*?, error )(?:[^"\\]|\\.)*`)
+var chosenBy = regexp.MustCompile(`("detail":\s*"(?:[^"\\]|\\.)*?, error )(?:[^"\\]|\\.)*`)
 
 func (b *bundle) addJSON(name, about string, raw json.RawMessage) {
 	if !b.o.Errors {
