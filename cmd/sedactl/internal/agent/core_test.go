@@ -206,3 +206,10 @@ func TestBoundsBeyondAnIntBindNothing(t *testing.T) {
 		}
 	}
 }
+
+func TestTheBoundsOfTheProgramHoldAsWell(t *testing.T) {
+	t.Parallel()
+	least, most, step := 2.5, 12.0, 4.0
+	s := &api.Setting{Min: &least, Max: &most, MaxStep: &step}
+	assert.Equal(t, []int{3, 9, 12}, []int{within(s, 5, 1), within(s, 5, 20), within(s, 10, 20)})
+}

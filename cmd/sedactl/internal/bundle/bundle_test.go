@@ -158,6 +158,20 @@ func TestAServerThatStopsAnswering(t *testing.T) {
 	})
 }
 
+func TestAnInterruptLeavesNoArchiveThatSeemsWhole(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		p := newProgram(t)
+		c, err := client.New(client.Config{TokenFile: p.file, Dial: p.net.Dial})
+		require.NoError(t, err)
+		defer c.Close()
+		ctx, interrupt := context.WithCancel(t.Context())
+		defer interrupt()
+		_, err = Write(ctx, c, io.Discard, Options{Profiles: c, Doing: func(string) { interrupt() }, Summary: func(*api.Stages) string { return "" }})
+		require.ErrorIs(t, err, context.Canceled)
+	})
+}
+
 func TestAnAPIThatNeverAnswers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

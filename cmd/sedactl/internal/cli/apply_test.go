@@ -117,6 +117,14 @@ func TestApplyGivesBackTheLeaseThatItsHoldTookOver(t *testing.T) {
 	assert.Contains(t, call("", "history").out, "given back by ann")
 }
 
+func TestApplyTakesBackOnlyWhatItWrote(t *testing.T) {
+	t.Parallel()
+	_, _, call := serveTwo(t, 0, true)
+	got := call("bus: {max_handlers: null}\nstages: {parse: {capacity: 9}, store: {capacity: 9}}", "apply", "-f", "-", "-m", "test")
+	require.Equal(t, ExitConflict, got.code, got.errors)
+	assert.NotContains(t, call("", "history").out, "set bus")
+}
+
 // The code of a conflict tells a script that nothing was changed.
 func TestApplyThatCannotBeTakenBackFails(t *testing.T) {
 	t.Parallel()

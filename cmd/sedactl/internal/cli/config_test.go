@@ -80,3 +80,27 @@ func TestFilesForTLSDoNotGoWithAGuessOfPlainHTTP(t *testing.T) {
 		assert.Contains(t, got.errors, "https://"+address, flags)
 	}
 }
+
+func TestFilesForTLSAreFoundBesideTheConfigurationAndChecked(t *testing.T) {
+	t.Parallel()
+	srv := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Type", "application/json")
+		_, _ = io.WriteString(w, "{}") // the command misses it
+	}))
+	defer srv.Close()
+	dir := t.TempDir()
+	ca, config := filepath.Join(dir, "ca"), filepath.Join(dir, "config.yaml")
+	require.NoError(t, os.WriteFile(ca, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: srv.Certificate().Raw}), 0o600))
+	issue(t, "ann", filepath.Join(dir, "cert"), filepath.Join(dir, "key"))
+	for text, code := range map[string]int{
+		"ca_file: " + ca: ExitOK,
+		"{ca_file: ca, cert_file: cert, key_file: key}": ExitOK,
+		"{ca_file: ca, cert_file: ca, key_file: key}":   ExitUsage,
+		"ca_file: key":  ExitUsage,
+		"key_file: key": ExitUsage,
+	} {
+		require.NoError(t, os.WriteFile(config, []byte(text), 0o600))
+		got := world{}.call("whoami", "--config", config, "--server", srv.URL)
+		assert.Equal(t, code, got.code, "%s: %s", text, got.errors)
+	}
+}

@@ -4,6 +4,8 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -114,4 +116,40 @@ func TestTopDoesNotBlameTheTerminalForTheOutput(t *testing.T) {
 	got := world{terminal: true, vars: map[string]string{"SEDA_OUTPUT": "json"}}.call("top")
 	require.Equal(t, ExitUsage, got.code)
 	require.Contains(t, got.errors, "--output is json")
+}
+
+func TestEachCommandTellsOfARefusal(t *testing.T) {
+	t.Parallel()
+	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Type", api.TypeProblem)
+		w.WriteHeader(http.StatusForbidden)
+		_, _ = io.WriteString(w, `{"reason":"forbidden","detail":"not for you"}`) // the command misses it
+	}))
+	defer srv.Close()
+	for _, args := range []string{"openapi", "whoami", "get bus", "history", "advice", "inflight parse", "dlq show 1 --content"} {
+		got := world{}.call(append(strings.Fields(args), "--server", srv.URL)...)
+		assert.Equal(t, result{ExitForbidden, "", "sedactl: not for you\n"}, got, args)
+	}
+}
+
+func TestWatchTellsOfStatesAndOfWhatItHasMissed(t *testing.T) {
+	t.Parallel()
+	const events = "event: lost\ndata: {\"lost\":3}\n\nevent: state\ndata: {\"resource\":\"bus\",\"state\":\"paused\",\"by\":\"ann\"}\n\nevent: new\ndata: no JSON\n\n"
+	server := answering(t, api.TypeEvents, events)
+	got := world{}.call("watch", "--limit", "3", "--server", server)
+	assert.Regexp(t, `^3 earlier changes are no longer remembered\n.*  bus is paused  by ann:\nnew no JSON\n$`, got.out)
+	got = world{}.call("watch", "--limit", "3", "--server", server, "-o", "json")
+	assert.Contains(t, got.out, `{"event":"new","data":"no JSON"}`)
+}
+
+func TestTheAgentFailsWhereTheConcurrencyDoesNothing(t *testing.T) {
+	t.Parallel()
+	policy := filepath.Join(t.TempDir(), "policy.yaml")
+	require.NoError(t, os.WriteFile(policy, []byte("stages: {out: {wait: 1s, max: 8}}"), 0o600))
+	for _, kind := range []string{"topic", "in_order", "pull"} {
+		server := answering(t, api.TypeJSON, `{"stage":{"name":"out","`+kind+`":true},"settings":{"concurrency":{}}}`)
+		got := world{}.call("agent", "-f", policy, "--server", server)
+		assert.Equal(t, ExitFailure, got.code, kind)
+		assert.Contains(t, got.errors, "take it out of the policy", kind)
+	}
 }

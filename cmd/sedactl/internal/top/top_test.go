@@ -177,6 +177,38 @@ func TestAPullStageHasNoConcurrencyToChange(t *testing.T) {
 	m.Reading(r)
 	assert.Equal(t, Order{}, keys(m, "+"))
 	assert.Contains(t, text(m, 24), "parse is pulled")
+	assert.Equal(t, Order{Suspend, "parse", 0}, keys(m, "py"))
+}
+
+func TestAFilterIsNoConcurrency(t *testing.T) {
+	t.Parallel()
+	m := &Model{}
+	assert.Equal(t, Order{}, keys(m, "/\x7f\r"), "before any reading, and with nothing to rub out")
+	m.Reading(&api.Stages{Stages: []api.Stage{{Name: "s3", Concurrency: 8}}})
+	assert.Equal(t, Order{}, keys(m, "/3\r"))
+	assert.Equal(t, Order{}, keys(m, "c99999999999999999999\r"))
+}
+
+// Figures that stand still would pass for a bus that has nothing to do.
+func TestTheHeadSaysWhyNothingMoves(t *testing.T) {
+	t.Parallel()
+	m, s := &Model{}, at(1)
+	s.Bus.Holds = []api.Hold{{By: "ann"}}
+	m.Reading(s)
+	assert.Contains(t, text(m, 24), "\npaused by ann\n")
+	m.Trouble("no answer")
+	assert.Contains(t, text(m, 24), "\nno answer\n")
+}
+
+func TestRatesForgetWhatIsOlderThanTheWindow(t *testing.T) {
+	t.Parallel()
+	m := &Model{}
+	for n := range uint64(window + 2) {
+		s := at(min(n, 1))
+		s.At = at(n).At
+		m.Reading(s)
+	}
+	assert.Zero(t, m.rows[0].In)
 }
 
 func TestManyStagesScroll(t *testing.T) {
