@@ -114,6 +114,36 @@ func (p *Policy) Complete() error {
 	return errors.Join(errs...)
 }
 
+// WrittenZeros returns the fields of a policy's file that are written as 0 and cannot be that.
+// [Policy.Complete] would take them for left out, and set a default that nobody has asked for.
+func WrittenZeros(file []byte) error {
+	var p struct {
+		Every, Lease *Duration
+		Stages       map[string]struct {
+			Min       *Whole
+			DownAfter *Duration `yaml:"down_after"`
+			Tolerance *float64
+		}
+	}
+	if err := yaml.Unmarshal(file, &p); err != nil {
+		return err
+	}
+	errs := []error{notZero("every", p.Every), notZero("lease", p.Lease)}
+	for _, name := range slices.Sorted(maps.Keys(p.Stages)) {
+		s, of := p.Stages[name], "stages."+name+"."
+		errs = append(errs, notZero(of+"min", s.Min), notZero(of+"down_after", s.DownAfter), notZero(of+"tolerance", s.Tolerance))
+	}
+	return errors.Join(errs...)
+}
+
+func notZero[T comparable](field string, written *T) error {
+	var zero T
+	if written == nil || *written != zero {
+		return nil
+	}
+	return fmt.Errorf("%s is 0: must be more, or be left out for its default", field)
+}
+
 func setDefault(d *Duration, v time.Duration) {
 	if d.Duration == 0 {
 		d.Duration = v

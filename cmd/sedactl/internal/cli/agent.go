@@ -62,7 +62,7 @@ func newAgent(env *Env) *cobra.Command {
 		if err := decodeYAML(raw, p); err != nil {
 			return misused("%s: %w", file, err)
 		}
-		if err := p.Complete(); err != nil {
+		if err := errors.Join(agent.WrittenZeros(raw), p.Complete()); err != nil {
 			return misused("%s: %w", file, err)
 		}
 		ctx, cancel := context.WithCancelCause(ctx)

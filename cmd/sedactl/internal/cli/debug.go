@@ -50,6 +50,9 @@ out or could not be had.`,
 		if o.Profile < time.Second || o.Profile > 10*time.Second {
 			return misused("--profile is %v, must be from 1s to 10s", o.Profile)
 		}
+		if file == "-" {
+			return misused("--file is -, must name a file: the archive is not written to the standard output")
+		}
 		o.Doing = func(what string) { say(env.Stderr, "sedactl: reading %s\n", what) }
 		switch profiles {
 		case "":
