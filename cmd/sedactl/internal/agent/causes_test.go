@@ -15,6 +15,22 @@ import (
 	"github.com/sedabus/seda/bustest"
 )
 
+// keepFull publishes to s as fast as it has room, until stop is called.
+func keepFull(t *testing.T, s *bus.Stage) (stop func()) {
+	ctx, cancel := context.WithCancel(t.Context())
+	var source sync.WaitGroup
+	source.Go(func() {
+		for err := error(nil); err == nil; {
+			err = s.Publish(ctx, &bus.Envelope{})
+		}
+		assert.Error(t, ctx.Err())
+	})
+	return func() {
+		cancel()
+		source.Wait()
+	}
+}
+
 // No more arrives than gets done, however much is wanted, and nothing is refused.
 func TestSendersThatWaitForRoomGetHandlers(t *testing.T) {
 	t.Parallel()
@@ -22,20 +38,29 @@ func TestSendersThatWaitForRoomGetHandlers(t *testing.T) {
 		inBothModes(t, name, func(t *testing.T, shards int) {
 			p := newPlantOn(t, shards, 1, busyFor(0))
 			s := bustest.Stage(t, p.bus, "store", bus.StageConfig{Concurrency: 2, Capacity: 10, Full: full, Blocking: true}, sleeping(service))
-			ctx, cancel := context.WithCancel(t.Context())
-			var source sync.WaitGroup
-			defer source.Wait()
-			defer cancel()
-			source.Go(func() {
-				for err := error(nil); err == nil; {
-					err = s.Publish(ctx, &bus.Envelope{})
-				}
-				assert.Error(t, ctx.Err())
-			})
+			defer keepFull(t, s)()
 			p.steer("store", Stage{OfferedLoad: .8, Max: 6}, 2*time.Minute, time.Second, func() {})
 			assert.Equal(t, 6, s.Config().Concurrency, "%+v", p.events)
 		})
 	}
+}
+
+// So short a queue does not show that more has come than was done.
+func TestHandlersForWaitingSendersAreTakenBackBeforeAPool(t *testing.T) {
+	t.Parallel()
+	inBothModes(t, "a pool", func(t *testing.T, shards int) {
+		const connections = 4
+		p, pool := newPlantOn(t, shards, 1, busyFor(0)), make(chan struct{}, connections)
+		c := bus.StageConfig{Concurrency: connections, Capacity: 1, Full: bus.Block, Blocking: true}
+		s := bustest.Stage(t, p.bus, "store", c, func(ctx context.Context, _ *bus.Envelope) error {
+			pool <- struct{}{}
+			defer func() { <-pool }()
+			return busyFor(267 * time.Millisecond)(ctx)
+		})
+		defer keepFull(t, s)()
+		p.steer("store", Stage{OfferedLoad: .9, Max: 64}, 3*time.Minute, time.Second, func() {})
+		assert.Equal(t, connections, s.Config().Concurrency, "%v", p.changes())
+	})
 }
 
 // The wait is too long with any number of handlers. Some looks come when the key is through, and name no cause.

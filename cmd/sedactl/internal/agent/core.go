@@ -353,7 +353,7 @@ func (c *Core) futile(now time.Time, r *Reading) bool {
 	}
 	was, have := *c.raised, r.had()
 	hoped := have/float64(was.from) - 1
-	short := r.Load.Busy >= saturated*have && r.needed(0) > have // else all that came was done
+	short := r.Load.Busy >= saturated*have && (r.needed(0) > have || r.swamped()) // else all that came was done
 	open := r.Concurrency < unjudged*was.from || now.Sub(was.at) < c.policy.DownAfter.Duration
 	if short && hoped < surely*r.chance() && open {
 		return false // too few more to tell from chance; perhaps others follow, however slowly
