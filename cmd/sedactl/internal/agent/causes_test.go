@@ -3,6 +3,7 @@ package agent
 import (
 	"context"
 	"net/http"
+	"strconv"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -118,5 +119,30 @@ func TestALimitOfTheBusThatIsReachedAtTimesGetsNoHandlers(t *testing.T) {
 			}
 		})
 		assert.LessOrEqual(t, p.stage.Config().Concurrency, 11, "%v", p.changes())
+	})
+}
+
+// All the waiting for that key would outweigh that of the lumps for an hour. No look meets one of them.
+func TestAKeyThatWasHotOnceIsForgotten(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const call = 200 * time.Millisecond
+		p := newPlant(t, 1, busyFor(0))
+		s := bustest.Stage(t, p.bus, "keyed", bus.StageConfig{Concurrency: 2, Capacity: 1000, Order: bus.ByKey}, sleeping(call))
+		for range 300 {
+			require.NoError(t, s.TryPublish(&bus.Envelope{Key: "hot"}))
+		}
+		begin := time.Now()
+		p.steer("keyed", Stage{Wait: Duration{call / 4}, Min: 2, Max: 64}, 12*time.Minute, 10*time.Second, func() {
+			if time.Since(begin) > time.Minute {
+				time.AfterFunc(time.Second, func() {
+					for i := range 6 {
+						assert.NoError(t, s.TryPublish(&bus.Envelope{Key: strconv.Itoa(i)}))
+					}
+				})
+			}
+		})
+		time.Sleep(2 * time.Second) // for the last lump
+		assert.Greater(t, s.Config().Concurrency, 3, "%+v", p.events)
 	})
 }

@@ -57,7 +57,7 @@ func backlogOf(now time.Time, s *api.Stage) backlog {
 // estimate: what a look has found waiting for these counts for the time since the one before. Lumps that no look meets are in the second alone.
 type otherWait struct {
 	named, all float64
-	latest     bool // no look has found all handlers at work since one of these was named
+	namedAt    time.Time // when one of these was named last; zero once a look has found all handlers at work since
 }
 
 // explains takes a look in, and says whether these make most of the wait, also if this one does not name them.
@@ -69,9 +69,9 @@ func (w *otherWait) explains(before, now *mark, s *api.Stage) bool {
 	switch {
 	case s.WaitsFor == api.WaitsForKeys, s.WaitsFor == api.WaitsForMaxHandlers:
 		w.named += since * float64(max(0, s.Depth-s.Delayed-s.Parked))
-		w.latest = true
+		w.namedAt = now.load.At
 	case s.InFlight >= s.Concurrency:
-		w.latest = false
+		w.namedAt = time.Time{}
 	}
-	return w.latest && 2*w.named > w.all
+	return now.load.At.Sub(w.namedAt) <= lasts && 2*w.named > w.all // one long backlog is in the sums for an hour
 }
