@@ -62,7 +62,7 @@ function kinds(letters) {
 function Kind({ of: { stage, reason, error, letters }, partial, after }) {
   const [open, setOpen] = useState(false);
   const n = letters.length;
-  const [what, which] = counted(letters, partial, `of ${stage} with this error`, { stage, letter_reason: reason, text: error, exact: true });
+  const [what, which] = counted(letters, partial, `of ${stage} with this error`, { stage: stage || undefined, letter_reason: reason, text: error, exact: true }); // a hop may have had no name
   return html`<li><details onToggle=${(e) => { if (e.target === e.currentTarget) setOpen(e.target.open); }}>
       <summary><b class="badge">${count(n)}</b> <b>${stage}</b> <span class="tag">${reason}</span> <span class="error">${error}</span>
         <span class="quiet"> ${ago(letters[0].last)} to ${ago(letters.at(-1).last)}</span></summary>
