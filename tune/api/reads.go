@@ -163,7 +163,8 @@ type Letters struct {
 	Next    string   `json:"next,omitempty"`
 }
 
-// LettersRequest is the body of redrive and purge. Empty fields match all.
+// LettersRequest is the body of redrive and purge. A filter that is left out matches all; one that
+// is sent empty is refused.
 type LettersRequest struct {
 	Actor  string `json:"actor"`
 	Reason string `json:"reason"`
