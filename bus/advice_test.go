@@ -27,6 +27,16 @@ func fillUp(t *testing.T, s *bus.Stage, slip bus.Slip) string {
 	return err.Error()
 }
 
+// lastRefusal is fillUp for any full policy and any envelope.
+func lastRefusal(s *bus.Stage, e *bus.Envelope) (err error) {
+	for range 40 {
+		fresh := e.Clone()
+		err = s.TryPublish(&fresh)
+		time.Sleep(20 * time.Millisecond) // a refusal is shared for 10
+	}
+	return err
+}
+
 // More handlers do not help a stage that is full because none of them may start.
 func TestAFullStageSaysWhatKeepsItFull(t *testing.T) {
 	const more = "raise Capacity or Concurrency"

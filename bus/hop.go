@@ -327,6 +327,7 @@ func (s *Stage) addParked(to *Stage, n int) {
 	before := max(0, e.parked)
 	e.parked += n
 	s.mu.parked += n
+	e.noteParkedLocked()
 	s.free.Add(-int64(max(0, e.parked) - before))
 	e.feelLocked()
 	s.unlockAndStart()
@@ -449,6 +450,7 @@ func (s *Stage) leaveParkedLocked(to *Stage, n int) {
 	before := max(0, e.parked)
 	e.parked -= n // below zero if they were quicker than their own booking
 	s.mu.parked -= n
+	e.noteParkedLocked()
 	if e.held.Len()+e.due.Len() > 0 || (s.mu.keyed != nil && s.mu.keyed.stuck) {
 		if e.gone == 0 {
 			e.most = 0

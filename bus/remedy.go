@@ -79,20 +79,51 @@ type jam struct {
 
 // jam follows the stages that wait for each other, until one does not or a ring closes. No lock is needed.
 func (s *Stage) jam() jam {
-	head := s.inTheWay()
+	head := s.nextInJam()
 	if head == nil {
 		return jam{}
 	}
 	var few [8]string
 	passed, subscriber := append(few[:0], s.name, head.name), s.mu.topic != nil && s.mu.topic.waitsFor(cmp.Or(head.whole, head)) // topic is immutable
 	for head.stopped.Load() == uint32(notStopped) {
-		to := head.inTheWay()
+		to := head.nextInJam()
 		if to == nil || !to.shutsHopsOut() || slices.Contains(passed, to.name) {
 			break
 		}
 		head, passed = to, append(passed, to.name)
 	}
 	return jam{next: passed[1], head: head.name, remedy: head.remedy(), subscriber: subscriber}
+}
+
+// nextInJam is inTheWay, or where hops are parked that have most of the places that are taken. No claim finds
+// that stage in its way if nothing waits for a start, or handlers choose it. No lock is needed.
+func (s *Stage) nextInJam() *Stage {
+	if to := s.inTheWay(); to != nil {
+		return to
+	}
+	whole, parked, fullest := cmp.Or(s.whole, s), 0, s
+	for _, p := range whole.workers() {
+		n := p.mu.parkedNow.Load()
+		if parked += int(n); n > fullest.mu.parkedNow.Load() {
+			fullest = p
+		}
+	}
+	if e := fullest.mu.parkedMost.Load(); e != nil && parked > max(0, whole.takenInAll()/2) {
+		return e.to
+	}
+	return nil
+}
+
+// noteParkedLocked is called after each change of e.parked.
+func (e *edge) noteParkedLocked() {
+	m := &e.from.mu
+	m.parkedNow.Store(int32(max(0, m.parked)))
+	switch most := m.parkedMost.Load(); {
+	case most == nil || e.parked > most.parked:
+		m.parkedMost.Store(e)
+	case e == most && 2*e.parked < m.parked:
+		m.parkedMost.Store(slices.MaxFunc(m.edges, func(a, b *edge) int { return cmp.Compare(a.parked, b.parked) }))
+	}
 }
 
 // waitedBy returns the refusal for a handler, which may be nil, or a consumer that has waited for room with ctx in vain.

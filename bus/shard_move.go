@@ -362,6 +362,7 @@ func (s *Stage) turnParked(was, now *Stage) {
 		e := s.edgeLocked(to)
 		before := max(0, e.parked)
 		e.parked += 2*i - 1
+		e.noteParkedLocked()
 		held += max(0, e.parked) - before
 		e.feelLocked()
 	}

@@ -288,6 +288,9 @@ type stageMu struct {
 	delayedNow atomic.Int32 // delayed, for refusals, which are made without the lock
 	forced     uint64       // the id of the envelope being admitted, if it has one already
 
+	parkedNow  atomic.Int32         // parked, for refusals, too
+	parkedMost atomic.Pointer[edge] // at which about the most of them wait
+
 	keys       *keyWindow
 	pull       *pullState
 	topic      *topic      // pub/sub

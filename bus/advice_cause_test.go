@@ -1,0 +1,47 @@
+package bus_test
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+)
+
+// Nothing waits for a start there, so no claim has found the next stage in its way.
+func TestAStageFullOfParkedHopsNamesTheStageInTheWay(t *testing.T) {
+	push := func(_ context.Context, e *bus.Envelope) error {
+		e.Push("slow")
+		return nil
+	}
+	for name, c := range map[string]struct {
+		config  bus.StageConfig
+		handler bus.Handler
+		slip    bus.Slip
+	}{
+		"pushed": {bus.StageConfig{}, push, bus.Slip{}},
+		"credit": {bus.StageConfig{Full: bus.Credit}, push, bus.Slip{}},
+		"wide":   {bus.StageConfig{Concurrency: 32}, ack, bus.Via("slow")},
+		"topic":  {bus.StageConfig{Delivery: bus.PubSub, EgressCap: 32}, ack, bus.Via("slow")},
+	} {
+		for _, shards := range []int{0, 3} {
+			onShards(t, fmt.Sprint(name, shards), shards, func(t *testing.T, b *bus.Bus) {
+				gate := bustest.NewGate()
+				defer gate.Open()
+				bustest.Stage(t, b, "slow", bus.StageConfig{Capacity: 3, Blocking: true, HopTimeout: time.Hour}, gate.Handler(nil))
+				c.config.Capacity = 8
+				s := must(b.Stage("s", c.config))
+				if c.config.Delivery == bus.PubSub {
+					must(s.Subscribe("quick", bus.StageConfig{}, bus.LagWait, c.handler))
+				} else {
+					require.NoError(t, s.Handle(c.handler))
+				}
+				require.ErrorContains(t, lastRefusal(s, &bus.Envelope{Slip: c.slip}), `its work waits for room in stage "slow": there raise Concurrency`)
+			})
+		}
+	}
+}
