@@ -45,3 +45,17 @@ func TestAStageFullOfParkedHopsNamesTheStageInTheWay(t *testing.T) {
 		}
 	}
 }
+
+func TestATopicWithoutSubscribersSaysSo(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		c := bus.StageConfig{Capacity: 4, Delivery: bus.PubSub, NoHandler: bus.NoHandlerReject, HopTimeout: time.Hour}
+		require.ErrorContains(t, must(b.Stage("rejects", c)).TryPublish(&bus.Envelope{}), "it has no subscriber, see Subscribe and NoHandler")
+
+		c.NoHandler = bus.NoHandlerHold
+		holds := must(b.Stage("holds", c))
+		require.ErrorContains(t, lastRefusal(holds, &bus.Envelope{}), "it has no subscriber, see Subscribe")
+		before := bustest.Stage(t, b, "before", bus.StageConfig{Capacity: 8}, ack)
+		require.ErrorContains(t, lastRefusal(before, &bus.Envelope{Slip: bus.Via("holds")}), `in stage "holds": there add a subscriber`)
+		must(holds.Subscribe("first", bus.StageConfig{}, bus.LagWait, ack))
+	})
+}

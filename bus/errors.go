@@ -92,6 +92,7 @@ type RejectedError struct {
 	dueTooLate bool // it was published for a time after its deadline
 	ownRoom    bool // the handler that has waited is one of those that have to make the room
 	redrive    bool // a redrive has found the window of credits used up; Limit and Value are as for no_credit
+	topic      bool // Stage is pub/sub
 
 	remedy  remedy // of the stage that refused
 	jam     jam    // in which the work of Stage stands, or that of At
@@ -114,6 +115,8 @@ func (e *RejectedError) Error() string {
 	case e.redrive:
 		fmt.Fprintf(&b, ": %.0f of the window of %.0f credits are out; a redrive does not wait for them: "+
 			"redrive the rest later, see Stage.ReadCredit", e.Value, e.Limit)
+	case e.topic && e.Reason == reason.NoHandler:
+		b.WriteString(": it has no subscriber, see Subscribe and NoHandler")
 	case e.wanted > 0:
 		fmt.Fprintf(&b, ": it can no longer grant the %d credits that were waited for: its window is too small now, "+
 			"or it has another full policy; see Stage.ReadCredit", e.wanted)
@@ -194,6 +197,8 @@ func (e *RejectedError) describeStoppage(b *strings.Builder) bool {
 		b.WriteString("; it is suspended, see Stage.Holds and Resume")
 	case e.remedy == anyHandler:
 		b.WriteString("; it has no handler, see Handle")
+	case e.remedy == anySubscriber:
+		b.WriteString("; it has no subscriber, see Subscribe")
 	case e.ownRoom && e.Policy == Credit:
 		b.WriteString("; the handler waits for room that its own stage has to make: set Credit.Window and Capacity to all that may have to wait")
 	case e.ownRoom:
@@ -228,7 +233,7 @@ func (e *RejectedError) describeCredit(b *strings.Builder) {
 func (e *RejectedError) describeBranch(b *strings.Builder) {
 	fmt.Fprintf(b, ": too much waits for stage %q on its way", e.At)
 	switch {
-	case e.remedy == noHold || e.remedy == anyHandler || (!e.ownRoom && e.jam.head == ""):
+	case e.remedy == noHold || e.remedy == anyHandler || e.remedy == anySubscriber || (!e.ownRoom && e.jam.head == ""):
 		e.adviseOnCredit(b, "Publish", e.remedy.String())
 	case e.ownRoom:
 		b.WriteString("; the handler waits for room that its own stage has to make: " +

@@ -121,7 +121,7 @@ func (s *Stage) describe(why reason.Reason) *RejectedError {
 			delayed += p.mu.delayedNow.Load()
 		}
 	}
-	e := &RejectedError{Stage: s.name, Reason: why, Policy: info.Full, Capacity: info.Capacity}
+	e := &RejectedError{Stage: s.name, Reason: why, Policy: info.Full, Capacity: info.Capacity, topic: info.Delivery == PubSub}
 	e.Depth, e.delayed = max(0, info.Capacity-int(free)), int(delayed)
 	e.remedy, e.jam = s.remedy(), s.jam()
 	if why == reason.NoCredit {

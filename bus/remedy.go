@@ -19,6 +19,7 @@ const (
 	quickerSubscribers
 	noHold
 	anyHandler
+	anySubscriber
 )
 
 func (r remedy) String() string {
@@ -32,6 +33,7 @@ func (r remedy) String() string {
 		quickerSubscribers: "look for a slow subscriber (StageStats.Lagging)",
 		noHold:             "end the suspension (Stage.Holds, Resume)",
 		anyHandler:         "set a handler (Handle)",
+		anySubscriber:      "add a subscriber (Subscribe)",
 	}[r]
 }
 
@@ -45,6 +47,8 @@ func (s *Stage) remedy() remedy {
 		return noHold
 	case stopped == stoppedUnhandled:
 		return anyHandler
+	case info.Delivery == PubSub && len(*s.mu.topic.subs.Load()) == 0: // topic is immutable
+		return anySubscriber
 	case info.Delivery == PubSub:
 		return quickerSubscribers
 	case info.Order == InOrder:
