@@ -59,3 +59,20 @@ func TestATopicWithoutSubscribersSaysSo(t *testing.T) {
 		must(holds.Subscribe("first", bus.StageConfig{}, bus.LagWait, ack))
 	})
 }
+
+func TestAStageThatMaxHandlersHoldsBackDoesNotAskForMoreConcurrency(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		gate := bustest.NewGate()
+		defer gate.Open()
+		limit := func(n int) { require.NoError(t, b.Tune(func(c *bus.Config) { c.MaxHandlers = n })) }
+		limit(6)
+		var s *bus.Stage
+		for _, name := range []string{"first", "second"} {
+			s = bustest.Stage(t, b, name, bus.StageConfig{Capacity: 8, Concurrency: 4, Blocking: true}, gate.Handler(nil))
+			require.ErrorIs(t, lastRefusal(s, &bus.Envelope{}), bus.ErrFull)
+		}
+		require.ErrorContains(t, lastRefusal(s, &bus.Envelope{}), "raise Capacity, raise Config.MaxHandlers")
+		limit(9)
+		require.ErrorContains(t, lastRefusal(s, &bus.Envelope{}), "raise Capacity or Concurrency")
+	})
+}

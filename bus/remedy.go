@@ -11,6 +11,7 @@ type remedy uint8
 
 const (
 	moreHandlers remedy = iota
+	morePermits
 	moreConsumers
 	morePlaces
 	moreCredits
@@ -25,6 +26,7 @@ const (
 func (r remedy) String() string {
 	return [...]string{
 		moreHandlers:       "raise Concurrency",
+		morePermits:        "raise Config.MaxHandlers",
 		moreConsumers:      "add consumers or raise MaxOutstanding",
 		morePlaces:         "raise Capacity, which with Credit bounds the handlers at work too",
 		moreCredits:        "raise Credit.Window, which bounds the handlers at work too",
@@ -37,7 +39,7 @@ func (r remedy) String() string {
 	}[r]
 }
 
-// remedy needs no lock.
+// remedy needs the lock of no stage.
 func (s *Stage) remedy() remedy {
 	if parts := s.parts(); parts != nil {
 		return parts[0].remedy() // holds and the handler are theirs
@@ -55,10 +57,17 @@ func (s *Stage) remedy() remedy {
 		return lessOrder
 	case info.Pull:
 		return moreConsumers
+	case s.capped():
+		return morePermits
 	case info.Full == Credit:
 		return creditRemedy(info.Credit.Window, info.Capacity, info.Concurrency)
 	}
 	return moreHandlers
+}
+
+// capped says that the stage of s would start more, but for Config.MaxHandlers.
+func (s *Stage) capped() bool {
+	return slices.ContainsFunc(cmp.Or(s.whole, s).workers(), s.bus.permits.awaited)
 }
 
 // creditRemedy names what bounds the calls of a stage in which each holds a credit.
@@ -81,7 +90,7 @@ type jam struct {
 	subscriber bool   // next is one of the stage's
 }
 
-// jam follows the stages that wait for each other, until one does not or a ring closes. No lock is needed.
+// jam follows the stages that wait for each other, until one does not or a ring closes. It needs the lock of none.
 func (s *Stage) jam() jam {
 	head := s.nextInJam()
 	if head == nil {
