@@ -2,7 +2,6 @@ package bus
 
 import (
 	"fmt"
-	"math"
 	"time"
 
 	"github.com/sedabus/seda/credit"
@@ -61,11 +60,9 @@ func (c *CreditConfig) setDefaults() {
 }
 
 func (c *CreditConfig) validate(where string) []error {
-	errs := []error{
-		checkDuration(where, "Credit.Lease", min(c.Lease, maxCreditLease)),
-	}
-	if c.Lease > maxCreditLease {
-		errs = append(errs, fault(where, "Credit.Lease", c.Lease, "must be at most "+maxCreditLease.String()))
+	var errs []error
+	if c.Lease < 0 || c.Lease > maxCreditLease {
+		errs = append(errs, fault(where, "Credit.Lease", c.Lease, "must be from 0 (default) to "+maxCreditLease.String()))
 	}
 	if c.Window < CreditNone || c.Window > maxCapacity {
 		errs = append(errs, fault(where, "Credit.Window", c.Window,
@@ -79,7 +76,7 @@ func (c *CreditConfig) validate(where string) []error {
 		errs = append(errs, fault(where, "Credit.HopReserve", c.HopReserve,
 			fmt.Sprintf("must be -1 (none), 0 (as a ring needs it) or up to %d", maxCapacity)))
 	}
-	if f := c.TargetFactor; f != 0 && !(f >= leastTargetFactor && f <= mostTargetFactor) || math.IsNaN(f) {
+	if f := c.TargetFactor; f != 0 && !(f >= leastTargetFactor && f <= mostTargetFactor) { // NaN, too
 		errs = append(errs, fault(where, "Credit.TargetFactor", f,
 			fmt.Sprintf("must be 0 (default %d) or from %v to %v", defaultTargetFactor, leastTargetFactor, mostTargetFactor)))
 	}
