@@ -390,3 +390,15 @@ func TestWaitsForCreditsAddUpToCenturies(t *testing.T) {
 		require.Equal(t, time.Duration(math.MaxInt64), c.Blocked)
 	})
 }
+
+// Without a window there is no most that the error could name.
+func TestAnAcquireOfNothingIsToldTheLeast(t *testing.T) {
+	onShards(t, "plain", 0, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Full: bus.Credit, Credit: bus.CreditConfig{Window: bus.CreditNone}}, ack)
+		p := s.Producer()
+		defer p.Close()
+		err := p.Acquire(t.Context(), 0)
+		require.ErrorIs(t, err, bus.ErrInvalid)
+		require.ErrorContains(t, err, "must be 1 or more")
+	})
+}
