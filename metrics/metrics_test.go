@@ -79,6 +79,8 @@ func TestEverySeriesIsThereWithZero(t *testing.T) {
 		use(t, b, 20)
 		after := scraped(t, reg)
 		require.Len(t, after, len(before), "use makes no new series")
+		synctest.Wait()
+		bustest.RequireBalanced(t, b)
 		require.NoError(t, b.Close())
 	})
 }
@@ -119,6 +121,8 @@ func TestAccountBalancesInWhatIsScraped(t *testing.T) {
 		require.InDelta(t, stage("completed_total"), stage("service_seconds"), 0)
 		require.InDelta(t, got["seda_bus_accepted_total bus=a"], got["seda_bus_completed_total bus=a"], 0)
 		require.InDelta(t, 1, got["seda_bus_refused_total bus=a reason=no_stage"], 0)
+		synctest.Wait()
+		bustest.RequireBalanced(t, b)
 		require.NoError(t, b.Close())
 	})
 }
@@ -148,6 +152,8 @@ func TestHistogramHasTwelveBucketsAndIsRight(t *testing.T) {
 				}
 				require.Equal(t, want, bucket.GetCumulativeCount(), bucket.GetUpperBound())
 			}
+			synctest.Wait()
+			bustest.RequireBalanced(t, b)
 			require.NoError(t, b.Close())
 			return
 		}
@@ -215,6 +221,8 @@ func TestNativeHistogramsOfManyDurations(t *testing.T) {
 			}
 			require.Len(t, h.GetPositiveDelta(), int(length))
 		}
+		synctest.Wait()
+		bustest.RequireBalanced(t, b)
 		require.NoError(t, b.Close())
 	})
 }
@@ -238,6 +246,8 @@ func TestNativeHistogramsHaveEachDurationInItsPlace(t *testing.T) {
 			require.GreaterOrEqual(t, upTo[i], d.Seconds())
 			require.Less(t, upTo[i], d.Seconds()*17/16*math.Exp2(1./8), "a bucket of the bus and one of these beyond %v", d)
 		}
+		synctest.Wait()
+		bustest.RequireBalanced(t, b)
 		require.NoError(t, b.Close())
 	})
 }
