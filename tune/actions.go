@@ -206,7 +206,7 @@ func (a *API) pause(c *call) (any, *api.Problem) {
 	action, hold := a.holdOf(on)
 	since := a.clock.Now()
 	key := heldKey{label, q.Actor}
-	renewal := a.mu.held[key].lease && has && q.Lease != ""
+	renewal, otherEnd := a.mu.held[key].renewedBy(has && q.Lease != "", keep)
 	if !renewal && c.backlog != nil {
 		return nil, c.backlog
 	}
@@ -220,7 +220,7 @@ func (a *API) pause(c *call) (any, *api.Problem) {
 			}
 			a.armLocked(true)
 			if !renewal {
-				a.recordLocked(api.Entry{Actor: q.Actor, Identity: c.id.name, Action: action, Resource: label, Reason: q.Reason})
+				a.recordLocked(api.Entry{Actor: q.Actor, Identity: c.id.name, Action: action, Resource: label, Reason: q.Reason + otherEnd})
 			}
 		},
 	}, func() bool { hold(h); return true })

@@ -33,11 +33,19 @@ type (
 )
 
 // next is when the hold is to be looked at.
-func (h *heldUntil) next(now int64) int64 {
+func (h heldUntil) next(now int64) int64 {
 	if last := h.until - int64(lastLook); now < last {
 		return last
 	}
 	return h.until
+}
+
+// renewedBy says whether a request only prolongs h, and what the history adds to its reason if only its end is another.
+func (h heldUntil) renewedBy(lease, keep bool) (renewal bool, otherEnd string) {
+	if h.lease && lease && h.keep != keep {
+		return false, newEnd(keep)
+	}
+	return h.lease && lease, ""
 }
 
 func hasHold(holds []bus.Hold, by string) bool {
@@ -210,13 +218,46 @@ func (a *API) endLocked(st *state, o owner, now int64, waits bool) {
 	}
 	e := api.Entry{Actor: o.actor, Action: "expired", Resource: st.label, Reason: "the " + o.kind + " ran out"}
 	if len(asks) > 0 {
-		next, err := a.checkLocked(st, asks, waits)
-		if e.Changes = st.diff(next); err == nil && len(e.Changes) > 0 {
-			err = a.applyLocked(st, asks, next, waits)
-		}
-		if err != nil {
-			e.Reason, e.Changes = e.Reason+", and its settings stay: "+err.Error(), nil
+		if err := a.revertLocked(st, asks, waits, &e); err != nil && len(asks) > 1 {
+			a.revertEachLocked(st, asks, waits, &e)
+		} else if err != nil {
+			e.Reason += ", and its settings stay: " + st.names().refusal(err).Detail
 		}
 	}
 	a.recordLocked(e)
+}
+
+// revertLocked puts all of asks into force or none, and adds what has changed to e.
+func (a *API) revertLocked(st *state, asks []ask, waits bool, e *api.Entry) error {
+	next, err := a.checkLocked(st, asks, waits)
+	changes := st.diff(next)
+	if err == nil && len(changes) > 0 {
+		if err = a.applyLocked(st, asks, next, waits); err == nil {
+			e.Changes = append(e.Changes, changes...)
+		}
+	}
+	return err
+}
+
+// revertEachLocked is for asks that were refused together: one that the bus does not take must not keep the others.
+// One may make another valid, so the refused ones are tried again while any goes back.
+func (a *API) revertEachLocked(st *state, asks []ask, waits bool, e *api.Entry) {
+	refused := map[int]*api.Problem{}
+	for left := -1; left != len(asks); {
+		left = len(asks)
+		asks = slices.DeleteFunc(asks, func(k ask) bool {
+			if p := refused[k.i]; p != nil && p.Reason != api.Invalid { // it has waited for handlers in vain
+				return false
+			}
+			err := a.revertLocked(st, []ask{k}, waits, e)
+			if err != nil {
+				refused[k.i] = st.names().refusal(err)
+			}
+			return err == nil
+		})
+	}
+	for _, k := range asks {
+		name, _, _ := st.r.row(k.i)
+		e.Reason += ", and " + name + " stays: " + refused[k.i].Detail
+	}
 }

@@ -12,6 +12,8 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/retry"
 	"github.com/sedabus/seda/shedder"
 	"github.com/sedabus/seda/tune"
 	"github.com/sedabus/seda/tune/api"
@@ -376,4 +378,54 @@ func TestTheKillSwitchComesBackAlthoughTheRestOfItsLeaseCannot(t *testing.T) {
 		time.Sleep(time.Minute)
 		require.Contains(t, story(t, a)[2], "its settings stay")
 	})
+}
+
+func TestTheRestOfALeaseGoesBackAlthoughTheShardsCannot(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b, a, hang, _ := hanging(t)
+		require.Equal(t, 200, patchBus(a, `{"shards":3,"max_handlers":9}`, `,"lease":"5s","on_expiry":"revert"`).Code)
+		hang()
+		time.Sleep(time.Minute)
+		require.Equal(t, 3, b.Shards())
+		require.Zero(t, b.Config().MaxHandlers)
+		require.Regexp(t, `^ann expired bus: the lease ran out, and shards stays: .*parse.*; max_handlers 9 > 0$`, story(t, a)[1])
+	})
+}
+
+// Another has set what rules one of the program's values out.
+func TestTheRestOfALeaseGoesBackAlthoughOneValueIsNoLongerValid(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBus(t)
+		s, err := b.Stage("send", bus.StageConfig{Retry: retry.Policy{Kind: retry.Exponential, Base: time.Second, Cap: 2 * time.Second}})
+		require.NoError(t, err)
+		a := newAPI(t, b, tune.Options{})
+		want := s.Config()
+		const path, lease = "/v1/stages/send", `,"lease":"5s","on_expiry":"revert"`
+		require.Equal(t, 200, do(a, "PATCH", path, write("ann", `{"full":"reject","retry_cap":"1m"}`, lease)).Code)
+		require.Equal(t, 200, do(a, "PATCH", path, write("bob", `{"retry_base":"30s"}`, "")).Code)
+		time.Sleep(6 * time.Second)
+		want.Retry.Base, want.Retry.Cap = 30*time.Second, time.Minute
+		require.Equal(t, want, s.Config())
+		require.Regexp(t, `^ann expired stages/send: the lease ran out, and retry_cap stays: retry_\w+ is [^A-Z]*; full "reject" > "block"$`, story(t, a)[2])
+	})
+}
+
+// Whether shedding comes back by itself is worth an entry.
+func TestARenewalThatChangesItsEndIsInTheHistory(t *testing.T) {
+	for _, c := range []struct{ method, path, body string }{
+		{"PATCH", "/v1/bus", write("ann", `{"shedding":"off"}`, `,"lease":"5s","on_expiry":"%s"`)},
+		{"POST", "/v1/bus/pause", `{"actor":"ann","reason":"r","lease":"5s","on_expiry":"%s"}`},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			a := newAPI(t, newBus(t), tune.Options{})
+			for i, end := range []string{"revert", "revert", "keep", "keep", "revert"} {
+				require.Equal(t, 200, do(a, c.method, c.path, fmt.Sprintf(c.body, end)).Code)
+				require.Len(t, story(t, a), 1+i/2, "%s, write %d", c.path, i)
+			}
+			told := story(t, a)
+			require.Contains(t, told[1], "(on_expiry is keep now)")
+			require.Contains(t, told[2], "(on_expiry is revert now)")
+			time.Sleep(6 * time.Second)
+		})
+	}
 }

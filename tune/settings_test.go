@@ -65,3 +65,12 @@ func TestTheProgramsOwnZeroComesBackWhateverTheBounds(t *testing.T) {
 		require.Equal(t, c.status, w.Code, "%s: %s", c.settings, w.Body)
 	}
 }
+
+// Counted from 0, only the harshest limits would be near enough.
+func TestTheFirstLimitIsNoStep(t *testing.T) {
+	a := newAPI(t, newBus(t), tune.Options{Bounds: map[string]tune.Bound{"max_handlers": {Max: 500, MaxStep: 10}, "batch": {MaxStep: 10}}})
+	problemOf(t, patchBus(a, `{"max_handlers":501}`, ""), 422, api.OutOfBounds)
+	require.Equal(t, 200, patchBus(a, `{"max_handlers":400}`, "").Code)
+	problemOf(t, patchBus(a, `{"max_handlers":389}`, ""), 422, api.OutOfBounds)
+	problemOf(t, do(a, "PATCH", "/v1/stages/parse", write("ann", `{"batch":11}`, "")), 422, api.OutOfBounds) // it adapts, to a number
+}

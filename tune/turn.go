@@ -68,7 +68,7 @@ func (a *API) renew(c *call, part string, w *api.Write) (*api.Written, *api.Prob
 	t, faults := termsOf(w)
 	asks, more := st.asks(w)
 	now := a.clock.Now()
-	if len(faults)+len(more) > 0 || slices.ContainsFunc(asks, func(k ask) bool {
+	if len(faults)+len(more) > 0 || st.otherEnd(asks, &t, w.Actor) != "" || slices.ContainsFunc(asks, func(k ask) bool {
 		o := &st.owners[k.i]
 		return k.v != st.seen[k.i] || o.actor != w.Actor || o.kind != t.kind || now >= o.until
 	}) {

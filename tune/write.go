@@ -211,7 +211,8 @@ func (a *API) writeLocked(st *state, w *api.Write, ifMatch []string, id identity
 		st.remark(out.Changes, asks)
 		return out, nil
 	}
-	e := api.Entry{Actor: w.Actor, Identity: id.name, Action: "set", Resource: st.label, Reason: w.Reason, Changes: out.Changes}
+	otherEnd := st.otherEnd(asks, &t, w.Actor)
+	e := api.Entry{Actor: w.Actor, Identity: id.name, Action: "set", Resource: st.label, Reason: w.Reason + otherEnd, Changes: out.Changes}
 	ended := a.aheadLocked(&e, waits)
 	renewal, err := a.enforceLocked(st, asks, next, &t, w, id)
 	ended(err)
@@ -221,7 +222,7 @@ func (a *API) writeLocked(st *state, w *api.Write, ifMatch []string, id identity
 	a.armLocked(true)
 	out.Version = st.version
 	st.remark(out.Changes, nil)
-	if !renewal || len(out.Changes) > 0 { // controllers renew every few seconds
+	if !renewal || len(out.Changes) > 0 || otherEnd != "" { // controllers renew every few seconds
 		a.recordLocked(e)
 	}
 	return out, nil
@@ -245,12 +246,34 @@ func (st *state) remark(changes []api.Change, asks []ask) {
 func (st *state) ownLocked(asks []ask, t *terms, actor string, now int64) (renewal bool) {
 	renewal = t.kind != ""
 	for _, k := range asks {
-		name, _, _ := st.r.row(k.i)
 		renewal = renewal && st.owners[k.i].kind == t.kind && st.owners[k.i].actor == actor
 		st.writes[k.i]++
-		st.owners[k.i] = ownerOf(*t, actor, now, t.expiry == revertIt || t.expiry == "" && (name == modeSetting || name == killSwitch))
+		st.owners[k.i] = ownerOf(*t, actor, now, st.reverts(k.i, t))
 	}
 	return renewal
+}
+
+// reverts says whether setting i goes back to the embedder's value at the end of t.
+func (st *state) reverts(i int, t *terms) bool {
+	name, _, _ := st.r.row(i)
+	return t.expiry == revertIt || t.expiry == "" && (name == modeSetting || name == killSwitch)
+}
+
+// otherEnd returns what the history adds to a reason if actor renews one of asks under terms that end otherwise, else "".
+func (st *state) otherEnd(asks []ask, t *terms, actor string) string {
+	for _, k := range asks {
+		if o := &st.owners[k.i]; t.kind != "" && o.kind == t.kind && o.actor == actor && o.revert != st.reverts(k.i, t) {
+			return newEnd(o.revert)
+		}
+	}
+	return ""
+}
+
+func newEnd(keep bool) string {
+	if keep {
+		return " (on_expiry is " + keepIt + " now)"
+	}
+	return " (on_expiry is " + revertIt + " now)"
 }
 
 // refusedOwner returns why actor may not write one of the settings, or nil.
@@ -331,6 +354,16 @@ func (st *state) ownZero(asks []ask, i int, to value) bool {
 	return size == 0 && zero != "" && to == st.baseline[i] && !slices.ContainsFunc(asks, func(k ask) bool { return k.i == i && !k.own })
 }
 
+// stepsFrom returns the size from which a step of setting i is counted. There is none from no limit to a
+// limit: counted from 0, only the harshest would be allowed.
+func (st *state) stepsFrom(i int, to float64) float64 {
+	from, _ := st.seen[i].size()
+	if _, zero, _ := st.r.values(i, nil); from == 0 && zero == noLimit {
+		return to
+	}
+	return from
+}
+
 // broken names the bound that a change breaks, or "".
 func (b *Bound) broken(from, to float64, endless string) (bound string, v float64) {
 	switch {
@@ -365,7 +398,7 @@ func (a *API) withinBounds(st *state, asks []ask, next []value, now int64) *api.
 		if !ok || st.ownZero(asks, i, next[i]) {
 			continue
 		}
-		from, _ := st.seen[i].size()
+		from := st.stepsFrom(i, to)
 		if bound, v := b.broken(from, to, endless); bound != "" {
 			faults = append(faults, api.Fault{Field: "settings." + name, Value: string(written.encode()), Bound: fmt.Sprintf("%s %v", bound, v)})
 		}
