@@ -101,6 +101,7 @@ func TestARefusalAdvisesWhatHelpsAtTheHeadOfTheJam(t *testing.T) {
 		{bus.StageConfig{}, handled, "raise Capacity or Concurrency", "raise Concurrency"},
 		{bus.StageConfig{Pull: true}, untouched, "add consumers", "add consumers"},
 		{bus.StageConfig{Order: bus.InOrder}, handled, "order ByKey", "order ByKey"},
+		{bus.StageConfig{Order: bus.ByKey}, handled, "if more keys than that have work", "raise Concurrency if more keys"},
 		{bus.StageConfig{NoHandler: bus.NoHandlerHold}, untouched, "it has no handler", "set a handler"},
 		{bus.StageConfig{}, func(s *bus.Stage, h bus.Handler) error {
 			s.Suspend(bus.Hold{})

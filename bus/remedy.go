@@ -11,6 +11,7 @@ type remedy uint8
 
 const (
 	moreHandlers remedy = iota
+	moreForKeys
 	morePermits
 	moreConsumers
 	morePlaces
@@ -26,6 +27,7 @@ const (
 func (r remedy) String() string {
 	return [...]string{
 		moreHandlers:       "raise Concurrency",
+		moreForKeys:        "raise Concurrency if more keys than that have work",
 		morePermits:        "raise Config.MaxHandlers",
 		moreConsumers:      "add consumers or raise MaxOutstanding",
 		morePlaces:         "raise Capacity, which with Credit bounds the handlers at work too",
@@ -44,7 +46,11 @@ func (s *Stage) remedy() remedy {
 	if parts := s.parts(); parts != nil {
 		return parts[0].remedy() // holds and the handler are theirs
 	}
-	switch stopped, info := stoppage(s.stopped.Load()), cmp.Or(s.whole, s).info.Load(); {
+	more, info := moreHandlers, cmp.Or(s.whole, s).info.Load()
+	if info.Order == ByKey {
+		more = moreForKeys
+	}
+	switch stopped := stoppage(s.stopped.Load()); {
 	case stopped == stoppedByHold:
 		return noHold
 	case stopped == stoppedUnhandled:
@@ -60,9 +66,9 @@ func (s *Stage) remedy() remedy {
 	case s.capped():
 		return morePermits
 	case info.Full == Credit:
-		return creditRemedy(info.Credit.Window, info.Capacity, info.Concurrency)
+		return creditRemedy(info.Credit.Window, info.Capacity, info.Concurrency, more)
 	}
-	return moreHandlers
+	return more
 }
 
 // capped says that the stage of s would start more, but for Config.MaxHandlers.
@@ -70,13 +76,13 @@ func (s *Stage) capped() bool {
 	return slices.ContainsFunc(cmp.Or(s.whole, s).workers(), s.bus.permits.awaited)
 }
 
-// creditRemedy names what bounds the calls of a stage in which each holds a credit.
-func creditRemedy(window, capacity, concurrency int) remedy {
+// creditRemedy names what bounds the calls of a stage in which each holds a credit; more, if that is the concurrency.
+func creditRemedy(window, capacity, concurrency int, more remedy) remedy {
 	switch {
 	case window != 0 && window < capacity && window <= concurrency:
 		return moreCredits
 	case capacity > concurrency:
-		return moreHandlers
+		return more
 	case window == capacity:
 		return moreOfBoth
 	}
