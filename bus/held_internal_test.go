@@ -108,6 +108,23 @@ func TestWhatIsTakenBackKeepsItsOrderWhileTheNextStageMoves(t *testing.T) {
 		})
 }
 
+// Between a move and the call back, one key can have envelopes set aside for its old part and for its new one.
+func TestWhatIsSetAsideAfterAMoveWaitsForWhatWasBefore(t *testing.T) {
+	whileTheNextStageMoves(t, func(m *moving, c *chunk) {
+		for m.next.place.Load().homes != 1 {
+			runtime.Gosched()
+		}
+		newer := c.Items[0]
+		newer.Payload = queue.Len + 1
+		m.mu.back.Push(&m.mu.pool, &newer)
+		m.setAsideLocked(&m.mu.back)
+		held := m.heldEdgesLocked(m.next)
+		require.Len(t, held, 2)
+		require.True(t, held[0].turnLocked())
+		require.False(t, held[1].turnLocked())
+	}, func(waiting []int) { require.Equal(t, []int{queue.Len, queue.Len + 1}, waiting) })
+}
+
 // While a stage goes from DropOldest to Credit, a part that has not yet evicts from one that has.
 func TestAClogHearsOfWhatIsEvictedAtItsEdge(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
