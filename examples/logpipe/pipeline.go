@@ -45,7 +45,7 @@ type pipeline struct {
 	// does not wait for it: so report may come by while it counts.
 	mu struct {
 		sync.Mutex
-		tally map[record]uint64
+		tally map[record]*uint64 // an assignment to the map would replace its key, too
 	}
 }
 
@@ -59,7 +59,7 @@ func newPipeline(ctx context.Context, o options, list []*source, stdin io.Reader
 		return nil, err
 	}
 	p := &pipeline{o: o, sources: list, bus: b}
-	p.mu.tally = map[record]uint64{}
+	p.mu.tally = map[record]*uint64{}
 	var errs []error
 	stage := func(name string, concurrency int, h bus.Handler) *bus.Stage {
 		s, err := b.Stage(name, bus.StageConfig{Capacity: capacity, Concurrency: concurrency, HopTimeout: patience})
@@ -145,10 +145,13 @@ func (p *pipeline) parseLine(_ context.Context, l *line, _ *bus.Envelope) error 
 func (p *pipeline) countLine(_ context.Context, l *line, _ *bus.Envelope) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if _, seen := p.mu.tally[l.rec]; !seen {
-		// The first key of its kind would keep its whole line in memory.
+	n := p.mu.tally[l.rec]
+	if n == nil {
+		// The key would keep its whole line in memory.
 		l.rec.level, l.rec.component = strings.Clone(l.rec.level), strings.Clone(l.rec.component)
+		n = new(uint64)
+		p.mu.tally[l.rec] = n
 	}
-	p.mu.tally[l.rec]++
+	*n++
 	return nil
 }

@@ -91,9 +91,9 @@ func (p *pipeline) report() report {
 	levels, components := map[countRow]uint64{}, map[countRow]uint64{}
 	p.mu.Lock()
 	for rec, n := range p.mu.tally {
-		levels[countRow{Form: rec.form, Name: rec.level}] += n
-		components[countRow{Form: rec.form, Name: rec.component}] += n
-		r.Account.Counted += n
+		levels[countRow{Form: rec.form, Name: rec.level}] += *n
+		components[countRow{Form: rec.form, Name: rec.component}] += *n
+		r.Account.Counted += *n
 	}
 	p.mu.Unlock()
 	r.Levels, r.Components = ranked(levels), ranked(components)

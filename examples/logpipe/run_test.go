@@ -9,11 +9,13 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"reflect"
 	"runtime"
 	"strconv"
 	"strings"
 	"sync"
 	"testing"
+	"weak"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -388,4 +390,23 @@ func TestReportWhileALineIsStillCounted(t *testing.T) {
 	late.Wait()
 	require.Len(t, during.Components, int(during.Account.Counted))
 	require.Len(t, p.report().Components, lines)
+}
+
+// A level and a component are cut from their line, and the counts last as long as the program.
+func TestCountsKeepNoLineInMemory(t *testing.T) {
+	p, err := newPipeline(t.Context(), options{form: formAuto, workers: 1}, nil, nil)
+	require.NoError(t, err)
+	require.NoError(t, p.bus.Close())
+	var texts []weak.Pointer[byte]
+	for range 3 {
+		l := &line{text: strings.Clone("[Sun Dec 04 04:47:44 2005] [error] mod_jk child in error state")}
+		texts = append(texts, weak.Make((*byte)(reflect.ValueOf(l.text).UnsafePointer())))
+		require.NoError(t, p.parseLine(t.Context(), l, nil))
+		require.NoError(t, p.countLine(t.Context(), l, nil))
+	}
+	runtime.GC()
+	for i, text := range texts {
+		assert.Nil(t, text.Value(), "line %d", i+1)
+	}
+	require.Equal(t, []countRow{{Form: formApache, Name: "mod_jk", Lines: 3}}, p.report().Components)
 }
