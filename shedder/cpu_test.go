@@ -262,6 +262,20 @@ func TestCPUDoesNotCompareTheCountsOfTwoGroups(t *testing.T) {
 	require.InDelta(t, 0.1, st.CPU.Usage, 0.001)
 }
 
+// The parent counts the siblings, too, so of two equal quotas it is the one that runs out.
+func TestCPUGoesByTheParentOfAGroupWithTheSameQuota(t *testing.T) {
+	g := newGroup(false, 2)
+	g.set("proc/self/cgroup", "0::/box\n")
+	g.set("sys/fs/cgroup/box/cpu.max", "200000 100000")
+	c := newCPU(t, shedder.CPUConfig{Files: g.fs})
+	busy := shedder.Load{Waiting: 100, Busy: 8, Concurrency: 8}
+	for now := time.Duration(0); now < time.Second; now += 100 * milli {
+		g.set("sys/fs/cgroup/box/cpu.stat", fmt.Sprintf("usage_usec %d\n", now.Microseconds()))
+		g.use(2 * now)
+		require.Equal(t, now > 0, c.Admit(&shedder.Request{Now: now, Load: busy}).Action == shedder.Refuse, "at %v", now)
+	}
+}
+
 // A hundred busy processors use more time in three years than a Duration holds.
 func TestCPUUseIsKnownBeyond292YearsOfProcessorTime(t *testing.T) {
 	const perSample = uint64(400 * milli)

@@ -162,7 +162,7 @@ func (r *Reader) limited(v version, processors float64) func() (Sample, error) {
 	for range maxLevels {
 		for i, mount := range v.quotas {
 			q, none, err := v.quota(r, path.Join(mount, level))
-			if err != nil || none || q >= least {
+			if err != nil || none || q > least { // of equal ones the upper, which counts the siblings too
 				continue
 			}
 			for _, usage := range []string{v.usages[i], v.usages[0]} {
