@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"strings"
 	"testing"
 	"testing/fstest"
 	"time"
@@ -274,6 +275,25 @@ func TestCPUGoesByTheParentOfAGroupWithTheSameQuota(t *testing.T) {
 		g.use(2 * now)
 		require.Equal(t, now > 0, c.Admit(&shedder.Request{Now: now, Load: busy}).Action == shedder.Refuse, "at %v", now)
 	}
+}
+
+// The use is that of all processors, so none may be missing from the quota.
+func TestCPUCountsAllProcessorsOfALargeMachine(t *testing.T) {
+	const processors = 1920
+	var each strings.Builder
+	for i := range processors {
+		fmt.Fprintf(&each, "cpu%d 138863900 228883 40467300 86189700 395900 0 1103200 14839 0 0\n", i)
+	}
+	g := &groupFiles{fs: fstest.MapFS{}}
+	c := newCPU(t, shedder.CPUConfig{Files: g.fs})
+	busy := shedder.Load{Waiting: 100, Busy: 8, Concurrency: 8}
+	for i := range 2 {
+		g.set("proc/stat", fmt.Sprintf("cpu  %d 0 0 0\n%s", i*100*processors/2, &each))
+		require.Equal(t, shedder.Admit, c.Admit(&shedder.Request{Now: time.Duration(i) * time.Second, Load: busy}).Action, "half are idle")
+	}
+	var st shedder.State
+	c.Inspect(time.Second, &st)
+	require.InDelta(t, processors, st.CPU.Quota, 1e-9)
 }
 
 // A hundred busy processors use more time in three years than a Duration holds.

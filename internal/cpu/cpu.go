@@ -38,8 +38,9 @@ const layoutReads = 64
 // maxLevels bounds how far up quotas are looked for.
 const maxLevels = 128
 
-// maxFile bounds what is read of one file.
-const maxFile = 1 << 16
+// maxFile bounds what is read of one file. /proc/stat has a line of about a hundred
+// bytes for each processor, and Linux runs on 8,192 at most.
+const maxFile = 1 << 20
 
 // Reader reads samples. It is for one goroutine at a time.
 type Reader struct {
