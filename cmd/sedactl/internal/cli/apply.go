@@ -9,10 +9,13 @@ import (
 	"io"
 	"maps"
 	"os"
+	"regexp"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
+	"go.yaml.in/yaml/v3"
 
 	"github.com/sedabus/seda/cmd/sedactl/internal/table"
 	"github.com/sedabus/seda/tune/api"
@@ -42,6 +45,33 @@ before it are taken back.`
 type declaration struct {
 	Bus    map[string]any            `yaml:"bus"`
 	Stages map[string]map[string]any `yaml:"stages"`
+}
+
+func (v *declaration) decode(raw []byte) error {
+	if err := decodeYAML(raw, v); err != nil {
+		return err
+	}
+	var doc yaml.Node
+	return errors.Join(yaml.Unmarshal(raw, &doc), octalValue(&doc))
+}
+
+// octal are the numbers, without their underscores, that a zero in front makes others: 0100 is 64, but 07 is 7 and 090 is 90.
+var octal = regexp.MustCompile(`^([-+]?)0+([1-7][0-7]+)$`)
+
+// octalValue finds such a value. It is refused, not read as people do: the same file would then mean another number than it did.
+func octalValue(n *yaml.Node) error {
+	for i, c := range n.Content {
+		if n.Kind == yaml.MappingNode && i%2 == 0 {
+			continue // a name stays as it is written
+		}
+		if m := octal.FindStringSubmatch(strings.ReplaceAll(c.Value, "_", "")); m != nil && c.Kind == yaml.ScalarNode && c.ShortTag() != "!!str" {
+			return fmt.Errorf("line %d: YAML takes %s for a number to the base 8: write %s%s if that is meant", c.Line, c.Value, m[1], m[2])
+		}
+		if err := octalValue(c); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // parts of a stage that are resources of their own.
@@ -102,7 +132,7 @@ func readDeclaration(env *Env, file string) ([]*resourceWrite, error) {
 		return nil, err
 	}
 	var v declaration
-	if err := decodeYAML(raw, &v); err != nil {
+	if err := v.decode(raw); err != nil {
 		return nil, fmt.Errorf("%s: %w", file, err)
 	}
 	var out []*resourceWrite

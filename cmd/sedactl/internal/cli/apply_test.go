@@ -74,6 +74,21 @@ func TestApplySaysWhoseEachNoteIs(t *testing.T) {
 	require.Contains(t, got.out, "\nstages/parse concurrency: it stays at this number now\n")
 }
 
+func TestApplyRefusesANumberThatYAMLTakesForOctal(t *testing.T) {
+	t.Parallel()
+	_, _, call := serveTwo(t, 0, false)
+	dry := func(file string) result { return call(file, "apply", "-f", "-", "--dry-run", "-m", "test") }
+	for _, settings := range []string{"capacity: 0100", "capacity: +0_100", "capacity: !!float 00100", "credit: {window: 0100}"} {
+		got := dry("stages:\n  parse: {" + settings + "}")
+		assert.Equal(t, ExitUsage, got.code, settings)
+		assert.Regexp(t, `line 2: YAML takes \S+ for a number to the base 8: write \+?100 `, got.errors)
+	}
+	for written, want := range map[string]string{"07": "7", "090": "90", "0o100": "64", "1_000": "1000"} {
+		assert.Regexp(t, "capacity +100 +"+want+"\n", dry("stages: {parse: {capacity: "+written+"}}").out)
+	}
+	assert.Contains(t, dry("stages: {0100: {capacity: 9}}").errors, `there is no stage "0100"`)
+}
+
 // The program's own values come back as such: shards that follow the processors, and a
 // limit of none, which as a number is out of bounds.
 func TestApplyTakesBackToTheProgramsOwn(t *testing.T) {
