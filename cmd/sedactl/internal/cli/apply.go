@@ -135,28 +135,36 @@ func readDeclaration(env *Env, file string) ([]*resourceWrite, error) {
 	if err := v.decode(raw); err != nil {
 		return nil, fmt.Errorf("%s: %w", file, err)
 	}
-	var out []*resourceWrite
+	out, err := v.writes()
+	if err == nil && len(out) == 0 {
+		err = errors.New("declares no settings; it needs bus or stages")
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", file, err)
+	}
+	return out, nil
+}
+
+// writes has one for each resource, also for a part that is named both below its stage and as parse/shedder:
+// a second write would take the first for the change of somebody else.
+func (v *declaration) writes() (out []*resourceWrite, err error) {
+	of := map[string]*resourceWrite{}
 	add := func(resource string, settings map[string]any) {
-		w := &resourceWrite{resource: resource, settings: map[string]json.RawMessage{}}
-		for name, value := range settings {
-			b, jsonErr := json.Marshal(value)
-			if jsonErr != nil {
-				err = errors.Join(err, fmt.Errorf("%s: %s %s: %w", file, resource, name, jsonErr))
+		for _, name := range slices.Sorted(maps.Keys(settings)) {
+			if of[resource] == nil {
+				of[resource] = &resourceWrite{resource: resource, settings: map[string]json.RawMessage{}}
+				out = append(out, of[resource])
 			}
-			w.settings[name] = b
-		}
-		if len(settings) > 0 {
-			out = append(out, w)
+			err = errors.Join(err, of[resource].declare(name, settings[name]))
 		}
 	}
-	err = nil
 	add("bus", v.Bus)
 	for _, stage := range slices.Sorted(maps.Keys(v.Stages)) {
 		settings := v.Stages[stage]
 		inner := map[string]map[string]any{}
 		for _, part := range parts {
-			if of, ok := settings[part].(map[string]any); ok {
-				inner[part] = of
+			if its, ok := settings[part].(map[string]any); ok {
+				inner[part] = its
 				delete(settings, part)
 			}
 		}
@@ -165,10 +173,19 @@ func readDeclaration(env *Env, file string) ([]*resourceWrite, error) {
 			add("stages/"+stage+"/"+part, inner[part])
 		}
 	}
-	if err == nil && len(out) == 0 {
-		err = fmt.Errorf("%s: declares no settings; it needs bus or stages", file)
-	}
 	return out, err
+}
+
+func (w *resourceWrite) declare(name string, value any) error {
+	b, err := json.Marshal(value)
+	if err != nil {
+		return fmt.Errorf("%s %s: %w", w.resource, name, err)
+	}
+	if other, twice := w.settings[name]; twice && !bytes.Equal(other, b) {
+		return fmt.Errorf("%s %s is set twice, to %s and to %s", w.resource, name, other, b)
+	}
+	w.settings[name] = b
+	return nil
 }
 
 // apply has everything checked before anything is changed.

@@ -89,6 +89,20 @@ func TestApplyRefusesANumberThatYAMLTakesForOctal(t *testing.T) {
 	assert.Contains(t, dry("stages: {0100: {capacity: 9}}").errors, `there is no stage "0100"`)
 }
 
+func TestApplyWritesAPartOnceThatIsNamedInTwoWays(t *testing.T) {
+	t.Parallel()
+	_, parse, call := serveTwo(t, 0, false)
+	got := call("stages: {parse: {credit: {window: 9, exclusive: 3}}, parse/credit: {exclusive: 3, hop_reserve: 4}}", "apply", "-f", "-", "-m", "test")
+	require.Zero(t, got.code, got.errors)
+	c := parse.Config().Credit
+	require.Equal(t, [3]int{9, 3, 4}, [3]int{c.Window, c.Exclusive, c.HopReserve})
+
+	got = call("stages: {parse: {capacity: 50, credit: {window: 7}}, parse/credit: {window: 8}}", "apply", "-f", "-", "-m", "test")
+	require.Equal(t, ExitUsage, got.code)
+	require.Contains(t, got.errors, "stages/parse/credit window is set twice, to 7 and to 8")
+	require.Equal(t, 100, parse.Config().Capacity)
+}
+
 // The program's own values come back as such: shards that follow the processors, and a
 // limit of none, which as a number is out of bounds.
 func TestApplyTakesBackToTheProgramsOwn(t *testing.T) {
