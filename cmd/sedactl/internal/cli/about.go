@@ -127,7 +127,12 @@ func completeStage(env *Env) completer {
 func resourceNames(ctx context.Context, c *client.Client) []string {
 	names := []string{"bus"}
 	for _, n := range stageNames(ctx, c) {
-		names = append(names, n, n+"/credit", n+"/shedder")
+		for _, name := range []string{n, n + "/credit", n + "/shedder"} {
+			if full := "stages/" + name; resource(name) != full { // of a stage that is called bus or stages
+				name = full
+			}
+			names = append(names, name)
+		}
 	}
 	return names
 }
