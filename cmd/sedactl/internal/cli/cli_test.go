@@ -75,6 +75,7 @@ func TestUsage(t *testing.T) {
 		"empty address":         {[]string{"demo", "--duration", "10ms", "--serve", ""}, 2, "", "--serve is empty"},
 		"for and duration":      {[]string{"demo", "--for", "2s", "--duration", "2s"}, 2, "", "--for excludes --duration and --trace"},
 		"for below 0":           {[]string{"demo", "--for", "-2s"}, 2, "", "--for is -2s, must be above 0"},
+		"for of 0":              {[]string{"demo", "--for", "0", "--serve", "7030"}, 2, "", "--for is 0s, must be above 0"},
 		"for too short":         {[]string{"demo", "--for", "1ms"}, 2, "", "--for is 1ms, must be from 35ms to 84h0m0s"},
 		"socket without a path": {[]string{"demo", "--duration", "10ms", "--serve", "unix:"}, 2, "", "--serve unix: needs the path of the socket"},
 		"address without port":  {[]string{"demo", "--duration", "10ms", "--serve", "7030"}, 2, "", `--serve is "7030", must be host:port or unix:/path`},

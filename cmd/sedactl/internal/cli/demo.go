@@ -76,6 +76,7 @@ type demoFlags struct {
 	serve     string
 	whole     time.Duration // of all phases
 	hasLength bool          // --duration was given
+	hasWhole  bool          // --for was given
 	hasReplay bool          // --speed or --load was given
 }
 
@@ -90,7 +91,7 @@ func newDemo(env *Env) *cobra.Command {
 			if err := refuseEmpty(cmd); err != nil {
 				return err
 			}
-			f.hasLength = cmd.Flags().Changed("duration")
+			f.hasLength, f.hasWhole = cmd.Flags().Changed("duration"), cmd.Flags().Changed("for")
 			f.hasReplay = cmd.Flags().Changed("speed") || cmd.Flags().Changed("load")
 			return runDemo(env, f)
 		},
@@ -184,9 +185,9 @@ const servedFor = 10 * time.Minute
 func (f *demoFlags) checkServed() error {
 	least, most := demo.Whole(demo.MinDuration), demo.Whole(demo.MaxDuration)
 	switch {
-	case f.whole != 0 && (f.hasLength || f.trace != ""):
+	case f.hasWhole && (f.hasLength || f.trace != ""):
 		return errors.New("--for excludes --duration and --trace")
-	case f.whole < 0:
+	case f.hasWhole && f.whole <= 0:
 		return fmt.Errorf("--for is %v, must be above 0", f.whole)
 	case f.whole != 0 && (f.whole < least || f.whole > most):
 		return fmt.Errorf("--for is %v, must be from %v to %v", f.whole, least, most)
