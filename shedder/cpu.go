@@ -36,7 +36,7 @@ type CPUSource interface {
 type CPUState struct {
 	Known                   bool
 	Usage, Quota, Threshold float64
-	Source                  string // "cgroup v2", "cgroup v1", "machine", or that of a CPUSource
+	Source                  string // "cgroup v2", "cgroup v1", "cpuset", "machine", or that of a CPUSource
 	Fault                   string // why it is not known
 }
 
@@ -53,8 +53,9 @@ const (
 // one unit is always let in.
 //
 // Use that is not known never sheds: no control groups, no files, files that
-// make no sense, the first sample. With no quota the machine's processors are
-// the quota, and the use of all of them the use.
+// make no sense, the first sample. With no quota the processors of the group's cpuset,
+// or else of the machine, are the quota, and their use by all processes the use. An
+// affinity, as taskset gives it, is not seen.
 //
 // It takes a sample with a decision, at most every 100 ms, and averages over
 // 300 ms. The sample reads two small files, or /proc/stat where there is no

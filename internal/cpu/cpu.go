@@ -24,7 +24,7 @@ type Sample struct {
 	Used time.Duration
 	// Quota is how many processors may be used at once; above 0 and finite.
 	Quota float64
-	// Source is "cgroup v2", "cgroup v1" or "machine".
+	// Source is "cgroup v2", "cgroup v1", "cpuset" or "machine".
 	Source string
 }
 
@@ -88,25 +88,27 @@ func (r *Reader) find() func() (Sample, error) {
 	if r.files == nil {
 		return func() (Sample, error) { return Sample{}, errors.New("no files") }
 	}
-	v1, v2, ok := r.groups()
-	processors := r.processors()
-	for _, v := range []version{versionOne(v1), versionTwo(v2)} {
-		if ok && v.path != "" {
+	g, processors := r.groups(), r.processors()
+	for _, v := range []version{versionOne(g.one), versionTwo(g.two)} {
+		if v.path != "" {
 			if read := r.limited(v, processors); read != nil {
 				return read
 			}
 		}
 	}
-	r.counter = "proc/stat"
-	return r.machine
+	return r.unlimited(g)
 }
 
-// groups returns the paths of this process's control groups: that of the cpu
-// controller of version 1, and that of version 2; empty is none.
-func (r *Reader) groups() (v1, v2 string, ok bool) {
+// groups are the paths of this process's control groups; empty is none.
+type groups struct {
+	one, cpuset string // of the controllers cpu and cpuset of version 1
+	two         string
+}
+
+func (r *Reader) groups() (g groups) {
 	text, err := r.text("proc/self/cgroup")
 	if err != nil {
-		return "", "", false
+		return g
 	}
 	for line := range strings.Lines(text) {
 		id, rest, _ := strings.Cut(strings.TrimSuffix(line, "\n"), ":")
@@ -114,16 +116,19 @@ func (r *Reader) groups() (v1, v2 string, ok bool) {
 		switch {
 		case !found:
 		case id == "0" && controllers == "":
-			v2 = path.Clean("/" + where)
+			g.two = path.Clean("/" + where)
 		default:
 			for c := range strings.SplitSeq(controllers, ",") {
-				if c == "cpu" {
-					v1 = path.Clean("/" + where)
+				switch c {
+				case "cpu":
+					g.one = path.Clean("/" + where)
+				case "cpuset":
+					g.cpuset = path.Clean("/" + where)
 				}
 			}
 		}
 	}
-	return v1, v2, true
+	return g
 }
 
 // version is how one version of control groups tells quota and use.
@@ -269,62 +274,6 @@ func nanoseconds(dir, text string, unit uint64) (time.Duration, error) {
 		return 0, fmt.Errorf("%s: a use of %.40q", dir, text)
 	}
 	return time.Duration((n * unit) & math.MaxInt64), nil
-}
-
-// tick is the unit of the times in /proc/stat, the same on all systems that Go
-// runs on.
-const tick = 10 * time.Millisecond
-
-// machine reads the use of all processors.
-func (r *Reader) machine() (Sample, error) {
-	text, err := r.text("proc/stat")
-	if err != nil {
-		return Sample{}, err
-	}
-	s := Sample{Source: "machine"}
-	for line := range strings.Lines(text) {
-		name, rest, _ := strings.Cut(line, " ")
-		switch {
-		case name == "cpu":
-			for i, field := range strings.Fields(rest) {
-				// user, nice, system, idle, iowait, irq, softirq, steal; those
-				// that follow are in user already.
-				if i == 3 || i == 4 || i > 7 {
-					continue
-				}
-				used, err := nanoseconds("proc/stat", field, uint64(tick))
-				if err != nil {
-					return Sample{}, err
-				}
-				s.Used = (s.Used + used) & math.MaxInt64
-			}
-		case strings.HasPrefix(name, "cpu"):
-			s.Quota++
-		}
-	}
-	return s, nil
-}
-
-// processors is how many are switched on; 0 is unknown.
-func (r *Reader) processors() float64 {
-	text, err := r.text("sys/devices/system/cpu/online")
-	if err != nil {
-		return 0
-	}
-	n := 0
-	for part := range strings.SplitSeq(strings.TrimSpace(text), ",") {
-		from, to, isRange := strings.Cut(part, "-")
-		if !isRange {
-			to = from
-		}
-		lo, err1 := strconv.Atoi(from)
-		hi, err2 := strconv.Atoi(to)
-		if err1 != nil || err2 != nil || lo < 0 || hi < lo || hi > 1<<20 {
-			return 0
-		}
-		n += hi - lo + 1
-	}
-	return float64(n)
 }
 
 // text is a small file as a whole.

@@ -21,6 +21,50 @@ func files(of map[string]string) fstest.MapFS {
 
 const stat = "cpu  100 10 50 9999 777 5 6 7 40 30\ncpu0 1 2 3\ncpu1 1 2 3\nintr 5\n"
 
+// Of four processors the first two are idle.
+const halfBusy = "cpu  500 0 0 900\ncpu0 0 0 0 400\ncpu1 0 0 0 400\ncpu2 200 0 0 50\ncpu3 300 0 0 50\n"
+
+func TestReadWithinACpuset(t *testing.T) {
+	const one, two = "sys/fs/cgroup/cpuset/box/cpuset.effective_cpus", "sys/fs/cgroup/pod/cpuset.cpus.effective"
+	own, whole := cpu.Sample{Used: 5 * time.Second, Quota: 2, Source: "cpuset"}, cpu.Sample{Used: 5 * time.Second, Quota: 4, Source: "machine"}
+	for name, c := range map[string]struct {
+		groups, file, set string
+		want              cpu.Sample
+	}{
+		"version 1":                     {"4:cpu:/\n3:cpuset:/box\n0::/\n", one, "2-3\n", own},
+		"version 2, set by the parent":  {"0::/pod/box\n", two, "2,3\n", own},
+		"the path is the host's":        {"0::/../../pod\n", "sys/fs/cgroup/cpuset.cpus.effective", "2-3\n", own},
+		"idle beside busy ones":         {"0::/pod\n", two, "0\n", cpu.Sample{Quota: 1, Source: "cpuset"}},
+		"all":                           {"0::/pod\n", two, "0-3\n", whole},
+		"numbered anew for a container": {"0::/pod\n", two, "2-5\n", whole},
+		"empty":                         {"0::/pod\n", two, "\n", whole},
+		"no list":                       {"0::/pod\n", two, "3-2\n", whole},
+	} {
+		t.Run(name, func(t *testing.T) {
+			got, err := cpu.New(files(map[string]string{"proc/self/cgroup": c.groups, c.file: c.set, "proc/stat": halfBusy})).Read()
+			require.NoError(t, err)
+			require.Equal(t, c.want, got)
+		})
+	}
+}
+
+// Kubernetes takes processors out of the shared set whenever a pod gets some of its own.
+func TestTheUsesOfTwoCpusetsAreNotCompared(t *testing.T) {
+	const set = "sys/fs/cgroup/cpuset.cpus.effective"
+	fs := files(map[string]string{"proc/self/cgroup": "0::/\n", set: "0-1\n", "proc/stat": halfBusy})
+	r := cpu.New(fs)
+	used, _, _, err := r.CPU()
+	fs[set].Data = []byte("1-2\n")
+	for i := 0; err == nil && i < 1000; i++ {
+		require.Zero(t, used)
+		used, _, _, err = r.CPU()
+	}
+	require.ErrorIs(t, err, cpu.ErrUnknown)
+	used, _, _, err = r.CPU()
+	require.NoError(t, err)
+	require.Equal(t, 2*time.Second, used)
+}
+
 func TestRead(t *testing.T) {
 	machine := cpu.Sample{Used: 1780 * time.Millisecond, Quota: 2, Source: "machine"}
 	for name, c := range map[string]struct {
@@ -149,7 +193,7 @@ func FuzzRead(f *testing.F) {
 			"proc/self/cgroup": group, "proc/stat": machine, "sys/devices/system/cpu/online": online,
 			"sys/fs/cgroup/cpu.max": most, "sys/fs/cgroup/cpu.stat": used,
 			"sys/fs/cgroup/cpu/cpu.cfs_quota_us": most, "sys/fs/cgroup/cpu/cpu.cfs_period_us": "100000",
-			"sys/fs/cgroup/cpuacct/cpuacct.usage": used,
+			"sys/fs/cgroup/cpuacct/cpuacct.usage": used, "sys/fs/cgroup/cpuset.cpus.effective": online,
 		}
 		s, err := cpu.New(files(of)).Read()
 		if err == nil && (s.Used < 0 || !(s.Quota > 0)) {
