@@ -57,6 +57,9 @@ func TestATopicWithoutSubscribersSaysSo(t *testing.T) {
 		before := bustest.Stage(t, b, "before", bus.StageConfig{Capacity: 8}, ack)
 		require.ErrorContains(t, lastRefusal(before, &bus.Envelope{Slip: bus.Via("holds")}), `in stage "holds": there add a subscriber`)
 		must(holds.Subscribe("first", bus.StageConfig{}, bus.LagWait, ack))
+
+		r := must(bustest.Stage(t, b, "hops", bus.StageConfig{}, ack).Call(t.Context(), &bus.Envelope{Slip: bus.Via("rejects")}))
+		require.ErrorContains(t, r.Err, "it has no subscriber, see Subscribe and NoHandler")
 	})
 }
 

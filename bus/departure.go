@@ -181,6 +181,9 @@ func (s *Stage) letterHop(e *Envelope, why reason.Reason) {
 	if why == reason.Type {
 		err.types = &typeError{have: reflect.TypeOf(e.Payload), want: s.bus.lookup(to).takes}
 	}
+	if next := s.bus.lookup(to); next != nil {
+		err.topic = next.info.Load().Delivery == PubSub
+	}
 	if e.flags&flagCopy != 0 { // it may go nowhere, also after a redrive
 		e.Slip, to = Slip{}, s.name
 	} else {

@@ -85,6 +85,7 @@ type HopError struct {
 	Waited   fmt.Stringer // the hop timeout, if that was why
 
 	types *typeError // if they were why
+	topic bool       // To is one
 }
 
 // Error names both stages and the reason.
@@ -98,6 +99,8 @@ func (e *HopError) Error() string {
 		why = ": payload is " + typeName(e.types.have) + ", not " + typeName(e.types.want)
 	case e.Reason == reason.NoStage:
 		why = ": no stage of that name is registered"
+	case e.Reason == reason.NoHandler && e.topic:
+		why = ": it has no subscriber, see Subscribe and NoHandler"
 	case e.Reason == reason.NoHandler:
 		why = ": it has no handler, see Handle and NoHandler"
 	case e.Reason == reason.Invalid:
