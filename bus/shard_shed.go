@@ -148,11 +148,14 @@ func (s *Stage) ofSiblings(figure func(*partLoad) int32) (n int) {
 	return n
 }
 
-// addSiblings makes the load of a part that of its stage.
+// addSiblings makes the load of a part that of its stage; without a shedder only the limits, see lineLocked.
 func (s *Stage) addSiblings(l *shedder.Load) {
 	info := s.whole.info.Load()
 	l.Capacity = info.Capacity
 	l.Concurrency = s.bus.handlersAtMost(info.mostInFlight())
+	if s.shed == nil { // what they have left is as of the end of their last call, and may have expired since
+		return
+	}
 	for _, p := range s.whole.parts() {
 		if p != s {
 			l.Waiting += int(p.load.waiting.Load())

@@ -210,3 +210,32 @@ func TestAStageAfterTheLastShedderCountsHoweverLongItsCallsAre(t *testing.T) {
 		})
 	}
 }
+
+// What waited on another shard when its last call ended has expired there, and no call has followed.
+func TestAQueueThatHasExpiredOnAnotherShardIsNotHeldAgainstDeadlines(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		for shard := range 2 {
+			onShards(t, fmt.Sprint(shards, shard), shards, func(t *testing.T, b *bus.Bus) {
+				entry := entryWithShedder(t, b)
+				c := bus.StageConfig{Concurrency: 2, Order: bus.ByKey, Blocking: true, Full: bus.Credit, Credit: bus.CreditConfig{Window: 64}}
+				store := bustest.Stage(t, b, "store", c, pause(storeTakes))
+				for range 20 {
+					e := dueIn(5*storeTakes/2, bus.Slip{})
+					e.Key = keyOnShard(1-shard, 2)
+					require.NoError(t, store.TryPublish(e))
+				}
+				time.Sleep(time.Minute)
+				for range 10 {
+					for range 3 {
+						e := dueIn(8*storeTakes, bus.Via("store"))
+						e.Key = keyOnShard(shard, 2)
+						require.NoError(t, entry.TryPublish(e))
+						time.Sleep(storeTakes / 3)
+					}
+					time.Sleep(10 * storeTakes)
+				}
+				require.EqualValues(t, 3+30, bustest.Drain(t, b).Stats.Completed)
+			})
+		}
+	}
+}
