@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/sedabus/seda/bus"
@@ -91,6 +92,7 @@ func TestARefusalOfAFloodStandsOnlyUntilSomethingChanges(t *testing.T) {
 		"shedding off": {change: func(_ *testing.T, f swamped) { f.b.SetShedding(false) }},
 		"killed":       {change: func(_ *testing.T, f swamped) { f.s.Shedder().Kill(true) }},
 		"paused":       {change: func(_ *testing.T, f swamped) { f.b.Pause(bus.Hold{}) }, want: bus.ErrPaused},
+		"suspended":    {change: func(_ *testing.T, f swamped) { f.s.Suspend(bus.Hold{For: time.Second}) }},
 		"more handlers": {change: func(t *testing.T, f swamped) {
 			require.NoError(t, f.s.Tune(func(c *bus.StageConfig) { c.Concurrency = 256 }))
 		}},
@@ -115,6 +117,7 @@ func TestInAFloodOtherReasonsComeFirstAsEver(t *testing.T) {
 		require.ErrorIs(t, f.try(&late), bus.ErrExpired)
 		require.ErrorIs(t, f.try(&bus.Envelope{Payload: 1}), bus.ErrType)
 		require.ErrorIs(t, f.try(&bus.Envelope{Payload: "", Meta: &bus.Meta{Idempotency: "1"}}), bus.ErrDuplicate)
+		require.ErrorIs(t, f.try(&bus.Envelope{Payload: "", Slip: bus.Via("")}), bus.ErrInvalid)
 		require.EqualValues(t, floodSize, readStage(f.s).Refused[reason.Shed])
 	})
 }
@@ -166,6 +169,60 @@ func TestAFloodOfOneKeyShedsNoOtherForWhichAHandlerIsFree(t *testing.T) {
 			f := swamp(t, b, bus.ByKey, hot, false)
 			require.NoError(t, f.try(&bus.Envelope{Payload: "", Key: "other"}))
 			f.gate.Open()
+		})
+	}
+}
+
+func TestInAFloodTheLawIsAskedAboutWorkWithASender(t *testing.T) {
+	inFlood(t, func(t *testing.T, f swamped) {
+		asked := f.s.ShedderState().At
+		time.Sleep(apart)
+		require.ErrorIs(t, f.try(&bus.Envelope{Payload: "", Meta: &bus.Meta{}}), bus.ErrShed)
+		require.Equal(t, asked, f.s.ShedderState().At)
+		require.ErrorIs(t, f.try(&bus.Envelope{Payload: "", Meta: &bus.Meta{Sender: "some"}}), bus.ErrShed)
+		require.Greater(t, f.s.ShedderState().At, asked)
+	})
+}
+
+// A pause does not keep handlers from publishing, so that the flood goes on.
+func TestAFloodFromInsideDoesNotHideAPause(t *testing.T) {
+	inFlood(t, func(t *testing.T, f swamped) {
+		var outside error
+		inside := bustest.Stage(t, f.b, "inside", bus.StageConfig{Blocking: true}, func(ctx context.Context, _ *bus.Envelope) error {
+			f.b.Pause(bus.Hold{})
+			for range floodSize {
+				time.Sleep(apart)
+				assert.ErrorIs(t, f.s.Publish(ctx, &bus.Envelope{Payload: ""}), bus.ErrShed)
+			}
+			outside = f.try(&bus.Envelope{Payload: ""})
+			return nil
+		})
+		must(inside.Call(t.Context(), &bus.Envelope{}))
+		require.ErrorIs(t, outside, bus.ErrPaused)
+	})
+}
+
+func TestAFloodForAStuckBranchShedsNothingForAnother(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		onShards(t, fmt.Sprint(shards), shards, func(t *testing.T, b *bus.Bus) {
+			gate := bustest.NewGate()
+			bustest.Stage(t, b, "stuck", bus.StageConfig{Capacity: 2, Concurrency: 1, Blocking: true, HopTimeout: time.Hour}, gate.Handler(nil))
+			c := bus.StageConfig{Concurrency: 2, Blocking: true, HopTimeout: time.Hour, Shedder: must(shedder.New(shedder.Config{}))}
+			s := bustest.Stage(t, b, "s", c, pause(time.Millisecond))
+			for range 100 {
+				must(s.Call(t.Context(), &bus.Envelope{}))
+			}
+			e := bus.Envelope{Slip: bus.Via("stuck")}
+			for s.TryPublish(&e) == nil {
+				time.Sleep(time.Millisecond)
+			}
+			for range floodSize {
+				time.Sleep(apart)
+				require.ErrorIs(t, s.TryPublish(&e), bus.ErrShed)
+			}
+			require.NoError(t, s.TryPublish(&bus.Envelope{}))
+			gate.Open()
+			require.Zero(t, bustest.Drain(t, b).Stats.DeadLettered)
 		})
 	}
 }

@@ -209,3 +209,25 @@ func TestAPublishIsShedIfNoShardHasAnythingToPushOut(t *testing.T) {
 		})
 	}
 }
+
+// The hops wait at the shedder's bound, and there are places beyond it.
+func TestAHighClassPushesOutAndPassesHopsThatAreParked(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		onShards(t, fmt.Sprint(shards), shards, func(t *testing.T, b *bus.Bus) {
+			gate := bustest.NewGate()
+			c := bus.StageConfig{Capacity: 16, Concurrency: 1, Blocking: true, Classes: highAndLow(0), Shedder: shell(t, must(shedder.NewFixed(4)))}
+			s := bustest.Stage(t, b, "s", c, gate.Handler(nil))
+			before := bustest.Stage(t, b, "before", bus.StageConfig{}, func(_ context.Context, e *bus.Envelope) error {
+				e.Slip = bus.Via("s")
+				return nil
+			})
+			for _, to := range []*bus.Stage{s, s, s, s, before, before, before, before} {
+				require.True(t, publishApart(t, to, bus.Envelope{Key: "k", Meta: &bus.Meta{Class: "low"}}).Load())
+			}
+			require.NoError(t, s.TryPublish(&bus.Envelope{Key: "k", Meta: &bus.Meta{Class: "high"}}))
+			require.EqualValues(t, 1, readStage(s).Dropped[reason.PushedOut])
+			gate.Open()
+			require.EqualValues(t, 8, bustest.Drain(t, b).Stats.Completed)
+		})
+	}
+}
