@@ -1,6 +1,7 @@
 package tune
 
 import (
+	"errors"
 	"fmt"
 	"net/http"
 	"slices"
@@ -231,10 +232,14 @@ func (a *API) endLocked(st *state, o owner, now int64, waits bool) {
 func (a *API) revertLocked(st *state, asks []ask, waits bool, e *api.Entry) error {
 	next, err := a.checkLocked(st, asks, waits)
 	changes := st.diff(next)
-	if err == nil && len(changes) > 0 {
-		if err = a.applyLocked(st, asks, next, waits); err == nil {
-			e.Changes = append(e.Changes, changes...)
-		}
+	if err != nil || len(changes) == 0 {
+		return err
+	}
+	if a.mu.closed { // while the bus waited
+		return errors.New("the API is closed")
+	}
+	if err = a.applyLocked(st, asks, next, waits); err == nil {
+		e.Changes = append(e.Changes, changes...)
 	}
 	return err
 }

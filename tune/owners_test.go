@@ -429,3 +429,16 @@ func TestARenewalThatChangesItsEndIsInTheHistory(t *testing.T) {
 		})
 	}
 }
+
+func TestTheRestOfALeaseStaysIfTheAPIIsClosedWhileTheShardsWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b, a, hang, _ := hanging(t)
+		require.Equal(t, 200, patchBus(a, `{"shards":3,"max_handlers":9}`, `,"lease":"5s","on_expiry":"revert"`).Code)
+		hang()
+		time.Sleep(6 * time.Second)
+		a.Close()
+		time.Sleep(time.Minute)
+		require.Equal(t, 9, b.Config().MaxHandlers)
+		require.Contains(t, story(t, a)[1], "max_handlers stays: the API is closed")
+	})
+}
