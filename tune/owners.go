@@ -220,7 +220,7 @@ func (a *API) endLocked(st *state, o owner, now int64, waits bool) {
 	e := api.Entry{Actor: o.actor, Action: "expired", Resource: st.label, Reason: "the " + o.kind + " ran out"}
 	if len(asks) > 0 {
 		if err := a.revertLocked(st, asks, waits, &e); err != nil && len(asks) > 1 {
-			a.revertEachLocked(st, asks, waits, &e)
+			a.revertEachLocked(st, asks, waits, &e, err)
 		} else if err != nil {
 			e.Reason += ", and its settings stay: " + st.names().refusal(err).Detail
 		}
@@ -244,10 +244,15 @@ func (a *API) revertLocked(st *state, asks []ask, waits bool, e *api.Entry) erro
 	return err
 }
 
-// revertEachLocked is for asks that were refused together: one that the bus does not take must not keep the others.
+// revertEachLocked is for asks that were refused together, with why: one that the bus does not take must not keep the others.
 // One may make another valid, so the refused ones are tried again while any goes back.
-func (a *API) revertEachLocked(st *state, asks []ask, waits bool, e *api.Entry) {
+func (a *API) revertEachLocked(st *state, asks []ask, waits bool, e *api.Entry, why error) {
 	refused := map[int]*api.Problem{}
+	for _, k := range asks {
+		if name, _, _ := st.r.row(k.i); movesState(name) && k.v != st.seen[k.i] && errors.Is(why, bus.ErrConflict) {
+			refused[k.i] = st.names().refusal(why) // alone it would bring its stages to a stand once more
+		}
+	}
 	for left := -1; left != len(asks); {
 		left = len(asks)
 		asks = slices.DeleteFunc(asks, func(k ask) bool {

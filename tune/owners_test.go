@@ -442,3 +442,22 @@ func TestTheRestOfALeaseStaysIfTheAPIIsClosedWhileTheShardsWait(t *testing.T) {
 		require.Contains(t, story(t, a)[1], "max_handlers stays: the API is closed")
 	})
 }
+
+// The stage stands still while a change waits for its handler, and so do all other changes.
+func TestTheEndOfALeaseWaitsForAHandlerOnce(t *testing.T) {
+	for _, c := range []struct{ path, settings, told string }{
+		{"/v1/bus", `{"shards":3,"letters_max_count":7}`, `shards stays: .*has waited.*; letters_max_count 7 > 10000$`},
+		{"/v1/stages/parse", `{"concurrency":1,"retry_max_attempts":7}`, `concurrency stays: .*has waited.*; retry_max_attempts 7 > 1$`},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			_, a, hang, _ := hanging(t)
+			require.Equal(t, 200, do(a, "PATCH", c.path, write("ann", c.settings, `,"lease":"5s","on_expiry":"revert"`)).Code)
+			hang()
+			time.Sleep((5 + 15 + 1) * time.Second)
+			told := story(t, a)
+			time.Sleep(time.Minute)
+			require.Len(t, told, 2, c.path)
+			require.Regexp(t, c.told, told[1])
+		})
+	}
+}

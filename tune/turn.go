@@ -27,6 +27,9 @@ const (
 // mayWait says whether the bus may have to wait until it can change a setting.
 func mayWait(part, name string) bool { return part != shedderPart && name != killSwitch }
 
+// movesState says whether it is the change of that setting itself that waits for handlers.
+func movesState(name string) bool { return name == "shards" || name == "concurrency" }
+
 func (st *state) mayWait(i int) bool {
 	name, _, _ := st.r.row(i)
 	return mayWait(st.part, name)
