@@ -89,7 +89,7 @@ func (r *Reader) find() func() (Sample, error) {
 		return func() (Sample, error) { return Sample{}, errors.New("no files") }
 	}
 	g, processors := r.groups(), r.processors()
-	for _, v := range []version{versionOne(g.one), versionTwo(g.two)} {
+	for _, v := range []version{versionOne(g.one, g.cpuset == g.one), versionTwo(g.two)} {
 		if v.path != "" {
 			if read := r.limited(v, processors); read != nil {
 				return read
@@ -139,23 +139,28 @@ type version struct {
 	usages []string
 	quota  func(r *Reader, dir string) (quota float64, none bool, err error)
 	usage  func(r *Reader, dir string) (time.Duration, error)
+	cpuset func(r *Reader, group string) string // nil where cpusets have groups of their own
 }
 
 func versionTwo(group string) version {
 	return version{
 		name: "cgroup v2", path: group,
 		quotas: []string{"sys/fs/cgroup"}, usages: []string{"sys/fs/cgroup"},
-		quota: (*Reader).quotaTwo, usage: (*Reader).usageTwo,
+		quota: (*Reader).quotaTwo, usage: (*Reader).usageTwo, cpuset: (*Reader).cpusetTwo,
 	}
 }
 
-func versionOne(group string) version {
-	return version{
+func versionOne(group string, withCpuset bool) version {
+	v := version{
 		name: "cgroup v1", path: group,
 		quotas: []string{"sys/fs/cgroup/cpu,cpuacct", "sys/fs/cgroup/cpu"},
 		usages: []string{"sys/fs/cgroup/cpu,cpuacct", "sys/fs/cgroup/cpuacct"},
 		quota:  (*Reader).quotaOne, usage: (*Reader).usageOne,
 	}
+	if withCpuset {
+		v.cpuset = (*Reader).cpusetOne
+	}
+	return v
 }
 
 // limited returns how to read the level with the smallest quota, from the group
@@ -163,7 +168,7 @@ func versionOne(group string) version {
 // of the host that does not exist inside; the root is the container's then.
 func (r *Reader) limited(v version, processors float64) func() (Sample, error) {
 	least := math.Inf(1)
-	var quotaAt, usageAt string
+	var group, quotaAt, usageAt string
 	level := v.path
 	for range maxLevels {
 		for i, mount := range v.quotas {
@@ -174,7 +179,7 @@ func (r *Reader) limited(v version, processors float64) func() (Sample, error) {
 			for _, usage := range []string{v.usages[i], v.usages[0]} {
 				at := path.Join(usage, level)
 				if _, err := v.usage(r, at); err == nil {
-					least, quotaAt, usageAt = q, path.Join(mount, level), at
+					least, group, quotaAt, usageAt = q, level, path.Join(mount, level), at
 					break
 				}
 			}
@@ -188,6 +193,7 @@ func (r *Reader) limited(v version, processors float64) func() (Sample, error) {
 		return nil
 	}
 	r.counter = usageAt
+	most := r.within(v, group, processors)
 	return func() (Sample, error) {
 		q, none, err := v.quota(r, quotaAt)
 		if err != nil {
@@ -197,10 +203,7 @@ func (r *Reader) limited(v version, processors float64) func() (Sample, error) {
 			return Sample{}, errors.New(quotaAt + ": the quota is gone")
 		}
 		used, err := v.usage(r, usageAt)
-		if processors > 0 {
-			q = min(q, processors)
-		}
-		return Sample{Used: used, Quota: q, Source: v.name}, err
+		return Sample{Used: used, Quota: min(q, most), Source: v.name}, err
 	}
 }
 

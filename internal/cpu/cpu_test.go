@@ -1,6 +1,7 @@
 package cpu_test
 
 import (
+	"maps"
 	"os"
 	"testing"
 	"testing/fstest"
@@ -44,6 +45,34 @@ func TestReadWithinACpuset(t *testing.T) {
 			got, err := cpu.New(files(map[string]string{"proc/self/cgroup": c.groups, c.file: c.set, "proc/stat": halfBusy})).Read()
 			require.NoError(t, err)
 			require.Equal(t, c.want, got)
+		})
+	}
+}
+
+// A quota above the cpuset is never reached.
+func TestAQuotaEndsAtTheCpuset(t *testing.T) {
+	const one, two = "sys/fs/cgroup/cpuset/cpuset.effective_cpus", "sys/fs/cgroup/cpuset.cpus.effective"
+	for name, c := range map[string]struct {
+		groups string
+		sets   map[string]string
+		want   float64
+	}{
+		"version 1":              {"4:cpu:/box\n3:cpuset:/box\n", map[string]string{one: "2-3\n"}, 2},
+		"version 2":              {"0::/\n", map[string]string{two: "2-3\n"}, 2},
+		"the quota is less":      {"0::/\n", map[string]string{two: "0-5\n"}, 4},
+		"siblings have more":     {"0::/box\n", map[string]string{two: "0-7\n", "sys/fs/cgroup/box/cpuset.cpus.effective": "2-3\n"}, 4},
+		"it has its own ones":    {"0::/box\n", map[string]string{two: "0\n", "sys/fs/cgroup/box/cpuset.cpus.effective": "1-7\n"}, 4},
+		"the hierarchies differ": {"4:cpu:/box\n3:cpuset:/other\n", map[string]string{one: "2-3\n"}, 4},
+	} {
+		t.Run(name, func(t *testing.T) {
+			of := map[string]string{
+				"proc/self/cgroup": c.groups, "sys/fs/cgroup/cpu.max": "400000 100000", "sys/fs/cgroup/cpu.stat": "usage_usec 1\n",
+				"sys/fs/cgroup/cpu/cpu.cfs_quota_us": "400000", "sys/fs/cgroup/cpu/cpu.cfs_period_us": "100000", "sys/fs/cgroup/cpuacct/cpuacct.usage": "1",
+			}
+			maps.Copy(of, c.sets)
+			got, err := cpu.New(files(of)).Read()
+			require.NoError(t, err)
+			require.InDelta(t, c.want, got.Quota, 1e-9)
 		})
 	}
 }

@@ -17,9 +17,9 @@ const tick = 10 * time.Millisecond
 // its cpuset, or all. The affinity of a thread is not asked, since that of a pinned shard is not the process's.
 func (r *Reader) unlimited(g groups) func() (Sample, error) {
 	r.counter = "proc/stat"
-	text := r.nearest("sys/fs/cgroup/cpuset", g.cpuset, "cpuset.effective_cpus")
+	text := r.cpusetOne(g.cpuset)
 	if text == "" {
-		text = r.nearest("sys/fs/cgroup", g.two, "cpuset.cpus.effective")
+		text = r.cpusetTwo(g.two)
 	}
 	set := parseList(text)
 	all := func() (Sample, error) { return r.machine(nil) }
@@ -34,6 +34,30 @@ func (r *Reader) unlimited(g groups) func() (Sample, error) {
 	}
 	r.counter += " for " + text
 	return some
+}
+
+// within is how many processors those have who share the quota of group, which is of no use beyond that: the ones
+// that are switched on, or their cpuset if it is that of this process too.
+func (r *Reader) within(v version, group string, processors float64) float64 {
+	if processors == 0 {
+		processors = math.Inf(1)
+	}
+	if v.cpuset == nil {
+		return processors
+	}
+	text := v.cpuset(r, group)
+	if set := parseList(text); set != nil && text == v.cpuset(r, v.path) {
+		return min(processors, set.count())
+	}
+	return processors
+}
+
+func (r *Reader) cpusetOne(group string) string {
+	return r.nearest("sys/fs/cgroup/cpuset", group, "cpuset.effective_cpus")
+}
+
+func (r *Reader) cpusetTwo(group string) string {
+	return r.nearest("sys/fs/cgroup", group, "cpuset.cpus.effective")
 }
 
 // nearest is the file of that name in the group or the next above it that has one, or "".
