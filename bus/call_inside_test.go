@@ -549,3 +549,33 @@ func pushesTo(stages ...string) bus.Handler {
 		return nil
 	}
 }
+
+// The bus cannot tell a handler that waits for a lock from one that works, so no Call is ended for it.
+func TestCallsUnderALockThatALoweredMaxHandlersHoldsUpGoOn(t *testing.T) {
+	for name, timeout := range map[string]time.Duration{"when it is raised": 0, "after the HandlerTimeout": 2 * time.Hour} {
+		t.Run(name, func(t *testing.T) {
+			inBothModes(t, func(t *testing.T, b *bus.Bus) {
+				callee, lock := bustest.Stage(t, b, "callee", bus.StageConfig{Blocking: true}, ack), make(chan struct{}, 1)
+				c := bus.StageConfig{Concurrency: 4, Blocking: true, HandlerTimeout: timeout}
+				s := bustest.Stage(t, b, "s", c, func(ctx context.Context, _ *bus.Envelope) error {
+					time.Sleep(time.Second)
+					lock <- struct{}{}
+					defer func() { <-lock }()
+					_, err := callee.Call(ctx, &bus.Envelope{})
+					return err
+				})
+				for range 4 {
+					require.NoError(t, s.TryPublish(&bus.Envelope{}))
+				}
+				synctest.Wait()
+				require.NoError(t, b.Tune(func(c *bus.Config) { c.MaxHandlers = 2 }))
+				time.Sleep(time.Hour)
+				require.Len(t, s.InFlight(), 4)
+				if timeout == 0 {
+					require.NoError(t, b.Tune(func(c *bus.Config) { c.MaxHandlers = 5 }))
+				}
+				bustest.Drain(t, b)
+			})
+		})
+	}
+}

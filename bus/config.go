@@ -29,6 +29,8 @@ type Config struct {
 	// Pull consumers do not count. Live-tunable.
 	// A handler that waits in Publish or Call does count: where handlers do that, allow at
 	// least one for each stage, or they may keep all from the stage that they wait for, until its HopTimeout.
+	// The bus does not see handlers that wait for a lock which is held over a Call. If these have the rest, as
+	// after the bound was lowered, all stand until that Call's context ends (see HandlerTimeout) or the bound is raised.
 	MaxHandlers int
 	// DeadLetters bounds the dead-letter store. Live-tunable.
 	DeadLetters LetterBounds
