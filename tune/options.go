@@ -51,7 +51,8 @@ type Token struct {
 // seconds. A zero field is no bound. Where a setting of 0 means no limit, or a value that the
 // bus finds by itself, a write of 0 is above every Max and MaxStep; only the program's own value may be 0.
 // So it is with a concurrency of 0 that follows the shards, and with shards of -1. From no limit to a limit
-// is no step, so that Min and Max alone bound it; from a value that the bus finds, the step counts from 0.
+// is no step, so that Min and Max alone bound it, also after null has brought the program's "no limit" back.
+// From a value that the bus finds, the step counts from 0.
 type Bound struct {
 	Min, Max float64
 	MaxStep  float64       // largest change in one write

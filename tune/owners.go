@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/sedabus/seda/bus"
@@ -247,7 +248,7 @@ func (a *API) revertLocked(st *state, asks []ask, waits bool, e *api.Entry) erro
 // revertEachLocked is for asks that were refused together, with why: one that the bus does not take must not keep the others.
 // One may make another valid, so the refused ones are tried again while any goes back.
 func (a *API) revertEachLocked(st *state, asks []ask, waits bool, e *api.Entry, why error) {
-	refused := map[int]*api.Problem{}
+	all, refused := slices.Clone(asks), map[int]*api.Problem{}
 	for _, k := range asks {
 		if name, _, _ := st.r.row(k.i); movesState(name) && k.v != st.seen[k.i] && errors.Is(why, bus.ErrConflict) {
 			refused[k.i] = st.names().refusal(why) // alone it would bring its stages to a stand once more
@@ -259,7 +260,7 @@ func (a *API) revertEachLocked(st *state, asks []ask, waits bool, e *api.Entry, 
 			if p := refused[k.i]; p != nil && p.Reason != api.Invalid { // it has waited for handlers in vain
 				return false
 			}
-			err := a.revertLocked(st, []ask{k}, waits, e)
+			err := a.revertLocked(st, st.together(k, all), waits, e)
 			if err != nil {
 				refused[k.i] = st.names().refusal(err)
 			}
@@ -270,4 +271,14 @@ func (a *API) revertEachLocked(st *state, asks []ask, waits bool, e *api.Entry, 
 		name, _, _ := st.r.row(k.i)
 		e.Reason += ", and " + name + " stays: " + refused[k.i].Detail
 	}
+}
+
+// together returns those of asks that go back only with k. A retry policy is one thing: a part of it
+// alone would get the defaults of the kind that stays.
+func (st *state) together(k ask, asks []ask) []ask {
+	ofRetry := func(k ask) bool {
+		name, _, _ := st.r.row(k.i)
+		return strings.HasPrefix(name, "retry_")
+	}
+	return slices.DeleteFunc(slices.Clone(asks), func(o ask) bool { return o.i != k.i && (!ofRetry(k) || !ofRetry(o)) })
 }

@@ -461,3 +461,20 @@ func TestTheEndOfALeaseWaitsForAHandlerOnce(t *testing.T) {
 		})
 	}
 }
+
+// Without its kind, the program's base of 0 would be the default, which nobody has chosen.
+func TestTheRetryPolicyOfALeaseGoesBackWholeOrStays(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBus(t)
+		a := newAPI(t, b, tune.Options{})
+		s, _ := b.Lookup("parse")
+		const path, lease = "/v1/stages/parse", `,"lease":"5s","on_expiry":"revert"`
+		require.Equal(t, 200, do(a, "PATCH", path, write("ann", `{"batch":7,"retry_kind":"exponential","retry_base":"5s"}`, lease)).Code)
+		require.Equal(t, 200, do(a, "PATCH", path, write("bob", `{"retry_jitter":"full"}`, "")).Code)
+		want := s.Config()
+		want.Batch = 0
+		time.Sleep(6 * time.Second)
+		require.Equal(t, want, s.Config())
+		require.Regexp(t, `retry_kind stays: .*retry_base stays: .*; batch 7 > 0$`, story(t, a)[2])
+	})
+}
