@@ -30,4 +30,5 @@ func TestLettersWithoutAStageArePurgedAsAKind(t *testing.T) {
 	p.confirm("ann")
 	p.shows("2 letters purged.")
 	require.Len(t, b.Letters().List(bus.LetterFilter{Stage: "gone"}), 1)
+	bustest.RequireBalanced(t, b)
 }
