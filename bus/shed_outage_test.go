@@ -417,3 +417,39 @@ func TestASlipThatComesBackIsTakenSoonAfterAnOutage(t *testing.T) {
 		}
 	}
 }
+
+// Work without a deadline brings the mean down after an outage, so no probe makes the law start anew.
+// The deviation is remembered for thousands of calls more.
+func TestTheDeviationOfAnOutageGetsNoLightLoadRefused(t *testing.T) {
+	const service, deadline, lump = 10 * time.Millisecond, 200 * time.Millisecond, 6
+	for _, shards := range []int{0, 2} {
+		bustest.Run(t, bus.Config{Shards: shards, NewShedder: shedder.Default}, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "s", bus.StageConfig{Concurrency: 4, Blocking: true}, bus.Typed(func(_ context.Context, d time.Duration, _ *bus.Envelope) error {
+				time.Sleep(d)
+				return nil
+			}))
+			bustest.Start(t, b)
+			oneByOne := func(n int, takes time.Duration) {
+				for range n {
+					require.NoError(t, s.TryPublish(&bus.Envelope{Payload: takes}))
+					time.Sleep(takes + service)
+				}
+			}
+			oneByOne(1000, service)
+			oneByOne(10, time.Minute)
+			oneByOne(600, service)
+
+			refused := 0
+			for range 400 { // a tenth of the capacity; two of each lump wait for one service
+				for range lump {
+					e := bus.Envelope{Payload: service}
+					if e.SetDeadline(time.Now().Add(deadline)); s.TryPublish(&e) != nil {
+						refused++
+					}
+				}
+				time.Sleep(15 * service)
+			}
+			require.Zero(t, refused, "%d shards", shards)
+		})
+	}
+}

@@ -51,8 +51,9 @@ type AdaptiveConfig struct {
 	// Deviations is the margin of the deadline test while the queue is at the
 	// bound of standing overload, in standard deviations of the predicted time.
 	// It shrinks with the queue, to a third where nothing waits: an idle stage
-	// has nothing better to do than to try. 0 is the default 3, at most 10;
-	// negative is no margin.
+	// has nothing better to do than to try. A standard deviation counts for no
+	// more than Deviations times the predicted time. 0 is the default 3, at most
+	// 10; negative is no margin.
 	Deviations float64
 	// Warm is how many units must have ended, beyond the concurrency, before
 	// the measurements are used; 1 to 1,000,000, default 4.

@@ -18,7 +18,14 @@ func (a *Adaptive) margin(full float64) float64 { return a.deviations * (1 + 2*m
 
 // needs is the ns that w and a service of that mean and deviation take, with the margin.
 func (a *Adaptive) needs(w wait, mean, deviation float64) float64 {
-	return w.mean + mean + a.margin(w.ahead/w.of)*math.Sqrt(deviation*deviation+a.deviation*a.deviation*w.services)
+	mean += w.mean
+	return mean + a.margin(w.ahead/w.of)*a.credible(math.Sqrt(deviation*deviation+a.deviation*a.deviation*w.services), mean)
+}
+
+// credible bounds the deviation of a time of that mean. Whatever the distribution, at most one time in 1+k² is k deviations above the mean
+// (Cantelli), and at most as many are k² means above it (Markov). So more than k means come of calls too rare to refuse all others for.
+func (a *Adaptive) credible(deviation, mean float64) float64 {
+	return min(deviation, a.deviations*mean)
 }
 
 // heavyTail is the squared coefficient of variation from which most services are far shorter than their mean.

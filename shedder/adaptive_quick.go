@@ -66,7 +66,7 @@ func (q *quickest) knowsUrgent(now time.Duration, span float64) bool {
 
 // hopeless says that by the mean so many ns are too few even without any wait.
 func (a *Adaptive) hopeless(left float64) bool {
-	return left < a.mean+a.margin(0)*a.deviation
+	return left < a.mean+a.margin(0)*a.credible(a.deviation, a.mean)
 }
 
 func (q *quickest) time() float64 {
