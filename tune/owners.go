@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/sedabus/seda/bus"
@@ -273,12 +272,12 @@ func (a *API) revertEachLocked(st *state, asks []ask, waits bool, e *api.Entry, 
 	}
 }
 
-// together returns those of asks that go back only with k. A retry policy is one thing: a part of it
+// together returns those of asks that go back only with k. The waits between retries are one thing: a part of it
 // alone would get the defaults of the kind that stays.
 func (st *state) together(k ask, asks []ask) []ask {
-	ofRetry := func(k ask) bool {
+	ofWaits := func(k ask) bool {
 		name, _, _ := st.r.row(k.i)
-		return strings.HasPrefix(name, "retry_")
+		return slices.Contains([]string{"retry_kind", "retry_base", "retry_cap", "retry_factor", "retry_jitter"}, name)
 	}
-	return slices.DeleteFunc(slices.Clone(asks), func(o ask) bool { return o.i != k.i && (!ofRetry(k) || !ofRetry(o)) })
+	return slices.DeleteFunc(slices.Clone(asks), func(o ask) bool { return o.i != k.i && (!ofWaits(k) || !ofWaits(o)) })
 }

@@ -478,3 +478,22 @@ func TestTheRetryPolicyOfALeaseGoesBackWholeOrStays(t *testing.T) {
 		require.Regexp(t, `retry_kind stays: .*retry_base stays: .*; batch 7 > 0$`, story(t, a)[2])
 	})
 }
+
+// How often and how long to try does not depend on the waits between.
+func TestTheLimitsOfRetriesGoBackAlthoughTheirWaitsStay(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBus(t)
+		a := newAPI(t, b, tune.Options{})
+		s, _ := b.Lookup("parse")
+		own := s.Config().Retry
+		const path, lease = "/v1/stages/parse", `,"lease":"5s","on_expiry":"revert"`
+		const leased = `{"retry_kind":"exponential","retry_base":"5s","retry_cap":"9s","retry_factor":3,` +
+			`"retry_max_attempts":100,"retry_max_elapsed":"1h","retry_budget":50}`
+		require.Equal(t, 200, do(a, "PATCH", path, write("ann", leased, lease)).Code)
+		require.Equal(t, 200, do(a, "PATCH", path, write("bob", `{"retry_jitter":"full"}`, "")).Code)
+		want := s.Config().Retry
+		want.MaxAttempts, want.MaxElapsed, want.Budget = own.MaxAttempts, own.MaxElapsed, own.Budget
+		time.Sleep(6 * time.Second)
+		require.Equal(t, want, s.Config().Retry)
+	})
+}
