@@ -71,12 +71,11 @@ func (b *book) waitGates(judge func(what, where, bound, measured string, met boo
 	served := func(of func(load.Sample) float64) func(load.Sample) float64 {
 		return func(s load.Sample) float64 { return of(s) / s.Inside.Service }
 	}
-	for i, r := range b.plan.wait {
+	for _, r := range b.plan.wait {
 		p50, p99 := b.median(r.Cell, served(p50Of)), b.median(r.Cell, served(p99Of))
 		judge("wait p50, in service times", where(r), fmt.Sprintf("at most %.1f", mostP50), fmt.Sprintf("%.2f", p50), p50 <= mostP50)
 		judge("wait p99, in service times", where(r), fmt.Sprintf("at most %.1f", mostP99), fmt.Sprintf("%.2f", p99), p99 <= mostP99)
-		if n := len(load.Capacities()); i%n == n-1 {
-			least := b.plan.wait[i-n+1]
+		if least, most := b.plan.capacities(r); r == most && r != least {
 			growth := b.median(r.Cell, p99Of) / b.median(least.Cell, p99Of)
 			blocks := b.median(r.Base, p99Of) / b.median(least.Base, p99Of)
 			judge("growth of the wait p99 with the capacity", fmt.Sprintf("%s to %s", where(least), r.Workload),

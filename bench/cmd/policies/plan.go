@@ -2,6 +2,7 @@ package main
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/sedabus/seda/bench/internal/load"
 	"github.com/sedabus/seda/bench/internal/report"
@@ -78,6 +79,15 @@ func (p *plan) keep(loads []string) {
 	for _, rows := range []*[]report.Row{&p.rate, &p.wait, &p.ring, &p.round, &p.cost} {
 		*rows = slices.DeleteFunc(*rows, func(r report.Row) bool { return !slices.Contains(loads, r.Workload) })
 	}
+}
+
+// capacities returns the first and the last of the rows of waits that differ from r in their capacity alone.
+func (p *plan) capacities(r report.Row) (least, most report.Row) {
+	producers, _, _ := strings.Cut(r.Workload, "c") // see load.Saturated
+	alike := slices.DeleteFunc(slices.Clone(p.wait), func(o report.Row) bool {
+		return o.System != r.System || !strings.HasPrefix(o.Workload, producers+"c")
+	})
+	return alike[0], alike[len(alike)-1]
 }
 
 // group puts the cells of each workload into one group of rounds, and those of

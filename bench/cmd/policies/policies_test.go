@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"io"
 	"os"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -126,4 +127,77 @@ func TestTablesSayWhatIsNotToBeTrusted(t *testing.T) {
 	assert.Contains(t, tables(0, 0.5, 0.5, 0.5, 0.5), "In 2 of 2 rows others took more than 12 %")
 	assert.Contains(t, tables(0), "In 2 of 2 rows fewer than 5 rounds count")
 	assert.Contains(t, tables(0, 0, 0, 0.5, 0.5, 0.5), "fewer than 5 rounds count")
+}
+
+// missedIn returns the lines of the bounds that b misses.
+func missedIn(t *testing.T, b *book) (lines []string) {
+	t.Helper()
+	var out bytes.Buffer
+	missed, err := b.gates(&out)
+	require.NoError(t, err)
+	for line := range strings.Lines(out.String()) {
+		if strings.Contains(line, "**missed**") {
+			lines = append(lines, line)
+		}
+	}
+	require.Len(t, lines, missed)
+	return lines
+}
+
+// spoil changes what was measured of a workload, in the systems with Credit.
+func spoil(b *book, workload string, change func(*load.Sample)) {
+	for c, samples := range b.data.Samples {
+		if c.Workload == workload && strings.HasPrefix(c.System, "credit") {
+			for i := range samples {
+				change(&samples[i])
+			}
+		}
+	}
+}
+
+func TestEachBoundCanBeMissedAlone(t *testing.T) {
+	for _, c := range []struct {
+		only, workload, what string
+		change               func(*load.Sample)
+	}{
+		{"ring", "R3", "ring beside its pipeline", func(s *load.Sample) { s.Seconds = 1.06 }},
+		{"cost", cost, "a publish over Block's", func(s *load.Sample) { s.Seconds += 1000 * 31e-9 }},
+		{"cost", cost, "its allocations", func(s *load.Sample) { s.Allocs = 0.002 }},
+		{"wait", "S8c1024", "wait p50", func(s *load.Sample) { s.Inside.WaitP50 = 2.3 }},
+		{"wait", "S8c1024", "wait p99, in", func(s *load.Sample) { s.Inside.WaitP99 = 4.1 }},
+		{"wait", "S64c16384", "growth", func(s *load.Sample) { s.Inside.WaitP99 = 1.3 }},
+	} {
+		b := fake(c.only, 1, 1)
+		spoil(&b, c.workload, c.change)
+		lines := missedIn(t, &b)
+		require.NotEmpty(t, lines, c.what)
+		for _, line := range lines {
+			assert.Contains(t, line, c.what)
+		}
+	}
+}
+
+func TestWhatWasNotMeasuredMeetsNoBound(t *testing.T) {
+	b := book{plan: newPlan(parts, nil)}
+	var out bytes.Buffer
+	missed, err := b.gates(&out)
+	require.NoError(t, err)
+	require.Positive(t, missed)
+	require.NotContains(t, out.String(), "| met ")
+}
+
+// With --workload the rows of one system and number of producers are not always three.
+func TestTheGrowthOfTheWaitIsJudgedBetweenTheCapacitiesThatWereMeasured(t *testing.T) {
+	for loads, want := range map[string]int{
+		"S8c64,S8c16384":           2,
+		"S8c64,S8c16384,S64c64":    2,
+		"S8c16384,S64c64":          0,
+		"S8c64,S8c1024,S8c16384":   2,
+		"S8c16384,S64c64,S64c1024": 0,
+	} {
+		b := fake("wait", 1, 1)
+		b.plan = newPlan([]string{"wait"}, strings.Split(loads, ","))
+		spoil(&b, "S8c16384", func(s *load.Sample) { s.Inside.WaitP99 = 3 })
+		assert.Len(t, missedIn(t, &b), want, loads)
+	}
 }
