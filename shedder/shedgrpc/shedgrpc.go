@@ -13,7 +13,8 @@
 //
 //	| what happened                          | code               | with                           |
 //	|----------------------------------------|--------------------|--------------------------------|
-//	| shed, pushed out, above a rate limit   | RESOURCE_EXHAUSTED | RetryInfo, ErrorInfo, pushback |
+//	| shed, above a rate limit               | RESOURCE_EXHAUSTED | RetryInfo, ErrorInfo, pushback |
+//	| pushed out by a higher class           | RESOURCE_EXHAUSTED | ErrorInfo                      |
 //	| its deadline cannot be met             | RESOURCE_EXHAUSTED | ErrorInfo                      |
 //	| its deadline passed while it waited    | DEADLINE_EXCEEDED  | ErrorInfo                      |
 //	| the client went away while it waited   | CANCELED           | ErrorInfo                      |
@@ -22,9 +23,12 @@
 // in capitals, and the metadata rule, limit and value. RetryInfo, and the
 // trailer grpc-retry-pushback-ms that clients with a retry policy obey, say when
 // another try may do better; where that is not known they are left out.
+// At a deadline the client's own timer is often first: it gets no ErrorInfo, and the
+// server's log has CANCELED.
 //
 // A place is given back, and nothing is learnt from the call, when the handler
-// panics; the panic goes on. A client that goes away counts as
+// panics; the panic goes on. If an interceptor behind these recovers, its error counts
+// as the handler's. A client that goes away counts as
 // [shedder.Promise.Done] says of context.Canceled. A stream takes a
 // place until its handler returns: leave long-lived ones to [Config.Skip].
 package shedgrpc

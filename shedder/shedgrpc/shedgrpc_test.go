@@ -367,6 +367,36 @@ func TestFailed(t *testing.T) {
 	require.Equal(t, before+1, after)
 }
 
+func TestFailedIsNotAskedAboutASuccess(t *testing.T) {
+	b := newBed(t, shedgrpc.Config{Failed: func(error) bool { return true }}, 1, &service{})
+	require.NoError(t, b.check(t.Context()))
+	n, failed := b.policy.learnt()
+	require.Equal(t, []int{1, 0}, []int{n, failed})
+}
+
+func TestWhoIsPushedOutIsToldNoTime(t *testing.T) {
+	class := func(ctx context.Context, _ string) int { return len(metadata.ValueFromIncomingContext(ctx, "low")) }
+	b := newBed(t, shedgrpc.Config{Class: class, Classes: 2}, 1, &service{})
+	place, err := b.s.Allow()
+	require.NoError(t, err)
+	var trailer metadata.MD
+	low, high := make(chan error), make(chan error)
+	go func() {
+		low <- b.check(metadata.AppendToOutgoingContext(t.Context(), "low", "yes"), grpc.Trailer(&trailer))
+	}()
+	until(t, func() bool { return b.outstanding() == 2 })
+	b.policy.answer(shedder.Verdict{Action: shedder.PushOut, RetryAfter: time.Second})
+	go func() { high <- b.check(t.Context()) }()
+	err = <-low
+	place.Pass()
+	require.NoError(t, <-high)
+	require.Equal(t, codes.ResourceExhausted, status.Code(err))
+	info, retry := details(t, err)
+	require.Equal(t, "PUSHED_OUT", info.Reason)
+	require.Nil(t, retry)
+	require.Empty(t, trailer.Get("grpc-retry-pushback-ms"))
+}
+
 func TestDeadlines(t *testing.T) {
 	for _, noWait := range []bool{false, true} {
 		b := newBed(t, shedgrpc.Config{NoWait: noWait}, 1, &service{})
