@@ -73,7 +73,7 @@ func refuseEmpty(cmd *cobra.Command) error {
 		text, _ := cmd.Flags().GetString(name) // "" where the command has none
 		word, _, _ := strings.Cut(text, "=")
 		if next, ok := strings.CutPrefix(word, "--"); ok && cmd.Flags().Lookup(next) != nil {
-			return fmt.Errorf("--%s has no value, and would take the flag %s for it", name, word)
+			return fmt.Errorf("--%s has no value, and would take the flag %s for it: give a text that does not begin with that", name, word)
 		}
 	}
 	return nil
