@@ -204,7 +204,11 @@ func problemOf(res bus.Result, err, ctxErr error) (problem, bool) {
 		return p, true
 	}
 	if err != nil && ctxErr != nil {
-		return problem{Status: http.StatusGatewayTimeout, Reason: reason.Expired.String(), Detail: ctxErr.Error()}, true
+		why := reason.Expired
+		if errors.Is(ctxErr, context.Canceled) { // a client that has only closed its sending side still reads this
+			why = reason.Canceled
+		}
+		return problem{Status: http.StatusGatewayTimeout, Reason: why.String(), Detail: ctxErr.Error()}, true
 	}
 	p := problem{Status: http.StatusInternalServerError, Reason: res.Reason.String()}
 	if err != nil {

@@ -244,6 +244,17 @@ func TestContextEnds(t *testing.T) {
 			require.EqualValues(t, 1, s.account().Dropped)
 		})
 	})
+	t.Run("the caller leaves", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
+			s := testService(t, bus.StageConfig{})
+			require.NoError(t, s.bus.Start())
+			ctx, cancel := context.WithCancel(t.Context())
+			running := begin(s, ctx, "/work?hold=1s")
+			cancel()
+			requireProblem(t, <-running.answer, http.StatusGatewayTimeout, "canceled")
+			finish(t, s)
+		})
+	})
 	t.Run("in the queue", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			s := testService(t, bus.StageConfig{})
