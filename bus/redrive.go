@@ -197,12 +197,16 @@ func applyIdentity(e *Envelope, id RedriveIdentity) {
 // enterRedrive admits a redriven envelope.
 func (s *Stage) enterRedrive(e *Envelope, delay time.Duration) error {
 	s.mu.Lock()
-	if s.mu.closed || s.mu.draining || !s.takeAnyLocked() {
-		closed := s.mu.closed || s.mu.draining
-		s.unlockAndStart()
-		if closed {
-			return s.refusal(reason.Closed, nil)
+	took := s.takeAnyLocked()
+	if s.mu.draining { // also if it is closed. Only now: a shutdown may have found nothing left while the lock was released
+		if took {
+			s.releaseAsideLocked(1)
 		}
+		s.unlockAndStart()
+		return s.refusal(reason.Closed, nil)
+	}
+	if !took {
+		s.unlockAndStart()
 		return s.noRoomForRedrive()
 	}
 	defer s.bus.settled() // a shutdown waits for the journal's answer
@@ -263,7 +267,7 @@ func (ls *Letters) end(st *storedLetter, taken bool) {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
 	switch {
-	case st.gone: // it has failed again
+	case st.gone: // it has failed again, or was evicted
 	case taken:
 		ls.removeLocked(st)
 	default:
