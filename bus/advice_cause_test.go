@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -78,4 +79,57 @@ func TestAStageThatMaxHandlersHoldsBackDoesNotAskForMoreConcurrency(t *testing.T
 		limit(9)
 		require.ErrorContains(t, lastRefusal(s, &bus.Envelope{}), "raise Capacity or Concurrency")
 	})
+}
+
+// None of it could start: no handler, subscriber or Resume frees a place, until its time has come.
+func TestAStageFullOfLaterPublishesDoesNotBlameWhatWouldStartThem(t *testing.T) {
+	for name, c := range map[string]struct {
+		config bus.StageConfig
+		advice string
+	}{
+		"queue":  {bus.StageConfig{Capacity: 8, Full: bus.Reject}, "raise Capacity"},
+		"topic":  {bus.StageConfig{Capacity: 8, Full: bus.Reject, Delivery: bus.PubSub}, "raise Capacity"},
+		"credit": {bus.StageConfig{Capacity: 8, Full: bus.Credit}, "raise Capacity"},
+		"window": {bus.StageConfig{Capacity: 16, Full: bus.Credit, Credit: bus.CreditConfig{Window: 8}}, "set a larger Credit.Window"},
+	} {
+		for _, afterwards := range []string{"it has no", "it is suspended"} {
+			t.Run(name+", "+afterwards, func(t *testing.T) {
+				inBothModes(t, func(t *testing.T, b *bus.Bus) {
+					c.config.NoHandler = bus.NoHandlerHold
+					s := must(b.Stage("s", c.config))
+					for range 8 {
+						must(s.PublishAfter(t.Context(), time.Minute, &bus.Envelope{}))
+					}
+					if afterwards == "it is suspended" {
+						s.Suspend(bus.Hold{For: time.Hour})
+					}
+					require.ErrorContains(t, s.TryPublish(&bus.Envelope{}),
+						"8 wait for their time, as retries or later publishes: see Stage.Delayed, or "+c.advice)
+					time.Sleep(2 * time.Minute)
+					synctest.Wait()
+					require.ErrorContains(t, s.TryPublish(&bus.Envelope{}), afterwards)
+					if c.config.Delivery == bus.PubSub {
+						must(s.Subscribe("first", bus.StageConfig{}, bus.LagWait, ack))
+					} else {
+						require.NoError(t, s.Handle(ack))
+					}
+					finish(t, b)
+				})
+			})
+		}
+	}
+}
+
+func TestASuspendedStageWithCreditsToSpareDoesNotBlameLaterPublishes(t *testing.T) {
+	for _, window := range []int{0, 16} {
+		inBothModes(t, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "s", bus.StageConfig{Full: bus.Credit, Credit: bus.CreditConfig{Window: window}}, ack)
+			for range 12 {
+				must(s.PublishAfter(t.Context(), time.Minute, &bus.Envelope{}))
+			}
+			s.Suspend(bus.Hold{For: time.Hour})
+			require.ErrorContains(t, s.TryPublish(&bus.Envelope{}), "it is suspended")
+			finish(t, b)
+		})
+	}
 }

@@ -193,6 +193,8 @@ func (e *RejectedError) describeFull(b *strings.Builder) {
 // describeStoppage says why more handlers would not help, and reports whether there is such a cause.
 func (e *RejectedError) describeStoppage(b *strings.Builder) bool {
 	switch {
+	case e.delayed > 0 && e.delayed >= e.places(): // none of it could start, whatever else is missing
+		e.describeDelayed(b)
 	case e.remedy == noHold:
 		b.WriteString("; it is suspended, see Stage.Holds and Resume")
 	case e.remedy == anyHandler:
@@ -210,11 +212,28 @@ func (e *RejectedError) describeStoppage(b *strings.Builder) bool {
 		}
 		fmt.Fprintf(b, ": there %s, or publish less", e.jam.remedy)
 	case e.delayed > e.Depth/2:
-		fmt.Fprintf(b, "; %d wait for their time, as retries or later publishes: see Stage.Delayed, or raise Capacity", e.delayed)
+		e.describeDelayed(b)
 	default:
 		return false
 	}
 	return true
+}
+
+// places is how many the stage may have taken: its capacity, or the window of credits that has refused.
+func (e *RejectedError) places() int {
+	if e.Reason == reason.NoCredit {
+		return min(int(e.Limit), e.Capacity)
+	}
+	return e.Capacity
+}
+
+// describeDelayed says what to do about places that are taken until their time has come.
+func (e *RejectedError) describeDelayed(b *strings.Builder) {
+	advice := "raise Capacity"
+	if e.places() < e.Capacity {
+		advice = "set a larger Credit.Window"
+	}
+	fmt.Fprintf(b, "; %d wait for their time, as retries or later publishes: see Stage.Delayed, or %s", e.delayed, advice)
 }
 
 // describeCredit says whose credits are missing and what to do.
