@@ -131,6 +131,7 @@ func Start(t testing.TB, b *bus.Bus) {
 // Drain shuts b down without a deadline and fails the test unless everything
 // was drained and the account balances. It gives up after a day, in a bubble a
 // virtual one, in which nothing has moved or waited for its time, as behind a closed [Gate].
+// It waits for the end of a suspension with a time, but not for renewals of it while nothing moves.
 func Drain(t testing.TB, b *bus.Bus) bus.Report {
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
@@ -159,11 +160,12 @@ func Drain(t testing.TB, b *bus.Bus) bus.Report {
 // standstill is how long Drain waits for anything to move.
 const standstill = 24 * time.Hour
 
-// awaitStandstill returns when nothing in b has moved or been delayed for so long, or ctx ends.
+// awaitStandstill returns when nothing in b has moved or been delayed for so long, or ctx ends. It allows for the
+// timed holds that it has found when it last saw a move, and for no later ones: they may be renewed for ever.
 func awaitStandstill(ctx context.Context, b *bus.Bus) {
 	var st bus.Stats
-	for before := uint64(0); ; {
-		wait, stop := context.WithTimeout(ctx, standstill)
+	for before, held := uint64(0), time.Duration(0); ; {
+		wait, stop := context.WithTimeout(ctx, held+standstill)
 		<-wait.Done()
 		stop()
 		if ctx.Err() != nil {
@@ -175,19 +177,28 @@ func awaitStandstill(ctx context.Context, b *bus.Bus) {
 			moves += st.Stages[i].Entered + st.Stages[i].Delivered
 		}
 		switch {
-		case slices.ContainsFunc(b.Stages(), waitsForItsTime):
-			before = 0
+		case slices.ContainsFunc(b.Stages(), hasDelayed):
+			before, held = 0, 0
 		case moves == before:
 			return
 		default:
-			before = moves
+			before, held = moves, longestHold(b)
 		}
 	}
 }
 
-// waitsForItsTime reports whether time alone changes something in s: it has delayed envelopes, or a hold that ends by itself.
-func waitsForItsTime(s *bus.Stage) bool {
-	return len(s.Delayed()) > 0 || slices.ContainsFunc(s.Holds(), func(h bus.Hold) bool { return !h.Until.IsZero() })
+func hasDelayed(s *bus.Stage) bool { return len(s.Delayed()) > 0 }
+
+// longestHold is the whole time of the longest suspension in b that ends by itself, or 0.
+func longestHold(b *bus.Bus) (longest time.Duration) {
+	for _, s := range b.Stages() {
+		for _, h := range s.Holds() {
+			if !h.Until.IsZero() {
+				longest = max(longest, h.Until.Sub(h.Since))
+			}
+		}
+	}
+	return longest
 }
 
 // RequireBalanced fails the test unless every account of b balances. Nothing

@@ -144,3 +144,23 @@ func TestDrainWaitsForTheEndOfATimedSuspension(t *testing.T) {
 		})
 	}
 }
+
+func TestDrainGivesUpOnASuspensionThatIsRenewedForEver(t *testing.T) {
+	for _, c := range []bus.Config{{}, {Shards: 4}} {
+		bustest.Run(t, c, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "work", bus.StageConfig{}, func(context.Context, *bus.Envelope) error { return nil })
+			bustest.Start(t, b)
+			s.Suspend(bus.Hold{For: 2 * time.Hour})
+			require.NoError(t, s.TryPublish(&bus.Envelope{}))
+			f := &failing{TB: t}
+			var wg sync.WaitGroup
+			wg.Go(func() { bustest.Drain(f, b) })
+			for i := 0; i < 1000 && b.Phase() != "closed"; i++ { // long enough for ever
+				time.Sleep(time.Hour)
+				s.Suspend(bus.Hold{For: 2 * time.Hour})
+			}
+			wg.Wait()
+			require.Contains(t, f.text, "nothing has moved")
+		})
+	}
+}
