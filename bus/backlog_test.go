@@ -172,3 +172,25 @@ func TestBlockedCallbackRefusesWhatEndsWithoutAHandler(t *testing.T) {
 		bustest.Drain(t, b)
 	})
 }
+
+// A consumer that polls until ErrClosed would else never end.
+func TestAClosedBusSaysSoToWhoPollsWhileACallbackBlocks(t *testing.T) {
+	onShards(t, "unsharded", 0, func(t *testing.T, b *bus.Bus) {
+		latest := bustest.Stage(t, b, "latest", bus.StageConfig{Capacity: 1, Full: bus.DropOldest, NoHandler: bus.NoHandlerHold}, nil)
+		pulled := bustest.Stage(t, b, "pulled", bus.StageConfig{Pull: true}, nil)
+		gate := make(chan struct{})
+		defer close(gate)
+		e := &bus.Envelope{OnDone: func(bus.Result) { <-gate }}
+		for latest.TryPublish(e) == nil {
+			if b.CallbacksPending() == 1 {
+				synctest.Wait() // the first callback has begun
+			}
+		}
+		_, err := pulled.TryReceive()
+		require.ErrorContains(t, err, "OnDone blocks")
+		require.ErrorIs(t, b.Close(), bus.ErrNotDrained)
+		_, err = pulled.TryReceive()
+		require.ErrorIs(t, err, bus.ErrClosed)
+		require.NotErrorIs(t, err, bus.ErrEmpty)
+	})
+}

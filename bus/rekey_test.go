@@ -3,9 +3,14 @@ package bus_test
 import (
 	"cmp"
 	"context"
+	"fmt"
+	"runtime"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
+	"unsafe"
+	"weak"
 
 	"github.com/stretchr/testify/require"
 
@@ -125,5 +130,50 @@ func TestTheLetterOfAFailedHopHasTheKeyForItsStage(t *testing.T) {
 		})
 		l, _ := b.Letters().Get(letter(t, s, bus.Envelope{Key: "old", Slip: bus.Via("missing")}))
 		require.Equal(t, "new", l.Envelope.Key)
+	})
+}
+
+func TestABusKeepsNoLongKeyOfWorkThatHasEnded(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{}, bus.Typed(func(_ context.Context, key string, e *bus.Envelope) error {
+			e.Rekey(key)
+			return nil
+		}))
+		bustest.Stage(t, b, "last", bus.StageConfig{Concurrency: 1}, func(_ context.Context, e *bus.Envelope) error {
+			e.Reply(weak.Make(unsafe.StringData(e.Key)))
+			return nil
+		})
+		var keys []weak.Pointer[byte]
+		slip := bus.Via("last")
+		for i := range 1000 {
+			key, _, err := bus.CallAs[weak.Pointer[byte]](t.Context(), s, &bus.Envelope{Payload: fmt.Sprintf("%01000d", i), Slip: slip})
+			require.NoError(t, err)
+			keys = append(keys, key)
+		}
+		finish(t, b)
+		runtime.GC()
+		kept := slices.DeleteFunc(keys, func(key weak.Pointer[byte]) bool { return key.Value() == nil })
+		require.Less(t, len(kept), 32, "a shard keeps 16 to tell the hottest")
+		runtime.KeepAlive(b)
+	})
+}
+
+func TestRekeyKeepsKeysOfTheSameHashApart(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{}, bus.Typed(func(_ context.Context, key string, e *bus.Envelope) error {
+			e.Rekey(key)
+			return nil
+		}))
+		bustest.Stage(t, b, "last", bus.StageConfig{}, func(_ context.Context, e *bus.Envelope) error {
+			e.Reply(e.Key)
+			return nil
+		})
+		keys, slip := twinsByHash(t), bus.Via("last")
+		for i := range 200 {
+			got, _, err := bus.CallAs[string](t.Context(), s, &bus.Envelope{Payload: keys[i%2], Slip: slip})
+			require.NoError(t, err)
+			require.Equal(t, keys[i%2], got)
+		}
+		finish(t, b)
 	})
 }

@@ -125,3 +125,49 @@ func TestARetryTakesTheLastPlaceOfAnyShard(t *testing.T) {
 		}
 	}
 }
+
+func TestThePlaceOfAVictimLeavesItsShard(t *testing.T) {
+	onShards(t, "2 shards", 2, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Capacity: 8, Full: bus.DropOldest, NoHandler: bus.NoHandlerHold}, nil)
+		for _, home := range []int{0, 1, 0} {
+			for range 20 {
+				require.NoError(t, s.TryPublish(&bus.Envelope{Key: keyOnShard(home, 2)}))
+				time.Sleep(time.Second)
+			}
+			var own, other bus.StageStats
+			require.True(t, s.ReadShard(home, &own) && s.ReadShard(1-home, &other))
+			require.Equal(t, []int{8, 8, 0, 0}, []int{own.Depth, own.Capacity, other.Depth, other.Capacity})
+		}
+		require.NoError(t, s.Handle(ack))
+		require.EqualValues(t, 8, finish(t, b).Stats.Completed)
+	})
+}
+
+// All places are with a shard that stands, so the hops of the other enter above the capacity, one after the other.
+func TestHopsGoOnAfterTheOneAboveCapacityHasPaidForALowerOne(t *testing.T) {
+	onShards(t, "2 shards", 2, func(t *testing.T, b *bus.Bus) {
+		stands, goes := keyOnShard(0, 2), keyOnShard(1, 2)
+		gates := map[string]*bustest.Gate{stands: bustest.NewGate(), goes: bustest.NewGate()}
+		to := bustest.Stage(t, b, "to", bus.StageConfig{Capacity: 4, Order: bus.ByKey, HopTimeout: time.Hour},
+			func(ctx context.Context, e *bus.Envelope) error { return gates[e.Key].Wait(ctx) })
+		from := bustest.Stage(t, b, "from", bus.StageConfig{Blocking: true}, func(_ context.Context, e *bus.Envelope) error {
+			e.Push("to")
+			return nil
+		})
+		for to.TryPublish(&bus.Envelope{Key: stands}) == nil {
+			settle()
+		}
+		for range 5 {
+			require.NoError(t, from.TryPublish(&bus.Envelope{Key: goes}))
+			settle()
+		}
+		require.Equal(t, 1, gates[goes].Waiting())
+		require.NoError(t, to.Tune(func(c *bus.StageConfig) { c.Capacity = 3 }))
+		gates[goes].Open()
+		time.Sleep(time.Minute)
+		passed := gates[goes].Passed()
+		gates[stands].Open()
+		require.Equal(t, 5, passed)
+		finish(t, b)
+	})
+}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/internal/layout"
 )
 
 func pushed(rest bus.Slip, stages ...string) bus.Slip {
@@ -40,7 +41,7 @@ func TestAllocs_Push(t *testing.T) {
 }
 
 func TestPushKeepsSlipsApart(t *testing.T) {
-	long := func(first, last string) []string { // their hashes are the same if these change places
+	long := func(first, last string) []string { // a hash that only rotates and xors cannot tell if these change places
 		return slices.Concat([]string{first}, slices.Repeat([]string{"x"}, 63), []string{last})
 	}
 	all := [][]string{long("a", "b"), long("b", "a"), {"a"}, {"a", "b"}, {"b", "a"}, {"ab"}, {"a", ""}}
@@ -51,6 +52,34 @@ func TestPushKeepsSlipsApart(t *testing.T) {
 	for _, names := range all {
 		for cut := range len(names) + 1 {
 			s := pushed(bus.Via(names[cut:]...), names[:cut]...)
+			require.Equal(t, names, s.Stages())
+			inUse = append(inUse, s)
+		}
+	}
+	runtime.KeepAlive(inUse)
+}
+
+// twinsByHash returns two names with the same hash: their first half makes a factor of it zero.
+func twinsByHash(t *testing.T) [2]string {
+	t.Helper()
+	const half = "\x3b\xa7\xca\x84\x85\xae\x67\xbb"
+	twins := [2]string{half + "the one ", half + "another "}
+	require.Equal(t, layout.Hash(twins[0]), layout.Hash(twins[1]))
+	return twins
+}
+
+// Many, since slips of other tests may have the places in the table of some.
+func TestPushKeepsSlipsOfTheSameHashApart(t *testing.T) {
+	twins := twinsByHash(t)
+	runtime.GC()
+	var inUse []bus.Slip
+	for i := range 2000 {
+		for _, twin := range twins {
+			names := []string{twin, strconv.Itoa(i)}
+			if i%2 == 1 {
+				slices.Reverse(names)
+			}
+			s := pushed(bus.Via(names[1]), names[0])
 			require.Equal(t, names, s.Stages())
 			inUse = append(inUse, s)
 		}
