@@ -64,9 +64,10 @@ func (q *quickest) knowsUrgent(now time.Duration, span float64) bool {
 	return q.urgent.Seen > 0 && float64((now-q.urgentAt).Abs()) <= 2*span
 }
 
-// hopeless says that by the mean so many ns are too few even without any wait.
+// hopeless says that by the mean so many ns are too few even without any wait. It refuses nothing, so it believes all of the
+// deviation: else cheap work that has a little more time would be judged by the dear work, and not get to wait at all.
 func (a *Adaptive) hopeless(left float64) bool {
-	return left < a.mean+a.margin(0)*a.credible(a.deviation, a.mean)
+	return left < a.mean+a.margin(0)*a.deviation
 }
 
 func (q *quickest) time() float64 {

@@ -87,3 +87,23 @@ func TestAdaptiveTellsLaterStagesWhatMostServicesTake(t *testing.T) {
 		require.Less(t, a.Admit(r).Service, mean/2, name)
 	}
 }
+
+// The dear calls are so rare that the deadline test does not believe all of their deviation.
+func TestAdaptiveLetsCheapUrgentWorkWaitBesideRareDearWork(t *testing.T) {
+	const workers, has = 32, 40 * ms
+	a, now := newAdaptive(t, shedder.AdaptiveConfig{}), time.Duration(0)
+	for i := range 2025 {
+		now += ms
+		d := done(now, 300*ms, shedder.Load{Concurrency: workers})
+		if i%50 != 0 {
+			d = done(now, ms, d.Load)
+			d.Allowed, d.Urgent = has, ms
+		}
+		a.Done(d)
+	}
+	r := ask(now, workers, workers/2)
+	r.Deadline = now + has
+	v := a.Admit(r)
+	require.Equal(t, shedder.Admit, v.Action)
+	require.InEpsilon(t, ms, v.Service, 0.01)
+}
