@@ -3,6 +3,7 @@ package bus_test
 import (
 	"context"
 	"fmt"
+	"strconv"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -94,5 +95,31 @@ func TestASenderThatAsksInLumpsIsNotCrowdedOutByASteadyFlood(t *testing.T) {
 				require.Greater(t, lumpy, all/4)
 			})
 		}
+	}
+}
+
+// The flood leaves a level of a hundredth of the capacity, and each refusal by it looks like more overload.
+func TestTheSharesOfAFloodDoNotOutlastIt(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		bustest.Run(t, bus.Config{Shards: shards, NewShedder: shedder.Default}, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "s", bus.StageConfig{Concurrency: 1, Blocking: true}, takeAMillisecond)
+			bustest.Start(t, b)
+			publish := func(sender int) error {
+				return s.TryPublish(&bus.Envelope{Meta: &bus.Meta{Sender: strconv.Itoa(sender)}})
+			}
+			for i := range 2000 {
+				_ = publish(i % 200) // most are shed
+				time.Sleep(time.Millisecond / 4)
+			}
+			for i := range 200 { // half the capacity
+				for range 3 {
+					if err := publish(0); i >= 100 {
+						require.NoError(t, err, "%d shards", shards)
+					}
+				}
+				time.Sleep(6 * time.Millisecond)
+			}
+			bustest.Drain(t, b)
+		})
 	}
 }

@@ -26,6 +26,7 @@ type fair struct {
 	passed float64 // since from
 	total  float64
 	from   float64 // ns
+	calm   float64 // ns up to from in which all together have asked for less than is done for them
 	on     bool
 	tight  bool    // the request under way is nearlyLate
 	latest *sender // of senders: that of the request under way, if admit was asked about it
@@ -130,7 +131,7 @@ func (f *fair) start(a *Adaptive) {
 	f.on = true
 	clear(f.index)
 	f.senders, f.latest = f.senders[:0], nil
-	f.level, f.share, f.usual, f.got = a.drain, a.drain, 0, 0
+	f.level, f.share, f.usual, f.got, f.calm = a.drain, a.drain, 0, 0, 0
 	f.passed, f.due, f.total, f.from = 0, 0, 0, float64(a.now)
 }
 
@@ -146,6 +147,12 @@ func (f *fair) adjust(a *Adaptive) {
 		return clampTo(level*clampTo(want/max(passed, 1), 0.5, 2), a.drain*1e-6, a.drain)
 	}
 	f.level = moved(f.level, f.passed, done*(part+a.k.fairOver))
+	if f.calm += float64(a.now) - f.from; f.total > done*part {
+		f.calm = 0
+	}
+	if f.calm > 2*a.length() { // the overload would be forgotten by now, but for the refusals by its level
+		f.level = a.drain
+	}
 	if f.share = moved(f.share, f.due, done*part); a.shed {
 		f.share = min(f.share, f.level)
 	}
