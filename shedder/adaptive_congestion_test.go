@@ -24,16 +24,33 @@ func TestTheWindowCountsOnlyWhatIsAtWorkTogether(t *testing.T) {
 		"on a long way":  {shedder.Request{Later: true, Transit: 3 * took, Load: shedder.Load{Inbound: 60}}, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			a, err := shedder.NewAdaptive(shedder.AdaptiveConfig{})
-			require.NoError(t, err)
-			for range 50 {
-				c.Now += took / 40
-				a.Done(&shedder.Done{Now: c.Now, N: 1, Service: took, Allowed: took, Urgent: took, Load: shedder.Load{Busy: 40, Concurrency: 256}})
-			}
-			c.Deadline, c.Concurrency = c.Now+c.Transit+2*took, 256
+			a, now := withWindowOf40(t, took)
+			c.Now, c.Deadline, c.Concurrency = now, now+c.Transit+2*took, 256
 			require.Equal(t, c.congested, a.Admit(&c.Request).Rule == shedder.RuleCongested)
 		})
 	}
+}
+
+func withWindowOf40(t *testing.T, took time.Duration) (a *shedder.Adaptive, now time.Duration) {
+	t.Helper()
+	a = newAdaptive(t, shedder.AdaptiveConfig{})
+	for range 50 {
+		now += took / 40
+		a.Done(&shedder.Done{Now: now, N: 1, Service: took, Allowed: took, Urgent: took, Load: shedder.Load{Busy: 40, Concurrency: 256}})
+	}
+	return a, now
+}
+
+// Else it would be refused after the stages before have worked on it.
+func TestTheWindowIsNotHeldAgainstAHopThatItHasLetInAtTheDoor(t *testing.T) {
+	const took = 10 * time.Millisecond
+	a, now := withWindowOf40(t, took)
+	atDoor := shedder.Request{Now: now, Deadline: now + 2*took, Later: true, Load: shedder.Load{Busy: 10, Concurrency: 256}}
+	require.Equal(t, shedder.Admit, a.Admit(&atDoor).Action)
+
+	hop := shedder.Request{Now: now, Deadline: atDoor.Deadline, Hop: true, Load: shedder.Load{Busy: 60, Concurrency: 256}}
+	require.Equal(t, shedder.Admit, a.Admit(&hop).Action)
+	require.Equal(t, shedder.RuleCongested, a.Admit(&hop).Rule, "only one was let in")
 }
 
 // The law is told in lots, and the most urgent of each is late.

@@ -107,3 +107,20 @@ func TestAdaptiveLetsCheapUrgentWorkWaitBesideRareDearWork(t *testing.T) {
 	require.Equal(t, shedder.Admit, v.Action)
 	require.InEpsilon(t, ms, v.Service, 0.01)
 }
+
+// The first visit of a slip may have been in time by the mean, and no trial.
+func TestAdaptiveTakesALaterVisitForATrialOnlyIfTheFirstWasOne(t *testing.T) {
+	a, now := warmed(t, 64, 10*ms, 1000)
+	visit := func(again bool) shedder.Verdict {
+		r := ask(now, 64, 1)
+		r.Deadline, r.Later, r.Again = now+8*ms, again, again
+		return a.Admit(r)
+	}
+	require.Equal(t, shedder.RuleDeadline, visit(false).Rule)
+	now += ms
+	require.Equal(t, shedder.RuleDeadline, visit(true).Rule)
+
+	now += time.Second
+	require.Equal(t, shedder.RuleTrial, visit(false).Rule)
+	require.Equal(t, shedder.RuleTrial, visit(true).Rule)
+}
