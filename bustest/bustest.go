@@ -165,7 +165,7 @@ const standstill = 24 * time.Hour
 func awaitStandstill(ctx context.Context, b *bus.Bus) {
 	var st bus.Stats
 	for before, held := uint64(0), time.Duration(0); ; {
-		wait, stop := context.WithTimeout(ctx, held+standstill)
+		wait, stop := context.WithTimeout(ctx, standstill)
 		<-wait.Done()
 		stop()
 		if ctx.Err() != nil {
@@ -179,10 +179,14 @@ func awaitStandstill(ctx context.Context, b *bus.Bus) {
 		switch {
 		case slices.ContainsFunc(b.Stages(), hasDelayed):
 			before, held = 0, 0
-		case moves == before:
-			return
-		default:
+		case moves != before:
 			before, held = moves, longestHold(b)
+		case held <= 0:
+			return
+		case longestHold(b) == 0: // over, or lifted before its time
+			held = 0
+		default:
+			held -= standstill
 		}
 	}
 }

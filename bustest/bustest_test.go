@@ -164,3 +164,27 @@ func TestDrainGivesUpOnASuspensionThatIsRenewedForEver(t *testing.T) {
 		})
 	}
 }
+
+// Virtual time is not free: on shards a handler behind a gate is looked at all the while, and years of that never end.
+func TestDrainDoesNotSitOutASuspensionThatWasLifted(t *testing.T) {
+	const day = 24 * time.Hour
+	for _, c := range []bus.Config{{}, {Shards: 4}} {
+		bustest.Run(t, c, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "work", bus.StageConfig{}, func(context.Context, *bus.Envelope) error { return nil })
+			bustest.Start(t, b)
+			s.Suspend(bus.Hold{By: "for good"})
+			s.Suspend(bus.Hold{For: 1000 * day})
+			require.NoError(t, s.TryPublish(&bus.Envelope{}))
+			f := &failing{TB: t}
+			var wg sync.WaitGroup
+			wg.Go(func() { bustest.Drain(f, b) })
+			time.Sleep(10*day + time.Hour)
+			require.Equal(t, "draining", b.Phase())
+			s.Resume("")
+			lifted := time.Now()
+			wg.Wait()
+			require.Less(t, time.Since(lifted), 2*day)
+			require.Contains(t, f.text, "nothing has moved")
+		})
+	}
+}
