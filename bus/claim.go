@@ -406,9 +406,9 @@ func (s *Stage) startClaimLocked(ex *executor, now int64) {
 
 // watchClaimLocked has the watchdog look at ex if its claim keeps more than the envelope
 // in the handler. A single one keeps nothing else only where the stage is known to be slow
-// and no slot is claimed with it.
+// and neither a slot nor a place ahead is claimed with it.
 func (s *Stage) watchClaimLocked(ex *executor) {
-	if s.mu.topic != nil || s.mu.pull != nil || (ex.single && s.slow.Load() && (ex.slot == nil || ex.holding || ex.passed)) {
+	if s.mu.topic != nil || s.mu.pull != nil || (ex.single && s.slow.Load() && len(ex.resv) == 0 && (ex.slot == nil || ex.holding || ex.passed)) {
 		return
 	}
 	ex.watched = true

@@ -48,3 +48,26 @@ func TestAClaimThatGoesSeveralWaysReservesOnlyWhatItBrings(t *testing.T) {
 		}
 	}
 }
+
+// A claim is of one if only one place was free ahead. It keeps that place, also in a stage that is known to be slow.
+func TestASlowHandlerDoesNotKeepTheLastPlaceOfItsNextStage(t *testing.T) {
+	for _, capacity := range []int{1, 8} {
+		inBothModes(t, func(t *testing.T, b *bus.Bus) {
+			next := bustest.Stage(t, b, "next", bus.StageConfig{Capacity: capacity, Full: bus.Reject}, ack)
+			up := bustest.Stage(t, b, "up", bus.StageConfig{Concurrency: 1, Batch: 8}, takesTime(time.Minute))
+			for range capacity - 1 {
+				must(next.PublishAfter(t.Context(), time.Hour, &bus.Envelope{}))
+			}
+			const hops = 6
+			for range hops {
+				require.NoError(t, up.TryPublish(&bus.Envelope{Slip: bus.Via("next")}))
+			}
+			time.Sleep(time.Minute / 2)
+			for i := range hops {
+				assert.NoError(t, next.TryPublish(&bus.Envelope{}), "during call %d, at a depth of %d", i, readStage(next).Depth)
+				time.Sleep(time.Minute)
+			}
+			finish(t, b)
+		})
+	}
+}
