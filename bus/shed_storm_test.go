@@ -3,6 +3,7 @@ package bus_test
 import (
 	"context"
 	"fmt"
+	"math/rand/v2"
 	"strconv"
 	"sync/atomic"
 	"testing"
@@ -122,4 +123,39 @@ func TestTheSharesOfAFloodDoNotOutlastIt(t *testing.T) {
 			bustest.Drain(t, b)
 		})
 	}
+}
+
+// Few have to wait in a pause, so the first requests of the next flood look calm together with it.
+// If they lift the level, the modest senders lose 23 % instead of 17 %.
+func TestTheLevelOfTheSendersIsNotLiftedAsAFloodComesBack(t *testing.T) {
+	const handlers, service = 16, 5 * time.Millisecond
+	const modest, flood = 0.4, 15     // times the capacity
+	const period, floodFor = 600, 100 // in the time for one envelope
+	asked, refused := 0, 0
+	for seed := range uint64(4) {
+		bustest.Run(t, bus.Config{NewShedder: shedder.Default}, func(t *testing.T, b *bus.Bus) {
+			c := bus.StageConfig{Concurrency: handlers, Blocking: true}
+			s := bustest.Stage(t, b, "s", c, bus.Typed(func(_ context.Context, takes time.Duration, _ *bus.Envelope) error {
+				time.Sleep(takes)
+				return nil
+			}))
+			bustest.Start(t, b)
+			rng, began := rand.New(rand.NewPCG(seed, 1)), time.Now()
+			publish := func(at float64, sender string) error {
+				time.Sleep(time.Until(began.Add(time.Duration(at * float64(service/handlers)))))
+				return s.TryPublish(&bus.Envelope{Payload: time.Duration(rng.ExpFloat64() * float64(service)), Meta: &bus.Meta{Sender: sender}})
+			}
+			for at := 0.0; at < 20*period; at += rng.ExpFloat64() / (modest + flood) {
+				if rng.Float64()*(modest+flood) < modest {
+					if asked++; publish(at, fmt.Sprint("modest", rng.IntN(8))) != nil {
+						refused++
+					}
+				} else if at > period && int(at)%period < floodFor {
+					_ = publish(at, fmt.Sprint("flood", rng.IntN(6))) // most are shed
+				}
+			}
+			bustest.Drain(t, b)
+		})
+	}
+	require.Less(t, float64(refused)/float64(asked), 0.195)
 }

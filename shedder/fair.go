@@ -147,11 +147,13 @@ func (f *fair) adjust(a *Adaptive) {
 		return clampTo(level*clampTo(want/max(passed, 1), 0.5, 2), a.drain*1e-6, a.drain)
 	}
 	f.level = moved(f.level, f.passed, done*(part+a.k.fairOver))
-	if f.calm += float64(a.now) - f.from; f.total > done*part {
+	switch {
+	case f.total > done*part:
 		f.calm = 0
-	}
-	if f.calm > 2*a.length() { // the overload would be forgotten by now, but for the refusals by its level
+	case f.calm > 2*a.length(): // the overload would be forgotten by now, but for the refusals by its level
 		f.level = a.drain
+	default: // not yet: these may be a pause and the first requests of the next flood
+		f.calm += float64(a.now) - f.from
 	}
 	if f.share = moved(f.share, f.due, done*part); a.shed {
 		f.share = min(f.share, f.level)
