@@ -133,3 +133,16 @@ func TestASuspendedStageWithCreditsToSpareDoesNotBlameLaterPublishes(t *testing.
 		})
 	}
 }
+
+// No credit would come of their end.
+func TestAStageThatGrantsNoCreditsDoesNotBlameLaterPublishes(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Full: bus.Credit}, ack)
+		must(s.PublishAfter(t.Context(), time.Minute, &bus.Envelope{}))
+		require.NoError(t, s.Tune(func(c *bus.StageConfig) { c.Credit.Window = bus.CreditNone }))
+		err := s.TryPublish(&bus.Envelope{})
+		require.ErrorContains(t, err, "Credit.Window")
+		require.NotContains(t, err.Error(), "wait for their time")
+		finish(t, b)
+	})
+}

@@ -192,8 +192,9 @@ func (e *RejectedError) describeFull(b *strings.Builder) {
 
 // describeStoppage says why more handlers would not help, and reports whether there is such a cause.
 func (e *RejectedError) describeStoppage(b *strings.Builder) bool {
+	delays := e.delayed > 0 && e.places() > 0 // without any place, none comes of their end
 	switch {
-	case e.delayed > 0 && e.delayed >= e.places(): // none of it could start, whatever else is missing
+	case delays && e.delayed >= e.places(): // none of it could start, whatever else is missing
 		e.describeDelayed(b)
 	case e.remedy == noHold:
 		b.WriteString("; it is suspended, see Stage.Holds and Resume")
@@ -211,7 +212,7 @@ func (e *RejectedError) describeStoppage(b *strings.Builder) bool {
 			fmt.Fprintf(b, ", and that in the end for stage %q", e.jam.head)
 		}
 		fmt.Fprintf(b, ": there %s, or publish less", e.jam.remedy)
-	case e.delayed > e.Depth/2:
+	case delays && e.delayed > e.Depth/2:
 		e.describeDelayed(b)
 	default:
 		return false
