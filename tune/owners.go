@@ -213,12 +213,13 @@ func (a *API) endLocked(st *state, o owner, now int64, waits bool) {
 		}
 		if v.revert {
 			asks = append(asks, ask{i, st.baseline[i], true})
+			st.origins[i] = owed
 		}
 		*v = owner{}
 		a.expiries.Add(1)
 	}
 	e := api.Entry{Actor: o.actor, Action: "expired", Resource: st.label, Reason: "the " + o.kind + " ran out"}
-	if len(asks) > 0 {
+	if asks = a.wholeWaitsLocked(st, asks, waits); len(asks) > 0 {
 		if err := a.revertLocked(st, asks, waits, &e); err != nil && len(asks) > 1 {
 			a.revertEachLocked(st, asks, waits, &e, err)
 		} else if err != nil {
@@ -270,14 +271,4 @@ func (a *API) revertEachLocked(st *state, asks []ask, waits bool, e *api.Entry, 
 		name, _, _ := st.r.row(k.i)
 		e.Reason += ", and " + name + " stays: " + refused[k.i].Detail
 	}
-}
-
-// together returns those of asks that go back only with k. The waits between retries are one thing: a part of it
-// alone would get the defaults of the kind that stays.
-func (st *state) together(k ask, asks []ask) []ask {
-	ofWaits := func(k ask) bool {
-		name, _, _ := st.r.row(k.i)
-		return slices.Contains([]string{"retry_kind", "retry_base", "retry_cap", "retry_factor", "retry_jitter"}, name)
-	}
-	return slices.DeleteFunc(slices.Clone(asks), func(o ask) bool { return o.i != k.i && (!ofWaits(k) || !ofWaits(o)) })
 }

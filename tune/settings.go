@@ -60,7 +60,7 @@ func ofTopic(c *bus.StageConfig) string { return notByConcurrency(c.Delivery, bu
 // refuses a base, so that else there would be no way back for who has named the kind alone.
 func retryKindOf() setting[bus.StageConfig] {
 	type c = bus.StageConfig
-	s := wordOf("retry_kind", func(c *c) *retry.Kind { return &c.Retry.Kind }, retry.Immediate, retry.Constant, retry.Exponential)
+	s := wordOf(retryKind, func(c *c) *retry.Kind { return &c.Retry.Kind }, retry.Immediate, retry.Constant, retry.Exponential)
 	set := s.set
 	s.set = func(c *c, v value) error {
 		was, p := c.Retry, &c.Retry

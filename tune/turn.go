@@ -196,6 +196,9 @@ func (a *API) applyLocked(st *state, asks []ask, next []value, waits bool) error
 	for i := range next {
 		if next[i] != was[i] {
 			st.seen[i] = next[i]
+			if !slices.ContainsFunc(asks, func(k ask) bool { return k.i == i }) {
+				st.origins[i] = unnamed
+			}
 		}
 		if next[i].moves(was[i]) {
 			st.changed[i] = now

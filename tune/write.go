@@ -21,6 +21,7 @@ type state struct {
 	seen     []value
 	baseline []value
 	owners   []owner
+	origins  []origin
 	changed  []int64  // when, by this API; 0 is never
 	writes   []uint64 // how often somebody has set it, also to the value in force
 	part     string
@@ -54,7 +55,8 @@ func (a *API) stateLocked(stage, part string) *state {
 		now := r.read()
 		st = &state{
 			label: label, part: part, r: r, version: 1, seen: now, baseline: slices.Clone(now),
-			owners: make([]owner, r.len()), changed: make([]int64, r.len()), writes: make([]uint64, r.len()),
+			owners: make([]owner, r.len()), origins: make([]origin, r.len()),
+			changed: make([]int64, r.len()), writes: make([]uint64, r.len()),
 		}
 		a.mu.res[label] = st
 	}
@@ -248,6 +250,7 @@ func (st *state) ownLocked(asks []ask, t *terms, actor string, now int64) (renew
 	for _, k := range asks {
 		renewal = renewal && st.owners[k.i].kind == t.kind && st.owners[k.i].actor == actor
 		st.writes[k.i]++
+		st.origins[k.i] = k.origin()
 		st.owners[k.i] = ownerOf(*t, actor, now, st.reverts(k.i, t))
 	}
 	return renewal
