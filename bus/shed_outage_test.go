@@ -453,3 +453,34 @@ func TestTheDeviationOfAnOutageGetsNoLightLoadRefused(t *testing.T) {
 		})
 	}
 }
+
+// The surge is one that a fresh shedder takes whole.
+func TestAnOutageDoesNotShrinkTheRoomForALaterSurge(t *testing.T) {
+	const service, handlers = 10 * time.Millisecond, 4
+	for _, every := range []int{1, 2} { // so many calls have one that is slow
+		bustest.Run(t, bus.Config{NewShedder: shedder.Default}, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "s", bus.StageConfig{Concurrency: handlers}, bus.Typed(func(_ context.Context, d time.Duration, _ *bus.Envelope) error {
+				time.Sleep(d)
+				return nil
+			}))
+			bustest.Start(t, b)
+			offer := func(n int, takes, gap time.Duration) (refused int) {
+				for range n {
+					if s.TryPublish(&bus.Envelope{Payload: takes}) != nil {
+						refused++
+					}
+					time.Sleep(gap)
+				}
+				return refused
+			}
+			offer(2000, service, service/2)
+			for range 40 {
+				offer(1, 3*time.Second, time.Second)
+				offer(every-1, service, service)
+			}
+			time.Sleep(time.Minute)
+			offer(700, service, service/2)
+			require.Zero(t, offer(20*handlers, service, service/(2*handlers)), "one call in %d was slow", every)
+		})
+	}
+}

@@ -192,3 +192,28 @@ func TestHiccupsDoNotKeepUpWhatWasUsualLongAgo(t *testing.T) {
 	}
 	require.Less(t, s.Slow, ms)
 }
+
+func TestTheShapeBeginsAnewAfterAnOutageOnly(t *testing.T) {
+	const window = 32
+	after := func(period, slow, periods int) *drain.Service {
+		var s drain.Service
+		calls := func(n int, each float64) {
+			for range n {
+				s.Add(1, each, each*each, window)
+			}
+		}
+		calls(5000, ms)
+		for range periods {
+			calls(slow, 100*ms)
+			calls(period-slow, ms)
+		}
+		return &s
+	}
+	s := after(300, window, 1)
+	require.Less(t, s.Variation(), 1.0)
+	n, sum := s.Long()
+	require.InEpsilon(t, ms, sum/n, 0.05)
+
+	require.Greater(t, after(300, window/drain.ServiceWindow, 10).Variation(), 10.0, "one dear call of each worker ends a lump")
+	require.Greater(t, after(100, window, 1).Variation(), 2.0, "the mean has not come down yet")
+}

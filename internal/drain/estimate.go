@@ -23,6 +23,8 @@ type Service struct {
 	steady          float64 // completions that took about Slow, since calls last took far longer
 
 	longN, longSum, longSquares float64 // for the shape of the distribution
+	far                         float64 // share of the calls of late that took far longer than Slow
+	outage                      bool    // that was more than chance explains, and the mean has not come down since
 }
 
 // shapeTerm is by how much longer the shape is remembered than the mean: a
@@ -59,6 +61,10 @@ func (s *Service) Add(count int, sum, squares, window float64) {
 	s.n = s.n*keep + n*scale
 	s.sum = s.sum*keep + sum*scale
 	s.squares = s.squares*keep + squares*scale
+	s.far *= keep
+	if sum > atOnce*n*s.Slow && s.slowN > 0 {
+		s.far += 1 - keep
+	}
 	half := keep * keep
 	s.late += (sum/n - s.late) * (1 - half*half)
 	keep = keepAfter(n, window*shapeTerm)
@@ -73,6 +79,23 @@ func (s *Service) Add(count int, sum, squares, window float64) {
 	}
 	s.Slow += (sum/n - s.Slow) * weight
 	s.recall(n, window)
+	s.getOver(window)
+}
+
+// outageShare is the share of far longer calls that is no part of a distribution. At most one call in eight takes eight means (Markov).
+// Where they end together, as the last of a lump do, there is one for each worker, which is less than a quarter of a window.
+const outageShare = 1.0 / 3
+
+// getOver begins the shape of the distribution anew after an outage, as that of exponential times. The squares of
+// its calls would else be felt for sixteen times as long as they are in the mean.
+func (s *Service) getOver(window float64) {
+	switch {
+	case s.far > outageShare:
+		s.outage = true
+	case s.outage && s.Mean() < degraded*s.Slow:
+		s.outage = false
+		s.longN, s.longSum, s.longSquares = window, window*s.late, 2*window*s.late*s.late
+	}
 }
 
 // recall goes back to what was usual before a time of far quicker calls, such as those of a fallback, when
