@@ -68,7 +68,8 @@
 // # How to read it
 //
 // A ratio is taken between two measurements of the same round, and the median
-// over the rounds is shown with its bootstrap interval. Absolute rates differ
+// over the rounds is shown with its bootstrap interval, widened to that of the sign test
+// so that it has at least 95 % with six rounds or more. Absolute rates differ
 // from hour to hour on shared machines by more than a fifth; ratios much less.
 // Only the word of the verdict looks at the whole interval: superior from 1.3,
 // non-inferior from 0.95.

@@ -123,10 +123,11 @@ func TestTablesSayWhatIsNotToBeTrusted(t *testing.T) {
 		require.NoError(t, b.tables(&out))
 		return out.String()
 	}
-	assert.NotContains(t, tables(0, 0, 0, 0, 0, 0.5), " rows")
+	assert.NotContains(t, tables(0, 0, 0, 0, 0, 0, 0.5), " rows")
+	assert.Contains(t, tables(0, 0, 0, 0, 0, 0.5), "fewer than 6 rounds count")
 	assert.Contains(t, tables(0, 0.5, 0.5, 0.5, 0.5), "In 2 of 2 rows others took more than 12 %")
-	assert.Contains(t, tables(0), "In 2 of 2 rows fewer than 5 rounds count")
-	assert.Contains(t, tables(0, 0, 0, 0.5, 0.5, 0.5), "fewer than 5 rounds count")
+	assert.Contains(t, tables(0), "In 2 of 2 rows fewer than 6 rounds count")
+	assert.Contains(t, tables(0, 0, 0, 0.5, 0.5, 0.5), "fewer than 6 rounds count")
 }
 
 // missedIn returns the lines of the bounds that b misses.

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/sedabus/seda/bench/internal/load"
+	"github.com/sedabus/seda/bench/internal/stat"
 )
 
 // Measurer takes one measurement.
@@ -101,10 +102,6 @@ func (d Data) pairs(r Row) (use []pair, all int) {
 	return use, len(every)
 }
 
-// fewestRounds is from how many rounds on an interval is about what it is called.
-// That of three holds the true median three times in four, and that of one has no width.
-const fewestRounds = 5
-
 // Doubts says of which rows the intervals, and the words and outcomes that go by them,
 // are not to be trusted. It is empty if there are none.
 func (d Data) Doubts(rows []Row) string {
@@ -114,7 +111,7 @@ func (d Data) Doubts(rows []Row) string {
 		if slices.ContainsFunc(use, func(p pair) bool { return p.others() > noisyFrom }) {
 			noisy = append(noisy, r.Cell)
 		}
-		if len(use) > 0 && len(use) < fewestRounds {
+		if len(use) > 0 && len(use) < stat.Fewest {
 			few = append(few, r.Cell)
 		}
 	}
@@ -125,7 +122,7 @@ func (d Data) Doubts(rows []Row) string {
 		return fmt.Sprintf("\nIn %d of %d rows %s: %s.\n", len(cells), len(rows), what, names(cells))
 	}
 	return line(noisy, fmt.Sprintf("others took more than %.0f %% of the machine in most rounds, and all of them count", 100*noisyFrom)) +
-		line(few, fmt.Sprintf("fewer than %d rounds count, too few for an interval of 95 %%", fewestRounds))
+		line(few, fmt.Sprintf("fewer than %d rounds count, too few for an interval of 95 %%", stat.Fewest))
 }
 
 func names(cells []Cell) string {

@@ -79,7 +79,7 @@ func atLeast(n, m int, p float64) (sum float64) {
 func TestIntervalIsRepeatable(t *testing.T) {
 	xs := []float64{1.1, 0.9, 1.4, 1.2, 0.8, 1.0, 1.3, 1.25}
 	require.Equal(t, MedianInterval(xs, resamples, 7), MedianInterval(xs, resamples, 7))
-	require.NotEqual(t, MedianInterval(xs, 50, 7), MedianInterval(xs, 50, 8))
+	require.NotEqual(t, bootstrap(xs, 50, 7), bootstrap(xs, 50, 8))
 }
 
 func TestIntervalOfEqualValuesIsAPoint(t *testing.T) {
@@ -92,8 +92,7 @@ func TestIntervalOfNothing(t *testing.T) {
 }
 
 // TestIntervalCovers draws many samples of twenty from a distribution of known
-// median and counts how often the interval holds it. The percentile bootstrap
-// of a median covers near to its nominal 95 %.
+// median and counts how often the interval holds it.
 func TestIntervalCovers(t *testing.T) {
 	rng := rand.New(rand.NewPCG(3, 4))
 	const trials = 400
@@ -108,6 +107,30 @@ func TestIntervalCovers(t *testing.T) {
 		}
 	}
 	share := float64(covered) / trials
-	assert.Greater(t, share, 0.90)
+	assert.GreaterOrEqual(t, share, 0.95)
 	assert.Less(t, share, 0.995)
+}
+
+// TestIntervalHasItsLevel needs no simulation: whatever the distribution, how many of n values lie
+// below its median is binomial. The values are their own ranks, so the interval says which counts it allows.
+func TestIntervalHasItsLevel(t *testing.T) {
+	for n := Fewest; n <= 40; n++ {
+		ranks := make([]float64, n)
+		for i := range ranks {
+			ranks[i] = float64(n - i)
+		}
+		e := MedianInterval(ranks, 200, uint64(n))
+		level := atLeast(n, int(math.Ceil(e.Low)), 0.5) - atLeast(n, int(e.High), 0.5)
+		assert.GreaterOrEqual(t, level, 0.95, "%d values: %+v", n, e)
+		plain := bootstrap(ranks, 200, uint64(n))
+		assert.True(t, e.Low <= plain.Low && plain.High <= e.High, "%+v is narrower than %+v", e, plain)
+	}
+	assert.Less(t, 1-2*atLeast(Fewest-1, Fewest-1, 0.5), 0.95, "the range of one value fewer would do")
+}
+
+// The ranks are those of the tables of the sign test.
+func TestNoMoreIsWidenedThanNeeded(t *testing.T) {
+	for n, rank := range map[int]int{1: 1, 5: 1, 6: 1, 8: 1, 9: 2, 12: 3, 20: 6, 24: 7, 40: 14, 100: 40, 2000: 956} {
+		assert.Equal(t, rank-1, outside(n), "of %d", n)
+	}
 }
