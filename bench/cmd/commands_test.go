@@ -24,6 +24,8 @@ func TestCommandLines(t *testing.T) {
 		_, err := run(name + " --help")
 		assert.NoError(t, err, name)
 	}
+	said, err := run("table --one hog")
+	assert.NoError(t, err, "it ends with its input, as when its parent is killed: %s", said)
 	const brief = " --pairs 1 --dur 10ms --wait 0s --tries 1"
 	for line, want := range map[string]string{
 		"features --rounds 1 --dur 1ms --only none more": `unexpected argument "more"`,

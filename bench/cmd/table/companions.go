@@ -3,16 +3,29 @@ package main
 import (
 	"context"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
 
+	"github.com/sedabus/seda/bench/internal/load"
 	"github.com/sedabus/seda/bench/internal/report"
 )
 
 // hogJob is the name of the child that takes one processor.
 const hogJob = "hog"
+
+// hog computes until its input ends, so that it does not outlive a parent that is killed.
+func hog(ctx context.Context, parent io.Reader) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	go func() { // ends with the process at the latest
+		_, _ = io.Copy(io.Discard, parent)
+		cancel()
+	}()
+	return load.Hog(ctx)
+}
 
 // companion is the program that measures the peers: their module is one of its
 // own, so that this one needs no other library.

@@ -48,7 +48,7 @@ func run(ctx context.Context, args []string, out, diag io.Writer) error {
 	case o.one == handlesJob:
 		return writeJSON(out, measureHandles(ctx))
 	case o.one == hogJob:
-		return load.Hog(ctx)
+		return hog(ctx, os.Stdin)
 	case o.one != "":
 		return report.Serve(out, findSystem, o.one, o.dur, o.spin)
 	case o.cpuprofile != "":

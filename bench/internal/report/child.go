@@ -73,7 +73,7 @@ type Children struct {
 	// Program is the program that measures a cell; nil and empty are this one.
 	Program func(Cell) string
 	// HogArgs are the arguments with which this program takes one processor,
-	// for the workloads that want that.
+	// for the workloads that want that. It must end when its standard input does.
 	HogArgs []string
 	// Limit is the share of the machine that others may take, 0 to 1. A
 	// measurement with more is repeated.
@@ -85,6 +85,15 @@ type Children struct {
 	Patience time.Duration
 	// Timeout ends a child that hangs; it counts as a broken promise.
 	Timeout time.Duration
+
+	machine func() (quiet.Reading, error) // nil is this one
+}
+
+func (c *Children) read() (quiet.Reading, error) {
+	if c.machine != nil {
+		return c.machine()
+	}
+	return quiet.Read()
 }
 
 // Measure takes one measurement. It is a Measurer.
@@ -111,7 +120,7 @@ func (c *Children) Measure(ctx context.Context, cell Cell) (load.Sample, error) 
 func (c *Children) awaitQuiet(ctx context.Context) {
 	const look = 100 * time.Millisecond
 	for end := time.Now().Add(c.Patience); time.Now().Before(end); {
-		before, err := quiet.Read()
+		before, err := c.read()
 		if err != nil {
 			return
 		}
@@ -120,7 +129,7 @@ func (c *Children) awaitQuiet(ctx context.Context) {
 			return
 		case <-time.After(look):
 		}
-		after, err := quiet.Read()
+		after, err := c.read()
 		if err != nil || quiet.Others(before, after, 0) <= c.Limit {
 			return
 		}
@@ -145,9 +154,9 @@ func (c *Children) once(ctx context.Context, cell Cell) (load.Sample, error) {
 	if err != nil {
 		return load.Sample{}, err
 	}
-	before, quietErr := quiet.Read()
+	before, quietErr := c.read()
 	runErr := cmd.Run()
-	after, _ := quiet.Read()
+	after, _ := c.read()
 	hogged := hog.stop()
 	if ctx.Err() != nil {
 		return load.Sample{}, context.Cause(ctx)
@@ -191,6 +200,10 @@ func (c *Children) startHog(ctx context.Context, self string, cell Cell) (*hog, 
 		return nil, nil //nolint:nilnil // nothing has to compute
 	}
 	h := &hog{exec.CommandContext(ctx, self, c.HogArgs...)} //nolint:gosec // this program again
+	// Wait closes the pipe, and the system does if this process is killed.
+	if _, err := h.cmd.StdinPipe(); err != nil {
+		return nil, fmt.Errorf("report: %w", err)
+	}
 	return h, h.cmd.Start()
 }
 
