@@ -55,7 +55,8 @@ const (
 // Use that is not known never sheds: no control groups, no files, files that
 // make no sense, the first sample. With no quota the processors of the group's cpuset,
 // or else of the machine, are the quota, and their use by all processes the use. A quota
-// ends at the cpuset of its group. An affinity, as taskset gives it, is not seen.
+// ends at the cpuset of its group. An affinity, as taskset gives it, is not seen. Nor is a quota
+// of cgroup v1 unless the process is in a group of that path in cpuacct too.
 //
 // It takes a sample with a decision, at most every 100 ms, and averages over
 // 300 ms. The sample reads two small files, or /proc/stat where there is no

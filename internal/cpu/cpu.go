@@ -5,6 +5,7 @@
 package cpu
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -89,7 +90,7 @@ func (r *Reader) find() func() (Sample, error) {
 		return func() (Sample, error) { return Sample{}, errors.New("no files") }
 	}
 	g, processors := r.groups(), r.processors()
-	for _, v := range []version{versionOne(g.one, g.cpuset == g.one), versionTwo(g.two)} {
+	for _, v := range []version{versionOne(g), versionTwo(g.two)} {
 		if v.path != "" {
 			if read := r.limited(v, processors); read != nil {
 				return read
@@ -101,8 +102,8 @@ func (r *Reader) find() func() (Sample, error) {
 
 // groups are the paths of this process's control groups; empty is none.
 type groups struct {
-	one, cpuset string // of the controllers cpu and cpuset of version 1
-	two         string
+	one, cpuacct, cpuset string // of the controllers cpu, cpuacct and cpuset of version 1
+	two                  string
 }
 
 func (r *Reader) groups() (g groups) {
@@ -122,6 +123,8 @@ func (r *Reader) groups() (g groups) {
 				switch c {
 				case "cpu":
 					g.one = path.Clean("/" + where)
+				case "cpuacct":
+					g.cpuacct = path.Clean("/" + where)
 				case "cpuset":
 					g.cpuset = path.Clean("/" + where)
 				}
@@ -135,6 +138,7 @@ func (r *Reader) groups() (g groups) {
 type version struct {
 	name   string
 	path   string   // of the group, from the root of the hierarchy
+	usedIn string   // that of the group in which its use is counted
 	quotas []string // where the hierarchy may be mounted
 	usages []string
 	quota  func(r *Reader, dir string) (quota float64, none bool, err error)
@@ -144,20 +148,20 @@ type version struct {
 
 func versionTwo(group string) version {
 	return version{
-		name: "cgroup v2", path: group,
+		name: "cgroup v2", path: group, usedIn: group,
 		quotas: []string{"sys/fs/cgroup"}, usages: []string{"sys/fs/cgroup"},
 		quota: (*Reader).quotaTwo, usage: (*Reader).usageTwo, cpuset: (*Reader).cpusetTwo,
 	}
 }
 
-func versionOne(group string, withCpuset bool) version {
+func versionOne(g groups) version {
 	v := version{
-		name: "cgroup v1", path: group,
+		name: "cgroup v1", path: g.one, usedIn: cmp.Or(g.cpuacct, g.one),
 		quotas: []string{"sys/fs/cgroup/cpu,cpuacct", "sys/fs/cgroup/cpu"},
 		usages: []string{"sys/fs/cgroup/cpu,cpuacct", "sys/fs/cgroup/cpuacct"},
 		quota:  (*Reader).quotaOne, usage: (*Reader).usageOne,
 	}
-	if withCpuset {
+	if g.cpuset == g.one {
 		v.cpuset = (*Reader).cpusetOne
 	}
 	return v
@@ -173,7 +177,7 @@ func (r *Reader) limited(v version, processors float64) func() (Sample, error) {
 	for range maxLevels {
 		for i, mount := range v.quotas {
 			q, none, err := v.quota(r, path.Join(mount, level))
-			if err != nil || none || q > least { // of equal ones the upper, which counts the siblings too
+			if err != nil || none || q > least || !r.counts(v, mount, level) { // of equal ones the upper, which counts the siblings too
 				continue
 			}
 			for _, usage := range []string{v.usages[i], v.usages[0]} {
@@ -205,6 +209,21 @@ func (r *Reader) limited(v version, processors float64) func() (Sample, error) {
 		used, err := v.usage(r, usageAt)
 		return Sample{Used: used, Quota: min(q, most), Source: v.name}, err
 	}
+}
+
+// counts says whether the use at level is that of those who share its quota, as far as can be known. Where cpu and cpuacct are
+// mounted apart, a group of the same name may be that of strangers, and one of another name may count half of the machine.
+func (r *Reader) counts(v version, mount, level string) bool {
+	if level == "/" && v.usedIn != v.path && holds(v.usedIn, v.path) {
+		_, _, err := v.quota(r, path.Join(mount, v.path))
+		return err == nil // else the paths are the host's: each root is this process's group, and that of the use is wider
+	}
+	return holds(level, v.usedIn)
+}
+
+// holds says whether group is outer, or below it.
+func holds(outer, group string) bool {
+	return outer == "/" || strings.HasPrefix(group+"/", outer+"/")
 }
 
 // quotaTwo reads "max 100000" or "400000 100000".

@@ -77,6 +77,41 @@ func TestAQuotaEndsAtTheCpuset(t *testing.T) {
 	}
 }
 
+// Mounted apart, cpu and cpuacct each have groups of their own. The use must be of a group that this process is in.
+func TestTheUseOfStrangersIsNotHeldAgainstAQuota(t *testing.T) {
+	machine := cpu.Sample{Used: 1780 * time.Millisecond, Quota: 2, Source: "machine"}
+	own := cpu.Sample{Used: 7, Quota: 0.5, Source: "cgroup v1"}
+	for name, c := range map[string]struct {
+		groups, quotaAt string
+		uses            map[string]string
+		want            cpu.Sample
+	}{
+		"another name":                 {"4:cpu:/limited\n3:cpuacct:/app\n", "/limited", map[string]string{"": "900", "/app": "7"}, machine},
+		"strangers have the name":      {"4:cpu:/limited\n3:cpuacct:/app\n", "/limited", map[string]string{"/limited": "900", "/app": "7"}, machine},
+		"the quota is the parent's":    {"4:cpu:/limited/a\n3:cpuacct:/app\n", "/limited", map[string]string{"": "900", "/app": "7"}, machine},
+		"a name that begins alike":     {"4:cpu:/pod\n3:cpuacct:/pod2\n", "/pod", map[string]string{"/pod": "900", "/pod2": "7"}, machine},
+		"moved within a container":     {"4:cpu:/moved\n3:cpuacct:/\n", "", map[string]string{"": "7"}, own},
+		"a parent in common":           {"4:cpu:/pod/a\n3:cpuacct:/pod/b\n", "/pod", map[string]string{"/pod": "7", "/pod/b": "1"}, own},
+		"counted more finely":          {"4:cpu:/pod\n3:cpuacct:/pod/b\n", "/pod", map[string]string{"/pod": "7", "/pod/b": "1"}, own},
+		"both paths are the host's":    {"4:cpu:/docker/1\n3:cpuacct:/system/1\n", "", map[string]string{"": "7"}, own},
+		"counted with the machine":     {"4:cpu:/limited\n3:cpuacct:/\n", "/limited", map[string]string{"": "900", "/limited": "0"}, machine},
+		"counted with others":          {"4:cpu:/pod/a\n3:cpuacct:/pod\n", "/pod/a", map[string]string{"/pod": "900", "/pod/a": "0"}, machine},
+		"a container in no such group": {"4:cpu:/docker/1\n3:cpuacct:/\n", "", map[string]string{"": "900"}, machine},
+	} {
+		t.Run(name, func(t *testing.T) {
+			at := "sys/fs/cgroup/cpu" + c.quotaAt
+			of := map[string]string{"proc/self/cgroup": c.groups, "proc/stat": stat, at + "/cpu.cfs_quota_us": "50000", at + "/cpu.cfs_period_us": "100000"}
+			of["sys/fs/cgroup/cpu/moved/cpu.cfs_quota_us"] = "-1"
+			for group, used := range c.uses {
+				of["sys/fs/cgroup/cpuacct"+group+"/cpuacct.usage"] = used
+			}
+			got, err := cpu.New(files(of)).Read()
+			require.NoError(t, err)
+			require.Equal(t, c.want, got)
+		})
+	}
+}
+
 // Kubernetes takes processors out of the shared set whenever a pod gets some of its own.
 func TestTheUsesOfTwoCpusetsAreNotCompared(t *testing.T) {
 	const set = "sys/fs/cgroup/cpuset.cpus.effective"
