@@ -37,7 +37,21 @@ func (s *service) routes() http.Handler {
 	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) {
 		_, _ = io.WriteString(w, "ok\n")
 	})
-	return mux
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		awaitBody(w, r, time.Now().Add(unwantedBody))
+		mux.ServeHTTP(w, r)
+	})
+}
+
+// unwantedBody is how long a body is waited for that no handler reads. The server reads it
+// all the same, so a client that stalls in it would hold up the drain.
+const unwantedBody = time.Second
+
+// awaitBody sets until when the body is read, if there is one: a read does not look at a context.
+func awaitBody(w http.ResponseWriter, r *http.Request, until time.Time) {
+	if r.ContentLength != 0 {
+		_ = http.NewResponseController(w).SetReadDeadline(until) // without it, the server's own limit holds
+	}
 }
 
 // job is the payload of the work stage.
@@ -144,15 +158,15 @@ func (s *service) serveWork(w http.ResponseWriter, r *http.Request) {
 		problem{Status: http.StatusBadRequest, Reason: reason.Invalid.String(), Detail: err.Error()}.write(w)
 		return
 	}
-	if deadline, _ := ctx.Deadline(); r.ContentLength != 0 { // a read does not look at ctx
-		_ = http.NewResponseController(w).SetReadDeadline(deadline) // without it, the server's own limit holds
-	}
+	deadline, _ := ctx.Deadline()
+	awaitBody(w, r, deadline)
 	body, err := io.Copy(io.Discard, http.MaxBytesReader(w, r.Body, s.o.maxBody))
 	if err != nil {
 		p := problem{Status: http.StatusBadRequest, Reason: reason.Invalid.String(), Detail: err.Error()}
 		if _, large := errors.AsType[*http.MaxBytesError](err); large {
 			p.Status = http.StatusRequestEntityTooLarge
 			p.Detail = fmt.Sprintf("the body has more than %d bytes, see --max-body", s.o.maxBody)
+			awaitBody(w, r, time.Now().Add(unwantedBody))
 		} else if errors.Is(err, os.ErrDeadlineExceeded) {
 			p.Status = http.StatusRequestTimeout
 			p.Detail = fmt.Sprintf("the body did not arrive within %v, see --request-timeout", s.o.requestTimeout)

@@ -61,6 +61,8 @@ func newService(o options, out io.Writer) (*service, error) {
 		ReadTimeout:       30 * time.Second,
 		IdleTimeout:       time.Minute,
 		MaxHeaderBytes:    64 << 10,
+
+		DisableGeneralOptionsHandler: true, // it would wait for a body past the routes
 	}
 	closeUnused(s.server)
 	return s, nil

@@ -206,6 +206,54 @@ func TestDrainDoesNotWaitForUnusedConnections(t *testing.T) {
 	assert.Equal(t, exitDrained, p.exit(), "%s", &p.stderr)
 }
 
+// The server reads what a handler has left of a body: before the answer, or after it if the connection is to be closed.
+func TestDrainDoesNotWaitForBodiesThatNobodyWants(t *testing.T) {
+	p := launch(t, "--endpoints-wait", "0s", "--grace", "20s", "--max-body", "1")
+	stall := func(request, header string) *bufio.Reader {
+		conn, err := new(net.Dialer).DialContext(t.Context(), "tcp", strings.TrimPrefix(p.url, "http://"))
+		require.NoError(t, err)
+		t.Cleanup(func() { _ = conn.Close() })
+		_, err = io.WriteString(conn, request+" HTTP/1.1\r\nHost: x\r\n"+header)
+		require.NoError(t, err)
+		return bufio.NewReader(conn)
+	}
+	for request, status := range map[string]string{
+		"GET /healthz": "200", "GET /readyz": "200", "GET /stats": "200", "GET /metrics": "200", "POST /healthz": "405",
+		"POST /nowhere": "404", "OPTIONS *": "400", "POST /work?hold=soon": "400", "POST /work": "413",
+	} {
+		stall(request, "Content-Length: 5\r\n\r\nab")
+		stall(request, "Transfer-Encoding: chunked\r\n\r\n2\r\nab\r\n")
+		line, err := stall(request, "Connection: close\r\nContent-Length: 5\r\n\r\nab").ReadString('\n')
+		require.NoError(t, err, request)
+		assert.Contains(t, line, status, request)
+	}
+	p.signal(syscall.SIGTERM)
+	assert.Contains(t, p.expect("accepted=0"), "drained: ")
+	assert.Equal(t, exitDrained, p.exit(), "%s", &p.stderr)
+}
+
+func TestABodyForWorkMayTakeLongerThanOneThatNobodyWants(t *testing.T) {
+	p := launch(t)
+	dial := func(text string) net.Conn {
+		conn, err := new(net.Dialer).DialContext(t.Context(), "tcp", strings.TrimPrefix(p.url, "http://"))
+		require.NoError(t, err)
+		t.Cleanup(func() { _ = conn.Close() })
+		_, err = io.WriteString(conn, text)
+		require.NoError(t, err)
+		return conn
+	}
+	work := dial("POST /work HTTP/1.1\r\nHost: x\r\nConnection: close\r\nExpect: 100-continue\r\nContent-Length: 2\r\n\r\n")
+	_, err := work.Read(make([]byte, 1)) // its handler reads
+	require.NoError(t, err)
+	_, err = io.ReadAll(dial("GET /healthz HTTP/1.1\r\nHost: x\r\nContent-Length: 2\r\n\r\n")) // until that is given up
+	require.NoError(t, err)
+	_, err = io.WriteString(work, "ab")
+	require.NoError(t, err)
+	answer, err := io.ReadAll(work)
+	require.NoError(t, err)
+	require.Contains(t, string(answer), `"bytes":2`)
+}
+
 func TestABodyThatStallsEndsWithTheRequestTimeout(t *testing.T) {
 	p := launch(t, "--request-timeout", "100ms")
 	conn, err := new(net.Dialer).DialContext(t.Context(), "tcp", strings.TrimPrefix(p.url, "http://"))
