@@ -30,13 +30,15 @@
 // panics; the panic goes on. If an interceptor behind these recovers, its error counts
 // as the handler's. A client that goes away counts as
 // [shedder.Promise.Done] says of context.Canceled. A stream takes a
-// place until its handler returns: leave long-lived ones to [Config.Skip].
+// place until its handler returns: leave long-lived ones to [Config.Skip]. A client that streams
+// gets io.EOF from Send when it was refused, and the refusal from Recv or CloseAndRecv.
 package shedgrpc
 
 import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -135,7 +137,7 @@ var (
 // Unary is a grpc.UnaryServerInterceptor.
 func (i *Interceptors) Unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
 	var answer any
-	err := i.serve(ctx, info.FullMethod, func() (err error) {
+	err := i.serve(ctx, info.FullMethod, nil, func() (err error) {
 		answer, err = handler(ctx, req)
 		return err
 	})
@@ -144,12 +146,36 @@ func (i *Interceptors) Unary(ctx context.Context, req any, info *grpc.UnaryServe
 
 // Stream is a grpc.StreamServerInterceptor.
 func (i *Interceptors) Stream(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
-	return i.serve(stream.Context(), info.FullMethod, func() error { return handler(srv, stream) })
+	w := &watched{ServerStream: stream}
+	return i.serve(stream.Context(), info.FullMethod, w, func() error { return handler(srv, w) })
 }
 
+// watched is a stream that knows whether a message was too large or could not be coded.
+// gRPC cancels its context then, as if the client had gone.
+type watched struct {
+	grpc.ServerStream
+
+	faulty atomic.Bool
+}
+
+// SendMsg implements grpc.ServerStream.
+func (w *watched) SendMsg(m any) error { return w.note(w.ServerStream.SendMsg(m)) }
+
+// RecvMsg implements grpc.ServerStream.
+func (w *watched) RecvMsg(m any) error { return w.note(w.ServerStream.RecvMsg(m)) }
+
+func (w *watched) note(err error) error {
+	if c := status.Code(err); c == codes.Internal || c == codes.ResourceExhausted {
+		w.faulty.Store(true)
+	}
+	return err
+}
+
+func (w *watched) broke() bool { return w != nil && w.faulty.Load() }
+
 // serve calls the handler, if the call is let in, and settles by what becomes of
-// it.
-func (i *Interceptors) serve(ctx context.Context, method string, handle func() error) error {
+// it. A unary call has no stream.
+func (i *Interceptors) serve(ctx context.Context, method string, stream *watched, handle func() error) error {
 	if i.cfg.Skip != nil && i.cfg.Skip(ctx, method) {
 		return handle()
 	}
@@ -171,7 +197,7 @@ func (i *Interceptors) serve(ctx context.Context, method string, handle func() e
 	}()
 	err = handle()
 	switch {
-	case errors.Is(ctx.Err(), context.Canceled):
+	case errors.Is(ctx.Err(), context.Canceled) && !stream.broke():
 		p.Done(context.Canceled)
 	case err != nil && i.cfg.Failed(err):
 		p.Fail()

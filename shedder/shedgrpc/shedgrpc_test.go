@@ -76,6 +76,7 @@ type service struct {
 
 	check func(ctx context.Context, r *health.HealthCheckRequest) error
 	watch func(s grpc.ServerStreamingServer[health.HealthCheckResponse]) error
+	talk  func(s grpc.ServerStream) error // for the streams that clients send on
 }
 
 func (s *service) Check(ctx context.Context, r *health.HealthCheckRequest) (*health.HealthCheckResponse, error) {
@@ -107,9 +108,11 @@ type bed struct {
 	s      *shedder.Shedder
 	policy *script
 	client health.HealthClient
+	server *grpc.Server
+	conn   *grpc.ClientConn
 }
 
-func newBed(t *testing.T, c shedgrpc.Config, concurrency int, svc *service) *bed {
+func newBed(t *testing.T, c shedgrpc.Config, concurrency int, svc *service, opts ...grpc.DialOption) *bed {
 	t.Helper()
 	b := &bed{t: t, policy: &script{}}
 	var err error
@@ -120,13 +123,14 @@ func newBed(t *testing.T, c shedgrpc.Config, concurrency int, svc *service) *bed
 	require.NoError(t, err)
 	srv := grpc.NewServer(grpc.ChainUnaryInterceptor(recovers, i.Unary), grpc.ChainStreamInterceptor(i.Stream))
 	health.RegisterHealthServer(srv, svc)
+	srv.RegisterService(&grpc.ServiceDesc{ServiceName: "test.Talk", Streams: svc.streams()}, nil)
 	ln, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	require.NoError(t, err)
 	served := make(chan error, 1)
 	go func() { served <- srv.Serve(ln) }()
-	conn, err := grpc.NewClient(ln.Addr().String(), grpc.WithTransportCredentials(insecure.NewCredentials()))
+	conn, err := grpc.NewClient(ln.Addr().String(), append(opts, grpc.WithTransportCredentials(insecure.NewCredentials()))...)
 	require.NoError(t, err)
-	b.client = health.NewHealthClient(conn)
+	b.client, b.server, b.conn = health.NewHealthClient(conn), srv, conn
 	t.Cleanup(func() {
 		assert.NoError(t, conn.Close())
 		srv.GracefulStop() // every handler has returned
