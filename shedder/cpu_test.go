@@ -212,6 +212,12 @@ func TestCPUBadInput(t *testing.T) {
 	require.EqualValues(t, 1, s.State(now).Panics, "the next sample is not due")
 }
 
+// More at once would only lift the brake.
+func TestARefusalForTheProcessorsAsksForNoMoreConcurrency(t *testing.T) {
+	err := &shedder.RefusedError{Rule: shedder.RuleCPU, Reason: reason.Shed, Limit: 6, Value: 7, RetryAfter: 100 * milli}
+	require.EqualError(t, err, "shedder: refused (shed, rule cpu): 7 against the limit 6; retry after 100ms, send less or give it more processors")
+}
+
 func TestCPUInAChain(t *testing.T) {
 	src := &source{quota: 2}
 	first := &script{}

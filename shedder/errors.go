@@ -82,14 +82,7 @@ func (e *RefusedError) Error() string {
 		} else {
 			b.WriteString("; retry later")
 		}
-		switch {
-		case e.Rule == RuleKey:
-			b.WriteString(" or send less with that key")
-		case e.Reason == reason.Rate: // it is the same however many work
-			b.WriteString(" or send less")
-		default:
-			b.WriteString(", send less or raise Concurrency")
-		}
+		b.WriteString(e.remedy())
 		if e.Stuck > 0 {
 			fmt.Fprintf(&b, "; some work has been in hand for %v: if it is over, its promise was not settled, see Shedder.Leaks", e.Stuck.Round(time.Second))
 		}
@@ -98,6 +91,20 @@ func (e *RefusedError) Error() string {
 		fmt.Fprintf(&b, ": %v", e.Cause)
 	}
 	return b.String()
+}
+
+// remedy is what helps, beside another try, where too much was asked for.
+func (e *RefusedError) remedy() string {
+	switch {
+	case e.Rule == RuleKey:
+		return " or send less with that key"
+	case e.Rule == RuleCPU:
+		return ", send less or give it more processors"
+	case e.Reason == reason.Rate: // it is the same however many work
+		return " or send less"
+	default:
+		return ", send less or raise Concurrency"
+	}
 }
 
 func (e *RefusedError) figures(b *strings.Builder) {
