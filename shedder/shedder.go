@@ -96,6 +96,9 @@ func (s *Shedder) Attach() error {
 	return nil
 }
 
+// Attached says whether it serves a stage, and so no callers of Allow and Acquire.
+func (s *Shedder) Attached() bool { return s.attached.Load() }
+
 // Now is the time on the shedder's own clock, which Allow and Acquire use: for
 // the Deadline of a request, and to read [Shedder.State] by.
 func (s *Shedder) Now() time.Duration { return time.Duration(s.clock.Now()) }

@@ -193,6 +193,18 @@ func (refuse) Admit(*shedder.Request) shedder.Verdict {
 	return shedder.Verdict{Action: shedder.Refuse, Rule: shedder.RuleBound, Limit: 3, Value: 4, RetryAfter: time.Second}
 }
 
+// It would be taken, and never refuse anything.
+func TestTheShedderOfAStageIsAFault(t *testing.T) {
+	for _, concurrency := range []int{0, 4} {
+		s, err := shedder.New(shedder.Config{Concurrency: concurrency})
+		require.NoError(t, err)
+		require.NoError(t, s.Attach())
+		_, err = gozero.Wrap(s)
+		require.ErrorContains(t, err, "serves a stage of a bus")
+		require.NotContains(t, err.Error(), "Concurrency of 0")
+	}
+}
+
 func TestWrap(t *testing.T) {
 	s, err := shedder.New(shedder.Config{Concurrency: 2})
 	require.NoError(t, err)

@@ -24,6 +24,9 @@ func Wrap(s *shedder.Shedder) (load.Shedder, error) {
 	if s == nil {
 		return nil, errors.New("gozero: Shedder is nil: it must be set")
 	}
+	if s.Attached() {
+		return nil, errors.New("gozero: Shedder serves a stage of a bus: make another one with shedder.New")
+	}
 	if s.Config().Concurrency == 0 {
 		return nil, errors.New("gozero: Shedder has a Concurrency of 0: set it to the number of requests to be served at once")
 	}

@@ -116,7 +116,9 @@ func (c *Config) validate() error {
 		}
 	}
 	fault(c.Shedder == nil, "Shedder is nil: it must be set")
-	fault(c.Shedder != nil && c.Shedder.Config().Concurrency == 0,
+	attached := c.Shedder != nil && c.Shedder.Attached()
+	fault(attached, "Shedder serves a stage of a bus: make another one with shedder.New")
+	fault(c.Shedder != nil && !attached && c.Shedder.Config().Concurrency == 0,
 		"Shedder has a Concurrency of 0: set it to the number of requests to be served at once")
 	fault(c.Status != 0 && (c.Status < 400 || c.Status > 599), "Status %d: must be from 400 to 599, or 0 (503)", c.Status)
 	fault(c.Classes < 0 || c.Classes > maxClasses, "Classes %d: must be from 0 to %d", c.Classes, maxClasses)

@@ -388,6 +388,18 @@ func TestNoDecision(t *testing.T) {
 	})
 }
 
+// It would be taken, and never refuse anything.
+func TestTheShedderOfAStageIsAFault(t *testing.T) {
+	for _, concurrency := range []int{0, 4} {
+		s, err := shedder.New(shedder.Config{Concurrency: concurrency})
+		require.NoError(t, err)
+		require.NoError(t, s.Attach())
+		_, err = shedhttp.New(shedhttp.Config{Shedder: s})
+		require.ErrorContains(t, err, "serves a stage of a bus")
+		require.NotContains(t, err.Error(), "Concurrency of 0")
+	}
+}
+
 func TestConfigFaults(t *testing.T) {
 	_, err := shedhttp.New(shedhttp.Config{Status: 200, Classes: 9})
 	for _, want := range []string{"Shedder is nil", "Status 200", "Classes 9"} {
