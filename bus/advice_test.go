@@ -13,6 +13,8 @@ import (
 
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/reason"
+	"github.com/sedabus/seda/shedder"
 )
 
 // fillUp publishes until nothing gets on any more, and returns the text of the refusal then.
@@ -350,4 +352,17 @@ func TestAConsumerThatWaitsForItsOwnRoomIsNotToldToAddConsumers(t *testing.T) {
 			require.ErrorIs(t, b.Close(), bus.ErrNotDrained)
 		})
 	}
+}
+
+func TestARefusalForTheProcessorsAsksForNoMoreConcurrency(t *testing.T) {
+	err := &bus.RejectedError{Stage: "s", Reason: reason.Shed, Rule: shedder.RuleCPU}
+	require.ErrorContains(t, err, "publish less or give the program more processors")
+}
+
+func TestWhoReceivesFromATopicIsToldToSubscribe(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		_, err := bustest.Stage(t, b, "topic", bus.StageConfig{Delivery: bus.PubSub}, nil).TryReceive()
+		require.ErrorIs(t, err, bus.ErrInvalid)
+		require.ErrorContains(t, err, "Subscribe with Pull")
+	})
 }

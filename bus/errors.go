@@ -296,6 +296,8 @@ func (e *RejectedError) describeShed(b *strings.Builder) {
 		b.WriteString("; publish less with that key, whose work is done one at a time")
 	case e.Rule == shedder.RuleCongested:
 		b.WriteString("; handlers are late when more run at once: publish less, or enlarge what they wait for")
+	case e.Rule == shedder.RuleCPU:
+		b.WriteString("; publish less or give the program more processors")
 	case e.Reason == reason.ShedDeadline:
 		fmt.Fprintf(b, "; allow more time, publish less or %s", e.remedy)
 	case e.Reason == reason.Shed:

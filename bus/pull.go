@@ -247,6 +247,9 @@ func (s *Stage) leaveReceivers(r *receiver) {
 // pullEndedLocked returns why there will be nothing to receive any more.
 func (s *Stage) pullEndedLocked() error {
 	m := &s.mu
+	if m.topic != nil {
+		return fault(s.where(), "Delivery", PubSub, "it has nothing to receive: Subscribe with Pull, and receive from that subscriber")
+	}
 	if m.pull == nil {
 		return fault(s.where(), "Pull", false, "must be set to use Receive")
 	}
