@@ -248,3 +248,62 @@ func TestAChangeToCreditCountsWhatConsumersHave(t *testing.T) {
 		})
 	}
 }
+
+// The calls have all credits, and hang: as many places would be missing for as long. Each fails once, so that it waits again.
+func TestAChangeFromCreditFreesThePlacesOfTheCallsThatRun(t *testing.T) {
+	const running = 4
+	for _, shards := range []int{0, 2, 4} {
+		for _, batch := range []int{1, 8} {
+			for _, capacity := range []int{2, running, 12} {
+				onShards(t, fmt.Sprint(shards, batch, capacity), shards, func(t *testing.T, b *bus.Bus) {
+					gate := bustest.NewGate()
+					defer gate.Open()
+					c := bus.StageConfig{Capacity: 12, Concurrency: running, Batch: batch, Blocking: true, Full: bus.Credit, Retry: retry.Policy{MaxAttempts: 2}}
+					c.Credit.Window = running
+					s := bustest.Stage(t, b, "s", c, gate.Handler(func(_ context.Context, e *bus.Envelope) error {
+						if e.Attempt() == 1 {
+							return errors.New("once")
+						}
+						return nil
+					}))
+					leave := crowdAt(t, s, 64)
+					defer leave()
+					requireHeld(t, s, running)
+					require.NoError(t, s.Tune(func(c *bus.StageConfig) { c.Full, c.Capacity = bus.Block, capacity }))
+					requireHeld(t, s, capacity+running)
+					gate.Open()
+					requireAllPlacesFree(t, b, s)
+				})
+			}
+		}
+	}
+}
+
+func TestAChangeFromCreditFreesThePlacesOfWhatConsumersHave(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		onShards(t, fmt.Sprint(shards), shards, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "s", bus.StageConfig{Capacity: 2, Pull: true, Full: bus.Credit, Retry: retry.Policy{MaxAttempts: 2}}, nil)
+			crowdAt(t, s, 2)()
+			acked, nacked := must(s.Receive(t.Context())), must(s.Receive(t.Context()))
+			require.NoError(t, s.Tune(func(c *bus.StageConfig) { c.Full = bus.Reject }))
+			for range 2 {
+				require.NoError(t, s.TryPublish(&bus.Envelope{}))
+			}
+			require.ErrorIs(t, s.TryPublish(&bus.Envelope{}), bus.ErrFull)
+			require.NoError(t, acked.Ack())
+			require.NoError(t, nacked.Nack(nil))
+			for range 3 {
+				require.NoError(t, must(s.Receive(t.Context())).Ack())
+			}
+			requireAllPlacesFree(t, b, s)
+		})
+	}
+}
+
+func requireAllPlacesFree(t *testing.T, b *bus.Bus, s *bus.Stage) {
+	t.Helper()
+	requireHeld(t, s, 0)
+	b.CallBack()
+	time.Sleep(time.Minute)
+	require.NoError(t, b.CheckRest())
+}

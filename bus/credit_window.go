@@ -141,6 +141,31 @@ func (s *Stage) keepPlacesLocked() {
 	}
 }
 
+// givePlacesUpLocked is the reverse: under another policy what has started holds no place.
+func (s *Stage) givePlacesUpLocked() {
+	m, n := &s.mu, 0
+	for _, ex := range m.execs {
+		if !ex.working || !ex.keeps {
+			continue
+		}
+		started := ex.size
+		if w := ex.claim.Load(); !ex.single {
+			started -= claimLim(w) - claimCur(w)
+		}
+		n += max(0, started-ex.released)
+		ex.keeps, ex.released = false, max(started, ex.released)
+	}
+	if m.pull != nil {
+		for _, l := range m.pull.out {
+			if l.keeps {
+				l.keeps = false
+				n++
+			}
+		}
+	}
+	s.releaseLocked(n)
+}
+
 // closeDeskLocked ends the use of credits. Publishes that wait go on waiting;
 // who waits for credits in hand is refused.
 func (s *Stage) closeDeskLocked() {
@@ -177,6 +202,7 @@ func (s *Stage) closeDeskLocked() {
 	s.barred.Store(0)
 	s.beyond.Store(0)
 	s.slack.Store(0) // or to the shedder's bound, when the lock is released
+	s.givePlacesUpLocked()
 	s.feedArrivalsLocked()
 	s.tellRoomLocked()
 }
