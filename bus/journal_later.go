@@ -49,6 +49,9 @@ func (s *Stage) recordFailures() {
 		for i := range batch {
 			f := &batch[i]
 			entries[i] = Entry{Op: OpSettle, Stage: s.name, Envelope: &f.env, End: f.result.End, Reason: f.result.Reason}
+			if slices.ContainsFunc(f.result.Copies, isUnfinished) {
+				entries[i].End, entries[i].Reason = Abandoned, reason.Shutdown
+			}
 		}
 		s.record(entries)
 		for i := range batch {
@@ -62,6 +65,12 @@ func (s *Stage) recordFailures() {
 	}
 	m.unrecorded = nil
 	s.unlockAndStart()
+}
+
+// isUnfinished says that a copy was abandoned, or one of its own. Only the record of the publish can bring it back,
+// which therefore is that of an abandoned one, also if the Result is DeadLettered by another copy.
+func isUnfinished(r Result) bool {
+	return r.End == Abandoned || slices.ContainsFunc(r.Copies, isUnfinished)
 }
 
 func (s *Stage) tellFailure(f *failure) {

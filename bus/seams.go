@@ -31,6 +31,7 @@ import (
 //
 // A publish to a pub/sub stage is recorded as one envelope. Of its copies only those that
 // become dead letters are: OpAccept and OpDeadLetter in one call, before the end of the publish.
+// That end is Abandoned if any copy was, also where another copy has made its [Result] DeadLettered.
 type Journal interface {
 	// Append records entries in order. An error refuses the publishes that asked
 	// for it (OpAccept), and is counted in [Stats].JournalErrors for everything else.
