@@ -334,7 +334,7 @@ func (l *lanes) removeNewest(s *Stage, class int, victim *Envelope) bool {
 		}
 		for _, side := range slices.Backward(s.mu.locks.sidesOf(i)) {
 			if side.RemoveLast(&s.mu.pool, victim, fresh) {
-				s.mu.locks.left(i, side)
+				s.mu.locks.evicted(i, side)
 				return true
 			}
 		}

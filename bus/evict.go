@@ -241,7 +241,7 @@ func (s *Stage) evictLocked(victim *Envelope) bool {
 	switch {
 	case v.side == nil:
 	case m.classes != nil:
-		m.locks.left(v.class, v.side)
+		m.locks.evicted(v.class, v.side)
 	default:
 		m.keyed.evicted(v.side)
 	}

@@ -87,6 +87,12 @@ func (k *keyLocks) left(class int, side *followers) {
 	k.sides[class].fix(side)
 }
 
+// evicted is left for one that was not claimed.
+func (k *keyLocks) evicted(class int, side *followers) {
+	k.left(class, side)
+	k.prune()
+}
+
 // busy says whether a handler has the key. k may be nil.
 func (k *keyLocks) busy(key string) bool {
 	if k == nil {
@@ -141,6 +147,19 @@ func (k *keyLocks) unlock(s *Stage, l *keyLock) {
 		}
 	}
 	k.forget(l)
+	k.prune()
+}
+
+// prune empties the ready ones of the classes that have no followers any more: no claim may look there again.
+// It is not for the making of a claim, where a lock with followers is neither listed nor busy for a moment.
+func (k *keyLocks) prune() {
+	for class, n := range k.behind {
+		for n == 0 && len(k.ready[class]) > 0 {
+			l := k.ready[class][0]
+			k.unlist(class)
+			k.forget(l)
+		}
+	}
 }
 
 // forget drops l unless it is in use.
@@ -234,6 +253,7 @@ func (k *keyLocks) recall(s *Stage) {
 			k.recallClass(s, l, i)
 		}
 	}
+	k.prune()
 }
 
 func (k *keyLocks) recallDue(s *Stage, l *keyLock) {

@@ -181,3 +181,52 @@ func TestARetryThatHasWaitedForItsKeyStartsBeforeFreshWork(t *testing.T) {
 		rest.Open()
 	})
 }
+
+// A lock that is left over keeps a part from mixing classes in a claim, and from thieves, until its class has work again.
+func TestAKeyIsForgottenWhenItsFollowersHaveGone(t *testing.T) {
+	for _, how := range []string{"made letters", "evicted"} {
+		onShards(t, how, 1, func(t *testing.T, b *bus.Bus) {
+			gate := bustest.NewGate()
+			defer gate.Open()
+			c := bus.StageConfig{
+				Capacity: 1, Concurrency: 2, Blocking: true, Full: bus.DropOldest, NoHandler: bus.NoHandlerDeadLetter,
+				Classes: []bus.Class{{Name: "high"}, {Name: "low"}},
+			}
+			s := bustest.Stage(t, b, "s", c, gate.Handler(nil))
+			for range 2 {
+				require.NoError(t, s.TryPublish(&bus.Envelope{Key: "k", Meta: &bus.Meta{Class: "low"}}))
+				time.Sleep(knownSlow)
+			}
+			s.Suspend(bus.Hold{})
+			gate.Open()
+			synctest.Wait()
+			if how == "evicted" {
+				require.NoError(t, s.TryPublish(&bus.Envelope{Meta: &bus.Meta{Class: "high"}}))
+			} else {
+				require.NoError(t, s.RemoveHandler())
+			}
+			s.Resume("")
+			requireAllPlacesFree(t, b, s)
+		})
+	}
+}
+
+// The last follower of the low class is owed its share of the key, and starts in a turn of the high one.
+func TestAKeyIsForgottenWhenItsFollowerHasStartedInAnotherTurn(t *testing.T) {
+	onShards(t, "1 shard", 1, func(t *testing.T, b *bus.Bus) {
+		gate := bustest.NewGate()
+		defer gate.Open()
+		c := bus.StageConfig{Concurrency: 2, Blocking: true, Classes: []bus.Class{{Name: "h"}, {Name: "l", MinShare: 30}}}
+		s := bustest.Stage(t, b, "s", c, gate.Handler(nil))
+		work := []string{"lk", "hk", "hk", "hk", "lk", "h", "hk", "l", "hk"} // class and key
+		for _, w := range work {
+			require.NoError(t, s.TryPublish(&bus.Envelope{Key: w[1:], Meta: &bus.Meta{Class: w[:1]}}))
+			time.Sleep(knownSlow)
+		}
+		for range work {
+			gate.Pass(1)
+			time.Sleep(knownSlow)
+		}
+		requireAllPlacesFree(t, b, s)
+	})
+}
