@@ -132,6 +132,8 @@ func Start(t testing.TB, b *bus.Bus) {
 // was drained and the account balances. It gives up after a day, in a bubble a
 // virtual one, in which nothing has moved or waited for its time, as behind a closed [Gate].
 // It waits for the end of a suspension with a time, but not for renewals of it while nothing moves.
+// On shards it gives up after a week without a move in any case if a handler call is under way: there each
+// virtual day of such a call takes real time.
 func Drain(t testing.TB, b *bus.Bus) bus.Report {
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
@@ -160,10 +162,15 @@ func Drain(t testing.TB, b *bus.Bus) bus.Report {
 // standstill is how long Drain waits for anything to move.
 const standstill = 24 * time.Hour
 
+// mostStandstills is how many of them it waits beside a call that stands on shards, which the bus looks at all the while.
+const mostStandstills = 7
+
 // awaitStandstill returns when nothing in b has moved or been delayed for so long, or ctx ends. It allows for the
 // timed holds that it has found when it last saw a move, and for no later ones: they may be renewed for ever.
 func awaitStandstill(ctx context.Context, b *bus.Bus) {
 	var st bus.Stats
+	var last uint64
+	stood := 0
 	for before, held := uint64(0), time.Duration(0); ; {
 		wait, stop := context.WithTimeout(ctx, standstill)
 		<-wait.Done()
@@ -176,7 +183,12 @@ func awaitStandstill(ctx context.Context, b *bus.Bus) {
 		for i := range st.Stages {
 			moves += st.Stages[i].Entered + st.Stages[i].Delivered
 		}
+		if stood++; moves != last || !inCallOnShards(b) {
+			last, stood = moves, 0
+		}
 		switch {
+		case stood == mostStandstills:
+			return
 		case slices.ContainsFunc(b.Stages(), hasDelayed):
 			before, held = 0, 0
 		case moves != before:
@@ -189,6 +201,10 @@ func awaitStandstill(ctx context.Context, b *bus.Bus) {
 			held -= standstill
 		}
 	}
+}
+
+func inCallOnShards(b *bus.Bus) bool {
+	return b.Shards() > 0 && slices.ContainsFunc(b.Stages(), func(s *bus.Stage) bool { return !s.Config().Pull && len(s.InFlight()) > 0 })
 }
 
 func hasDelayed(s *bus.Stage) bool { return len(s.Delayed()) > 0 }

@@ -188,3 +188,33 @@ func TestDrainDoesNotSitOutASuspensionThatWasLifted(t *testing.T) {
 		})
 	}
 }
+
+// Nor do the years of what is held or delayed beside that handler. Stall only makes the test cheap.
+func TestDrainGivesUpOnACallThatStandsOnShardsWhateverElseWaits(t *testing.T) {
+	const day = 24 * time.Hour
+	for _, delayed := range []bool{false, true} {
+		bustest.Run(t, bus.Config{Shards: 4, Stall: time.Hour}, func(t *testing.T, b *bus.Bus) {
+			gate := bustest.NewGate()
+			defer gate.Open()
+			gated := bustest.Stage(t, b, "gated", bus.StageConfig{}, gate.Handler(nil))
+			s := bustest.Stage(t, b, "work", bus.StageConfig{}, func(context.Context, *bus.Envelope) error { return nil })
+			bustest.Start(t, b)
+			require.NoError(t, gated.TryPublish(&bus.Envelope{}))
+			if delayed {
+				_, err := s.PublishAfter(t.Context(), 100*day, &bus.Envelope{})
+				require.NoError(t, err)
+			} else {
+				s.Suspend(bus.Hold{For: 100 * day})
+				require.NoError(t, s.TryPublish(&bus.Envelope{}))
+			}
+			f, began := &failing{TB: t}, time.Now()
+			var wg sync.WaitGroup
+			wg.Go(func() { bustest.Drain(f, b) })
+			wg.Wait()
+			require.Contains(t, f.text, "nothing has moved")
+			require.Contains(t, f.text, `stuck: stage "gated"`)
+			require.Greater(t, time.Since(began), 7*day)
+			require.Less(t, time.Since(began), 9*day)
+		})
+	}
+}
