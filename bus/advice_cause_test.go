@@ -146,3 +146,28 @@ func TestAStageThatGrantsNoCreditsDoesNotBlameLaterPublishes(t *testing.T) {
 		finish(t, b)
 	})
 }
+
+// Nor would one come of consumers, another order, quicker subscribers, or room further on.
+func TestAStageThatGrantsNoCreditsAdvisesAWindowWhateverItsKind(t *testing.T) {
+	for _, c := range []bus.StageConfig{{Pull: true}, {Order: bus.InOrder}, {Delivery: bus.PubSub}, {Concurrency: 1}} {
+		inBothModes(t, func(t *testing.T, b *bus.Bus) {
+			c.Full = bus.Credit
+			s := bustest.Stage(t, b, "s", c, nil)
+			next := bustest.Stage(t, b, "next", bus.StageConfig{Capacity: 1}, ack)
+			next.Suspend(bus.Hold{})
+			if c.Delivery == bus.PubSub {
+				must(s.Subscribe("all", bus.StageConfig{}, bus.LagWait, ack))
+			} else if !c.Pull {
+				require.NoError(t, s.Handle(ack))
+			}
+			for range 3 * c.Concurrency {
+				require.NoError(t, s.TryPublish(&bus.Envelope{Slip: bus.Via("next")}))
+				synctest.Wait()
+			}
+			require.NoError(t, s.Tune(func(c *bus.StageConfig) { c.Credit.Window = bus.CreditNone }))
+			require.ErrorContains(t, s.TryPublish(&bus.Envelope{}), "raise Credit.Window")
+			next.Resume("")
+			finish(t, b)
+		})
+	}
+}

@@ -206,18 +206,23 @@ func (e *RejectedError) describeStoppage(b *strings.Builder) bool {
 		b.WriteString("; the handler waits for room that its own stage has to make: set Credit.Window and Capacity to all that may have to wait")
 	case e.ownRoom:
 		b.WriteString("; the handler waits for room that its own stage has to make: raise Capacity to all that may have to wait")
-	case e.jam.next != "":
-		fmt.Fprintf(b, "; its work waits for room in stage %q", e.jam.next)
-		if e.jam.head != e.jam.next {
-			fmt.Fprintf(b, ", and that in the end for stage %q", e.jam.head)
-		}
-		fmt.Fprintf(b, ": there %s, or publish less", e.jam.remedy)
+	case e.jam.next != "" && e.places() > 0:
+		e.describeJam(b)
 	case delays && e.delayed > e.Depth/2:
 		e.describeDelayed(b)
 	default:
 		return false
 	}
 	return true
+}
+
+// describeJam says for which stage the work waits, and what to do there.
+func (e *RejectedError) describeJam(b *strings.Builder) {
+	fmt.Fprintf(b, "; its work waits for room in stage %q", e.jam.next)
+	if e.jam.head != e.jam.next {
+		fmt.Fprintf(b, ", and that in the end for stage %q", e.jam.head)
+	}
+	fmt.Fprintf(b, ": there %s, or publish less", e.jam.remedy)
 }
 
 // places is how many the stage may have taken: its capacity, or the window of credits that has refused.

@@ -57,6 +57,8 @@ func (s *Stage) remedy() remedy {
 		return anyHandler
 	case info.Delivery == PubSub && len(*s.mu.topic.subs.Load()) == 0: // topic is immutable
 		return anySubscriber
+	case info.Full == Credit && info.Credit.Window == CreditNone:
+		return moreCredits
 	case info.Delivery == PubSub:
 		return quickerSubscribers
 	case info.Order == InOrder:
