@@ -217,3 +217,26 @@ func TestTheShapeBeginsAnewAfterAnOutageOnly(t *testing.T) {
 	require.Greater(t, after(300, window/drain.ServiceWindow, 10).Variation(), 10.0, "one dear call of each worker ends a lump")
 	require.Greater(t, after(100, window, 1).Variation(), 2.0, "the mean has not come down yet")
 }
+
+// Of a batch only the sum is known: one dear call makes it look like many slow ones.
+func TestADearCallInABatchIsNoOutage(t *testing.T) {
+	const window = 32
+	for _, size := range []int{16, window, 4 * window} {
+		var s drain.Service
+		batches := func(n int, sum float64) {
+			for range n {
+				s.Add(size, sum, 0, window)
+			}
+		}
+		quick := float64(size) * ms
+		batches(20_000/size, quick)
+		batches(1, quick+10_000*ms)
+		batches(400/size, quick)
+		require.Less(t, s.Mean(), 1.1*ms)
+		require.Greater(t, s.Variation(), 5.0, "batches of %d", size)
+
+		batches(window, 100*quick)
+		batches(400/size, quick)
+		require.LessOrEqual(t, s.Variation(), 1.0, "after an outage in batches of %d", size)
+	}
+}

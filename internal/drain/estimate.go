@@ -61,9 +61,10 @@ func (s *Service) Add(count int, sum, squares, window float64) {
 	s.n = s.n*keep + n*scale
 	s.sum = s.sum*keep + sum*scale
 	s.squares = s.squares*keep + squares*scale
-	s.far *= keep
 	if sum > atOnce*n*s.Slow && s.slowN > 0 {
-		s.far += 1 - keep
+		s.far += (1 - s.far) * (1 - keepAfter(1, window)) // of a batch it may be one call only
+	} else {
+		s.far *= keep
 	}
 	half := keep * keep
 	s.late += (sum/n - s.late) * (1 - half*half)
