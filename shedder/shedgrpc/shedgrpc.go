@@ -153,11 +153,12 @@ func (i *Interceptors) Stream(srv any, stream grpc.ServerStream, info *grpc.Stre
 }
 
 // watched is a stream that knows whether a message was too large or could not be coded.
-// gRPC cancels its context then, as if the client had gone.
+// gRPC cancels its context then, as if the client had gone. Of a connection that has broken
+// it tells who sends before it cancels.
 type watched struct {
 	grpc.ServerStream
 
-	faulty atomic.Bool
+	faulty, cut atomic.Bool
 }
 
 // SendMsg implements grpc.ServerStream.
@@ -169,11 +170,20 @@ func (w *watched) RecvMsg(m any) error { return w.note(w.ServerStream.RecvMsg(m)
 func (w *watched) note(err error) error {
 	if c := status.Code(err); c == codes.Internal || c == codes.ResourceExhausted {
 		w.faulty.Store(true)
+	} else if c == codes.Unavailable {
+		w.cut.Store(true)
 	}
 	return err
 }
 
-func (w *watched) broke() bool { return w != nil && w.faulty.Load() }
+// hungUp says whether the client of the call with that context has gone. w may be nil.
+func (w *watched) hungUp(ctx context.Context) bool {
+	canceled := errors.Is(ctx.Err(), context.Canceled)
+	if w == nil {
+		return canceled
+	}
+	return (canceled || w.cut.Load()) && !w.faulty.Load()
+}
 
 // serve calls the handler, if the call is let in, and settles by what becomes of
 // it. A unary call has no stream.
@@ -199,7 +209,7 @@ func (i *Interceptors) serve(ctx context.Context, method string, stream *watched
 	}()
 	err = handle()
 	switch {
-	case errors.Is(ctx.Err(), context.Canceled) && !stream.broke():
+	case stream.hungUp(ctx):
 		p.Done(context.Canceled)
 	case err != nil && i.cfg.Failed(err):
 		p.Fail()

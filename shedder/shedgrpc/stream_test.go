@@ -205,3 +205,22 @@ func TestAHangUpIsOneWhateverTheHandlerCallsIt(t *testing.T) {
 		b.hasLearnt(0, 0)
 	})
 }
+
+// cutOff is a stream whose connection has broken. gRPC says so to who sends a moment before it cancels the context.
+type cutOff struct{ grpc.ServerStream }
+
+func (cutOff) Context() context.Context { return context.Background() }
+func (cutOff) SendMsg(any) error        { return status.Error(codes.Unavailable, "transport is closing") }
+
+func TestABrokenConnectionIsAHangUpBeforeTheContextSaysSo(t *testing.T) {
+	b := newBed(t, shedgrpc.Config{}, 1, &service{})
+	i, err := shedgrpc.New(shedgrpc.Config{Shedder: b.s})
+	require.NoError(t, err)
+	serve := func(handler grpc.StreamHandler) {
+		require.Equal(t, codes.Unavailable, status.Code(i.Stream(nil, cutOff{}, &grpc.StreamServerInfo{}, handler)))
+	}
+	serve(func(_ any, s grpc.ServerStream) error { return s.SendMsg(nil) })
+	b.hasLearnt(0, 0)
+	serve(func(any, grpc.ServerStream) error { return status.Error(codes.Unavailable, "the database") })
+	b.hasLearnt(1, 1)
+}
