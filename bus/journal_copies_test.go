@@ -17,7 +17,7 @@ func TestAJournalKeepsAPublishWithAnAbandonedCopyBesideADeadLetter(t *testing.T)
 	for _, shards := range []int{0, 2} {
 		for _, nested := range []bool{false, true} {
 			t.Run(fmt.Sprint(shards, nested), func(t *testing.T) {
-				journal := &unfinished{work: map[uint64]any{}}
+				journal := &unfinished{work: map[uint64]*resumption{}}
 				bustest.Run(t, bus.Config{Shards: shards, Journal: journal}, func(t *testing.T, b *bus.Bus) {
 					topic := bustest.Stage(t, b, "topic", bus.StageConfig{Delivery: bus.PubSub}, nil)
 					last := topic
@@ -37,7 +37,9 @@ func TestAJournalKeepsAPublishWithAnAbandonedCopyBesideADeadLetter(t *testing.T)
 					publish("one has not")
 					require.ErrorIs(t, b.Close(), bus.ErrNotDrained)
 					require.Equal(t, []bus.End{bus.DeadLettered, bus.DeadLettered}, []bus.End{<-ends, <-ends})
-					require.Equal(t, []any{"one has not"}, journal.payloads())
+					left := journal.left()
+					require.Len(t, left, 1)
+					require.Equal(t, "one has not", left[0].env.Payload)
 				})
 			})
 		}

@@ -3,10 +3,12 @@ package bus_test
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -62,4 +64,91 @@ func TestAnAbandonedHopIsRecordedAtTheStageThatItWaitedFor(t *testing.T) {
 			})
 		})
 	}
+}
+
+// relay is three stages in key order, of which the first changes key and slip, and the second has a retry for some.
+type relay struct {
+	first *bus.Stage
+	mu    sync.Mutex
+	ended map[string][]int // by key
+}
+
+func startRelay(t *testing.T, b *bus.Bus) *relay {
+	t.Helper()
+	r, c := &relay{ended: map[string][]int{}}, bus.StageConfig{Order: bus.ByKey}
+	r.first = bustest.Stage(t, b, "a", c, func(_ context.Context, e *bus.Envelope) error {
+		e.SetHeader("way", "a")
+		e.Push("b")
+		e.Rekey("new " + e.Key)
+		return nil
+	})
+	bustest.Stage(t, b, "b", c, func(_ context.Context, e *bus.Envelope) error {
+		if e.Payload.(int)%3 == 0 && e.Attempt() == 1 {
+			return bus.RetryAfter(time.Second)
+		}
+		way, _ := e.Header("way")
+		e.SetHeader("way", way+"b")
+		return nil
+	})
+	bustest.Stage(t, b, "c", c, func(_ context.Context, e *bus.Envelope) error {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		way, _ := e.Header("way")
+		at := fmt.Sprint(e.Key, " by ", way, e.Slip)
+		r.ended[at] = append(r.ended[at], e.Payload.(int))
+		return nil
+	})
+	bustest.Start(t, b)
+	return r
+}
+
+func TestTheExampleJournalRestoresAfterACrashAtAnyEntry(t *testing.T) {
+	journal := &tape{}
+	bustest.Run(t, bus.Config{Shards: 2, Journal: journal}, func(t *testing.T, b *bus.Bus) {
+		r := startRelay(t, b)
+		for i := range 12 {
+			require.NoError(t, r.first.Publish(t.Context(), &bus.Envelope{Payload: i, Key: fmt.Sprint(i % 4), Slip: bus.Via("c")}))
+			require.NoError(t, b.Tune(func(c *bus.Config) { c.Shards = 1 + i%3 }))
+		}
+		time.Sleep(time.Minute)
+	})
+	want := map[string][]int{}
+	for i, e := range journal.entries {
+		if n := e.Envelope.Payload.(int); e.Op == bus.OpAccept || e.Op == bus.OpSettle {
+			at := fmt.Sprint("new ", n%4, " by ab")
+			if want[at] = append(want[at], n); e.Op == bus.OpSettle {
+				want[at] = slices.DeleteFunc(want[at], func(m int) bool { return m == n })
+			}
+			maps.DeleteFunc(want, func(_ string, ns []int) bool { return len(ns) == 0 })
+		}
+		kept := &unfinished{work: map[uint64]*resumption{}}
+		bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+			require.NoError(t, kept.Append(journal.entries[:i+1]))
+			r := startRelay(t, b)
+			for _, left := range kept.left() {
+				require.NoError(t, left.publishTo(t.Context(), b))
+			}
+			time.Sleep(time.Minute)
+			r.mu.Lock()
+			defer r.mu.Unlock()
+			require.Equal(t, want, r.ended, "after entry %d", i)
+		})
+	}
+	require.Empty(t, want)
+}
+
+func TestTheExampleJournalRestoresAPublishForLaterWithItsTime(t *testing.T) {
+	journal := &unfinished{work: map[uint64]*resumption{}}
+	var due time.Time
+	bustest.Run(t, bus.Config{Journal: journal}, func(t *testing.T, b *bus.Bus) {
+		due = time.Now().Add(time.Hour)
+		must(startRelay(t, b).first.PublishAt(t.Context(), due, &bus.Envelope{Payload: 1}))
+		require.ErrorIs(t, b.Close(), bus.ErrNotDrained)
+	})
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		r := startRelay(t, b)
+		require.NoError(t, journal.left()[0].publishTo(t.Context(), b))
+		require.WithinDuration(t, due, r.first.Delayed()[0].Due, 0)
+		time.Sleep(time.Hour)
+	})
 }

@@ -32,9 +32,19 @@ import (
 // A publish to a pub/sub stage is recorded as one envelope. Of its copies only those that
 // become dead letters are: OpAccept and OpDeadLetter in one call, before the end of the publish.
 // That end is Abandoned if any copy was, also where another copy has made its [Result] DeadLettered.
+//
+// To restore, publish what has no end, or Abandoned, to the next bus in the order of the accepts, as the example does. Ids tell
+// no order, and each bus gives the same ones again: keep its entries apart from those of the last. Besides:
+//   - That is a publish like any other. It may be refused, or evict what was restored before it; its attempts begin anew.
+//   - A DedupWindow begins empty, and then counts what is restored: take the idempotency key off what had come by a hop, as a letter or by a redrive.
+//   - What was dropped or given up, and a publish that has ended at a pub/sub stage, may be recorded after later ones of its key, and so
+//     come back without them. All subscribers get a restored publish, also those that have had it.
+//   - Dead letters that leave the store are not recorded: no purge, no eviction, and a redrive only as an accept, of another id unless with KeepID.
 type Journal interface {
 	// Append records entries in order. An error refuses the publishes that asked
 	// for it (OpAccept), and is counted in [Stats].JournalErrors for everything else.
+	// Nothing is told twice or taken back: accepts that were written in spite of an error get no OpRefuse, and if the dead
+	// letter of a copy could not be recorded, its publish ends all the same.
 	// The slice is valid during the call only.
 	Append(entries []Entry) error
 }
@@ -46,7 +56,7 @@ type Op uint8
 const (
 	OpAccept     Op = iota // the envelope is about to be accepted by Stage
 	OpRefuse               // an accept that was recorded came to nothing
-	OpAdvance              // Stage has acknowledged it; Next is where it goes
+	OpAdvance              // Stage has acknowledged it; Next is where it goes, and still the first of its Slip
 	OpSettle               // it ended with End, but not as a dead letter
 	OpDelay                // it waits for Delay at Stage: for a retry, or, told with its accept, for its start
 	OpDeadLetter           // it ended as a dead letter of Stage
