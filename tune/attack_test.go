@@ -34,6 +34,15 @@ func TestNamesOfFieldsAreExact(t *testing.T) {
 	}
 }
 
+func TestANameWithADotOrADashIsNotBlamedForItsCaseAlone(t *testing.T) {
+	b := newBus(t)
+	a := newAPI(t, b, tune.Options{})
+	for _, name := range []string{"retry.max_attempts", "hop-timeout"} {
+		p := problemOf(t, do(a, "PATCH", "/v1/stages/parse", `{"actor":"a","reason":"r","settings":{"`+name+`":1}}`), 400, api.Invalid)
+		require.Contains(t, p.Detail, "names have only a to z, digits and _")
+	}
+}
+
 func TestWhoWritesTooMuchKeepsNobodyFromWriting(t *testing.T) {
 	o := tune.Options{WritesPerSecond: 1e-9}
 	for _, name := range []string{"controller", "ann"} {

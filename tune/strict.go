@@ -69,7 +69,7 @@ func uniqueValue(d *json.Decoder, depth int) error {
 			}
 			key, _ := name.(string)
 			if strings.ContainsFunc(key, foreign) {
-				return fmt.Errorf("%w: there is no field %q: names are in lower case", errBody, clip(key))
+				return fmt.Errorf("%w: there is no field %q: names have only a to z, digits and _", errBody, clip(key))
 			}
 			if seen[key] {
 				return fmt.Errorf("%w: the field %q stands there twice", errBody, clip(key))
