@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/sedabus/seda/bus"
@@ -26,11 +27,19 @@ func filter(stage, why, text string) (f bus.LetterFilter, p *api.Problem) {
 	if why != "" {
 		r, ok := reason.Parse(why)
 		if !ok || r == reason.None { // in a filter that is any
-			return f, withFaults(http.StatusBadRequest, api.Invalid, "no such reason", []api.Fault{{Field: "letter_reason", Value: clip(why), Bound: "must be a reason of the bus"}})
+			return f, withFaults(http.StatusBadRequest, api.Invalid, "no such reason", []api.Fault{{Field: "letter_reason", Value: clip(why), Bound: "must be one of " + allReasons()}})
 		}
 		f.Reason = r
 	}
 	return f, nil
+}
+
+func allReasons() string {
+	var names []string
+	for r := reason.None + 1; int(r) < reason.Count; r++ {
+		names = append(names, r.String())
+	}
+	return strings.Join(names, ", ")
 }
 
 // getLetters pages with after and limit, and filters by stage, letter_reason

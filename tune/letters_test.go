@@ -284,3 +284,9 @@ func TestARedriveThatIsRefusedSaysWhyAndIsInTheHistory(t *testing.T) {
 	require.Contains(t, done.Error, "closed")
 	require.Equal(t, []string{"a redrive letters/" + id + ": r"}, story(t, a))
 }
+
+func TestAReasonThatIsNoneIsAnsweredWithThoseThatThereAre(t *testing.T) {
+	a := newAPI(t, newBus(t), tune.Options{})
+	p := problemOf(t, do(a, "GET", "/v1/letters?letter_reason=attempt", ""), 400, api.Invalid)
+	require.Regexp(t, `^must be one of invalid, .*, attempts, .*, shutdown$`, p.Faults[0].Bound)
+}

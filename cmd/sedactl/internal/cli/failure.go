@@ -23,7 +23,7 @@ const (
 	ExitForbidden   = 4   // the token or certificate does not allow it
 	ExitNotFound    = 5   // no such stage or letter, or the server is too old for the command
 	ExitRefused     = 6   // a value is out of its bounds
-	ExitConflict    = 7   // somebody else owns or has changed it, or it is too soon: try later
+	ExitConflict    = 7   // somebody else owns or has changed it, it is too soon, or the bus cannot change so
 	ExitDifferent   = 8   // apply --dry-run --exit-code: something would change
 	ExitCut         = 130 // interrupted, as a shell would report the signal
 )
@@ -40,7 +40,7 @@ var exitCodes = []struct {
 	{ExitForbidden, "the token or certificate does not allow it; nothing was changed"},
 	{ExitNotFound, "no such stage or letter, or the server is too old for the command"},
 	{ExitRefused, "a value is out of its bounds; nothing was changed"},
-	{ExitConflict, "somebody else owns or has changed the setting, or it is too soon; nothing was changed, try later"},
+	{ExitConflict, "somebody else owns or has changed the setting, it is too soon, or the bus cannot change so; nothing was changed, and another try may not help"},
 	{ExitDifferent, "apply --dry-run --exit-code: something would change"},
 	{ExitCut, "interrupted"},
 }
