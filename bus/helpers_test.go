@@ -5,6 +5,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"weak"
 
 	"github.com/stretchr/testify/require"
 
@@ -16,8 +17,9 @@ func newBus(t testing.TB, c bus.Config) *bus.Bus {
 	t.Helper()
 	b, err := bus.New(c)
 	require.NoError(t, err)
+	made := weak.Make(b) // a test may go through more buses than fit into memory
 	t.Cleanup(func() {
-		if t.Failed() { // before its end: in a bubble what rests would hide why
+		if b := made.Value(); b != nil && t.Failed() { // before its end: in a bubble what rests would hide why
 			_ = b.Close()
 		}
 	})
