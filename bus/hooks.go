@@ -68,7 +68,7 @@ func both[T any](first, second func(T)) func(T) {
 
 // DropInfo describes an envelope that was dropped.
 type DropInfo struct {
-	Stage    string
+	Stage    string // whose slip and key it has: for a hop that waited for room the next one, unlike in its Result and the statistics
 	Reason   reason.Reason
 	Err      error    // the handler's last error, if that was why, such as a Discard
 	Envelope Envelope // as it was; the payload is shared

@@ -520,7 +520,12 @@ func (s *Stage) letterParked(e *Envelope, to *Stage, waited time.Duration) {
 	if e.deadline != 0 && s.bus.expired(e.deadline, s.bus.clock.Now()) { // a redrive would handle it
 		s.endLocked(e, Dropped, reason.Expired)
 		s.unlockAndStart()
-		s.droppedAfter(e, reason.Expired, nil)
+		if s.bus.cfg.Journal != nil {
+			to.journalEnd(e, Dropped, reason.Expired) // it has the slip and key of that one
+		}
+		s.bus.drops.add(to, e, reason.Expired, nil)
+		s.bus.finish(e, Result{End: Dropped, Reason: reason.Expired, Stage: s.name})
+		s.bus.told()
 		return
 	}
 	s.unlockAndStart()

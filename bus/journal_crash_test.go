@@ -14,6 +14,7 @@ import (
 
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/reason"
 )
 
 // tape is a journal that keeps all entries.
@@ -151,4 +152,43 @@ func TestTheExampleJournalRestoresAPublishForLaterWithItsTime(t *testing.T) {
 		require.WithinDuration(t, due, r.first.Delayed()[0].Due, 0)
 		time.Sleep(time.Hour)
 	})
+}
+
+// The same holds for one that is dropped there. Its Result and the statistics have the stage in which it had its place.
+func TestAnExpiredHopIsToldAtTheStageThatItWaitedFor(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		t.Run(fmt.Sprint(shards), func(t *testing.T) {
+			const n = 3 // one has the place, and one that above the capacity
+			journal, drops, results := &tape{}, make(chan string, n), make(chan bus.Result, n)
+			where := func(stage string, e *bus.Envelope) string { return fmt.Sprint(stage, " > ", e.Slip, " as ", e.Key) }
+			hooks := bus.Hooks{Drop: func(told []bus.DropInfo) {
+				for i := range told {
+					drops <- where(told[i].Stage, &told[i].Envelope)
+				}
+			}}
+			bustest.Run(t, bus.Config{Shards: shards, Journal: journal, Hooks: hooks}, func(t *testing.T, b *bus.Bus) {
+				first := bustest.Stage(t, b, "first", bus.StageConfig{}, func(_ context.Context, e *bus.Envelope) error {
+					e.Rekey("new")
+					return nil
+				})
+				full := bustest.Stage(t, b, "full", bus.StageConfig{Capacity: 1, HopTimeout: time.Minute}, ack)
+				bustest.Start(t, b)
+				full.Suspend(bus.Hold{})
+				for i := range n {
+					e := bus.Envelope{Payload: i, Key: "old", Slip: bus.Via("full", "last"), OnDone: func(r bus.Result) { results <- r }}
+					e.SetDeadline(time.Now().Add(time.Second))
+					require.NoError(t, first.TryPublish(&e))
+				}
+				time.Sleep(time.Minute)
+				synctest.Wait()
+				require.NotEmpty(t, results)
+				r := <-results
+				require.Equal(t, []any{bus.Dropped, reason.Expired, "first"}, []any{r.End, r.Reason, r.Stage})
+				require.Equal(t, "full > last as new", <-drops)
+				e := journal.entries[slices.IndexFunc(journal.entries, func(e bus.Entry) bool { return e.End == bus.Dropped })]
+				require.Equal(t, "full > last as new", where(e.Stage, e.Envelope))
+				require.ErrorIs(t, b.Close(), bus.ErrNotDrained)
+			})
+		})
+	}
 }
