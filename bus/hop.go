@@ -45,8 +45,8 @@ func (s *Stage) takesAll(items []Envelope) bool {
 	return g&(gateNoHandler|gateShedInside) == 0 && !faults.On(faults.ShedsHops) && (g&gateAccepts == 0 || s.acceptsAll(items))
 }
 
-// refusesHop returns why e cannot enter, or None.
-func (s *Stage) refusesHop(e *Envelope) reason.Reason {
+// cannotHandle returns why s has no handler for e, or None.
+func (s *Stage) cannotHandle(e *Envelope) reason.Reason {
 	g := gates(s.gates.Load())
 	if g&gateAccepts != 0 && !s.accepts(e.Payload) {
 		return reason.Type
@@ -54,7 +54,15 @@ func (s *Stage) refusesHop(e *Envelope) reason.Reason {
 	if g&gateNoHandler != 0 {
 		return reason.NoHandler
 	}
-	if g&gateShedInside != 0 || faults.On(faults.ShedsHops) {
+	return reason.None
+}
+
+// refusesHop returns why e cannot enter, or None.
+func (s *Stage) refusesHop(e *Envelope) reason.Reason {
+	if why := s.cannotHandle(e); why != reason.None {
+		return why
+	}
+	if gates(s.gates.Load())&gateShedInside != 0 || faults.On(faults.ShedsHops) {
 		onward := e.Slip // that of a copy is empty
 		if onward.Len() > 0 {
 			onward = onward.rest()

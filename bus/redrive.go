@@ -53,7 +53,7 @@ type RedriveReport struct {
 // Redrive publishes dead letters again, each at the stage where it failed,
 // with the rest of its slip. Each is a new envelope of the account; the first
 // publisher gets no second Result. That of a subscriber's copy goes to this subscriber alone,
-// and is no copy any more: it goes where its handler pushes it. A stage that does not take one, because it
+// and is no copy any more: it goes where its handler pushes it, and not along the slip of the publish, which has ended. A stage that does not take one, because it
 // is full say, leaves it in the store, which the report says and Stats.Refused does not. It never waits for
 // room. Options out of their bounds are ErrInvalid and redrive nothing; if ctx
 // ends, its error comes with the report of what was done until then.
@@ -73,7 +73,7 @@ func (ls *Letters) Redrive(ctx context.Context, o RedriveOptions) (RedriveReport
 		if err := ctx.Err(); err != nil {
 			return rep, err
 		}
-		if err := ls.redriveOne(&letters[i], &o, o.delayOf(rep.Redriven)); err != nil {
+		if err := ls.redriveOne(&letters[i], &o, o.delayOf(rep.Redriven)); err != nil { //nolint:contextcheck // it never waits
 			rep.Refused++
 			if rep.Err == nil {
 				rep.Err = err
@@ -138,11 +138,15 @@ func (ls *Letters) redriveOne(l *Letter, o *RedriveOptions, delay time.Duration)
 	}
 	e := l.Envelope
 	e.deadline = 0
-	if why := s.refusesHop(&e); why != reason.None {
+	if why := s.cannotHandle(&e); why != reason.None {
 		return s.refusal(why, nil)
 	}
 	if delay > 0 && s.fullOfPostponed() {
 		return s.noRoomForRedrive()
+	}
+	pushOut, why := s.shedRedrive(&e)
+	if why != reason.None {
+		return s.refusal(why, nil)
 	}
 	st := ls.begin(l)
 	if st == nil {
@@ -152,7 +156,35 @@ func (ls *Letters) redriveOne(l *Letter, o *RedriveOptions, delay time.Duration)
 	e.redrives = uint8(min(l.Redrives+1, math.MaxUint8))
 	err := s.enterRedrive(&e, delay)
 	ls.end(st, err == nil)
+	if err == nil && pushOut >= 0 {
+		s.pushOut(pushOut)
+	}
 	return err
+}
+
+// shedRedrive is shedInside for e, which has the slip and key of s already, and does not wait for room as a hop would.
+// Unless pushOut is -1 it is the class for which another envelope is to be pushed out once e has entered, see whenToPushOut.
+func (s *Stage) shedRedrive(e *Envelope) (pushOut int, why reason.Reason) {
+	if gates(s.gates.Load())&gateShedInside == 0 || s.shed == nil {
+		return -1, reason.None
+	}
+	a, _ := s.bus.askings.Get().(*asking)
+	a.begin(s)
+	admitted := false
+	defer func() { a.settle(s.bus, admitted) }() // also if the policy calls runtime.Goexit
+	a.on, a.inside, a.hop = e.Slip.wayOn(s.bus), true, true
+	v, at := a.visit(s, new(e.Clone()), false) // without the key for the next stage
+	if at != nil {
+		return -1, shedReason(&v)
+	}
+	first, afterwards := s.whenToPushOut(nil, a) //nolint:staticcheck // as TryPublish: it does not wait
+	if admitted = !first || s.pushOut(a.pushOut); !admitted {
+		return -1, shedReason(&v)
+	}
+	if afterwards {
+		return a.pushOut, reason.None
+	}
+	return -1, reason.None
 }
 
 // fullOfPostponed says that what waits for later has all but an eighth of the places. With the

@@ -1,0 +1,92 @@
+package bus_test
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/reason"
+	"github.com/sedabus/seda/shedder"
+)
+
+// The key that a failed attempt has set is for the next stage.
+func TestAShedderIsAskedAboutARedriveWithTheKeyOfItsStage(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		keys := make(chan string, 2)
+		policy := &judge{admit: func(r *shedder.Request) shedder.Verdict {
+			keys <- r.Key
+			return shedder.Verdict{}
+		}}
+		c := bus.StageConfig{Order: bus.ByKey, Shedder: shell(t, policy), ShedInside: true}
+		s := bustest.Stage(t, b, "s", c, func(_ context.Context, e *bus.Envelope) error {
+			e.Rekey("new")
+			return bus.DeadLetter("no")
+		})
+		bustest.Start(t, b)
+		require.NoError(t, s.TryPublish(&bus.Envelope{Key: "old"}))
+		synctest.Wait()
+		rep, err := b.Letters().Redrive(t.Context(), bus.RedriveOptions{})
+		require.NoError(t, err)
+		require.Equal(t, 1, rep.Redriven)
+		require.Equal(t, []string{"old", "old"}, []string{<-keys, <-keys})
+	})
+}
+
+func TestARedrivePushesOutOnlyIfItGetsIn(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		for _, how := range []string{"for later", "behind a publisher", "alone"} {
+			t.Run(fmt.Sprint(shards, " ", how), func(t *testing.T) {
+				bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+					const capacity = 8
+					policy := &judge{admit: func(r *shedder.Request) (v shedder.Verdict) {
+						if r.Hop && r.Evictable > 0 {
+							v.Action = shedder.PushOut
+						}
+						return v
+					}}
+					s := bustest.Stage(t, b, "s", bus.StageConfig{
+						Capacity: capacity, Full: bus.Block, Shedder: shell(t, policy), ShedInside: true,
+						Classes: []bus.Class{{Name: "high", Strict: true}, {Name: "low", Strict: true}},
+					}, func(context.Context, *bus.Envelope) error { return bus.DeadLetter("no") })
+					bustest.Start(t, b)
+					require.NoError(t, s.TryPublish(&bus.Envelope{Meta: &bus.Meta{Class: "high"}}))
+					synctest.Wait()
+					s.Suspend(bus.Hold{})
+					require.NoError(t, s.TryPublish(&bus.Envelope{}))
+					for range capacity - 1 {
+						_, err := s.PublishAfter(t.Context(), time.Hour, &bus.Envelope{})
+						require.NoError(t, err)
+					}
+					var o bus.RedriveOptions
+					var publisher sync.WaitGroup
+					want, refusal := 0, bus.ErrFull
+					switch how {
+					case "for later":
+						o.Delay = time.Second
+					case "behind a publisher":
+						publisher.Go(func() { assert.ErrorIs(t, s.Publish(t.Context(), &bus.Envelope{}), bus.ErrClosed) })
+						synctest.Wait()
+					default:
+						want, refusal = 1, nil
+					}
+					rep, err := b.Letters().Redrive(t.Context(), o)
+					require.NoError(t, err)
+					require.ErrorIs(t, rep.Err, refusal)
+					require.Equal(t, want, rep.Redriven)
+					synctest.Wait()
+					require.EqualValues(t, want, bustest.RequireBalanced(t, b).Dropped[reason.PushedOut])
+					require.ErrorIs(t, b.Close(), bus.ErrNotDrained)
+					publisher.Wait()
+				})
+			})
+		}
+	}
+}
