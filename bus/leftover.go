@@ -10,7 +10,7 @@ import (
 // leftover is an envelope that was counted as abandoned or dropped at a stage.
 type leftover struct {
 	at     *Stage
-	before *Stage // of a parked hop: the stage that it waited for, whose slip and key it has
+	next   *Stage // of a parked hop: the stage that it waited for, whose slip and key it has
 	env    Envelope
 	inside bool // it was in flight
 }
@@ -76,7 +76,7 @@ func (s *Stage) journalEnds(gone []leftover, end End, why reason.Reason) {
 	var entries []Entry
 	for i := range gone {
 		if g := &gone[i]; g.env.flags&flagCopy == 0 {
-			entries = append(entries, Entry{Op: OpSettle, Stage: cmp.Or(g.before, g.at).name, Envelope: &g.env, End: end, Reason: why})
+			entries = append(entries, Entry{Op: OpSettle, Stage: cmp.Or(g.next, g.at).name, Envelope: &g.env, End: end, Reason: why})
 		}
 	}
 	s.record(entries)

@@ -534,7 +534,7 @@ func (a *arrival) abandon(s *Stage) leftover {
 	if copied {
 		a.from.addLagging(s, -1)
 	}
-	return leftover{at: at, before: s, env: a.env}
+	return leftover{at: at, next: s, env: a.env}
 }
 
 // ErrNotDrained is matched by the error of a Shutdown, Close or Run that had

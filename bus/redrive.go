@@ -53,7 +53,8 @@ type RedriveReport struct {
 // Redrive publishes dead letters again, each at the stage where it failed,
 // with the rest of its slip. Each is a new envelope of the account; the first
 // publisher gets no second Result. That of a subscriber's copy goes to this subscriber alone,
-// and is no copy any more: it goes where its handler pushes it, and not along the slip of the publish, which has ended. A stage that does not take one, because it
+// and is no copy any more: it goes where its handler pushes it, and not along the slip of the publish,
+// which has ended. A stage that does not take one, because it
 // is full say, leaves it in the store, which the report says and Stats.Refused does not. It never waits for
 // room. Options out of their bounds are ErrInvalid and redrive nothing; if ctx
 // ends, its error comes with the report of what was done until then.
