@@ -248,6 +248,7 @@ func FuzzOps(f *testing.F) {
 	f.Add([]byte("publish, tune, suspend, resume, pause, cancel and redrive"))
 	f.Add([]byte{0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23})
 	f.Add([]byte{6, 0, 0, 0, 0, 0, 0, 0, 0, 6, 1, 0, 0, 0, 15, 0, 3, 3, 0, 6, 2})
+	f.Add([]byte("00000C000000000102007020100210000100070020010212$10100Y01221200000000")) // a reading passes work on
 	f.Fuzz(func(t *testing.T, data []byte) {
 		if len(data) > 400 {
 			return

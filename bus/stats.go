@@ -16,6 +16,9 @@ import (
 // when nothing is moving. Work that moves can be missed, but not all of it: Pending is 0
 // only if there was a moment during the reading with nothing in any stage. Completion
 // callbacks and hooks may still run then, and publish more; [Bus.Shutdown] waits for these, too.
+//
+// A reading may itself set work going: what a worker has finished before the call that it is
+// in is passed on at once, not a moment later. Then only a later reading balances.
 type Stats struct {
 	// At does not jump when the wall clock is set, so that rates can be computed from two readings wherever they were sent.
 	At   time.Time

@@ -152,7 +152,9 @@ func Drain(t testing.TB, b *bus.Bus) bus.Report {
 	if err != nil {
 		t.Fatalf("not drained: %v\n%s", err, r.String())
 	}
-	requireBalanced(t, b, &r.Stats)
+	if err := imbalance(b, &r.Stats); err != nil {
+		failImbalanced(t, &r.Stats, err)
+	}
 	if r.Stats.Pending != 0 {
 		t.Fatalf("pending after the shutdown: %s", r.Stats.Account())
 	}
@@ -219,35 +221,4 @@ func longestHold(b *bus.Bus) (longest time.Duration) {
 		}
 	}
 	return longest
-}
-
-// RequireBalanced fails the test unless every account of b balances. Nothing
-// may be moving: in a bubble, call synctest.Wait first.
-func RequireBalanced(t testing.TB, b *bus.Bus) bus.Stats {
-	t.Helper()
-	var st bus.Stats
-	b.ReadStats(&st)
-	requireBalanced(t, b, &st)
-	return st
-}
-
-func requireBalanced(t testing.TB, b *bus.Bus, st *bus.Stats) {
-	t.Helper()
-	in := map[string]uint64{}
-	for _, e := range b.AppendEdges(nil) {
-		in[e.To] += e.Count
-	}
-	for i := range st.Stages {
-		if s := &st.Stages[i]; in[s.Name] != s.Entered {
-			t.Fatalf("stage %q: entered %d, but %d came over its edges", s.Name, s.Entered, in[s.Name])
-		}
-	}
-	if err := st.Check(); err != nil {
-		for i := range st.Stages {
-			s := &st.Stages[i]
-			t.Logf("%s: entered %d, hopped %d, completed %d, dead-lettered %d, abandoned %d, depth %d, in flight %d, copies %+v",
-				s.Name, s.Entered, s.Hopped, s.Completed, s.DeadLettered, s.Abandoned, s.Depth, s.InFlight, s.Copies)
-		}
-		t.Fatal(err)
-	}
 }
