@@ -5,12 +5,12 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"net/url"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strconv"
 	"syscall"
 	"testing"
@@ -58,8 +58,7 @@ global: {scrape_interval: 250ms, scrape_timeout: 250ms, evaluation_interval: 1s}
 rule_files: [%q]
 scrape_configs: [{job_name: seda, static_configs: [{targets: [%q]}]}]
 `, rules, target), 0o600))
-	s := &server{url: "http://" + freeAddress(t), native: native}
-	args := []string{"--config.file=" + config, "--storage.tsdb.path=" + filepath.Join(dir, "data"), "--web.listen-address=" + s.url[len("http://"):], "--log.level=warn"}
+	args := []string{"--config.file=" + config, "--storage.tsdb.path=" + filepath.Join(dir, "data"), "--web.listen-address=127.0.0.1:0"}
 	if native {
 		args = append(args, "--enable-feature=native-histograms")
 	}
@@ -76,16 +75,22 @@ scrape_configs: [{job_name: seda, static_configs: [{targets: [%q]}]}]
 		}
 		_ = log.Close()
 	})
+	s := &server{url: "http://" + listensOn(t, log.Name()), native: native}
 	s.until(t, "up == 1", func(v []value) bool { return len(v) == 1 })
 	return s
 }
 
-func freeAddress(t *testing.T) string {
+// listensOn reads the address from a server's log. One that was chosen for it could be taken before it starts.
+func listensOn(t *testing.T, log string) string {
 	t.Helper()
-	l, err := new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0")
-	require.NoError(t, err)
-	defer l.Close() //nolint:errcheck // it has served its purpose
-	return l.Addr().String()
+	line := regexp.MustCompile(`"Listening on".* address=(\S+)\s`)
+	var found [][]byte
+	require.True(t, poll(func() bool {
+		text, _ := os.ReadFile(log) // what cannot be read has no address
+		found = line.FindSubmatch(text)
+		return found != nil
+	}), "prometheus does not listen")
+	return string(found[1])
 }
 
 // value is one series of an answer.
@@ -148,7 +153,8 @@ func (s *server) query(ctx context.Context, expr string) ([]value, error) {
 	return out, nil
 }
 
-// until asks until the answer is good; the test fails if it never is.
+// until asks until the answer is good; the test ends if it never is, since a server
+// that is gone would let each later question wait as long.
 func (s *server) until(t *testing.T, expr string, good func([]value) bool) {
 	t.Helper()
 	var last []value
@@ -157,7 +163,7 @@ func (s *server) until(t *testing.T, expr string, good func([]value) bool) {
 		last, err = s.query(t.Context(), expr)
 		return err == nil && good(last)
 	}) {
-		t.Errorf("native histograms %v: %s is %v, %v", s.native, expr, last, err)
+		t.Fatalf("native histograms %v: %s is %v, %v", s.native, expr, last, err)
 	}
 }
 
