@@ -10,9 +10,10 @@ NO_INLINING='-gcflags=all=-l -dwarf=false'
 # step runs a command or function in a subshell that stops at the first error,
 # shows what it printed, and notes the seconds.
 step() { # title command ...
-  local title=$1 began=$SECONDS rc
+  local title=$1 began=$SECONDS rc mark=$STEPS_RUNNING/$BASHPID
   shift
   echo "--- $title"
+  echo "$title" >"$mark"
   set +e
   (
     set -e
@@ -20,6 +21,7 @@ step() { # title command ...
   )
   rc=$?
   set -e
+  rm -f "$mark"
   if ((rc)); then
     STEPS_FAILED+=("$title")
     echo "--- $title: FAILED after $((SECONDS - began)) s"
@@ -237,10 +239,11 @@ stage_web() {
 }
 
 web_tests() {
-  local dir
+  local dir left
   step 'browser and Prometheus' web_programs
   for dir in $(e2e_modules); do
-    step "go test in $dir" go -C "$dir" test -count=1 ./...
+    left=$(($(budget_of web) - SECONDS - 10)) # a test that hangs says where, before the stage is killed
+    step "go test in $dir" go -C "$dir" test -count=1 -timeout "$((left < 1 ? 1 : left))s" ./...
   done
   check_modules "$(e2e_modules)"
 }
