@@ -104,7 +104,6 @@ func TestARateIsShownOnceItIsKnown(t *testing.T) {
 		set(second, names...)
 		p.until(fmt.Sprintf("model.now?.bus.accepted === %d", 70*second))
 		p.waitFor("table.stages")
-		p.with("model.js", "await new Promise((done) => { setTimeout(() => setTimeout(done)); });") // for it to be drawn
 		return evaluate[[]string](p, `[...document.querySelectorAll("td[data-name=in]")].map((e) => e.innerText)`)
 	}
 	assert.Equal(t, []string{"–"}, look(1, "pay"))

@@ -441,7 +441,7 @@ func TestPurgingAllTakesNoMoreThanItSays(t *testing.T) {
 	require.NoError(t, err)
 	require.EqualValues(t, 1, b.Letters().Stats().Evicted, "so that a count does not spare the newcomer")
 	p.confirm("")
-	p.shows("letters purged.")
+	p.shows("1,000 letters purged.") // what was said of the purge before may still be there
 	require.Equal(t, 1, b.Letters().Stats().Count)
 	bustest.Drain(t, b)
 }

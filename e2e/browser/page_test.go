@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/chromedp/cdproto/log"
 	"github.com/chromedp/cdproto/network"
@@ -105,6 +106,7 @@ func openPage(t *testing.T, address string, expected ...string) *page {
 			}
 		}
 	})
+	require.NoError(t, chromedp.Do(ctx)) // the tab lives as long as the context of its first action
 	p.do(chromedp.EmulateViewport(1280, 800), chromedp.Navigate(address))
 	return p
 }
@@ -139,21 +141,41 @@ func (p *page) note(event any) {
 
 // explain shows what was to be seen when the test failed.
 func (p *page) explain() {
-	if text, err := chromedp.Run(p.ctx, chromedp.Evaluate[string]("location.href + '\\n' + document.body.innerText")); err == nil {
+	if text, err := run(p, chromedp.Evaluate[string]("location.href + '\\n' + document.body.innerText")); err == nil {
 		p.Log(text)
 	}
 }
 
-func (p *page) do(steps ...chromedp.Action[chromedp.Void]) {
-	p.Helper()
-	require.NoError(p, chromedp.Do(p.ctx, steps...))
+// patience is for what never comes, not for what is slow: the test then says what it has
+// waited for and what the page shows, and the others still run.
+const patience = time.Minute
+
+func run[T any](p *page, a chromedp.Action[T]) (T, error) {
+	ctx, cancel := context.WithTimeout(p.ctx, patience)
+	defer cancel()
+	return chromedp.Run(ctx, a)
 }
 
-// until waits for a JavaScript expression to be true; the time limit is that of
-// the whole test run.
+func (p *page) do(steps ...chromedp.Action[chromedp.Void]) {
+	p.Helper()
+	for _, s := range steps {
+		_, err := run(p, s)
+		require.NoError(p, err)
+	}
+}
+
+// until waits for a JavaScript expression to be true, and for the page to draw what it knows by then,
+// which it does in a timer. An expression that throws, since an element is missing for a moment, is
+// not true yet: the exception would end the polling without an answer.
 func (p *page) until(expr string) {
 	p.Helper()
-	p.do(chromedp.Poll[chromedp.Void]("Boolean("+expr+")", chromedp.WithPollingTimeout(0)))
+	holds := `async () => {
+		try { if (!(` + expr + `)) return false; } catch { return false; }
+		await new Promise((drawn) => { setTimeout(() => setTimeout(drawn)); });
+		return true;
+	}`
+	_, err := run(p, chromedp.PollFunction[chromedp.Void](holds, chromedp.WithPollingTimeout(0)))
+	require.NoError(p, err, "waiting for %s", expr)
 }
 
 func (p *page) shows(text string) {
@@ -171,8 +193,7 @@ func (p *page) waitFor(selector string) {
 func (p *page) press(text string) {
 	p.Helper()
 	find := fmt.Sprintf(`[...(document.querySelector("dialog") ?? document).querySelectorAll("button, a, summary")].find((e) => (e.getAttribute("aria-label") ?? e.innerText ?? "").trim().startsWith(%q) && !e.disabled && e.checkVisibility())`, text)
-	p.until(find)
-	p.do(chromedp.Evaluate[chromedp.Void](find + ".click()"))
+	p.until("(" + find + ".click(), true)") // in one step, or it could be gone again
 }
 
 func (p *page) keys(keys ...string) {
@@ -192,7 +213,7 @@ func (p *page) fill(selector, text string) {
 
 func evaluate[T any](p *page, expr string) T {
 	p.Helper()
-	v, err := chromedp.Run(p.ctx, chromedp.Evaluate[T](expr))
+	v, err := run(p, chromedp.Evaluate[T](expr))
 	require.NoError(p, err)
 	return v
 }
