@@ -23,10 +23,24 @@ export function useSettings(name) {
   }, 5000, [name, model.seen]);
 }
 
+// written has the answers to the changes that were made here, by resource and the version that
+// they replaced. Another start of the program counts its versions anew.
+const written = new Map();
+const writtenKey = (resource, version) => `${model.links} ${resource} ${version}`;
+
+// withWritten returns a resource with the changes that were made here since it was read. Else the old
+// value would come back for a moment, and the next change be refused as if somebody had come between.
+function withWritten(r) {
+  const answer = written.get(writtenKey(r.resource, r.version));
+  if (!answer || answer.version === r.version) return r;
+  const changed = answer.changes.filter((c) => r.settings[c.setting]).map((c) => [c.setting, { ...r.settings[c.setting], value: c.to }]);
+  return withWritten({ ...r, version: answer.version, settings: { ...r.settings, ...Object.fromEntries(changed) } });
+}
+
 export function Settings({ name, of, draft, setDraft }) {
   if (!of.value) return html`<p class="quiet">${of.problem?.message ?? 'Reading the settings.'}</p>`;
   const credit = of.value['']?.settings.full?.value === 'credit';
-  return Object.entries(of.value).map(([part, r]) => html`<${Group} key=${part} name=${name} part=${part} of=${r} at=${of.at}
+  return Object.entries(of.value).map(([part, r]) => html`<${Group} key=${part} name=${name} part=${part} of=${withWritten(r)} at=${of.at}
     idle=${part === 'credit' && !credit} draft=${draft[part] ?? {}} setDraft=${(d) => setDraft((all) => ({ ...all, [part]: typeof d === 'function' ? d(all[part] ?? {}) : d }))} />`);
 }
 
@@ -74,7 +88,8 @@ export function change({ name, part = '', of, draft, after }) {
   const where = (name || 'the bus') + (part && ', ' + part);
   ask({
     title: `Change ${where}`, verb: 'Change', method: 'PATCH', path, length: 'hold',
-    body: { settings: settingsOf(of, draft) }, version: of.version, changes: changesOf(kind, of, draft), after,
+    body: { settings: settingsOf(of, draft) }, version: of.version, changes: changesOf(kind, of, draft),
+    after: (answer, version) => { written.set(writtenKey(answer.resource, version), answer); after?.(); },
     fresh: async () => { const r = await get(path); return { body: { settings: settingsOf(r, draft) }, version: r.version, changes: changesOf(kind, r, draft) }; },
     done: (answer) => (answer.changes.length ? `In force: ${answer.changes.map((c) => `${words[kind][c.setting]?.[0] ?? c.setting} ${show(c.to)}`).join(', ')}.` : 'It was so already.'),
     undo: ({ changes }) => changes.length > 0 && (() => undo(name, part, changes)),
