@@ -145,19 +145,20 @@ func (ls *Letters) redriveOne(l *Letter, o *RedriveOptions, delay time.Duration)
 	if delay > 0 && s.fullOfPostponed() {
 		return s.noRoomForRedrive()
 	}
+	st := ls.begin(l) // before anything is pushed out for it
+	if st == nil {
+		return fmt.Errorf("bus: letter %d is no longer in the store", l.ID)
+	}
+	taken := false
+	defer func() { ls.end(st, taken) }() // also if the policy calls runtime.Goexit
 	pushOut, why := s.shedRedrive(&e)
 	if why != reason.None {
 		return s.refusal(why, nil)
 	}
-	st := ls.begin(l)
-	if st == nil {
-		return fmt.Errorf("bus: letter %d is no longer in the store", l.ID)
-	}
 	applyIdentity(&e, o.Identity)
 	e.redrives = uint8(min(l.Redrives+1, math.MaxUint8))
 	err := s.enterRedrive(&e, delay)
-	ls.end(st, err == nil)
-	if err == nil && pushOut >= 0 {
+	if taken = err == nil; taken && pushOut >= 0 {
 		s.pushOut(pushOut)
 	}
 	return err

@@ -3,6 +3,7 @@ package bus_test
 import (
 	"context"
 	"fmt"
+	"runtime"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -89,4 +90,52 @@ func TestARedrivePushesOutOnlyIfItGetsIn(t *testing.T) {
 			})
 		}
 	}
+}
+
+// Redrive goes through a copy of the letters, and another call may have taken or purged them since.
+func TestARedriveOfALetterThatIsGonePushesNothingOut(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		t.Run(fmt.Sprint(shards), func(t *testing.T) {
+			bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+				const letters, capacity = 4, 8
+				policy := &judge{admit: func(r *shedder.Request) (v shedder.Verdict) {
+					if r.Hop {
+						b.Letters().Purge(bus.LetterFilter{})
+						v.Action = shedder.PushOut
+					}
+					return v
+				}}
+				s := bustest.Stage(t, b, "s", bus.StageConfig{
+					Capacity: capacity, Shedder: shell(t, policy), ShedInside: true,
+					Classes: []bus.Class{{Name: "high", Strict: true}, {Name: "low", Strict: true}},
+				}, func(context.Context, *bus.Envelope) error { return bus.DeadLetter("no") })
+				bustest.Start(t, b)
+				for range letters {
+					require.NoError(t, s.TryPublish(&bus.Envelope{Meta: &bus.Meta{Class: "high"}}))
+				}
+				synctest.Wait()
+				s.Suspend(bus.Hold{})
+				for range capacity {
+					require.NoError(t, s.TryPublish(&bus.Envelope{}))
+				}
+				rep, err := b.Letters().Redrive(t.Context(), bus.RedriveOptions{})
+				require.NoError(t, err)
+				require.ErrorContains(t, rep.Err, "no longer in the store")
+				synctest.Wait()
+				require.EqualValues(t, rep.Redriven, bustest.RequireBalanced(t, b).Dropped[reason.PushedOut])
+				require.ErrorIs(t, b.Close(), bus.ErrNotDrained)
+			})
+		})
+	}
+}
+
+func TestAPolicyThatEndsTheGoroutineOfARedriveLeavesItsLetter(t *testing.T) {
+	meddledWith(t, func(t *testing.T, b *bus.Bus, _ *bus.Stage, id uint64, meddle func(func())) {
+		meddle(runtime.Goexit)
+		var redriver sync.WaitGroup
+		redriver.Go(func() { _, _ = b.Letters().Redrive(t.Context(), bus.RedriveOptions{}) }) // it does not return
+		redriver.Wait()
+		require.Equal(t, []uint64{id}, idsOf(b.Letters().List(bus.LetterFilter{})))
+		finish(t, b)
+	})
 }
