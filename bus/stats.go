@@ -18,7 +18,8 @@ import (
 // callbacks and hooks may still run then, and publish more; [Bus.Shutdown] waits for these, too.
 //
 // A reading may itself set work going: what a worker has finished before the call that it is
-// in is passed on at once, not a moment later. Then only a later reading balances.
+// in is passed on at once, not a moment later, and a parked hop gets the place of what it has begun.
+// Then only a later reading balances.
 type Stats struct {
 	// At does not jump when the wall clock is set, so that rates can be computed from two readings wherever they were sent.
 	At   time.Time

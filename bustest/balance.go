@@ -46,7 +46,7 @@ func imbalance(b *bus.Bus, st *bus.Stats) error {
 }
 
 // overtaken says whether the reading st may have set work going, and some has indeed entered
-// a stage since. Then it has replaced st with a later one.
+// a stage since, left one, or ended its call. Then it has replaced st with a later one.
 func overtaken(b *bus.Bus, st *bus.Stats) bool {
 	if st.Handlers == 0 { // so none has anything that a reading could pass on
 		return false
@@ -54,11 +54,18 @@ func overtaken(b *bus.Bus, st *bus.Stats) bool {
 	comeToRest()
 	var later bus.Stats
 	b.ReadStats(&later)
-	if slices.EqualFunc(st.Stages, later.Stages, func(a, b bus.StageStats) bool { return a.Entered == b.Entered }) {
+	if slices.EqualFunc(st.Stages, later.Stages, sameCounts) {
 		return false
 	}
 	*st = later
 	return true
+}
+
+// sameCounts leaves Depth and InFlight out: a reading in which these alone were off is wrong, not overtaken.
+func sameCounts(a, b bus.StageStats) bool {
+	return a.Entered == b.Entered && a.Hopped == b.Hopped && a.Completed == b.Completed &&
+		a.DeadLettered == b.DeadLettered && a.Dropped == b.Dropped && a.Abandoned == b.Abandoned &&
+		a.Delivered == b.Delivered // a hop that is parked has not left its stage
 }
 
 // comeToRest does nothing outside a bubble.

@@ -43,3 +43,26 @@ func TestRequireBalancedAllowsForWhatItsReadingSetsGoing(t *testing.T) {
 		})
 	}
 }
+
+// The reading frees the place of what a worker has begun, and a hop takes it that has been read as parked.
+// It is in both stages then, and nothing enters any afterwards.
+func TestRequireBalancedAllowsForAParkedHopThatItsReadingLetsIn(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		gate := bustest.NewGate()
+		defer gate.Open()
+		first := bustest.Stage(t, b, "first", bus.StageConfig{}, func(context.Context, *bus.Envelope) error { return nil })
+		full := bustest.Stage(t, b, "full", bus.StageConfig{Capacity: 2, Batch: 2}, gate.Handler(nil))
+		bustest.Start(t, b)
+		full.Suspend(bus.Hold{By: "test"})
+		for range 2 {
+			require.NoError(t, full.TryPublish(&bus.Envelope{}))
+		}
+		full.Resume("test")
+		synctest.Wait()
+		for range 2 {
+			require.NoError(t, first.TryPublish(&bus.Envelope{Slip: bus.Via("full")}))
+			synctest.Wait()
+		}
+		require.EqualValues(t, 4, bustest.RequireBalanced(t, b).Pending)
+	})
+}
