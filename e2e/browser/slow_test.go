@@ -7,6 +7,9 @@ import (
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/tune"
 )
 
 // The settings are read anew after each change, which takes its time over a slow line.
@@ -36,4 +39,41 @@ func TestAChangeIsShownBeforeTheSettingsAreReadAnew(t *testing.T) {
 	}
 	require.Equal(t, "50", evaluate[string](p, `document.querySelector("#stages-capacity").value`))
 	require.Equal(t, 5, s.pay.Config().Concurrency)
+
+	const idle = "Credit settings, not in use"
+	p.shows(idle)
+	p.choose("#stages-full", "credit")
+	p.press("Change…")
+	p.confirm("ann")
+	p.until(`!document.querySelector("dialog") && !document.querySelector(".apply")`)
+	require.NotContains(t, evaluate[string](p, "document.body.innerText"), idle)
+}
+
+// Another start of the program counts its versions anew, and the page may read them before its stream is back.
+func TestAChangeIsNotShownForAnotherStartOfTheProgram(t *testing.T) {
+	t.Parallel()
+	first, second := newAPI(t, newShop(t).bus), newShop(t)
+	require.NoError(t, second.pay.Tune(func(c *bus.StageConfig) { c.Capacity = 77 }))
+	restarted := newAPI(t, second.bus)
+	var serving atomic.Pointer[tune.API]
+	serving.Store(first)
+	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		a := serving.Load()
+		if a == restarted && r.URL.Path == "/v1/events" {
+			<-r.Context().Done()
+			return
+		}
+		a.ServeHTTP(w, r)
+	}))
+	t.Cleanup(func() { first.Close(); srv.CloseClientConnections(); srv.Close() })
+	p := openPage(t, srv.URL+"/ui/#/stages/pay")
+	p.fill("#stages-concurrency", "7")
+	p.press("Change…")
+	p.confirm("ann")
+	p.shows("In force")
+
+	serving.Store(restarted)
+	first.Close()
+	require.Equal(t, 1, second.pay.Config().Concurrency)
+	p.until(`document.querySelector("#stages-capacity").value === "77" && document.querySelector("#stages-concurrency").value === "1"`)
 }

@@ -16,30 +16,34 @@ const kindOf = (name, part) => part || (name ? 'stages' : 'bus');
 // have changed, and now and then: no event tells of a lease that is renewed.
 export function useSettings(name) {
   return usePoll(async (signal) => {
+    const since = writes;
     const whole = await get(pathOf(name), signal);
     const parts = (whole.parts ?? []).toReversed(); // the shedder first
     const got = await Promise.all(parts.map((part) => get(pathOf(name, part), signal)));
-    return Object.fromEntries([['', whole], ...parts.map((part, i) => [part, got[i]])]);
+    return Object.fromEntries([['', { ...whole, since }], ...parts.map((part, i) => [part, { ...got[i], since }])]);
   }, 5000, [name, model.seen]);
 }
 
 // written has the answers to the changes that were made here, by resource and the version that
-// they replaced. Another start of the program counts its versions anew.
+// they replaced, each with its number among them.
 const written = new Map();
-const writtenKey = (resource, version) => `${model.links} ${resource} ${version}`;
+const writtenKey = (resource, version) => `${resource} ${version}`;
+let writes = 0;
 
 // withWritten returns a resource with the changes that were made here since it was read. Else the old
 // value would come back for a moment, and the next change be refused as if somebody had come between.
+// A reading that began after an answer needs none of it, and may be of another start of the program,
+// which counts its versions anew.
 function withWritten(r) {
   const answer = written.get(writtenKey(r.resource, r.version));
-  if (!answer || answer.version === r.version) return r;
+  if (!answer || answer.number <= r.since || answer.version === r.version) return r;
   const changed = answer.changes.filter((c) => r.settings[c.setting]).map((c) => [c.setting, { ...r.settings[c.setting], value: c.to }]);
   return withWritten({ ...r, version: answer.version, settings: { ...r.settings, ...Object.fromEntries(changed) } });
 }
 
 export function Settings({ name, of, draft, setDraft }) {
   if (!of.value) return html`<p class="quiet">${of.problem?.message ?? 'Reading the settings.'}</p>`;
-  const credit = of.value['']?.settings.full?.value === 'credit';
+  const credit = withWritten(of.value['']).settings.full?.value === 'credit';
   return Object.entries(of.value).map(([part, r]) => html`<${Group} key=${part} name=${name} part=${part} of=${withWritten(r)} at=${of.at}
     idle=${part === 'credit' && !credit} draft=${draft[part] ?? {}} setDraft=${(d) => setDraft((all) => ({ ...all, [part]: typeof d === 'function' ? d(all[part] ?? {}) : d }))} />`);
 }
@@ -89,7 +93,7 @@ export function change({ name, part = '', of, draft, after }) {
   ask({
     title: `Change ${where}`, verb: 'Change', method: 'PATCH', path, length: 'hold',
     body: { settings: settingsOf(of, draft) }, version: of.version, changes: changesOf(kind, of, draft),
-    after: (answer, version) => { written.set(writtenKey(answer.resource, version), answer); after?.(); },
+    after: (answer, version) => { written.set(writtenKey(answer.resource, version), { ...answer, number: ++writes }); after?.(); },
     fresh: async () => { const r = await get(path); return { body: { settings: settingsOf(r, draft) }, version: r.version, changes: changesOf(kind, r, draft) }; },
     done: (answer) => (answer.changes.length ? `In force: ${answer.changes.map((c) => `${words[kind][c.setting]?.[0] ?? c.setting} ${show(c.to)}`).join(', ')}.` : 'It was so already.'),
     undo: ({ changes }) => changes.length > 0 && (() => undo(name, part, changes)),
