@@ -108,3 +108,31 @@ func TestShardsThatAreAddedKnowOfARing(t *testing.T) {
 		})
 	}
 }
+
+// A ring lets one hop in for each handler, and here retries that are far from due have those places.
+func TestARingThatStandsLooksAgainWhenMaxHandlersIsRaised(t *testing.T) {
+	for _, shards := range []int{0, 1} {
+		onShards(t, fmt.Sprint(shards), shards, func(t *testing.T, b *bus.Bus) {
+			require.NoError(t, b.Tune(func(c *bus.Config) { c.MaxHandlers = 1 }))
+			c := bus.StageConfig{Capacity: 3, Concurrency: 3, Blocking: true, HopTimeout: 2 * time.Hour}
+			s := bustest.Stage(t, b, "s", c, func(_ context.Context, e *bus.Envelope) error {
+				if e.Payload == "later" && e.Attempt() == 1 {
+					return bus.RetryAfter(time.Hour)
+				}
+				return nil
+			})
+			done := make(chan bus.Result, 1)
+			s.Suspend(bus.Hold{For: time.Second})
+			for _, e := range []bus.Envelope{{Payload: "later"}, {Payload: "later"}, {Slip: bus.Via("s"), OnDone: func(r bus.Result) { done <- r }}} {
+				require.NoError(t, s.TryPublish(&e))
+			}
+			require.NoError(t, s.Tune(func(c *bus.StageConfig) { c.Capacity = 1 }))
+			time.Sleep(time.Minute)
+			require.Empty(t, done, "the hop has no place")
+			require.NoError(t, b.Tune(func(c *bus.Config) { c.MaxHandlers = 2 }))
+			synctest.Wait()
+			require.Len(t, done, 1)
+			bustest.Drain(t, b)
+		})
+	}
+}

@@ -46,6 +46,18 @@ func openRoundabout(ring []*Stage) (looked bool) {
 	return looked
 }
 
+// reviewParked lets the stages at which hops wait look for a ring again: how many it lets in depends on the handlers that may run.
+func (b *Bus) reviewParked() {
+	for _, s := range b.stagesNow() {
+		s.mu.Lock()
+		if s.mu.arrivals.Len() == 0 {
+			s.mu.Unlock()
+			continue
+		}
+		s.unlockAndStart()
+	}
+}
+
 // takeOverDebtLocked has what the parts have too much in use here from now on, if hops wait here, and reports whether there was any.
 func (s *Stage) takeOverDebtLocked() bool {
 	if s.whole == nil || s.mu.arrivals.Len() == 0 {

@@ -244,6 +244,7 @@ func (b *Bus) tune(change func(*Config)) (changed []string, err error) {
 	}
 	if next.MaxHandlers != old.MaxHandlers || next.Shards != old.Shards {
 		b.fitRings()
+		b.reviewParked()
 	}
 	b.seekThieves()
 	return old.liveChanges(&next), nil
