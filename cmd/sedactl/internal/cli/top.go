@@ -59,8 +59,9 @@ type live struct {
 
 // outcome is what came of an order.
 type outcome struct {
-	text string
-	err  error
+	order top.Order
+	text  string
+	err   error
 }
 
 // news is a reading or why there is none.
@@ -154,6 +155,7 @@ func (l *live) end() error {
 
 func (l *live) settle(o outcome) {
 	l.pending--
+	l.model.Settled(o.order, o.err == nil)
 	switch {
 	case l.leaving && o.err != nil:
 		l.refused = append(l.refused, explained(o.err))
@@ -256,6 +258,7 @@ func (l *live) order(o top.Order) {
 	case l.orders <- o:
 		l.pending++
 	default:
+		l.model.Settled(o, false)
 		l.model.Told("the server is slow: earlier changes are still under way")
 	}
 }
@@ -269,7 +272,7 @@ func (l *live) obey(ctx context.Context) {
 		case o := <-l.orders:
 			text, err := l.done(ctx, o)
 			select {
-			case l.told <- outcome{text, err}:
+			case l.told <- outcome{o, text, err}:
 			case <-ctx.Done():
 				return
 			}

@@ -96,6 +96,23 @@ func TestTopDoesNotLeaveOrdersUndoneInSilence(t *testing.T) {
 	}
 }
 
+func TestTopCountsOnFromAChangeThatIsUnderWay(t *testing.T) {
+	t.Parallel()
+	slow := func(w http.ResponseWriter, r *http.Request, a *tune.API) {
+		if r.Method == http.MethodPatch {
+			time.Sleep(6 * time.Second)
+		}
+		a.ServeHTTP(w, r)
+	}
+	concurrency, err := topOf(t, slow, "++", "-", "q")
+	require.NoError(t, err)
+	assert.Equal(t, 2, concurrency, "the readings before the last key have the first change alone")
+
+	concurrency, err = topOf(t, func(w http.ResponseWriter, r *http.Request, a *tune.API) { a.ServeHTTP(w, r) }, "c9\r", "+", "q")
+	require.NoError(t, err)
+	assert.Equal(t, 2, concurrency, "what was refused does not count")
+}
+
 func TestTopDrawsNothingOnADumbTerminal(t *testing.T) {
 	got := world{terminal: true, vars: map[string]string{"TERM": "dumb"}}.call("top")
 	assert.Equal(t, ExitUsage, got.code)

@@ -17,6 +17,7 @@ import (
 const (
 	window = 5               // how many readings back rates are counted from
 	late   = 4 * time.Second // since the last reading; one is due each second
+	behind = 2               // readings that may come after the answer to a change that they do not have
 )
 
 // Row is what is shown of a stage.
@@ -63,6 +64,14 @@ const (
 	helping
 )
 
+// wish is the concurrency that was last ordered for a stage. It stands in for that of readings
+// which may be older, so that keys count on from it.
+type wish struct {
+	to       int
+	open     int // orders without an outcome
+	readings int // since the last outcome
+}
+
 // Model is for one goroutine.
 type Model struct {
 	past     []*api.Stages // the latest last
@@ -76,6 +85,7 @@ type Model struct {
 	note     string // what came of the last order
 	trouble  string // why there are no readings
 	silence  time.Duration
+	wishes   map[string]wish // by stage
 }
 
 // Reading takes statistics of the server in.
@@ -88,7 +98,36 @@ func (m *Model) Reading(s *api.Stages) {
 		m.past = slices.Delete(m.past, 0, 1)
 	}
 	m.trouble, m.silence = "", 0
+	m.layWishesOver(s)
 	m.arrange()
+}
+
+func (m *Model) layWishesOver(s *api.Stages) {
+	for name, w := range m.wishes {
+		stage := find(s, name)
+		if w.open == 0 {
+			if stage.Concurrency == w.to || w.readings == behind {
+				delete(m.wishes, name)
+				continue
+			}
+			w.readings++
+			m.wishes[name] = w
+		}
+		stage.Concurrency = w.to
+	}
+}
+
+// Settled says whether an order was carried out. Each that [Model.Key] returns for a change needs it.
+func (m *Model) Settled(o Order, done bool) {
+	if o.Verb != Resize {
+		return
+	}
+	w := m.wishes[o.Stage]
+	w.open--
+	m.wishes[o.Stage] = w
+	if w.open == 0 && !done {
+		delete(m.wishes, o.Stage)
+	}
 }
 
 // Silent says how long ago the last reading came: a server that hangs breaks no
@@ -250,6 +289,10 @@ func (m *Model) change(k Key) Order {
 // resize also changes the latest reading, so that the next key counts on from
 // there.
 func (m *Model) resize(to int) Order {
+	if m.wishes == nil {
+		m.wishes = map[string]wish{}
+	}
+	m.wishes[m.selected] = wish{to: to, open: m.wishes[m.selected].open + 1}
 	find(m.past[len(m.past)-1], m.selected).Concurrency = to
 	m.arrange()
 	return Order{Resize, m.selected, to}

@@ -170,6 +170,36 @@ func TestOrders(t *testing.T) {
 	assert.Equal(t, Order{Verb: Quit}, keys(m, "/\x03"), "from everywhere")
 }
 
+func TestAChangeStandsUntilReadingsCanHaveIt(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		done       bool
+		read, want []int // after the outcome
+	}{
+		"on their way at the answer":  {true, []int{4, 4, 5}, []int{5, 5, 5}},
+		"changed again after one":     {true, []int{5, 9}, []int{5, 9}},
+		"changed again before any":    {true, []int{9, 9, 9}, []int{5, 5, 9}},
+		"refused, so the next counts": {false, []int{4}, []int{4}},
+	} {
+		m := &Model{}
+		shown := func(read int) int {
+			s := at(1)
+			s.Stages[0].Concurrency = read
+			m.Reading(s)
+			return m.rows[0].Concurrency
+		}
+		shown(4)
+		o := keys(m, "+")
+		for range 2 * behind {
+			assert.Equal(t, 5, shown(4), "it is under way")
+		}
+		m.Settled(o, c.done)
+		for i, read := range c.read {
+			assert.Equal(t, c.want[i], shown(read), "%s: reading %d", name, i)
+		}
+	}
+}
+
 func TestAPullStageHasNoConcurrencyToChange(t *testing.T) {
 	t.Parallel()
 	m, r := &Model{}, at(1)
