@@ -58,7 +58,7 @@ func TestTopInARealTerminal(t *testing.T) {
 	m := &terminal{t, filepath.Join(t.TempDir(), "tmux")}
 	m.tmux("new-session", "-d", "-x", "110", "-y", "20", "-e", "SEDA_ACTOR=ann", "-e", "SEDA_SERVER="+srv.URL, "sh")
 	defer m.tmux("kill-server")
-	m.tmux("send-keys", sedactl+" top; echo exit code $?", "Enter")
+	m.tmux("send-keys", "PS1=ready:; "+sedactl+" top; echo exit code $?", "Enter")
 
 	m.shows("> parse ")
 	store, _ := w.bus.Lookup("store")
@@ -91,7 +91,7 @@ func TestTopInARealTerminal(t *testing.T) {
 		assert.LessOrEqual(t, len([]rune(line)), 60)
 	}
 	m.tmux("send-keys", "q")
-	screen := m.shows("exit code 0")
+	screen := m.shows("exit code 0\nready:") // keys that come before the prompt leave it in front of their output
 	assert.NotContains(t, screen, "STAGE", "the screen is as it was before")
 	m.tmux("send-keys", "echo typed", "Enter")
 	m.shows("\ntyped")
