@@ -102,6 +102,18 @@ func recovers(ctx context.Context, req any, _ *grpc.UnaryServerInfo, h grpc.Unar
 	return h(ctx, req)
 }
 
+// telling is a listener that says when it is asked for a connection.
+type telling struct {
+	net.Listener
+
+	asked func()
+}
+
+func (l telling) Accept() (net.Conn, error) {
+	l.asked()
+	return l.Listener.Accept()
+}
+
 // bed is a server on loopback with a shedder, and a client.
 type bed struct {
 	t      *testing.T
@@ -126,8 +138,9 @@ func newBed(t *testing.T, c shedgrpc.Config, concurrency int, svc *service, opts
 	srv.RegisterService(&grpc.ServiceDesc{ServiceName: "test.Talk", Streams: svc.streams()}, nil)
 	ln, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	require.NoError(t, err)
-	served := make(chan error, 1)
-	go func() { served <- srv.Serve(ln) }()
+	served, begun := make(chan error, 1), make(chan struct{})
+	go func() { served <- srv.Serve(telling{ln, sync.OnceFunc(func() { close(begun) })}) }()
+	<-begun // Serve fails if the server is stopped before, as by a test that makes no call
 	conn, err := grpc.NewClient(ln.Addr().String(), append(opts, grpc.WithTransportCredentials(insecure.NewCredentials()))...)
 	require.NoError(t, err)
 	b.client, b.server, b.conn = health.NewHealthClient(conn), srv, conn
@@ -275,6 +288,11 @@ func TestConcurrencyIsEnforced(t *testing.T) {
 		wg.Go(func() { assert.NoError(t, b.check(t.Context())) })
 	}
 	until(t, func() bool { return b.outstanding() == 20 })
+	until(t, func() bool { // who has a place may not be in the handler yet
+		mu.Lock()
+		defer mu.Unlock()
+		return now >= 3
+	})
 	close(step)
 	wg.Wait()
 	require.Equal(t, 3, most)
