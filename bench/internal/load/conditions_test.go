@@ -2,6 +2,7 @@ package load
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/assert"
@@ -51,9 +52,11 @@ func TestARateIsKept(t *testing.T) {
 func TestIdleSendsNothing(t *testing.T) {
 	spec, err := Lookup("idle")
 	require.NoError(t, err)
-	s, err := Measure(directSystem(true, nil), spec, 20*time.Millisecond)
-	require.NoError(t, err)
-	assert.Equal(t, uint64(idleAfter), s.Messages)
+	synctest.Test(t, func(t *testing.T) { // where the time is not over before the producer has begun
+		s, err := Measure(directSystem(true, nil), spec, 20*time.Millisecond)
+		require.NoError(t, err)
+		assert.Equal(t, uint64(idleAfter), s.Messages)
+	})
 }
 
 func TestKeys(t *testing.T) {

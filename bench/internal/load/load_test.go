@@ -5,6 +5,7 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 	"unsafe"
 
@@ -37,6 +38,7 @@ type direct struct {
 	mu     sync.Mutex
 	held   []*Msg
 	faulty func(d *direct, m *Msg)
+	pause  time.Duration // before each message, so that time passes in a bubble
 }
 
 const faultAt = 700
@@ -47,6 +49,7 @@ func (d *direct) Produce(src *Source) error {
 		next = src.NextRef
 	}
 	for m := next(); m != nil; m = next() {
+		time.Sleep(d.pause)
 		d.mu.Lock()
 		if d.faulty != nil && m.Seq == faultAt && m.Prod == 0 {
 			d.faulty(d, m)
@@ -224,8 +227,21 @@ func (c *collector) Produce(src *Source) error {
 func (*collector) Close() error { return nil }
 
 func TestMeasure(t *testing.T) {
-	s, err := Measure(directSystem(true, nil), quick(t, "W2"), 20*time.Millisecond)
-	require.NoError(t, err)
+	sys := directSystem(true, nil)
+	open := sys.Open
+	sys.Open = func(r *Run) (Instance, error) {
+		inst, err := open(r)
+		if d, ok := inst.(*direct); ok {
+			d.pause = 100 * time.Microsecond
+		}
+		return inst, err
+	}
+	var s Sample
+	synctest.Test(t, func(t *testing.T) { // where the time is not over before a producer has begun
+		var err error
+		s, err = Measure(sys, quick(t, "W2"), 20*time.Millisecond)
+		require.NoError(t, err)
+	})
 	assert.Equal(t, "W2", s.Workload)
 	assert.Equal(t, "direct", s.System)
 	assert.Positive(t, s.Messages)
