@@ -15,6 +15,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strconv"
 	"sync"
 	"testing"
@@ -43,6 +44,7 @@ func TestScripts(t *testing.T) {
 		Setup:               setup,
 		Cmds: map[string]func(*testscript.TestScript, bool, []string){
 			"change":    change,
+			"complete":  complete,
 			"exits":     exits,
 			"interrupt": interrupt,
 			"publish":   publish,
@@ -245,6 +247,24 @@ func exits(ts *testscript.TestScript, _ bool, args []string) {
 	if got != want {
 		ts.Fatalf("exit code %d, want %d", got, want)
 	}
+}
+
+// complete asks for words as a shell does, and checks that a line matches its first argument. The
+// command gives the server one second, so a try that has taken as long in vain is made again.
+func complete(ts *testscript.TestScript, _ bool, args []string) {
+	want, err := regexp.Compile("(?m)" + args[0])
+	ts.Check(err)
+	for range 10 {
+		began := time.Now()
+		ts.Check(ts.Exec("sedactl", append([]string{"__complete"}, args[1:]...)...))
+		if want.MatchString(ts.ReadFile("stdout")) {
+			return
+		}
+		if time.Since(began) < time.Second {
+			break
+		}
+	}
+	ts.Fatalf("no match for %#q", args[0])
 }
 
 // interrupt runs a command that prints events, interrupts it once it has printed a
