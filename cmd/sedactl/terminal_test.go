@@ -87,9 +87,10 @@ func TestTopInARealTerminal(t *testing.T) {
 	assert.Empty(t, store.Holds())
 
 	m.tmux("resize-window", "-x", "60", "-y", "10")
-	for line := range strings.SplitSeq(m.shows("> store "), "\n") {
-		assert.LessOrEqual(t, len([]rune(line)), 60)
-	}
+	m.tmux("send-keys", "?")              // what is on the screen already, the terminal crops by itself
+	m.shows("holds a text; E\nq, Ctrl-C") // cut at the edge, not wrapped
+	m.tmux("send-keys", "Space")
+	m.shows("> store ")
 	m.tmux("send-keys", "q")
 	screen := m.shows("exit code 0\nready:") // keys that come before the prompt leave it in front of their output
 	assert.NotContains(t, screen, "STAGE", "the screen is as it was before")
