@@ -238,7 +238,9 @@ func FuzzHeap(f *testing.F) {
 	f.Add([]byte{1, 0, 0, 255, 0, 0, 2, 0, 2, 0, 1, 255})
 	f.Fuzz(func(t *testing.T, ops []byte) {
 		p := &pair{t: t}
-		for ; len(ops) >= 2; ops = ops[2:] {
+		// The model takes quadratic time, and the fuzzer takes an input that lasts ten seconds for a hang.
+		const mostPushes = 10_000
+		for ; len(ops) >= 2 && len(p.items) < mostPushes; ops = ops[2:] {
 			switch arg := int(ops[1]); ops[0] % 4 {
 			case 0:
 				p.push(int64(int8(arg)))
