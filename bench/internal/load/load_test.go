@@ -49,7 +49,9 @@ func (d *direct) Produce(src *Source) error {
 		next = src.NextRef
 	}
 	for m := next(); m != nil; m = next() {
-		time.Sleep(d.pause)
+		if d.pause > 0 { // only in a bubble
+			time.Sleep(d.pause)
+		}
 		d.mu.Lock()
 		if d.faulty != nil && m.Seq == faultAt && m.Prod == 0 {
 			d.faulty(d, m)
