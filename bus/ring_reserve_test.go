@@ -3,6 +3,7 @@ package bus_test
 import (
 	"context"
 	"fmt"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -23,6 +24,13 @@ func knownRing(t *testing.T, b *bus.Bus, handlers, others int) (s, other *bus.St
 	}
 	s = bustest.Stage(t, b, "s", c, slow)
 	other = bustest.Stage(t, b, "other", bus.StageConfig{Capacity: 4, Concurrency: others, Blocking: true, HopTimeout: time.Hour}, slow)
+	closeRing(t, s, other)
+	return s, other
+}
+
+// closeRing lets hops wait both ways, by which the bus comes to know of a ring.
+func closeRing(t *testing.T, s, other *bus.Stage) {
+	t.Helper()
 	for _, way := range [][2]*bus.Stage{{s, other}, {other, s}} {
 		way[1].Suspend(bus.Hold{For: 10 * time.Minute})
 		for range 100 {
@@ -30,7 +38,6 @@ func knownRing(t *testing.T, b *bus.Bus, handlers, others int) (s, other *bus.St
 		}
 		time.Sleep(time.Hour)
 	}
-	return s, other
 }
 
 func TestARingLeavesPublishesTheHandlersThatMaxHandlersSetsFree(t *testing.T) {
@@ -133,6 +140,41 @@ func TestARingThatStandsLooksAgainWhenMaxHandlersIsRaised(t *testing.T) {
 			synctest.Wait()
 			require.Len(t, done, 1)
 			bustest.Drain(t, b)
+		})
+	}
+}
+
+// Places come back on one shard, where the ring leaves them to hops. These wait at another, beside a long call.
+func TestWaitingHopsGetTheReserveOfARingOnAnotherShard(t *testing.T) {
+	const window, short = 32, 5
+	for _, shards := range []int{0, 2, 4} {
+		onShards(t, fmt.Sprint(shards), shards, func(t *testing.T, b *bus.Bus) {
+			keys, ends := keysApart(max(2, shards)), [2]chan struct{}{make(chan struct{}), make(chan struct{})}
+			c := bus.StageConfig{Full: bus.Credit, Credit: bus.CreditConfig{Window: window}, Capacity: window, Concurrency: 4, Blocking: true, HopTimeout: time.Hour}
+			back := bustest.Stage(t, b, "back", c, func(_ context.Context, e *bus.Envelope) error {
+				if e.Key != "" {
+					<-ends[slices.Index(keys, e.Key)]
+				}
+				return nil
+			})
+			front := bustest.Stage(t, b, "front", bus.StageConfig{Capacity: window, HopTimeout: time.Hour}, ack)
+			defer bustest.Drain(t, b)
+			defer close(ends[0])
+			defer close(ends[1])
+			closeRing(t, back, front)
+			var was, now bus.StageStats
+			front.ReadStats(&was)
+			for _, key := range slices.Concat(slices.Repeat(keys[1:2], short), slices.Repeat(keys[:1], window)) {
+				require.NoError(t, front.TryPublish(&bus.Envelope{Key: key, Slip: bus.Via("back")}))
+				synctest.Wait()
+			}
+			time.Sleep(time.Second)
+			for range short {
+				ends[1] <- struct{}{}
+				time.Sleep(time.Second)
+			}
+			front.ReadStats(&now) // a reading of back would let its shards look
+			require.EqualValues(t, short+window, now.Hopped-was.Hopped)
 		})
 	}
 }

@@ -294,10 +294,10 @@ func (s *Stage) offerLocked() {
 	}
 }
 
-// offerReserveLocked tells the siblings at which hops or copies wait of what is free of a HopReserve: their own
-// places may be in calls that take long.
+// offerReserveLocked tells the siblings at which hops or copies wait of what is free of a HopReserve, be it set or
+// that of a ring: their own places may be in calls that take long.
 func (s *Stage) offerReserveLocked() {
-	if s.hopReserve.Load() == 0 || !s.mayLend(forWorkInside) {
+	if s.mu.shut == s.beyond.Load() || s.free.Load() <= s.kept(forWorkInside) {
 		return
 	}
 	for _, o := range s.whole.parts() {
