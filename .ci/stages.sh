@@ -184,7 +184,6 @@ stage_lint() {
   need_tools deadcode
   step 'go generate is clean' generate_clean # it writes files, so nothing reads them meanwhile
   side_by_side house_rules check_tree
-  build_for_darwin
 }
 
 house_rules() {
@@ -235,7 +234,7 @@ web_programs() {
 }
 
 stage_web() {
-  side_by_side vet_with_tags web_tests
+  side_by_side beside_the_browser web_tests
 }
 
 web_tests() {
@@ -245,14 +244,22 @@ web_tests() {
     left=$(($(budget_of web) - SECONDS - 10)) # a test that hangs says where, before the stage is killed
     step "go test in $dir" go -C "$dir" test -count=1 -timeout "$((left < 1 ? 1 : left))s" ./...
   done
-  check_modules "$(e2e_modules)"
 }
 
 # The browser leaves a processor idle, and the stage lint has none.
-vet_with_tags() {
+beside_the_browser() {
   renice -n 10 -p "$BASHPID" >/dev/null || true # the browser comes first, where that is allowed
-  step 'go vet with invariants' go vet -tags invariants ./...
-  step 'go vet with faults' go vet -tags faults ./...
+  step 'go vet with invariants' vet_with_tag invariants
+  step 'go vet with faults' vet_with_tag faults
+  check_modules "$(e2e_modules)"
+}
+
+# vet_with_tag vets the packages that have other files with a tag. The rest are the same as in the stage lint.
+vet_with_tag() { # tag
+  local files='{{.ImportPath}} {{.GoFiles}} {{.TestGoFiles}} {{.XTestGoFiles}}' packages
+  packages=$(go list -tags "$1" -f "$files" ./... | grep -vxF -f <(go list -f "$files" ./...) | cut -d ' ' -f 1)
+  # shellcheck disable=SC2086 # one word a package
+  go vet -tags "$1" $packages
 }
 
 # ---- fuzz
@@ -327,6 +334,7 @@ other_builds() {
   step 'vet for 32 bits' env GOARCH=386 CGO_ENABLED=0 go vet "$NO_INLINING" ./...
   step 'every fault turns its cases red' go test -tags faults ./conformance ./credit ./internal/fault
   step 'faults of credits turn the tests of the bus red' go test -tags faults -run TestCreditPromisesTurnRed ./bus
+  build_for_darwin
 }
 
 benchmarks() {
