@@ -68,7 +68,7 @@ func (s *Stage) producerClass(name string) (int, error) {
 // (with shards, of all that the granting shard gave).
 //
 // It needs a stage with Full Credit and, as n, 1 to its window less what is left
-// to hops; an adaptive window grows for n, up to the capacity. Else, and when the producer is closed meanwhile, the error matches
+// to hops; an adaptive window grows for n, so the capacity counts in its place. Else, and when the producer is closed meanwhile, the error matches
 // ErrInvalid. It returns ctx's error with ErrNoCredit if that ends during the wait, and without if it has ended before;
 // ErrNoCredit when the window can no longer have n or the stage leaves Credit, and as a publish does beyond MaxWaiters
 // or, in a handler, the HopTimeout; ErrPaused while admission is paused; and ErrClosed once the bus takes

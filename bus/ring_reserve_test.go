@@ -4,10 +4,13 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/sedabus/seda/bus"
@@ -144,37 +147,122 @@ func TestARingThatStandsLooksAgainWhenMaxHandlersIsRaised(t *testing.T) {
 	}
 }
 
+// heldRing is a known ring in which the calls of back for two keys, of different shards, end when they are told to,
+// or after the time that is their payload.
+type heldRing struct {
+	front, back *bus.Stage
+	keys        []string
+	ends        [2]chan struct{}
+}
+
+// newHeldRing returns one with n envelopes of the second key in back.
+func newHeldRing(t *testing.T, b *bus.Bus, window, n int) *heldRing {
+	t.Helper()
+	r := &heldRing{keys: keysApart(max(2, b.Shards())), ends: [2]chan struct{}{make(chan struct{}), make(chan struct{})}}
+	c := bus.StageConfig{Full: bus.Credit, Credit: bus.CreditConfig{Window: window}, Capacity: window, Concurrency: 4, Blocking: true, HopTimeout: time.Hour}
+	r.back = bustest.Stage(t, b, "back", c, func(_ context.Context, e *bus.Envelope) error {
+		if d, timed := e.Payload.(time.Duration); timed {
+			time.Sleep(d)
+		} else if e.Key != "" {
+			<-r.ends[slices.Index(r.keys, e.Key)]
+		}
+		return nil
+	})
+	r.front = bustest.Stage(t, b, "front", bus.StageConfig{Capacity: window, HopTimeout: time.Hour}, ack)
+	closeRing(t, r.back, r.front)
+	for range n { // a hop might take the place above the window, which does not come back
+		require.NoError(t, r.back.Publish(t.Context(), &bus.Envelope{Key: r.keys[1]}))
+	}
+	time.Sleep(time.Second)
+	return r
+}
+
+// flood starts n publishers of the first key, and counts those that get in.
+func (r *heldRing) flood(t *testing.T, waiting *sync.WaitGroup, n int) *atomic.Int32 {
+	t.Helper()
+	var entered atomic.Int32
+	for range n {
+		waiting.Go(func() {
+			assert.NoError(t, r.back.Publish(t.Context(), &bus.Envelope{Key: r.keys[0]}))
+			entered.Add(1)
+		})
+	}
+	time.Sleep(time.Second)
+	return &entered
+}
+
+// endCalls lets n calls for the second key end.
+func (r *heldRing) endCalls(n int) {
+	for range n {
+		r.ends[1] <- struct{}{}
+		time.Sleep(time.Second)
+	}
+}
+
+func (r *heldRing) open() {
+	close(r.ends[0])
+	close(r.ends[1])
+}
+
 // Places come back on one shard, where the ring leaves them to hops. These wait at another, beside a long call.
 func TestWaitingHopsGetTheReserveOfARingOnAnotherShard(t *testing.T) {
-	const window, short = 32, 5
+	const window, short = 32, 4
 	for _, shards := range []int{0, 2, 4} {
 		onShards(t, fmt.Sprint(shards), shards, func(t *testing.T, b *bus.Bus) {
-			keys, ends := keysApart(max(2, shards)), [2]chan struct{}{make(chan struct{}), make(chan struct{})}
-			c := bus.StageConfig{Full: bus.Credit, Credit: bus.CreditConfig{Window: window}, Capacity: window, Concurrency: 4, Blocking: true, HopTimeout: time.Hour}
-			back := bustest.Stage(t, b, "back", c, func(_ context.Context, e *bus.Envelope) error {
-				if e.Key != "" {
-					<-ends[slices.Index(keys, e.Key)]
-				}
-				return nil
-			})
-			front := bustest.Stage(t, b, "front", bus.StageConfig{Capacity: window, HopTimeout: time.Hour}, ack)
 			defer bustest.Drain(t, b)
-			defer close(ends[0])
-			defer close(ends[1])
-			closeRing(t, back, front)
+			r := newHeldRing(t, b, window, short)
+			defer r.open()
 			var was, now bus.StageStats
-			front.ReadStats(&was)
-			for _, key := range slices.Concat(slices.Repeat(keys[1:2], short), slices.Repeat(keys[:1], window)) {
-				require.NoError(t, front.TryPublish(&bus.Envelope{Key: key, Slip: bus.Via("back")}))
+			r.front.ReadStats(&was)
+			for range window {
+				require.NoError(t, r.front.TryPublish(&bus.Envelope{Key: r.keys[0], Slip: bus.Via("back")}))
 				synctest.Wait()
 			}
 			time.Sleep(time.Second)
-			for range short {
-				ends[1] <- struct{}{}
-				time.Sleep(time.Second)
-			}
-			front.ReadStats(&now) // a reading of back would let its shards look
-			require.EqualValues(t, short+window, now.Hopped-was.Hopped)
+			r.endCalls(short)
+			r.front.ReadStats(&now) // a reading of back would let its shards look
+			require.EqualValues(t, window, now.Hopped-was.Hopped)
 		})
 	}
+}
+
+// Shards lend that reserve to publishes as well, and do not wait with it until somebody reads the statistics.
+func TestWaitingPublishersGetTheReserveOfARingOnAnotherShard(t *testing.T) {
+	const window, short = 32, 4
+	for _, shards := range []int{2, 4} {
+		onShards(t, fmt.Sprint(shards), shards, func(t *testing.T, b *bus.Bus) {
+			var waiting sync.WaitGroup
+			defer bustest.Drain(t, b)
+			defer waiting.Wait()
+			r := newHeldRing(t, b, window, short)
+			defer r.open()
+			entered := r.flood(t, &waiting, window)
+			was := entered.Load()
+			r.endCalls(short)
+			require.EqualValues(t, short, entered.Load()-was)
+		})
+	}
+}
+
+// So does a shard whose calls are quick. Its places come back from publishes for later.
+func TestWaitingPublishersGetTheReserveOfAQuickShard(t *testing.T) {
+	const window, later = 32, 4
+	onShards(t, "2", 2, func(t *testing.T, b *bus.Bus) {
+		var waiting sync.WaitGroup
+		defer bustest.Drain(t, b)
+		defer waiting.Wait()
+		r := newHeldRing(t, b, window, 0)
+		defer r.open()
+		for range 200 {
+			require.NoError(t, r.back.Publish(t.Context(), &bus.Envelope{Key: r.keys[1], Payload: quickCall}))
+		}
+		for range later {
+			_, err := r.back.PublishAfter(t.Context(), time.Minute, &bus.Envelope{Key: r.keys[1], Payload: quickCall})
+			require.NoError(t, err)
+		}
+		entered := r.flood(t, &waiting, window)
+		was := entered.Load()
+		time.Sleep(time.Hour)
+		require.EqualValues(t, later, entered.Load()-was)
+	})
 }

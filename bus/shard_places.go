@@ -203,11 +203,31 @@ func (s *Stage) shareRoomLocked() {
 		} else if !told {
 			s.offerReserveLocked()
 		}
-	case told:
-	case s.free.Load() > m.shut:
+	case !told:
+		s.offerSpareLocked()
+	}
+}
+
+// offerSpareLocked tells siblings of what is free in a part that needs none of theirs. The default reserve of a ring
+// anybody may borrow, but a part of quick handlers leaves that to the watchdog: as a rule it is about to use it.
+func (s *Stage) offerSpareLocked() {
+	switch {
+	case s.free.Load() > s.mu.shut:
+		s.offerLocked()
+	case !s.mayLend(forPublishes):
+		s.offerReserveLocked()
+	case s.slow.Load():
 		s.offerLocked()
 	default:
-		s.offerReserveLocked()
+		s.watch()
+	}
+}
+
+// offerLateLocked is the watchdog's part in that.
+func (s *Stage) offerLateLocked() {
+	if s.whole != nil && s.mu.desk != nil && !s.starves.Load() && s.mayLend(forPublishes) {
+		s.offerLocked()
+		s.mu.told = true // or it would ask for another look, for as long as nobody has a use for them
 	}
 }
 
@@ -294,10 +314,10 @@ func (s *Stage) offerLocked() {
 	}
 }
 
-// offerReserveLocked tells the siblings at which hops or copies wait of what is free of a HopReserve, be it set or
-// that of a ring: their own places may be in calls that take long.
+// offerReserveLocked tells the siblings at which hops or copies wait of what is free of a HopReserve: their own
+// places may be in calls that take long.
 func (s *Stage) offerReserveLocked() {
-	if s.mu.shut == s.beyond.Load() || s.free.Load() <= s.kept(forWorkInside) {
+	if s.hopReserve.Load() == 0 || !s.mayLend(forWorkInside) {
 		return
 	}
 	for _, o := range s.whole.parts() {

@@ -75,6 +75,7 @@ func (s *Stage) watchClaims(now int64) (again bool) {
 		}
 	}
 	s.serveLateLocked(jobs != nil || s.slow.Load())
+	s.offerLateLocked()
 	s.unlockAndStart()
 	s.runJobsApart(jobs) // other stages wait for this look
 	return again
