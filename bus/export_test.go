@@ -82,3 +82,6 @@ func (s *Stage) LookedAt() bool {
 	s.mu.idle = []*executor{} // a look takes it away
 	return was
 }
+
+// Watching says whether the watchdog is to look again.
+func (b *Bus) Watching() bool { return b.watching.Load() }

@@ -177,6 +177,18 @@ func newHeldRing(t *testing.T, b *bus.Bus, window, n int) *heldRing {
 	return r
 }
 
+// makeQuick shows the calls for the second key to be quick, and publishes some more for a minute later.
+func (r *heldRing) makeQuick(t *testing.T, later int) {
+	t.Helper()
+	for range 200 {
+		require.NoError(t, r.back.Publish(t.Context(), &bus.Envelope{Key: r.keys[1], Payload: quickCall}))
+	}
+	for range later {
+		_, err := r.back.PublishAfter(t.Context(), time.Minute, &bus.Envelope{Key: r.keys[1], Payload: quickCall})
+		require.NoError(t, err)
+	}
+}
+
 // flood starts n publishers of the first key, and counts those that get in.
 func (r *heldRing) flood(t *testing.T, waiting *sync.WaitGroup, n int) *atomic.Int32 {
 	t.Helper()
@@ -253,16 +265,31 @@ func TestWaitingPublishersGetTheReserveOfAQuickShard(t *testing.T) {
 		defer waiting.Wait()
 		r := newHeldRing(t, b, window, 0)
 		defer r.open()
-		for range 200 {
-			require.NoError(t, r.back.Publish(t.Context(), &bus.Envelope{Key: r.keys[1], Payload: quickCall}))
-		}
-		for range later {
-			_, err := r.back.PublishAfter(t.Context(), time.Minute, &bus.Envelope{Key: r.keys[1], Payload: quickCall})
-			require.NoError(t, err)
-		}
+		r.makeQuick(t, later)
 		entered := r.flood(t, &waiting, window)
 		was := entered.Load()
 		time.Sleep(time.Hour)
 		require.EqualValues(t, later, entered.Load()-was)
+	})
+}
+
+// A suspended stage grants nothing, so what the quick shard offers stays where it is.
+func TestAReserveThatNobodyTakesLetsTheWatchdogRest(t *testing.T) {
+	const window = 32
+	onShards(t, "2", 2, func(t *testing.T, b *bus.Bus) {
+		var waiting sync.WaitGroup
+		defer bustest.Drain(t, b)
+		defer waiting.Wait()
+		r := newHeldRing(t, b, window, 0)
+		defer r.open()
+		r.makeQuick(t, 4)
+		r.flood(t, &waiting, window)
+		r.back.Suspend(bus.Hold{For: time.Minute})
+		for _, d := range r.back.Delayed() {
+			require.True(t, r.back.CancelDelayed(d.ID))
+			time.Sleep(time.Second) // the other shard borrows the first, and needs no more
+		}
+		synctest.Wait()
+		require.False(t, b.Watching())
 	})
 }
