@@ -155,11 +155,13 @@ type heldRing struct {
 	ends        [2]chan struct{}
 }
 
+const heldWindow = 32
+
 // newHeldRing returns one with n envelopes of the second key in back.
-func newHeldRing(t *testing.T, b *bus.Bus, window, n int) *heldRing {
+func newHeldRing(t *testing.T, b *bus.Bus, n int) *heldRing {
 	t.Helper()
 	r := &heldRing{keys: keysApart(max(2, b.Shards())), ends: [2]chan struct{}{make(chan struct{}), make(chan struct{})}}
-	c := bus.StageConfig{Full: bus.Credit, Credit: bus.CreditConfig{Window: window}, Capacity: window, Concurrency: 4, Blocking: true, HopTimeout: time.Hour}
+	c := bus.StageConfig{Full: bus.Credit, Credit: bus.CreditConfig{Window: heldWindow}, Capacity: heldWindow, Concurrency: 4, Blocking: true, HopTimeout: time.Hour}
 	r.back = bustest.Stage(t, b, "back", c, func(_ context.Context, e *bus.Envelope) error {
 		if d, timed := e.Payload.(time.Duration); timed {
 			time.Sleep(d)
@@ -168,7 +170,7 @@ func newHeldRing(t *testing.T, b *bus.Bus, window, n int) *heldRing {
 		}
 		return nil
 	})
-	r.front = bustest.Stage(t, b, "front", bus.StageConfig{Capacity: window, HopTimeout: time.Hour}, ack)
+	r.front = bustest.Stage(t, b, "front", bus.StageConfig{Capacity: heldWindow, HopTimeout: time.Hour}, ack)
 	closeRing(t, r.back, r.front)
 	for range n { // a hop might take the place above the window, which does not come back
 		require.NoError(t, r.back.Publish(t.Context(), &bus.Envelope{Key: r.keys[1]}))
@@ -189,11 +191,11 @@ func (r *heldRing) makeQuick(t *testing.T, later int) {
 	}
 }
 
-// flood starts n publishers of the first key, and counts those that get in.
-func (r *heldRing) flood(t *testing.T, waiting *sync.WaitGroup, n int) *atomic.Int32 {
+// flood starts a publisher of the first key for each credit, and counts those that get in.
+func (r *heldRing) flood(t *testing.T, waiting *sync.WaitGroup) *atomic.Int32 {
 	t.Helper()
 	var entered atomic.Int32
-	for range n {
+	for range heldWindow {
 		waiting.Go(func() {
 			assert.NoError(t, r.back.Publish(t.Context(), &bus.Envelope{Key: r.keys[0]}))
 			entered.Add(1)
@@ -218,37 +220,37 @@ func (r *heldRing) open() {
 
 // Places come back on one shard, where the ring leaves them to hops. These wait at another, beside a long call.
 func TestWaitingHopsGetTheReserveOfARingOnAnotherShard(t *testing.T) {
-	const window, short = 32, 4
+	const short = 4
 	for _, shards := range []int{0, 2, 4} {
 		onShards(t, fmt.Sprint(shards), shards, func(t *testing.T, b *bus.Bus) {
 			defer bustest.Drain(t, b)
-			r := newHeldRing(t, b, window, short)
+			r := newHeldRing(t, b, short)
 			defer r.open()
 			var was, now bus.StageStats
 			r.front.ReadStats(&was)
-			for range window {
+			for range heldWindow {
 				require.NoError(t, r.front.TryPublish(&bus.Envelope{Key: r.keys[0], Slip: bus.Via("back")}))
 				synctest.Wait()
 			}
 			time.Sleep(time.Second)
 			r.endCalls(short)
 			r.front.ReadStats(&now) // a reading of back would let its shards look
-			require.EqualValues(t, window, now.Hopped-was.Hopped)
+			require.EqualValues(t, heldWindow, now.Hopped-was.Hopped)
 		})
 	}
 }
 
 // Shards lend that reserve to publishes as well, and do not wait with it until somebody reads the statistics.
 func TestWaitingPublishersGetTheReserveOfARingOnAnotherShard(t *testing.T) {
-	const window, short = 32, 4
+	const short = 4
 	for _, shards := range []int{2, 4} {
 		onShards(t, fmt.Sprint(shards), shards, func(t *testing.T, b *bus.Bus) {
 			var waiting sync.WaitGroup
 			defer bustest.Drain(t, b)
 			defer waiting.Wait()
-			r := newHeldRing(t, b, window, short)
+			r := newHeldRing(t, b, short)
 			defer r.open()
-			entered := r.flood(t, &waiting, window)
+			entered := r.flood(t, &waiting)
 			was := entered.Load()
 			r.endCalls(short)
 			require.EqualValues(t, short, entered.Load()-was)
@@ -258,15 +260,15 @@ func TestWaitingPublishersGetTheReserveOfARingOnAnotherShard(t *testing.T) {
 
 // So does a shard whose calls are quick. Its places come back from publishes for later.
 func TestWaitingPublishersGetTheReserveOfAQuickShard(t *testing.T) {
-	const window, later = 32, 4
+	const later = 4
 	onShards(t, "2", 2, func(t *testing.T, b *bus.Bus) {
 		var waiting sync.WaitGroup
 		defer bustest.Drain(t, b)
 		defer waiting.Wait()
-		r := newHeldRing(t, b, window, 0)
+		r := newHeldRing(t, b, 0)
 		defer r.open()
 		r.makeQuick(t, later)
-		entered := r.flood(t, &waiting, window)
+		entered := r.flood(t, &waiting)
 		was := entered.Load()
 		time.Sleep(time.Hour)
 		require.EqualValues(t, later, entered.Load()-was)
@@ -275,15 +277,14 @@ func TestWaitingPublishersGetTheReserveOfAQuickShard(t *testing.T) {
 
 // A suspended stage grants nothing, so what the quick shard offers stays where it is.
 func TestAReserveThatNobodyTakesLetsTheWatchdogRest(t *testing.T) {
-	const window = 32
 	onShards(t, "2", 2, func(t *testing.T, b *bus.Bus) {
 		var waiting sync.WaitGroup
 		defer bustest.Drain(t, b)
 		defer waiting.Wait()
-		r := newHeldRing(t, b, window, 0)
+		r := newHeldRing(t, b, 0)
 		defer r.open()
 		r.makeQuick(t, 4)
-		r.flood(t, &waiting, window)
+		r.flood(t, &waiting)
 		r.back.Suspend(bus.Hold{For: time.Minute})
 		for _, d := range r.back.Delayed() {
 			require.True(t, r.back.CancelDelayed(d.ID))
