@@ -153,6 +153,7 @@ type heldRing struct {
 	front, back *bus.Stage
 	keys        []string
 	ends        [2]chan struct{}
+	waiting     sync.WaitGroup // publishers
 }
 
 const heldWindow = 32
@@ -192,11 +193,11 @@ func (r *heldRing) makeQuick(t *testing.T, later int) {
 }
 
 // flood starts a publisher of the first key for each credit, and counts those that get in.
-func (r *heldRing) flood(t *testing.T, waiting *sync.WaitGroup) *atomic.Int32 {
+func (r *heldRing) flood(t *testing.T) *atomic.Int32 {
 	t.Helper()
 	var entered atomic.Int32
 	for range heldWindow {
-		waiting.Go(func() {
+		r.waiting.Go(func() {
 			assert.NoError(t, r.back.Publish(t.Context(), &bus.Envelope{Key: r.keys[0]}))
 			entered.Add(1)
 		})
@@ -213,9 +214,13 @@ func (r *heldRing) endCalls(n int) {
 	}
 }
 
-func (r *heldRing) open() {
+// drain lets all calls end, and checks the account.
+func (r *heldRing) drain(t *testing.T, b *bus.Bus) {
+	t.Helper()
 	close(r.ends[0])
 	close(r.ends[1])
+	r.waiting.Wait()
+	bustest.Drain(t, b)
 }
 
 // Places come back on one shard, where the ring leaves them to hops. These wait at another, beside a long call.
@@ -223,9 +228,8 @@ func TestWaitingHopsGetTheReserveOfARingOnAnotherShard(t *testing.T) {
 	const short = 4
 	for _, shards := range []int{0, 2, 4} {
 		onShards(t, fmt.Sprint(shards), shards, func(t *testing.T, b *bus.Bus) {
-			defer bustest.Drain(t, b)
 			r := newHeldRing(t, b, short)
-			defer r.open()
+			defer r.drain(t, b)
 			var was, now bus.StageStats
 			r.front.ReadStats(&was)
 			for range heldWindow {
@@ -245,12 +249,9 @@ func TestWaitingPublishersGetTheReserveOfARingOnAnotherShard(t *testing.T) {
 	const short = 4
 	for _, shards := range []int{2, 4} {
 		onShards(t, fmt.Sprint(shards), shards, func(t *testing.T, b *bus.Bus) {
-			var waiting sync.WaitGroup
-			defer bustest.Drain(t, b)
-			defer waiting.Wait()
 			r := newHeldRing(t, b, short)
-			defer r.open()
-			entered := r.flood(t, &waiting)
+			defer r.drain(t, b)
+			entered := r.flood(t)
 			was := entered.Load()
 			r.endCalls(short)
 			require.EqualValues(t, short, entered.Load()-was)
@@ -262,13 +263,10 @@ func TestWaitingPublishersGetTheReserveOfARingOnAnotherShard(t *testing.T) {
 func TestWaitingPublishersGetTheReserveOfAQuickShard(t *testing.T) {
 	const later = 4
 	onShards(t, "2", 2, func(t *testing.T, b *bus.Bus) {
-		var waiting sync.WaitGroup
-		defer bustest.Drain(t, b)
-		defer waiting.Wait()
 		r := newHeldRing(t, b, 0)
-		defer r.open()
+		defer r.drain(t, b)
 		r.makeQuick(t, later)
-		entered := r.flood(t, &waiting)
+		entered := r.flood(t)
 		was := entered.Load()
 		time.Sleep(time.Hour)
 		require.EqualValues(t, later, entered.Load()-was)
@@ -278,13 +276,10 @@ func TestWaitingPublishersGetTheReserveOfAQuickShard(t *testing.T) {
 // A suspended stage grants nothing, so what the quick shard offers stays where it is.
 func TestAReserveThatNobodyTakesLetsTheWatchdogRest(t *testing.T) {
 	onShards(t, "2", 2, func(t *testing.T, b *bus.Bus) {
-		var waiting sync.WaitGroup
-		defer bustest.Drain(t, b)
-		defer waiting.Wait()
 		r := newHeldRing(t, b, 0)
-		defer r.open()
+		defer r.drain(t, b)
 		r.makeQuick(t, 4)
-		r.flood(t, &waiting)
+		r.flood(t)
 		r.back.Suspend(bus.Hold{For: time.Minute})
 		for _, d := range r.back.Delayed() {
 			require.True(t, r.back.CancelDelayed(d.ID))
