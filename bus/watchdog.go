@@ -25,7 +25,8 @@ func (b *Bus) watch() {
 
 // watchdog looks for executors that are held up in a handler. It sets the rest
 // of the claim free, and calls the stage slow, so that others are started
-// beside it and publishers are woken for every place.
+// beside it and publishers are woken for every place. It also does what quick stages put
+// off, such as to serve those who wait for a lot, and to offer a ring's reserve to other shards.
 type watchdog Bus
 
 func (w *watchdog) fire(now int64) {
