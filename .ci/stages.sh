@@ -169,14 +169,22 @@ build_for_windows() {
 # bench and web make them for their own modules.
 check_modules() { # directories
   export GOGC=400 # for the linter
-  need_tools golangci-lint
-  local dir
-  for dir in $1; do
-    step "go mod tidy in $dir" empty go -C "$dir" mod tidy -diff
-  done
+  local CHECKED=$1
+  side_by_side check_tidy need_linter # the first mostly waits for the network
   step_in "$1" 'go vet' go -C {} vet ./...
   step_in "$1" 'go fix' empty go -C {} fix -diff ./...
   step_in "$1" 'golangci-lint' lint_module {}
+}
+
+check_tidy() { # the modules in CHECKED
+  local dir
+  for dir in $CHECKED; do
+    step "go mod tidy in $dir" empty go -C "$dir" mod tidy -diff
+  done
+}
+
+need_linter() {
+  need_tools golangci-lint
 }
 
 stage_lint() {
@@ -257,7 +265,11 @@ beside_the_browser() {
 # vet_with_tag vets the packages that have other files with a tag. The rest are the same as in the stage lint.
 vet_with_tag() { # tag
   local files='{{.ImportPath}} {{.GoFiles}} {{.TestGoFiles}} {{.XTestGoFiles}}' packages
-  packages=$(go list -tags "$1" -f "$files" ./... | grep -vxF -f <(go list -f "$files" ./...) | cut -d ' ' -f 1)
+  packages=$(go list -tags "$1" -f "$files" ./... | grep -vxF -f <(go list -f "$files" ./...) | cut -d ' ' -f 1) || true
+  if [[ -z $packages ]]; then
+    echo "ci: no package has other files with the tag $1; has it been renamed?" >&2
+    return 1
+  fi
   # shellcheck disable=SC2086 # one word a package
   go vet -tags "$1" $packages
 }
