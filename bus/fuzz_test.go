@@ -5,8 +5,10 @@ import (
 	"encoding/binary"
 	"errors"
 	"math"
+	"math/rand/v2"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -234,36 +236,53 @@ func useStage(t *testing.T, b *bus.Bus, s *bus.Stage) {
 // operator applies operations to a small bus, as a fuzzer chooses them.
 type operator struct {
 	*choices
-	b       *bus.Bus
-	stages  []*bus.Stage
-	delayed []uint64
-	leases  []*bus.Lease
-	owed    atomic.Int64
+	modes     choices // of shards and credits; zeros, and so no bytes, leave both out
+	b         *bus.Bus
+	stages    []*bus.Stage
+	producers []*bus.Producer // one for each stage, which keeps its credits from step to step
+	delayed   []uint64
+	leases    []*bus.Lease
+	owed      atomic.Int64
+	handling  sync.Map // of stage and key, where that is to be in one handler at a time
 }
 
 // FuzzOps applies any sequence of operations to a small bus. Each accepted
-// envelope ends exactly once, and the account balances whenever nothing moves.
+// envelope ends exactly once, and the accounts of envelopes and credits balance whenever
+// nothing moves. Shards and credits have bytes of their own, so that the same
+// operations are tried in all modes.
 func FuzzOps(f *testing.F) {
-	f.Add([]byte{})
-	f.Add([]byte("publish, tune, suspend, resume, pause, cancel and redrive"))
-	f.Add([]byte{0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23})
-	f.Add([]byte{6, 0, 0, 0, 0, 0, 0, 0, 0, 6, 1, 0, 0, 0, 15, 0, 3, 3, 0, 6, 2})
-	f.Add([]byte("00000C000000000102007020100210000100070020010212$10100Y01221200000000")) // a reading passes work on
-	f.Fuzz(func(t *testing.T, data []byte) {
-		if len(data) > 400 {
+	for _, ops := range [][]byte{
+		{},
+		[]byte("publish, tune, suspend, resume, pause, cancel and redrive"),
+		{0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23},
+		{6, 0, 0, 0, 0, 0, 0, 0, 0, 6, 1, 0, 0, 0, 15, 0, 3, 3, 0, 6, 2},
+		[]byte("00000C000000000102007020100210000100070020010212$10100Y01221200000000"), // a reading passes work on
+	} {
+		f.Add(ops, []byte{})
+	}
+	for seed := range byte(20) { // long ones: in a few seconds the fuzzer does not get far from its seeds
+		data := make([]byte, 600)
+		_, _ = rand.NewChaCha8([32]byte{seed}).Read(data) // never fails
+		f.Add(data[:300+int(seed)], data[400:])
+	}
+	f.Fuzz(func(t *testing.T, ops, modes []byte) {
+		if len(ops) > 400 {
 			return
 		}
-		bustest.Run(t, bus.Config{MaxHandlers: len(data) % 3}, func(t *testing.T, b *bus.Bus) {
-			o := &operator{choices: &choices{data}, b: b}
+		o := &operator{choices: &choices{ops}, modes: choices{modes}}
+		shards, patience := o.modes.below(5), time.Duration(o.modes.below(2))*time.Hour
+		bustest.Run(t, bus.Config{MaxHandlers: len(ops) % 3, Shards: shards}, func(t *testing.T, b *bus.Bus) {
+			o.b = b
 			o.setUp(t)
 			for steps := 0; o.more(); steps++ {
 				o.step(t)
+				o.modeStep(t)
 				if steps%8 == 0 {
 					synctest.Wait()
-					bustest.RequireBalanced(t, b)
+					o.requireBalanced(t)
 				}
 			}
-			o.tearDown(t)
+			o.tearDown(t, patience)
 		})
 	})
 }
@@ -280,13 +299,41 @@ func (o *operator) setUp(t *testing.T) {
 		{Capacity: 3, Classes: []bus.Class{{Name: "a"}, {Name: "b", Strict: true}}, NoHandler: bus.NoHandler(o.below(3))},
 	}
 	for i, c := range configs {
-		o.stages = append(o.stages, bustest.Stage(t, o.b, "s"+string(rune('0'+i)), c, nil))
+		c.Blocking = o.modes.below(2) == 1
+		if o.modes.below(2) == 1 {
+			c.Full, c.Credit = bus.Credit, o.modes.credit()
+		}
+		s := bustest.Stage(t, o.b, "s"+string(rune('0'+i)), c, nil)
+		o.stages, o.producers = append(o.stages, s), append(o.producers, s.Producer())
 		if !c.Pull && c.Delivery == bus.PointToPoint {
-			require.NoError(t, o.stages[i].Handle(o.handle))
+			require.NoError(t, s.Handle(o.handler(t, s)))
 		}
 	}
 	require.NoError(t, o.stages[4].SubscribeStage(o.stages[5], bus.Lag(o.below(3))))
 	require.NoError(t, o.stages[4].SubscribeStage(o.stages[1], bus.LagWait))
+}
+
+func (c *choices) credit() bus.CreditConfig {
+	return bus.CreditConfig{
+		Window: c.below(5), HopReserve: c.below(3) - 1, Exclusive: c.below(3) - 1,
+		Lease: time.Duration(c.below(2)) * 3 * time.Second,
+	}
+}
+
+// handler is handle for s. With shards it checks that no key is in two calls at once.
+func (o *operator) handler(t *testing.T, s *bus.Stage) bus.Handler {
+	t.Helper()
+	if o.b.Shards() == 0 {
+		return o.handle
+	}
+	return func(ctx context.Context, e *bus.Envelope) error {
+		key := [2]string{s.Name(), e.Key}
+		if _, twice := o.handling.LoadOrStore(key, true); twice {
+			t.Errorf("stage %s has the key %s in two calls", s.Name(), e.Key)
+		}
+		defer o.handling.Delete(key)
+		return o.handle(ctx, e)
+	}
 }
 
 // handle does what the payload says.
@@ -408,7 +455,7 @@ func (o *operator) rareStep(t *testing.T, s *bus.Stage, ctx context.Context) { /
 	case 2:
 		require.NoError(t, s.RemoveHandler())
 	case 3:
-		if err := s.Handle(o.handle); err != nil {
+		if err := s.Handle(o.handler(t, s)); err != nil {
 			require.ErrorIs(t, err, bus.ErrConflict)
 		}
 	case 4:
@@ -434,10 +481,50 @@ func (o *operator) rareStep(t *testing.T, s *bus.Stage, ctx context.Context) { /
 	}
 }
 
-// tearDown ends the bus in one of several ways.
-func (o *operator) tearDown(t *testing.T) {
+// modeStep changes the number of shards, or does something with credits, or nothing.
+func (o *operator) modeStep(t *testing.T) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), time.Duration(len(o.stages)*o.below(2))*time.Hour)
+	i := o.modes.below(len(o.stages))
+	s, p := o.stages[i], o.producers[i]
+	ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+	defer cancel()
+	switch o.modes.below(8) {
+	case 1, 2:
+		if o.b.Shards() > 0 {
+			shards := 1 + o.modes.below(5)
+			require.NoError(t, o.b.Tune(func(c *bus.Config) { c.Shards = shards }))
+		}
+	case 3:
+		credit := o.modes.credit()
+		require.NoError(t, s.Tune(func(c *bus.StageConfig) { c.Full, c.Credit = bus.Credit, credit }))
+	case 4:
+		if err := p.Acquire(ctx, 1+o.modes.below(3)); !errors.Is(err, bus.ErrInvalid) && err != nil {
+			require.ErrorIs(t, err, bus.ErrRejected)
+		}
+	case 5:
+		p.Return(1 + o.modes.below(3))
+	case 6, 7:
+		o.accepted(t, p.Publish(ctx, o.envelope()))
+	}
+}
+
+// requireBalanced checks the account of envelopes, and those of credits.
+func (o *operator) requireBalanced(t *testing.T) {
+	t.Helper()
+	bustest.RequireBalanced(t, o.b)
+	for _, s := range o.stages {
+		synctest.Wait() // a reading may set work going
+		var c bus.CreditState
+		s.ReadCredit(&c)
+		require.GreaterOrEqual(t, min(c.InHand, c.Used, c.Free), 0, "%s: %+v", s.Name(), c)
+		require.Equal(t, c.Granted, c.Spent+c.Returned+c.Expired+uint64(c.InHand), "%s: %+v", s.Name(), c)
+	}
+}
+
+// tearDown ends the bus, and lets it drain for so long.
+func (o *operator) tearDown(t *testing.T, patience time.Duration) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	r, _ := o.b.Shutdown(ctx)
 	require.NoError(t, r.Stats.Check())
@@ -445,5 +532,8 @@ func (o *operator) tearDown(t *testing.T) {
 	time.Sleep(time.Minute) // for handlers that were abandoned
 	synctest.Wait()
 	require.Zero(t, o.owed.Load(), "each accepted envelope has one result")
-	bustest.RequireBalanced(t, o.b)
+	for _, p := range o.producers {
+		p.Close()
+	}
+	o.requireBalanced(t)
 }
