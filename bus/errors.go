@@ -81,7 +81,7 @@ type RejectedError struct {
 	Stage           string        // the stage, or the name asked for
 	Reason          reason.Reason // why
 	Policy          FullPolicy    // the stage's full policy
-	Capacity, Depth int           // of the stage; 0 if it does not exist. In a pub/sub stage lagging copies count in Depth here
+	Capacity, Depth int           // of the stage; 0 if it does not exist. Places kept for hops, and in a pub/sub stage lagging copies, count in Depth here
 	At              string        // shed, no_credit: the stage that refused; Stage itself, or a later one of the slip
 	Rule            shedder.Rule  // shed: which of its rules decided
 	Limit, Value    float64       // shed: the limit that decided and the value it was compared with; no_credit: the window and the credits out

@@ -71,3 +71,24 @@ func TestASlowHandlerDoesNotKeepTheLastPlaceOfItsNextStage(t *testing.T) {
 		})
 	}
 }
+
+// A reading does not show the place that is reserved for a hop, so a publish may be refused below the capacity.
+func TestAPlaceThatIsReservedForALongCallIsFreeAfterTwoMilliseconds(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		next := bustest.Stage(t, b, "next", bus.StageConfig{Capacity: 1, Concurrency: 1}, ack)
+		up := bustest.Stage(t, b, "up", bus.StageConfig{Concurrency: 1, Batch: 8}, takesTime(time.Minute))
+		up.Suspend(bus.Hold{By: "test"}) // only who claims several reserves
+		for range 2 {
+			require.NoError(t, up.TryPublish(&bus.Envelope{Slip: bus.Via("next")}))
+		}
+		up.Resume("test")
+		synctest.Wait()
+		require.Zero(t, readStage(next).Depth)
+		require.ErrorIs(t, next.TryPublish(&bus.Envelope{}), bus.ErrFull)
+
+		time.Sleep(2 * time.Millisecond)
+		synctest.Wait()
+		require.NoError(t, next.TryPublish(&bus.Envelope{}))
+		finish(t, b)
+	})
+}

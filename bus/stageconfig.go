@@ -22,6 +22,10 @@ type StageConfig struct {
 	// With Full Credit what is in handlers counts too, so that it bounds the Concurrency.
 	// Default 1024, at most 1<<30. Live.
 	//
+	// Places are kept for hops that are about to come. They are in no Depth of the statistics,
+	// so a publish may find no room below the Capacity. Where the hops do not come, because
+	// a call takes long, the places are free again after a few milliseconds.
+	//
 	// Work under way is never refused, and may exceed it on each shard: arriving hops by one, and
 	// what comes out of handlers to be retried or parked by the concurrency, or by their claims
 	// where fast handlers change slips. A topic parks whatever travels on from its subscribers. The
