@@ -28,8 +28,8 @@ func (p *page) with(module, script string) {
 	p.until("window.ran")
 }
 
-// serveScripted is serveUI with the statistics that the test stores in now.
-func serveScripted(t *testing.T) (address string, now *atomic.Pointer[api.Stages]) {
+// serveScripted is serveUI with the statistics that the test stores in now, and with edges, if there are any, as the graph.
+func serveScripted(t *testing.T, edges ...api.Edge) (address string, now *atomic.Pointer[api.Stages]) {
 	t.Helper()
 	now = new(atomic.Pointer[api.Stages])
 	mux := http.NewServeMux()
@@ -42,6 +42,12 @@ func serveScripted(t *testing.T) (address string, now *atomic.Pointer[api.Stages
 			_ = http.NewResponseController(w).Flush() // the page may have gone
 		}
 	})
+	if len(edges) > 0 {
+		mux.HandleFunc("/v1/graph", func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("Content-Type", "application/json")
+			_ = json.NewEncoder(w).Encode(api.Graph{Stages: []api.GraphStage{}, Edges: edges}) // the page may have gone
+		})
+	}
 	srv := httptest.NewServer(mux)
 	t.Cleanup(func() { srv.CloseClientConnections(); srv.Close() })
 	return srv.URL + "/ui/", now
@@ -110,6 +116,31 @@ func TestARateIsShownOnceItIsKnown(t *testing.T) {
 	assert.NotContains(t, p.once("One moment"), "0/s")
 	assert.Equal(t, []string{"70/s", "–"}, look(2, "pay", "late"))
 	assert.Equal(t, []string{"70/s", "70/s"}, look(3, "pay", "late"), "a new stage does not wait for a whole window")
+}
+
+// The rates of the graph look further back than the page's own, and are read more seldom.
+func TestTheArrowIntoAStageSaysWhatItAccepts(t *testing.T) {
+	t.Parallel()
+	address, now := serveScripted(t, api.Edge{To: "pay", Kind: "hop", PerSecond: 500},
+		api.Edge{From: "pay", To: "pay", Kind: "hop"},
+		api.Edge{From: "pay", To: "failed", Kind: "letter", PerSecond: 8}, api.Edge{To: "failed", Kind: "hop", PerSecond: 2})
+	set := func(second uint64) {
+		now.Store(&api.Stages{At: time.Unix(int64(second), 0), Bus: api.Bus{Accepted: 80 * second}, Stages: []api.Stage{
+			{Name: "pay", Capacity: 256, Concurrency: 4, Accepted: 70 * second, Entered: 90 * second},
+			{Name: "failed", Capacity: 256, Concurrency: 4, Accepted: 10 * second, Entered: 10 * second},
+		}})
+	}
+	set(1)
+	p := openPage(t, address)
+	p.with("model.js", "window.model = m.model;")
+	arrows := func(second uint64) []string {
+		set(second)
+		p.until(fmt.Sprintf("model.now?.bus.accepted === %d", 80*second))
+		p.waitFor(".flow .from")
+		return evaluate[[]string](p, `[...document.querySelectorAll(".flow .from text")].map((e) => e.textContent)`)
+	}
+	assert.Equal(t, []string{"–", "2/s"}, arrows(1))
+	assert.Equal(t, []string{"70/s", "2/s"}, arrows(2), "neither hops nor dead letters come from outside")
 }
 
 func TestTheQuestionBeforeSuspendingNamesOnlyAKnownRate(t *testing.T) {

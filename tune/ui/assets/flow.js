@@ -84,6 +84,15 @@ function way(a, b) {
 
 const width = (rate) => (rate > 0 ? Math.min(6, 1.5 + Math.log10(1 + rate)) : 1);
 
+// fromOutside is the rate of publishes to a stage, if it has had any. It is the page's own, like the figures
+// around it: the graph looks further back. But what a stage accepts includes the dead letters of others.
+function fromOutside({ s, r }, edges) {
+  const into = edges.filter((e) => e.to === s.name);
+  const edge = into.find((e) => e.from === '');
+  if (!edge) return null;
+  return into.some((e) => e.kind === 'letter') ? { known: true, accepted: edge.per_second } : r;
+}
+
 export function Flow({ stages: all, picked }) {
   const { edges } = model.graph;
   const used = new Set(edges.flatMap((e) => [e.from, e.to]));
@@ -101,7 +110,6 @@ export function Flow({ stages: all, picked }) {
     const at = plan.at.get(picked);
     if (at) frame.current.scrollLeft = (at.x + at.w / 2) * (frame.current.scrollWidth / plan.width) - room / 2;
   }, [picked, plan]);
-  const outside = new Map(edges.filter((e) => e.from === '').map((e) => [e.to, e.per_second]));
   if (!names.length) return html`<section aria-labelledby="flow"><h3 id="flow">Flow</h3><p class="quiet">Nothing has moved yet. The ways that work takes are drawn as they are seen.</p></section>`;
   return html`<section aria-labelledby="flow">
     <h3 id="flow">Flow${stages.length < all.length && html` <span class="quiet">without ${plural(all.length - stages.length, 'stage')} that nothing came to</span>`}</h3>
@@ -109,8 +117,8 @@ export function Flow({ stages: all, picked }) {
       <svg viewBox=${`0 0 ${plan.width} ${plan.height}`} style=${{ maxWidth: plan.width + 'px', minWidth: plan.width * smallest + 'px' }}>
         <defs><marker id="tip" viewBox="0 0 6 6" refX="4" refY="3" markerWidth="7" markerHeight="7" markerUnits="userSpaceOnUse" orient="auto"><path d="M0 0L6 3L0 6z" /></marker></defs>
         ${edges.filter((e) => plan.at.has(e.from) && plan.at.has(e.to)).map((e) => html`<path key=${e.from + '>' + e.to + e.kind} d=${way(plan.at.get(e.from), plan.at.get(e.to))}
-          class=${'way ' + e.kind + (e.per_second > 0 ? ' live' : '')} stroke-width=${width(e.per_second)} marker-end="url(#tip)"><title>${e.from} to ${e.to}: ${perSecond(e.per_second)}</title></path>`)}
-        ${stages.map((x) => html`<${Node} key=${x.s.name} x=${x} at=${plan.at.get(x.s.name)} outside=${outside.get(x.s.name)} picked=${picked === x.s.name} />`)}
+          class=${'way ' + e.kind + (e.per_second > 0 ? ' live' : '')} stroke-width=${width(e.per_second)} marker-end="url(#tip)"><title>${e.from} to ${e.to}: ${perSecond(e.per_second)} over the last 10 to 20 seconds</title></path>`)}
+        ${stages.map((x) => html`<${Node} key=${x.s.name} x=${x} at=${plan.at.get(x.s.name)} outside=${fromOutside(x, edges)} picked=${picked === x.s.name} />`)}
       </svg>
     </div>
   </section>`;
@@ -126,9 +134,9 @@ function Node({ x: { s, r, health }, at, outside, picked }) {
   const last = s.suspended ? 'suspended' : r.refusedSum > 0 ? `refuses ${perSecond(r.refusedSum)}` : `${knownRate(r, 'out')} out`;
   const fill = s.capacity > 0 ? Math.min(1, s.depth / s.capacity) : 0;
   return html`<a href=${linkTo(s.name)} tabindex="-1" class=${'node ' + health.level + (picked ? ' picked' : '')}>
-    ${outside !== undefined && html`<g class=${'from' + (outside > 0 ? ' live' : '')}>
-      <path class=${'way' + (outside > 0 ? ' live' : '')} d=${`M${at.x - 42} ${at.y + box.h / 2}H${at.x - 5}`} stroke-width=${width(outside)} marker-end="url(#tip)" />
-      <text x=${at.x - 47} y=${at.y + box.h / 2 - 7}>${perSecond(outside)}</text></g>`}
+    ${outside && html`<g class=${'from' + (outside.accepted > 0 ? ' live' : '')}>
+      <path class=${'way' + (outside.accepted > 0 ? ' live' : '')} d=${`M${at.x - 42} ${at.y + box.h / 2}H${at.x - 5}`} stroke-width=${width(outside.accepted)} marker-end="url(#tip)" />
+      <text x=${at.x - 47} y=${at.y + box.h / 2 - 7}>${knownRate(outside, 'accepted')}</text></g>`}
     <rect x=${at.x} y=${at.y} width=${at.w} height=${box.h} rx="6" />
     <title>${s.name}</title>
     <text class="name" x=${at.x + 10} y=${at.y + 19}>${short(s.name, Math.floor(at.w / 8))}</text>

@@ -172,6 +172,7 @@ function rateOf(now, old, secs) {
   const refused = byReason('refused'), dropped = byReason('dropped');
   return {
     known: secs > 0,
+    accepted: rise(now.accepted, old.accepted),
     in: rise(now.entered ?? now.accepted, old.entered ?? old.accepted),
     out: rise((now.hopped ?? 0) + now.completed, (old.hopped ?? 0) + (old.completed ?? 0)),
     refused, dropped, refusedSum: sum(refused), droppedSum: sum(dropped),
