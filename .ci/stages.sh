@@ -264,8 +264,10 @@ beside_the_browser() {
 
 # vet_with_tag vets the packages that have other files with a tag. The rest are the same as in the stage lint.
 vet_with_tag() { # tag
-  local files='{{.ImportPath}} {{.GoFiles}} {{.TestGoFiles}} {{.XTestGoFiles}}' packages
-  packages=$(go list -tags "$1" -f "$files" ./... | grep -vxF -f <(go list -f "$files" ./...) | cut -d ' ' -f 1) || true
+  local files='{{.ImportPath}} {{.GoFiles}} {{.TestGoFiles}} {{.XTestGoFiles}}' plain tagged packages
+  plain=$(go list -f "$files" ./...)
+  tagged=$(go list -tags "$1" -f "$files" ./...)
+  packages=$(comm -13 <(sort <<<"$plain") <(sort <<<"$tagged") | cut -d ' ' -f 1)
   if [[ -z $packages ]]; then
     echo "ci: no package has other files with the tag $1; has it been renamed?" >&2
     return 1
