@@ -307,3 +307,23 @@ func requireAllPlacesFree(t *testing.T, b *bus.Bus, s *bus.Stage) {
 	time.Sleep(time.Minute)
 	require.NoError(t, b.CheckRest())
 }
+
+// Each change to Credit makes new books, of more than a kilobyte.
+func TestCreditThatWasSwitchedOffKeepsNoMemoryUntilItsLeaseEnds(t *testing.T) {
+	const changes, allowed = 1000, 400 << 10
+	runInBothModes(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{}, ack)
+		bustest.Start(t, b)
+		p := s.Producer()
+		before := heapNow()
+		for range changes {
+			require.NoError(t, s.Tune(func(c *bus.StageConfig) { c.Full, c.Credit.Lease = bus.Credit, time.Hour }))
+			require.NoError(t, p.TryAcquire(1))
+			require.NoError(t, s.Tune(func(c *bus.StageConfig) { c.Full, c.Credit = bus.Block, bus.CreditConfig{} }))
+			time.Sleep(time.Second)
+		}
+		require.Less(t, heapNow()-before, int64(allowed))
+		p.Close()
+		bustest.Drain(t, b)
+	})
+}
