@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/sedabus/seda/internal/clock"
-	"github.com/sedabus/seda/internal/stat"
 	"github.com/sedabus/seda/reason"
 )
 
@@ -532,50 +531,6 @@ func (s *Stage) awaitsRetryLocked() bool {
 		return m.delayed > m.postponed
 	}
 	return m.active == 0 && k.guests == 0 && s.whole.gate.Load() == 0 && (!k.serial || len(k.slots[0].held) > 0)
-}
-
-// Timing is a histogram of durations; see the package documentation for its
-// resolution. The zero value is empty.
-type Timing struct {
-	h stat.Histogram
-}
-
-// Count is the number of durations.
-func (t *Timing) Count() uint64 { return t.h.Count() }
-
-// Quantile returns the duration below which the share q of them lies; 0 if
-// there are none. The bucket adds an error of at most 3.2 %.
-func (t *Timing) Quantile(q float64) time.Duration { return t.h.Quantile(q) }
-
-// Mean is the mean duration. Buckets add no error to it, nor to Max, but see [Timing.Since].
-func (t *Timing) Mean() time.Duration { return t.h.Mean() }
-
-// Max is the longest duration.
-func (t *Timing) Max() time.Duration { return t.h.Max() }
-
-// Sum is the total. It stays at the greatest Duration, 292 years, which a thousand
-// envelopes that wait all the time reach in 107 days: use Seconds, or Since first.
-func (t *Timing) Sum() time.Duration { return t.h.Sum() }
-
-// Seconds is the total in seconds, which has no such end.
-func (t *Timing) Seconds() float64 { return t.h.Seconds() }
-
-// Since returns what was added after old, an earlier reading of the same
-// stage; all of it if that is nil. Its Max is known by the bucket only, and may be 6.25 % too high.
-func (t *Timing) Since(old *Timing) Timing {
-	d := *t
-	if old != nil {
-		d.h.Sub(&old.h)
-	}
-	return d
-}
-
-// Buckets calls yield with the upper bound and the count of each bucket that
-// is not empty, in rising order, until it returns false.
-func (t *Timing) Buckets(yield func(upper time.Duration, count uint64) bool) {
-	if yield != nil {
-		t.h.Buckets(yield)
-	}
 }
 
 func (s *Stage) readTimesLocked(dst *StageStats) {

@@ -69,3 +69,21 @@ func wantQuantiles(t *testing.T, what string, exact []time.Duration, got *bus.Ti
 		assert.InDelta(t, float64(want), float64(got.Quantile(q)), float64(chunk)+bucket*float64(want), "%s at %v: want %v, got %v", what, q, want, got.Quantile(q))
 	}
 }
+
+func TestPrintedStatisticsSumUpTheirTimes(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{ExactTiming: true}, func(_ context.Context, e *bus.Envelope) error {
+			time.Sleep(e.Payload.(time.Duration))
+			return nil
+		})
+		bustest.Start(t, b)
+		require.Contains(t, fmt.Sprintf("%+v", readStage(s)), "Service:(n=0)")
+		for _, d := range []time.Duration{time.Second, 2 * time.Second, 6 * time.Second} {
+			require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Payload: d}))
+		}
+		bustest.Drain(t, b)
+		st := readStage(s)
+		want := fmt.Sprintf("Service:(n=3 mean=3s p50=%v p99=%v max=6s)", st.Service.Quantile(0.5), st.Service.Quantile(0.99))
+		require.Contains(t, fmt.Sprintf("%+v", st), want)
+	})
+}
