@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# The stages of .ci/run, as functions named stage_NAME (test is in tests.sh).
+# The stages of .ci/run, as functions named stage_NAME (but for tests.sh and cluster.sh).
 # A stage is a list of steps; a step that fails does not stop the ones behind it.
 
 STEPS_FAILED=()
@@ -78,9 +78,9 @@ modules() { # every directory that holds a tracked go.mod
   git ls-files --cached --others --exclude-standard -- go.mod '*/go.mod' | xargs -n 1 dirname | sort
 }
 
-# Modules below e2e need programs that the stage web installs.
-e2e_modules() {
-  modules | grep '^e2e/' || true
+# Modules below e2e need programs that the stages web and cluster install.
+web_modules() {
+  modules | grep '^e2e/' | grep -v "^$CLUSTER" || true
 }
 
 plain_modules() {
@@ -166,7 +166,7 @@ build_for_windows() {
 # ---- lint
 
 # check_modules makes the static checks. On empty caches they are mostly compiling, so the stages
-# bench and web make them for their own modules.
+# bench, web and cluster make them for their own modules.
 check_modules() { # directories
   export GOGC=400 # for the linter
   local CHECKED=$1
@@ -248,7 +248,7 @@ stage_web() {
 web_tests() {
   local dir left
   step 'browser and Prometheus' web_programs
-  for dir in $(e2e_modules); do
+  for dir in $(web_modules); do
     left=$(($(budget_of web) - SECONDS - 10)) # a test that hangs says where, before the stage is killed
     step "go test in $dir" go -C "$dir" test -count=1 -timeout "$((left < 1 ? 1 : left))s" ./...
   done
@@ -259,7 +259,7 @@ beside_the_browser() {
   renice -n 10 -p "$BASHPID" >/dev/null || true # the browser comes first, where that is allowed
   step 'go vet with invariants' vet_with_tag invariants
   step 'go vet with faults' vet_with_tag faults
-  check_modules "$(e2e_modules)"
+  check_modules "$(web_modules)"
 }
 
 # vet_with_tag vets the packages that have other files with a tag. The rest are the same as in the stage lint.
