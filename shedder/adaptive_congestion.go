@@ -3,6 +3,7 @@ package shedder
 import (
 	"time"
 
+	"github.com/sedabus/seda/internal/drain"
 	"github.com/sedabus/seda/reason"
 )
 
@@ -93,7 +94,7 @@ func (c *congestion) learn(now time.Duration, d *Done) {
 	case c.window > 0:
 		c.resize(now, d, late)
 	case !late:
-		c.usual += (busy - c.usual) * n / usualSpan
+		c.usual = drain.Faded(c.usual + (busy-c.usual)*n/usualSpan)
 	case c.late > congestedFrom && !c.futile && busy >= max(congestedBusy, c.usual):
 		c.window, c.inVain, c.shut, c.probing, c.opened, c.refused = busy, 0, false, false, now, now
 	}
@@ -101,7 +102,7 @@ func (c *congestion) learn(now time.Duration, d *Done) {
 
 // weigh takes n that were late or not into the mean, and into what follows from it.
 func (c *congestion) weigh(now time.Duration, late bool, n float64) {
-	if c.late -= c.late * n / lateSpan; late {
+	if c.late = drain.Faded(c.late - c.late*n/lateSpan); late {
 		c.late += n / lateSpan
 	}
 	if c.late > muchLate {

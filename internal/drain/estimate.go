@@ -64,7 +64,7 @@ func (s *Service) Add(count int, sum, squares, window float64) {
 	if sum > atOnce*n*s.Slow && s.slowN > 0 {
 		s.far += (1 - s.far) * (1 - keepAfter(1, window)) // of a batch it may be one call only
 	} else {
-		s.far *= keep
+		s.far = Faded(s.far * keep)
 	}
 	half := keep * keep
 	s.late += (sum/n - s.late) * (1 - half*half)
@@ -194,8 +194,8 @@ func (d *Departures) Add(now time.Duration, count, waiting int, window, most flo
 	busy := waiting > 0
 	n := float64(count)
 	keep := keepAfter(n, window)
-	d.n *= keep // also while it has not always work, or what was slow once would stay so
-	d.spent *= keep
+	d.n = Faded(d.n * keep) // also while it has not always work, or what was slow once would stay so
+	d.spent = Faded(d.spent * keep)
 	if d.open && busy && now >= d.last {
 		d.n += n
 		d.spent += min(float64(now-d.last), most)
@@ -228,6 +228,15 @@ func keepAfter(n, window float64) float64 {
 		return 1 - 1/window
 	}
 	return math.Pow(1-1/window, n)
+}
+
+// Faded returns v, which decays towards 0, or 0 if next to nothing is left. By itself it would come to rest
+// on a subnormal number, with which a multiplication takes many processors more than a hundred cycles.
+func Faded(v float64) float64 {
+	if v < 1e-100 {
+		return 0
+	}
+	return v
 }
 
 // clampTo returns v within lo and hi; NaN gives lo.
