@@ -23,7 +23,18 @@ type lane[T any] struct {
 	slots []entry[T]
 	mask  uint64
 	room  chan struct{} // wakes the producer
+	*ends
 
+	_       [cacheLine]byte
+	ready   atomic.Bool // the loop knows of it, or is being told
+	waiting atomic.Bool // the producer waits for room
+	closed  atomic.Bool // the producer was closed
+	_       [cacheLine]byte
+}
+
+// ends are where a lane is written and read. They are an object of their own, so that the items
+// can be counted without the lane.
+type ends struct {
 	_    [cacheLine]byte
 	wr   uint64        // the producer's: tail without the seal
 	seen uint64        // the producer's: head when it last looked
@@ -33,18 +44,20 @@ type lane[T any] struct {
 	head atomic.Uint64 // published by the loop once a run
 	rd   uint64        // the loop's: head
 	idle int           // the loop's: turns in which it was empty
-
-	_       [cacheLine]byte
-	ready   atomic.Bool // the loop knows of it, or is being told
-	waiting atomic.Bool // the producer waits for room
-	closed  atomic.Bool // the producer was closed
-	_       [cacheLine]byte
+	_    [cacheLine]byte
 }
 
 // size returns how many items wait.
-func (l *lane[T]) size() int {
-	head := l.head.Load() // first: tail never falls behind it
-	return int(l.tail.Load()&^sealBit - head)
+func (e *ends) size() int {
+	head := e.head.Load() // first: tail never falls behind it
+	return int(e.tail.Load()&^sealBit - head)
+}
+
+// listed is a lane in the list of all. Who follows the weak pointer while the collector marks keeps
+// the lane for that cycle, so readings must not: one may fall into each.
+type listed[T any] struct {
+	ends *ends
+	lane weak.Pointer[lane[T]]
 }
 
 // tell puts the lane before its loop, after something was published.
@@ -115,16 +128,16 @@ func (p *Producer[T]) lane(hash uint64) *lane[T] {
 
 func (p *Producer[T]) open(i int) *lane[T] {
 	s, size := p.world.shards[i], p.rt.cfg.Lane
-	l := &lane[T]{shard: s, slots: make([]entry[T], size), mask: uint64(size - 1), room: make(chan struct{}, 1)}
+	l := &lane[T]{shard: s, slots: make([]entry[T], size), mask: uint64(size - 1), room: make(chan struct{}, 1), ends: new(ends)}
 	s.in.mu.Lock()
 	defer s.in.mu.Unlock()
 	if s.in.mu.sealed {
 		return nil
 	}
 	if all := s.in.mu.lanes; len(all) == cap(all) {
-		s.in.mu.lanes = slices.DeleteFunc(all, func(w weak.Pointer[lane[T]]) bool { return w.Value() == nil })
+		s.in.mu.lanes = slices.DeleteFunc(all, func(w listed[T]) bool { return w.lane.Value() == nil })
 	}
-	s.in.mu.lanes = append(s.in.mu.lanes, weak.Make(l))
+	s.in.mu.lanes = append(s.in.mu.lanes, listed[T]{l.ends, weak.Make(l)})
 	p.lanes[i] = l
 	return l
 }
@@ -239,8 +252,9 @@ func (l *lane[T]) publish(hash uint64, items []T) int {
 	if k == 0 {
 		return 0
 	}
+	wr := l.wr
 	for i := range k {
-		slot := &l.slots[(l.wr+i)&l.mask]
+		slot := &l.slots[(wr+i)&l.mask]
 		slot.hash, slot.v = hash, items[i]
 	}
 	if !l.tail.CompareAndSwap(l.wr, l.wr+k) {

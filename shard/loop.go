@@ -5,7 +5,6 @@ import (
 	"runtime/debug"
 	"slices"
 	"time"
-	"weak"
 
 	"github.com/sedabus/seda/internal/queue"
 )
@@ -426,7 +425,7 @@ func (s *Shard[T]) dropLanes(turns int) {
 func (s *Shard[T]) forget(l *lane[T]) {
 	s.in.mu.Lock()
 	defer s.in.mu.Unlock()
-	if i := slices.Index(s.in.mu.lanes, weak.Make(l)); i >= 0 {
+	if i := slices.IndexFunc(s.in.mu.lanes, func(w listed[T]) bool { return w.ends == l.ends }); i >= 0 {
 		s.in.mu.lanes = slices.Delete(s.in.mu.lanes, i, i+1)
 	}
 }

@@ -2,6 +2,8 @@ package shard_test
 
 import (
 	"runtime"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -48,16 +50,17 @@ func TestAnIdleProducerKeepsNothingThatWasMoved(t *testing.T) {
 	})
 }
 
+func heap() int64 {
+	var m runtime.MemStats
+	runtime.GC()
+	runtime.GC()
+	runtime.ReadMemStats(&m)
+	return int64(m.HeapAlloc)
+}
+
 // What a producer has pushed is handled, also over a Resize, although nobody has it any more.
 // Then its lanes go.
 func TestAForgottenProducerLeavesNothingBehind(t *testing.T) {
-	heap := func() int64 {
-		var m runtime.MemStats
-		runtime.GC()
-		runtime.GC()
-		runtime.ReadMemStats(&m)
-		return int64(m.HeapAlloc)
-	}
 	synctest.Test(t, func(t *testing.T) {
 		const producers, lane = 200, 1 << 12 // 64 KiB each
 		rt := start(t, shard.Config[int]{Shards: 2, Lane: lane, Handle: func(*shard.Shard[int], *int) { time.Sleep(time.Millisecond) }})
@@ -79,6 +82,45 @@ func TestAForgottenProducerLeavesNothingBehind(t *testing.T) {
 		assert.Less(t, shard.OpenLanes(rt), 3*producers, "the list of lanes grows with all that ever were")
 		rt.ReadStats(&st)
 		assert.EqualValues(t, 6*producers, st.Total.Handled)
+		closeAll(t, rt)
+	})
+}
+
+// A weak pointer that is followed while the collector marks keeps its object for that cycle. With
+// a large heap some reading falls into each.
+func TestReadingsDoNotKeepTheLanesOfForgottenProducers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const producers, lane = 200, 1 << 12 // 64 KiB each
+		rt := start(t, shard.Config[int]{Shards: 2, Lane: lane, Handle: func(*shard.Shard[int], *int) {}})
+		ballast := make([]*[1]*int, 100_000) // so that marking takes a while
+		for i := range ballast {
+			ballast[i] = new([1]*int)
+		}
+		base := heap()
+		var st shard.Stats
+		var over atomic.Bool
+		var reader sync.WaitGroup
+		for range 5 {
+			all := make([]*shard.Producer[int], producers)
+			for i := range all {
+				all[i] = rt.Producer()
+				require.NoError(t, all[i].TryPush(hashOf(i), i))
+			}
+			synctest.Wait()
+			over.Store(false)
+			reader.Go(func() {
+				for !over.Load() {
+					rt.ReadStats(&st)
+				}
+			})
+			clear(all)
+			assert.Less(t, heap()-base, int64(2*producers*lane), "an eighth of the lanes")
+			over.Store(true)
+			reader.Wait()
+		}
+		runtime.KeepAlive(ballast)
+		rt.ReadStats(&st)
+		assert.EqualValues(t, 5*producers, st.Total.Handled)
 		closeAll(t, rt)
 	})
 }

@@ -6,7 +6,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-	"weak"
 
 	"github.com/sedabus/seda/internal/clock"
 	"github.com/sedabus/seda/internal/queue"
@@ -100,14 +99,14 @@ type inbox[T any] struct {
 		ready   []*lane[T] // not active yet
 		// All lanes. One with items is in ready or active, or about to be; an empty one
 		// goes with its producer, whether that was closed or not.
-		lanes []weak.Pointer[lane[T]]
+		lanes []listed[T]
 	}
 }
 
 // eachLane yields the lanes that somebody still has; the lock is held.
 func (in *inbox[T]) eachLane(yield func(*lane[T]) bool) {
 	for _, w := range in.mu.lanes {
-		if l := w.Value(); l != nil && !yield(l) {
+		if l := w.lane.Value(); l != nil && !yield(l) {
 			return
 		}
 	}
@@ -330,8 +329,8 @@ func (s *Shard[T]) outside() int {
 	s.in.mu.Lock()
 	defer s.in.mu.Unlock()
 	n := s.in.mu.held
-	for l := range s.in.eachLane {
-		n += l.size()
+	for _, l := range s.in.mu.lanes {
+		n += l.ends.size()
 	}
 	return n
 }
