@@ -144,3 +144,20 @@ func TestALaneKeepsNothingThatWasHandled(t *testing.T) {
 		closeAll(t, rt)
 	})
 }
+
+func TestAClosedRuntimeKeepsNothingThatWasDelayed(t *testing.T) {
+	type parcel [64]byte
+	synctest.Test(t, func(t *testing.T) {
+		rt := start(t, shard.Config[*parcel]{Shards: 1, Handle: func(s *shard.Shard[*parcel], p **parcel) { s.After(time.Hour, 0, *p) }})
+		p := new(parcel)
+		pushed := weak.Make(p)
+		require.NoError(t, rt.TryPush(0, p))
+		report, err := rt.Close(t.Context())
+		require.NoError(t, err)
+		assert.Equal(t, shard.Report{Delayed: 1}, report)
+		runtime.GC()
+		runtime.GC()
+		assert.Nil(t, pushed.Value())
+		runtime.KeepAlive(rt)
+	})
+}
