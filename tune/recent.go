@@ -4,6 +4,7 @@ import (
 	"math"
 	"sync"
 	"time"
+	"weak"
 
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/internal/clock"
@@ -55,7 +56,12 @@ func record(a *API) *recorder {
 	r.mu.whole, r.mu.ofStage = new(trail), map[string]*trail{}
 	r.mu.last, r.mu.spare = new(bus.Stats), new(bus.Stats)
 	a.bus.ReadStats(r.mu.last)
-	r.mu.timer = clock.AfterFunc(recentEvery, r.take)
+	self := weak.Make(r) // else the timer would keep an API that was not closed, and its bus, for ever
+	r.mu.timer = clock.AfterFunc(recentEvery, func() {
+		if r := self.Value(); r != nil {
+			r.take()
+		}
+	})
 	return r
 }
 
