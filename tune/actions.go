@@ -199,6 +199,7 @@ func (a *API) pause(c *call) (any, *api.Problem) {
 	defer a.unlockHolds()
 	a.expireLocked(false)
 	holds := on.Holds()
+	a.forgetLiftedLocked(label, holds)
 	has := hasHold(holds, q.Actor) // the program may have lifted it
 	if len(holds) >= maxHolds && !has {
 		return nil, problem(http.StatusConflict, api.Conflict, fmt.Sprintf("%d others hold it already; resume it for those who are gone", len(holds)))

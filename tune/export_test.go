@@ -49,3 +49,10 @@ func (a *API) Locked() bool {
 	a.mu.Unlock()
 	return false
 }
+
+// WatchedHolds is of how many holds the end is waited for.
+func (a *API) WatchedHolds() int {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return len(a.mu.held)
+}

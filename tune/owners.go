@@ -3,6 +3,7 @@ package tune
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
 	"slices"
 	"time"
@@ -176,6 +177,15 @@ func (a *API) expireLocked(waits bool) {
 			delete(a.mu.held, key) // the program has lifted it
 		}
 	}
+}
+
+// forgetLiftedLocked stops watching those of a resource that are not among its holds although their time
+// is not over: the program has lifted them, and maxHolds does not count them.
+func (a *API) forgetLiftedLocked(label string, holds []bus.Hold) {
+	now := a.clock.Now()
+	maps.DeleteFunc(a.mu.held, func(key heldKey, h heldUntil) bool {
+		return key.label == label && now < h.until && !hasHold(holds, key.by)
+	})
 }
 
 // expireInLocked is expireLocked for the settings of one resource.
