@@ -48,7 +48,8 @@ type Config struct {
 	// Timeout bounds each attempt of a request; default 10 s.
 	Timeout time.Duration
 	// Dial, if not nil, makes the connections in place of one to the address in
-	// Server, through a tunnel for example.
+	// Server, through a tunnel for example. It may outlast its request, for a later one;
+	// its context ends if it has not returned 30 s after Timeout.
 	Dial func(context.Context) (net.Conn, error)
 	// Attempts is how often a request is sent at most when no answer comes or the
 	// server asks to come again; default 3, 1 never repeats. Writes carry an
@@ -61,6 +62,7 @@ const (
 	defaultTimeout  = 10 * time.Second
 	defaultAttempts = 3
 	idleConn        = 90 * time.Second
+	dialGrace       = 30 * time.Second
 )
 
 // Client calls one server. It is safe for concurrent use.
@@ -96,7 +98,9 @@ func New(cfg Config) (*Client, error) {
 		HTTP2: &http.HTTP2Config{SendPingTimeout: streamSilence / 2, PingTimeout: max(streamSilence/2, cfg.Timeout)},
 	}
 	dial := cfg.Dial
-	if dial == nil && socket != "" {
+	if dial != nil {
+		dial = bounded(dial, max(cfg.Timeout, cfg.Timeout+dialGrace)) // the sum may overflow
+	} else if socket != "" {
 		dial = func(ctx context.Context) (net.Conn, error) {
 			var d net.Dialer
 			return d.DialContext(ctx, "unix", socket)
@@ -111,6 +115,16 @@ func New(cfg Config) (*Client, error) {
 		// A redirect would lead the token elsewhere; the API has none.
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}}, nil
+}
+
+// bounded gives a dial up after d: net/http does not end it with its request. The context of
+// one that has succeeded goes on, since a tunnel may live by it.
+func bounded(dial func(context.Context) (net.Conn, error), d time.Duration) func(context.Context) (net.Conn, error) {
+	return func(ctx context.Context) (net.Conn, error) {
+		ctx, cancel := context.WithCancel(ctx)
+		defer time.AfterFunc(d, cancel).Stop()
+		return dial(ctx)
+	}
 }
 
 // Server returns where the client sends its requests, as given to [New].
