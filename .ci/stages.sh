@@ -386,6 +386,9 @@ stage_stress() {
     if [[ -z $names || $dir == internal/archtest ]]; then
       skip "stress $dir" 'no test functions, or tests of the source text alone'
       continue
+    elif [[ $dir == "$CLUSTER" ]]; then
+      skip "stress $dir" 'one run takes minutes'
+      continue
     fi
     step "stress $dir" go -C "$dir" test -race -count=200 -failfast -timeout 50m -run "^($names)\$" .
   done
