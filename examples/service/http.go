@@ -39,8 +39,26 @@ func (s *service) routes() http.Handler {
 	})
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		awaitBody(w, r, time.Now().Add(unwantedBody))
+		if fields(r.Header) > maxFields {
+			problem{
+				Status: http.StatusRequestHeaderFieldsTooLarge, Reason: reason.Invalid.String(),
+				Detail: fmt.Sprintf("the header has more than %d fields", maxFields),
+			}.write(w)
+			return
+		}
 		mux.ServeHTTP(w, r)
 	})
+}
+
+// maxFields bounds what a request holds while it waits. The server's limit in bytes does not:
+// it has room for thousands of short ones, which take twenty times their length.
+const maxFields = 100
+
+func fields(h http.Header) (n int) {
+	for _, values := range h {
+		n += len(values)
+	}
+	return n
 }
 
 // unwantedBody is how long a body is waited for that no handler reads. The server reads it

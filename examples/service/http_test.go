@@ -132,6 +132,27 @@ func TestBadRequestsSayWhatIsAllowed(t *testing.T) {
 	})
 }
 
+// A request keeps its header while it waits, and a field takes some twenty times what it took to send it.
+func TestAHeaderOfVeryManyFieldsDoesNotWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := testService(t, bus.StageConfig{})
+		require.NoError(t, s.bus.Start())
+		send := func(fields, names int) *httptest.ResponseRecorder {
+			w, r := httptest.NewRecorder(), httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/work", nil)
+			for i := range fields {
+				r.Header.Add(strconv.Itoa(i%names), "")
+			}
+			s.routes().ServeHTTP(w, r)
+			return w
+		}
+		require.Equal(t, http.StatusOK, send(100, 100).Code)
+		requireProblem(t, send(101, 101), http.StatusRequestHeaderFieldsTooLarge, reason.Invalid.String())
+		requireProblem(t, send(101, 1), http.StatusRequestHeaderFieldsTooLarge, reason.Invalid.String())
+		require.EqualValues(t, 1, s.account().Accepted)
+		finish(t, s)
+	})
+}
+
 func TestRefusalsWhenFull(t *testing.T) {
 	tests := []struct {
 		policy bus.FullPolicy

@@ -60,7 +60,7 @@ func newService(o options, out io.Writer) (*service, error) {
 		ReadHeaderTimeout: 5 * time.Second,
 		ReadTimeout:       30 * time.Second,
 		IdleTimeout:       time.Minute,
-		MaxHeaderBytes:    64 << 10,
+		MaxHeaderBytes:    16 << 10,
 
 		DisableGeneralOptionsHandler: true, // it would wait for a body past the routes
 	}
