@@ -161,5 +161,5 @@ func TestB073_TheAdapterHandsOnWhatTheAutoscalerAsksFor(t *testing.T) {
 	require.NoError(t, err)
 	var asked strings.Builder
 	require.NoError(t, query.Execute(&asked, struct{ Series, LabelMatchers, GroupBy string }{metric.Name, `stage="work"`, "pod"}))
-	require.Equal(t, `sum by (pod) (`+metric.Name+`{stage="work"})`, asked.String())
+	require.Equal(t, `sum by (pod) (max by (pod, bus, stage) (`+metric.Name+`{stage="work"}))`, asked.String(), "a stage that is scraped twice counts once")
 }

@@ -7,4 +7,5 @@ rules:
         namespace: {resource: namespace}
         pod: {resource: pod}
     # The bus and the stage are chosen by the autoscaler, see hpa.yaml.
-    metricsQuery: 'sum by (<<.GroupBy>>) (<<.Series>>{<<.LabelMatchers>>})'
+    # Each counts once, also if it has several series: of two jobs, of two replicas of Prometheus, or with labels of before.
+    metricsQuery: 'sum by (<<.GroupBy>>) (max by (<<.GroupBy>>, bus, stage) (<<.Series>>{<<.LabelMatchers>>}))'
