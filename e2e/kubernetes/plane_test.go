@@ -13,7 +13,6 @@ import (
 	"fmt"
 	"net"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"testing"
 	"time"
@@ -91,7 +90,7 @@ func (p *plane) write(t *testing.T, name, text string) (path string) {
 // try runs kubectl, and returns what it has printed. A warning is an error.
 func (p *plane) try(args ...string) (string, error) {
 	own := []string{"--kubeconfig=" + p.kubeconfig, "--cache-dir=" + filepath.Join(p.dir, "cache"), "--warnings-as-errors", "--request-timeout=1m"}
-	cmd := exec.Command("kubectl", append(own, args...)...)
+	cmd := command("kubectl", append(own, args...)...)
 	var complaints bytes.Buffer
 	cmd.Stderr = &complaints
 	out, err := cmd.Output()

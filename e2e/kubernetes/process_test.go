@@ -8,6 +8,9 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
+	"runtime"
+	"slices"
 	"strconv"
 	"sync"
 	"syscall"
@@ -36,15 +39,24 @@ type process struct {
 	wait func() error
 }
 
+// command leaves out what is meant for another cluster: etcd refuses ETCD_DATA_DIR beside its flag,
+// and a kubectl that finds itself in a pod takes the namespace of that.
+func command(program string, args ...string) *exec.Cmd {
+	cmd := exec.Command(program, args...)
+	cmd.Env = slices.DeleteFunc(os.Environ(), regexp.MustCompile(`^(ETCD|KUBERNETES)_`).MatchString)
+	cmd.Env = append(cmd.Env, "ETCD_UNSUPPORTED_ARCH="+runtime.GOARCH) // etcd 3.4 wants it on arm64
+	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	return cmd
+}
+
 func launch(log, program string, args ...string) (*process, error) {
 	out, err := os.Create(log)
 	if err != nil {
 		return nil, err
 	}
 	defer out.Close() //nolint:errcheck // nothing is written here
-	cmd := exec.Command(program, args...)
+	cmd := command(program, args...)
 	cmd.Stdout, cmd.Stderr = out, out
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	return &process{cmd, log, sync.OnceValue(cmd.Wait)}, cmd.Start()
 }
 
