@@ -11,8 +11,14 @@ import (
 	"time"
 )
 
-// noAnswer is the status of a request that got none.
-const noAnswer = 0
+// The statuses of requests that got none.
+const (
+	noAnswer = 0
+	inAPause = -1 // of the machine, between the connection and its request: a pod does not wait for that
+)
+
+// late is well below the 5 s for which a pod waits for the head of a request, and serves after its signal.
+const late = 2 * time.Second
 
 // Without connections that are kept, net/http repeats no request that was lost.
 var client = &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: time.Minute}
@@ -37,22 +43,44 @@ type clients struct {
 	mu       sync.Mutex
 	statuses map[int]int
 	streak   int // so many of the latest answers were a 200
+
+	awake, woken time.Time // when this process was last seen to run, and when last after a pause
 }
 
 // startClients sends as much as keeps that many workers busy.
 func startClients(t *testing.T, n *node, workers float64) *clients {
 	t.Helper()
 	const hold = 500 * time.Millisecond
-	c := &clients{statuses: map[int]int{}}
+	c := &clients{statuses: map[int]int{}, awake: time.Now()}
 	t.Cleanup(c.out.Wait)
+	every(t, late/10, func() { c.lastPause() })
 	pace, began, sent := time.Duration(float64(hold)/workers), time.Now(), 0
 	c.halt = every(t, pace, func() {
-		for to := n.endpoints(); len(to) > 0 && sent < int(time.Since(began)/pace); sent++ { // also for ticks that were missed
+		now := time.Now()
+		for to := n.freshEndpoints(); len(to) > 0 && sent < int(now.Sub(began)/pace); sent++ { // also for ticks that were missed
 			url := "http://" + to[sent%len(to)].address + "/work?hold=" + hold.String()
-			c.out.Go(func() { c.note(status(url)) })
+			c.out.Go(func() {
+				got := status(url)
+				if got == noAnswer && c.lastPause().After(now) {
+					got = inAPause
+				}
+				c.note(got)
+			})
 		}
 	})
 	return c
+}
+
+// lastPause is when this process last came back from one. It has to be asked often.
+func (c *clients) lastPause() time.Time {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	now := time.Now()
+	if now.Sub(c.awake) > late {
+		c.woken = now
+	}
+	c.awake = now
+	return c.woken
 }
 
 func (c *clients) note(status int) {

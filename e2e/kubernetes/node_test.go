@@ -66,8 +66,9 @@ type node struct {
 	halt    func()          // ends the loop
 	ending  sync.WaitGroup
 
-	mu    sync.Mutex
-	ready []endpoint
+	mu     sync.Mutex
+	ready  []endpoint
+	probed time.Time // when the probes began that have found them
 }
 
 func startNode(t *testing.T, p *plane) *node {
@@ -151,6 +152,7 @@ var listening = regexp.MustCompile(`listening on http://(\S+)\n`)
 
 func (n *node) probe() {
 	var ready []endpoint
+	began := time.Now()
 	for _, name := range slices.Sorted(maps.Keys(n.pods)) {
 		p := n.pods[name]
 		if found := listening.FindStringSubmatch(p.said()); found != nil {
@@ -162,12 +164,22 @@ func (n *node) probe() {
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.ready = ready
+	n.ready, n.probed = ready, began
 }
 
 func (n *node) endpoints() []endpoint {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+	return n.ready
+}
+
+// freshEndpoints are none while the probes are late: a pod that has been signalled since need not serve for ever.
+func (n *node) freshEndpoints() []endpoint {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if time.Since(n.probed) > late {
+		return nil
+	}
 	return n.ready
 }
 
