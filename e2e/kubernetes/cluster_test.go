@@ -72,10 +72,11 @@ func TestTheLifeOfTheDeployment(t *testing.T) {
 	c.adapter = c.startAdapter()
 	step("with both metrics back it goes down to two", c.backToTwo)
 
+	completed := c.node.drain(t)
 	t.Logf("%d pods gave these answers: %v", len(c.node.pods), answers)
 	require.Zero(t, answers[noAnswer], "requests without an answer")
 	require.Zero(t, answers[http.StatusServiceUnavailable], "requests that a pod gave up as it went down")
-	require.Equal(t, answers[http.StatusOK], c.node.drain(t), "the clients' account and that of the pods")
+	require.Equal(t, answers[http.StatusOK], completed, "the clients' account and that of the pods")
 }
 
 func (c *cluster) apply(t *testing.T) {

@@ -131,7 +131,9 @@ func (n *node) look() error {
 	}
 	n.probe()
 	for _, p := range gone { // after the probes: requests go on coming until the next ones, as they do in a cluster
-		n.terminate(p)
+		if p.address != "" { // before that the signal could find it without a handler
+			n.terminate(p)
+		}
 	}
 	return errors.Join(n.report(), n.writeTargets())
 }
