@@ -14,7 +14,7 @@ import (
 // The statuses of requests that got none.
 const (
 	noAnswer = 0
-	inAPause = -1 // of the machine, between the connection and its request: a pod does not wait for that
+	inAPause = -1 // of the machine: a pod's time limits run on in it
 )
 
 // late is well below the 5 s for which a pod waits for the head of a request, and serves after its signal.

@@ -76,7 +76,9 @@ func TestTheLifeOfTheDeployment(t *testing.T) {
 	t.Logf("%d pods gave these answers: %v", len(c.node.pods), answers)
 	require.Zero(t, answers[noAnswer], "requests without an answer")
 	require.Zero(t, answers[http.StatusServiceUnavailable], "requests that a pod gave up as it went down")
-	require.Equal(t, answers[http.StatusOK], completed, "the clients' account and that of the pods")
+	require.GreaterOrEqual(t, completed, answers[http.StatusOK], "the pods' account and that of the clients")
+	unsure := answers[http.StatusGatewayTimeout] + answers[inAPause] // after a pause, work and its deadline end together
+	require.LessOrEqual(t, completed, answers[http.StatusOK]+unsure, "the pods' account and that of the clients")
 }
 
 func (c *cluster) apply(t *testing.T) {
