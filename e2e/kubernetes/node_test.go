@@ -52,6 +52,7 @@ type pod struct {
 	address  string // empty until it listens
 	reported bool   // the API server knows that it is ready
 	deleted  bool
+	left     bool // it has failed a probe since, and gets no more: its port may soon be another's
 }
 
 // endpoint is a pod that passes its readiness probe.
@@ -160,8 +161,10 @@ func (n *node) probe() {
 		if found := listening.FindStringSubmatch(p.said()); found != nil {
 			p.address = found[1]
 		}
-		if p.address != "" && status("http://"+p.address+p.Spec.Containers[0].ReadinessProbe.HTTPGet.Path) == http.StatusOK {
+		if p.address != "" && !p.left && status("http://"+p.address+p.Spec.Containers[0].ReadinessProbe.HTTPGet.Path) == http.StatusOK {
 			ready = append(ready, endpoint{name, p.address})
+		} else {
+			p.left = p.deleted
 		}
 	}
 	n.mu.Lock()
