@@ -23,7 +23,9 @@ func serveCustomMetrics(t *testing.T, p *plane, n *node) (startAdapter func() *p
 	address, port := "127.0.0.1:"+freePort(t), freePort(t)
 	config := p.write(t, "prometheus.yml", fmt.Sprintf(`
 global: {scrape_interval: 1s}
-scrape_configs: [{job_name: pods, file_sd_configs: [{files: [%q]}]}]
+scrape_configs:
+  - {job_name: pods, file_sd_configs: [{files: [%[1]q]}]}
+  - {job_name: again, file_sd_configs: [{files: [%[1]q]}]} # which must not double the load
 `, n.targets))
 	start(t, "prometheus", "--config.file="+config, "--storage.tsdb.path="+filepath.Join(p.dir, "series"), "--web.listen-address="+address)
 	p.aggregate(t, "custom.metrics.k8s.io", port)
