@@ -75,9 +75,13 @@ func TestTheLifeOfTheDeployment(t *testing.T) {
 	completed := c.node.drain(t)
 	t.Logf("%d pods gave these answers: %v", len(c.node.pods), answers)
 	require.Zero(t, answers[noAnswer], "requests without an answer")
+	require.Zero(t, answers[http.StatusInternalServerError], "requests that failed")
 	require.Zero(t, answers[http.StatusServiceUnavailable], "requests that a pod gave up as it went down")
 	require.GreaterOrEqual(t, completed, answers[http.StatusOK], "the pods' account and that of the clients")
-	unsure := answers[http.StatusGatewayTimeout] + answers[inAPause] // after a pause, work and its deadline end together
+	unsure := 0
+	if !users.lastPause().IsZero() { // after one, work and its deadline end together
+		unsure = answers[http.StatusGatewayTimeout] + answers[inAPause]
+	}
 	require.LessOrEqual(t, completed, answers[http.StatusOK]+unsure, "the pods' account and that of the clients")
 }
 
