@@ -45,19 +45,23 @@ type clients struct {
 	streak   int // so many of the latest answers were a 200
 
 	awake, woken time.Time // when this process was last seen to run, and when last after a pause
+	pauses       int
+	burst        int // the most requests that are sent at once
 }
 
 // startClients sends as much as keeps that many workers busy.
 func startClients(t *testing.T, n *node, workers float64) *clients {
 	t.Helper()
 	const hold = 500 * time.Millisecond
-	c := &clients{statuses: map[int]int{}, awake: time.Now()}
+	pace, began, sent := time.Duration(float64(hold)/workers), time.Now(), 0
+	c := &clients{statuses: map[int]int{}, awake: began, burst: int(late / pace)}
 	t.Cleanup(c.out.Wait)
 	every(t, late/10, func() { c.lastPause() })
-	pace, began, sent := time.Duration(float64(hold)/workers), time.Now(), 0
 	c.halt = every(t, pace, func() {
 		now := time.Now()
-		for to := n.freshEndpoints(); len(to) > 0 && sent < int(now.Sub(began)/pace); sent++ { // also for ticks that were missed
+		due := int(now.Sub(began) / pace)
+		sent = max(sent, due-c.burst) // ticks that were missed are made up for, but not a whole pause
+		for to := n.freshEndpoints(); len(to) > 0 && sent < due; sent++ {
 			url := "http://" + to[sent%len(to)].address + "/work?hold=" + hold.String()
 			c.out.Go(func() {
 				got := status(url)
@@ -78,9 +82,18 @@ func (c *clients) lastPause() time.Time {
 	now := time.Now()
 	if now.Sub(c.awake) > late {
 		c.woken = now
+		c.pauses++
 	}
 	c.awake = now
 	return c.woken
+}
+
+// excused is how many requests the pauses may have cost: in each those whose head no pod
+// had read yet, which is a burst and as many again at most.
+func (c *clients) excused() int {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.pauses * 2 * c.burst
 }
 
 func (c *clients) note(status int) {

@@ -75,6 +75,7 @@ func TestTheLifeOfTheDeployment(t *testing.T) {
 	completed := c.node.drain(t)
 	t.Logf("%d pods gave these answers: %v", len(c.node.pods), answers)
 	require.Zero(t, answers[noAnswer], "requests without an answer")
+	require.LessOrEqual(t, answers[inAPause], users.excused(), "requests without an answer while the machine paused")
 	require.Zero(t, answers[http.StatusInternalServerError], "requests that failed")
 	require.Zero(t, answers[http.StatusServiceUnavailable], "requests that a pod gave up as it went down")
 	require.GreaterOrEqual(t, completed, answers[http.StatusOK], "the pods' account and that of the clients")
