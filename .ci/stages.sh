@@ -372,8 +372,8 @@ base_commit() {
 
 stage_stress() {
   local base changed file dir names
-  # Some counts outgrow an int only here.
-  step 'go test on 32 bits' env GOARCH=386 CGO_ENABLED=0 go test -short ./bus ./conformance ./credit ./shard ./shedder
+  # Some counts outgrow an int only here. The tests look at SEDA_LONG before -short, and would leave no time for the rest.
+  step 'go test on 32 bits' env -u SEDA_LONG GOARCH=386 CGO_ENABLED=0 go test -short ./bus ./conformance ./credit ./shard ./shedder
   base=$(base_commit)
   if [[ -z $base ]]; then
     skip stress 'no commit to compare with'
