@@ -64,7 +64,7 @@ func (s *Stage) lookAtUnspent() unspent.Look {
 		}
 		p.mu.Unlock()
 	}
-	l.Wanted = l.Wanted || 2*(l.InHand-int(s.unspent.size.Load())) > usual // hops and TryPublish do not line up
+	l.Wanted = l.Wanted || 2*(int64(l.InHand)-s.unspent.size.Load()) > int64(usual) // hops and TryPublish do not line up
 	if l.InHand > 0 {
 		left := mostPaced
 		if each := s.slowestPace(&left); each > 0 {
@@ -189,7 +189,9 @@ func (s *Stage) exclusiveLocked() int {
 	return n
 }
 
-func (s *Stage) needsExclusiveLocked(n int) bool { return n > 1 && 2*n > s.mostSoonLocked() }
+func (s *Stage) needsExclusiveLocked(n int) bool {
+	return n > 1 && 2*int64(n) > int64(s.mostSoonLocked())
+}
 
 // recallForLocked calls them back for such an Acquire of n, which has lined up.
 func (s *Stage) recallForLocked(n int) {

@@ -23,7 +23,7 @@ func (s *Stage) hasRichSibling() bool {
 		return false
 	}
 	own := s.usable()
-	return slices.ContainsFunc(s.whole.parts(), func(o *Stage) bool { return o.usable() > 2*own })
+	return slices.ContainsFunc(s.whole.parts(), func(o *Stage) bool { return int64(o.usable()) > 2*int64(own) })
 }
 
 // tiedLocked is how many of the usable places may not come back for long either, however much the handlers do:

@@ -214,7 +214,7 @@ func (g *Gate) findLocked(n int, now time.Duration) bool {
 // gatherExclusiveLocked calls the exclusive credits back if n are over half of the window, and says whether n are free.
 func (g *Gate) gatherExclusiveLocked(n int) bool {
 	l := g.mu.ledger
-	if g.mu.ahead && 2*n > l.Window()-g.mu.room && l.Free() < n && !faults.On(faults.CreditHoarded) {
+	if g.mu.ahead && 2*int64(n) > int64(l.Window()-g.mu.room) && l.Free() < n && !faults.On(faults.CreditHoarded) {
 		g.mu.ahead = false
 		for a := range l.All() { // exclusive ones may be half of the window
 			l.Return(a, a.Unspent()-a.Held())

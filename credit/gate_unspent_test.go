@@ -70,3 +70,38 @@ func TestAnAcquireOfAllWaitsForNoCreditThatWasGrantedAhead(t *testing.T) {
 		balanced(t, g)
 	})
 }
+
+// mostCredits is the largest window. Twice as many are more than an int of 32 bits holds.
+const mostCredits = 1 << 30
+
+func TestAnAcquireOfTheLargestWindowWaitsForNoCreditThatWasGrantedAhead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := fixed(mostCredits)
+		c.Size.Capacity = mostCredits
+		g := newGate(t, c)
+		p := producer(t, g)
+		defer p.Close()
+		require.NoError(t, p.Acquire(t.Context(), 4))
+		p.Return(4)
+		require.Positive(t, p.Credits())
+		began := time.Now()
+		require.NoError(t, producer(t, g).Acquire(t.Context(), mostCredits))
+		require.Zero(t, time.Since(began))
+		balanced(t, g)
+	})
+}
+
+func TestAGateWithTheMostCreditsOutDoesNotGrowForTryAcquire(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := fixed(mostCredits)
+		c.Size.Capacity, c.Size.Workers = mostCredits, 1
+		g := newGate(t, c)
+		p := producer(t, g)
+		defer p.Close()
+		require.NoError(t, p.TryAcquire(mostCredits))
+		require.NoError(t, p.TryUse()) // the worker has work, so that no room is made for the rest
+		g.Adapt()
+		require.ErrorIs(t, producer(t, g).TryAcquire(1000), credit.ErrNoCredit)
+		require.Less(t, balanced(t, g).Window, 1000)
+	})
+}

@@ -189,7 +189,7 @@ func (g *Gate) atOnceLocked(a *Account, n int, spend bool) bool {
 	m := &g.mu
 	now := g.now()
 	g.lookLocked(now, m.ledger.Free() < n)
-	if usual, out := m.sized-m.room, max(0, m.ledger.Used()+m.ledger.Unspent()-m.room); n > usual && 2*out <= usual {
+	if usual, out := m.sized-m.room, max(0, m.ledger.Used()+m.ledger.Unspent()-m.room); n > usual && 2*int64(out) <= int64(usual) {
 		g.stretchLocked(n + out)
 	}
 	if m.ledger.Free() < n && !g.gatherLocked(n, now) && !g.gatherExclusiveLocked(n) {
