@@ -59,7 +59,8 @@ type Config struct {
 	// finish what they have in hand after the wait (not with Pin). So what the handlers
 	// of different stages share needs a lock, even on one shard.
 	// Live-tunable, but not from or to 0: a change keeps the order of each key, loses
-	// nothing, and waits for no handler but those of a stage with a [Local].
+	// nothing, and waits for no handler but those of a stage with a [Local]. But a stage starts nothing
+	// after a change until the calls have returned that it was making to a [Cloner], or to the [Journal] for a hop.
 	Shards     int
 	autoShards bool // it follows GOMAXPROCS
 	// Stall is for how long one handler may hold up its shard before the shard

@@ -68,7 +68,8 @@ type Envelope struct {
 	// OnDone is called exactly once with the envelope's end if it was accepted,
 	// on a goroutine of the bus that serves all callbacks, one after the other.
 	// Keep it short: while one blocks no other is called, and once 8,192 wait the
-	// stages that handle envelopes with an OnDone, and Receive, slow down to its pace, so that memory stays bounded.
+	// stages that handle envelopes with an OnDone, and Receive, slow down to its pace. They never stop, since a callback may wait for them:
+	// behind one that does not return the backlog goes on growing, ever more slowly, down to a claim a second for each handler.
 	// Once 262,144 wait, TryReceive finds nothing, and an envelope with an OnDone is ErrFull where it would
 	// evict another, become a dead letter for want of a handler, or is published for later.
 	// Hand what takes longer, or waits for such a stage, to a goroutine of yours, or to another stage.

@@ -35,7 +35,7 @@ type RedriveOptions struct {
 	// there, but leave an eighth of the Capacity, or of a fixed window of credits, to other work.
 	Delay time.Duration
 	// Rate bounds the redrives a second by spreading their delays; 0 is none. It is that of one
-	// call: the rates add up if another is made before the last letter is due.
+	// call: the rates add up if another is made before the last letter is due. No delay gets longer than 73 years.
 	Rate float64
 	// MaxRedrives leaves letters alone that were redriven so often, or 255 times; 0 is none.
 	// They do not count against the Limit.
