@@ -46,10 +46,10 @@ type Meta struct {
 // returns. Use Clone to keep it, and to publish it elsewhere: published as it is, it
 // takes OnDone along, which is then called for both. What a handler writes to
 // Payload, Headers and Slip travels on to the next stage, and stays for a retry.
-// Key must not be written by a handler: use Rekey. Nor must OnDone, or the envelope as a
-// whole (*e = ...): who waits for its Result may never get it. The latter makes a dead letter
-// that says so: always for a Call, with a Journal and with the race detector, else unless the
-// stage is at its quickest.
+// Key must not be written by a handler: use Rekey. Nor must OnDone, or who waits for its Result may
+// never get it. To overwrite the envelope as a whole (*e = ...) makes a dead letter that says so. Only
+// a stage at its quickest may miss that, without the race detector, for an envelope whose end nobody
+// awaits (no OnDone, Call, topic or Journal): it then goes by what was written, Slip included.
 //
 // With the race detector or the build tag invariants, an envelope that was kept for too long, from a
 // handler, a [Batch], the [Journal] or the drop hook, is poisoned: its Payload says so, and
@@ -100,7 +100,7 @@ const (
 	flagRedriven                   // came back from the dead-letter store
 	flagLetter                     // is a dead letter in a dead-letter stage
 	flagHopped                     // came from another stage
-	flagApart                      // is not for the tight loops: it has Values, or a Call or the journal follows it
+	flagGuarded                    // has Values, or its end is awaited: by a callback, a Call, a group or the journal
 )
 
 type disp uint8
@@ -112,7 +112,7 @@ const (
 )
 
 // keepFlags are the flags that survive a hop.
-const keepFlags = flagCopy | flagRedriven | flagLetter | flagApart
+const keepFlags = flagCopy | flagRedriven | flagLetter | flagGuarded
 
 // ID returns the number that the bus gave to the envelope at publish: unique
 // in the life of a bus and never 0. It is 0 before.
@@ -313,7 +313,7 @@ func (e *Envelope) Clone() Envelope {
 	return Envelope{
 		Payload: e.Payload, Key: e.Key, Headers: slices.Clone(e.Headers),
 		Slip: e.Slip, Meta: meta, id: e.id, deadline: e.deadline,
-		attempt: e.attempt, flags: e.flags &^ (flagCopy | flagRequeued | flagTimed | flagApart),
+		attempt: e.attempt, flags: e.flags &^ (flagCopy | flagRequeued | flagTimed | flagGuarded),
 	}
 }
 
@@ -330,7 +330,7 @@ type Cloner interface {
 // their own. Values keep it out of the tight loops, too.
 func timedFlag(e *Envelope) flags {
 	if e.Meta != nil && e.Meta.Values != nil {
-		return flagTimed | flagApart
+		return flagTimed | flagGuarded
 	}
 	if e.deadline != 0 {
 		return flagTimed

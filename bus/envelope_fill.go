@@ -10,7 +10,9 @@ import (
 func (e *Envelope) begin(id uint64, par *parent, now int64) {
 	e.par, e.id, e.entered = par, id, now
 	e.attempt, e.failures, e.member, e.disp, e.redrives = 1, 0, 0, dispAck, 0
-	e.flags = timedFlag(e)
+	if e.flags = timedFlag(e); e.OnDone != nil {
+		e.flags |= flagGuarded
+	}
 	e.Headers = slices.Clip(e.Headers) // an append must not write to a shared array
 }
 
@@ -35,7 +37,9 @@ func (e *Envelope) hasExtras() bool {
 
 func (e *Envelope) fillExtras(from *Envelope) {
 	e.Headers, e.OnDone, e.Meta = slices.Clip(from.Headers), from.OnDone, from.Meta
-	e.deadline, e.flags = from.deadline, timedFlag(from)
+	if e.deadline, e.flags = from.deadline, timedFlag(from); from.OnDone != nil {
+		e.flags |= flagGuarded
+	}
 }
 
 // isEmpty says that e has nothing that fill would leave there.

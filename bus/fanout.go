@@ -233,7 +233,7 @@ func (g *group) makeCopies(c *chunk, now int64) (shares bool) {
 		e := &items[k]
 		e.par, e.OnDone, e.Slip, e.entered = &g.par, nil, Slip{}, now
 		e.attempt, e.failures, e.member, e.disp, e.redrives = 1, 0, uint8(k), dispAck, 0
-		e.flags = flagCopy | e.flags&(flagTimed|flagApart)
+		e.flags = flagCopy | flagGuarded | e.flags&flagTimed
 		if _, own := e.Payload.(Cloner); own || cap(e.Headers) > 0 {
 			shares = true
 		}

@@ -61,12 +61,13 @@ func TestHandlerThatOverwritesItsEnvelopeAndDoesNotReturnLosesNoResult(t *testin
 }
 
 // overwritingInClaims returns a stage whose work comes to a suspended one: that takes it in claims of
-// many when it is resumed, and overwrites each.
-func overwritingInClaims(t *testing.T, b *bus.Bus, delivery bus.Delivery, c bus.StageConfig) (first, last *bus.Stage, way bus.Slip) {
+// many when it is resumed, overwrites each, and calls after.
+func overwritingInClaims(t *testing.T, b *bus.Bus, delivery bus.Delivery, c bus.StageConfig, after func()) (first, last *bus.Stage, way bus.Slip) {
 	t.Helper()
 	c.Batch, c.Concurrency = 64, 1
 	last = bustest.Stage(t, b, "last", c, func(_ context.Context, e *bus.Envelope) error {
 		*e = bus.Envelope{}
+		after()
 		return nil
 	})
 	last.Suspend(bus.Hold{})
@@ -83,7 +84,7 @@ func TestCallsThatAreOverwrittenInOneClaimGetTheirResults(t *testing.T) {
 	for _, delivery := range []bus.Delivery{bus.PointToPoint, bus.PubSub} {
 		for _, c := range []bus.StageConfig{{}, {HandlerTimeout: time.Hour}} {
 			inBothModes(t, func(t *testing.T, b *bus.Bus) {
-				first, last, way := overwritingInClaims(t, b, delivery, c)
+				first, last, way := overwritingInClaims(t, b, delivery, c, func() {})
 				ends := make(chan bus.End, n)
 				for range n {
 					go func() {
@@ -107,7 +108,7 @@ func TestJournalHearsOfTheEndsOfThoseOverwrittenInOneClaim(t *testing.T) {
 	const n = 20
 	var book logbook
 	bustest.Run(t, bus.Config{Journal: &book}, func(t *testing.T, b *bus.Bus) {
-		first, last, way := overwritingInClaims(t, b, bus.PointToPoint, bus.StageConfig{})
+		first, last, way := overwritingInClaims(t, b, bus.PointToPoint, bus.StageConfig{}, func() {})
 		bustest.Start(t, b)
 		for range n {
 			require.NoError(t, first.TryPublish(&bus.Envelope{Slip: way}))
@@ -120,4 +121,34 @@ func TestJournalHearsOfTheEndsOfThoseOverwrittenInOneClaim(t *testing.T) {
 			require.Equal(t, []bus.Op{bus.OpAccept, bus.OpAdvance, bus.OpDeadLetter}, ops)
 		}
 	})
+}
+
+func TestCopiesAndCallbacksOverwrittenInOneClaimEnd(t *testing.T) {
+	const n = 300
+	leaves := map[string]func(){"return": func() {}, "panic": func() { panic("gone") }, "Goexit": runtime.Goexit}
+	for how, leave := range leaves {
+		for _, delivery := range []bus.Delivery{bus.PointToPoint, bus.PubSub} {
+			for _, c := range []bus.StageConfig{{}, {HandlerTimeout: time.Hour}} {
+				t.Run(fmt.Sprint(how, "/", delivery, "/", c.HandlerTimeout), func(t *testing.T) {
+					inBothModes(t, func(t *testing.T, b *bus.Bus) {
+						first, last, way := overwritingInClaims(t, b, delivery, c, func() { time.Sleep(40); leave() })
+						ends := make(chan bus.Result, n)
+						for range n {
+							require.NoError(t, first.TryPublish(&bus.Envelope{Payload: "old", Slip: way, OnDone: func(r bus.Result) { ends <- r }}))
+						}
+						synctest.Wait()
+						last.Resume("")
+						time.Sleep(time.Second)
+						require.Len(t, ends, n)
+						require.Zero(t, bustest.RequireBalanced(t, b).Pending)
+						letters := b.Letters().List(bus.LetterFilter{})
+						require.Len(t, letters, n)
+						for _, l := range letters {
+							require.Equal(t, "old", l.Envelope.Payload)
+						}
+					})
+				})
+			}
+		}
+	}
 }

@@ -254,7 +254,7 @@ func (s *Stage) initLocked(e *Envelope, par *parent, now int64) {
 	}
 	e.begin(id, par, now)
 	if par != nil || s.bus.cfg.Journal != nil { // their end must be told also if a handler overwrites them
-		e.flags |= flagApart
+		e.flags |= flagGuarded
 	}
 }
 

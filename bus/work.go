@@ -58,7 +58,10 @@ func (ex *executor) work() {
 		case ex.sampling, faults.On(faults.DeliverTwice):
 		case ex.minds || e.flags&flagTimed != 0:
 			e = ex.callLimited(e)
-		case !ex.fetches && !ex.single:
+		case ex.fetches, ex.single:
+		case e.flags&flagGuarded != 0:
+			e = ex.callBackedUp(e)
+		default:
 			e = ex.callPlain(e)
 		}
 		if e != nil {
@@ -73,9 +76,29 @@ func (ex *executor) work() {
 // more, or nil.
 func (ex *executor) callPlain(e *Envelope) *Envelope {
 	handler, ctx, items := ex.handler, ex.ctx, ex.c.Items
-	for w := ex.claim.Load(); e.flags&(flagTimed|flagApart) == 0 && ex.canceled.Load() == 0; w += claimStep {
+	for w := ex.claim.Load(); e.flags&(flagTimed|flagGuarded) == 0 && ex.canceled.Load() == 0; w += claimStep {
 		ex.tally.delivered++
 		if err := handler(ctx, e); err != nil || ex.canceled.Load() != 0 {
+			return ex.again(e, err)
+		}
+		if !ex.advance(w) {
+			return nil
+		}
+		e = &items[claimCur(w)]
+	}
+	return e
+}
+
+// callBackedUp is callPlain for a claim with envelopes that must not be lost to a handler which
+// overwrites them. As one loop for both it cost the others 2 to 3 %.
+func (ex *executor) callBackedUp(e *Envelope) *Envelope {
+	handler, ctx, items := ex.handler, ex.ctx, ex.c.Items
+	var b backup
+	defer b.mend(nil)
+	for w := ex.claim.Load(); e.flags&flagTimed == 0 && !e.isApart() && ex.canceled.Load() == 0; w += claimStep {
+		ex.tally.delivered++
+		b.keep(e)
+		if err := b.mend(handler(ctx, e)); err != nil || ex.canceled.Load() != 0 {
 			return ex.again(e, err)
 		}
 		if !ex.advance(w) {
@@ -97,10 +120,13 @@ func (ex *executor) callLimited(e *Envelope) *Envelope {
 	}
 	ctx, items, clock := ex.timedContextFor(now+int64(limit)), ex.c.Items, s.bus.clock
 	defer ctx.end()
+	var b backup
+	defer b.mend(nil)
 	for w := ex.claim.Load(); ; w += claimStep {
 		ex.tally.delivered++
 		ex.deadline = e.deadline
-		if err := ex.handler(ctx, e); err != nil || ex.canceled.Load() != 0 {
+		b.keep(e)
+		if err := b.mend(ex.handler(ctx, e)); err != nil || ex.canceled.Load() != 0 {
 			ctx.end()
 			return ex.again(e, err)
 		}
@@ -123,7 +149,12 @@ func (ex *executor) mayShareContext(now int64) bool {
 
 // isFar says that the coarse clock is good enough for the time limit of e, and nothing else is to be done for its call.
 func (ex *executor) isFar(e *Envelope, limit time.Duration) bool {
-	return limit >= soon && e.flags&flagApart == 0 && ex.canceled.Load() == 0 && !ex.stage.slow.Load()
+	return limit >= soon && !e.isApart() && ex.canceled.Load() == 0 && !ex.stage.slow.Load()
+}
+
+// isApart says that e is not for the tight loops: a Call follows its slip, or it has Values.
+func (e *Envelope) isApart() bool {
+	return e.flags&flagGuarded != 0 && (e.par != nil && e.flags&flagCopy == 0 || e.Meta != nil && e.Meta.Values != nil)
 }
 
 // again is refused that returns e if it is to be handled once more, else nil.
@@ -172,12 +203,6 @@ func (ex *executor) callGuarded(e *Envelope) (err error) {
 	}
 	return err
 }
-
-// replaces says whether e is another envelope than it was, or a Clone. The tight loops above do not
-// ask: keeping what it takes to mend that costs handlers that do nothing up to a tenth of their rate.
-func (e *Envelope) replaces(was *Envelope) bool { return e.id != was.id || e.entered != was.entered }
-
-var errOverwritten = DeadLetter("the handler has overwritten its envelope as a whole (*e = ...); set its fields instead")
 
 // recoverCall turns a panic or a Goexit into a nack of the envelope that was
 // being handled.
