@@ -169,11 +169,14 @@ func advise(p *api.Problem) string {
 	return ""
 }
 
-// adviseSettings says where the settings are listed of which one was misnamed.
+// adviseSettings says where the settings are listed of which one was misnamed, or how automatic shards are written.
 func adviseSettings(faults []api.Fault) string {
 	for _, f := range faults {
 		if _, resource, ok := strings.Cut(f.Bound, "is no setting of "); ok {
 			return "sedactl get " + strings.TrimPrefix(resource, "stages/") + " lists them"
+		}
+		if f.Field == "settings.shards" && f.Value == `"auto"` {
+			return "shards=-1 is one for each processor"
 		}
 	}
 	return ""

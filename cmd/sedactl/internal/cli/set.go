@@ -1,8 +1,11 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
+	"fmt"
+	"regexp"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -100,6 +103,22 @@ func assignments(args []string) (map[string]json.RawMessage, error) {
 	return out, nil
 }
 
+// decimal is a number as people write it: sign, zeros in front, whole part, fraction.
+var decimal = regexp.MustCompile(`^(?:\+|(-))?(0*)(\d*)(?:\.(\d*))?$`)
+
+// misspelt refuses a number that JSON does not take: sent as text it would be said to be none.
+func misspelt(text string) error {
+	m := decimal.FindStringSubmatch(text)
+	if m == nil || m[2]+m[3]+m[4] == "" {
+		return nil
+	}
+	meant := strings.TrimSuffix(m[1]+cmp.Or(m[3], "0")+"."+m[4], ".")
+	if m[2] != "" && len(m[2]+m[3]) > 1 {
+		return fmt.Errorf("a number has no zero in front: write %s", meant)
+	}
+	return fmt.Errorf("write that number as %s", meant)
+}
+
 // valueOf takes numbers as such and everything else as text.
 func valueOf(text string) (json.RawMessage, error) {
 	if text == "default" {
@@ -108,6 +127,9 @@ func valueOf(text string) (json.RawMessage, error) {
 	var n json.Number
 	if !strings.HasPrefix(text, `"`) && json.Unmarshal([]byte(text), &n) == nil {
 		return json.RawMessage(text), nil
+	}
+	if err := misspelt(text); err != nil {
+		return nil, err
 	}
 	return json.Marshal(text)
 }
