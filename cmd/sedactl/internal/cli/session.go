@@ -71,12 +71,23 @@ func refuseEmpty(cmd *cobra.Command) error {
 	// Without quotes such a variable is no word at all. These two take any text, so also a --dry-run behind them.
 	for _, name := range []string{"reason", "actor"} {
 		text, _ := cmd.Flags().GetString(name) // "" where the command has none
-		word, _, _ := strings.Cut(text, "=")
-		if next, ok := strings.CutPrefix(word, "--"); ok && cmd.Flags().Lookup(next) != nil {
+		if word := flagIn(cmd, text); word != "" {
 			return fmt.Errorf("--%s has no value, and would take the flag %s for it: give a text that does not begin with that", name, word)
 		}
 	}
 	return nil
+}
+
+// flagIn returns the flag of cmd that text would be if it stood alone, or "".
+func flagIn(cmd *cobra.Command, text string) string {
+	word, _, _ := strings.Cut(text, "=")
+	if name, ok := strings.CutPrefix(word, "--"); ok && cmd.Flags().Lookup(name) != nil {
+		return word
+	}
+	if len(word) > 1 && word[0] == '-' && !strings.Contains(word, " ") && cmd.Flags().ShorthandLookup(word[1:2]) != nil {
+		return word[:2] // its value may follow at once
+	}
+	return ""
 }
 
 // remoteMark is the annotation of commands that the shared options are for.
