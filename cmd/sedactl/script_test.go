@@ -50,6 +50,7 @@ func TestScripts(t *testing.T) {
 			"publish":   publish,
 			"queue":     queue,
 			"release":   func(ts *testscript.TestScript, _ bool, _ []string) { worldOf(ts).release() },
+			"shutdown":  func(ts *testscript.TestScript, _ bool, _ []string) { ts.Check(worldOf(ts).end()) },
 			"started":   started,
 			"stop":      func(ts *testscript.TestScript, _ bool, _ []string) { worldOf(ts).open.CloseClientConnections() },
 		},

@@ -187,7 +187,8 @@ var errUnchanged = errors.New("nothing was changed")
 
 // inDoubt says that a change may have been made although no answer came.
 func inDoubt(cmd *cobra.Command, f *failure) string {
-	if cmd.Flags().Lookup("reason") == nil || errors.Is(f.err, errUnchanged) || !unanswered(f.err) {
+	cutShort := cmd.Name() == "redrive" && shutsDown(f.err) // some letters may have gone before
+	if cmd.Flags().Lookup("reason") == nil || errors.Is(f.err, errUnchanged) || !unanswered(f.err) && !cutShort {
 		return ""
 	}
 	if dry := cmd.Flags().Lookup("dry-run"); dry != nil && dry.Value.String() == "true" {
@@ -202,7 +203,13 @@ func unanswered(err error) bool {
 	if op, ok := errors.AsType[*net.OpError](err); ok && (op.Op == "dial" || op.Op == "proxyconnect") {
 		return false
 	}
-	return codeOf(err) == ExitUnreachable || codeOf(err) == ExitCut
+	return codeOf(err) == ExitUnreachable && !shutsDown(err) || codeOf(err) == ExitCut
+}
+
+// shutsDown says whether err is the answer of a bus that has begun to shut down.
+func shutsDown(err error) bool {
+	p, ok := errors.AsType[*api.Problem](err)
+	return ok && p.Reason == api.Closed
 }
 
 // wordedError is an error with another text.

@@ -153,8 +153,7 @@ a document that begins with ---.`,
 
 // goesOn says whether a stream of events is asked for again after err, for as long as that lasts.
 func goesOn(err error) bool {
-	p, ok := errors.AsType[*api.Problem](err)
-	return ok && p.Reason == api.Closed || errors.Is(err, client.ErrUnreachable)
+	return shutsDown(err) || errors.Is(err, client.ErrUnreachable)
 }
 
 // event prints one event of the stream.
