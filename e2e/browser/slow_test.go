@@ -6,17 +6,16 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/tune"
 )
 
-// The settings are read anew after each change, which takes its time over a slow line.
-func TestAChangeIsShownBeforeTheSettingsAreReadAnew(t *testing.T) {
-	t.Parallel()
-	s := newShop(t)
-	a := newAPI(t, s.bus)
+// neverReadAnew returns the page of the stage pay, whose settings cannot be read after the first change.
+func neverReadAnew(t *testing.T, a *tune.API) string {
+	t.Helper()
 	var changed atomic.Bool
 	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {
@@ -29,7 +28,14 @@ func TestAChangeIsShownBeforeTheSettingsAreReadAnew(t *testing.T) {
 		a.ServeHTTP(w, r)
 	}))
 	t.Cleanup(func() { a.Close(); srv.CloseClientConnections(); srv.Close() })
-	p := openPage(t, srv.URL+"/ui/#/stages/pay")
+	return srv.URL + "/ui/#/stages/pay"
+}
+
+// The settings are read anew after each change, which takes its time over a slow line.
+func TestAChangeIsShownBeforeTheSettingsAreReadAnew(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	p := openPage(t, neverReadAnew(t, newAPI(t, s.bus)))
 	for _, c := range []struct{ setting, value string }{{"concurrency", "3"}, {"capacity", "50"}, {"concurrency", "5"}} {
 		p.fill("#stages-"+c.setting, c.value)
 		p.press("Change…")
@@ -76,4 +82,39 @@ func TestAChangeIsNotShownForAnotherStartOfTheProgram(t *testing.T) {
 	first.Close()
 	require.Equal(t, 1, second.pay.Config().Concurrency)
 	p.until(`document.querySelector("#stages-capacity").value === "77" && document.querySelector("#stages-concurrency").value === "1"`)
+}
+
+func TestOwnerAndNoteOfAChangeAreShownBeforeTheSettingsAreReadAnew(t *testing.T) {
+	t.Parallel()
+	b, err := bus.New(bus.Config{Shards: 2})
+	require.NoError(t, err)
+	_, err = b.Stage("pay", bus.StageConfig{})
+	require.NoError(t, err)
+	require.NoError(t, b.Start())
+	t.Cleanup(func() {
+		require.NoError(t, b.Close())
+		var s bus.Stats
+		b.ReadStats(&s)
+		require.NoError(t, s.Check())
+	})
+	p := openPage(t, neverReadAnew(t, newAPI(t, b)))
+	const follows, held = "It follows the shards.", "ann holds this"
+	text := func() string {
+		p.confirm("ann")
+		p.until(`!document.querySelector("dialog") && !document.querySelector(".apply")`)
+		return evaluate[string](p, `document.querySelector("#stages-concurrency").closest(".knob").innerText`)
+	}
+	p.shows(follows)
+	p.fill("#stages-concurrency", "3")
+	p.press("Change…")
+	p.choose("#ask-length", "30m")
+	got := text()
+	assert.NotContains(t, got, follows)
+	assert.Contains(t, got, held)
+
+	p.press("Back to it")
+	p.press("Change…")
+	got = text()
+	assert.Contains(t, got, follows)
+	assert.NotContains(t, got, held)
 }

@@ -17,7 +17,7 @@ let author = ''; // who writes; asked once where the server does not know
 //   length                     "for": a hold may end by itself; "hold": settings may be held
 //   fresh                      reads the settings anew and returns {body, changes, version}
 //   speed                      offers to do it slowly
-//   done, after                text or function of the answer; called with it and the version that it replaced
+//   done, after                text or function of the answer; called with it, the version that it replaced, and what was sent
 //   undo                       function of the answer: what "Undo" does, if anything
 export function ask(spec) {
   open = { ...spec, key: newKey(), from: document.activeElement };
@@ -86,7 +86,7 @@ function Form({ spec: first }) {
       if (!signedIn()) return;
       if (stillOpen()) shut();
       say(typeof sent.done === 'function' ? sent.done(answer) : sent.done, sent.undo?.(answer));
-      sent.after?.(answer, sent.version);
+      sent.after?.(answer, sent.version, body);
     } catch (e) {
       if (!signedIn()) return;
       setBusy(false);

@@ -25,7 +25,7 @@ export function useSettings(name) {
 }
 
 // written has the answers to the changes that were made here, by resource and the version that
-// they replaced, each with its number among them.
+// they replaced, each with its number among them, the settings that it named, and their owner since.
 const written = new Map();
 const writtenKey = (resource, version) => `${resource} ${version}`;
 let writes = 0;
@@ -37,9 +37,15 @@ let writes = 0;
 function withWritten(r) {
   const answer = written.get(writtenKey(r.resource, r.version));
   if (!answer || answer.number <= r.since || answer.version === r.version) return r;
-  const changed = answer.changes.filter((c) => r.settings[c.setting]).map((c) => [c.setting, { ...r.settings[c.setting], value: c.to }]);
-  return withWritten({ ...r, version: answer.version, settings: { ...r.settings, ...Object.fromEntries(changed) } });
+  const settings = Object.entries(r.settings).map(([n, s]) => {
+    const c = answer.changes.find((x) => x.setting === n);
+    return [n, { ...s, ...(c && { value: c.to, note: c.note }), ...(n in answer.named && { owner: answer.owner }) }];
+  });
+  return withWritten({ ...r, version: answer.version, settings: Object.fromEntries(settings) });
 }
+
+// A write without a hold gives its settings free.
+const ownerAfter = ({ actor, hold, on_expiry }) => hold && { actor, kind: 'hold', left: hold, on_expiry, at: Date.now() };
 
 export function Settings({ name, of, draft, setDraft }) {
   if (!of.value) return html`<p class="quiet">${of.problem?.message ?? 'Reading the settings.'}</p>`;
@@ -93,7 +99,10 @@ export function change({ name, part = '', of, draft, after }) {
   ask({
     title: `Change ${where}`, verb: 'Change', method: 'PATCH', path, length: 'hold',
     body: { settings: settingsOf(of, draft) }, version: of.version, changes: changesOf(kind, of, draft),
-    after: (answer, version) => { written.set(writtenKey(answer.resource, version), { ...answer, number: ++writes }); after?.(); },
+    after: (answer, version, sent) => {
+      written.set(writtenKey(answer.resource, version), { ...answer, number: ++writes, named: sent.settings, owner: ownerAfter(sent) });
+      after?.();
+    },
     fresh: async () => { const r = await get(path); return { body: { settings: settingsOf(r, draft) }, version: r.version, changes: changesOf(kind, r, draft) }; },
     done: (answer) => (answer.changes.length ? `In force: ${answer.changes.map((c) => `${words[kind][c.setting]?.[0] ?? c.setting} ${show(c.to)}`).join(', ')}.` : 'It was so already.'),
     undo: ({ changes }) => changes.length > 0 && (() => undo(name, part, changes)),
@@ -146,7 +155,7 @@ function bounds({ zero, min, max, max_step: step, min_interval: interval, unit }
 }
 
 function Owner({ owner, at }) {
-  const left = Math.max(0, seconds(owner.left) - (Date.now() - at) / 1000);
+  const left = Math.max(0, seconds(owner.left) - (Date.now() - (owner.at ?? at)) / 1000);
   const who = owner.kind === 'lease' ? `The controller ${owner.actor} steers this` : `${owner.actor} holds this`;
   return html`<p class="owner">${who}, ${time(Math.round(left))} left${owner.on_expiry === 'revert' && ', then back to the program\'s value'}.</p>`;
 }
