@@ -47,6 +47,11 @@ func compare(ctx context.Context, o *options, stdout io.Writer) error {
 	for i := 1; i < len(o.shards); i++ {
 		_, _ = fmt.Fprintf(stdout, "\n%s: %s", mode(o.shards[i]), o.verdict(runs[i], runs[0], mode(o.shards[0])))
 	}
+	for i, n := range o.shards {
+		if median(runs[i], func(f figures) float64 { return float64(f.growth) }) > float64(o.length/10) {
+			_, _ = fmt.Fprintf(stdout, "\n%s did not keep up: its delays grow for as long as a run lasts; try a lower --rate", mode(n))
+		}
+	}
 	_, err := fmt.Fprintln(stdout)
 	return err
 }

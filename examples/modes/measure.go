@@ -17,6 +17,7 @@ type figures struct {
 	perSecond float64
 	cpu       time.Duration // of one message, with who sends it; not with a rate
 	p50, p99  time.Duration // only with a rate
+	growth    time.Duration // of the delays, from the start of the run to its end
 	hot       float64       // share of the busiest shard; 0 without shards
 }
 
@@ -41,6 +42,15 @@ func (d *delays) quantile(q float64) time.Duration {
 		return 0
 	}
 	return d.all[int(q*float64(len(d.all)-1))]
+}
+
+// growth is by how much the last tenth of the messages was later than the first. It is to be called before they are sorted.
+func (d *delays) growth() time.Duration {
+	n := (len(d.all) + 9) / 10
+	if n == 0 {
+		return 0
+	}
+	return slices.Min(d.all[len(d.all)-n:]) - slices.Min(d.all[:n])
 }
 
 // measure runs the load once on a new bus with that many shards.
@@ -74,10 +84,11 @@ func measure(ctx context.Context, o *options, shards int) (f figures, err error)
 	if err = errors.Join(err, downErr, balanced(&report, sent)); err != nil || sent == 0 {
 		return f, err
 	}
+	growth := late.growth()
 	slices.Sort(late.all)
 	f = figures{
 		perSecond: float64(sent) / took.Seconds(), cpu: cpu / time.Duration(sent),
-		p50: late.quantile(0.5), p99: late.quantile(0.99),
+		p50: late.quantile(0.5), p99: late.quantile(0.99), growth: growth,
 	}
 	if shards != 0 {
 		f.hot = report.Stats.Stages[0].HotShardShare

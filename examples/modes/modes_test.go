@@ -78,6 +78,23 @@ func TestVerdict(t *testing.T) {
 	require.Contains(t, o.verdict(runs(0), runs(0), "no shards"), "no median delay to compare")
 }
 
+// Above what the stages can do a delay tells how long the run was, and little of the mode.
+func TestSaysThatAModeDidNotKeepUp(t *testing.T) {
+	var out, errs bytes.Buffer
+	args := strings.Fields("--shards 0 --rounds 1 --stages 1 --concurrency 1 --sleep 3ms --rate 1000 --for 200ms")
+	require.Zero(t, run(t.Context(), args, &out, &errs), "%s", &errs)
+	require.Contains(t, out.String(), "no shards did not keep up")
+}
+
+func TestDelaysThatAreLongOrUnevenDoNotGrow(t *testing.T) {
+	var d delays
+	require.Zero(t, d.growth())
+	for i := range 100 {
+		d.all = append(d.all, time.Second+time.Duration(i%2*i)*time.Millisecond)
+	}
+	require.Zero(t, d.growth())
+}
+
 func TestRefusesWhatItWouldMeasureWrongly(t *testing.T) {
 	for want, args := range map[string][]string{
 		"--work 2562047h": {"--work", "2562047h", "--sleep", "2562047h"},
