@@ -193,7 +193,7 @@ func (s *Stage) serial(c *StageConfig, n int) error {
 
 func oneEach(n int) string {
 	if n == 0 {
-		return "1"
+		return "1; more handlers need Config.Shards, or state with a lock in place of the Local"
 	}
 	return "the number of shards, " + strconv.Itoa(n) + "; give it no more, or 0 to follow the shards"
 }

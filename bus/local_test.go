@@ -189,7 +189,9 @@ func TestLocalWithoutShards(t *testing.T) {
 			return nil
 		})
 		require.NoError(t, state.Attach(s))
-		require.ErrorIs(t, s.Tune(func(c *bus.StageConfig) { c.Concurrency = 2 }), bus.ErrConflict)
+		err := s.Tune(func(c *bus.StageConfig) { c.Concurrency = 2 })
+		require.ErrorIs(t, err, bus.ErrConflict)
+		require.ErrorContains(t, err, "more handlers need Config.Shards")
 		require.NoError(t, b.Start())
 		for range 100 {
 			require.NoError(t, s.Publish(t.Context(), &bus.Envelope{}))
