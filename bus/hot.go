@@ -13,6 +13,7 @@ type hotKeys = hot.Keys[string]
 const (
 	hotEvery = 8       // one claim in eight is a sample, as heavy as it is long
 	hotFades = 1 << 14 // samples after which the old ones count half
+	hotFew   = 1 << 12 // samples below which each key of a claim is one; a busy part has more
 )
 
 // noteHotLocked takes a sample of one in hotEvery claims of a shard, c, the first of which was not
@@ -29,6 +30,12 @@ func (s *Stage) noteHotLocked(c *chunk) {
 			return // most stages without keys never have one
 		}
 		m.hot = &hotKeys{}
+	}
+	if m.hot.Total() < hotFew { // one key would pass for hot by its claim alone
+		for i := range c.Size() {
+			m.hot.Note(c.Items[c.Rd+i].Key, 1)
+		}
+		return
 	}
 	m.hot.Note(key, n)
 	m.hot.Fade(hotFades)

@@ -234,3 +234,20 @@ func TestKeysThatTakeTurnsAreNotHot(t *testing.T) {
 		})
 	}
 }
+
+// One key must not stand for its whole claim while there are few of those.
+func TestKeysThatComeInABurstAreNotHot(t *testing.T) {
+	onShards(t, "bursts", 1, func(t *testing.T, b *bus.Bus) {
+		s := addStage(t, b, "s", bus.StageConfig{Batch: 64}, ack)
+		for burst := range 5 {
+			s.Suspend(bus.Hold{By: "test"})
+			for i := range 1000 {
+				require.NoError(t, s.TryPublish(&bus.Envelope{Key: fmt.Sprint(burst, " ", i)}))
+			}
+			s.Resume("test")
+			time.Sleep(15 * time.Second)
+			require.Less(t, caseStats(s).HotKeyShare, 0.1, "burst %d", burst)
+		}
+		finish(t, b)
+	})
+}

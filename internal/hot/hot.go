@@ -38,6 +38,9 @@ func (h *Keys[K]) Note(key K, n uint64) {
 	h.top[least].count += n // it may have had as many before
 }
 
+// Total returns how many samples there are.
+func (h *Keys[K]) Total() uint64 { return h.total }
+
 // Halve lets the samples count half, so many times over.
 func (h *Keys[K]) Halve(times uint64) {
 	h.total >>= times
