@@ -94,7 +94,7 @@ func (ex *executor) callPlain(e *Envelope) *Envelope {
 func (ex *executor) callBackedUp(e *Envelope) *Envelope {
 	handler, ctx, items := ex.handler, ex.ctx, ex.c.Items
 	var b backup
-	defer b.mend(nil)
+	defer b.mend(nil) //nolint:errcheck // for a panic, which is the error
 	for w := ex.claim.Load(); e.flags&flagTimed == 0 && !e.isApart() && ex.canceled.Load() == 0; w += claimStep {
 		ex.tally.delivered++
 		b.keep(e)
@@ -121,7 +121,7 @@ func (ex *executor) callLimited(e *Envelope) *Envelope {
 	ctx, items, clock := ex.timedContextFor(now+int64(limit)), ex.c.Items, s.bus.clock
 	defer ctx.end()
 	var b backup
-	defer b.mend(nil)
+	defer b.mend(nil) //nolint:errcheck // for a panic, which is the error
 	for w := ex.claim.Load(); ; w += claimStep {
 		ex.tally.delivered++
 		ex.deadline = e.deadline
