@@ -364,6 +364,11 @@ func (k *keyed) keepOnlyKey(ex *executor, key string) {
 	k.offer(slot)
 }
 
+// isClaimedBy says whether ex's claim has that key. It may not, if a handler has written to its envelope's.
+func (k *keyed) isClaimedBy(ex *executor, key string) bool {
+	return ex.slot == k.slotOf(key) && (!ex.holding || ex.key == k.orderKey(key))
+}
+
 // holdForRetry leaves the key of ex's envelope held while it waits for its
 // retry. The rest of the claim has been put back.
 func (k *keyed) holdForRetry(ex *executor, key string) {

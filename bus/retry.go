@@ -292,7 +292,7 @@ func (s *Stage) holdKeyLocked(ex *executor, e *Envelope) {
 		return
 	}
 	if ex.pass != nil { // its stage has moved meanwhile: the key is held by that
-		ex.pass.kept = true
+		ex.pass.kept = s.mu.keyed.orderKey(e.Key) == s.mu.keyed.orderKey(ex.pass.key)
 		return
 	}
 	w := ex.claim.Load()
@@ -300,7 +300,9 @@ func (s *Stage) holdKeyLocked(ex *executor, e *Envelope) {
 		s.putBackLocked(ex, cur, lim)
 		ex.claim.Store(claimOf(claimSettled(w), cur, cur))
 	}
-	s.mu.keyed.holdForRetry(ex, e.Key)
+	if s.mu.keyed.isClaimedBy(ex, e.Key) { // else the retry would never release what is held
+		s.mu.keyed.holdForRetry(ex, e.Key)
+	}
 }
 
 // postponeRetryLocked lets e wait for its retry without holding anything but

@@ -1,0 +1,57 @@
+package bus_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/retry"
+)
+
+func TestRetryOfOneWhoseKeyWasWrittenLeavesNoKeyHeld(t *testing.T) {
+	for _, shards := range []int{0, 1} {
+		onShards(t, fmt.Sprint(shards, " shards"), shards, func(t *testing.T, b *bus.Bus) {
+			c := bus.StageConfig{Order: bus.ByKey, Batch: 1, Retry: retry.Policy{MaxAttempts: 2, Kind: retry.Constant, Base: time.Millisecond}}
+			s := bustest.Stage(t, b, "s", c, func(_ context.Context, e *bus.Envelope) error {
+				if e.Key = "other"; e.Attempt() == 1 {
+					return errors.New("once more")
+				}
+				return nil
+			})
+			for range 3 {
+				require.NoError(t, s.TryPublish(&bus.Envelope{Key: "k"}))
+			}
+			time.Sleep(time.Second)
+			require.EqualValues(t, 3, bustest.RequireBalanced(t, b).Completed)
+		})
+	}
+}
+
+// The watchdog holds the key that it finds in the envelope, which is mended before the retry.
+func TestRetryOfOneThatTheWatchdogSawOverwrittenLeavesNoKeyHeld(t *testing.T) {
+	const n = 300
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		c := bus.StageConfig{Order: bus.ByKey, Concurrency: 1, Retry: retry.Policy{MaxAttempts: 2, Kind: retry.Constant, Base: time.Millisecond}}
+		s := bustest.Stage(t, b, "s", c, func(_ context.Context, e *bus.Envelope) error {
+			if time.Sleep(40); e.Payload == n-10 && e.Attempt() == 1 {
+				*e = bus.Envelope{Key: "other"}
+				time.Sleep(10 * time.Millisecond)
+				panic("gone")
+			}
+			return nil
+		})
+		for i := range n {
+			require.NoError(t, s.TryPublish(&bus.Envelope{Key: "k", Payload: i, OnDone: func(bus.Result) {}}))
+		}
+		time.Sleep(time.Second)
+		require.NoError(t, s.TryPublish(&bus.Envelope{Key: "other"}))
+		time.Sleep(time.Second)
+		require.EqualValues(t, n+1, bustest.RequireBalanced(t, b).Completed)
+	})
+}
