@@ -2,8 +2,10 @@ package bus
 
 var errOverwritten = DeadLetter("the handler has overwritten its envelope as a whole (*e = ...); set its fields instead")
 
-// replaces says whether e is another envelope than it was, or a Clone.
-func (e *Envelope) replaces(was *Envelope) bool { return e.id != was.id || e.entered != was.entered }
+// replaces says whether e is another envelope than it was, a Clone, or what it was at an earlier attempt.
+func (e *Envelope) replaces(was *Envelope) bool {
+	return e.id != was.id || e.entered != was.entered || e.attempt != was.attempt
+}
 
 // backup lets the tight loops mend an envelope that a handler has overwritten. It lives on the stack,
 // and its methods are small enough to be inlined.

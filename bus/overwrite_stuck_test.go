@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -53,5 +54,25 @@ func TestRetryOfOneThatTheWatchdogSawOverwrittenLeavesNoKeyHeld(t *testing.T) {
 		require.NoError(t, s.TryPublish(&bus.Envelope{Key: "other"}))
 		time.Sleep(time.Second)
 		require.EqualValues(t, n+1, bustest.RequireBalanced(t, b).Completed)
+	})
+}
+
+func TestHandlerThatPutsBackAnEarlierAttemptIsNotRetriedForEver(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		var first bus.Envelope
+		calls := 0
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Retry: retry.Policy{MaxAttempts: 3}}, func(_ context.Context, e *bus.Envelope) error {
+			if calls++; calls == 1 {
+				first = *e
+			}
+			if *e = first; calls == 100 {
+				return nil
+			}
+			return errors.New("once more")
+		})
+		require.NoError(t, s.TryPublish(&bus.Envelope{}))
+		synctest.Wait()
+		require.Equal(t, 2, calls)
+		require.EqualValues(t, 1, bustest.RequireBalanced(t, b).DeadLettered)
 	})
 }
