@@ -46,10 +46,13 @@ type Meta struct {
 // returns. Use Clone to keep it, and to publish it elsewhere: published as it is, it
 // takes OnDone along, which is then called for both. What a handler writes to
 // Payload, Headers and Slip travels on to the next stage, and stays for a retry.
-// Key must not be written by a handler: use Rekey. Nor must OnDone, or who waits for its Result may
-// never get it. To overwrite the envelope as a whole (*e = ...) makes a dead letter that says so. Only
-// a stage at its quickest may miss that, without the race detector, for an envelope whose end nobody
-// awaits (no OnDone, Call, topic or Journal): it then goes by what was written, Slip included.
+//
+// A handler must not write Key, or the order of keys is lost: use Rekey. Nor OnDone, or who waits for its
+// Result may never get it. Nor must it overwrite the envelope as a whole (*e = ...): the bus puts back what
+// it was when the handler returns, and makes a dead letter that says so. A normal build does not catch all of that.
+// One that is abandoned before its handler returns gets no Result. And in a stage at its quickest one without
+// OnDone, Call or Journal that is no subscriber's copy may go on as what was written, Slip included: if that is
+// another envelope of the bus, and no Clone, that one ends twice, which can hang or crash the bus.
 //
 // With the race detector or the build tag invariants, an envelope that was kept for too long, from a
 // handler, a [Batch], the [Journal] or the drop hook, is poisoned: its Payload says so, and

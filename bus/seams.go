@@ -67,8 +67,8 @@ func (o Op) String() string {
 	return enumName(o, "accept", "refuse", "advance", "settle", "delay", "dead-letter")
 }
 
-// Entry is one journal record. Envelope may be read, and during the call only; of one that is
-// abandoned inside a handler it has no payload, headers and slip.
+// Entry is one journal record. Envelope may be read, and during the call only. It must not be written: it may be the
+// bus's own, whose Result is lost then. Of one that is abandoned inside a handler it has no payload, headers and slip.
 type Entry struct {
 	Op       Op
 	Stage    string
@@ -270,7 +270,7 @@ func (s *Stage) journalDelayLocked(e *Envelope, d time.Duration) (left time.Dura
 // Tracer sees publishes and deliveries.
 type Tracer interface {
 	// Publish is called before e is admitted, with the publisher's context, or an
-	// empty one if there is none; it may set headers.
+	// empty one if there is none; it may set headers, and must write nothing else.
 	Publish(ctx context.Context, stage string, e *Envelope)
 	// Handle is called before a handler call, and when a pull consumer gets a
 	// delivery. e has waited since it entered the stage, or was due if it was
