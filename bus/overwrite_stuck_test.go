@@ -76,3 +76,26 @@ func TestHandlerThatPutsBackAnEarlierAttemptIsNotRetriedForEver(t *testing.T) {
 		require.EqualValues(t, 1, bustest.RequireBalanced(t, b).DeadLettered)
 	})
 }
+
+func TestRetryOfOneWhoseKeyWasWrittenAfterAReshardLeavesNoKeyHeld(t *testing.T) {
+	onShards(t, "2 shards", 2, func(t *testing.T, b *bus.Bus) {
+		moved := make(chan struct{})
+		c := bus.StageConfig{Order: bus.ByKey, Batch: 1, Retry: retry.Policy{MaxAttempts: 2, Kind: retry.Constant, Base: time.Millisecond}}
+		s := bustest.Stage(t, b, "s", c, func(_ context.Context, e *bus.Envelope) error {
+			if e.Payload == 0 && e.Attempt() == 1 {
+				<-moved // the move reads the key
+				e.Key = "other"
+				return errors.New("once more")
+			}
+			return nil
+		})
+		for i := range 3 {
+			require.NoError(t, s.TryPublish(&bus.Envelope{Key: "k", Payload: i}))
+		}
+		synctest.Wait()
+		require.NoError(t, b.Tune(func(c *bus.Config) { c.Shards = 5 }))
+		close(moved)
+		time.Sleep(time.Minute)
+		require.EqualValues(t, 3, bustest.RequireBalanced(t, b).Completed)
+	})
+}
