@@ -90,7 +90,7 @@ func (ex *executor) callPlain(e *Envelope) *Envelope {
 }
 
 // callBackedUp is callPlain for a claim with envelopes that must not be lost to a handler which
-// overwrites them. As one loop for both it cost the others 2 to 3 %.
+// overwrites them. As one loop for both it cost the others 2 %.
 func (ex *executor) callBackedUp(e *Envelope) *Envelope {
 	handler, ctx, items := ex.handler, ex.ctx, ex.c.Items
 	var b backup
