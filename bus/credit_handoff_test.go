@@ -17,7 +17,7 @@ import (
 // In real time: a handler that sleeps gives its processor away, and in virtual time no other takes any.
 func TestCreditsAreSharedAsDueWhileHandlersHaveAllProcessors(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
-	const warm, calls = 500, 400
+	const producers, warm, calls = 8, 500, 400
 	for name, c := range map[string]struct {
 		classes   []bus.Class
 		producers [2]bus.ProducerConfig // the first is due three quarters
@@ -29,25 +29,29 @@ func TestCreditsAreSharedAsDueWhileHandlersHaveAllProcessors(t *testing.T) {
 			t.Run(fmt.Sprint(name, "/", shards), func(t *testing.T) {
 				b := bustest.New(t, bus.Config{Shards: shards})
 				ctx, stop := context.WithCancel(t.Context())
-				var served []int
+				var served []int // from when all compete: one that the runtime has not begun is due nothing
+				seen := map[any]bool{}
 				config := bus.StageConfig{Full: bus.Credit, Credit: bus.CreditConfig{Window: 16}, Classes: c.classes}
 				s := bustest.Stage(t, b, "s", config, func(_ context.Context, e *bus.Envelope) error {
 					for began := time.Now(); time.Since(began) < 150*time.Microsecond; {
 						continue
 					}
-					if served = append(served, e.Payload.(int)); len(served) == warm+calls {
+					if seen[e.Payload] = true; len(seen) < producers {
+						return nil
+					}
+					if served = append(served, e.Payload.(int)%2); len(served) == warm+calls {
 						stop()
 					}
 					return nil
 				})
 				bustest.Start(t, b)
 				var wg sync.WaitGroup
-				for i := range 8 {
+				for i := range producers {
 					p := must(s.NewProducer(c.producers[i%2]))
 					wg.Go(func() {
 						defer p.Close()
 						for ctx.Err() == nil {
-							_ = p.Publish(ctx, &bus.Envelope{Payload: i % 2}) // the last one is cancelled
+							_ = p.Publish(ctx, &bus.Envelope{Payload: i}) // the last one is cancelled
 						}
 					})
 				}
