@@ -2,11 +2,14 @@ package tune
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
+	"reflect"
+	"slices"
 	"strings"
 
 	"github.com/sedabus/seda/tune/api"
@@ -23,16 +26,44 @@ func decodeBody(body []byte, to any) *api.Problem {
 		err = d.Decode(to)
 	}
 	if err != nil {
-		return problem(http.StatusBadRequest, api.Invalid, "the body is not what this operation takes: "+err.Error())
+		return problem(http.StatusBadRequest, api.Invalid, "the body is not what this operation takes: "+inWordsOfJSON(err))
 	}
 	return nil
 }
+
+// inWordsOfJSON tells of a value of the wrong type without the names of Go's types.
+func inWordsOfJSON(err error) string {
+	wrong, ok := errors.AsType[*json.UnmarshalTypeError](err)
+	if !ok {
+		return err.Error()
+	}
+	wanted, given := cmp.Or(wantedFor[wrong.Type.Kind()], "an object"), givenAs[wrong.Value]
+	if number, ok := strings.CutPrefix(wrong.Value, "number "); ok {
+		wanted, given = wanted+" in its range", clip(number)
+	}
+	if slices.Contains(durationFields, wrong.Field) {
+		wanted += ` (a duration with its unit, such as "1m30s")`
+	}
+	return fmt.Sprintf("%s must be %s, not %s", cmp.Or(wrong.Field, "it"), wanted, cmp.Or(given, wrong.Value))
+}
+
+var (
+	wantedFor = map[reflect.Kind]string{
+		reflect.String: "a text in quotes", reflect.Bool: "true or false", reflect.Float64: "a number",
+		reflect.Int: "an integer", reflect.Uint64: "an integer of 0 or more",
+	}
+	givenAs = map[string]string{
+		"string": "a text", "bool": "true or false", "number": "a number", "array": "an array", "object": "an object",
+	}
+	durationFields = []string{"lease", "hold", "for", "delay"}
+)
 
 var errBody = errors.New("body")
 
 // unique checks that body is one value in which no object names a field twice.
 func unique(body []byte) error {
 	d := json.NewDecoder(bytes.NewReader(body))
+	d.UseNumber() // one that is too large is refused where its field is known
 	if err := uniqueValue(d, 0); err != nil {
 		return err
 	}
