@@ -30,7 +30,8 @@ export function goDuration(s) {
 export function time(v) {
   const s = typeof v === 'number' ? v : seconds(v);
   if (!(s > 0)) return '0 s';
-  if (s < 1e-3) return Math.round(s * 1e6) + ' µs';
+  if (s < 1e-6) return Math.round(s * 1e9) + ' ns';
+  if (s < 1e-3) return Number((s * 1e6).toPrecision(s < 1e-4 ? 2 : 3)) + ' µs';
   if (s < 1) return Number((s * 1e3).toPrecision(s < 0.1 ? 2 : 3)) + ' ms';
   if (s < 60) return Number(s.toPrecision(s < 10 ? 2 : 3)) + ' s';
   if (s < 3600) return Math.floor(s / 60) + ' min' + (s < 600 && s % 60 >= 1 ? ' ' + Math.floor(s % 60) + ' s' : '');
