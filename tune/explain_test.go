@@ -11,7 +11,7 @@ import (
 )
 
 // Who writes a sidecar in another language has no use for the names of Go's types.
-func TestAValueOfTheWrongTypeIsExplainedInTheWordsOfJSON(t *testing.T) {
+func TestAWrongBodyIsExplainedInTheWordsOfJSON(t *testing.T) {
 	a := newAPI(t, newBus(t), tune.Options{})
 	signed := func(more string) string { return `{"actor":"a","reason":"r",` + more + `}` }
 	const stage, redrive = "/v1/stages/parse", "/v1/letters/redrive"
@@ -21,6 +21,12 @@ func TestAValueOfTheWrongTypeIsExplainedInTheWordsOfJSON(t *testing.T) {
 		{"PATCH", stage, write("a", `[]`, ""), "settings must be an object, not an array"},
 		{"PATCH", stage, write("a", `{"concurrency":1e400}`, ""), "must be an integer of at most 32 bits"},
 		{"PATCH", stage, `{"actor":true}`, "actor must be a text in quotes, not true or false"},
+		{"POST", stage + "/suspend", "", "it is empty; send an object with actor, reason and what you need of for, lease, on_expiry, holder"},
+		{"PATCH", stage, `{"concurrency":4}`, `there is no field "concurrency"; send an object with actor, reason and what you need of settings, lease,`},
+		{"PATCH", stage, `{"actor":"a"`, "it ends in the middle of its JSON"},
+		{"PATCH", stage, `{"actor":"a`, "it ends in the middle of its JSON"},
+		{"PATCH", stage, `{"actor":"a",reason:"r"}`, "it is not JSON at byte 14: invalid character 'r'"},
+		{"PATCH", stage, `{"dryRun":true}`, `takes: there is no field "dryRun"`},
 		{"PATCH", stage, `[]`, "it must be an object, not an array"},
 		{"POST", redrive, signed(`"limit":1.5`), "limit must be an integer in its range, not 1.5"},
 		{"POST", redrive, signed(`"through":-1`), "through must be an integer of 0 or more in its range, not -1"},
