@@ -176,10 +176,14 @@ func (t *holdersTimer) fire(int64) {
 	s.unlockAndStart()
 }
 
-// exclusiveLocked is how many credits a producer may keep beside those that it has acquired. These
-// may be half of the window, so there are none while an Acquire needs more than the other half.
+// exclusiveLocked is how many credits a producer may keep beside those that it has acquired. These may be half of the
+// window less what is left to hops, so there are none while an Acquire needs more than the other half.
 func (s *Stage) exclusiveLocked() int {
-	n, largest := s.mu.desk.ledger.Exclusive(), int(s.acquires.Load())
+	d := s.mu.desk
+	n, largest := d.ledger.Exclusive(), int(s.acquires.Load())
+	if reserve := d.window - int(s.most.Load()); reserve > 0 {
+		n = min(n, max(0, d.ledger.Window()-reserve)/(2*max(1, len(d.accounts))))
+	}
 	if n > 0 && s.whole != nil {
 		largest = s.whole.largestAcquire()
 	}

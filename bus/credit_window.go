@@ -26,8 +26,8 @@ type CreditConfig struct {
 	// mean service times. Default 2, from 0.1 to 1000.
 	TargetFactor float64
 	// Exclusive is how many credits a producer may keep in hand although others
-	// wait for them, as long as they are not half of the window, and no Acquire waits for more than half. Default 2, at
-	// most 1<<20; -1 is none.
+	// wait for them, as long as they are not half of the window less what is left to hops, and no Acquire
+	// waits for more than half. Default 2, at most 1<<20; -1 is none.
 	Exclusive int
 	// Lease is for how long credits are good that are not spent. Default 1 s, at
 	// most 24 h.
@@ -242,7 +242,7 @@ func (s *Stage) setWindowLocked() {
 		return
 	}
 	d.tellLocked() // what was granted from the window that there was
-	shrunk, same := window < d.window, window == d.window
+	shrunk, same, narrower := window < d.window, window == d.window, c.Capacity-int(shut) < int(s.most.Load())
 	d.window, m.shut = window, shut
 	s.most.Store(int32(c.Capacity - int(shut)))
 	s.beyond.Store(beyond)
@@ -259,6 +259,9 @@ func (s *Stage) setWindowLocked() {
 		}
 		d.recallLocked()
 		return
+	}
+	if narrower { // more is left to hops, so fewer are exclusive
+		d.recallLocked()
 	}
 	for _, e := range m.edges { // their shares have grown, and where a next stage stands nothing else tells them
 		e.feelLocked()
