@@ -99,6 +99,7 @@ type Bus struct {
 	ended   chan struct{}                 // closed when the shutdown's report is there
 	noStage atomic.Pointer[RejectedError] // the latest refusal of a publish to a stage that does not exist
 	turns   permitClock
+	tenants tenants
 }
 
 // The phases of a bus's life.

@@ -30,6 +30,7 @@ func (b *Bus) initShards() {
 	}
 	b.auto.Store(b.cfg.autoShards)
 	b.growLoops(b.cfg.Shards)
+	b.tenants.of = map[*layout.Layout][]int{}
 	b.layout.Store(layout.NewLayout(b.cfg.Shards))
 	b.shards.Store(int32(b.cfg.Shards))
 	b.spread.pool.New = func() any { return &spreadState{to: b.spread.next.take()} }
@@ -66,7 +67,7 @@ func (b *Bus) split(s *Stage, c StageConfig) error {
 		}
 		place.parts = append(place.parts, part)
 	}
-	s.place.Store(place)
+	s.setPlace(place)
 	for _, part := range place.parts {
 		if part.mu.desk != nil { // now it knows with whom it shares the window; nobody else knows it yet
 			part.setWindowLocked()

@@ -56,7 +56,7 @@ func (s *Stage) rehome(to *placement, old, next *StageConfig) {
 		mv.empty(p)
 	}
 	s.bus.moves.Add(1)
-	s.place.Store(to)
+	s.setPlace(to)
 	s.applyToParts(old, next)
 	s.sharePlaces()
 	for i := range mv.bags {

@@ -1,6 +1,11 @@
 package bus
 
-import "github.com/sedabus/seda/internal/layout"
+import (
+	"slices"
+	"sync"
+
+	"github.com/sedabus/seda/internal/layout"
+)
 
 // placement says where a stage in sharded mode has its work. It is replaced, never
 // changed. A stage with fewer homes than there are shards has them where other stages
@@ -127,14 +132,49 @@ func (s *Stage) placeFor(c *StageConfig, l *layout.Layout) *placement {
 // neighbours counts for each shard the other stages that run in its loop.
 func (s *Stage) neighbours(l *layout.Layout) []int {
 	count := make([]int, l.Shards())
-	for _, o := range s.bus.named() {
-		if p := o.place.Load(); o != s && p.layout == l && p.loops {
-			for i := range p.homes {
-				count[(p.first+i)%p.n]++
-			}
-		}
+	t := &s.bus.tenants
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	copy(count, t.of[l])
+	if p := s.place.Load(); p != nil && p.layout == l && p.loops {
+		p.addTo(count, -1)
 	}
 	return count
+}
+
+// tenants counts for each shard the stages that run in its loop, by the layout that they go by. Its lock is a leaf.
+type tenants struct {
+	mu sync.Mutex
+	of map[*layout.Layout][]int
+}
+
+// setPlace puts a placement with other homes into force.
+func (s *Stage) setPlace(to *placement) {
+	t := &s.bus.tenants
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.addLocked(s.place.Swap(to), -1)
+	t.addLocked(to, 1)
+}
+
+// addLocked counts one more stage that is placed so, or with -1 one less. p may be nil.
+func (t *tenants) addLocked(p *placement, d int) {
+	if p == nil || !p.loops {
+		return
+	}
+	if t.of[p.layout] == nil {
+		t.of[p.layout] = make([]int, p.n)
+	}
+	if p.addTo(t.of[p.layout], d); slices.Max(t.of[p.layout]) == 0 {
+		delete(t.of, p.layout)
+	}
+}
+
+// addTo adds d to the count of each home.
+func (p *placement) addTo(count []int, d int) {
+	for i := range p.homes {
+		count[(p.first+i)%p.n] += d
+	}
 }
 
 // emptiest returns where the n counts in a row begin, round the end, that have the least sum; of
