@@ -203,8 +203,8 @@ func (a *API) lacksCredits(s *bus.StageStats) bool {
 // handlers than shards it may wait for its shard instead, beside which further ones would run.
 // An executor that is between two calls is not in flight, and not free either; one that was started in vain is.
 func lacksKeys(s *bus.StageStats, shards int) bool {
-	handled := s.InFlight > 0 || s.Delivered > 0 // else it may have no handler at all
-	return (s.Order == bus.ByKey || s.HotKeyShare > 0) && handled && s.Concurrency > max(shards, s.Executors-s.Spare)
+	taken := s.InFlight > 0 || s.Executors > s.Spare || s.Delayed > s.Postponed // else it has no handler, or no room in a next stage
+	return (s.Order == bus.ByKey || s.HotKeyShare > 0) && taken && s.Concurrency > max(shards, s.Executors-s.Spare)
 }
 
 func (a *API) lookBack(st *bus.StageStats) (offered.Load, bus.Timing, [reason.Count]uint64) {

@@ -3,6 +3,7 @@ package tune_test
 import (
 	"context"
 	"encoding/json"
+	"strconv"
 	"testing"
 	"time"
 
@@ -361,4 +362,29 @@ func TestAHandlerThatHasOnlyBeenStartedIsFree(t *testing.T) {
 			bustest.Drain(t, b)
 		})
 	}
+}
+
+// Before a quick stage that is full nothing is started, and so nothing is parked either.
+func TestKeysAreNotBlamedWhileNoneIsBeingHandled(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		const n = 10_000
+		s := bustest.Stage(t, b, "keyed", bus.StageConfig{Order: bus.ByKey, Concurrency: 1, Capacity: n}, func(context.Context, *bus.Envelope) error { return nil })
+		bustest.Stage(t, b, "next", bus.StageConfig{Concurrency: 1, Capacity: 64}, func(context.Context, *bus.Envelope) error {
+			time.Sleep(10 * time.Microsecond)
+			return nil
+		})
+		bustest.Start(t, b)
+		a := newAPI(t, b, tune.Options{})
+		defer a.Close()
+		for i := range n {
+			require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Key: strconv.Itoa(i), Slip: bus.Via("next")}))
+		}
+		for range 6 {
+			time.Sleep(15 * time.Millisecond)
+			got := fetch[api.StageDetail](t, a, "/v1/stages/keyed").Stage
+			require.Positive(t, got.Depth)
+			assert.NotEqual(t, api.WaitsForKeys, got.WaitsFor)
+		}
+		bustest.Drain(t, b)
+	})
 }
