@@ -23,7 +23,8 @@ func (t *Timing) Quantile(q float64) time.Duration { return t.h.Quantile(q) }
 // Mean is the mean duration. Buckets add no error to it, nor to Max, but see [Timing.Since].
 func (t *Timing) Mean() time.Duration { return t.h.Mean() }
 
-// Max is the longest duration.
+// Max is the longest duration that was recorded. Where chunks are timed, the longest wait of an
+// envelope may be longer by the time of one; see the package documentation.
 func (t *Timing) Max() time.Duration { return t.h.Max() }
 
 // Sum is the total. It stays at the greatest Duration, 292 years, which a thousand
