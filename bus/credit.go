@@ -43,6 +43,7 @@ type desk struct {
 	blocked   float64           // ns for which publishes have waited, added up: more than a Duration holds
 	waited    time.Duration     // likewise, and not in blocked yet, where short waits would be rounded away one by one
 	overtaken int               // so many waited here when a credit was last brought from another part
+	turnsOwed uint32            // counts the places that have stayed here for them, see relieveLocked
 	ring      []*Stage          // the rings that the stage is part of
 	edgesMade uint32            // Bus.edgesMade when that was found out
 	next      *Stage            // where its work went last
@@ -486,8 +487,7 @@ func (s *Stage) spendNextLocked(a *account, n int) int {
 	return n
 }
 
-// recallLocked takes back for others what producers have been granted beyond
-// what they may keep.
+// recallLocked takes back for others what producers have been granted beyond what they may keep.
 func (d *desk) recallLocked() {
 	if len(d.ahead) == 0 {
 		return

@@ -110,11 +110,30 @@ func (s *Stage) yieldLocked() {
 		s.contributeLocked()
 		s.arbitrateLocked()
 		if s.mu.desk.owesTurnLocked() {
+			s.relieveLocked()
 			return
 		}
 	}
 	if to, n := s.poorerLocked(); to != nil {
 		s.sendLocked(to, s.takeLeaving(s.mu.shut, 1, s.spare(n)))
+	}
+}
+
+// relieveEvery is one in how many places that are owed here go to a sibling without any.
+const relieveEvery = 8
+
+// relieveLocked sends a place to such a sibling now and then, to each in turn: where credits keep
+// being carried here, every place that comes back is owed.
+func (s *Stage) relieveLocked() {
+	d, all := s.mu.desk, s.whole.parts()
+	if d.turnsOwed++; d.turnsOwed%relieveEvery != 0 {
+		return
+	}
+	for i := range all {
+		if o := all[(int(d.turnsOwed/relieveEvery)+i)%len(all)]; o != s && o.starves.Load() && o.usable() <= 0 {
+			s.sendLocked(o, s.takeLeaving(s.mu.shut, 1, s.spare(1)))
+			return
+		}
 	}
 }
 
