@@ -18,6 +18,7 @@ import (
 func TestCreditsAreSharedAsDueWhileHandlersHaveAllProcessors(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	const producers, warm, calls = 8, 500, 400
+	const patience = 50_000 // calls, after which a producer that has had none counts as starved
 	for name, c := range map[string]struct {
 		classes   []bus.Class
 		producers [2]bus.ProducerConfig // the first is due three quarters
@@ -30,13 +31,16 @@ func TestCreditsAreSharedAsDueWhileHandlersHaveAllProcessors(t *testing.T) {
 				b := bustest.New(t, bus.Config{Shards: shards})
 				ctx, stop := context.WithCancel(t.Context())
 				var served []int // from when all compete: one that the runtime has not begun is due nothing
-				seen := map[any]bool{}
+				seen, early := map[any]bool{}, 0
 				config := bus.StageConfig{Full: bus.Credit, Credit: bus.CreditConfig{Window: 16}, Classes: c.classes}
 				s := bustest.Stage(t, b, "s", config, func(_ context.Context, e *bus.Envelope) error {
 					for began := time.Now(); time.Since(began) < 150*time.Microsecond; {
 						continue
 					}
 					if seen[e.Payload] = true; len(seen) < producers {
+						if early++; early == patience {
+							stop()
+						}
 						return nil
 					}
 					if served = append(served, e.Payload.(int)%2); len(served) == warm+calls {
@@ -57,6 +61,7 @@ func TestCreditsAreSharedAsDueWhileHandlersHaveAllProcessors(t *testing.T) {
 				}
 				wg.Wait()
 				bustest.Drain(t, b)
+				require.Less(t, early, patience, "only the producers %v were served", seen)
 				second := 0
 				for _, who := range served[warm : warm+calls] {
 					second += who
