@@ -13,7 +13,7 @@ import (
 )
 
 // explainBody says why body could not be read into the struct that to points to, for somebody who knows JSON and not Go.
-func explainBody(err error, body []byte, to any) string {
+func explainBody(err error, body []byte, to any, unused []string) string {
 	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
 		return explainType(wrong)
 	}
@@ -32,13 +32,13 @@ func explainBody(err error, body []byte, to any) string {
 		}
 		return err.Error()
 	}
-	return why + "; send an object with actor, reason and what you need of " + strings.Join(otherFields(to), ", ")
+	return why + "; send an object with actor, reason and what you need of " + strings.Join(otherFields(to, unused), ", ")
 }
 
-// otherFields lists the fields of the struct that to points to, but for the two that every write has.
-func otherFields(to any) (names []string) {
+// otherFields lists the fields of the struct that to points to, but for the two that every write has and the unused.
+func otherFields(to any, unused []string) (names []string) {
 	for f := range reflect.TypeOf(to).Elem().Fields() {
-		if name, _, _ := strings.Cut(f.Tag.Get("json"), ","); name != "actor" && name != "reason" {
+		if name, _, _ := strings.Cut(f.Tag.Get("json"), ","); name != "actor" && name != "reason" && !slices.Contains(unused, name) {
 			names = append(names, name)
 		}
 	}

@@ -28,6 +28,7 @@ func TestAWrongBodyIsExplainedInTheWordsOfJSON(t *testing.T) {
 		{"PATCH", stage, `{"actor":"a",reason:"r"}`, "it is not JSON at byte 14: invalid character 'r'"},
 		{"PATCH", stage, `{"dryRun":true}`, `takes: there is no field "dryRun"`},
 		{"PATCH", stage, `[]`, "it must be an object, not an array"},
+		{"POST", redrive, "", "exact, limit, through, delay, per_second, max_redrives, as"},
 		{"POST", redrive, signed(`"limit":1.5`), "limit must be an integer in its range, not 1.5"},
 		{"POST", redrive, signed(`"through":-1`), "through must be an integer of 0 or more in its range, not -1"},
 		{"POST", redrive, signed(`"per_second":1e400`), "per_second must be a number in its range, not 1e400"},
@@ -37,4 +38,10 @@ func TestAWrongBodyIsExplainedInTheWordsOfJSON(t *testing.T) {
 		require.Contains(t, fmt.Sprintf("%#v", p.Faults)+p.Detail, c.want)
 	}
 	require.Empty(t, story(t, a))
+}
+
+func TestTheHintForAPurgeNamesNoFieldThatAPurgeRefuses(t *testing.T) {
+	a := newAPI(t, newBus(t), tune.Options{})
+	p := problemOf(t, do(a, "POST", "/v1/letters/purge", ""), 400, api.Invalid)
+	require.Regexp(t, "what you need of id, stage, letter_reason, text, exact, limit, through$", p.Detail)
 }

@@ -81,8 +81,8 @@ func (a *API) getLetter(c *call) (any, *api.Problem) {
 	return wireLetter(&l), nil
 }
 
-func lettersOf(c *call) (q api.LettersRequest, f bus.LetterFilter, p *api.Problem) {
-	if p = decodeBody(c.body, &q); p != nil {
+func lettersOf(c *call, unused ...string) (q api.LettersRequest, f bus.LetterFilter, p *api.Problem) {
+	if p = decodeBody(c.body, &q, unused...); p != nil {
 		return q, f, p
 	}
 	faults := append(signed(q.Actor, q.Reason), emptyFilters(c.body, &q)...)
@@ -183,14 +183,15 @@ func (a *API) redrive(c *call) (any, *api.Problem) {
 }
 
 func (a *API) purge(c *call) (any, *api.Problem) {
-	q, f, p := lettersOf(c)
+	forRedrive := []string{"delay", "per_second", "max_redrives", "as"}
+	q, f, p := lettersOf(c, forRedrive...)
 	if p != nil {
 		return nil, p
 	}
 	var faults []api.Fault
 	for i, given := range []bool{q.Delay != "", q.Rate != 0, q.MaxRedrives != 0, q.As != ""} {
 		if given { // who thinks that it spares letters would lose them
-			faults = append(faults, api.Fault{Field: []string{"delay", "per_second", "max_redrives", "as"}[i], Bound: "is for redrive"})
+			faults = append(faults, api.Fault{Field: forRedrive[i], Bound: "is for redrive"})
 		}
 	}
 	if len(faults) > 0 {

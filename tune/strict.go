@@ -14,8 +14,8 @@ import (
 
 const maxDepth = 16
 
-// decodeBody reads one JSON value without unknown or repeated fields.
-func decodeBody(body []byte, to any) *api.Problem {
+// decodeBody reads one JSON value without unknown or repeated fields. Its hints leave out the fields in unused.
+func decodeBody(body []byte, to any, unused ...string) *api.Problem {
 	err := unique(body)
 	if err == nil {
 		d := json.NewDecoder(bytes.NewReader(body))
@@ -23,7 +23,7 @@ func decodeBody(body []byte, to any) *api.Problem {
 		err = d.Decode(to)
 	}
 	if err != nil {
-		return problem(http.StatusBadRequest, api.Invalid, "the body is not what this operation takes: "+explainBody(err, body, to))
+		return problem(http.StatusBadRequest, api.Invalid, "the body is not what this operation takes: "+explainBody(err, body, to, unused))
 	}
 	return nil
 }
