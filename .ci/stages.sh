@@ -389,6 +389,8 @@ stage_stress() {
     elif [[ $dir == "$CLUSTER" ]]; then
       skip "stress $dir" 'one run takes minutes'
       continue
+    elif [[ $dir == e2e/* ]]; then
+      step 'browser and Prometheus' web_programs # the stage web may not have run
     fi
     step "stress $dir" go -C "$dir" test -race -count=200 -failfast -timeout 50m -run "^($names)\$" .
   done
