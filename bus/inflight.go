@@ -134,7 +134,7 @@ func (s *Stage) cancelLease(id uint64) bool {
 		s.mu.Unlock()
 		return found
 	}
-	l.state = leaseCanceled
+	l.takeAwayLocked(leaseCanceled)
 	s.settleLeaseLocked(l, l.given, errCanceledByID, outcome{}) // unlocks
 	return true
 }

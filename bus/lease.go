@@ -115,7 +115,7 @@ func (t leaseEnd) fire(now int64) {
 		return
 	}
 	defer s.endsByTime()()
-	l.state = leaseLapsed
+	l.takeAwayLocked(leaseLapsed)
 	s.mu.count.lapsed++
 	e := l.given
 	e.flags |= flagRedelive

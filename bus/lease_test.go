@@ -2,6 +2,7 @@ package bus_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"testing"
 	"testing/synctest"
@@ -275,4 +276,38 @@ func TestALeaseHasOneContext(t *testing.T) {
 		require.ErrorIs(t, context.Cause(first), bus.ErrSettled)
 		require.ErrorIs(t, context.Cause(second), bus.ErrSettled)
 	})
+}
+
+// The consumer has lost the delivery, however long it takes to tell others of that.
+func TestContextOfALeaseEndsBeforeTheJournalAndHooksAreTold(t *testing.T) {
+	configs := map[string]bus.Config{
+		"hook": {Hooks: bus.Hooks{DeadLetter: func(bus.LetterInfo) { time.Sleep(time.Minute) }}},
+		"journal": {Journal: new(journalFunc(func(es []bus.Entry) error {
+			if es[0].Op != bus.OpAccept {
+				time.Sleep(time.Minute)
+			}
+			return nil
+		}))},
+	}
+	for name, c := range configs {
+		for _, cause := range []error{bus.ErrLeaseExpired, context.Canceled} {
+			t.Run(fmt.Sprint(name, "/", cause), func(t *testing.T) {
+				bustest.Run(t, c, func(t *testing.T, b *bus.Bus) {
+					s := bustest.Stage(t, b, "s", bus.StageConfig{Pull: true, Lease: time.Second}, nil)
+					bustest.Start(t, b)
+					require.NoError(t, s.TryPublish(&bus.Envelope{}))
+					l, began, want := take(t, s), time.Now(), time.Second
+					ctx := l.Context()
+					if errors.Is(cause, context.Canceled) {
+						want = 0
+						go s.Cancel(l.Envelope().ID())
+					}
+					<-ctx.Done()
+					require.Equal(t, want, time.Since(began))
+					require.ErrorIs(t, context.Cause(ctx), cause)
+					bustest.Drain(t, b)
+				})
+			})
+		}
+	}
 }

@@ -44,6 +44,14 @@ func (l *Lease) endLocked(now int64) {
 	l.inTime = l.stage.bus.timeLeft(&l.given, now) > 0
 }
 
+// takeAwayLocked ends the consumer's hold, and its context at once: the tracer, the journal and hooks may take long.
+func (l *Lease) takeAwayLocked(how leaseState) {
+	l.state = how
+	if l.cancel != nil {
+		l.cancel(l.takenBecauseLocked())
+	}
+}
+
 // takenBecauseLocked is why the consumer has lost a delivery that it has not settled.
 func (l *Lease) takenBecauseLocked() error {
 	switch l.state {
