@@ -362,6 +362,7 @@ func (b *Bus) abandonAll(r *Report) {
 			return
 		}
 		if limit == nil {
+			b.cancel(errBusClosed) // calls need not last through this wait: each is abandoned, so its failure is no nack
 			limit = clock.NewTimer(settleTime)
 			defer limit.Stop()
 		}

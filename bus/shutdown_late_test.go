@@ -198,3 +198,34 @@ func TestAbandonedHandlersReturnWithoutALookAtAllStages(t *testing.T) {
 		})
 	}
 }
+
+// The end waits a second for a journal that is slow; abandoned handlers must not go on meanwhile.
+func TestHandlersAreCancelledBeforeTheJournalKnowsOfTheCut(t *testing.T) {
+	slow := journalFunc(func(es []bus.Entry) error {
+		if es[0].Op != bus.OpAccept {
+			time.Sleep(900 * time.Millisecond)
+		}
+		return nil
+	})
+	for _, shards := range []int{0, 2} {
+		bustest.Run(t, bus.Config{Shards: shards, Journal: &slow}, func(t *testing.T, b *bus.Bus) {
+			began, ran := time.Now(), make(chan time.Duration, 1)
+			s := bustest.Stage(t, b, "s", bus.StageConfig{}, func(ctx context.Context, _ *bus.Envelope) error {
+				<-ctx.Done()
+				ran <- time.Since(began)
+				return ctx.Err()
+			})
+			bustest.Start(t, b)
+			require.NoError(t, s.TryPublish(&bus.Envelope{}))
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			r, err := b.Shutdown(ctx)
+			require.ErrorIs(t, err, bus.ErrNotDrained)
+			require.Equal(t, time.Minute, <-ran)
+			require.EqualValues(t, 1, r.Stats.Abandoned)
+			require.Zero(t, r.Stats.DeadLettered)
+			require.Zero(t, r.Untold)
+			bustest.RequireBalanced(t, b)
+		})
+	}
+}
