@@ -242,6 +242,16 @@ func (k *keyLocks) deferRetry(s *Stage, e *Envelope) {
 	k.retries++
 }
 
+// eachDue calls f with the queues of the retries that wait for their keys. k may be nil.
+func (k *keyLocks) eachDue(f func(*fifo)) {
+	if k == nil || k.retries == 0 {
+		return
+	}
+	for _, l := range k.byKey {
+		f(&l.due)
+	}
+}
+
 // recall puts all who wait for keys back to where they came from. k may be nil.
 func (k *keyLocks) recall(s *Stage) {
 	if k.Len() == 0 {

@@ -230,3 +230,23 @@ func TestAKeyIsForgottenWhenItsFollowerHasStartedInAnotherTurn(t *testing.T) {
 		requireAllPlacesFree(t, b, s)
 	})
 }
+
+func TestARetryThatWaitsForItsKeyIsTheOldestWaiting(t *testing.T) {
+	onShards(t, "1 shard", 1, func(t *testing.T, b *bus.Bus) {
+		gate := bustest.NewGate()
+		defer gate.Open()
+		s := bustest.Stage(t, b, "s", twoClasses(bus.StageConfig{Concurrency: 2, Blocking: true}), func(ctx context.Context, e *bus.Envelope) error {
+			if e.Payload == "retried" && e.Attempt() == 1 {
+				return bus.RetryAfter(time.Second)
+			}
+			return gate.Wait(ctx)
+		})
+		require.NoError(t, s.TryPublish(keyIn("k", "high", "retried")))
+		synctest.Wait()
+		require.NoError(t, s.TryPublish(keyIn("k", "high", "has the key")))
+		time.Sleep(time.Minute)
+		st := readStage(s)
+		require.Equal(t, [3]int{1, 0, 1}, [3]int{st.Depth, st.Delayed, st.InFlight})
+		require.Equal(t, time.Minute, st.OldestWaiting)
+	})
+}

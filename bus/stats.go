@@ -488,6 +488,7 @@ func (s *Stage) oldestLocked() (first int64) {
 				look(&sides[0].fifo)
 			}
 		}
+		m.locks.eachDue(look)
 	}
 	if m.keyed != nil {
 		for i := range m.keyed.slots {
