@@ -62,6 +62,7 @@ func (b *Bus) AppendShards(dst []ShardStats) []ShardStats {
 		if ex := sh.watch.at.Load(); ex != nil {
 			if _, _, start := ex.look(); start != 0 {
 				st.Stage, st.Busy = ex.stage.name, time.Duration(max(0, b.clock.Now()-start))
+				st.Stalled = sh.watch.heldBy() == ex.stage.whole // another may have got the loop since the detector has looked
 			}
 		}
 		if i < b.Shards() || st.Stage != "" { // else it is given up

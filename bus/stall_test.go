@@ -254,3 +254,21 @@ func TestAStallThatBeginsDuringTheDetectorsLookIsSeen(t *testing.T) {
 		require.EqualValues(t, rounds, readStage(s).Stalls)
 	})
 }
+
+// The detector takes a stall back at its next look. Who has the loop until then is not to blame.
+func TestTheStageAfterAStallIsNotShownAsStalled(t *testing.T) {
+	onShards(t, "1 shard", 1, func(t *testing.T, b *bus.Bus) {
+		first, second := bustest.NewGate(), bustest.NewGate()
+		defer first.Open()
+		defer second.Open()
+		slow := bustest.Stage(t, b, "slow", bus.StageConfig{}, first.Handler(nil))
+		next := bustest.Stage(t, b, "next", bus.StageConfig{}, second.Handler(nil))
+		require.NoError(t, slow.TryPublish(&bus.Envelope{}))
+		time.Sleep(time.Second + time.Millisecond)
+		require.NoError(t, next.TryPublish(&bus.Envelope{}))
+		require.True(t, b.AppendShards(nil)[0].Stalled)
+		first.Open()
+		synctest.Wait()
+		require.Equal(t, []bus.ShardStats{{Stage: "next", Stalls: 1}}, b.AppendShards(nil))
+	})
+}
