@@ -179,7 +179,7 @@ func (s *Stage) finishLocked(ex *executor, now int64) {
 	}
 	ex.leaveWayLocked()
 	w := ex.claim.Load()
-	if w&claimLost != 0 {
+	if w&claimLost != 0 && ex.handledLocked(w) != nil { // else it was settled before the end
 		m.count.late++
 	}
 	m.executed--
