@@ -12,6 +12,7 @@ type Report struct {
 	Drained bool
 	// Stats is the account at the end. Pending is zero, but for what was held by a
 	// journal, a hook, or a method of a payload or an error that did not return within a second more.
+	// Workers are not waited for: Delivered and the timings may lack their last claims, also after a drain.
 	Stats Stats
 	// Abandoned names the envelopes that were given up, at most 1000 of them. A publish that a pub/sub stage
 	// had copied is there by its copies: they have its TextID, and the IDs of its Result's Copies.
