@@ -199,8 +199,12 @@ func (s *Stage) settleLeaseLocked(l *Lease, e Envelope, err error, o outcome) bo
 	if m.desk != nil {
 		s.sizeByLeaseLocked(l, now, err)
 	}
-	if l.cancel != nil {
-		defer l.cancel(l.overBecause(err))
+	switch {
+	case l.cancel == nil:
+	case s.bus.tellsOfEnds(): // which may take long
+		l.cancel(l.overBecause(err))
+	default:
+		defer l.cancel(l.overBecause(err)) // without the lock
 	}
 	if s.shed != nil {
 		defer s.tellLeaseDone(s.leaseDoneLocked(l, &e, now, err)) // without the lock

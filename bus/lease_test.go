@@ -311,3 +311,42 @@ func TestContextOfALeaseEndsBeforeTheJournalAndHooksAreTold(t *testing.T) {
 		}
 	}
 }
+
+// Others who work in the context learn of a settlement when it counts, and a deadline that passes afterwards is not the cause.
+func TestContextOfALeaseEndsBeforeItsSettlementIsTold(t *testing.T) {
+	slow := journalFunc(func(es []bus.Entry) error {
+		if es[0].Op != bus.OpAccept {
+			time.Sleep(time.Minute)
+		}
+		return nil
+	})
+	hooks := bus.Hooks{DeadLetter: func(bus.LetterInfo) { time.Sleep(time.Minute) }}
+	cases := map[string]struct {
+		config bus.Config
+		settle func(*bus.Lease) error
+	}{
+		"ack":    {bus.Config{Journal: &slow}, (*bus.Lease).Ack},
+		"retry":  {bus.Config{Journal: &slow}, func(l *bus.Lease) error { return l.RetryAfter(time.Millisecond) }},
+		"letter": {bus.Config{Hooks: hooks, Shards: 2}, func(l *bus.Lease) error { return l.DeadLetter("no") }},
+	}
+	for name, c := range cases {
+		t.Run(name, func(t *testing.T) {
+			bustest.Run(t, c.config, func(t *testing.T, b *bus.Bus) {
+				s := bustest.Stage(t, b, "s", bus.StageConfig{Pull: true}, nil)
+				bustest.Start(t, b)
+				var e bus.Envelope
+				e.SetDeadline(time.Now().Add(time.Second))
+				require.NoError(t, s.TryPublish(&e))
+				l, began, settled := take(t, s), time.Now(), make(chan error, 1)
+				ctx := l.Context()
+				go func() { settled <- c.settle(l) }()
+				<-ctx.Done()
+				took := time.Since(began)
+				require.NoError(t, <-settled)
+				bustest.Drain(t, b)
+				require.Zero(t, took)
+				require.ErrorIs(t, context.Cause(ctx), bus.ErrSettled)
+			})
+		})
+	}
+}
