@@ -11,7 +11,7 @@ import (
 // comes exactly once. In a full stage it does what the full policy says; with
 // Block it waits, first come first served, until there is room or ctx ends.
 // Every error matches ErrRejected and the sentinel of its reason, and ctx's
-// error if that was the cause.
+// error if that was the cause. ctx does not end a wait for the [Journal] or the [Tracer].
 //
 // Checks are made in this order and the first that fails counts: arguments,
 // closed, payload type, context over, not started or paused, deadline,
@@ -37,7 +37,7 @@ func (s *Stage) Publish(ctx context.Context, e *Envelope) error {
 	return to.enter(ctx, e, nil)
 }
 
-// TryPublish is Publish that never waits: in a full stage with Block it is
+// TryPublish is Publish that never waits, but for a [Journal] or a [Tracer]: in a full stage with Block it is
 // refused at once.
 func (s *Stage) TryPublish(e *Envelope) error {
 	if e == nil {

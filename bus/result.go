@@ -172,6 +172,7 @@ func (p *parent) patience(since int64) time.Duration {
 // for every Result, also one that is not Completed; see Result.Error. ctx's
 // deadline becomes the envelope's, if that has none. If ctx ends first, its
 // error is returned and the envelope lives on; the default shedder lets less wait while most callers hang up.
+// As in [Stage.Publish], ctx does not end the wait of the publish for the [Journal] or the [Tracer].
 //
 // A handler that calls keeps what it has, which the envelope may need. On the handler's goroutine,
 // or with its context, the wait therefore ends after the HopTimeout of s, or a multiple of it, with an

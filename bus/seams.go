@@ -18,6 +18,9 @@ import (
 // With Reject or DropNewest what a batch has beyond the free places may be refused, as without a journal: the handlers get no time to make room.
 // A publish takes its place before the journal is asked: what it has evicted or pushed out for that stays dropped if the journal refuses it.
 //
+// Give Append a time limit of its own: no context, pause or end of the bus ends the wait for it. A publish, also a TryPublish, waits
+// for the record of its accept and of what it evicts, and a [Result], also that of a Call which is abandoned, for the record of its end.
+//
 // The ends of a claim are one call, too. Under a backlog claims grow until their handlers take as long as the journal, or a millisecond;
 // with keys only for a few handlers. A shedder or an adaptive window of credits may keep the backlog too short for that.
 // Work that is dropped at its start for its deadline is recorded in batches of its own, so that its end may be told after later ones.
@@ -267,7 +270,7 @@ func (s *Stage) journalDelayLocked(e *Envelope, d time.Duration) (left time.Dura
 	return d - time.Duration(s.bus.clock.Now()-began)
 }
 
-// Tracer sees publishes and deliveries.
+// Tracer sees publishes and deliveries. They wait for it, also a Receive, whatever their contexts.
 type Tracer interface {
 	// Publish is called before e is admitted, with the publisher's context, or an
 	// empty one if there is none; it may set headers, and must write nothing else.

@@ -202,7 +202,7 @@ func sum(a *[reason.Count]uint64) (n uint64) {
 }
 
 // ReadStats writes a reading of the bus and all its stages to dst. It reuses
-// dst's memory: with enough of it nothing is allocated.
+// dst's memory: with enough of it nothing is allocated. It may wait as [Stage.ReadStats] does.
 func (b *Bus) ReadStats(dst *Stats) {
 	if dst == nil {
 		return
@@ -284,6 +284,8 @@ func (s *Stats) add(st *StageStats) {
 // it takes one shard after the other. A place that is lent from one to the next meanwhile
 // does not bring Depth above the Capacity: what had it is then in no figure but Entered, as work
 // that moves may be in any reading. What a change of shards moves meanwhile counts once.
+// It settles what a claim has finished before a call that takes long, and waits for the [Journal] and the DeadLetter
+// hook to be told of that: 100 ms at most on each shard.
 //
 // It writes each field anew instead of clearing dst first: most of its 19 KB are
 // buckets that no duration falls into.
