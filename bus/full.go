@@ -441,10 +441,16 @@ func (s *Stage) releaseAsideLocked(n int) {
 // releaseBesideLocked is releaseAsideLocked for places of what did not wait in
 // the queue itself: delayed or parked envelopes, or new capacity. Where hops
 // stop at the shedder's bound these are not for them, nor for the hop above it.
+// But they pay what is owed like any others, and for that hop once there is room for it:
+// else publishers would get them beyond the capacity or the window.
 func (s *Stage) releaseBesideLocked(n int) {
 	if s.shed != nil && n > 0 {
 		s.boundHopsLocked() // it has risen with the room
-		if s.slack.Load() > 0 {
+		if s.slack.Load() > 0 && !s.owes() {
+			if s.mu.escape && s.hopRoom()+int64(n) > 0 {
+				s.mu.escape = false
+				n--
+			}
 			s.free.Add(int64(n))
 			n = 0
 			s.feedArrivalsLocked()
