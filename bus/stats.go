@@ -124,7 +124,7 @@ type StageStats struct {
 	// The ages of the oldest that waits for a handler, so neither delayed nor parked,
 	// and of the oldest call or delivery. A pub/sub stage makes none: its subscribers
 	// have the ages of what it has in flight. OldestWaiting looks at the first of each
-	// queue: it is too low while an older one stands behind a younger, as among retries,
+	// queue: it is too low while an older one stands behind a younger, as among retries, behind those whose key has come free,
 	// where the work of a Producer has come together with other work, and after a change of shards.
 	OldestWaiting, OldestInFlight time.Duration
 	// InFlightSeconds is the sum of the ages of the calls and deliveries under way. With Service.Seconds,
