@@ -141,7 +141,7 @@ type StageConfig struct {
 	// one. Its settings are its own: see Shedder.Tune.
 	Shedder *shedder.Shedder
 	// ShedInside asks the Shedder about arriving hops and about retries, too:
-	// those that it refuses become dead letters with the reason shed. It is not
+	// those that it refuses become dead letters with its reason, such as shed or shed_deadline. It is not
 	// told their Sender: fairness acts at the door alone. A retry is asked about while its failed call
 	// still counts as in service, and pushes nobody out. Hops do not wait at its
 	// bound then. The default law still refuses at the door what it can foresee there,
