@@ -375,7 +375,7 @@ func (s *Stage) startClaimLocked(ex *executor, now int64) {
 	if invariant.Enabled {
 		s.checkOwnerLocked(c)
 	}
-	s.noteHotLocked(c)
+	s.sampleKeysLocked(c)
 	s.noteKeyLocked(&c.Items[c.Rd])
 	ex.size, ex.released, ex.counted = c.Size(), 0, 0
 	ex.single, ex.claimed = ex.size == 1, ex.size

@@ -13,6 +13,16 @@ func (s *Stage) Claims() (n int) {
 	return n
 }
 
+// Places is how many each part has now, used or not.
+func (s *Stage) Places() (n []int) {
+	for _, p := range s.parts() {
+		p.mu.Lock()
+		n = append(n, p.capacityNow())
+		p.mu.Unlock()
+	}
+	return n
+}
+
 // CountsHandlers says whether the parts of s need a permit of the whole for each executor.
 func (s *Stage) CountsHandlers() bool { return s.limits.limited.Load() }
 

@@ -16,11 +16,19 @@ const (
 	hotFew   = 1 << 12 // samples below which each key of a claim is one; a busy part has more
 )
 
+// sampleKeysLocked is told of each claim.
+func (s *Stage) sampleKeysLocked(c *chunk) {
+	if s.home != nil {
+		s.noteHotLocked(c)
+		s.noteStintLocked(c)
+	}
+}
+
 // noteHotLocked takes a sample of one in hotEvery claims of a shard, c, the first of which was not
 // chosen by its key. At a fixed step it would always meet the same one of keys that take turns.
 func (s *Stage) noteHotLocked(c *chunk) {
 	m := &s.mu
-	if s.home == nil || int(m.claims%hotEvery) != offBeat(uint32(m.claims/hotEvery), hotEvery) {
+	if int(m.claims%hotEvery) != offBeat(uint32(m.claims/hotEvery), hotEvery) {
 		return
 	}
 	n := uint64(c.Size())

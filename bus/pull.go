@@ -463,7 +463,7 @@ func (ex *executor) popForConsumerLocked(now int64) bool {
 	ex.keeps = false
 	s.noteContestLocked()
 	s.noteDepthLocked(1)
-	s.noteHotLocked(ex.solo)
+	s.sampleKeysLocked(ex.solo)
 	m.wait.Add(now-e.entered, 1)
 	s.releaseLocked(1)
 	return true

@@ -90,7 +90,10 @@ func (b *Bus) newPart(s *Stage, place *placement, c *StageConfig, i int) (*Stage
 		d.edgesMade-- // and has looked for a ring of its own, not for that of s
 	}
 	part.shareShedder(s)
-	if !part.ordered {
+	part.mu.stint = firstStint(i)
+	if part.ordered {
+		part.quota.Store(1) // no more than its share, until its work tells
+	} else {
 		part.mu.keyed, part.mu.locks = keyedFor(&part.mu.cfg), keyLocksFor(&part.mu.cfg)
 	}
 	if c.Delivery == PubSub {

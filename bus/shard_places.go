@@ -2,7 +2,6 @@ package bus
 
 import (
 	"context"
-	"math"
 	"slices"
 
 	faults "github.com/sedabus/seda/internal/fault"
@@ -31,14 +30,18 @@ const (
 
 // borrow takes up to n free places from the siblings and returns how many there
 // were. It needs no lock: whoever has a place to spare has it in its free. Those that
-// have borrowed some themselves are asked last, so that places gather where work is.
-func (s *Stage) borrow(p purpose, n int) int {
+// have borrowed some themselves are asked last, so that places gather where work is; with keys first, for what
+// they have beyond their quotas.
+func (s *Stage) borrow(p purpose, n int) (got int) {
 	if s.whole == nil || !slices.ContainsFunc(s.whole.parts(), func(o *Stage) bool { return o.mayLend(p) }) {
 		return 0
 	}
 	s.free.borrowers.Add(1)
-	got := s.borrowUpTo(p, n, 0)
-	got += s.borrowUpTo(p, n-got, math.MaxInt64)
+	if s.quota.Load() > 0 {
+		got = s.borrowFrom(beyondQuotas, p, n)
+	}
+	got += s.borrowFrom(withinShares, p, n-got)
+	got += s.borrowFrom(anySibling, p, n-got)
 	s.free.borrowers.Add(-1)
 	return got
 }
@@ -57,15 +60,36 @@ func (s *Stage) withheld(p purpose) int64 {
 	return s.beyond.Load()
 }
 
-// borrowUpTo is borrow from those that have at most that many above their share.
-func (s *Stage) borrowUpTo(p purpose, n int, above int64) (got int) {
+// lenders says whose places one round of borrow takes.
+type lenders uint8
+
+const (
+	beyondQuotas lenders = iota // what parts with keys have beyond these
+	withinShares                // of those that have no more than their shares
+	anySibling
+)
+
+// most is how many of n places the round takes from o, if they are free; 0 or less is none.
+func (l lenders) most(o *Stage, n int) int {
+	switch {
+	case l == beyondQuotas:
+		return min(n, o.beyondQuota())
+	case l == anySibling, l == withinShares && o.lent.Load() <= 0:
+		return n
+	}
+	return 0
+}
+
+// borrowFrom is one round of borrow.
+func (s *Stage) borrowFrom(l lenders, p purpose, n int) (got int) {
 	at, all := s.home.index, s.whole.parts() // there may be more at the next look
 	for i := 0; i < len(all) && got < n; i++ {
 		if at++; at >= len(all) {
 			at = 0
 		}
-		if o := all[at]; o != s && o.mayLend(p) && o.lent.Load() <= above && (p == forWorkInside || !o.savesUp(s)) {
-			k := o.takeLeaving(o.kept(p), 1, o.spare(n-got))
+		o := all[at]
+		if most := l.most(o, n-got); most > 0 && o != s && o.mayLend(p) && (p == forWorkInside || !o.savesUp(s)) {
+			k := o.takeLeaving(o.kept(p), 1, o.spare(most))
 			o.lent.Add(-int64(k))
 			got += k
 		}
@@ -103,13 +127,16 @@ func (s *Stage) sated() bool {
 	if (s.slow.Load() && !s.flowing.Load()) || s.idle.Load() {
 		return false
 	}
-	share := int64(s.info.Load().Capacity)
-	enough := max(share/2, 1)
-	if enough < queue.Len && !s.ordered { // keys give work to all parts, so that none has places to spare
-		rivals := max(1, int(s.whole.hungry.Load())) // nor has any where many starve, and each would be told of every free one
-		enough = max(enough, int64(min(queue.Len, s.whole.info.Load().Capacity/(8*rivals))))
+	enough := max(s.info.Load().Capacity/2, 1)
+	if enough < queue.Len {
+		rivals := max(1, int(s.whole.hungry.Load())) // where many starve none has places to spare, and each would be told of every free one
+		claim := min(queue.Len, s.whole.info.Load().Capacity/(8*rivals))
+		if quota := int(s.quota.Load()); quota > 0 {
+			claim = min(claim, quota/2)
+		}
+		enough = max(enough, claim)
 	}
-	return int64(s.taken()) >= enough
+	return s.taken() >= enough
 }
 
 // payLocked gives up to n places that come back here to a capacity that was

@@ -43,7 +43,7 @@ func (ex *executor) goOnLocked(end, now int64) (served *waiter, ok bool) {
 	ex.seq = m.claims
 	s.prepareLocked(ex)
 	ex.start, ex.waited = now, max(0, now-e.entered)
-	s.noteHotLocked(ex.solo)
+	s.sampleKeysLocked(ex.solo)
 	s.noteKeyLocked(e)
 	ex.feeds = s.home != nil && ex.feedsLocked(e, now)
 	ex.crowds = e.OnDone != nil

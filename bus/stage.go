@@ -77,6 +77,8 @@ type Stage struct {
 	flowing atomic.Bool
 	// seat is where it was last found among the subscribers of a topic: a hint.
 	seat atomic.Int32
+	// quota is, of a part, how many places go with its fraction of the work; 0 without keys.
+	quota atomic.Int32
 	// unattended says that no executor looks at the clock although lanes have something, or one is held up outside its handler.
 	unattended  atomic.Bool
 	info        atomic.Pointer[StageConfig]   // settings in force, for who has no lock; replaced when they change
@@ -194,8 +196,9 @@ type Stage struct {
 	contested atomic.Bool // see noteContestLocked
 	retuning  atomic.Bool // of a whole: its parts are getting new settings
 	saved     savedRoom
-	shortfall shortfall  // in sharded mode that of the whole counts
-	permitted permitTime // likewise
+	shortfall shortfall     // in sharded mode that of the whole counts
+	permitted permitTime    // likewise
+	stints    atomic.Uint32 // of a whole: how many with keys its parts have ended
 	keeping   keptPermit
 	unspent   unspentRoom  // not of a part
 	tried     atomic.Int32 // likewise; see stretchToTry
@@ -320,6 +323,8 @@ type stageMu struct {
 	contest    contest
 
 	unrecorded []failure // the first are being recorded, see recordFailures
+
+	stint stint // of a part
 }
 
 // idBlock hands out envelope ids from blocks that the bus leases.
