@@ -88,7 +88,10 @@ func (s *Stage) borrowFrom(l lenders, p purpose, n int) (got int) {
 			at = 0
 		}
 		o := all[at]
-		if most := l.most(o, n-got); most > 0 && o != s && o.mayLend(p) && (p == forWorkInside || !o.savesUp(s)) {
+		if o == s || !o.mayLend(p) {
+			continue
+		}
+		if most := l.most(o, n-got); most > 0 && (p == forWorkInside || !o.savesUp(s)) {
 			k := o.takeLeaving(o.kept(p), 1, o.spare(most))
 			o.lent.Add(-int64(k))
 			got += k
