@@ -92,7 +92,7 @@ func (b *Bus) newPart(s *Stage, place *placement, c *StageConfig, i int) (*Stage
 	part.shareShedder(s)
 	part.mu.stint = firstStint(i)
 	if part.ordered {
-		part.quota.Store(1) // no more than its share, until its work tells
+		part.quota.Store(1) // as good as its share, until its work tells
 	} else {
 		part.mu.keyed, part.mu.locks = keyedFor(&part.mu.cfg), keyLocksFor(&part.mu.cfg)
 	}

@@ -30,8 +30,8 @@ const (
 
 // borrow takes up to n free places from the siblings and returns how many there
 // were. It needs no lock: whoever has a place to spare has it in its free. Those that
-// have borrowed some themselves are asked last, so that places gather where work is; with keys first, for what
-// they have beyond their quotas.
+// have borrowed some themselves are asked last, so that places gather where work is. But a part with a quota
+// begins with what others have beyond theirs.
 func (s *Stage) borrow(p purpose, n int) (got int) {
 	if s.whole == nil || !slices.ContainsFunc(s.whole.parts(), func(o *Stage) bool { return o.mayLend(p) }) {
 		return 0
@@ -64,7 +64,7 @@ func (s *Stage) withheld(p purpose) int64 {
 type lenders uint8
 
 const (
-	beyondQuotas lenders = iota // what parts with keys have beyond these
+	beyondQuotas lenders = iota // see beyondQuota
 	withinShares                // of those that have no more than their shares
 	anySibling
 )

@@ -13,7 +13,7 @@ import (
 // stintLen is after how many envelopes a part compares itself with its siblings, on a cache line of all.
 const stintLen = 512
 
-// stint is how far a part is with them. Stage.mu guards it.
+// stint is the work of a part between two such comparisons. Stage.mu guards it.
 type stint struct {
 	claimed uint32  // envelopes since it began
 	began   uint32  // Stage.stints of the whole then; 0 is unknown

@@ -77,7 +77,7 @@ type Stage struct {
 	flowing atomic.Bool
 	// seat is where it was last found among the subscribers of a topic: a hint.
 	seat atomic.Int32
-	// quota is, of a part, how many places go with its fraction of the work; 0 without keys.
+	// quota is, of a part, how many places go with its fraction of the work; 0 is unknown, or no keys.
 	quota atomic.Int32
 	// unattended says that no executor looks at the clock although lanes have something, or one is held up outside its handler.
 	unattended  atomic.Bool
