@@ -513,6 +513,7 @@ func (s *Stage) putBackLocked(ex *executor, a, b int) {
 		m.keyed.n += b - a
 		m.keyed.offer(ex.slot) // unless it is ex's own
 	} else {
+		ex.unbookLocked(a, b)
 		s.returnLocked(ex.c, a, b)
 	}
 	clear(ex.c.Items[a:b])

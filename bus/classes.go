@@ -13,7 +13,7 @@ import (
 type lanes struct {
 	classes []Class
 	q       []fifo
-	owed    []int  // hundredths of an envelope
+	owed    []int  // hundredths of an envelope; below 0 after a turn for starts that have not come about
 	before  []int  // of these, while a claim is made
 	held    uint32 // a bit for each class of which some are set aside, while a claim is made
 	most    int    // that a class can be owed
@@ -175,6 +175,7 @@ func (l *lanes) claim(s *Stage, ex *executor, force bool) bool {
 	s.mu.stalled = false
 	l.most = owedAtMost + (s.mu.batch-1)*wholeOne
 	l.saves = s.shareSaved()
+	ex.booked = bookings{claim: s.mu.claims + 1}
 	l.takeBackHeld(s)
 	if l.noteHeld(s); !force && l.held == 0 && s.mu.locks.unused() && l.claimMixed(s, ex) {
 		return true
@@ -184,7 +185,7 @@ func (l *lanes) claim(s *Stage, ex *executor, force bool) bool {
 		ok := l.claimOf(s, ex, i, force)
 		if l.noteHeld(s); ok {
 			s.mu.stalled = false // another class at most
-			l.served(l.classOf(&ex.c.Items[ex.c.Rd]), ex.c.Size())
+			ex.booked.stage.add(l, l.classOf(&ex.c.Items[ex.c.Rd]), ex.c.Size())
 			return true
 		}
 		skip |= 1 << i
@@ -231,7 +232,7 @@ func (l *lanes) claimMixed(s *Stage, ex *executor) bool {
 		}
 		before := c.N
 		l.q[i].PopInto(p, c, n)
-		l.served(i, c.N-before)
+		ex.booked.stage.add(l, i, c.N-before)
 	}
 	l.n -= c.N
 	var mixed fifo
@@ -242,6 +243,7 @@ func (l *lanes) claimMixed(s *Stage, ex *executor) bool {
 		return true
 	}
 	copy(l.owed, l.before) // not all were served
+	ex.booked.stage = booking{}
 	if mixed.Len() > 0 {
 		c = mixed.TakeHead()
 		l.putBack(p, c, c.Rd, c.N)
@@ -252,7 +254,7 @@ func (l *lanes) claimMixed(s *Stage, ex *executor) bool {
 	}
 	for i := ex.c.Rd; i < ex.c.N; {
 		class, end := l.run(ex.c, i)
-		l.served(class, end-i)
+		ex.booked.stage.add(l, class, end-i)
 		i = end
 	}
 	return true
@@ -261,21 +263,6 @@ func (l *lanes) claimMixed(s *Stage, ex *executor) bool {
 // leastMixed is the size of claims from which a small one costs more than the copies
 // that make it larger.
 const leastMixed = 8
-
-// served books n envelopes of class i.
-func (l *lanes) served(i, n int) {
-	for j := range l.q {
-		most := l.most
-		if !l.waits(j) {
-			most = l.saves
-		}
-		owed := l.owed[j] + n*l.classes[j].MinShare // its own starts count as well
-		if j == i {
-			owed -= n * wholeOne
-		}
-		l.owed[j] = min(max(0, owed), most)
-	}
-}
 
 // bookRetryLocked books the start of e, a retry. It waits for no class, but would
 // else use up starts of which the others are to have their shares.

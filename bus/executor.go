@@ -114,6 +114,8 @@ type executor struct {
 	paused    int64 // ns of it that others were let run, see letWokenRun
 
 	index int // in stage.mu.execs, while it is at work; guarded by stage.mu
+
+	booked bookings // guarded by stage.mu
 }
 
 // tally is what an executor has done since it last held the lock.

@@ -235,7 +235,7 @@ func (e *edge) claimLocked(ex *executor, class, n int) {
 		}
 	}
 	if e.shares != nil {
-		e.shares.served(class, n)
+		ex.booked.edge.add(e.shares, class, n)
 	}
 	e.feelLocked()
 }

@@ -52,6 +52,7 @@ func (s *Stage) takeSingleLocked(ex *executor) {
 		}
 	default:
 		m.locks.recall(s) // its followers must stay behind it
+		ex.unbookLocked(cur, lim)
 		s.returnLocked(ex.c, cur, lim)
 	}
 	clear(ex.c.Items[cur:lim])
