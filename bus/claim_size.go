@@ -121,18 +121,25 @@ func (m *stageMu) recordCalls(n int, more, took, total int64) {
 	m.total.Add(total, uint64(n))
 }
 
+// age is a time of entry, as exact as the bucket in which the wait since then is recorded.
+type age struct{ entered, within int64 }
+
+func (s *Stage) ageOf(e *Envelope) age {
+	return age{e.entered, max(int64(watchAfter), (s.bus.clock.Coarse()-e.entered)/32)}
+}
+
+func (a age) has(e *Envelope) bool { return max(e.entered-a.entered, a.entered-e.entered) <= a.within }
+
 // contemporaries returns how many of the first n of c have waited about as long as the first: one
 // wait is recorded for all of a claim.
 func (s *Stage) contemporaries(c *chunk, n int) int {
 	items := c.Items[c.Rd : c.Rd+n]
-	first := items[0].entered
-	within := max(int64(watchAfter), (s.bus.clock.Coarse()-first)/32) // as exact as a bucket
-	near := func(i int) bool { return max(items[i].entered-first, first-items[i].entered) <= within }
-	if c.Alike && near(n-1) { // else it may be put together from lanes or parts, with older ones between younger
+	first := s.ageOf(&items[0])
+	if c.Alike && first.has(&items[n-1]) { // else it may be put together from lanes or parts, with older ones between younger
 		return n
 	}
 	for i := 1; i < n; i++ {
-		if !near(i) {
+		if !first.has(&items[i]) {
 			return i
 		}
 	}
@@ -191,7 +198,7 @@ func (s *Stage) adaptLocked(per, own time.Duration, n, ifSlow int) {
 	}
 	most := cmp.Or(m.cfg.Batch, largestClaim(per))
 	switch {
-	case m.cfg.Batch > 0 && m.classes == nil: // classes are booked by claims, of which slow handlers start one envelope only
+	case m.cfg.Batch > 0 && m.classes == nil: // classes take turns by claims, of which slow handlers start one envelope only
 		m.setBatch(m.cfg.Batch)
 	case per >= slowHandler:
 		m.setBatch(min(most, ifSlow, max(m.batch, 2*n)))

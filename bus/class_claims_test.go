@@ -104,6 +104,17 @@ func TestAClassWithSlowCallsKeepsItsShare(t *testing.T) {
 	}
 }
 
+// In a backlog the classes have waited for different times, so that they cannot share a claim.
+func TestClassesOfDifferentAgesMakeLargeClaims(t *testing.T) {
+	const calls = 4000
+	for _, shares := range [][]int{{50, 20, 10}, {70, 25}, {50, 50}, {10, 90}, {60, 30, 10}, {34, 33, 33}} {
+		bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+			claims := classBacklog{shares: shares, calls: calls, takes: func(int) time.Duration { return classCall }}.serve(t, b)
+			assert.Less(t, claims, calls/12, "shares of %v", shares)
+		})
+	}
+}
+
 // What a class gets while no other has work is neither owed to it when it is taken back, nor held against it.
 func TestAClassThatWasAloneStartsEven(t *testing.T) {
 	for _, concurrency := range []int{1, 4} {

@@ -167,6 +167,25 @@ func (l *lanes) choose(skip uint32) int {
 	return highest
 }
 
+// turn is how many of n class i gets in a row: what it is owed, if it is. The highest gets more while the others
+// can keep what they earn by that, also if claims shrink. Else each short turn would earn the others a shorter one.
+func (l *lanes) turn(i, n int) int {
+	due := l.owed[i] / wholeOne
+	if due <= 0 || due >= n {
+		return n
+	}
+	for j := range l.q {
+		switch share := l.classes[j].MinShare; {
+		case j == i || !l.waits(j):
+		case j < i:
+			return due
+		case share > 0:
+			n = min(n, (owedAtMost-l.owed[j])/share)
+		}
+	}
+	return max(due, n)
+}
+
 // claim makes ex's claim from the class whose turn it is.
 func (l *lanes) claim(s *Stage, ex *executor, force bool) bool {
 	if s.mu.ready.n > 0 {
@@ -195,10 +214,7 @@ func (l *lanes) claim(s *Stage, ex *executor, force bool) bool {
 
 // claimOf makes ex's claim from class i, first from what was set aside of it.
 func (l *lanes) claimOf(s *Stage, ex *executor, i int, force bool) bool {
-	most := s.mu.batch
-	if l.owed[i] >= wholeOne {
-		most = min(most, l.owed[i]/wholeOne)
-	}
+	most := l.turn(i, s.mu.batch)
 	if s.claimHeldLocked(ex, i, most, force) {
 		return true
 	}
@@ -226,12 +242,11 @@ func (l *lanes) claimMixed(s *Stage, ex *executor) bool {
 	c := p.Get()
 	copy(l.before, l.owed)
 	for i := first; i >= 0 && c.N < limit; i = l.choose(0) {
-		n := limit - c.N
-		if l.owed[i] >= wholeOne {
-			n = min(n, l.owed[i]/wholeOne)
-		}
 		before := c.N
-		l.q[i].PopInto(p, c, n)
+		if before > 0 && !s.ageOf(&c.Items[0]).has(l.q[i].Front()) {
+			break // the claim would end here, and all the rest be copied back
+		}
+		l.q[i].PopInto(p, c, l.turn(i, limit-before))
 		ex.booked.stage.add(l, i, c.N-before)
 	}
 	l.n -= c.N
