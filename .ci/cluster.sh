@@ -14,7 +14,7 @@ plane_dir() {
   echo "$ROOT/.ci/cache/plane-$(sha256sum <<<"${PLANE_PACKAGES[*]}" | cut -c 1-16)"
 }
 
-# cluster_skipped prints why the stage cannot run, or fails.
+# cluster_skipped prints why the control plane cannot run, or fails.
 cluster_skipped() { # seconds that the run has taken
   if [[ -z $LONG ]] && (($1 + $(budget_of cluster) > TOTAL_BUDGET)); then
     echo 'SKIPPED control plane: time'
@@ -43,6 +43,11 @@ build_adapter() {
 }
 
 stage_cluster() {
+  if [[ -n ${SKIPPED:-} ]]; then
+    echo "$SKIPPED"
+    check_other_modules
+    return
+  fi
   side_by_side beside_the_adapter adapter
   steps_passed
   has_plane || PATH=$(plane_dir)/bin:$PATH
@@ -57,5 +62,10 @@ adapter() {
 
 beside_the_adapter() {
   step 'control plane and Prometheus' install_plane
-  check_modules "$(modules | grep "^$CLUSTER")"
+  check_other_modules
+}
+
+# On empty caches the stage lint has no time for these. They need no control plane.
+check_other_modules() {
+  check_modules "$(nested_modules | grep -vx tools) $(modules | grep "^$CLUSTER")"
 }

@@ -166,12 +166,12 @@ build_for_windows() {
 # ---- lint
 
 # check_modules makes the static checks. On empty caches they are mostly compiling, so the stages
-# bench, web and cluster make them for their own modules.
+# bench and web make them for their own modules, and cluster for the other nested ones.
 check_modules() { # directories
   export GOGC=400 # for the linter
   local CHECKED=$1
-  side_by_side check_tidy need_linter # the first mostly waits for the network
-  step_in "$1" 'go vet' go -C {} vet ./...
+  side_by_side check_tidy check_vet # the first mostly waits for the network
+  need_tools golangci-lint
   step_in "$1" 'go fix' empty go -C {} fix -diff ./...
   step_in "$1" 'golangci-lint' lint_module {}
 }
@@ -183,12 +183,12 @@ check_tidy() { # the modules in CHECKED
   done
 }
 
-need_linter() {
-  need_tools golangci-lint
+check_vet() { # the modules in CHECKED
+  step_in "$CHECKED" 'go vet' go -C {} vet ./...
 }
 
 stage_lint() {
-  check_modules ". $(nested_modules)"
+  check_modules 'tools .' # to tidy the first fetches the linter's sources
   need_tools deadcode
   step 'go generate is clean' generate_clean # it writes files, so nothing reads them meanwhile
   side_by_side house_rules check_tree
