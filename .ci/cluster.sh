@@ -65,7 +65,7 @@ beside_the_adapter() {
   check_other_modules
 }
 
-# On empty caches the stage lint has no time for these. They need no control plane.
+# Those that the stage lint leaves out. They need no control plane.
 check_other_modules() {
-  check_modules "$(nested_modules | grep -vx tools) $(modules | grep "^$CLUSTER")"
+  check_modules "$(modules | grep -vx -e '\.' -e tools)"
 }

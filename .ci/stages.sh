@@ -165,8 +165,8 @@ build_for_windows() {
 
 # ---- lint
 
-# check_modules makes the static checks. On empty caches they are mostly compiling, so the stages
-# bench and web make them for their own modules, and cluster for the other nested ones.
+# check_modules makes the static checks. On empty caches they are mostly compiling, so the stage
+# cluster, which has most time to spare, makes them for all modules but the root.
 check_modules() { # directories
   export GOGC=400 # for the linter
   local CHECKED=$1
@@ -259,7 +259,6 @@ beside_the_browser() {
   renice -n 10 -p "$BASHPID" >/dev/null || true # the browser comes first, where that is allowed
   step 'go vet with invariants' vet_with_tag invariants
   step 'go vet with faults' vet_with_tag faults
-  check_modules "$(web_modules)"
 }
 
 # vet_with_tag vets the packages that have other files with a tag. The rest are the same as in the stage lint.
@@ -339,7 +338,7 @@ benchmarks_once() { # directory
 }
 
 # What no test runs and would rot: benchmarks, of which no figures are taken, and other builds.
-# These, and the tests and the lint of the benchmarks, would not fit into other stages on empty caches.
+# These, and the tests of the benchmarks, would not fit into other stages on empty caches.
 stage_bench() {
   side_by_side other_builds benchmarks
 }
@@ -354,7 +353,6 @@ other_builds() {
 benchmarks() {
   each_plain_module 'every benchmark once' benchmarks_once {}
   step_in "$(bench_modules)" 'go test' go -C {} test ./...
-  check_modules "$(bench_modules)"
 }
 
 # ---- stress (long)
