@@ -3,10 +3,12 @@ package bus_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/sedabus/seda/bus"
@@ -159,6 +161,43 @@ func TestHopTimeoutLetters(t *testing.T) {
 		_, err := b.Stage("after", bus.StageConfig{})
 		require.NoError(t, err)
 	})
+}
+
+// Work for a stage of quick handlers gets the time of the last look at the clock. The handler before it has run since.
+func TestTheHopTimeoutBeginsWhenTheHopIsParked(t *testing.T) {
+	const call, timeout = 300 * time.Microsecond, 10 * time.Millisecond
+	for _, shards := range []int{0, 2} {
+		onShards(t, fmt.Sprint(shards, " shards"), shards, func(t *testing.T, b *bus.Bus) {
+			var left, ended time.Time
+			gate := bustest.NewGate()
+			from := bustest.Stage(t, b, "from", bus.StageConfig{Concurrency: 1, Blocking: true}, func(_ context.Context, e *bus.Envelope) error {
+				time.Sleep(call)
+				left = time.Now()
+				e.Push("to")
+				return nil
+			})
+			c := bus.StageConfig{Concurrency: 1, Capacity: 1, HopTimeout: timeout, Blocking: true}
+			to := bustest.Stage(t, b, "to", c, func(ctx context.Context, e *bus.Envelope) error {
+				if e.Payload == "quick" {
+					return nil
+				}
+				return gate.Handler(nil)(ctx, e)
+			})
+			publish(t, to, bus.Slip{}, nil, "quick", "quick")
+			publish(t, to, bus.Slip{}, nil, 1, 2)
+			publish(t, from, bus.Slip{}, nil, 3) // takes the place above the capacity
+			time.Sleep(call)
+			synctest.Wait()
+			publish(t, from, bus.Slip{}, func(r bus.Result) {
+				assert.Equal(t, reason.HopTimeout, r.Reason)
+				ended = time.Now()
+			}, 4)
+			time.Sleep(2 * timeout)
+			synctest.Wait()
+			gate.Open()
+			require.Equal(t, timeout, ended.Sub(left))
+		})
+	}
 }
 
 func TestEgressCapHoldsOneEdgeOnly(t *testing.T) {

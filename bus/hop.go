@@ -135,13 +135,16 @@ func (s *Stage) arriveLocked(from *Stage, by *executor, c *chunk, a, b, reserved
 		s.enterArrivalLocked() // who waits already comes first
 	}
 	var victims []leftover
-	entered := 0
+	entered, since := 0, int64(0)
 	for i := a; i < b; i++ {
 		e := &c.Items[i]
 		if reserved > 0 {
 			reserved--
 		} else if !s.placeForHopLocked(&victims) {
-			s.parkLocked(from, e, now)
+			if parked == 0 {
+				since = s.bus.clock.Now() // a stamp may be older than the call that has sent it
+			}
+			s.parkLocked(from, e, since)
 			parked++
 			continue
 		}
