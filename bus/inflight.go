@@ -19,6 +19,7 @@ type InFlight struct {
 // InFlight lists the envelopes inside handlers and with pull consumers, oldest
 // first. Those handled in microseconds may be gone before they are listed. In sharded mode it takes
 // one shard after the other: each was in flight during the call, but not all of them at once.
+// A long call may stay listed after it has returned, while the [Journal] records those before it in its claim.
 func (s *Stage) InFlight() []InFlight {
 	if s.parts() != nil {
 		return s.inFlightOfParts()

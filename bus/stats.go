@@ -40,7 +40,7 @@ type Stats struct {
 	// Copies is the account of the copies that pub/sub stages made.
 	Copies CopyStats
 
-	Handlers         int    // executors at work
+	Handlers         int    // the Executors of all stages: a goroutine that has followed a hop on its shard counts in both
 	MaxHandlers      int    // the limit; 0 is none
 	Panics           uint64 // contained in callbacks, hooks and seams
 	JournalErrors    uint64 // entries that the journal refused after the accept
