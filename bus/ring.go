@@ -192,7 +192,7 @@ func (s *Stage) ringWithout(these []*Stage) []*Stage {
 	leads := func(to *Stage) bool { return to == s || back[index[to]] }
 	for more := true; more; {
 		more = false
-		for i := len(seen) - 1; i >= 0; i-- {
+		for i := range slices.Backward(seen) {
 			if !back[i] && slices.ContainsFunc(ahead[i], leads) {
 				back[i], more = true, true
 			}
