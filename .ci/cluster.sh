@@ -31,8 +31,7 @@ install_plane() {
   command -v prometheus >/dev/null || install_packages prometheus
   if has_plane || [[ -e $dir/complete ]]; then return; fi
   rm -rf "$dir" # what a run that was cut off has left
-  echo "ci: installing ${PLANE_PACKAGES[*]}"
-  micromamba create --quiet --yes --prefix "$dir" --override-channels --channel conda-forge "${PLANE_PACKAGES[@]}"
+  from_conda_forge "$dir" "${PLANE_PACKAGES[@]}"
   touch "$dir/complete"
 }
 
@@ -45,7 +44,7 @@ build_adapter() {
 stage_cluster() {
   if [[ -n ${SKIPPED:-} ]]; then
     echo "$SKIPPED"
-    check_other_modules
+    static_checks
     return
   fi
   side_by_side beside_the_adapter adapter
@@ -62,10 +61,11 @@ adapter() {
 
 beside_the_adapter() {
   step 'control plane and Prometheus' install_plane
-  check_other_modules
+  static_checks
 }
 
 # Those that the stage lint leaves out. They need no control plane.
-check_other_modules() {
+static_checks() {
   check_modules "$(modules | grep -vx -e '\.' -e tools)"
+  build_for_darwin
 }

@@ -4,6 +4,9 @@
 
 STEPS_FAILED=()
 
+# The version of golangci-lint: one that conda-forge has, since to build it takes a third of the stage lint.
+LINTER=2.12.2
+
 # For code that runs little or never: inlining is a third of compiling.
 NO_INLINING='-gcflags=all=-l -dwarf=false'
 
@@ -64,6 +67,11 @@ install_packages() { # package ...
   echo "ci: installing $*"
   DEBIAN_FRONTEND=noninteractive apt-get update -qq
   DEBIAN_FRONTEND=noninteractive apt-get install -o DPkg::Lock::Timeout=120 -qq -y --no-install-recommends "$@" >/dev/null
+}
+
+from_conda_forge() { # directory package ...
+  echo "ci: installing ${*:2}"
+  micromamba create --quiet --yes --prefix "$1" --override-channels --channel conda-forge "${@:2}"
 }
 
 # empty fails when a command prints anything, and shows it.
@@ -127,34 +135,50 @@ step_in() { # directories title command ...
   done
 }
 
-# Tools are built once into a directory named after their sums and the compiler.
+# Tools are put once into a directory named after their sums and the compiler.
 tools_dir() {
   local key
-  key=$( (go env GOVERSION GOOS GOARCH; cat tools/go.mod tools/go.sum) | sha256sum | cut -c 1-16)
+  key=$( (go env GOVERSION GOOS GOARCH; echo "$LINTER"; cat tools/go.mod tools/go.sum) | sha256sum | cut -c 1-16)
   echo "$ROOT/.ci/cache/tools-$key"
 }
 
-build_tool() { # name
+get_tool() { # name
   [[ ! -x $TOOLS/$1 ]] || return 0
   local pkg made
-  pkg=$(go -C tools list tool | grep "/$1\$")
   mkdir -p "$TOOLS"
   made=$(mktemp -d "$TOOLS/making.XXXXXX")
-  go -C tools build -ldflags='-s -w' -o "$made/$1" "$pkg"
-  mv "$made/$1" "$TOOLS/$1" # in one move: another run may be about it too
-  rmdir "$made"
+  if [[ $1 == golangci-lint ]]; then
+    fetch_linter "$made/tool" || build_linter "$made/tool"
+  else
+    pkg=$(go -C tools list tool | grep "/$1\$")
+    go -C tools build -ldflags='-s -w' -o "$made/tool/bin/$1" "$pkg"
+  fi
+  mv "$made/tool/bin/$1" "$TOOLS/$1" # in one move: another run may be about it too
+  rm -r "$made"
 }
 
-# need_tools builds what a stage needs and sets TOOLS.
+# fetch_linter fails, too, if another release of Go has built it: it cannot read the library of a later one.
+fetch_linter() { # directory
+  command -v micromamba >/dev/null && from_conda_forge "$1" "golangci-lint=$LINTER" &&
+    [[ $("$1/bin/golangci-lint" version) == *"built with $(go env GOVERSION | cut -d . -f 1,2)."* ]]
+}
+
+# Not by tools/go.mod, where other tools would raise the versions of its analyzers: it would find other things.
+build_linter() { # directory
+  rm -rf "$1"
+  GOBIN=$1/bin go install -ldflags='-s -w' "github.com/golangci/golangci-lint/v2/cmd/golangci-lint@v$LINTER"
+}
+
+# need_tools gets what a stage needs and sets TOOLS.
 need_tools() { # name ...
   local name
   TOOLS=$(tools_dir)
   for name in "$@"; do
-    step "build $name" build_tool "$name"
+    step "get $name" get_tool "$name"
   done
 }
 
-# On empty caches each of these compiles the standard library, and no stage has the time for both.
+# On empty caches each of these compiles the standard library, which only the stages fuzz and cluster have the time for.
 build_for_darwin() {
   step 'build for darwin' env GOOS=darwin go build "$NO_INLINING" ./...
 }
@@ -188,7 +212,7 @@ check_vet() { # the modules in CHECKED
 }
 
 stage_lint() {
-  check_modules 'tools .' # to tidy the first fetches the linter's sources
+  check_modules 'tools .'
   need_tools deadcode
   step 'go generate is clean' generate_clean # it writes files, so nothing reads them meanwhile
   side_by_side house_rules check_tree
@@ -347,7 +371,6 @@ other_builds() {
   step 'vet for 32 bits' env GOARCH=386 CGO_ENABLED=0 go vet "$NO_INLINING" ./...
   step 'every fault turns its cases red' go test -tags faults ./conformance ./credit ./internal/fault
   step 'faults of credits turn the tests of the bus red' go test -tags faults -run TestCreditPromisesTurnRed ./bus
-  build_for_darwin
 }
 
 benchmarks() {
