@@ -300,11 +300,6 @@ type liveConfig struct {
 	letters     LetterBounds
 }
 
-// same says whether h and o are the same functions.
-func (h Hooks) same(o *Hooks) bool {
-	return sameFunc(h.Drop, o.Drop) && sameFunc(h.DeadLetter, o.DeadLetter) && sameFunc(h.Panic, o.Panic) && sameFunc(h.State, o.State)
-}
-
 // sameFunc says whether two func values are copies of one. reflect tells their code only, which
 // all closures of one literal share.
 func sameFunc(a, b any) bool {

@@ -410,9 +410,23 @@ func TestBusTuneRefusesEachSettingThatIsNotLive(t *testing.T) {
 		"DeadLetter":    func(c *bus.Config) { c.Hooks.DeadLetter = func(bus.LetterInfo) {} },
 		"State":         func(c *bus.Config) { c.Hooks.State = func(bus.StateInfo) {} },
 	} {
-		require.ErrorIs(t, b.Tune(change), bus.ErrConflict, name)
+		err := b.Tune(change)
+		require.ErrorIs(t, err, bus.ErrConflict, name)
+		require.ErrorContains(t, err, name+" cannot change")
 	}
+	err := b.Tune(func(c *bus.Config) { c.Shards, c.Grace, c.Stall = 0, time.Hour, time.Hour })
+	require.ErrorContains(t, err, "Shards cannot change from 2 to 0")
+	require.ErrorContains(t, err, "Grace, Stall cannot change")
 	finish(t, b)
+}
+
+func TestBusTuneTakesTheConfigOfNewWithALiveSettingChanged(t *testing.T) {
+	mine := bus.Config{Name: "mine", MaxHandlers: 2}
+	bustest.Run(t, mine, func(t *testing.T, b *bus.Bus) {
+		mine.MaxHandlers = 3
+		require.NoError(t, b.Tune(func(c *bus.Config) { *c = mine }))
+		require.Equal(t, 3, b.Config().MaxHandlers)
+	})
 }
 
 func TestALoweredMaxHandlersEndsTheClaimsThatAreUnderWay(t *testing.T) {

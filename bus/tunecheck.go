@@ -3,6 +3,7 @@ package bus
 import (
 	"errors"
 	"fmt"
+	"log/slog"
 	"strings"
 
 	"github.com/sedabus/seda/internal/layout"
@@ -92,24 +93,44 @@ func (b *Bus) planTune(change func(*Config)) (Config, error) {
 	return next, err
 }
 
-// checkFrozen refuses a change of what is settled by New.
-func (c *Config) checkFrozen(old *Config) error {
+// checkFrozen refuses the changes of what is settled by New, all at once.
+func (c *Config) checkFrozen(old *Config) (err error) {
 	if (c.Shards == 0) != (old.Shards == 0) {
-		return fmt.Errorf("%w: bus %q: Shards cannot change from %d to %d while it lives: whether it has shards is settled by New",
+		err = fmt.Errorf("%w: bus %q: Shards cannot change from %d to %d while it lives: whether it has shards is settled by New",
 			ErrConflict, old.Name, old.Shards, c.Shards)
 	}
-	if !c.sameFrozen(old) {
-		return fmt.Errorf("%w: only MaxHandlers, DeadLetters and Shards can change while the bus lives", ErrConflict)
+	if frozen := c.frozenChanges(old); len(frozen) > 0 {
+		err = errors.Join(err, fmt.Errorf("%w: bus %q: %s cannot change while it lives: only MaxHandlers, DeadLetters and Shards can",
+			ErrConflict, old.Name, strings.Join(frozen, ", ")))
 	}
-	return nil
+	return err
 }
 
-// sameFrozen says whether c and o agree in what cannot change while a bus lives.
-func (c *Config) sameFrozen(o *Config) bool {
-	return c.Name == o.Name && c.Grace == o.Grace && c.Stall == o.Stall && c.ProfileLabels == o.ProfileLabels &&
-		c.Journal == o.Journal && c.Tracer == o.Tracer && c.Logger == o.Logger &&
-		c.Hooks.same(&o.Hooks) && sameFunc(c.NewShedder, o.NewShedder) && sameFunc(c.Pin, o.Pin)
+// frozenChanges names the settings in which c and o differ, of those that cannot change while a bus lives.
+func (c *Config) frozenChanges(o *Config) (fields []string) {
+	add := func(same bool, field string) {
+		if !same {
+			fields = append(fields, field)
+		}
+	}
+	add(c.Name == o.Name, "Name")
+	add(c.Grace == o.Grace, "Grace")
+	add(sameFunc(c.Hooks.Drop, o.Hooks.Drop), "Hooks.Drop")
+	add(sameFunc(c.Hooks.DeadLetter, o.Hooks.DeadLetter), "Hooks.DeadLetter")
+	add(sameFunc(c.Hooks.Panic, o.Hooks.Panic), "Hooks.Panic")
+	add(sameFunc(c.Hooks.State, o.Hooks.State), "Hooks.State")
+	add(c.Logger == o.Logger || silent(c.Logger) && silent(o.Logger), "Logger")
+	add(c.Stall == o.Stall, "Stall")
+	add(sameFunc(c.Pin, o.Pin), "Pin")
+	add(c.Journal == o.Journal, "Journal")
+	add(c.Tracer == o.Tracer, "Tracer")
+	add(c.ProfileLabels == o.ProfileLabels, "ProfileLabels")
+	add(sameFunc(c.NewShedder, o.NewShedder), "NewShedder")
+	return fields
 }
+
+// silent says whether l is as the default of Config.Logger, which is a new one each time.
+func silent(l *slog.Logger) bool { return l.Handler() == slog.DiscardHandler }
 
 // Phase returns where the bus is in its life: "new", "running", "draining" or
 // "closed".
