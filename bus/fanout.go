@@ -407,7 +407,11 @@ func (s *Stage) arriveCopiesSlow(g *group, sub int, c *chunk) *chunk {
 			s.cameLocked(g.stage, EdgeCopy, 1)
 			s.mu.Unlock()
 			e.notDelivered()
-			s.toLetter(e, letterCause{why: why, stage: s.name, err: sentinelOf(why)})
+			err := sentinelOf(why)
+			if why == reason.Type {
+				err = s.wrongType(e.Payload)
+			}
+			s.toLetter(e, letterCause{why: why, stage: s.name, err: err})
 			continue
 		}
 		one.Items[0], one.N = *e, 1

@@ -564,3 +564,16 @@ func TestAPublishEndsAsItsWorstCopyWhicheverEndsFirst(t *testing.T) {
 		})
 	}
 }
+
+func TestACopyOfTheWrongTypeSaysWhichTypeTheSubscriberTakes(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		topic := bustest.Stage(t, b, "topic", bus.StageConfig{Delivery: bus.PubSub}, nil)
+		ints := bustest.Stage(t, b, "ints", bus.StageConfig{Accepts: bus.TypeOf[int]()}, sleepsFor(0))
+		require.NoError(t, topic.SubscribeStage(ints, bus.LagWait))
+		bustest.Start(t, b)
+		r, err := topic.Call(t.Context(), &bus.Envelope{Payload: "text"})
+		require.NoError(t, err)
+		require.ErrorIs(t, r.Err, bus.ErrType)
+		require.ErrorContains(t, r.Err, "payload is string, not int")
+	})
+}
