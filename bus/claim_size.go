@@ -226,6 +226,7 @@ func (m *stageMu) weighed(per time.Duration, n int) time.Duration {
 // becomeSlowLocked takes the stage's handlers for slow from now on: nobody
 // waits for a lot of places any more.
 func (s *Stage) becomeSlowLocked() {
+	s.mu.classes.beWary()
 	if !s.slow.Load() && !s.slow.Swap(true) { // publishers read its line
 		s.tellUpstreamLocked()
 	}

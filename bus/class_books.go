@@ -16,6 +16,7 @@ type booking struct {
 
 // served books n envelopes of class i, and returns how many hundredths of them it was not owed.
 func (l *lanes) served(i, n int) (surplus int) {
+	l.wary = max(0, l.wary-n)
 	for j := range l.q {
 		least, most := min(0, l.owed[j]), l.most
 		if !l.waits(j) {
@@ -64,6 +65,7 @@ func (b *booking) undo(items []Envelope) {
 // unbookLocked takes the envelopes a to b, the rest of ex's claim, out of the shares.
 func (ex *executor) unbookLocked(a, b int) {
 	if k := &ex.booked; k.claim == ex.seq {
+		k.stage.in.beWary()
 		k.stage.undo(ex.c.Items[a:b])
 		k.edge.undo(ex.c.Items[a:b])
 	}

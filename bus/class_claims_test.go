@@ -104,6 +104,17 @@ func TestAClassWithSlowCallsKeepsItsShare(t *testing.T) {
 	}
 }
 
+// Long turns of the highest class would earn the slow one a claim on each executor, and all are given back together.
+func TestAClassWithSlowCallsKeepsItsShareOfManyHandlers(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		takes := []time.Duration{classCall, classCall, 5 * time.Millisecond}
+		classBacklog{
+			config: bus.StageConfig{Concurrency: 32}, shares: []int{60, 30, 10}, calls: 10_000,
+			takes: func(class int) time.Duration { return takes[class] },
+		}.serve(t, b)
+	})
+}
+
 // In a backlog the classes have waited for different times, so that they cannot share a claim.
 func TestClassesOfDifferentAgesMakeLargeClaims(t *testing.T) {
 	const calls = 4000

@@ -18,6 +18,7 @@ type lanes struct {
 	held    uint32 // a bit for each class of which some are set aside, while a claim is made
 	most    int    // that a class can be owed
 	saves   int    // the same while it has no work
+	wary    int    // starts for which no turn is longer than what is owed, see beWary
 	serving int    // the class whose queue a claim is being made from; -1 is none, or several
 	n       int
 }
@@ -174,6 +175,9 @@ func (l *lanes) turn(i, n int) int {
 	if due <= 0 || due >= n {
 		return n
 	}
+	if l.wary > 0 {
+		return due
+	}
 	for j := range l.q {
 		switch share := l.classes[j].MinShare; {
 		case j == i || !l.waits(j):
@@ -184,6 +188,17 @@ func (l *lanes) turn(i, n int) int {
 		}
 	}
 	return max(due, n)
+}
+
+// waryFor is after how many starts without a slow call, or a claim that is given back, turns grow again.
+const waryFor = 1024
+
+// beWary keeps turns short for a while. Long ones earn a slow class a long one on each executor, and of what these
+// give back together it can keep no more than of one. l may be nil.
+func (l *lanes) beWary() {
+	if l != nil {
+		l.wary = waryFor
+	}
 }
 
 // claim makes ex's claim from the class whose turn it is.
