@@ -158,7 +158,7 @@ func (e *Envelope) Redelivered() bool {
 
 // SetDeadline sets the time after which the envelope need not be handled any
 // more: publishing it is refused then, and while it waits it is dropped. The
-// zero time removes the deadline. Call it before publishing; in a handler it
+// zero time, or one from the year 2262 on, removes the deadline. Call it before publishing; in a handler it
 // counts from the next hop on. The time that is left does not change when the
 // wall clock is set afterwards.
 //

@@ -250,7 +250,7 @@ func (s *Stage) awaitResult(ctx context.Context, c *call, from caller) (Result, 
 
 // CallAs is Call for a reply of type T: it returns the reply of a completed envelope with its Result,
 // and an error for everything else. That is an [EndError] for another end, and matches [ErrType] for
-// a reply that is missing or no T; both come with the Result. With an error of Call the Result is zero.
+// a reply that is missing, nil or no T; both come with the Result. With an error of Call the Result is zero.
 func CallAs[T any](ctx context.Context, s *Stage, e *Envelope) (T, Result, error) {
 	var zero T
 	if s == nil {
@@ -266,7 +266,7 @@ func CallAs[T any](ctx context.Context, s *Stage, e *Envelope) (T, Result, error
 	v, ok := r.Reply.(T)
 	switch {
 	case r.Reply == nil && !ok:
-		return zero, r, fmt.Errorf("%w: stage %q gave no reply: a handler must call Envelope.Reply, here with the type %v", ErrType, s.name, TypeOf[T]())
+		return zero, r, fmt.Errorf("%w: stage %q gave no reply, or nil: a handler must call Envelope.Reply, here with the type %v", ErrType, s.name, TypeOf[T]())
 	case !ok:
 		return zero, r, fmt.Errorf("%w: stage %q replied with %T, not %v", ErrType, s.name, r.Reply, TypeOf[T]())
 	}
