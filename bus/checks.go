@@ -103,6 +103,9 @@ func (s *Stage) unstartedLocked() (n int) {
 
 // check verifies that the followers of few keys are all listed, the oldest first.
 func (k *keyLocks) check(stage string) {
+	if k.all != nil && (len(k.byKey) > 0 || !k.all.working) {
+		invariant.Violated("stage %q: all keys are locked beside %d single ones, or without a claim", stage, len(k.byKey))
+	}
 	if len(k.byKey) > checkedKeys {
 		return
 	}

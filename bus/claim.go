@@ -211,6 +211,8 @@ func (ex *executor) releaseKeysLocked() {
 	case ex.locked != nil:
 		s.mu.locks.unlock(s, ex.locked)
 		ex.locked = nil
+	case s.mu.locks.hasAll(ex):
+		s.mu.locks.all = nil
 	}
 }
 
@@ -222,11 +224,14 @@ func (s *Stage) claimLocked(ex *executor, now int64, force bool) bool {
 	}
 	s.prepareLocked(ex)
 	s.followMovesLocked()
+	if s.mu.locks.Len() > 0 {
+		s.regainAllLocked()
+	}
 	if !s.pickLocked(ex, force) {
 		return false
 	}
 	if s.mu.locks != nil {
-		s.lockKeyLocked(ex)
+		s.lockKeysLocked(ex)
 	}
 	for i := ex.c.Rd; s.mu.desk.hasOverdue() && i < ex.c.N; i++ {
 		s.mu.desk.unqueuedLocked(ex.c.Items[i].id)
@@ -242,7 +247,7 @@ func (s *Stage) claimLocked(ex *executor, now int64, force bool) bool {
 func (s *Stage) pickLocked(ex *executor, force bool) bool {
 	m := &s.mu
 	switch {
-	case m.topic != nil && !force && s.topicStopsLocked():
+	case m.topic != nil && !force && s.topicStopsLocked(), m.locks.allLocked():
 		return false
 	case m.due.Len() > 0 && s.claimDueLocked(ex):
 		return true
@@ -282,7 +287,7 @@ func (s *Stage) followMovesLocked() {
 	if m.keyed != nil && m.keyed.brief {
 		s.unkeyLocked()
 	}
-	if m.locks != nil && len(m.locks.byKey) == 0 && !m.cfg.sharesKeys() {
+	if m.locks != nil && m.locks.allFree() && !m.cfg.sharesKeys() {
 		m.locks = nil // they were for guests
 	}
 }
@@ -481,11 +486,11 @@ func (s *Stage) takeBackFrom(ex *executor) (j job, ok bool) {
 	if cur < lim {
 		s.putBackLocked(ex, cur, lim)
 	}
-	keep := ex.slot != nil && !ex.holding && !ex.passed && !ex.retries && cur > settled
+	keep := (ex.slot != nil && !ex.holding && !ex.passed && !ex.retries || s.mu.locks.hasAll(ex)) && cur > settled
 	finished := max(settled, cur-1) // cur-1 is in the handler
 	if finished == settled {
 		if keep {
-			s.mu.keyed.keepOnlyKey(ex, ex.c.Items[cur-1].Key)
+			s.keepOnlyKeyLocked(ex, ex.c.Items[cur-1].Key)
 		}
 		j.resv, ex.resv = ex.resv, nil // full means full there, too
 		ex.claim.Store(claimOf(finished, cur, cur))

@@ -250,7 +250,7 @@ func (s *Stage) becomeFastLocked() {
 // share of what waits.
 func (s *Stage) shareLocked() int {
 	m := &s.mu
-	if m.batch <= 1 || m.quick() || (m.cfg.Concurrency <= 1 && (m.tooBriefToSteal() || s.widthLocked() <= 1)) {
+	if m.batch <= 1 || m.quick() || m.locksSwiftly() || (m.cfg.Concurrency <= 1 && (m.tooBriefToSteal() || s.widthLocked() <= 1)) {
 		return m.batch // sharing costs more than it brings, or cannot be
 	}
 	if s.stealableLocked() { // other stages of the shard wait for the end of the claim

@@ -211,7 +211,7 @@ func (l *lanes) claim(s *Stage, ex *executor, force bool) bool {
 	l.saves = s.shareSaved()
 	ex.booked = bookings{claim: s.mu.claims + 1}
 	l.takeBackHeld(s)
-	if l.noteHeld(s); !force && l.held == 0 && s.mu.locks.unused() && l.claimMixed(s, ex) {
+	if l.noteHeld(s); !force && l.held == 0 && (s.mu.locks.unused() || s.mu.mayLockAll()) && l.claimMixed(s, ex) {
 		return true
 	}
 	var skip uint32

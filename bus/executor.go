@@ -415,7 +415,7 @@ func (s *Stage) worthAnotherLocked() bool {
 	if m.batch <= 1 || m.due.Len() > 0 {
 		return true
 	}
-	if (m.keyed != nil && m.keyed.swift) || m.contended() {
+	if (m.keyed != nil && m.keyed.swift) || m.contended() || m.locksSwiftly() {
 		return false
 	}
 	queued := s.queuedLocked()
@@ -435,7 +435,7 @@ func (s *Stage) oneTooManyLocked() bool {
 	if rest < 1 || s.slow.Load() || m.batch <= 1 || m.due.Len() > 0 {
 		return false // worthAnotherLocked would start it again at once
 	}
-	if m.contended() {
+	if m.contended() || m.locksSwiftly() {
 		return true
 	}
 	if m.keyed != nil {
@@ -458,6 +458,9 @@ func (m *stageMu) quick() bool { return m.per > 0 && m.per < worthSharing }
 // claimableLocked says whether a claim would find something.
 func (s *Stage) claimableLocked() bool {
 	m := &s.mu
+	if m.locks.allLocked() {
+		return false
+	}
 	if s.dueLocked() || s.heldReadyLocked() {
 		return true
 	}

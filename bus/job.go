@@ -10,7 +10,7 @@ type job struct {
 	resv reservations
 	done chan struct{}
 	of   *executor
-	keep bool // others may go on with its slot then
+	keep bool // others may go on with its slot, or its other keys, then
 }
 
 // runJobsApart is runJobs for who must not wait for a hook or the journal.
@@ -60,8 +60,8 @@ func (s *Stage) runJob(j *job) {
 	s.mu.Lock()
 	s.mu.count.take(&t)
 	s.mu.pool.Put(j.c)
-	if j.keep && !j.of.retries && j.of.slot != nil {
-		s.mu.keyed.keepOnlyKey(j.of, j.of.key)
+	if j.keep {
+		s.keepOnlyKeyLocked(j.of, j.of.key)
 	}
 	close(j.done)
 	s.unlockAndStart()

@@ -4,7 +4,7 @@ import "sync"
 
 // keyLocks let a part with classes handle each key one at a time while it has several
 // handlers, or a handler on another shard still has one of its keys. What has a key is
-// claimed singly and locks it. What comes to the front of its class meanwhile steps aside to
+// claimed singly and locks it, but see keylocks_all.go. What comes to the front of its class meanwhile steps aside to
 // follow that lock, and comes before the rest of its class afterwards. Stage.mu guards them.
 type keyLocks struct {
 	byKey   map[string]*keyLock
@@ -13,6 +13,8 @@ type keyLocks struct {
 	sides   []sideLists  // by class: the lists of its followers
 	retries int          // that are due, and wait for their keys
 	recent  int          // claims without a key that it takes to be unused
+	share   int          // of the latest envelopes those with a key, up to allKeyed
+	all     *executor    // whose claim has all keys, or nil
 	spare   sync.Pool    // *keyLock
 }
 
@@ -279,13 +281,16 @@ func (k *keyLocks) recallClass(s *Stage, l *keyLock, class int) {
 	s.mu.classes.q[class].Prepend(q)
 }
 
-// lockKeyLocked locks the key of the claim that ex has just made, if it has one.
-func (s *Stage) lockKeyLocked(ex *executor) {
-	k := s.mu.locks
-	if key := ex.c.Items[ex.c.Rd].Key; key != "" {
-		ex.locked, k.recent = k.lock(s, key), keysRecent
-	} else if k.recent > 0 {
-		k.recent--
+// lockKeysLocked locks the keys of the claim that ex has just made.
+func (s *Stage) lockKeysLocked(ex *executor) {
+	k, items := s.mu.locks, ex.c.Items[ex.c.Rd:ex.c.N]
+	switch {
+	case k.noteShare(items) == 0:
+		k.recent = max(0, k.recent-1)
+	case len(items) == 1:
+		ex.locked, k.recent = k.lock(s, items[0].Key), keysRecent
+	default:
+		k.all, k.recent = ex, keysRecent
 	}
 }
 

@@ -246,10 +246,12 @@ func (s *Stage) hogsLocked(loop *runLoop) bool {
 
 // mayClaimLocked returns how many of the first n of c are for ex: for a thief those before the first
 // key. It comes to none behind that, until the part's own executor finds one without again, or no more.
-// What has to lock its key is claimed singly.
+// What has to lock its key is claimed singly, unless all keys are locked for it.
 func (ex *executor) mayClaimLocked(c *chunk, n int) int {
 	m := &ex.stage.mu
 	switch {
+	case m.mayLockAll():
+		return n
 	case m.locks != nil:
 		return max(1, keyless(c.Items[c.Rd:c.Rd+n]))
 	case ex.away == nil || m.cfg.Spread:
