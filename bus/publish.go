@@ -73,7 +73,8 @@ func (s *Stage) enter(ctx context.Context, e *Envelope, par *parent) error {
 	if !s.mu.TryLock() {
 		s.mu.LockAmong(&s.entering)
 	}
-	if !slow && s.shed == nil && (par == nil || s.anonymousLocked(par)) && s.joinLocked(e, s.bus.clock.Coarse()) { // see restampLocked
+	coarse := !slow && !s.unattended.Load() // see restampLocked
+	if coarse && s.shed == nil && (par == nil || s.anonymousLocked(par)) && s.joinLocked(e, s.bus.clock.Coarse()) {
 		s.mu.Unlock()
 		return nil
 	}
@@ -113,7 +114,7 @@ func (s *Stage) stampHere() int64 {
 // restampLocked is the time of entry of what has got a stamp before the lock was taken. That may be as old as
 // an idle time is long, also if an executor is at work by now: another publish has been quicker.
 func (s *Stage) restampLocked(stamp int64) int64 {
-	if s.unwatchedLocked() {
+	if s.unwatchedLocked() || s.unattended.Load() {
 		return s.bus.clock.Tick() // nobody has looked at the clock for a while
 	}
 	return max(stamp, s.bus.clock.Coarse())

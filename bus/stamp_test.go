@@ -241,3 +241,35 @@ func TestAClaimOfOneThatIsTakenBackHasOneWait(t *testing.T) {
 		})
 	}
 }
+
+// Nor does one that waits for a hook: what is published meanwhile has its time for retries, by whichever way it comes.
+func TestPublishToAStageThatWaitsForAHook(t *testing.T) {
+	hooks := bus.Hooks{DeadLetter: func(l bus.LetterInfo) {
+		if l.Stage == "nowhere" {
+			time.Sleep(time.Minute)
+		}
+	}}
+	for _, shards := range []int{0, 1} {
+		bustest.Run(t, bus.Config{Hooks: hooks, Shards: shards}, func(t *testing.T, b *bus.Bus) {
+			c := bus.StageConfig{Retry: retry.Policy{MaxAttempts: 2, MaxElapsed: 10 * time.Second}}
+			s := bustest.Stage(t, b, "s", c, func(_ context.Context, e *bus.Envelope) error {
+				if e.Payload == "new" && e.Attempt() == 1 {
+					return errFails
+				}
+				return nil
+			})
+			bustest.Start(t, b)
+			publish(t, s, bus.Slip{}, nil, "quick")
+			publish(t, s, bus.Via("nowhere"), nil, "held")
+			time.Sleep(55 * time.Second)
+			for range 3 { // the first opens a chunk, the others join it
+				require.NoError(t, s.TryPublish(&bus.Envelope{Payload: "new"}))
+				time.Sleep(time.Second)
+			}
+			time.Sleep(5 * time.Second)
+			st := readStage(s)
+			require.EqualValues(t, 4, st.Completed)
+			require.Equal(t, (5+4+3)*time.Second, st.Wait.Sum())
+		})
+	}
+}
