@@ -413,6 +413,9 @@ func (s *Stage) startClaimLocked(ex *executor, now int64) {
 // in the handler. A single one keeps nothing else only where the stage is known to be slow
 // and neither a slot nor a place ahead is claimed with it.
 func (s *Stage) watchClaimLocked(ex *executor) {
+	if s.mu.topic != nil && !s.slow.Load() {
+		s.watch() // see watchCopyingLocked
+	}
 	if s.mu.topic != nil || s.mu.pull != nil || (ex.single && s.slow.Load() && len(ex.resv) == 0 && (ex.slot == nil || ex.holding || ex.passed)) {
 		return
 	}

@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/sedabus/seda/bus"
@@ -270,6 +271,34 @@ func TestPublishToAStageThatWaitsForAHook(t *testing.T) {
 			st := readStage(s)
 			require.EqualValues(t, 4, st.Completed)
 			require.Equal(t, (5+4+3)*time.Second, st.Wait.Sum())
+		})
+	}
+}
+
+// cloneTakes is a payload that takes so long to clone.
+type cloneTakes time.Duration
+
+func (d cloneTakes) ClonePayload() any {
+	time.Sleep(time.Duration(d))
+	return d
+}
+
+// A topic calls no handler, but may be held up by a Cloner, the journal or a hook.
+func TestPublishToATopicThatIsHeldUp(t *testing.T) {
+	for _, shards := range []int{0, 1} {
+		onShards(t, fmt.Sprint(shards), shards, func(t *testing.T, b *bus.Bus) {
+			topic := bustest.Stage(t, b, "topic", bus.StageConfig{Delivery: bus.PubSub}, nil)
+			must(topic.Subscribe("sub", bus.StageConfig{}, bus.LagWait, ack))
+			publish(t, topic, bus.Slip{}, nil, "quick")
+			time.Sleep(time.Second)
+			publish(t, topic, bus.Slip{}, nil, cloneTakes(time.Minute))
+			time.Sleep(30 * time.Second)
+			assert.ErrorIs(t, topic.TryPublish(due(-time.Second, nil, nil)), bus.ErrExpired)
+			time.Sleep(20 * time.Second)
+			publish(t, topic, bus.Slip{}, nil, "new")
+			time.Sleep(time.Second)
+			assert.Equal(t, time.Second, readStage(topic).OldestWaiting)
+			time.Sleep(time.Minute)
 		})
 	}
 }

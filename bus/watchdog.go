@@ -62,8 +62,12 @@ func (s *Stage) watchClaims(now int64) (again bool) {
 	again = s.watchSavedLocked() || again
 	again = s.watchKeptLocked(now) || again
 	for _, ex := range s.toWatchLocked() {
-		if !ex.working || s.mu.topic != nil {
+		if !ex.working {
 			again = ex.watchAlongLocked() || again
+			continue
+		}
+		if s.mu.topic != nil {
+			again = ex.watchCopyingLocked() || again
 			continue
 		}
 		cut, more := ex.judgeLocked(now)
@@ -127,6 +131,17 @@ func (ex *executor) judgeLocked(now int64) (cut, again bool) {
 	ex.heldUp = true // one handler, or settling, has taken longer than a look's distance
 	s.mu.heldUp++
 	return cut, s.home != nil && ex.shard().permits.watchLine()
+}
+
+// watchCopyingLocked is judgeLocked for a topic, whose claims are never cut. While a Cloner, the journal or
+// a hook holds one up, publishers read the clock themselves.
+func (ex *executor) watchCopyingLocked() (again bool) {
+	if ex.seenAt != ex.start {
+		ex.seenAt = ex.start
+		return true
+	}
+	ex.stage.unattended.Store(true)
+	return false
 }
 
 // watchQueueLocked looks whether s starts nothing although something waits: it may be suspended, or full of
