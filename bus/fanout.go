@@ -253,8 +253,13 @@ func (g *group) separate(c *chunk) {
 			cloners = true
 		}
 	}
-	if cloners {
-		g.clonePayloads(c)
+	if !cloners {
+		return
+	}
+	g.clonePayloads(c)
+	now := g.stage.bus.clock.Touch() // that may have taken long, also for the subscribers before
+	for k := range c.N {
+		c.Items[k].entered = now
 	}
 }
 

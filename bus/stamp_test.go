@@ -302,3 +302,26 @@ func TestPublishToATopicThatIsHeldUp(t *testing.T) {
 		})
 	}
 }
+
+// The time that it takes to make a copy is neither its wait nor its time for retries.
+func TestACopyEntersWhenItIsCloned(t *testing.T) {
+	for _, shards := range []int{0, 1} {
+		onShards(t, fmt.Sprint(shards), shards, func(t *testing.T, b *bus.Bus) {
+			topic := bustest.Stage(t, b, "topic", bus.StageConfig{Delivery: bus.PubSub}, nil)
+			c := bus.StageConfig{Retry: retry.Policy{MaxAttempts: 2, MaxElapsed: 10 * time.Millisecond}}
+			var last *bus.Stage
+			for i := range 4 {
+				last = must(topic.Subscribe(fmt.Sprint("sub", i), c, bus.LagWait, func(_ context.Context, e *bus.Envelope) error {
+					if e.Attempt() == 1 {
+						return errFails
+					}
+					return nil
+				}))
+			}
+			publish(t, topic, bus.Slip{}, nil, cloneTakes(3*time.Millisecond))
+			require.EqualValues(t, 4, bustest.Drain(t, b).Stats.Copies.Completed)
+			st := readStage(last)
+			require.Zero(t, st.Wait.Max())
+		})
+	}
+}
