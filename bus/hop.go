@@ -557,6 +557,7 @@ func (s *Stage) hopTimeout() time.Duration {
 func (s *Stage) bookHops(by *executor, t *tally) {
 	if by != nil {
 		by.letGo()
+		by.delayAlong()
 	}
 	s.mu.Lock()
 	s.mu.count.hopped += t.hopped

@@ -105,6 +105,22 @@ func (ex *executor) hostLocked(s *Stage, now int64) {
 	s.retireLocked(g)
 }
 
+// delayAlong comes before what may take a while: neither does the claim of ex end with its hop, nor that of its guest begin.
+func (ex *executor) delayAlong() {
+	if ex.clock = 0; ex.along != nil {
+		ex.along.late = true
+	}
+}
+
+// beginLate lets the claim of a guest begin now: until then its envelopes have waited.
+func (ex *executor) beginLate() {
+	s := ex.stage
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	d := max(0, s.bus.clock.Touch()-ex.start)
+	ex.late, ex.start, ex.waited, ex.least = false, ex.start+d, ex.waited+d, ex.least+d
+}
+
 // goAlong runs the executors of next stages that ex has invited, one after the
 // other. What ex has done itself is handed in before, so that a handler that blocks
 // falsifies no account. A handler's Goexit ends the goroutine; the next one goes on
@@ -121,6 +137,9 @@ func (ex *executor) goAlong(w *worker) {
 		w.ex = g
 		g.stage.label()
 		g.stage.home.watch.at.Store(g)
+		if g.late {
+			g.beginLate()
+		}
 		g.workOff(w)
 		if g.along != nil { // else it may be kept from before a Goexit of g's shedder
 			ex.further, g.along = g.along, nil

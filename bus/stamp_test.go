@@ -325,3 +325,27 @@ func TestACopyEntersWhenItIsCloned(t *testing.T) {
 		})
 	}
 }
+
+// On a shard the next stage is claimed with the hop, and starts when the journal knows of what that has evicted.
+func TestTheJournalOfAnEvictionIsNoServiceTimeOfTheNextStage(t *testing.T) {
+	journal := journalFunc(func(es []bus.Entry) error {
+		if es[0].End == bus.Dropped {
+			time.Sleep(time.Second)
+		}
+		return nil
+	})
+	bustest.Run(t, bus.Config{Journal: &journal, Shards: 1}, func(t *testing.T, b *bus.Bus) {
+		gate := bustest.NewGate()
+		from := bustest.Stage(t, b, "from", bus.StageConfig{}, gate.Handler(nil))
+		to := bustest.Stage(t, b, "to", bus.StageConfig{Capacity: 1, Full: bus.DropOldest}, ack)
+		bustest.Start(t, b)
+		publish(t, from, bus.Via("to"), nil, "hop")
+		publish(t, to, bus.Slip{}, nil, "evicted")
+		gate.Open()
+		bustest.Drain(t, b)
+		before, st := readStage(from), readStage(to)
+		assert.Equal(t, time.Second, before.Service.Sum())
+		assert.Equal(t, time.Second, st.Wait.Sum())
+		assert.Zero(t, st.Service.Sum())
+	})
+}
