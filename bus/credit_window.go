@@ -29,8 +29,8 @@ type CreditConfig struct {
 	// wait for them, as long as they are not half of the window less what is left to hops, and no Acquire
 	// waits for more than half. Default 2, at most 1<<20; -1 is none.
 	Exclusive int
-	// Lease is for how long credits are good that are not spent. Default 1 s, at
-	// most 24 h.
+	// Lease is for how long credits are good that are not spent; while handlers are quick, a millisecond
+	// or two less. Default 1 s, at most 24 h.
 	Lease time.Duration
 	// HopReserve is how many credits publishes leave to hops that arrive from
 	// other stages. Default 0 is none, but in a ring of stages what keeps it going
