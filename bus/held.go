@@ -185,7 +185,7 @@ func (e *edge) nextClassLocked(class, most int) (next, n int) {
 			skip |= 1 << i
 		}
 	}
-	l.most = m.classes.most
+	l.most, l.saves = m.classes.most, m.classes.saves
 	if next = l.choose(skip); l.owed[next] >= wholeOne {
 		return next, min(most, l.owed[next]/wholeOne)
 	}

@@ -2,6 +2,7 @@ package bus_test
 
 import (
 	"context"
+	"math/rand/v2"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -74,6 +75,34 @@ func TestWhatIsAdmittedOnAShareIsStartedOnEveryShard(t *testing.T) {
 			time.Sleep(storeTakes / 8)
 		}
 		require.InDelta(t, 18, 100*float64(low.Load())/float64(all.Load()), 3)
+		bustest.Drain(t, b)
+	})
+}
+
+// So it is with what waits for room in a next stage: a part has a line for each part of that.
+func TestWhatIsAdmittedOnAShareGetsRoomInAFullNextStage(t *testing.T) {
+	bustest.Run(t, bus.Config{Shards: 8, NewShedder: shedder.Default}, func(t *testing.T, b *bus.Bus) {
+		var all, low atomic.Int64
+		serve := aboutAsLong(time.Millisecond)
+		entry := bustest.Stage(t, b, "entry", bus.StageConfig{Classes: highAndLow(50)}, aboutAsLong(40*time.Nanosecond))
+		c := bus.StageConfig{Capacity: 64, Concurrency: 32, Blocking: true, Classes: highAndLow(50)}
+		bustest.Stage(t, b, "store", c, func(ctx context.Context, e *bus.Envelope) error {
+			if all.Add(1); e.Meta.Class == "low" {
+				low.Add(1)
+			}
+			return serve(ctx, e)
+		})
+		bustest.Start(t, b)
+		r := rand.New(rand.NewPCG(3, 4))
+		for i := range 10_000 {
+			if i == 5_000 { // the low class has had more at first
+				all.Store(0)
+				low.Store(0)
+			}
+			_ = entry.TryPublish(ofClass([]string{"high", "low"}[r.IntN(2)], "store"))
+			time.Sleep(time.Duration(r.ExpFloat64() * float64(time.Millisecond/80)))
+		}
+		require.Greater(t, 100*float64(low.Load())/float64(all.Load()), 24.0)
 		bustest.Drain(t, b)
 	})
 }
