@@ -204,7 +204,8 @@ func (ex *executor) awaitCallbacks() {
 	ex.letGo()
 	s.mu.Lock()
 	s.mu.count.take(&ex.tally) // it may be a while
-	s.mu.Unlock()
+	s.mu.locks.unlockAll(ex)
+	s.unlockAndStart()
 	defer ex.lendLoop().resume()
 	s.bus.callbacks.throttle(nil)
 	ex.clock = 0 // a look for a hop was before that

@@ -211,8 +211,8 @@ func (ex *executor) releaseKeysLocked() {
 	case ex.locked != nil:
 		s.mu.locks.unlock(s, ex.locked)
 		ex.locked = nil
-	case s.mu.locks.hasAll(ex):
-		s.mu.locks.all = nil
+	default:
+		s.mu.locks.unlockAll(ex)
 	}
 }
 

@@ -285,7 +285,7 @@ func (k *keyLocks) recallClass(s *Stage, l *keyLock, class int) {
 func (s *Stage) lockKeysLocked(ex *executor) {
 	k, items := s.mu.locks, ex.c.Items[ex.c.Rd:ex.c.N]
 	switch {
-	case k.noteShare(items) == 0:
+	case s.noteShareLocked(items) == 0:
 		k.recent = max(0, k.recent-1)
 	case len(items) == 1:
 		ex.locked, k.recent = k.lock(s, items[0].Key), keysRecent

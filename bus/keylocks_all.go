@@ -13,14 +13,17 @@ const (
 	shareOver = 256
 )
 
-// noteShare notes a claim of these, and returns how many have a key.
-func (k *keyLocks) noteShare(items []Envelope) (keys int) {
+// noteShareLocked notes a claim of these, and returns how many have a key. Beside a DeadLetter hook the share stays 0,
+// and keys are locked one by one: it is called while a claim is settled, and may wait for any of them.
+func (s *Stage) noteShareLocked(items []Envelope) (keys int) {
 	for i := range items {
 		if items[i].Key != "" {
 			keys++
 		}
 	}
-	k.share += (keys*allKeyed - len(items)*k.share) / shareOver
+	if k := s.mu.locks; s.bus.cfg.Hooks.DeadLetter == nil {
+		k.share += (keys*allKeyed - len(items)*k.share) / shareOver
+	}
 	return keys
 }
 
@@ -55,6 +58,13 @@ func (k *keyLocks) allLocked() bool { return k != nil && k.all != nil }
 
 // hasAll says whether the claim of ex has all keys. k may be nil.
 func (k *keyLocks) hasAll(ex *executor) bool { return k != nil && k.all == ex }
+
+// unlockAll takes all keys from the claim of ex, if it has them. k may be nil.
+func (k *keyLocks) unlockAll(ex *executor) {
+	if k.hasAll(ex) {
+		k.all = nil
+	}
+}
 
 // keepOnlyKeyLocked turns ex's claim of a slot, or of all keys, into one of the key that it is handling. It
 // may have neither any more.

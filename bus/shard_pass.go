@@ -35,6 +35,7 @@ func (mv *move) noteHandlers(p *Stage) {
 			mv.whole.limits.beginPassage()
 		}
 		ex.slot, ex.locked, ex.holding, ex.passed, ex.retries = nil, nil, false, false, false
+		p.mu.locks.unlockAll(ex) // or a job would lock its key in what is about to be replaced
 		w, ok := ex.pinLocked()
 		var e *Envelope
 		if ok {

@@ -117,7 +117,7 @@ func (ex *executor) judgeLocked(now int64) (cut, again bool) {
 	if known := ex.seenAt == ex.start; !known || w != ex.seen {
 		ex.seen, ex.seenAt = w, ex.start
 		crawls := time.Duration(now-ex.start) > 2*slowHandler*time.Duration(ex.size-left)
-		return known && crawls && left > 0 && !ex.single && s.mu.cfg.Batch == 0, true
+		return known && crawls && left > 0 && !ex.single && (s.mu.cfg.Batch == 0 || s.mu.locks.hasAll(ex)), true
 	}
 	if cut = claimSettled(w) < claimLim(w) && (!ex.single || left == 0); !cut {
 		s.unattended.Store(true) // it may wait for the journal or a hook, and this look be the last
