@@ -47,7 +47,25 @@ func (s *Stage) regainAllLocked() {
 			return // on another shard
 		}
 	}
-	m.locks.recall(s)
+	m.locks.recallInOrder(s)
+}
+
+// recallInOrder is recall with the oldest first. Key by key the first of one would wait for all of the others.
+func (k *keyLocks) recallInOrder(s *Stage) {
+	p, all := &s.mu.pool, s.mu.classes
+	for class := range k.sides {
+		var merged fifo
+		for len(k.sides[class]) > 0 {
+			side := k.sides[class][0]
+			slot, _ := merged.Slot(p)
+			side.Pop(p, slot)
+			k.left(class, side)
+		}
+		all.n += merged.Len()
+		all.q[class].Prepend(&merged)
+	}
+	k.recall(s) // the retries
+	k.prune()
 }
 
 // allFree says that no key is locked or waited for.

@@ -131,3 +131,25 @@ func TestAClaimThatWasCutDownBeforeAMoveLeavesItsKeyToThePassage(t *testing.T) {
 		assert.EqualValues(t, n, handled.Load())
 	})
 }
+
+func TestFollowersOfKeysComeBackInTheOrderOfTheirEntry(t *testing.T) {
+	const n, keys = 2000, 7 // fewer than handlers: at first all line up behind them
+	onShards(t, "one shard", 1, func(t *testing.T, b *bus.Bus) {
+		var calls, late atomic.Int32
+		c := twoClasses(bus.StageConfig{Concurrency: 8, Capacity: n})
+		s := bustest.Stage(t, b, "s", c, bus.Typed(func(_ context.Context, i int, _ *bus.Envelope) error {
+			if int(calls.Add(1)) > i+n/20 {
+				late.Add(1)
+			}
+			time.Sleep(classCall)
+			return nil
+		}))
+		s.Suspend(bus.Hold{})
+		for i := range n {
+			require.NoError(t, s.TryPublish(keyIn(strconv.Itoa(i%keys), "high", i)))
+		}
+		s.Resume("")
+		bustest.Drain(t, b)
+		assert.Zero(t, late.Load())
+	})
+}
