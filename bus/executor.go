@@ -416,7 +416,7 @@ func (s *Stage) worthAnotherLocked() bool {
 	if m.batch <= 1 || m.due.Len() > 0 {
 		return true
 	}
-	if (m.keyed != nil && m.keyed.swift) || m.contended() || m.locksSwiftly() {
+	if m.swift() || m.contended() {
 		return false
 	}
 	queued := s.queuedLocked()
@@ -436,14 +436,14 @@ func (s *Stage) oneTooManyLocked() bool {
 	if rest < 1 || s.slow.Load() || m.batch <= 1 || m.due.Len() > 0 {
 		return false // worthAnotherLocked would start it again at once
 	}
-	if m.contended() || m.locksSwiftly() {
+	if m.swift() || m.contended() {
 		return true
 	}
-	if m.keyed != nil {
-		return m.keyed.swift
-	}
-	return len(m.lanes) == 0 && m.batch >= mostBatch && m.per <= worthSharing && m.ready.n <= rest && s.queuedLocked() < m.batch*rest
+	return m.keyed == nil && len(m.lanes) == 0 && m.batch >= mostBatch && m.per <= worthSharing && m.ready.n <= rest && s.queuedLocked() < m.batch*rest
 }
+
+// swift says that to keep keys apart among several executors would take longer than the handlers do.
+func (m *stageMu) swift() bool { return (m.keyed != nil && m.keyed.swift) || m.locksSwiftly() }
 
 // contended says that executors line up at the lock. One more would only lengthen that line, in
 // which each keeps its key, so that the others of its slot are claimed singly.
