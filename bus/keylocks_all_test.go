@@ -80,6 +80,7 @@ func TestACallThatHangsAmongQuickOnesKeepsItsKeyAndNoOther(t *testing.T) {
 			backlogOfKeys(t, s, n, keys)
 			time.Sleep(3 * time.Millisecond)
 			assert.InDelta(t, n-n/keys, others.Load(), 1)
+			assert.EqualValues(t, n, bustest.Drain(t, b).Stats.Completed)
 		})
 	}
 }
@@ -142,6 +143,7 @@ func TestKeysOfAClaimThatIsCutDownWaitUntilItsWorkHasGoneOn(t *testing.T) {
 		bustest.Start(t, b)
 		backlogOfKeys(t, s, n, 7)
 		time.Sleep(time.Hour)
+		assert.EqualValues(t, n, bustest.Drain(t, b).Stats.Completed)
 	})
 }
 
@@ -192,6 +194,8 @@ func TestKeysOfQuickHandlersWithClassesStayApartAndInOrder(t *testing.T) {
 					unsettle(t, r, b, s)
 				}
 			}
+			st := bustest.Drain(t, b).Stats
+			assert.Equal(t, st.Accepted, st.Completed)
 		})
 	}
 }
