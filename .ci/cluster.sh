@@ -64,7 +64,7 @@ beside_the_adapter() {
   static_checks
 }
 
-# Those that the stage lint leaves out. They need no control plane.
+# Those that the stages before have no time for. They need no control plane.
 static_checks() {
   check_modules "$(modules | grep -vx -e '\.' -e tools)"
   build_for_darwin
