@@ -229,15 +229,15 @@ func (s *Stage) checkAcquireLocked(a *account, n int) error {
 	d := s.mu.desk
 	switch {
 	case d == nil:
-		return fault(s.where(), "Full", s.mu.cfg.Full, "must be credit to acquire credits")
+		return faultAsCause("Full", s.mu.cfg.Full, "must be credit to acquire credits")
 	case a.closed:
-		return fault(s.where(), "Producer", "closed", "must be open to acquire credits")
+		return faultAsCause("Producer", "closed", "must be open to acquire credits")
 	case n > maxCapacity: // also while nothing is granted, which says nothing of the window to come
-		return fault(s.where(), "n", n, fmt.Sprintf("must be at most %d, the largest capacity, and fit the stage's window", maxCapacity))
+		return faultAsCause("n", n, fmt.Sprintf("must be at most %d, the largest capacity, and fit the stage's window", maxCapacity))
 	case n < 1:
-		return fault(s.where(), "n", n, "must be 1 or more")
+		return faultAsCause("n", n, "must be 1 or more")
 	case n > max(1, s.mostEverLocked()) && cmp.Or(s.whole, s).info.Load().Credit.Window != CreditNone:
-		return fault(s.where(), "n", n, fmt.Sprintf("must be from 1 to %d, the most credits that the stage can grant, but for those left to hops", s.mostEverLocked()))
+		return faultAsCause("n", n, fmt.Sprintf("must be from 1 to %d, the most credits that the stage can grant, but for those left to hops", s.mostEverLocked()))
 	}
 	return nil
 }

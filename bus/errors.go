@@ -132,7 +132,7 @@ func (e *RejectedError) Error() string {
 		fmt.Fprintf(&b, "; from inside a handler it waits for the HopTimeout of %v at most", e.hopTimeout)
 	}
 	if e.Cause != nil {
-		fmt.Fprintf(&b, ": %v", e.Cause)
+		fmt.Fprintf(&b, ": %v", asCause(e.Cause))
 	}
 	return b.String()
 }
@@ -481,4 +481,18 @@ func (s *Stage) textOf(err error) string {
 // fault describes one bad setting.
 func fault(where, field string, value any, bound string) error {
 	return invalid.Mark(fmt.Errorf("%w: %s: %s is %v: %s", ErrInvalid, where, field, value, bound), field, value, bound)
+}
+
+// faultAsCause is fault for the cause of a refusal, which names the stage itself.
+func faultAsCause(field string, value any, bound string) error {
+	return &causeError{fmt.Sprintf("%s is %v: %s", field, value, bound), ErrInvalid}
+}
+
+// asCause returns err as it reads at the end of another error of the bus: its own without their prefix.
+func asCause(err error) error {
+	switch err.(type) { //nolint:errorlint // what the program has wrapped is in the program's words
+	case *causeError, *typeError, *outcome, *HopError, *PanicError:
+		return &causeError{strings.TrimPrefix(err.Error(), "bus: "), err}
+	}
+	return err
 }

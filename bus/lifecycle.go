@@ -29,7 +29,7 @@ func (b *Bus) start() error {
 		if b.state() == stateRunning {
 			return fmt.Errorf("%w: bus %q was started before", ErrConflict, b.cfg.Name)
 		}
-		return fmt.Errorf("bus %q: %w", b.cfg.Name, ErrClosed)
+		return fmt.Errorf("%w: bus %q cannot be started any more", ErrClosed, b.cfg.Name)
 	}
 	b.setGates(gateNotStarted, false)
 	b.mu.Unlock()

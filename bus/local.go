@@ -238,7 +238,7 @@ func standStill(stages ...*Stage) error {
 			return nil
 		}
 		if b.state() >= stateClosed {
-			return fmt.Errorf("bus %q: %w", b.cfg.Name, ErrClosed)
+			return fmt.Errorf("%w: bus %q cannot be changed any more", ErrClosed, b.cfg.Name)
 		}
 		s, now := busy.stage.whole, b.clock.Now()
 		d, limit := time.Duration(now-began), s.hopTimeout()

@@ -42,7 +42,7 @@ func (b *Bus) endedLocked() error {
 	if b.state() < stateDraining {
 		return nil
 	}
-	return fmt.Errorf("bus %q: the number of shards cannot change any more: %w", b.cfg.Name, ErrClosed)
+	return fmt.Errorf("%w: bus %q: the number of shards cannot change any more", ErrClosed, b.cfg.Name)
 }
 
 // adoptLayout puts l into force for stages that are registered from now on, and returns

@@ -70,7 +70,7 @@ func (e *EndError) Error() string {
 		s += fmt.Sprintf(" after %d attempts", r.Attempts)
 	}
 	if r.Err != nil {
-		s += ": " + r.Err.Error()
+		s += ": " + asCause(r.Err).Error()
 	}
 	return s
 }

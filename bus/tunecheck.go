@@ -79,7 +79,7 @@ func (b *Bus) planTune(change func(*Config)) (Config, error) {
 		return next, err
 	}
 	if b.state() >= stateClosed {
-		return next, fmt.Errorf("bus %q: %w", b.cfg.Name, ErrClosed)
+		return next, fmt.Errorf("%w: bus %q cannot be changed any more", ErrClosed, b.cfg.Name)
 	}
 	if next.Shards == old.Shards {
 		return next, nil
