@@ -11,6 +11,7 @@ import (
 
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/retry"
 )
 
 // Where one error of the bus is the cause of another, package and stage are named once.
@@ -59,4 +60,14 @@ func TestClosedBusHasOnePrefix(t *testing.T) {
 		assert.ErrorIs(t, err, bus.ErrClosed)
 		assert.ErrorContains(t, err, `bus: closed: bus "shop" cannot `)
 	}
+}
+
+// Each fault of Retry reads like those of the other fields, and names the stage.
+func TestFaultsOfRetryNameTheStage(t *testing.T) {
+	b := newBus(t, bus.Config{})
+	_, err := b.Stage("s", bus.StageConfig{Retry: retry.Policy{MaxAttempts: -1, MaxElapsed: -1}})
+	require.ErrorIs(t, err, bus.ErrInvalid)
+	require.EqualError(t, err, `bus: invalid argument: stage "s": Retry.MaxAttempts is -1: must be 0 (one attempt) or more
+bus: invalid argument: stage "s": Retry.MaxElapsed is -1ns: must be 0 (no bound) or more`)
+	finish(t, b)
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	faults "github.com/sedabus/seda/internal/fault"
+	"github.com/sedabus/seda/internal/invalid"
 	"github.com/sedabus/seda/internal/names"
 	"github.com/sedabus/seda/retry"
 	"github.com/sedabus/seda/shedder"
@@ -341,8 +342,8 @@ func (c *StageConfig) validate(stage string) error {
 		checkEnum(where, "Order", c.Order, InOrder),
 		checkEnum(where, "NoHandler", c.NoHandler, NoHandlerHold),
 	}
-	if err := c.Retry.Validate(); err != nil {
-		errs = append(errs, fmt.Errorf("%w: %s: Retry: %w", ErrInvalid, where, err))
+	for _, f := range invalid.Faults(c.Retry.Validate()) {
+		errs = append(errs, fault(where, "Retry."+f.Field, f.Value, f.Bound))
 	}
 	errs = append(errs, c.validateClasses(where)...)
 	errs = append(errs, c.Credit.validate(where)...)
