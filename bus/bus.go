@@ -323,8 +323,11 @@ func (b *Bus) shedderFor(name string, c *StageConfig) (*shedder.Shedder, error) 
 	default:
 		return nil, nil //nolint:nilnil // none is wanted
 	}
-	if err := sh.Attach(); err != nil {
-		return nil, fmt.Errorf("%w: stage %q: Shedder: %w", ErrConflict, name, err)
+	switch err := sh.Attach(); {
+	case errors.Is(err, shedder.ErrInvalid):
+		return nil, fault(fmt.Sprintf("stage %q", name), "Shedder", "a zero value", "must be made by shedder.New or shedder.Default")
+	case err != nil:
+		return nil, fmt.Errorf("%w: stage %q: its Shedder must be its own: %w", ErrConflict, name, err)
 	}
 	sh.Kill(b.mu.shedOff)
 	return sh, nil

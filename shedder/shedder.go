@@ -15,7 +15,7 @@ import (
 // Shedder is the concurrent shell of a [Policy]: it serialises the calls, keeps
 // the account, puts the guard rails around the answers, and contains a policy
 // that panics. All methods are safe for concurrent use. It has no goroutine of
-// its own and needs no end.
+// its own and needs no end. [New] and [Default] make one; the zero value is of no use.
 //
 // It serves either one stage of a bus, which calls Attach, Decide, Undo and
 // Done, or callers that use Allow and Acquire.
@@ -88,8 +88,12 @@ func New(c Config) (*Shedder, error) {
 	return s, s.apply(&c)
 }
 
-// Attach claims the shedder for one stage. A second call returns [ErrAttached].
+// Attach claims the shedder for one stage. A second call returns [ErrAttached];
+// for one that [New] has not made the error matches [ErrInvalid].
 func (s *Shedder) Attach() error {
+	if s.clock == nil {
+		return fmt.Errorf("%w: a Shedder is made by New or Default", ErrInvalid)
+	}
 	if s.attached.Swap(true) {
 		return ErrAttached
 	}
