@@ -400,7 +400,8 @@ func TestReadyAndHealth(t *testing.T) {
 func TestBadOptionsComeAllAtOnce(t *testing.T) {
 	_, err := tune.New(nil, tune.Options{History: -1, Tokens: []tune.Token{{}}, Open: true})
 	require.ErrorIs(t, err, tune.ErrInvalid)
-	for _, field := range []string{"bus", "History", "Tokens[0].Name", "Tokens[0].Role", "Tokens[0].Path", "Open"} {
+	require.ErrorContains(t, err, "tune: invalid: the bus is nil")
+	for _, field := range []string{"History", "Tokens[0].Name", "Tokens[0].Role", "Tokens[0].Path", "Open"} {
 		require.ErrorContains(t, err, "Options."+field)
 	}
 }

@@ -228,7 +228,9 @@ func (a *API) prepare(o Options) error {
 			errs = append(errs, fmt.Errorf("%w: Options.%s is %v: %s", ErrInvalid, field, v, bound))
 		}
 	}
-	fault(a.bus == nil, "bus", "nil", "must not be nil")
+	if a.bus == nil {
+		errs = append(errs, fmt.Errorf("%w: the bus is nil", ErrInvalid))
+	}
 	fault(o.History < 0 || o.History > maxHistory, "History", o.History, fmt.Sprintf("0 (default) to %d", maxHistory))
 	fault(!(o.WritesPerSecond >= 0 && o.WritesPerSecond <= 1e6), "WritesPerSecond", o.WritesPerSecond, "0 (default) to 1,000,000")
 	for _, name := range o.Hosts {
@@ -265,7 +267,7 @@ func (a *API) checkCredentials(o *Options) (errs []error) {
 		fault(t.Role == None || t.Role > Write, field+".Role", t.Role, "must be Read or Write")
 		c := &credential{Token: t}
 		_, err := c.hash(a.clock.Now())
-		fault(err != nil, field+".Path", t.Path, fmt.Sprintf("must be a readable file with at least %d bytes", minToken))
+		fault(err != nil, field+".Path", strconv.Quote(t.Path), fmt.Sprintf("must be a readable file with at least %d bytes: %v", minToken, err))
 		a.creds = append(a.creds, c)
 	}
 	for _, name := range o.Payloads {

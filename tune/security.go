@@ -22,8 +22,6 @@ import (
 
 const minToken = 16
 
-var errToken = errors.New("tune: token file unusable")
-
 // credential is a token and what its file held last.
 type credential struct {
 	Token
@@ -31,6 +29,7 @@ type credential struct {
 		sync.Mutex
 		sum  [sha256.Size]byte
 		ok   bool
+		why  error       // it is not ok
 		read int64       // when
 		file os.FileInfo // as it was before sum was read
 	}
@@ -45,7 +44,7 @@ func (c *credential) hash(now int64) ([sha256.Size]byte, error) {
 		c.readLocked()
 	}
 	if !c.mu.ok {
-		return c.mu.sum, errToken
+		return c.mu.sum, c.mu.why
 	}
 	return c.mu.sum, nil
 }
@@ -57,12 +56,16 @@ func (c *credential) readLocked() {
 	f, err := os.Open(c.Path)
 	if err != nil {
 		c.mu.ok = c.mu.ok && (errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)) && unchanged(c.mu.file, file)
+		c.mu.why = err
 		return
 	}
 	raw, err := io.ReadAll(io.LimitReader(f, 4096))
 	_ = f.Close()
 	raw = bytes.TrimSpace(raw)
-	c.mu.ok = err == nil && len(raw) >= minToken
+	if err == nil && len(raw) < minToken {
+		err = fmt.Errorf("it has %d", len(raw))
+	}
+	c.mu.ok, c.mu.why = err == nil, err
 	c.mu.sum, c.mu.file = sha256.Sum256(raw), file
 }
 

@@ -1,12 +1,14 @@
 package tune
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/sedabus/seda/bus"
@@ -49,9 +51,12 @@ func Serve(ctx context.Context, b *bus.Bus, l Listen, o Options, ready func(net.
 // the address once it listens, and nothing is answered before it has returned. At the end requests under way have five seconds to end, and all
 // streams of events of the API end; after that [Options].Audit has five seconds to catch up.
 // It returns nil after an orderly end, and an error that
-// matches [ErrInvalid] for an address that is not safe to serve. An API can be served at
+// matches [ErrInvalid] for an address that is malformed or not safe to serve. An API can be served at
 // several addresses at once, such as a unix socket and a port, until the first of them ends.
 func (a *API) Serve(ctx context.Context, l Listen, ready func(net.Addr)) error {
+	if ctx == nil {
+		return fmt.Errorf("%w: the context is nil", ErrInvalid)
+	}
 	ln, err := l.open(ctx, &a.opt)
 	if err != nil {
 		return err
@@ -95,7 +100,7 @@ func (a *API) serve(ctx context.Context, ln net.Listener, secure *tls.Config) er
 
 // open listens, unless everybody on a network could then write or read.
 func (l *Listen) open(ctx context.Context, o *Options) (net.Listener, error) {
-	network, address := l.Network, l.Address
+	network := l.Network
 	if network == "" {
 		network = "tcp"
 	}
@@ -105,11 +110,9 @@ func (l *Listen) open(ctx context.Context, o *Options) (net.Listener, error) {
 	if len(o.Users)+len(o.Groups) > 0 && len(o.Tokens)+len(o.Certs) == 0 && network != "unix" {
 		return nil, fmt.Errorf("%w: Listen.Network is %q: Options.Users and Options.Groups alone need a unix socket", ErrInvalid, network)
 	}
-	if address == "" {
-		if network == "unix" {
-			return nil, fmt.Errorf("%w: Listen.Address is empty: must be the path of the socket", ErrInvalid)
-		}
-		address = defaultAddress
+	address, err := l.address()
+	if err != nil {
+		return nil, err
 	}
 	ln, err := socket.Listen(ctx, network, address)
 	if err != nil {
@@ -121,4 +124,19 @@ func (l *Listen) open(ctx context.Context, o *Options) (net.Listener, error) {
 		return nil, fmt.Errorf("%w: Listen.Address is %q: an address that is not loopback needs Options.Tokens or Options.Certs", ErrInvalid, address)
 	}
 	return ln, nil
+}
+
+// address returns the Address or its default, if that has the form that the Network needs.
+func (l *Listen) address() (string, error) {
+	if l.Network == "unix" {
+		if l.Address == "" {
+			return "", fmt.Errorf("%w: Listen.Address is empty: must be the path of the socket", ErrInvalid)
+		}
+		return l.Address, nil
+	}
+	address := cmp.Or(l.Address, defaultAddress)
+	if _, _, err := net.SplitHostPort(address); err != nil || strings.Contains(address, "/") {
+		return "", fmt.Errorf(`%w: Listen.Address is %q: must be host:port, or with the Network "unix" a bare path`, ErrInvalid, address)
+	}
+	return address, nil
 }

@@ -1,0 +1,44 @@
+package tune_test
+
+import (
+	"context"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/tune"
+)
+
+func TestUnusableTokenFileSaysWhy(t *testing.T) {
+	b, dir := newBus(t), t.TempDir()
+	short, missing := filepath.Join(dir, "short"), filepath.Join(dir, "missing")
+	require.NoError(t, os.WriteFile(short, []byte("  s3cr3t\n"), 0o600))
+	_, notThere := os.ReadFile(missing)
+	_, noFile := os.ReadFile(dir)
+	for path, why := range map[string]string{short: "it has 6", missing: notThere.Error(), dir: noFile.Error()} {
+		_, err := tune.New(b, tune.Options{Tokens: []tune.Token{{Name: "ops", Path: path, Role: tune.Read}}})
+		require.ErrorIs(t, err, tune.ErrInvalid)
+		assert.ErrorContains(t, err, why)
+		assert.NotContains(t, err.Error(), "s3cr3t")
+	}
+}
+
+// Clients name a server in other forms than Listen takes.
+func TestServeSaysWhatAnAddressIs(t *testing.T) {
+	b := newBus(t)
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	for _, address := range []string{"unix:/run/seda.sock", "/run/seda.sock", "http://localhost:7030", "7030", "localhost"} {
+		err := tune.Serve(ctx, b, tune.Listen{Address: address}, tune.Options{}, nil)
+		assert.ErrorIs(t, err, tune.ErrInvalid, address)
+		assert.ErrorContains(t, err, "host:port", address)
+	}
+}
+
+func TestServeWithoutContext(t *testing.T) {
+	var none context.Context
+	require.ErrorIs(t, tune.Serve(none, newBus(t), tune.Listen{Address: "127.0.0.1:0"}, tune.Options{}, nil), tune.ErrInvalid)
+}
