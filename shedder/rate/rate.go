@@ -4,7 +4,7 @@
 //
 //	p, err := rate.New(rate.Config{Rate: 500, Burst: 50, By: rate.BySender, EachRate: 20})
 //	...
-//	s, err := shedder.New(shedder.Config{Policy: p})
+//	s, err := shedder.New(shedder.Config{Policy: p}) // for a stage; without the bus set Concurrency, too
 //
 // A limit in events a second is right where one is agreed upon, such as a
 // quota. It knows nothing of what the stage can do: when service gets slower,
