@@ -179,8 +179,8 @@ func (s *Stage) partIn(there *placement, e *Envelope) *Stage {
 		}
 		return there.at(there.keys.Of(e.Meta.hash))
 	}
-	if there.spread && !s.funnels.Load() {
-		return there.at(there.outOfStep(int(e.id))) // they may all come from the shard of a hot key
+	if there.spread && s.dealsHops(there) {
+		return there.at(there.outOfStep(int(e.id)))
 	}
 	here := s.whole.place.Load().ifFirst()
 	if !there.keyed(e.Key) || (here.alignedWith(there) && (e.Key != "" || here.gathers(there))) {
@@ -196,10 +196,13 @@ func (ex *executor) partOfAll(next *Stage, items []Envelope) (*Stage, *placement
 		return next, nil
 	}
 	there := next.place.Load()
-	if ex.place.staysIn(there) || (!there.spread && !there.empty && keyless(items) == len(items)) {
-		return there.at(ex.stage.home.index), there
+	switch {
+	case ex.place.staysIn(there):
+	case there.spread && !ex.stage.dealsHops(there):
+	case there.spread || there.empty || keyless(items) < len(items):
+		return nil, nil
 	}
-	return nil, nil
+	return there.at(ex.stage.home.index), there
 }
 
 // spreadRun is how many envelopes that have lost their key go to the same shard in

@@ -120,6 +120,43 @@ func TestAFullStageSpreadsAHotKeyThatComesByHops(t *testing.T) {
 	}
 }
 
+// To deal hops out one by one takes several times as long as a quick handler.
+func TestWorkThatIsSpreadAlreadyStaysOnItsShardForQuickHandlers(t *testing.T) {
+	const burst = 100
+	bustest.Run(t, bus.Config{Shards: 4}, func(t *testing.T, b *bus.Bus) {
+		front := newSleeper(t, b, "front", bus.StageConfig{Spread: true}, time.Microsecond)
+		s := newSleeper(t, b, "s", bus.StageConfig{Spread: true}, time.Microsecond)
+		bustest.Start(t, b)
+		// publish returns how many more the second stage has had than the first so far, on each shard.
+		publish := func() (more []int) {
+			for range burst {
+				require.NoError(t, front.Publish(t.Context(), &bus.Envelope{Key: "hot", Slip: bus.Via("s")}))
+			}
+			time.Sleep(time.Second)
+			first := readShards(t, front.Stage)
+			for i, second := range readShards(t, s.Stage) {
+				more = append(more, int(second.Delivered)-int(first[i].Delivered))
+			}
+			return more
+		}
+		learning := publish() // how long the calls take
+		require.Equal(t, learning, publish())
+		require.EqualValues(t, 2*burst, bustest.Drain(t, b).Stats.Completed)
+	})
+}
+
+func TestTheSecondOfTwoStagesThatSpreadKeepsAllShardsBusy(t *testing.T) {
+	for _, service := range []time.Duration{time.Microsecond, 10 * time.Microsecond, 100 * time.Microsecond} {
+		for name, blocking := range map[string]bool{"in the loops": false, "blocking": true} {
+			onShards(t, service.String()+" "+name, 4, func(t *testing.T, b *bus.Bus) {
+				s := newSleeper(t, b, "s", bus.StageConfig{Spread: true, Blocking: blocking, Capacity: 256}, service)
+				saturate(newSleeper(t, b, "front", bus.StageConfig{Spread: true, Blocking: true}, quickCall).Publish, 1, "s")
+				require.InEpsilon(t, 8, s.busy(2*service), .15)
+			})
+		}
+	}
+}
+
 // keysApart returns a key of each of n shards.
 func keysApart(n int) []string {
 	keys, l := make([]string, n), shard.NewLayout(n)

@@ -63,6 +63,17 @@ func (p *placement) dealsSingly() bool {
 	return first.slow.Load() || first.dealtSingly.Load()
 }
 
+// dealsHops says that the hops of s, a part, to a stage with Spread go to all its parts in turn: they may all come from the
+// shard of a hot key. Not if s has Spread as well and the handlers there are quick: its work has come in the runs
+// that a publish there would make, and to take its chunks apart costs several times what such handlers do.
+func (s *Stage) dealsHops(there *placement) bool {
+	if s.funnels.Load() {
+		return false
+	}
+	here, near := s.whole.place.Load(), there.at(s.home.index)
+	return !here.spread || here.homes < here.n || there.homes < there.n || near.slow.Load() || near.dealtSingly.Load()
+}
+
 // count takes n more off the processor's run.
 func (s *spread) count(n int) {
 	r, _ := s.pool.Get().(*spreadState)
