@@ -280,7 +280,6 @@ func (b *Bus) newStage(name string, c StageConfig, index int) (*Stage, error) {
 	m.pool = queue.NewPool[Envelope](b.chunks)
 	m.arrPool = queue.NewPool[arrival](b.arrs)
 	m.arrPool.Sparing = true
-	m.setBatch(max(1, c.fixedBatch()))
 	s.free.Add(int64(c.Capacity))
 	s.laneless.Store(c.Order == InOrder || c.Full == DropOldest)
 	s.idle.Store(true)
@@ -294,6 +293,8 @@ func (b *Bus) newStage(name string, c StageConfig, index int) (*Stage, error) {
 	if len(c.Classes) > 0 {
 		m.classes = newLanes(c.Classes)
 	}
+	m.setBatch(1)
+	m.tuneBatch(0, c.fixedBatch())
 	if c.DedupWindow > 0 {
 		m.keys = newKeyWindow(c.DedupWindow)
 	}

@@ -60,7 +60,7 @@ func (l classBacklog) serve(t *testing.T, b *bus.Bus) (claims int) {
 		time.Sleep(10 * time.Millisecond)
 	}
 	s.Resume("")
-	bustest.Drain(t, b)
+	require.EqualValues(t, c.Capacity, bustest.Drain(t, b).Stats.Completed)
 	for i, share := range l.shares {
 		assert.GreaterOrEqual(t, served[i], l.calls*share/100*8/10, "class %d: %v calls for shares of %v", i, served, l.shares)
 	}
@@ -110,6 +110,17 @@ func TestAClassWithSlowCallsKeepsItsShareOfManyHandlers(t *testing.T) {
 		takes := []time.Duration{classCall, classCall, 5 * time.Millisecond}
 		classBacklog{
 			config: bus.StageConfig{Concurrency: 32}, shares: []int{60, 30, 10}, calls: 10_000,
+			takes: func(class int) time.Duration { return takes[class] },
+		}.serve(t, b)
+	})
+}
+
+// Before any call has ended, each executor would claim a whole Batch, and those of the slow class give it back together.
+func TestAClassWithSlowCallsKeepsItsShareOfTheFirstBatches(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		takes := []time.Duration{classCall, 5 * time.Millisecond}
+		classBacklog{
+			config: bus.StageConfig{Batch: 64, Concurrency: 64}, shares: []int{70, 25}, calls: 2000,
 			takes: func(class int) time.Duration { return takes[class] },
 		}.serve(t, b)
 	})
