@@ -230,6 +230,10 @@ type Class struct {
 	// exceed 100. Retries count as starts of their class, but do not wait for its turn.
 	// Of what waits for room in a full next stage, it is the share of that room.
 	// With a shedder and several shards a class without work saves it up, to four starts on each.
+	//
+	// With shards it is a share of the starts of each shard on which the class has work, so it can be less of all.
+	// A shedder admits less than the share, and may push out some of that. When quick calls of a
+	// class turn slow, it may lose its share of what the handlers have claimed at that moment.
 	MinShare int
 	// Strict gives the class no minimum share: it is served only when nothing
 	// waits in a higher one. Its retries start when they are due.
