@@ -13,6 +13,16 @@ func (s *Stage) Claims() (n int) {
 	return n
 }
 
+// Followers is how many wait for locks of keys.
+func (s *Stage) Followers() (n int) {
+	for _, p := range s.parts() {
+		p.mu.Lock()
+		n += p.mu.locks.Len()
+		p.mu.Unlock()
+	}
+	return n
+}
+
 // Places is how many each part has now, used or not.
 func (s *Stage) Places() (n []int) {
 	for _, p := range s.parts() {

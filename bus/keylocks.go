@@ -14,6 +14,7 @@ type keyLocks struct {
 	retries int          // that are due, and wait for their keys
 	recent  int          // claims without a key that it takes to be unused
 	share   int          // of the latest envelopes those with a key, up to allKeyed
+	unpaid  int          // starts until followers may be put back for whole claims again
 	all     *executor    // whose claim has all keys, or nil
 	spare   sync.Pool    // *keyLock
 }
@@ -284,6 +285,7 @@ func (k *keyLocks) recallClass(s *Stage, l *keyLock, class int) {
 // lockKeysLocked locks the keys of the claim that ex has just made.
 func (s *Stage) lockKeysLocked(ex *executor) {
 	k, items := s.mu.locks, ex.c.Items[ex.c.Rd:ex.c.N]
+	k.unpaid = max(0, k.unpaid-len(items))
 	switch {
 	case s.noteShareLocked(items) == 0:
 		k.recent = max(0, k.recent-1)

@@ -11,6 +11,8 @@ const (
 	allKeyed = 1 << 16
 	// shareOver is about how many of the latest envelopes make that share.
 	shareOver = 256
+	// regainsAStart is how many followers step aside and come back in about the time of one claim.
+	regainsAStart = 8
 )
 
 // noteShareLocked notes a claim of these, and returns how many have a key. Beside a DeadLetter hook the share stays 0,
@@ -36,10 +38,10 @@ func (m *stageMu) locksSwiftly() bool {
 func (m *stageMu) mayLockAll() bool { return m.locksSwiftly() && m.locks.allFree() }
 
 // regainAllLocked puts back who follow keys that nobody has, if whole claims can be made of them. After one
-// slow call that may be all that waits.
+// slow call that may be all that waits, and after the next one again: so starts have to pay for it in between.
 func (s *Stage) regainAllLocked() {
 	m := &s.mu
-	if m.executed > 0 || !m.locksSwiftly() {
+	if m.executed > 0 || m.batch <= 1 || m.locks.unpaid > 0 || !m.locksSwiftly() {
 		return
 	}
 	for _, l := range m.locks.byKey {
@@ -47,6 +49,7 @@ func (s *Stage) regainAllLocked() {
 			return // on another shard
 		}
 	}
+	m.locks.unpaid = m.locks.Len() / regainsAStart
 	m.locks.recallInOrder(s)
 }
 

@@ -153,3 +153,30 @@ func TestFollowersOfKeysComeBackInTheOrderOfTheirEntry(t *testing.T) {
 		assert.Zero(t, late.Load())
 	})
 }
+
+// Each time that it does so takes as long as it is, with the lock held.
+func TestTheBacklogOfAHotKeyDoesNotStepAsideAgainAndAgain(t *testing.T) {
+	const n, every = 4000, 50
+	for batch, most := range []int{10 * n, n} {
+		onShards(t, "batch "+strconv.Itoa(batch), 1, func(t *testing.T, b *bus.Bus) {
+			var s *bus.Stage
+			var before, stepped int
+			look := func() {
+				now := s.Followers()
+				before, stepped = now, stepped+max(0, now-before)
+			}
+			c := twoClasses(bus.StageConfig{Concurrency: 8, Capacity: n, Batch: batch})
+			s = bustest.Stage(t, b, "s", c, bus.Typed(func(_ context.Context, i int, _ *bus.Envelope) error {
+				if look(); i%every == 0 {
+					time.Sleep(5 * time.Millisecond)
+				}
+				time.Sleep(classCall)
+				look()
+				return nil
+			}))
+			backlogOfKeys(t, s, n, 1)
+			assert.EqualValues(t, n, bustest.Drain(t, b).Stats.Completed)
+			assert.LessOrEqual(t, stepped, most)
+		})
+	}
+}
