@@ -52,7 +52,7 @@ type executor struct {
 	starter  *worker   // that may wait until this one runs; see unlockAndHandOff
 	guest    int       // runs in another one's turn: the hops since that began
 	clock    int64     // a look at it after the end of the claim; 0 is none
-	late     bool      // a guest that has had to wait since its claim was made; see delayAlong
+	late     bool      // it has had to wait since its claim was made, as a guest or for Pin; see beginLate
 	timed    bool      // read the clock for each envelope
 	minds    bool      // each call has a time limit, or is timed
 	way      *edge     // the edge that a claim of one is for, if others wait there

@@ -112,7 +112,7 @@ func (ex *executor) delayAlong() {
 	}
 }
 
-// beginLate lets the claim of a guest begin now: until then its envelopes have waited.
+// beginLate lets the claim of ex begin now: until then its envelopes have waited.
 func (ex *executor) beginLate() {
 	s := ex.stage
 	s.mu.Lock()

@@ -56,7 +56,8 @@ func (t *thread) give(ex *executor) {
 	if !t.mu.alive {
 		t.mu.alive = true
 		t.mu.Unlock()
-		go t.run(ex, true) // ends with the bus
+		ex.late = ex.working // its claim has to wait for Pin
+		go t.run(ex, true)   // ends with the bus
 		return
 	}
 	t.mu.next = ex
@@ -93,6 +94,9 @@ func (t *thread) run(ex *executor, pin bool) {
 	if pin {
 		t.pin()
 		pin = false
+	}
+	if ex.late {
+		ex.beginLate()
 	}
 	w := t.bus.enrol()
 	defer t.bus.discharge(w)

@@ -183,6 +183,23 @@ func TestPinThatDoesNotReturnIsToldOf(t *testing.T) {
 	})
 }
 
+func TestASlowPinIsNoServiceTime(t *testing.T) {
+	pin := func(int) error {
+		time.Sleep(time.Second)
+		return nil
+	}
+	bustest.Run(t, bus.Config{Shards: 1, Pin: pin}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{}, sleepsFor(time.Millisecond))
+		before := bustest.Stage(t, b, "before", bus.StageConfig{Blocking: true}, ack) // a lone hop is claimed as it comes
+		bustest.Start(t, b)
+		require.NoError(t, before.Publish(t.Context(), &bus.Envelope{Slip: bus.Via("s")}))
+		require.EqualValues(t, 1, bustest.Drain(t, b).Stats.Completed)
+		st := readStage(s)
+		require.InEpsilon(t, time.Millisecond, st.Service.Mean(), 0.1)
+		require.InEpsilon(t, time.Second, st.Wait.Mean(), 0.1)
+	})
+}
+
 func TestPinIsSettledByNewAndNeedsShards(t *testing.T) {
 	var p threads
 	_, err := bus.New(bus.Config{Pin: p.pin})
