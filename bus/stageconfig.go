@@ -66,8 +66,8 @@ type StageConfig struct {
 	Order Order
 	// Classes are the priority classes, highest first; at most 16, not together
 	// with Order. None is one class. In sharded mode a key is handled one at a time,
-	// and in order within each class; classes order what waits on each shard, and
-	// the shards take turns whatever classes they have.
+	// and in order within each class and next stage; classes order what waits on each
+	// shard, and the shards take turns whatever classes they have.
 	Classes []Class
 	// Retry says how often and when a failed envelope is handled again. Default
 	// one attempt. Live. For Decorrelated jitter the previous wait is not kept: the one
