@@ -2,6 +2,7 @@ package bus
 
 import (
 	"cmp"
+	"math"
 	"sync"
 	"time"
 
@@ -176,13 +177,16 @@ func (ex *executor) tellShedderLocked() {
 // suspended or has no handler says nothing about overload.
 func (s *Stage) hopRoom() int64 { return s.free.Load() - s.slack.Load() }
 
+// mostBound is more than fits into memory, and leaves room to add to a policy's bound without an overflow.
+const mostBound = math.MaxInt / 8
+
 // boundHopsLocked takes the shedder's bound over for hops, unless nothing starts
 // because somebody wants it so, or each is asked about. What is delayed or
 // parked here is not in the queue that the bound is for.
 func (s *Stage) boundHopsLocked() {
 	m := &s.mu
 	var slack int64
-	if bound := s.shed.Bound(); bound > 0 && s.runnableLocked() && !m.cfg.ShedInside {
+	if bound := min(s.shed.Bound(), mostBound); bound > 0 && s.runnableLocked() && !m.cfg.ShedInside {
 		if s.door.forks.Load() {
 			bound += min(bound, s.asideOfAllLocked()) // room for those that go to other branches
 		}
