@@ -214,6 +214,18 @@ func TestSettingsReadBackAreACopy(t *testing.T) {
 	finish(t, b)
 }
 
+func TestSettingsKeptFromATuneAreACopy(t *testing.T) {
+	for _, shards := range []int{0, 4} {
+		b := newBus(t, bus.Config{Shards: shards})
+		s := addStage(t, b, "s", bus.StageConfig{Classes: []bus.Class{{Name: "a", MinShare: 10}}}, nil)
+		var kept *bus.StageConfig
+		require.NoError(t, s.Tune(func(c *bus.StageConfig) { kept, c.Capacity = c, 5 }))
+		kept.Classes[0].Name = "b"
+		require.Equal(t, "a", s.Config().Classes[0].Name)
+		finish(t, b)
+	}
+}
+
 func TestBadHandlers(t *testing.T) {
 	b := newBus(t, bus.Config{})
 	s := addStage(t, b, "s", bus.StageConfig{}, nil)

@@ -25,8 +25,9 @@ func (s *Stage) CheckTune(change func(*StageConfig)) (StageConfig, error) {
 // planTune returns what change makes of the settings in force, if that is
 // allowed. The caller holds b.tuning.
 func (s *Stage) planTune(old *StageConfig, change func(*StageConfig)) (StageConfig, error) {
-	next := s.Config() // shares nothing with old
-	change(&next)
+	given := s.Config() // shares nothing with old
+	change(&given)
+	next := given // change may keep what it was given
 	err := next.validate(s.name)
 	next.anyShard = next.anyShard && next.Concurrency == old.Concurrency
 	shardDefaults(&next, s.bus.Shards())
