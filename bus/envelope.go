@@ -17,8 +17,8 @@ type Header struct {
 }
 
 // Meta holds an envelope's rarely used properties. Envelopes may share one
-// Meta: the bus never changes it, and a handler must not. Give an envelope another one
-// instead.
+// Meta, and a publish does not copy it: the bus never changes it, and from then on neither the
+// publisher nor a handler may. Give an envelope another one instead.
 type Meta struct {
 	// ID is the user's own identity of the envelope, beside the bus's number.
 	ID string
@@ -40,7 +40,8 @@ type Meta struct {
 }
 
 // Envelope is one unit of work. The caller fills the exported fields and
-// publishes it; the bus copies it, so the caller may reuse it at once.
+// publishes it; the bus copies it, so the caller may reuse it at once, but not write to
+// its Meta or to the elements of its Headers, which the copy shares.
 //
 // A handler gets the bus's own copy, which is valid only until the handler
 // returns. Use Clone to keep it, and to publish it elsewhere: published as it is, it
@@ -78,7 +79,7 @@ type Envelope struct {
 	// Hand what takes longer, or waits for such a stage, to a goroutine of yours, or to another stage.
 	// [Stats].CallbacksPending says how many wait.
 	OnDone func(Result)
-	// Meta holds what is rarely used; nil is valid.
+	// Meta holds what is rarely used; nil is valid. It is not copied: once published nobody may write to it.
 	Meta *Meta
 
 	par      *parent // who waits for the end: a call or a pub/sub group
