@@ -278,7 +278,8 @@ type Tracer interface {
 	// Handle is called before a handler call, and when a pull consumer gets a
 	// delivery. e has waited since it entered the stage, or was due if it was
 	// published for later; on a retry that includes the attempts before and the delays
-	// between them. The context goes to the handler, or is what Lease.Context returns.
+	// between them. The context goes to the handler, or is what Lease.Context returns; nil is ctx.
+	// It must be made of ctx: else no time limit or cancellation ends it, and [Local.Get] finds nothing with it.
 	// done, which may be nil, is called with the handler's error, or with an error of
 	// its own if the handler panics; for a lease with nil on Ack, and else with an error
 	// that says how it ended. Both may set headers: they travel on, and stay for a retry
