@@ -4,6 +4,7 @@ import (
 	"context"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -41,4 +42,19 @@ func TestServeSaysWhatAnAddressIs(t *testing.T) {
 func TestServeWithoutContext(t *testing.T) {
 	var none context.Context
 	require.ErrorIs(t, tune.Serve(none, newBus(t), tune.Listen{Address: "127.0.0.1:0"}, tune.Options{}, nil), tune.ErrInvalid)
+}
+
+// A role above Write would have let its holder write.
+func TestRolesOutOfRangeAreRefused(t *testing.T) {
+	b := newBus(t)
+	for told, o := range map[string]tune.Options{
+		`Options.Certs["ops"] is 3`: {Certs: map[string]tune.Role{"ops": tune.Write + 1, "former": tune.None}},
+		"Options.Users[1000] is 7":  {Users: map[uint32]tune.Role{1000: 7, 0: tune.Write}},
+		"Options.Groups[50] is 255": {Groups: map[uint32]tune.Role{50: 255, 51: tune.Read}},
+	} {
+		_, err := tune.New(b, o)
+		require.ErrorIs(t, err, tune.ErrInvalid, told)
+		assert.ErrorContains(t, err, told+": must be None, Read or Write")
+		assert.Equal(t, 1, strings.Count(err.Error(), "must be None"), err)
+	}
 }

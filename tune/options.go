@@ -7,8 +7,10 @@
 package tune
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"net/http"
 	"slices"
@@ -270,10 +272,21 @@ func (a *API) checkCredentials(o *Options) (errs []error) {
 		fault(err != nil, field+".Path", strconv.Quote(t.Path), fmt.Sprintf("must be a readable file with at least %d bytes: %v", minToken, err))
 		a.creds = append(a.creds, c)
 	}
+	errs = slices.Concat(errs, badRoles("Certs[%q]", o.Certs), badRoles("Users[%d]", o.Users), badRoles("Groups[%d]", o.Groups))
 	for _, name := range o.Payloads {
 		_, known := o.Certs[name]
 		known = known || strings.HasPrefix(name, "uid:") || slices.ContainsFunc(o.Tokens, func(t Token) bool { return t.Name == name })
 		fault(!known, "Payloads", strconv.Quote(name), "must be the name of a token, a certificate or a user")
+	}
+	return errs
+}
+
+// badRoles returns a fault for each role that there is not; field has a verb for its key.
+func badRoles[K cmp.Ordered](field string, roles map[K]Role) (errs []error) {
+	for _, who := range slices.Sorted(maps.Keys(roles)) {
+		if roles[who] > Write {
+			errs = append(errs, fmt.Errorf("%w: Options.%s is %d: must be None, Read or Write", ErrInvalid, fmt.Sprintf(field, who), roles[who]))
+		}
 	}
 	return errs
 }
