@@ -62,7 +62,7 @@ func (e *RefusedError) Error() string {
 	b.WriteByte(')')
 	switch e.Reason {
 	case reason.Canceled:
-		b.WriteString(": the context ended while it waited for a place")
+		b.WriteString(": the context ended before it got a place")
 	case reason.Expired:
 		b.WriteString(": its deadline has passed; allow more time or send less")
 	case reason.ShedDeadline:

@@ -417,3 +417,11 @@ func TestAcquireSurvivesAPolicyThatPanicsInUndo(t *testing.T) {
 		require.Zero(t, a.state().Promises.Outstanding)
 	})
 }
+
+func TestAcquireWithAnEndedContextTellsOfNoWait(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	_, err := newShedder(t, shedder.Config{Concurrency: 1}).Acquire(ctx, shedder.Request{})
+	require.ErrorIs(t, err, context.Canceled)
+	require.EqualError(t, err, "shedder: refused (canceled): the context ended before it got a place: context canceled")
+}
