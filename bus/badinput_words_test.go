@@ -3,6 +3,7 @@ package bus_test
 import (
 	"context"
 	"fmt"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -146,10 +147,10 @@ func TestRegistrationNamesAllFaultsAtOnce(t *testing.T) {
 		bad := bus.StageConfig{Capacity: -1, DeadLetterTo: "nope"}
 		_, err := b.Stage("s", bad)
 		assert.ErrorContains(t, err, "Capacity is -1")
-		assert.ErrorContains(t, err, "DeadLetterTo is nope")
+		assert.ErrorContains(t, err, `DeadLetterTo is "nope"`)
 		topic := bustest.Stage(t, b, "t", bus.StageConfig{Delivery: bus.PubSub}, nil)
 		_, err = topic.Subscribe("a/b", bad, 9, nil)
-		for _, want := range []string{"lag is", "handler is nil", "byte '/'", "Capacity is -1", "DeadLetterTo is nope"} {
+		for _, want := range []string{"lag is", "handler is nil", "byte '/'", "Capacity is -1", `DeadLetterTo is "nope"`} {
 			assert.ErrorContains(t, err, want)
 		}
 		require.ErrorIs(t, err, bus.ErrInvalid)
@@ -193,4 +194,29 @@ func TestAHopErrorNamesTheTimeoutThatHeld(t *testing.T) {
 		require.Len(t, letters, 1)
 		require.Contains(t, letters[0].Error, "no room for 1h0m0s")
 	})
+}
+
+func TestFaultsQuoteANameOnce(t *testing.T) {
+	const rule = `"a b": byte ' ' at 1: only ASCII`
+	_, err := bus.New(bus.Config{Name: "a b"})
+	assert.ErrorContains(t, err, "config: Name is "+rule)
+	_, err = bus.New(bus.Config{Name: strings.Repeat("x", 1000)})
+	assert.ErrorContains(t, err, `Name is "`+strings.Repeat("x", 40)+`"...: has 1000 bytes`)
+
+	b := newBus(t, bus.Config{})
+	for told, c := range map[string]bus.StageConfig{
+		"Classes[0].Name is " + rule:                     {Classes: []bus.Class{{Name: "a b"}}},
+		`Classes[1].Name is "a": must be unique`:         {Classes: []bus.Class{{Name: "a"}, {Name: "a"}}},
+		`DeadLetterTo is "s": must not be the stage`:     {DeadLetterTo: "s"},
+		`DeadLetterTo is "gone ": must be a registered `: {DeadLetterTo: "gone "},
+	} {
+		_, err = b.Stage("s", c)
+		assert.ErrorContains(t, err, told)
+	}
+	s := addStage(t, b, "s", bus.StageConfig{Classes: []bus.Class{{Name: "a"}}}, nil)
+	for class, told := range map[string]string{"a b": "Class is " + rule, "b": `Class is "b": must be one of`} {
+		_, err = s.NewProducer(bus.ProducerConfig{Class: class})
+		assert.ErrorContains(t, err, told)
+	}
+	finish(t, b)
 }

@@ -258,10 +258,10 @@ func (t *stageTable) checkLetterRing(name, to string) error {
 	}
 	where := fmt.Sprintf("stage %q", name)
 	if to == name {
-		return fault(where, "DeadLetterTo", to, "must not be the stage itself")
+		return fault(where, "DeadLetterTo", fmt.Sprintf("%q", to), "must not be the stage itself")
 	}
 	if t.find(to) == nil {
-		return fault(where, "DeadLetterTo", to, "must be a registered stage")
+		return fault(where, "DeadLetterTo", fmt.Sprintf("%q", to), "must be a registered stage")
 	}
 	return nil
 }

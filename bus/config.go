@@ -145,8 +145,8 @@ func (c *Config) validate() error {
 	}
 	var errs []error
 	if c.Name != "" {
-		if err := names.Check(c.Name); err != nil {
-			errs = append(errs, fault(where, "Name", c.Name, err.Error()))
+		if rule := names.Broken(c.Name); rule != "" {
+			errs = append(errs, fault(where, "Name", names.Quote(c.Name), rule))
 		}
 	}
 	errs = append(errs,

@@ -47,15 +47,15 @@ func (s *Stage) producerClass(name string) (int, error) {
 	if name == "" {
 		return max(0, len(classes)-1), nil
 	}
-	if err := names.Check(name); err != nil {
-		return 0, fault(s.where(), "Class", fmt.Sprintf("%q", name), err.Error())
+	if rule := names.Broken(name); rule != "" {
+		return 0, fault(s.where(), "Class", names.Quote(name), rule)
 	}
 	for i := range classes {
 		if classes[i].Name == name {
 			return i, nil
 		}
 	}
-	return 0, fault(s.where(), "Class", name, "must be one of the stage's Classes")
+	return 0, fault(s.where(), "Class", fmt.Sprintf("%q", name), "must be one of the stage's Classes")
 }
 
 // Acquire waits until the producer has n further credits in hand, all at once:

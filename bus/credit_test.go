@@ -386,6 +386,6 @@ func TestNewProducerNamesAllFaults(t *testing.T) {
 		require.Nil(t, p)
 		require.ErrorIs(t, err, bus.ErrInvalid)
 		require.ErrorContains(t, err, "Weight is -1")
-		require.ErrorContains(t, err, "Class is unknown")
+		require.ErrorContains(t, err, `Class is "unknown"`)
 	})
 }

@@ -364,11 +364,11 @@ func (c *StageConfig) validateClasses(where string) []error {
 	shares := 0
 	for i, cl := range c.Classes {
 		field := fmt.Sprintf("Classes[%d]", i)
-		if err := names.Check(cl.Name); err != nil {
-			errs = append(errs, fault(where, field+".Name", strconv.Quote(cl.Name), err.Error()))
+		if rule := names.Broken(cl.Name); rule != "" {
+			errs = append(errs, fault(where, field+".Name", names.Quote(cl.Name), rule))
 		}
 		if seen[cl.Name] {
-			errs = append(errs, fault(where, field+".Name", cl.Name, "must be unique"))
+			errs = append(errs, fault(where, field+".Name", names.Quote(cl.Name), "must be unique"))
 		}
 		seen[cl.Name] = true
 		if cl.MinShare < 0 || cl.MinShare > 100 {

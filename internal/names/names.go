@@ -5,6 +5,7 @@ package names
 
 import (
 	"fmt"
+	"strconv"
 	"strings"
 	"unicode/utf8"
 )
@@ -28,30 +29,38 @@ const shown = 40
 // Names are case-sensitive. Where names become files on a system that ignores
 // case, the caller must tell apart those that differ in case alone.
 func Check(name string) error {
+	if rule := Broken(name); rule != "" {
+		return fmt.Errorf("name %s: %s", Quote(name), rule)
+	}
+	return nil
+}
+
+// Broken is [Check] for who names the name itself: it returns the rule and where name breaks it, or "".
+func Broken(name string) string {
 	if name == "" {
-		return fault(name, "is empty; 1 to %d bytes are allowed", MaxLen)
+		return fmt.Sprintf("is empty; 1 to %d bytes are allowed", MaxLen)
 	}
 	if len(name) > MaxLen {
-		return fault(name, "has %d bytes; at most %d are allowed", len(name), MaxLen)
+		return fmt.Sprintf("has %d bytes; at most %d are allowed", len(name), MaxLen)
 	}
 	for i := range len(name) {
 		c := name[i]
 		switch {
 		case alphanumeric(c):
 		case c != '_' && c != '-' && c != '.':
-			return fault(name, "byte %s at %d: only ASCII letters, digits, '_', '-' and '.' are allowed", quote(c), i)
+			return fmt.Sprintf("byte %s at %d: only ASCII letters, digits, '_', '-' and '.' are allowed", quote(c), i)
 		case i == 0:
-			return fault(name, "byte %q at 0: a name starts with a letter or digit", c)
+			return fmt.Sprintf("byte %q at 0: a name starts with a letter or digit", c)
 		case c == '.' && name[i-1] == '.':
-			return fault(name, "byte %q at %d: \"..\" is not allowed", c, i)
+			return fmt.Sprintf("byte %q at %d: \"..\" is not allowed", c, i)
 		case c == '.' && i == len(name)-1:
-			return fault(name, "byte %q at %d: a name does not end with '.'", c, i)
+			return fmt.Sprintf("byte %q at %d: a name does not end with '.'", c, i)
 		}
 	}
 	if stem, _, _ := strings.Cut(name, "."); device(stem) {
-		return fault(name, "%q at 0: a device name of Windows", stem)
+		return fmt.Sprintf("%q at 0: a device name of Windows", stem)
 	}
-	return nil
+	return ""
 }
 
 func alphanumeric(c byte) bool {
@@ -76,10 +85,10 @@ func quote(c byte) string {
 	return fmt.Sprintf("%q", c)
 }
 
-func fault(name, format string, args ...any) error {
-	rest := ""
+// Quote returns name as an error shows it: quoted, and shortened to 40 bytes.
+func Quote(name string) string {
 	if len(name) > shown {
-		name, rest = name[:shown], "..."
+		return strconv.Quote(name[:shown]) + "..."
 	}
-	return fmt.Errorf("name %q%s: %s", name, rest, fmt.Sprintf(format, args...))
+	return strconv.Quote(name)
 }
