@@ -220,3 +220,19 @@ func TestFaultsQuoteANameOnce(t *testing.T) {
 	}
 	finish(t, b)
 }
+
+// NoHandler and MaxOutstanding follow from Pull: nobody has asked to change them.
+func TestChangeOfPullIsOneFault(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		for _, pull := range []bool{false, true} {
+			name := fmt.Sprint("pull-", pull)
+			s := addStage(t, b, name, bus.StageConfig{Pull: pull, Concurrency: 1}, nil)
+			_, again := b.Stage(name, bus.StageConfig{Pull: !pull, Concurrency: 1})
+			for _, err := range []error{s.Tune(func(c *bus.StageConfig) { c.Pull = !pull }), again} {
+				require.ErrorIs(t, err, bus.ErrConflict)
+				assert.ErrorContains(t, err, fmt.Sprintf("Pull is %v, not %v", pull, !pull))
+				assert.NotRegexp(t, "NoHandler|MaxOutstanding", err.Error())
+			}
+		}
+	})
+}

@@ -25,7 +25,7 @@ func frozenDiff(a, b *StageConfig) (d diff) {
 	d.add(a.Delivery != b.Delivery, "Delivery", "%v", a.Delivery, b.Delivery)
 	d.add(a.Order != b.Order, "Order", "%v", a.Order, b.Order)
 	d.add(!slices.Equal(a.Classes, b.Classes), "Classes", "%+v", a.Classes, b.Classes)
-	d.add(a.NoHandler != b.NoHandler, "NoHandler", "%v", a.NoHandler, b.NoHandler)
+	d.add(a.NoHandler != b.NoHandler && a.Pull == b.Pull, "NoHandler", "%v", a.NoHandler, b.NoHandler) // else it follows from that
 	d.add(a.DeadLetterTo != b.DeadLetterTo, "DeadLetterTo", "%q", a.DeadLetterTo, b.DeadLetterTo)
 	d.add(a.Accepts != b.Accepts, "Accepts", "%v", a.Accepts, b.Accepts)
 	d.add(a.DedupWindow != b.DedupWindow, "DedupWindow", "%v", a.DedupWindow, b.DedupWindow)
@@ -50,7 +50,7 @@ func liveDiff(a, b *StageConfig) (d diff) {
 	d.add(a.HopTimeout != b.HopTimeout, "HopTimeout", "%v", a.HopTimeout, b.HopTimeout)
 	d.add(a.HandlerTimeout != b.HandlerTimeout, "HandlerTimeout", "%v", a.HandlerTimeout, b.HandlerTimeout)
 	d.add(a.MaxWaiters != b.MaxWaiters, "MaxWaiters", "%v", a.MaxWaiters, b.MaxWaiters)
-	d.add(a.MaxOutstanding != b.MaxOutstanding, "MaxOutstanding", "%v", a.MaxOutstanding, b.MaxOutstanding)
+	d.add(a.MaxOutstanding != b.MaxOutstanding && a.Pull == b.Pull, "MaxOutstanding", "%v", a.MaxOutstanding, b.MaxOutstanding)
 	d.add(a.Lease != b.Lease, "Lease", "%v", a.Lease, b.Lease)
 	return d
 }

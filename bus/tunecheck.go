@@ -28,6 +28,9 @@ func (s *Stage) planTune(old *StageConfig, change func(*StageConfig)) (StageConf
 	given := s.Config() // shares nothing with old
 	change(&given)
 	next := given // change may keep what it was given
+	if !next.Pull && next.MaxOutstanding == old.MaxOutstanding {
+		next.MaxOutstanding = 0 // it came with Pull, which is refused below
+	}
 	err := next.validate(s.name)
 	next.anyShard = next.anyShard && next.Concurrency == old.Concurrency
 	shardDefaults(&next, s.bus.Shards())
