@@ -80,10 +80,11 @@ func (a *API) renew(c *call, part string, w *api.Write) (*api.Written, *api.Prob
 	if p := st.stale(c.Header.Values("If-Match")); p != nil {
 		return nil, p
 	}
+	owners := st.ownerDiff(asks, &t, w.Actor, now)
 	st.ownLocked(asks, &t, w.Actor, now)
 	a.armLocked(true)
 	c.header.Set("ETag", st.etag())
-	return &api.Written{Resource: st.label, Version: st.version, Changes: []api.Change{}}, nil
+	return &api.Written{Resource: st.label, Version: st.version, Changes: []api.Change{}, Owners: owners}, nil
 }
 
 // lendLocked calls f, which asks or changes st, without the lock if it may wait. Nobody

@@ -205,7 +205,7 @@ func (a *API) writeLocked(st *state, w *api.Write, ifMatch []string, id identity
 	if p := a.withinBounds(st, asks, next, a.clock.Now()); p != nil {
 		return nil, p
 	}
-	out := &api.Written{Resource: st.label, Version: st.version, DryRun: w.DryRun, Changes: st.diff(next)}
+	out := &api.Written{Resource: st.label, Version: st.version, DryRun: w.DryRun, Changes: st.diff(next), Owners: st.ownerDiff(asks, &t, w.Actor, a.clock.Now())}
 	if w.DryRun {
 		for k := range asks {
 			asks[k].v = next[asks[k].i] // as the bus would take it
@@ -254,6 +254,18 @@ func (st *state) ownLocked(asks []ask, t *terms, actor string, now int64) (renew
 		st.owners[k.i] = ownerOf(*t, actor, now, st.reverts(k.i, t))
 	}
 	return renewal
+}
+
+// ownerDiff is what ownLocked is going to do, but for settings that are free and stay so.
+func (st *state) ownerDiff(asks []ask, t *terms, actor string, now int64) (changes []api.OwnerChange) {
+	for _, k := range asks {
+		next := ownerOf(*t, actor, now, st.reverts(k.i, t))
+		if from, to := st.owners[k.i].wire(now), next.wire(now); from != nil || to != nil {
+			name, _, _ := st.r.row(k.i)
+			changes = append(changes, api.OwnerChange{Setting: name, From: from, To: to})
+		}
+	}
+	return changes
 }
 
 // reverts says whether setting i goes back to the embedder's value at the end of t.

@@ -127,6 +127,15 @@ type Written struct {
 	Version  uint64   `json:"version"`
 	DryRun   bool     `json:"dry_run"`
 	Changes  []Change `json:"changes"`
+
+	Owners []OwnerChange `json:"owners,omitempty"` // of the settings written that had an owner or have one now, also if no value changes
+}
+
+// OwnerChange is a lease or hold of one setting that a write took, renewed or ended.
+type OwnerChange struct {
+	Setting string `json:"setting"`
+	From    *Owner `json:"from,omitempty"` // left out if it had none
+	To      *Owner `json:"to,omitempty"`   // left out if it is free now
 }
 
 // Change is one setting that a write changed.

@@ -191,14 +191,14 @@ func (w *resourceWrite) declare(name string, value any) error {
 
 // apply has everything checked before anything is changed.
 func apply(ctx context.Context, s *session, t *terms, writes []*resourceWrite, exitCode bool) error {
-	changes := 0
+	differs := false
 	var errs []error
 	for _, w := range writes {
 		if err := w.check(ctx, s, t); err != nil {
 			errs = append(errs, &wordedError{w.resource + ": " + explained(err).Error(), err})
 			continue
 		}
-		changes += len(w.done.Changes)
+		differs = differs || len(w.done.Changes) > 0 || slices.ContainsFunc(w.done.Owners, otherOwner)
 	}
 	if len(errs) > 0 {
 		// The first decides the exit code.
@@ -212,10 +212,15 @@ func apply(ctx context.Context, s *session, t *terms, writes []*resourceWrite, e
 	if err := s.written(writes); err != nil {
 		return err
 	}
-	if exitCode && changes > 0 {
+	if exitCode && differs {
 		return &failure{nil, ExitDifferent}
 	}
 	return nil
+}
+
+// otherOwner says whether more changes than the time that is left, which always does.
+func otherOwner(c api.OwnerChange) bool {
+	return c.From == nil || c.To == nil || c.From.Actor != c.To.Actor || c.From.Kind != c.To.Kind || c.From.OnExpiry != c.To.OnExpiry
 }
 
 func (s *session) written(writes []*resourceWrite) error {
@@ -235,7 +240,16 @@ func (w *resourceWrite) check(ctx context.Context, s *session, t *terms) error {
 	dry.DryRun = true
 	w.version, w.was = now.Version, now.Settings
 	w.done, err = s.client.Write(client.Keep(ctx, &w.answer), w.resource, now.Version, dry)
-	return err
+	if err != nil || !w.needless(t) || len(w.done.Owners) == 0 {
+		return err
+	}
+	w.done.Owners = []api.OwnerChange{} // the write that would end them is not made
+	return replace(&w.answer, "owners", w.done.Owners)
+}
+
+// needless says that the check has found nothing to write.
+func (w *resourceWrite) needless(t *terms) bool {
+	return len(w.done.Changes) == 0 && t.hold == "" && t.lease == ""
 }
 
 // change writes one resource after the other, and takes back what it did when
@@ -273,7 +287,7 @@ func (w *resourceWrite) write(ctx context.Context, s *session, t *terms, reshard
 			return err
 		}
 	}
-	if len(w.done.Changes) == 0 && t.hold == "" && t.lease == "" {
+	if w.needless(t) {
 		w.done.DryRun = false // there is nothing to write into the history
 		return replace(&w.answer, "dry_run", false)
 	}

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -147,20 +148,36 @@ func writtenLines(all []*api.Written) []table.Line {
 			rows = append(rows, row)
 		}
 	}
-	lines := grid(columns, rows, "nothing changes: these values are in force")
+	var notes, owners []table.Line
 	for _, w := range all {
+		of := ""
+		if len(all) > 1 {
+			of = w.Resource + " "
+		}
 		for _, c := range w.Changes {
-			name := c.Setting
-			if len(all) > 1 {
-				name = w.Resource + " " + name
-			}
-			lines = append(lines, remark(name, c.Note)...)
+			notes = append(notes, remark(of+c.Setting, c.Note)...)
+		}
+		for _, c := range w.Owners {
+			owners = append(owners, table.Text(table.Clean(of+c.Setting+": "+ownedNow(c))))
 		}
 	}
-	if dry && len(rows) > 0 {
+	if len(rows)+len(owners) == 0 {
+		return []table.Line{table.Text("nothing changes: these values are in force")}
+	}
+	lines := slices.Concat(grid(columns, rows, "no value changes"), notes, owners)
+	if dry {
 		lines = append(lines, table.Text("dry run: nothing was changed"))
 	}
 	return lines
+}
+
+// ownedNow tells who has a setting after a write, and who had it.
+func ownedNow(c api.OwnerChange) string {
+	text := "owned by " + cmp.Or(owner(c.To), "nobody, so it stays")
+	if c.From != nil {
+		text += "; before by " + owner(c.From)
+	}
+	return text
 }
 
 func newHolds(env *Env) []*cobra.Command {

@@ -286,9 +286,13 @@ func (l *live) done(ctx context.Context, o top.Order) (text string, err error) {
 	switch o.Verb {
 	case top.Resize:
 		text = fmt.Sprintf("%s: concurrency %d", o.Stage, o.To)
-		_, err = c.Write(ctx, "stages/"+o.Stage, 0, &api.Write{
+		var done *api.Written
+		done, err = c.Write(ctx, "stages/"+o.Stage, 0, &api.Write{
 			Actor: l.s.actor, Reason: topReason, Settings: map[string]json.RawMessage{"concurrency": json.RawMessage(strconv.Itoa(o.To))},
 		})
+		if err == nil && len(done.Owners) > 0 && done.Owners[0].From != nil {
+			text += ", which ends the " + done.Owners[0].From.Kind + " of " + done.Owners[0].From.Actor
+		}
 	case top.Suspend:
 		text = o.Stage + " is suspended"
 		_, err = c.Suspend(ctx, o.Stage, hold)

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"encoding/json"
 	"io"
 	"net/http"
 	"strings"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/cmd/sedactl/internal/top"
 	"github.com/sedabus/seda/internal/pipes"
 	"github.com/sedabus/seda/tune"
 	"github.com/sedabus/seda/tune/client"
@@ -118,4 +120,29 @@ func TestTopDrawsNothingOnADumbTerminal(t *testing.T) {
 	assert.Equal(t, ExitUsage, got.code)
 	assert.Empty(t, got.out)
 	assert.Contains(t, got.errors, "sedactl: top has to move the cursor, and TERM is dumb; use get or watch\n")
+}
+
+func TestTopSaysThatItHasEndedAHold(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		bustest.Stage(t, b, "parse", bus.StageConfig{}, nil)
+		bustest.Start(t, b)
+		a, err := tune.New(b, tune.Options{Open: true})
+		require.NoError(t, err)
+		defer a.Close()
+		ln, srv := pipes.Listen(), &http.Server{Handler: a}
+		go func() { _ = srv.Serve(ln) }() // ends with the test
+		defer func() { assert.NoError(t, srv.Close()) }()
+		c, err := client.New(client.Config{Dial: ln.Dial})
+		require.NoError(t, err)
+		defer c.Close()
+		l := &live{s: &session{client: c, actor: "ann"}}
+		held := terms{reason: "backlog", hold: "30m"}
+		_, err = c.Write(t.Context(), "stages/parse", 0, held.write(l.s, map[string]json.RawMessage{"concurrency": json.RawMessage("8")}))
+		require.NoError(t, err)
+		for _, want := range []string{"parse: concurrency 9, which ends the hold of ann", "parse: concurrency 9"} {
+			text, err := l.done(t.Context(), top.Order{Verb: top.Resize, Stage: "parse", To: 9})
+			require.NoError(t, err)
+			assert.Equal(t, want, text)
+		}
+	})
 }
