@@ -293,7 +293,7 @@ func newCancel(env *Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "cancel STAGE ID",
 		Short:   "Cancels the context of one handler call",
-		Long:    "Cancels the context of the handler call that has envelope ID, as sedactl inflight\nlists it. The handler decides what it makes of that.",
+		Long:    "Cancels the context of the handler call that has envelope ID, as sedactl inflight\nlists it. If the handler then fails, the envelope is dropped: there is no retry and\nno dead letter. One that a pull consumer has is dropped at once.",
 		Example: `  sedactl cancel store 4711 -m "hangs"`,
 		Args:    needs(2, 2, "name a stage and an id from sedactl inflight"),
 	}
@@ -306,7 +306,9 @@ func newCancel(env *Env) *cobra.Command {
 		if err := s.client.Cancel(client.Keep(ctx, &a), args[0], args[1], s.actor, reason); err != nil {
 			return err
 		}
-		return s.show(&a, func() []table.Line { return []table.Line{table.Text("its context is cancelled")} })
+		return s.show(&a, func() []table.Line {
+			return []table.Line{table.Text("it is cancelled, and dropped without a retry or a dead letter unless its handler still succeeds")}
+		})
 	})
 }
 
