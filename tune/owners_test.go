@@ -497,3 +497,23 @@ func TestTheLimitsOfRetriesGoBackAlthoughTheirWaitsStay(t *testing.T) {
 		require.Equal(t, want, s.Config().Retry)
 	})
 }
+
+func TestTheAnswerTellsOfOwners(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a := newAPI(t, newBus(t), tune.Options{})
+		const (
+			lease = `{"actor":"agent","kind":"lease","left":"1m0s","on_expiry":"revert"}`
+			hold  = `{"actor":"ann","kind":"hold","left":"1h0m0s","on_expiry":"keep"}`
+		)
+		for _, c := range [][3]string{
+			{"agent", `,"lease":"1m","on_expiry":"revert"`, `,"owners":[{"setting":"capacity","to":` + lease + `}]`},
+			{"ann", `,"hold":"1h","dry_run":true`, `,"owners":[{"setting":"capacity","from":` + lease + `,"to":` + hold + `}]`},
+			{"ann", `,"hold":"1h"`, `,"owners":[{"setting":"capacity","from":` + lease + `,"to":` + hold + `}]`},
+			{"ann", "", `,"owners":[{"setting":"capacity","from":` + hold + `}]`},
+			{"ann", "", ""},
+		} {
+			w := do(a, "PATCH", "/v1/stages/parse", write(c[0], `{"capacity":77}`, c[1]))
+			require.Contains(t, w.Body.String(), `"changes":[]`+c[2]+"}")
+		}
+	})
+}
