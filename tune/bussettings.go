@@ -2,6 +2,7 @@ package tune
 
 import (
 	"cmp"
+	"strings"
 	"time"
 
 	"github.com/sedabus/seda/bus"
@@ -156,4 +157,12 @@ func sameNumber(from, to value) string {
 		return "it follows again"
 	}
 	return "it stays at this number now"
+}
+
+// evicts warns of a change that tightens a bound of the dead-letter store, where 0 is no limit; else it returns "".
+func evicts(name string, from, to value) string {
+	if strings.HasPrefix(name, "letters_max_") && to.n != 0 && (from.n == 0 || to.n < from.n) {
+		return "any dead letters beyond that are deleted"
+	}
+	return ""
 }

@@ -118,3 +118,27 @@ func TestABoundIsShownAndBoundsNothingElse(t *testing.T) {
 		require.Empty(t, s["batch"].Interval)
 	})
 }
+
+func TestTighterBoundOfLettersSaysThatItDeletes(t *testing.T) {
+	a := newAPI(t, newBus(t), tune.Options{})
+	for _, c := range []struct {
+		settings string
+		deletes  bool
+	}{
+		{`{"letters_max_count":50000}`, false},
+		{`{"letters_max_count":0}`, true}, // the default
+		{`{"letters_max_count":3}`, true},
+		{`{"letters_max_count":null}`, false},
+		{`{"letters_max_bytes":4096}`, true},
+		{`{"letters_max_age":"1h"}`, true},
+		{`{"letters_max_age":"2h"}`, false},
+		{`{"letters_max_age":"0s"}`, false},
+		{`{"max_handlers":3}`, false},
+	} {
+		for _, more := range []string{`,"dry_run":true`, ""} {
+			w := patchBus(a, c.settings, more)
+			require.Equal(t, 200, w.Code, w.Body)
+			require.Equal(t, c.deletes, strings.Contains(w.Body.String(), "any dead letters beyond that are deleted"), "%s%s: %s", c.settings, more, w.Body)
+		}
+	}
+}

@@ -1,6 +1,7 @@
 package tune
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"net/http"
@@ -331,7 +332,8 @@ func (st *state) diff(next []value) []api.Change {
 	changes := []api.Change{}
 	for i := range next {
 		if name, _, _ := st.r.row(i); next[i] != st.seen[i] {
-			changes = append(changes, api.Change{Setting: name, From: st.seen[i].encode(), To: next[i].encode(), Note: sameNumber(st.seen[i], next[i])})
+			note := cmp.Or(sameNumber(st.seen[i], next[i]), evicts(name, st.seen[i], next[i]))
+			changes = append(changes, api.Change{Setting: name, From: st.seen[i].encode(), To: next[i].encode(), Note: note})
 		}
 	}
 	return changes
