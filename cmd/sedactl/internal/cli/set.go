@@ -225,12 +225,12 @@ func newHolds(env *Env) []*cobra.Command {
 			if err := needReason(h.Reason); err != nil {
 				return err
 			}
-			stage, what := "", "admission is paused"
+			stage, what, free := "", "admission is paused", "admission is not paused"
 			if len(args) > 0 {
 				if args[0] == "" { // which would stand for the whole bus
 					return misused("the name of the stage is empty; sedactl get lists them")
 				}
-				stage, what = args[0], args[0]+" is suspended"
+				stage, what, free = args[0], args[0]+" is suspended", args[0]+" is not suspended"
 			}
 			h.Actor = s.actor
 			var a client.Answer
@@ -240,7 +240,7 @@ func newHolds(env *Env) []*cobra.Command {
 			}
 			return s.show(&a, func() []table.Line {
 				if len(holds) == 0 {
-					return []table.Line{table.Text("it runs: nobody holds it")}
+					return []table.Line{table.Text(free + ": nobody holds it")}
 				}
 				return holdLines(what, holds)
 			})
