@@ -6,6 +6,7 @@ import (
 	"maps"
 	"net/http"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/sedabus/seda/bus"
@@ -200,6 +201,33 @@ func (a *API) expireInLocked(st *state, now int64, waits bool) {
 	}
 }
 
+// tellOwners says in words which leases and holds a write has ended or taken. A renewal is no news.
+func tellOwners(changes []api.OwnerChange) string {
+	var told []string
+	on := map[string][]string{}
+	add := func(what, setting string) {
+		if on[what] == nil {
+			told = append(told, what)
+		}
+		on[what] = append(on[what], setting)
+	}
+	for _, c := range changes {
+		if c.From != nil && c.To != nil && c.From.Actor == c.To.Actor && c.From.Kind == c.To.Kind {
+			continue
+		}
+		if c.From != nil {
+			add("ends the "+c.From.Kind+" of "+c.From.Actor, c.Setting)
+		}
+		if c.To != nil {
+			add(c.To.Kind+" for "+c.To.Left, c.Setting)
+		}
+	}
+	for i, what := range told {
+		told[i] += " on " + strings.Join(on[what], ", ")
+	}
+	return strings.Join(told, "; ")
+}
+
 // endHoldLocked notes that the time of a hold is over. The bus has ended it, or
 // is about to, unless it stays.
 func (a *API) endHoldLocked(key heldKey, h heldUntil) {
@@ -216,6 +244,7 @@ func (a *API) endHoldLocked(key heldKey, h heldUntil) {
 func (a *API) endLocked(st *state, o owner, now int64, waits bool) {
 	st.follow()
 	var asks []ask
+	var ended []string
 	for i := range st.owners {
 		v := &st.owners[i]
 		if v.kind != o.kind || v.actor != o.actor || now < v.until || st.mayWait(i) != waits {
@@ -225,10 +254,12 @@ func (a *API) endLocked(st *state, o owner, now int64, waits bool) {
 			asks = append(asks, ask{i, st.baseline[i], true})
 			st.origins[i] = owed
 		}
-		*v = owner{}
+		name, _, _ := st.r.row(i)
+		*v, ended = owner{}, append(ended, name)
 		a.expiries.Add(1)
 	}
 	e := api.Entry{Actor: o.actor, Action: "expired", Resource: st.label, Reason: "the " + o.kind + " ran out"}
+	e.Detail = "of " + strings.Join(ended, ", ")
 	if asks = a.wholeWaitsLocked(st, asks, waits); len(asks) > 0 {
 		if err := a.revertLocked(st, asks, waits, &e); err != nil && len(asks) > 1 {
 			a.revertEachLocked(st, asks, waits, &e, err)

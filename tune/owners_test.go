@@ -3,6 +3,7 @@ package tune_test
 import (
 	"encoding/json"
 	"fmt"
+	"net/http"
 	"net/http/httptest"
 	"runtime"
 	"strings"
@@ -515,5 +516,33 @@ func TestTheAnswerTellsOfOwners(t *testing.T) {
 			w := do(a, "PATCH", "/v1/stages/parse", write(c[0], `{"capacity":77}`, c[1]))
 			require.Contains(t, w.Body.String(), `"changes":[]`+c[2]+"}")
 		}
+	})
+}
+
+func TestTheHistoryTellsOfOwners(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a := newAPI(t, newBus(t), tune.Options{})
+		for _, c := range [][3]string{
+			{"agent", `{"capacity":77,"concurrency":2}`, `,"lease":"1m"`},
+			{"agent", `{"concurrency":3}`, `,"lease":"1m"`},
+			{"ann", `{"capacity":77}`, `,"hold":"1h"`},
+			{"ann", `{"capacity":77}`, ""},
+		} {
+			require.Equal(t, http.StatusOK, do(a, "PATCH", "/v1/stages/parse", write(c[0], c[1], c[2])).Code)
+		}
+		time.Sleep(2 * time.Minute)
+		var got api.History
+		require.NoError(t, json.Unmarshal(do(a, "GET", "/v1/history", "").Body.Bytes(), &got))
+		var details []string
+		for _, e := range got.Entries {
+			details = append(details, e.Detail)
+		}
+		require.Equal(t, []string{
+			"lease for 1m0s on capacity, concurrency",
+			"",
+			"ends the lease of agent on capacity; hold for 1h0m0s on capacity",
+			"ends the hold of ann on capacity",
+			"of concurrency",
+		}, details)
 	})
 }

@@ -156,7 +156,7 @@ type Entry struct {
 	Resource string    `json:"resource"`
 	Reason   string    `json:"reason"`
 	Changes  []Change  `json:"changes,omitempty"`
-	Detail   string    `json:"detail,omitempty"` // of a redrive or a purge, for people: how many letters, and which
+	Detail   string    `json:"detail,omitempty"` // for people: how many letters a redrive or a purge took, and which; the leases and holds that were taken or have ended
 }
 
 // History is a page of the history, oldest first.

@@ -87,14 +87,14 @@ func entryLine(e *api.Entry) table.Line {
 	if e.Action == "set" && len(e.Changes) == 0 { // who owns the setting may have changed
 		text.WriteString(" (no value changed)")
 	}
-	if e.Detail != "" {
-		fmt.Fprintf(&text, " (%s)", e.Detail)
-	}
 	for _, c := range e.Changes {
 		fmt.Fprintf(&text, " %s %s -> %s", c.Setting, plain(c.From), plain(c.To))
 		if c.Note != "" {
 			fmt.Fprintf(&text, " (%s)", c.Note)
 		}
+	}
+	if e.Detail != "" {
+		fmt.Fprintf(&text, " (%s)", e.Detail)
 	}
 	return table.Line{
 		{Text: fmt.Sprintf("%s  #%d  ", stamp(e.At), e.Seq), Style: table.Dim}, // the number is for watch --after
