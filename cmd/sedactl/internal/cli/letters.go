@@ -49,6 +49,9 @@ func newLettersList(env *Env) *cobra.Command {
 	cmd.Flags().StringVar(&f.After, "after", "", "go on where the last line of a list says; not an ID")
 	cmd.Flags().IntVar(&f.Limit, "limit", 100, "how many at most, 1 to 1000")
 	return remote(env, cmd, func(ctx context.Context, s *session, _ []string) error {
+		if f.Limit == 0 { // the client would leave it out; elsewhere it means all
+			return misused("--limit is 0, must be 1 to 1000; the last line of a list says how to go on")
+		}
 		var a client.Answer
 		page, err := s.client.Letters(client.Keep(ctx, &a), f)
 		if err != nil {
