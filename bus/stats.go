@@ -94,7 +94,7 @@ type StageStats struct {
 	Parked    int  // of Depth: acknowledged; the next stage is full, or at the bound of its shedder or its window of credits
 	Lagging   int  // copies parked for slow subscribers; they hold places here while those are subscribed
 	Waiters   int  // publishers that wait for room, with shards maybe on theirs alone; with Full Credit also at a later stage of their slip
-	Stuck     int  // of InFlight: over their limit and not returned
+	Stuck     int  // of InFlight: cancelled or over their limit, and not returned
 	Executors int  // goroutines at work for it: in a handler, between two calls, or starting
 	Spare     int  // of Executors: they have taken nothing yet, and what is next has to wait for its keys; with shards and classes, whatever is next
 	Capped    bool // it would start more, but for Config.MaxHandlers

@@ -67,7 +67,7 @@ var stageFigures = []figure[stageReading]{
 	{"parked", "Of the depth: acknowledged; the next stage is full, or its shedder or credits let no more in.", func(s *stageReading) float64 { return number(s.Parked) }},
 	{"lagging", "Copies parked for slow subscribers.", func(s *stageReading) float64 { return number(s.Lagging) }},
 	{"waiters", "Publishers that wait for room.", func(s *stageReading) float64 { return number(s.Waiters) }},
-	{"stuck", "Of those in flight: over their time limit and not returned.", func(s *stageReading) float64 { return number(s.Stuck) }},
+	{"stuck", "Of those in flight: cancelled or over their time limit, and not returned.", func(s *stageReading) float64 { return number(s.Stuck) }},
 	{"offered_load", "Workers that the arrivals need, in a steady state arrivals a second times mean service time, since a scrape that is 10 seconds ago or more; and those that hang.", func(s *stageReading) float64 { return s.load.Offered }},
 	{"busy_workers", "Workers that were busy on average since a scrape that is 10 seconds ago or more, with the calls that are still under way.", func(s *stageReading) float64 { return s.load.Busy }},
 	{"executors", "Executors at work.", func(s *stageReading) float64 { return number(s.Executors) }},

@@ -51,7 +51,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: '{{ $value }} handlers of stage {{ $labels.stage }} of bus {{ $labels.bus }} are over their time limit and have not returned'
+          summary: '{{ $value }} handlers of stage {{ $labels.stage }} of bus {{ $labels.bus }} are cancelled or over their time limit, and have not returned'
           runbook: https://github.com/sedabus/seda/blob/main/docs/runbook.md#sedahandlersstuck
       - alert: SedaCallbacksBehind
         expr: seda_bus_callbacks_pending > 4096

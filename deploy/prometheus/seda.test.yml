@@ -154,7 +154,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, bus: shop, stage: parse}
             exp_annotations:
-              summary: '2 handlers of stage parse of bus shop are over their time limit and have not returned'
+              summary: '2 handlers of stage parse of bus shop are cancelled or over their time limit, and have not returned'
               runbook: https://github.com/sedabus/seda/blob/main/docs/runbook.md#sedahandlersstuck
   - name: 'SedaCallbacksBehind: thousands that stay fire, a burst does not'
     interval: 1m

@@ -31,7 +31,7 @@ export function judge(s, r, point, held = []) {
       ? `A handler has held up shard ${held[0].shard} for ${time(secs)}. All that has its keys there waits, in every stage.`
       : `Handlers have held up ${held.length} shards, one for ${time(secs)}. All that has its keys there waits, in every stage.`, 1e7);
   }
-  if (s.stuck) note('bad', `${plural(s.stuck, 'handler')} over the time limit and not back.`, 1e6);
+  if (s.stuck) note('bad', `${plural(s.stuck, 'handler')} cancelled or over the time limit, and not back.`, 1e6);
   const still = standsStill(s, r);
   if (still) note('warn', `Nothing is started, and work has waited for ${time(s.oldest_waiting)}.${whoHolds(s)}`, 1e5);
   // Hops and publishers wait for a moment in a healthy bus, too: one look does not tell.

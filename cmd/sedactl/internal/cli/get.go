@@ -175,7 +175,7 @@ func troubleLines(s *api.Stage) (lines []table.Line) {
 			lines = append(lines, table.Line{{Text: s.Name + ": " + fmt.Sprintf(format, v...), Style: table.Yellow}})
 		}
 	}
-	say(s.Stuck > 0, "%d of its handlers are over their time limit and not back; sedactl inflight %s lists them", s.Stuck, s.Name)
+	say(s.Stuck > 0, "%d of its handlers are cancelled or over their time limit, and not back; sedactl inflight %s lists them", s.Stuck, s.Name)
 	say(s.Parked > 0, "%s done here are parked: the next stage is full, or its shedder or credits let no more in; sedactl advice shows which stage is too busy", table.Count(s.Parked))
 	why := reading.HeldUp(s)
 	say(why != "", "%s", why)

@@ -49,7 +49,7 @@ func TestTroubleIsSaidBelowTheTable(t *testing.T) {
 	}
 	require.Empty(t, said(api.Stage{OldestWait: "4.9s"}))
 	require.Equal(t, []string{
-		"parse: 4 of its handlers are over their time limit and not back; sedactl inflight parse lists them",
+		"parse: 4 of its handlers are cancelled or over their time limit, and not back; sedactl inflight parse lists them",
 		"parse: 1,200 done here are parked: the next stage is full, or its shedder or credits let no more in; sedactl advice shows which stage is too busy",
 		"parse: 3 publishers wait for room",
 		"parse: the oldest has waited for 9.07s",

@@ -279,7 +279,7 @@ func newInFlight(env *Env) *cobra.Command {
 			for _, f := range got.InFlight {
 				note := ""
 				if f.Overdue {
-					note = "over its time limit"
+					note = "cancelled, or over its time limit"
 				}
 				rows = append(rows, cells(f.ID, short(f.Age), strconv.Itoa(f.Attempt), note))
 			}
