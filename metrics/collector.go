@@ -36,7 +36,7 @@ type Options struct {
 }
 
 // Tuning is what a tuning API counts: a *tune.API is one. It is asked with each scrape,
-// also concurrently.
+// also concurrently. One that panics, as a nil *tune.API does, has counted 0.
 type Tuning interface {
 	Expiries() uint64  // leases and holds of settings that have run out
 	Conflicts() uint64 // writes that were refused because a controller owns the setting
@@ -172,7 +172,7 @@ func (c *Collector) read() (out scrape) {
 		}
 	}
 	if api := m.tuning; api != nil {
-		whole.expiries, whole.conflicts = api.Expiries(), api.Conflicts()
+		whole.expiries, whole.conflicts = ask(api)
 	}
 	loads := c.followLocked(s)
 	out.samples = make([]sample, 0, m.capacity)
@@ -193,6 +193,12 @@ func (c *Collector) read() (out scrape) {
 	}
 	m.capacity = len(out.samples)
 	return out
+}
+
+// ask contains a panic of api: a registry collects on goroutines of its own, where nobody else could.
+func ask(api Tuning) (expiries, conflicts uint64) {
+	defer func() { _ = recover() }()
+	return api.Expiries(), api.Conflicts()
 }
 
 // ended says whether the bus is closed.

@@ -459,3 +459,14 @@ func TestHandlerIsReadOnly(t *testing.T) {
 	_, err = metrics.Handler(nil, newBus(t, "one"))
 	require.ErrorIs(t, err, metrics.ErrNoBus)
 }
+
+// A registry collects on goroutines of its own, where a panic would end the process.
+func TestATuningThatPanicsCountsNothing(t *testing.T) {
+	b := newBus(t, "a")
+	var none *counted // as the *tune.API of a program that has made none
+	reg := prometheus.NewPedanticRegistry()
+	require.NoError(t, metrics.Register(reg, metrics.Options{Tuning: map[*bus.Bus]metrics.Tuning{b: none}}, b))
+	got := scraped(t, reg)
+	require.Contains(t, got, "seda_bus_setting_expiries_total bus=a")
+	require.Zero(t, got["seda_bus_setting_expiries_total bus=a"]+got["seda_bus_setting_conflicts_total bus=a"])
+}
