@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"runtime"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 	"weak"
@@ -80,6 +81,7 @@ func (l *lane[T]) tell() {
 // push. It is used by one goroutine at a time. Items of one producer and key are
 // handled in the order of the pushes. It comes from [Runtime.Producer], and must not be copied.
 type Producer[T any] struct {
+	_        [0]sync.Mutex // so that go vet tells of copies
 	rt       *Runtime[T]
 	world    *world[T]
 	lanes    []*lane[T] // by shard
@@ -329,5 +331,6 @@ func (p *Producer[T]) Close() {
 			l.tell()
 		}
 	}
+	clear(p.lanes) // for a copy, which would go on pushing where no Resize and no Close looks
 	p.lanes = nil
 }

@@ -119,3 +119,32 @@ func TestAProducerAcceptsNothingAfterAnEnd(t *testing.T) {
 		refuses(t.Context(), open, shard.ErrClosed)
 	})
 }
+
+// copyOf copies by value where go vet does not see it.
+func copyOf[T any](p *T) *T {
+	c := *p
+	return &c
+}
+
+// The lanes of a closed producer are forgotten, so that a Resize would not take along what a copy pushes there.
+func TestClosingACopyOfAProducerLosesNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const n = 10
+		var handled atomic.Int64
+		rt := start(t, shard.Config[int]{Shards: 1, Handle: func(*shard.Shard[int], *int) {
+			time.Sleep(time.Second)
+			handled.Add(1)
+		}})
+		p := rt.Producer()
+		require.NoError(t, p.TryPush(1, 0))
+		copyOf(p).Close()
+		time.Sleep(time.Minute)
+		for range n {
+			require.NoError(t, p.TryPush(1, 0))
+		}
+		require.NoError(t, rt.Resize(t.Context(), 2))
+		_, err := rt.Close(t.Context())
+		require.NoError(t, err)
+		require.EqualValues(t, 1+n, handled.Load())
+	})
+}
