@@ -3,6 +3,7 @@ package shard
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/sedabus/seda/internal/clock"
@@ -66,6 +67,7 @@ func (rt *Runtime[T]) Close(ctx context.Context) (Report, error) {
 
 func (rt *Runtime[T]) closedReport() (Report, error) {
 	r := rt.report
+	r.Stuck = slices.Clone(r.Stuck)
 	if r.Left > 0 || len(r.Stuck) > 0 {
 		return r, fmt.Errorf("%w: %d items left, %d shards stuck: %w", ErrCut, r.Left, len(r.Stuck), rt.why)
 	}

@@ -62,3 +62,20 @@ func TestACutLeavesWhatIsDue(t *testing.T) {
 		require.ErrorIs(t, err, shard.ErrCut)
 	})
 }
+
+func TestEachCloseHasAReportOfItsOwn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		hold := make(chan struct{})
+		defer close(hold)
+		rt := start(t, shard.Config[int]{Shards: 1, Handle: func(*shard.Shard[int], *int) { <-hold }})
+		require.NoError(t, rt.TryPush(0, 0))
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		for range 2 {
+			r, err := rt.Close(ctx)
+			require.ErrorIs(t, err, shard.ErrCut)
+			require.Equal(t, []int{0}, r.Stuck)
+			r.Stuck[0]++
+		}
+	})
+}
