@@ -2,6 +2,7 @@ package credit
 
 import (
 	"iter"
+	"math"
 	"slices"
 	"time"
 
@@ -243,7 +244,7 @@ func (l *Ledger) Return(a *Account, n int) int {
 // hot: 0 allocs
 func (l *Ledger) Hold(a *Account, n int) {
 	if l.owns(a) {
-		a.held = min(a.held+min(max(n, 0), maxWindow), a.unspent)
+		a.held += min(max(n, 0), a.unspent-a.held)
 		l.checked()
 	}
 }
@@ -295,7 +296,7 @@ func (l *Ledger) Use(n int) { l.SetUsed(l.used + min(max(n, 0), max(maxUsed-l.us
 //
 // hot: 0 allocs
 func (l *Ledger) SetUsed(n int) {
-	l.used = min(max(n, 0), maxUsed)
+	l.used = min(max(n, 0), maxUsed, math.MaxInt-l.unspent) // their sum has to fit into 32 bits, too
 	l.ceiling = max(l.ceiling, l.used+l.unspent)
 	l.lower()
 	l.checked()

@@ -401,3 +401,19 @@ func TestAllMayCloseAsItGoes(t *testing.T) {
 	require.Len(t, seen, 10)
 	require.Zero(t, l.Live())
 }
+
+// Twice the largest window is more than an int of 32 bits holds.
+func TestTheLargestWindowOverflowsNoSum(t *testing.T) {
+	const most = 1 << 30
+	l := newLedger(t, credit.Config{Window: most})
+	a := open(t, l, credit.AccountConfig{})
+	require.Equal(t, most, l.Grant(a, math.MaxInt, 0))
+	l.Hold(a, math.MaxInt)
+	l.Hold(a, math.MaxInt)
+	require.Equal(t, most, a.Held())
+	l.Use(math.MaxInt)
+	require.Equal(t, most, l.Spend(a, math.MaxInt))
+	require.Greater(t, l.Used(), most)
+	l.Release(1)
+	require.Zero(t, l.Free())
+}
