@@ -1,15 +1,20 @@
 package credit
 
+import "sync"
+
 // Account is what one producer has in a [Ledger], and is guarded like it.
+// Pass on the pointer: the ledger passes over a copy.
 type Account struct {
+	_ [0]sync.Mutex // so that go vet tells of copies
+
 	// Tag is the owner's; the ledger does not look at it.
 	Tag any
 
 	ledger *Ledger
 	class  *classBook
 	weight uint64
-	index  int // in Ledger.all
-	closed bool
+	index  int      // in Ledger.all
+	self   *Account // nil once it is closed
 
 	want    int
 	place   int    // in the class's heap, -1 if it wants nothing
@@ -54,6 +59,8 @@ func (a *Account) Unspent() int { return a.unspent }
 
 // Held returns how many of these are on hold, see [Ledger.Hold].
 func (a *Account) Held() int { return a.held }
+
+func (a *Account) closed() bool { return a.self == nil }
 
 // virtualShift is how fine virtual time is: one credit at weight 1 is 2^20.
 const virtualShift = 20

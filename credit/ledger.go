@@ -4,6 +4,7 @@ import (
 	"iter"
 	"math"
 	"slices"
+	"sync"
 	"time"
 
 	faults "github.com/sedabus/seda/internal/fault"
@@ -14,10 +15,11 @@ import (
 // itself: the owner asks [Ledger.Next] and grants.
 //
 // A Ledger is for one goroutine at a time. It never waits, and after
-// [Ledger.Open] it allocates nothing. Accounts of another ledger, nil, and
+// [Ledger.Open] it allocates nothing. Accounts of another ledger, nil, copies and
 // closed ones are passed over by all methods; numbers out of range are taken
 // as the nearest that make sense.
 type Ledger struct {
+	_       [0]sync.Mutex // so that go vet tells of copies
 	cfg     Config
 	classes []classBook
 	all     []*Account
@@ -56,6 +58,7 @@ func (l *Ledger) Open(c AccountConfig) (*Account, error) {
 		return nil, err
 	}
 	a := &Account{ledger: l, class: &l.classes[c.Class], weight: uint64(max(c.Weight, 1)), index: len(l.all), place: -1}
+	a.self = a
 	if len(a.class.wanting) > 0 { // else the time of the class would stand for as long as new accounts keep coming
 		a.virtual = a.class.virtual + a.cost(1)
 	}
@@ -81,12 +84,12 @@ func (l *Ledger) Close(a *Account) {
 	l.all[len(l.all)-1] = nil
 	l.all = l.all[:len(l.all)-1]
 	l.gone.add(a.Counts())
-	a.closed = true
+	a.self = nil
 	l.checked()
 }
 
 // owns says whether a is a live account of l.
-func (l *Ledger) owns(a *Account) bool { return a != nil && a.ledger == l && !a.closed }
+func (l *Ledger) owns(a *Account) bool { return a != nil && a.ledger == l && a.self == a }
 
 // Want says that a waits for n credits at once, all or nothing; 0 ends it. An
 // account has one want: a new number replaces the old one and keeps the place.

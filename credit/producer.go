@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"runtime"
+	"sync"
 	"weak"
 
 	faults "github.com/sedabus/seda/internal/fault"
@@ -16,8 +17,11 @@ import (
 //
 // A producer that is not needed any more is closed; one that is collected
 // without that is closed when the gate next looks for credits. Those who wait
-// already may do so until its lease is over.
-type Producer struct{ m *member }
+// already may do so until its lease is over. Pass on the pointer: a copy does not keep it from being collected.
+type Producer struct {
+	_ [0]sync.Mutex // so that go vet tells of copies
+	m *member
+}
 
 // Producer adds a producer. The error matches [ErrInvalid] or is [ErrClosed].
 func (g *Gate) Producer(c AccountConfig) (*Producer, error) {
@@ -158,7 +162,7 @@ func (p *Producer) enter(n int, spend, wait bool) (*waiter, error) {
 	defer g.mu.Unlock()
 	defer runtime.KeepAlive(p)
 	m := &g.mu
-	if b.acct.closed {
+	if b.acct.closed() {
 		return nil, ErrClosed
 	}
 	if spend && g.spendLocked(b.acct) {
@@ -261,7 +265,7 @@ func (p *Producer) Blocked() (Blocked, bool) {
 		s.Since, s.Want = w.since, w.n
 	}
 	switch {
-	case b.acct.closed:
+	case b.acct.closed():
 		return Blocked{Reason: reason.Closed}, true
 	case b.acct.Unspent() > 0:
 		return Blocked{}, false
@@ -304,7 +308,7 @@ func (p *Producer) Close() {
 	g := p.m.gate
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if !p.m.acct.closed {
+	if !p.m.acct.closed() {
 		g.closeLocked(p.m)
 		g.resizeLocked() // it may be stretched for one who waited
 		g.pumpLocked()
