@@ -14,10 +14,10 @@ import (
 // waits for more, and in which order they are served. It decides nothing by
 // itself: the owner asks [Ledger.Next] and grants.
 //
-// A Ledger is for one goroutine at a time. It never waits, and after
-// [Ledger.Open] it allocates nothing. Accounts of another ledger, nil, copies and
-// closed ones are passed over by all methods; numbers out of range are taken
-// as the nearest that make sense.
+// A Ledger is for one goroutine at a time. It never waits, and allocates only in
+// [Ledger.Open] and when more accounts of a class want credits than ever before.
+// Accounts of another ledger, nil, copies and closed ones are passed over by all
+// methods; numbers out of range are taken as the nearest that make sense.
 type Ledger struct {
 	_       [0]sync.Mutex // so that go vet tells of copies
 	cfg     Config

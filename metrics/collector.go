@@ -76,7 +76,7 @@ type Collector struct {
 // New returns a collector of b, with the label bus set to its name. It returns
 // ErrNoBus for nil. The bus need not be started; stages added later appear with
 // the next scrape. Once the bus is closed, its last figures are shown for five
-// minutes and then none.
+// minutes from the first scrape that finds it so, and then none.
 func New(b *bus.Bus, opts Options) (*Collector, error) {
 	if b == nil {
 		return nil, ErrNoBus
