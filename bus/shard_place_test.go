@@ -7,6 +7,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/assert"
@@ -142,6 +143,35 @@ func TestWorkThatIsSpreadAlreadyStaysOnItsShardForQuickHandlers(t *testing.T) {
 		learning := publish() // how long the calls take
 		require.Equal(t, learning, publish())
 		require.EqualValues(t, 2*burst, bustest.Drain(t, b).Stats.Completed)
+	})
+}
+
+// Two at one part would share its lock and its places, and each keep lanes at work in all parts.
+func TestEachProducerHasItsOwnRunsInAStageThatSpreads(t *testing.T) {
+	const shards, short, long = 4, 100, 8000
+	bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+		s := newSleeper(t, b, "s", bus.StageConfig{Spread: true}, 0)
+		bustest.Start(t, b)
+		s.warm()
+		// publish lets the producers take turns, and returns how many each shard has got.
+		publish := func(n int, producers ...*bus.Producer) (got []int) {
+			before := readShards(t, s.Stage)
+			for i := range n {
+				require.NoError(t, producers[i%len(producers)].Publish(t.Context(), &bus.Envelope{Key: "hot"}))
+				synctest.Wait()
+			}
+			for i, st := range readShards(t, s.Stage) {
+				got = append(got, int(st.Delivered-before[i].Delivered))
+			}
+			return got
+		}
+		one, other := s.Producer(), s.Producer()
+		require.ElementsMatch(t, []int{short, short, 0, 0}, publish(2*short, one, other))
+		time.Sleep(time.Second)
+		for _, n := range publish(long, one) {
+			require.InEpsilon(t, long/shards, n, .5)
+		}
+		require.EqualValues(t, 2000+2*short+long, bustest.Drain(t, b).Stats.Completed)
 	})
 }
 

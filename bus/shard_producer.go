@@ -12,7 +12,8 @@ import (
 // own for each part that it publishes to. What has no key goes to one of them.
 func (s *Stage) producerOfParts() *Producer {
 	last := max(0, len(s.info.Load().Classes)-1)
-	return &Producer{stage: s, home: 1 + (s.index+s.turns.producer.take()%mostTags)%mostTags, class: last, parts: &siblings{}}
+	home := 1 + (s.index+s.turns.producer.take()%mostTags)%mostTags
+	return &Producer{stage: s, home: home, class: last, parts: &siblings{run: spreadState{to: home}}}
 }
 
 // mostTags is how many producers can be told apart in what has no key: those with
@@ -29,6 +30,8 @@ type siblings struct {
 	spent    *Producer // where it has published last, once anybody has acquired
 	begun    *Producer // whose batch it has begun last
 	away     bool      // credits may have stayed where it acquired before, or where a publish took them
+
+	run spreadState // in a stage with Spread
 }
 
 // of returns the handle of the i-th shard, or nil.
@@ -120,7 +123,7 @@ func (p *Producer) partIn(place *placement, e *Envelope) *Producer {
 	}
 	switch {
 	case place.spread:
-		to = p.part(place.spreadOut(&s.bus.spread).home.index)
+		to = p.spreadOut(place)
 	case place.keyed(e.Key):
 		to = p.partOfKey(e.Key)
 	case to == nil:
@@ -134,6 +137,29 @@ func (p *Producer) partIn(place *placement, e *Envelope) *Producer {
 		p.moveCredit(to, e.Key)
 	}
 	return to
+}
+
+// spreadOut is the handle for one more envelope to a stage with Spread. A producer has runs of its own, and ends
+// none before it has used the places that it has leased: for these the part may look full.
+func (p *Producer) spreadOut(place *placement) *Producer {
+	if place.homes == 1 || place.dealsSingly() {
+		return p.part(place.spreadOut(&p.stage.bus.spread).home.index)
+	}
+	r := &p.parts.run
+	if to := p.parts.of(place.at(r.to).home.index); to != nil && to.lane.hasLease() && !to.stage.slow.Load() {
+		r.left--
+		return to
+	}
+	return p.part(r.next(place).home.index)
+}
+
+// hasLease says whether l, which may be nil, has places for its producer, who asks.
+func (l *lane) hasLease() bool {
+	if l == nil || l.c == nil {
+		return false
+	}
+	w := l.c.Mark.Load()
+	return w&laneCountMask < w>>laneLimShift
 }
 
 // atHome is the part of what has no key.

@@ -20,7 +20,7 @@ type spread struct {
 	pool sync.Pool
 }
 
-// spreadState is what is left of a processor's run to one shard.
+// spreadState is what is left of the run of a processor, or a Producer, to one shard.
 type spreadState struct {
 	to, left int
 	took     int64    // what it has left in that part's feed
@@ -39,12 +39,18 @@ func (p *placement) spreadOut(over *spread) *Stage {
 		return p.inTurn(p.parts[0].whole.turns.publish.take()) // each handler is to have some
 	}
 	r, _ := over.pool.Get().(*spreadState)
+	to := r.next(p)
+	over.pool.Put(r)
+	return to
+}
+
+// next is the part of one more envelope.
+func (r *spreadState) next(p *placement) *Stage {
 	to := p.at(r.to)
 	if r.left--; r.left < 0 || to.slow.Load() || (to.hopRoom() <= 0 && to.hasEnough()) {
 		r.moveOn(p)
 		to = p.at(r.to)
 	}
-	over.pool.Put(r)
 	return to
 }
 
