@@ -29,7 +29,8 @@
 // A place is given back, and nothing is learnt from the call, when the handler
 // panics; the panic goes on. If an interceptor behind these recovers, its error counts
 // as the handler's. A client that goes away counts as
-// [shedder.Promise.Done] says of context.Canceled. A stream takes a
+// [shedder.Promise.Done] says of context.Canceled, and a call that outlasts its
+// deadline as failed, whatever its handler returns. A stream takes a
 // place until its handler returns: leave long-lived ones to [Config.Skip]. A client that streams
 // gets io.EOF from Send when it was refused, and the refusal from Recv or CloseAndRecv.
 package shedgrpc
@@ -211,7 +212,8 @@ func (i *Interceptors) serve(ctx context.Context, method string, stream *watched
 	switch {
 	case stream.hungUp(ctx):
 		p.Done(context.Canceled)
-	case err != nil && i.cfg.Failed(err):
+	case errors.Is(ctx.Err(), context.DeadlineExceeded), // as if the client's timer had been first
+		err != nil && i.cfg.Failed(err):
 		p.Fail()
 	default:
 		p.Pass()

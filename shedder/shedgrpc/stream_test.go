@@ -6,6 +6,7 @@ import (
 	"io"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/assert"
@@ -223,4 +224,29 @@ func TestABrokenConnectionIsAHangUpBeforeTheContextSaysSo(t *testing.T) {
 	b.hasLearnt(0, 0)
 	serve(func(any, grpc.ServerStream) error { return status.Error(codes.Unavailable, "the database") })
 	b.hasLearnt(1, 1)
+}
+
+// At a deadline it is chance whether the server's timer ends the context, or the client that hangs up.
+func TestACallThatOutlastsItsDeadlineFailsWhoeverIsFirst(t *testing.T) {
+	for _, hangUpAt := range []time.Duration{time.Second - time.Millisecond, time.Second + time.Millisecond} {
+		for _, answer := range []error{nil, status.Error(codes.Canceled, "given up")} {
+			synctest.Test(t, func(t *testing.T) {
+				policy := &script{}
+				s, err := shedder.New(shedder.Config{Policy: policy, Concurrency: 1})
+				require.NoError(t, err)
+				i, err := shedgrpc.New(shedgrpc.Config{Shedder: s})
+				require.NoError(t, err)
+				ctx, hangUp := context.WithTimeout(t.Context(), time.Second)
+				defer time.AfterFunc(hangUpAt, hangUp).Stop()
+				_, err = i.Unary(ctx, nil, &grpc.UnaryServerInfo{}, func(ctx context.Context, _ any) (any, error) {
+					<-ctx.Done()
+					return nil, answer
+				})
+				require.Equal(t, answer, err)
+				n, failed := policy.learnt()
+				assert.Equal(t, 1, n)
+				assert.Equal(t, 1, failed, "hang-up at %v, answer %v", hangUpAt, answer)
+			})
+		}
+	}
 }
