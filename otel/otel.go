@@ -27,7 +27,9 @@ import (
 	"context"
 	"fmt"
 	"strconv"
+	"strings"
 	"time"
+	"unicode/utf8"
 
 	"go.opentelemetry.io/otel"
 	"go.opentelemetry.io/otel/attribute"
@@ -76,7 +78,7 @@ func New(o Options) *Tracer {
 	t := &Tracer{tracer: o.Provider.Tracer("github.com/sedabus/seda/otel"), propagator: o.Propagator}
 	t.common = append(t.common, attribute.String("messaging.system", "seda"), attribute.String("messaging.operation.type", "process"))
 	if o.Bus != "" {
-		t.common = append(t.common, KeyBus.String(o.Bus))
+		t.common = append(t.common, KeyBus.String(valid(o.Bus)))
 	}
 	return t
 }
@@ -115,11 +117,25 @@ func (t *Tracer) Handle(ctx context.Context, stage string, e *bus.Envelope, wait
 			t.propagator.Inject(from, carrier{e}) // whichever consumer gets it
 		}
 		if err != nil && span.IsRecording() {
-			span.SetStatus(codes.Error, fmt.Sprint(err)) // which survives that
-			span.RecordError(err)
+			fail(span, err)
 		}
 	}
 }
+
+// fail notes err in span.
+func fail(span trace.Span, err error) {
+	text := fmt.Sprint(err) // which survives an Error method that panics
+	span.SetStatus(codes.Error, valid(text))
+	if text = err.Error(); utf8.ValidString(text) {
+		span.RecordError(err)
+		return
+	}
+	span.AddEvent("exception", trace.WithAttributes(
+		attribute.String("exception.type", fmt.Sprintf("%T", err)), attribute.String("exception.message", valid(text))))
+}
+
+// valid makes text UTF-8: OTLP cannot code any other, and loses all spans that are exported with it.
+func valid(text string) string { return strings.ToValidUTF8(text, "\ufffd") }
 
 // Context returns ctx with the trace that e carries, for who has e but not its
 // context.
@@ -144,7 +160,7 @@ func (t *Tracer) Links(es ...*bus.Envelope) []trace.Link {
 
 func idOf(e *bus.Envelope) string {
 	if id := e.TextID(); id != "" {
-		return id
+		return valid(id)
 	}
 	return strconv.FormatUint(e.ID(), 10)
 }

@@ -223,6 +223,34 @@ func TestSpanEndsAlthoughTheErrorHasNoText(t *testing.T) {
 	})
 }
 
+// OTLP cannot code text that is not UTF-8, and loses all spans that are exported with it.
+func TestTextsOfASpanAreUTF8(t *testing.T) {
+	provider, kept := traced(sdk.AlwaysSample())
+	tr := otel.New(otel.Options{Provider: provider, Bus: "shop\xff"})
+	bustest.Run(t, bus.Config{Tracer: tr}, func(t *testing.T, b *bus.Bus) {
+		var links []trace.Link
+		s := bustest.Stage(t, b, "s", bus.StageConfig{}, func(_ context.Context, e *bus.Envelope) error {
+			links = tr.Links(e)
+			return errors.New("no order " + e.TextID())
+		})
+		bustest.Start(t, b)
+		ctx, caller := provider.Tracer("test").Start(t.Context(), "caller")
+		defer caller.End()
+		require.NoError(t, s.Publish(ctx, &bus.Envelope{Meta: &bus.Meta{ID: "é\xff"}}))
+		synctest.Wait()
+		span := kept.GetSpans()[0]
+		require.Equal(t, "é\ufffd", attributeOf(t, span.Attributes, "messaging.message.id").AsString())
+		require.Equal(t, "é\ufffd", attributeOf(t, links[0].Attributes, "messaging.message.id").AsString())
+		require.Equal(t, "shop\ufffd", attributeOf(t, span.Attributes, otel.KeyBus).AsString())
+		require.Equal(t, sdk.Status{Code: codes.Error, Description: "no order é\ufffd"}, span.Status)
+		require.Len(t, span.Events, 2)
+		event := span.Events[1]
+		require.Equal(t, "exception", event.Name)
+		require.Equal(t, "no order é\ufffd", attributeOf(t, event.Attributes, "exception.message").AsString())
+		require.Equal(t, "*errors.errorString", attributeOf(t, event.Attributes, "exception.type").AsString())
+	})
+}
+
 // A pull consumer that works on a batch links its span to the trace of each.
 func TestLinksOfABatch(t *testing.T) {
 	provider, kept := traced(sdk.AlwaysSample())
