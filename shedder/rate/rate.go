@@ -144,7 +144,7 @@ type Policy struct {
 		sync.Mutex
 
 		cfg    Config    // with defaults
-		tuned  uint32    // counts calls of Tune
+		tuned  uint32    // counts changes of EachRate or EachBurst
 		since  time.Time // the latest of them
 		time   steps
 		stage  bucket
@@ -186,7 +186,8 @@ func (p *Policy) Config() Config {
 // Tune puts other settings into force for all later events; on a fault nothing
 // changes. Tokens in hand are kept, up to the new bursts. Where the stage had no limit,
 // or no event yet, it begins with its whole burst, as after New. Keys are forgotten
-// when By changes, and the oldest where MaxKeys gets smaller.
+// when By changes, and the oldest where MaxKeys gets smaller. A key that stays away
+// over several changes of EachRate or EachBurst keeps its old limit until the last of them.
 func (p *Policy) Tune(c Config) error {
 	if err := c.validate(); err != nil {
 		return err
@@ -196,9 +197,11 @@ func (p *Policy) Tune(c Config) error {
 	old := p.mu.cfg
 	p.mu.cfg = c.withDefaults()
 	c = p.mu.cfg
-	p.mu.tuned++
 	now := p.mu.time.at()
-	p.mu.since = now
+	if c.EachRate != old.EachRate || c.EachBurst != old.EachBurst {
+		p.mu.tuned++
+		p.mu.since = now
+	}
 	if old.Rate == 0 || !p.mu.time.started {
 		p.mu.stage = newBucket(c.Rate, c.Burst)
 	} else {

@@ -270,6 +270,22 @@ func TestTuneHoldsForAKeyBeforeItComesAgain(t *testing.T) {
 	assert.Zero(t, p.Keys().Others, "the burst of a is whole, so that it makes place")
 }
 
+func TestATuneOfSomethingElseLeavesTheKeysAlone(t *testing.T) {
+	gets := func(from, to float64) int {
+		c := rate.Config{By: rate.ByKey, EachRate: from, EachBurst: 10}
+		p := policy(t, c)
+		require.Equal(t, 10, admitted(p, 20, shedder.Request{Now: start, Key: "a"}))
+		c.EachRate = to
+		require.NoError(t, p.Tune(c))
+		admitted(p, 1, shedder.Request{Now: start + time.Second, Key: "b"})
+		c.Rate = 1000
+		require.NoError(t, p.Tune(c))
+		return admitted(p, 20, shedder.Request{Now: start + time.Second, Key: "a"})
+	}
+	assert.Equal(t, 10, gets(0.001, 100), "raised")
+	assert.Equal(t, 1, gets(100, 1), "lowered")
+}
+
 func TestTuneLowersBurstOfKeyAndStage(t *testing.T) {
 	p := policy(t, rate.Config{Rate: 100, Burst: 100})
 	require.NoError(t, p.Tune(rate.Config{Rate: 100, Burst: 3}))
