@@ -33,6 +33,9 @@
 // deadline as failed, whatever its handler returns. A stream takes a
 // place until its handler returns: leave long-lived ones to [Config.Skip]. A client that streams
 // gets io.EOF from Send when it was refused, and the refusal from Recv or CloseAndRecv.
+//
+// Let no call pass the same Shedder twice, as by a gateway in front or a handler that calls its own
+// server. It takes two places, and when all are held by calls that wait for their second, none goes on.
 package shedgrpc
 
 import (

@@ -38,6 +38,13 @@
 // Put an http.TimeoutHandler around the Middleware, not inside it: it returns while
 // its handler goes on, and the place would be given back too early.
 //
+// A client that sends its body or reads its answer slowly holds a place for as long
+// as it likes, also beyond [Config.Timeout], and Concurrency of them shut all others out.
+// Set ReadTimeout and WriteTimeout of the http.Server, or put a proxy in front that buffers.
+//
+// Let no request pass the same Shedder twice, as by a Wrap inside a Wrap. It takes two
+// places, and when all are held by requests that wait for their second, none goes on.
+//
 // Leave long polls and streams out with [Config.Skip], or give them a Middleware
 // with a Shedder of their own. Each holds a place, and the time that it waits
 // counts as service. Beside them, requests with a short deadline are refused for
