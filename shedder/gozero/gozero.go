@@ -61,8 +61,9 @@ type Config struct {
 	// each; 0 is 50.
 	Buckets int
 	// CPUThreshold is the use of the processor, in thousandths, from which on
-	// something is refused: 1 to 999; 0 is 900. -1 is always, which shows the
-	// bare rule.
+	// something is refused: 1 to 999; 0 is 900. -1 is always. Above the
+	// threshold go-zero lowers its limit as the use goes up, down to a tenth: with -1,
+	// to half where half of the processor is used.
 	CPUThreshold int
 }
 
