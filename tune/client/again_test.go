@@ -40,6 +40,14 @@ func problem(why api.Reason, wait string) http.HandlerFunc {
 	}
 }
 
+func inJSON(code int, body string) http.HandlerFunc {
+	return func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Type", api.TypeJSON)
+		w.WriteHeader(code)
+		_, _ = io.WriteString(w, body)
+	}
+}
+
 func cutShort(w http.ResponseWriter, _ *http.Request) {
 	w.Header().Set("Content-Type", api.TypeJSON)
 	w.Header().Set("Content-Length", "100")
@@ -57,6 +65,8 @@ func TestWhatIsAskedAgainAndWhatTheErrorSaysThen(t *testing.T) {
 		problem api.Reason // "" is ErrUnreachable
 	}{
 		"a proxy's 503":                 {answers: answers{status(503)}, asked: 3},
+		"a gateway's 503 in JSON":       {answers: answers{inJSON(503, `{"message":"no upstream"}`)}, asked: 3},
+		"the same of a read":            {answers: answers{inJSON(503, `{"message":"no upstream"}`)}, read: true, asked: 3},
 		"an answer that is cut short":   {answers: answers{cutShort}, asked: 3},
 		"the caller ends in a pause":    {answers: answers{status(502)}, within: time.Millisecond, asked: 1},
 		"too many, for 5 s":             {answers: answers{problem(api.TooMany, "5s")}, asked: 3, problem: api.TooMany},
@@ -98,5 +108,14 @@ func TestAFetchThatIsCutShortFails(t *testing.T) {
 		require.ErrorIs(t, c.Fetch(t.Context(), "/debug/x", io.Discard), client.ErrUnreachable)
 		require.NoError(t, srv.Close())
 		require.ErrorIs(t, c.Fetch(t.Context(), "/debug/x", io.Discard), client.ErrUnreachable)
+	})
+}
+
+func TestAnOlderServerSaysInJSONThatItIsNotReady(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cl, _ := serve(t, inJSON(503, `{"reason":"paused"}`), client.Config{})
+		h, err := cl.Ready(t.Context())
+		require.NoError(t, err)
+		require.Equal(t, &api.Health{Reason: "paused"}, h)
 	})
 }

@@ -36,6 +36,7 @@ type request struct {
 	body    any
 	version uint64 // for If-Match; 0 is any
 	plain   bool   // 404 can only mean that the server has no such operation
+	also    int    // a status besides 200 with which the answer may come
 }
 
 // call sends r, again if need be, and decodes the answer into out.
@@ -228,8 +229,8 @@ func (c *Client) verdict(r *request, res *http.Response, body []byte) error {
 			return &unsupportedError{c.Server(), r, p}
 		}
 		return p
-	case (kind == api.TypeJSON || kind == api.TypeEvents) && (res.StatusCode == http.StatusOK || res.StatusCode == http.StatusServiceUnavailable):
-		return nil // with 503 older servers say that the bus is not ready
+	case (kind == api.TypeJSON || kind == api.TypeEvents) && (res.StatusCode == http.StatusOK || res.StatusCode == r.also):
+		return nil
 	case res.StatusCode == http.StatusBadGateway, res.StatusCode == http.StatusServiceUnavailable, res.StatusCode == http.StatusGatewayTimeout:
 		return fmt.Errorf("%w from %s: something before it says %s", ErrUnreachable, c.Server(), res.Status)
 	}

@@ -35,7 +35,8 @@ func (c *Client) Alive(ctx context.Context) (*api.Health, error) {
 // Ready says whether the bus takes work, and if not, why; that is no error. It
 // needs no token.
 func (c *Client) Ready(ctx context.Context) (*api.Health, error) {
-	h, err := get[api.Health](ctx, c, &request{name: "readiness", path: []string{"readyz"}, plain: true})
+	// With 503 older servers say that the bus is not ready.
+	h, err := get[api.Health](ctx, c, &request{name: "readiness", path: []string{"readyz"}, plain: true, also: http.StatusServiceUnavailable})
 	if p, ok := errors.AsType[*api.Problem](err); ok && p.Status == http.StatusServiceUnavailable {
 		return &api.Health{Reason: p.Detail}, nil
 	}
