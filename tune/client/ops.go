@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -240,7 +241,11 @@ func (c *Client) History(ctx context.Context, after uint64, limit int) (*api.His
 	if limit != 0 {
 		q.Set("limit", whole(limit))
 	}
-	return get[api.History](ctx, c, &request{name: "history", path: []string{"v1", "history"}, query: q, plain: true})
+	page, err := get[api.History](ctx, c, &request{name: "history", path: []string{"v1", "history"}, query: q, plain: true})
+	if err == nil && slices.ContainsFunc(page.Entries, func(e api.Entry) bool { return e.Seq <= after }) { // who reads on would never end
+		return nil, fmt.Errorf("%w: %s answers with entries of the history that are not behind %d; a proxy before it may ignore the query", ErrNotAPI, c.Server(), after)
+	}
+	return page, err
 }
 
 func whole(n int) string { return strings.TrimPrefix(strconv.Itoa(n), "0") }
