@@ -157,6 +157,7 @@ type API struct {
 
 // New returns the handler for b, which can be mounted below a prefix with
 // [http.StripPrefix]. All faults of o come at once and match [ErrInvalid].
+// The maps and slices of o are copied.
 //
 // Make one for each bus, and serve it wherever it is wanted: another one would not know
 // who owns which setting here.
@@ -249,6 +250,8 @@ func (a *API) prepare(o Options) error {
 	if o.WritesPerSecond == 0 {
 		o.WritesPerSecond = defaultWrites
 	}
+	o.Tokens, o.Payloads, o.Hosts = slices.Clone(o.Tokens), slices.Clone(o.Payloads), slices.Clone(o.Hosts)
+	o.Certs, o.Users, o.Groups, o.Bounds = maps.Clone(o.Certs), maps.Clone(o.Users), maps.Clone(o.Groups), maps.Clone(o.Bounds)
 	a.opt = o
 	return errors.Join(errs...)
 }

@@ -1,0 +1,39 @@
+package tune_test
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"net/http/httptest"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/tune"
+)
+
+// A map that is written while a request reads it ends the process.
+func TestOptionsMayBeUsedAgainAfterNew(t *testing.T) {
+	o := tune.Options{
+		Certs: map[string]tune.Role{"ann": tune.Write, "bob": tune.Read}, Payloads: []string{"ann"},
+		Hosts: []string{"shop"}, Bounds: map[string]tune.Bound{"concurrency": {Max: 8}},
+	}
+	a, err := tune.New(newBus(t), o)
+	require.NoError(t, err)
+	defer a.Close()
+	ask := func(host, name, path string) string {
+		r, w := httptest.NewRequestWithContext(t.Context(), "GET", "https://"+host+path, nil), httptest.NewRecorder()
+		r.TLS = &tls.ConnectionState{VerifiedChains: [][]*x509.Certificate{{{Subject: pkix.Name{CommonName: name}}}}}
+		a.ServeHTTP(w, r)
+		return w.Body.String()
+	}
+	bob := ask("shop", "bob", "/v1/me")
+	o.Hosts[0], o.Payloads[0] = "other", "bob"
+	clear(o.Bounds)
+	assert.Equal(t, bob, ask("shop", "bob", "/v1/me"))
+	assert.Equal(t, bob, ask("localhost", "bob", "/v1/me"))
+	assert.Contains(t, ask("localhost", "bob", "/v1/stages/parse"), `"max":8`)
+	clear(o.Certs) // no credentials would let everybody read
+	assert.Contains(t, ask("localhost", "eve", "/v1/me"), `"unauthorized"`)
+}
