@@ -24,7 +24,7 @@ type Listen struct {
 	// one needs Options.Tokens or Options.Certs. A socket that a killed program has left is replaced.
 	Address string
 	// TLS is for https; with ClientAuth tls.RequireAndVerifyClientCert it is
-	// mutual.
+	// mutual. It is copied.
 	TLS *tls.Config
 }
 
@@ -61,10 +61,12 @@ func (a *API) Serve(ctx context.Context, l Listen, ready func(net.Addr)) error {
 	if err != nil {
 		return err
 	}
+	defer ln.Close()        //nolint:errcheck // net/http has done so, if it got as far as serving
+	secure := l.TLS.Clone() // net/http writes to it
 	if ready != nil {
 		ready(ln.Addr())
 	}
-	return a.serve(ctx, ln, l.TLS)
+	return a.serve(ctx, ln, secure)
 }
 
 func (a *API) serve(ctx context.Context, ln net.Listener, secure *tls.Config) error {
@@ -110,6 +112,9 @@ func (l *Listen) open(ctx context.Context, o *Options) (net.Listener, error) {
 	if len(o.Users)+len(o.Groups) > 0 && len(o.Tokens)+len(o.Certs) == 0 && network != "unix" {
 		return nil, fmt.Errorf("%w: Listen.Network is %q: Options.Users and Options.Groups alone need a unix socket", ErrInvalid, network)
 	}
+	if !certified(l.TLS) {
+		return nil, fmt.Errorf("%w: Listen.TLS has no certificate: needs Certificates, GetCertificate or GetConfigForClient", ErrInvalid)
+	}
 	address, err := l.address()
 	if err != nil {
 		return nil, err
@@ -124,6 +129,11 @@ func (l *Listen) open(ctx context.Context, o *Options) (net.Listener, error) {
 		return nil, fmt.Errorf("%w: Listen.Address is %q: an address that is not loopback needs Options.Tokens or Options.Certs", ErrInvalid, address)
 	}
 	return ln, nil
+}
+
+// certified says that c has a certificate to show, or that there is no TLS.
+func certified(c *tls.Config) bool {
+	return c == nil || len(c.Certificates) > 0 || c.GetCertificate != nil || c.GetConfigForClient != nil
 }
 
 // address returns the Address or its default, if that has the form that the Network needs.

@@ -11,6 +11,7 @@ import (
 	"math/big"
 	"net"
 	"net/http"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -108,4 +109,22 @@ func TestCertificatesHaveRoles(t *testing.T) {
 			require.NoError(t, <-done)
 		})
 	}
+}
+
+// The program may serve by the same configuration elsewhere, and no HTTP/2 there.
+func TestServeLeavesTheConfigurationOfTLSAlone(t *testing.T) {
+	_, issue := authority(t)
+	secure := &tls.Config{MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{issue("server")}}
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
+	require.NoError(t, tune.Serve(ctx, newBus(t), tune.Listen{Address: "127.0.0.1:0", TLS: secure}, tune.Options{}, func(net.Addr) { stop() }))
+	require.Empty(t, secure.NextProtos)
+}
+
+func TestServeWithoutACertificateDoesNotGoOnListening(t *testing.T) {
+	listen := tune.Listen{Network: "unix", Address: filepath.Join(t.TempDir(), "s"), TLS: &tls.Config{MinVersion: tls.VersionTLS13}}
+	err := tune.Serve(t.Context(), newBus(t), listen, tune.Options{}, nil)
+	require.NoFileExists(t, listen.Address)
+	require.ErrorIs(t, err, tune.ErrInvalid)
+	require.ErrorContains(t, err, "Listen.TLS")
 }
