@@ -45,20 +45,23 @@ func (a *API) record(e api.Entry) {
 
 // aheadLocked keeps the history in order if e, of a write that may wait, changes the kill switch, which is
 // in force before the rest. That gets an entry of its own if another of the bus comes first or the rest
-// is refused; ended then takes it out of e.
-func (a *API) aheadLocked(e *api.Entry, waits bool) (ended func(error)) {
+// is refused; ended then takes it out of e. owners are those that e tells of.
+func (a *API) aheadLocked(e *api.Entry, owners []api.OwnerChange, waits bool) (ended func(error)) {
 	a.noteHoldLocked()
 	if !waits || len(e.Changes) == 0 || e.Changes[0].Setting != killSwitch { // it is the first of its table
 		return func(error) {}
 	}
 	first := *e
-	first.Changes = []api.Change{e.Changes[0]}
+	first.Changes, first.Detail = []api.Change{e.Changes[0]}, ""
+	if len(owners) > 0 && owners[0].Setting == killSwitch {
+		first.Detail, owners = tellOwners(owners[:1]), owners[1:]
+	}
 	a.mu.ahead = &first
 	return func(err error) {
 		told := a.mu.ahead == nil
 		a.mu.ahead = nil
 		if told {
-			e.Changes = e.Changes[1:]
+			e.Changes, e.Detail = e.Changes[1:], tellOwners(owners)
 		} else if err != nil {
 			a.recordLocked(first)
 		}

@@ -173,8 +173,12 @@ func (a *API) takeBackLocked(st *state, asks []ask, was []value, owners []owner,
 	st.follow()
 	to := slices.Clone(st.seen)
 	var undo []ask
+	var back []api.OwnerChange
+	now := a.clock.Now()
 	for _, k := range asks {
 		if !st.mayWait(k.i) && st.writes[k.i] == given[k.i] {
+			name, _, _ := st.r.row(k.i)
+			back = append(back, api.OwnerChange{Setting: name, From: st.owners[k.i].wire(now), To: owners[k.i].wire(now)})
 			st.owners[k.i], to[k.i] = owners[k.i], was[k.i]
 			undo = append(undo, ask{k.i, was[k.i], false})
 		}
@@ -182,7 +186,7 @@ func (a *API) takeBackLocked(st *state, asks []ask, was []value, owners []owner,
 	if changes := st.diff(to); len(changes) > 0 && a.applyLocked(st, undo, to, false) == nil {
 		a.recordLocked(api.Entry{
 			Actor: w.Actor, Identity: id.name, Action: "set", Resource: st.label, Changes: changes,
-			Reason: w.Reason + " (taken back, since the rest was refused)",
+			Reason: w.Reason + " (taken back, since the rest was refused)", Detail: tellOwners(back),
 		})
 	}
 }

@@ -554,3 +554,38 @@ func TestWhatIsNoRenewalWaitsForItsTurn(t *testing.T) {
 		})
 	}
 }
+
+// The entry that the kill switch gets for itself tells of no hold on the rest, which may never be.
+func TestTheEntryOfTheKillSwitchTellsOfItsOwnerAlone(t *testing.T) {
+	const hold = "hold for 1h0m0s on "
+	for name, c := range map[string]struct {
+		again, hangs bool
+		details      []string
+	}{
+		"alone":      {false, false, []string{hold + "shedding, shards"}},
+		"refused":    {false, true, []string{hold + "shedding", "ends the hold of ann on shedding"}},
+		"taken over": {true, false, []string{hold + "shedding", "ends the hold of ann on shedding", hold + "shards"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				_, a, hang, release := hanging(t)
+				hang()
+				answer := begin(a, `{"shards":3,"shedding":"off"}`, `,"hold":"1h"`)
+				if c.again {
+					require.Equal(t, 200, patchBus(a, `{"shedding":"on"}`, "").Code)
+				}
+				if !c.hangs {
+					release()
+				}
+				<-answer
+				var got api.History
+				require.NoError(t, json.Unmarshal(do(a, "GET", "/v1/history", "").Body.Bytes(), &got))
+				var details []string
+				for _, e := range got.Entries {
+					details = append(details, e.Detail)
+				}
+				require.Equal(t, c.details, details)
+			})
+		})
+	}
+}

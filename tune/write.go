@@ -217,7 +217,7 @@ func (a *API) writeLocked(st *state, w *api.Write, ifMatch []string, id identity
 	otherEnd := st.otherEnd(asks, &t, w.Actor)
 	e := api.Entry{Actor: w.Actor, Identity: id.name, Action: "set", Resource: st.label, Reason: w.Reason + otherEnd, Changes: out.Changes}
 	e.Detail = tellOwners(out.Owners)
-	ended := a.aheadLocked(&e, waits)
+	ended := a.aheadLocked(&e, out.Owners, waits)
 	renewal, err := a.enforceLocked(st, asks, next, &t, w, id)
 	ended(err)
 	if err != nil {
