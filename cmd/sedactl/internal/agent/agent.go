@@ -130,7 +130,7 @@ func (k *keeper) look(agent context.Context) error {
 	}
 	r := k.reading(&d.Stage)
 	decision := k.core.Decide(time.Now(), r)
-	decision.Concurrency = within(&setting, r.Concurrency, k.credited(ctx, d, decision.Concurrency))
+	decision.Concurrency = k.allowed(&setting, r.Concurrency, k.credited(ctx, d, decision.Concurrency))
 	if o := setting.Owner; o != nil && k.unwritten == ownedBy(o) {
 		return nil // another attempt would look like a fight
 	}
@@ -200,6 +200,16 @@ func (k *keeper) credited(ctx context.Context, d *api.StageDetail, to int) int {
 		k.tell(0, 0, fmt.Sprintf("each call holds a credit, so that its capacity or window lets no more than %d run: more handlers would not help", most))
 	}
 	return min(to, max(least, most))
+}
+
+// allowed is within, unless that leads out of the policy or further from it. The decision stands then,
+// and the program's refusal is told.
+func (k *keeper) allowed(s *api.Setting, from, to int) int {
+	p := &k.core.policy
+	if n := within(s, from, to); n >= max(1, min(from, int(p.Min))) && n <= max(from, int(p.Max)) {
+		return n
+	}
+	return to
 }
 
 // within keeps a decision inside what the program allows.
