@@ -119,3 +119,14 @@ func TestAnOlderServerSaysInJSONThatItIsNotReady(t *testing.T) {
 		require.Equal(t, &api.Health{Reason: "paused"}, h)
 	})
 }
+
+func TestThePausesBetweenManyAttemptsStopGrowing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const attempts = 20
+		cl, _ := serve(t, status(503), client.Config{Attempts: attempts})
+		began := time.Now()
+		_, err := cl.Stages(t.Context())
+		require.ErrorIs(t, err, client.ErrUnreachable)
+		require.Less(t, time.Since(began), attempts*5*time.Second)
+	})
+}

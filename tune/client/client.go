@@ -52,7 +52,7 @@ type Config struct {
 	// its context ends if it has not returned 30 s after Timeout.
 	Dial func(context.Context) (net.Conn, error)
 	// Attempts is how often a request is sent at most when no answer comes or the
-	// server asks to come again; default 3, 1 never repeats. Writes carry an
+	// server asks to come again; default 3, 1 never repeats. The pauses double from 100 ms to 5 s. Writes carry an
 	// Idempotency-Key: what is repeated is done once.
 	Attempts int
 }

@@ -24,7 +24,7 @@ const (
 	maxBody   = 64 << 20
 	maxToken  = 4096
 	firstWait = 100 * time.Millisecond // before the second attempt; doubles
-	maxWait   = 5 * time.Second        // the longest that a server's wish to come again is followed
+	maxWait   = 5 * time.Second        // the longest pause; a server that asks for more is not waited for
 )
 
 // request is one operation.
@@ -72,7 +72,7 @@ func (c *Client) call(ctx context.Context, r *request, out any) error {
 		if r.method != http.MethodGet && errors.Is(err, ErrUnreachable) && !neverLeft(err) {
 			unanswered = err
 		}
-		wait *= 2
+		wait = min(2*wait, maxWait)
 	}
 }
 
