@@ -187,6 +187,32 @@ func TestTheSecondOfTwoStagesThatSpreadKeepsAllShardsBusy(t *testing.T) {
 	}
 }
 
+// Each begins a run of its own, so they fill a part whose call hangs long before the watchdog finds that.
+func TestNewProducersKeepAwayFromAFullPartOfAStageThatSpreads(t *testing.T) {
+	const producers, each = 100, 8
+	for _, shards := range []int{2, 4} {
+		onShards(t, strconv.Itoa(shards), shards, func(t *testing.T, b *bus.Bus) {
+			s := newSleeper(t, b, "s", bus.StageConfig{Spread: true, Capacity: 256}, quickCall)
+			for range 5000 { // until all parts are known to be quick
+				require.NoError(t, s.Publish(t.Context(), &bus.Envelope{}))
+				time.Sleep(time.Microsecond)
+			}
+			require.NoError(t, s.Publish(t.Context(), napOf(10*time.Millisecond)))
+			began := time.Now()
+			for range producers {
+				p := s.Producer()
+				for range each {
+					require.NoError(t, p.Publish(t.Context(), &bus.Envelope{}))
+				}
+				p.Close()
+				time.Sleep(time.Microsecond)
+			}
+			require.Equal(t, producers*time.Microsecond, time.Since(began), "no publish has waited")
+			require.EqualValues(t, 5000+1+producers*each, bustest.Drain(t, b).Stats.Completed)
+		})
+	}
+}
+
 // keysApart returns a key of each of n shards.
 func keysApart(n int) []string {
 	keys, l := make([]string, n), shard.NewLayout(n)

@@ -150,7 +150,11 @@ func (p *Producer) spreadOut(place *placement) *Producer {
 		r.left--
 		return to
 	}
-	return p.part(r.next(place).home.index)
+	to := r.next(place)
+	if to.endsRuns() {
+		to = r.evade(place)
+	}
+	return p.part(to.home.index)
 }
 
 // hasLease says whether l, which may be nil, has places for its producer, who asks.

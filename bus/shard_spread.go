@@ -47,11 +47,28 @@ func (p *placement) spreadOut(over *spread) *Stage {
 // next is the part of one more envelope.
 func (r *spreadState) next(p *placement) *Stage {
 	to := p.at(r.to)
-	if r.left--; r.left < 0 || to.slow.Load() || (to.hopRoom() <= 0 && to.hasEnough()) {
+	if r.left--; r.left < 0 || to.endsRuns() {
 		r.moveOn(p)
 		to = p.at(r.to)
 	}
 	return to
+}
+
+// endsRuns says that a run is not to go on at s, a part.
+func (s *Stage) endsRuns() bool { return s.slow.Load() || (s.hopRoom() <= 0 && s.hasEnough()) }
+
+// evade takes a run that has begun where it cannot go on to the next idle part, if there is one, although
+// another's run may be there: who waits for room at a part that is held up does so until the watchdog comes.
+func (r *spreadState) evade(p *placement) *Stage {
+	was := p.at(r.to)
+	for i := 1; i < p.homes; i++ {
+		if to := p.at(r.to + i); to.idle.Load() && !to.endsRuns() {
+			was.feed.CompareAndSwap(r.took, 0)
+			r.to += i
+			return to
+		}
+	}
+	return was
 }
 
 // hasEnough says that a run is to leave a part without room, since others may have nothing to do meanwhile. One that has
