@@ -193,6 +193,9 @@ func (s *Stage) adaptLocked(per, own time.Duration, n, ifSlow int) {
 	if m.per = per; m.keyed != nil {
 		m.keyed.noteClaim(per, own, n)
 	}
+	if m.cfg.Spread {
+		s.noteBriefLocked()
+	}
 	if m.topic != nil { // or one with many subscribers is slow for its claims of one, and stays so
 		per /= time.Duration(max(1, len(*m.topic.subs.Load())/copiesACall))
 	}

@@ -3,6 +3,7 @@ package bus_test
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -121,29 +122,31 @@ func TestAFullStageSpreadsAHotKeyThatComesByHops(t *testing.T) {
 	}
 }
 
-// To deal hops out one by one takes several times as long as a quick handler.
-func TestWorkThatIsSpreadAlreadyStaysOnItsShardForQuickHandlers(t *testing.T) {
-	const burst = 100
-	bustest.Run(t, bus.Config{Shards: 4}, func(t *testing.T, b *bus.Bus) {
-		front := newSleeper(t, b, "front", bus.StageConfig{Spread: true}, time.Microsecond)
-		s := newSleeper(t, b, "s", bus.StageConfig{Spread: true}, time.Microsecond)
-		bustest.Start(t, b)
-		// publish returns how many more the second stage has had than the first so far, on each shard.
-		publish := func() (more []int) {
-			for range burst {
-				require.NoError(t, front.Publish(t.Context(), &bus.Envelope{Key: "hot", Slip: bus.Via("s")}))
+// To deal hops out one by one takes several times as long as a brief handler, but shortens the wait for longer ones.
+func TestWorkThatIsSpreadAlreadyStaysOnItsShardForBriefHandlers(t *testing.T) {
+	const burst, brief, longer = 100, time.Microsecond, 5 * time.Microsecond
+	for _, takes := range [][2]time.Duration{{brief, brief}, {brief, longer}, {longer, brief}} {
+		onShards(t, fmt.Sprint(takes), 4, func(t *testing.T, b *bus.Bus) {
+			front := newSleeper(t, b, "front", bus.StageConfig{Spread: true}, takes[0])
+			s := newSleeper(t, b, "s", bus.StageConfig{Spread: true}, takes[1])
+			p := front.Producer()
+			// publish returns how many more the second stage has had than the first so far, on each shard.
+			publish := func() (more []int) {
+				for range burst {
+					require.NoError(t, p.Publish(t.Context(), &bus.Envelope{Key: "hot", Slip: bus.Via("s")}))
+				}
+				time.Sleep(time.Second)
+				first := readShards(t, front.Stage)
+				for i, second := range readShards(t, s.Stage) {
+					more = append(more, int(second.Delivered)-int(first[i].Delivered))
+				}
+				return more
 			}
-			time.Sleep(time.Second)
-			first := readShards(t, front.Stage)
-			for i, second := range readShards(t, s.Stage) {
-				more = append(more, int(second.Delivered)-int(first[i].Delivered))
-			}
-			return more
-		}
-		learning := publish() // how long the calls take
-		require.Equal(t, learning, publish())
-		require.EqualValues(t, 2*burst, bustest.Drain(t, b).Stats.Completed)
-	})
+			learning := publish() // how long the calls take
+			require.Equal(t, max(takes[0], takes[1]) == brief, slices.Equal(learning, publish()))
+			require.EqualValues(t, 2*burst, bustest.Drain(t, b).Stats.Completed)
+		})
+	}
 }
 
 // Two at one part would share its lock and its places, and each keep lanes at work in all parts.

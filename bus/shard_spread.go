@@ -87,14 +87,25 @@ func (p *placement) dealsSingly() bool {
 }
 
 // dealsHops says that the hops of s, a part, to a stage with Spread go to all its parts in turn: they may all come from the
-// shard of a hot key. Not if s has Spread as well and the handlers there are quick: its work has come in the runs
-// that a publish there would make, and to take its chunks apart costs several times what such handlers do.
+// shard of a hot key. Not if s has Spread as well, both are on all shards, and the handlers of both are brief:
+// to take a chunk apart costs several times what such handlers do.
 func (s *Stage) dealsHops(there *placement) bool {
-	if s.funnels.Load() {
+	switch {
+	case s.funnels.Load():
 		return false
+	case !s.keepsHops.Load():
+		return true
 	}
 	here, near := s.whole.place.Load(), there.at(s.home.index)
-	return !here.spread || here.homes < here.n || there.homes < there.n || near.slow.Load() || near.dealtSingly.Load()
+	return here.homes < here.n || there.homes < there.n || !near.keepsHops.Load() || near.slow.Load()
+}
+
+// noteBriefLocked notes, in a stage with Spread, whether its handlers are brief. Not by the pace: that includes what the
+// small claims of dealt hops cost, and would keep them dealt.
+func (s *Stage) noteBriefLocked() {
+	if keeps := s.mu.per < briefHandler && !s.dealtSingly.Load(); keeps != s.keepsHops.Load() { // publishers read its line
+		s.keepsHops.Store(keeps)
+	}
 }
 
 // count takes n more off the processor's run.

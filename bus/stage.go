@@ -105,8 +105,9 @@ type Stage struct {
 	acquires    atomic.Int32                  // the largest Acquire that waits there
 	fits        atomic.Int32                  // of a whole: how often its windows have to be fitted anew
 	stretched   atomic.Bool                   // of a whole: some window is larger than usual for an Acquire
+	keepsHops   atomic.Bool                   // of a part: it has Spread and brief handlers, see dealsHops
 
-	_ [64]byte
+	_ [60]byte // a line with the word before
 
 	// Written when room runs out or comes back, and read by neighbours and siblings.
 
