@@ -193,6 +193,8 @@ build_for_windows() {
 # cluster, which has most time to spare, makes them for all modules but the root.
 check_modules() { # directories
   export GOGC=400 # for the linter
+  # Its cache finds results by content, but they have absolute paths: with those of a clone that is gone no nolint counts.
+  export GOLANGCI_LINT_CACHE=$ROOT/.ci/cache/lint
   local CHECKED=$1
   side_by_side check_tidy check_vet # the first mostly waits for the network
   need_tools golangci-lint
