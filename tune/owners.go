@@ -259,7 +259,7 @@ func (a *API) endLocked(st *state, o owner, now int64, waits bool) {
 		a.expiries.Add(1)
 	}
 	e := api.Entry{Actor: o.actor, Action: "expired", Resource: st.label, Reason: "the " + o.kind + " ran out"}
-	e.Detail = "of " + strings.Join(ended, ", ")
+	e.Detail = o.kind + " on " + strings.Join(ended, ", ")
 	if asks = a.wholeWaitsLocked(st, asks, waits); len(asks) > 0 {
 		if err := a.revertLocked(st, asks, waits, &e); err != nil && len(asks) > 1 {
 			a.revertEachLocked(st, asks, waits, &e, err)

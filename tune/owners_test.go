@@ -542,7 +542,7 @@ func TestTheHistoryTellsOfOwners(t *testing.T) {
 			"",
 			"ends the lease of agent on capacity; hold for 1h0m0s on capacity",
 			"ends the hold of ann on capacity",
-			"of concurrency",
+			"lease on concurrency",
 		}, details)
 	})
 }
