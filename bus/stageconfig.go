@@ -113,7 +113,8 @@ type StageConfig struct {
 	// Spread lets all shards handle envelopes of the same key, at the same time and
 	// in any order: the answer to a hot key, for a stage to which keys mean nothing.
 	// Without shards it does nothing; not with an Order. The next stage has the key again;
-	// Envelope.Rekey changes it for good.
+	// Envelope.Rekey changes it for good. Between two such stages work stays on its
+	// shard while the handlers of both take less than 2 µs.
 	Spread bool
 
 	anyShard    bool // Concurrency is not set: one a shard
