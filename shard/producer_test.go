@@ -143,8 +143,7 @@ func TestClosingACopyOfAProducerLosesNothing(t *testing.T) {
 			require.NoError(t, p.TryPush(1, 0))
 		}
 		require.NoError(t, rt.Resize(t.Context(), 2))
-		_, err := rt.Close(t.Context())
-		require.NoError(t, err)
+		closeAll(t, rt)
 		require.EqualValues(t, 1+n, handled.Load())
 	})
 }
