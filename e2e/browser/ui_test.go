@@ -253,6 +253,32 @@ func TestConflictsOfferTheNextStep(t *testing.T) {
 	p.shows("ann holds this")
 }
 
+// The value that is asked for may have come meanwhile, from a controller that is then shut out.
+func TestAChangeOfOwnersAloneIsTold(t *testing.T) {
+	s := newShop(t)
+	address := serveUI(t, s.bus, tune.Options{Open: true})
+	p := openPage(t, address, "409", "412")
+	p.press("pay")
+	askAfter := func(value, actor, owns string) {
+		t.Helper()
+		p.fill("#stages-concurrency", value)
+		p.press("Change…")
+		patch(t, address, `{"actor":"`+actor+`","reason":"r","settings":{"concurrency":`+value+`},"`+owns+`":"1h"}`)
+	}
+	askAfter("3", "ann", "hold")
+	p.confirm("ann")
+	p.shows("changed these settings while you looked")
+	p.press("Change")
+	p.shows("No value changed. Handlers at once: the hold of ann has ended.")
+
+	askAfter("4", "autoscaler", "lease")
+	p.confirm("")
+	p.shows("changed these settings while you looked")
+	p.press("Change")
+	p.press("Take it over for 30 minutes")
+	p.shows("No value changed. Handlers at once: ann holds it in place of autoscaler.")
+}
+
 func patch(t *testing.T, address, body string) {
 	t.Helper()
 	write(t, http.MethodPatch, address, "v1/stages/pay", body)

@@ -104,9 +104,23 @@ export function change({ name, part = '', of, draft, after }) {
       after?.();
     },
     fresh: async () => { const r = await get(path); return { body: { settings: settingsOf(r, draft) }, version: r.version, changes: changesOf(kind, r, draft) }; },
-    done: (answer) => (answer.changes.length ? `In force: ${answer.changes.map((c) => `${words[kind][c.setting]?.[0] ?? c.setting} ${show(c.to)}`).join(', ')}.` : 'It was so already.'),
+    done: (answer) => outcome(kind, answer),
     undo: ({ changes }) => changes.length > 0 && (() => undo(name, part, changes)),
   });
+}
+
+// outcome tells what a write has done. It may have taken or ended a hold although no value changed.
+function outcome(kind, { changes, owners = [] }) {
+  if (!changes.length && !owners.length) return 'It was so already.';
+  const label = (c) => words[kind][c.setting]?.[0] ?? c.setting;
+  const values = changes.length ? `In force: ${changes.map((c) => `${label(c)} ${show(c.to)}`).join(', ')}.` : 'No value changed.';
+  const news = owners.filter((c) => c.from || !changes.length);
+  return [values, ...news.map((c) => `${label(c)}: ${ownedNow(c)}.`)].join(' ');
+}
+
+function ownedNow({ from, to }) {
+  if (!to) return `the ${from.kind} of ${from.actor} has ended`;
+  return `${to.actor} holds it ${from && from.actor !== to.actor ? `in place of ${from.actor}` : `for ${time(to.left)}`}`;
 }
 
 // undo asks to take changes of one resource back.
