@@ -86,7 +86,7 @@ func (l *lane) astrayLocked(e *Envelope) bool {
 		return false
 	}
 	place := s.whole.place.Load()
-	if s.mu.emptied || place.keyed(e.Key) {
+	if s.mu.emptied || place.spread || place.keyed(e.Key) {
 		return s.strayLocked(e)
 	}
 	return place.at(int(l.acct.tag)) != s

@@ -92,3 +92,29 @@ func TestNoShortWayLetsAStrayIn(t *testing.T) {
 		})
 	}
 }
+
+// Without a lease each publish takes the lock, and three times as long.
+func TestAProducerLeasesPlacesInAllPartsOfASpreadStageThatHasMoved(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const shards = 4
+		b, err := New(Config{Shards: shards})
+		require.NoError(t, err)
+		defer func() { _ = b.Close() }()
+		s, err := b.Stage("s", StageConfig{Spread: true, Concurrency: 1})
+		require.NoError(t, err)
+		require.NoError(t, s.Handle(func(context.Context, *Envelope) error { return nil }))
+		require.NoError(t, b.Start())
+		require.NoError(t, s.Tune(func(c *StageConfig) { c.Concurrency = shards }))
+		s.Suspend(Hold{By: "test"})
+		p := s.Producer()
+		for i := range shards {
+			require.NoError(t, p.part(i).TryPublish(&Envelope{Key: "hot"}))
+			require.True(t, p.part(i).lane.hasLease(), "shard %d", i)
+		}
+		s.Resume("test")
+		report, err := b.Shutdown(t.Context())
+		require.NoError(t, err)
+		require.NoError(t, report.Stats.Check())
+		require.EqualValues(t, shards, report.Stats.Completed)
+	})
+}
