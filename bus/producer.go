@@ -19,7 +19,8 @@ import (
 //
 // What is in a lane may pass what has come by another way, or be passed by it, also with
 // the same key. Where that matters publish each key through one Producer or through
-// none, or give the stage InOrder. After a change to DropOldest it counts as younger than all else that waits.
+// none, or give the stage InOrder. After a change to DropOldest it counts as younger than all else that waits,
+// and a change back does not bring the lanes back.
 //
 // It belongs to one goroutine at a time, and must not be copied.
 type Producer struct {
