@@ -88,7 +88,15 @@ func (b *Batch) Publish(ctx context.Context) (accepted int, err error) {
 	if invariant.Enabled {
 		b.takeLoans()
 	}
-	n, together := b.c.N, !b.strays() // else the lanes of the shards gather larger chunks than these few make
+	if b.owner != nil {
+		return b.publishToParts(ctx)
+	}
+	return b.publish(ctx, true)
+}
+
+// publish is Publish; together says that all may enter the stage, or part, of b.
+func (b *Batch) publish(ctx context.Context, together bool) (accepted int, err error) {
+	n := b.c.N
 	if together {
 		b.moveCredits()
 	}
@@ -106,7 +114,7 @@ func (b *Batch) Publish(ctx context.Context) (accepted int, err error) {
 				continue
 			}
 			verdict = b.stage.publishFirst(ctx, b.c.Items[b.c.Rd:b.c.N], b.route(), &ahead)
-			b.stale = true
+			b.stale, together = true, together && !b.mayGoElsewhere()
 		}
 		if verdict != nil {
 			if err == nil {

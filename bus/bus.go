@@ -41,6 +41,7 @@ type Bus struct {
 	// In sharded mode: the stall detector is armed; the number of shards follows
 	// GOMAXPROCS; it is being changed for that.
 	detecting, auto, following atomic.Bool
+	stalling                   atomic.Bool                 // a spell lasts
 	spells                     []spell                     // of the detector alone
 	stages                     atomic.Pointer[stageTable]  // replaced, never changed
 	refused                    [reason.Count]atomic.Uint64 // publishes to stages that do not exist

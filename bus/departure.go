@@ -79,7 +79,7 @@ func (d *departure) unload(to *Stage, resv *reservations, t *tally) {
 	case faults.On(faults.HopIsPublish) && gates(to.gates.Load())&gatesOfBus != 0:
 		t.hopped += uint64(d.out.N)
 	default:
-		d.enter(to, resv, t)
+		d.enter(d.from.divert(to, d.out.N, resv), resv, t)
 	}
 	d.out.Reset()
 }

@@ -221,7 +221,11 @@ func (g *group) copyTo(i int, c *chunk, ids *idBlock) {
 		items[k].id = id + uint64(k)
 	}
 	c.Alike = true
-	c = to.arriveCopies(g, i, c)
+	if p := g.subs[i].dealing(); p != nil {
+		c = to.dealCopies(p, g, i, c)
+	} else {
+		c = to.arriveCopies(g, i, c)
+	}
 	b.chunks.Put(c)
 }
 

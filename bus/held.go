@@ -67,7 +67,7 @@ func (s *Stage) setSomeAsideLocked(q *fifo, most int) {
 	c := q.Head()
 	next := c.Items[c.Rd].Slip.resolve(s.bus)
 	if s.home != nil && next.place.Load().spread {
-		s.funnels.Store(true) // order is kept for each edge: so all wait for one part, from which others steal
+		s.funnels.Store(true) // order is kept for each edge: so all wait for one part, see divert
 	}
 	age := next.ageNow() // before the next line looks
 	to := s.nextFor(&c.Items[c.Rd])

@@ -22,6 +22,16 @@ func (r *reservations) add(to *Stage, n int) {
 	}
 }
 
+// of is how many places are held of to.
+func (r *reservations) of(to *Stage) (n int) {
+	for _, one := range *r {
+		if one.to == to {
+			n += one.held
+		}
+	}
+	return n
+}
+
 // use takes up to n of the places held of to.
 func (r *reservations) use(to *Stage, n int) (got int) {
 	for i := 0; i < len(*r) && got < n; i++ {

@@ -64,7 +64,7 @@ func (ex *executor) endWhole(items []Envelope) bool {
 // for each envelope. chosen is the placement by which they go there; nil is unknown.
 func (ex *executor) passWhole(to *Stage, chosen *placement) bool {
 	n := ex.c.Size()
-	if !to.takesAll(ex.c.Items[ex.c.Rd:ex.c.N]) {
+	if !to.takesAll(ex.c.Items[ex.c.Rd:ex.c.N]) || ex.stage.diverts(to) {
 		return false
 	}
 	got := ex.resv.use(to, n)

@@ -1,6 +1,7 @@
 package bus
 
 import (
+	"context"
 	"math"
 	"sync/atomic"
 	"weak"
@@ -150,8 +151,14 @@ func (p *Producer) spreadOut(place *placement) *Producer {
 		r.left--
 		return to
 	}
+	return p.nextOfRun(place, 1)
+}
+
+// nextOfRun is the handle for the next n envelopes of the producer's run.
+func (p *Producer) nextOfRun(place *placement, n int) *Producer {
+	r := &p.parts.run
 	to := r.next(place)
-	if to.endsRuns() {
+	if r.left -= n - 1; to.endsRuns() {
 		to = r.evade(place)
 	}
 	return p.part(to.home.index)
@@ -210,11 +217,39 @@ func (p *Producer) closeParts() {
 	}
 }
 
-// strays says whether some envelope of the batch belongs to another part.
-func (b *Batch) strays() bool {
+// publishToParts is Publish in sharded mode. A batch that is dealt goes where the producer's single envelopes would.
+func (b *Batch) publishToParts(ctx context.Context) (accepted int, err error) {
+	place := b.stage.dealing()
+	switch {
+	case place == nil:
+		return b.publish(ctx, !b.strays()) // else the lanes of the shards gather larger chunks than these few make
+	case place.dealsSingly():
+		return b.publish(ctx, false)
+	}
+	there := &b.owner.nextOfRun(place, b.c.N).batch
+	b.trade(there)
+	defer b.trade(there)
+	return there.publish(ctx, true)
+}
+
+// mayGoElsewhere says that an envelope of the batch that goes by itself need not wait for room in the part of b. The
+// others had better follow it than each find that part full.
+func (b *Batch) mayGoElsewhere() bool {
 	if b.owner == nil {
 		return false
 	}
+	place := b.owner.stage.place.Load()
+	return place.spread && place.homes > 1
+}
+
+// trade exchanges envelopes and verdicts with the batch of another part: the user has the pointer to b.
+func (b *Batch) trade(o *Batch) {
+	b.c, o.c = o.c, b.c
+	b.errs, o.errs = o.errs, b.errs
+}
+
+// strays says whether some envelope of the batch belongs to another part.
+func (b *Batch) strays() bool {
 	place := b.owner.stage.place.Load()
 	for i := range b.c.N {
 		if e := &b.c.Items[i]; place.keyed(e.Key) && place.ofKey(e.Key) != b.stage {

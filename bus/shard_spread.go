@@ -93,20 +93,32 @@ func (s *Stage) dealsHops(there *placement) bool {
 	switch {
 	case s.funnels.Load():
 		return false
-	case !s.keepsHops.Load():
+	case s.keeps.Load() < keepsHops:
 		return true
 	}
 	here, near := s.whole.place.Load(), there.at(s.home.index)
-	return here.homes < here.n || there.homes < there.n || !near.keepsHops.Load() || near.slow.Load()
+	return here.homes < here.n || there.homes < there.n || near.keeps.Load() < keepsHops || near.slow.Load()
 }
 
 // noteBriefLocked notes, in a stage with Spread, whether its handlers are brief. Not by the pace: that includes what the
 // small claims of dealt hops cost, and would keep them dealt.
 func (s *Stage) noteBriefLocked() {
-	if keeps := s.mu.per < briefHandler && !s.dealtSingly.Load(); keeps != s.keepsHops.Load() { // publishers read its line
-		s.keepsHops.Store(keeps)
+	keeps := keepsHops
+	switch {
+	case s.mu.per >= briefHandler || s.dealtSingly.Load():
+		keeps = keepsNothing
+	case s.mu.quick():
+		keeps = keepsChunks
 	}
+	storeChanged(&s.keeps, keeps) // publishers read its line
 }
+
+// The briefer the handlers of a part, the more stays on its shard.
+const (
+	keepsNothing = iota
+	keepsHops    // between two stages with Spread, see dealsHops
+	keepsChunks  // and batches, copies and hops that have waited for room, see dealing
+)
 
 // count takes n more off the processor's run.
 func (s *spread) count(n int) {

@@ -105,7 +105,7 @@ type Stage struct {
 	acquires    atomic.Int32                  // the largest Acquire that waits there
 	fits        atomic.Int32                  // of a whole: how often its windows have to be fitted anew
 	stretched   atomic.Bool                   // of a whole: some window is larger than usual for an Acquire
-	keepsHops   atomic.Bool                   // of a part: it has Spread and brief handlers, see dealsHops
+	keeps       atomic.Int32                  // of a part with Spread: what stays on its shard, see noteBriefLocked
 
 	_ [60]byte // a line with the word before
 
@@ -193,9 +193,10 @@ type Stage struct {
 	arbiter *arbiter // of a whole: whose turn it is at credits
 	tag     int64    // of a part: see fairClock
 
-	branches  atomic.Bool // of a part: much of its work passes a slow next stage by, see slowBranchLocked
-	contested atomic.Bool // see noteContestLocked
-	retuning  atomic.Bool // of a whole: its parts are getting new settings
+	branches  atomic.Bool  // of a part: much of its work passes a slow next stage by, see slowBranchLocked
+	contested atomic.Bool  // see noteContestLocked
+	retuning  atomic.Bool  // of a whole: its parts are getting new settings
+	arriving  atomic.Int32 // of a part: the hops and copies that were parked there at its last unlock
 	saved     savedRoom
 	shortfall shortfall     // in sharded mode that of the whole counts
 	permitted permitTime    // likewise

@@ -132,6 +132,7 @@ func (d *detector) fire(now int64) {
 	}
 	all = b.endSpells(all, now)
 	lasts := len(b.spells) > 0
+	b.stalling.Store(lasts)
 	// Only now may the next one be armed: two would write the same notes. Who took a
 	// loop meanwhile did not arm it, so the loops are looked at afterwards.
 	b.detecting.Store(false)

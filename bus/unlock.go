@@ -92,6 +92,7 @@ func (s *Stage) unlockAndStartAfter(permit permitSet, inline bool) (then *execut
 	if s.whole != nil {
 		s.noteLoadLocked()
 		s.shareRoomLocked()
+		storeChanged(&s.arriving, s.mu.arrivals.Len())
 	}
 	ex := s.wantLocked()
 	strays := s.mu.strays
