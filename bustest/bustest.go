@@ -39,18 +39,13 @@ import (
 // Run runs f in a synctest bubble, where time is virtual, with a new bus that
 // is not started. When f has returned, the bus is drained unless f has shut it
 // down, and its account must balance; what is left after an hour is abandoned and logged, but
-// no failure: end f with [Drain] for that. A handler that is still at work then must mind
-// its context, or package synctest panics. When f
-// fails or skips the test, the bus is closed, so that gated handlers end, and those that sleep get an hour to.
+// no failure: end f with [Drain] for that. When f fails or skips the test, the bus is closed, so that gated handlers end.
+// Handlers, callbacks and hooks for ends that outlive the bus get an hour to return; after that package synctest panics.
 func Run(t *testing.T, c bus.Config, f func(t *testing.T, b *bus.Bus)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		b := New(t, c)
-		t.Cleanup(func() { // after those of f, which may stop goroutines that would tick meanwhile
-			if t.Failed() || t.Skipped() {
-				awaitHandlers(t.Context(), b)
-			}
-		})
+		t.Cleanup(func() { awaitCalls(t.Context(), b) }) // after those of f, which may stop goroutines that would tick meanwhile
 		defer func() {
 			if t.Failed() || t.Skipped() { // also when f was left by FailNow or SkipNow
 				_ = b.Close() // lets gated handlers go
@@ -62,10 +57,14 @@ func Run(t *testing.T, c bus.Config, f func(t *testing.T, b *bus.Bus)) {
 	})
 }
 
-// awaitHandlers lets time pass until the calls have returned that outlived b, which is closed. Virtual time stops with
+// awaitCalls lets time pass until the calls have returned that outlived b, which is closed. Virtual time stops with
 // the test, and one that still slept would be a panic that ends all other tests.
-func awaitHandlers(ctx context.Context, b *bus.Bus) {
+func awaitCalls(ctx context.Context, b *bus.Bus) {
 	r, _ := b.Shutdown(ctx) // for its report
+	if r.StuckCallback != nil || r.Untold > 0 {
+		time.Sleep(time.Hour) // the bus does not tell when these have returned
+		return
+	}
 	stuck := map[string]uint64{}
 	for i := range r.Stuck {
 		stuck[r.Stuck[i].Stage]++
@@ -75,7 +74,7 @@ func awaitHandlers(ctx context.Context, b *bus.Bus) {
 		s.ReadStats(&st)
 		return !s.Config().Pull && st.Late < stuck[s.Name()]
 	}
-	for d := time.Microsecond; d < time.Hour && slices.ContainsFunc(b.Stages(), atWork); d *= 2 {
+	for d := time.Microsecond; d < time.Hour && len(stuck) > 0 && slices.ContainsFunc(b.Stages(), atWork); d *= 2 {
 		time.Sleep(d)
 	}
 }

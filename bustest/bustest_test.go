@@ -90,6 +90,35 @@ func TestRunLetsHandlersFinishTheirSleepInASkippedTest(t *testing.T) {
 	}
 }
 
+// The same holds for a test that passes, and for whatever else the bus has called.
+func TestRunLetsWhatOutlivesTheBusFinishItsSleep(t *testing.T) {
+	for _, shards := range []int{0, 4} {
+		for _, sleeper := range []string{"handler", "callback", "hook"} {
+			t.Run(fmt.Sprint(sleeper, " on ", shards), func(t *testing.T) {
+				woke := false
+				sleep := func(who string) {
+					if who == sleeper {
+						time.Sleep(time.Minute)
+						woke = true
+					}
+				}
+				c := bus.Config{Shards: shards, Hooks: bus.Hooks{Drop: func([]bus.DropInfo) { sleep("hook") }}}
+				bustest.Run(t, c, func(t *testing.T, b *bus.Bus) {
+					s := bustest.Stage(t, b, "work", bus.StageConfig{}, func(context.Context, *bus.Envelope) error {
+						sleep("handler")
+						return bus.Discard("for the hook")
+					})
+					bustest.Start(t, b)
+					require.NoError(t, s.TryPublish(&bus.Envelope{OnDone: func(bus.Result) { sleep("callback") }}))
+					synctest.Wait()
+					require.ErrorIs(t, b.Close(), bus.ErrNotDrained)
+				})
+				require.True(t, woke)
+			})
+		}
+	}
+}
+
 // failing is a test whose failure is expected.
 type failing struct {
 	testing.TB
