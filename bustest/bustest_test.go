@@ -119,6 +119,17 @@ func TestRunLetsWhatOutlivesTheBusFinishItsSleep(t *testing.T) {
 	}
 }
 
+func TestAnOpenGateLetsNobodyThroughWhoseContextIsOver(t *testing.T) {
+	gate := bustest.NewGate()
+	gate.Open()
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	for range 64 { // a select would toss a coin
+		require.ErrorIs(t, gate.Wait(ctx), context.Canceled)
+	}
+	require.Equal(t, 64, gate.Passed())
+}
+
 // failing is a test whose failure is expected.
 type failing struct {
 	testing.TB

@@ -28,7 +28,7 @@ func NewGate() *Gate {
 }
 
 // Handler returns a handler that waits at the gate and then calls h, which may
-// be nil. It returns the context's error if that ends first.
+// be nil. It returns the error of [Gate.Wait] if there is one.
 func (g *Gate) Handler(h bus.Handler) bus.Handler {
 	return func(ctx context.Context, e *bus.Envelope) error {
 		if err := g.Wait(ctx); err != nil {
@@ -41,10 +41,14 @@ func (g *Gate) Handler(h bus.Handler) bus.Handler {
 	}
 }
 
-// Wait waits at the gate. It returns the cause of ctx's end if that comes first.
+// Wait waits at the gate. It returns the cause of ctx's end if that comes first, or has
+// come already: then also at an open gate.
 func (g *Gate) Wait(ctx context.Context) error {
 	g.add(1, 0)
 	defer g.add(-1, 1)
+	if ctx.Err() != nil { // the select would leave it to chance, and might use up a pass
+		return context.Cause(ctx)
+	}
 	select {
 	case <-g.open:
 		return nil
