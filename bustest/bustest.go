@@ -133,6 +133,7 @@ func Start(t testing.TB, b *bus.Bus) {
 // It waits for the end of a suspension with a time, but not for renewals of it while nothing moves.
 // On shards it gives up after a week without a move in any case if a handler call is under way: there each
 // virtual day of such a call takes real time.
+// It never gives up on work that goes on, as that of a handler which always publishes anew: stop that first, or leave the end to [Run].
 func Drain(t testing.TB, b *bus.Bus) bus.Report {
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())

@@ -12,6 +12,9 @@ import (
 
 // Gate holds handlers until the test lets them go. It is safe for concurrent
 // use. Make one with NewGate, inside the bubble.
+//
+// On shards a handler at the gate holds up its shard, unless its stage is Blocking. The bus keeps looking at that
+// one, so virtual time goes on: a test that waits for room behind it never ends, where without shards it is a deadlock.
 type Gate struct {
 	open chan struct{}
 	pass chan struct{}
