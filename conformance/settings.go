@@ -201,7 +201,7 @@ func zeroDefaults(d *bed) {
 		d.want(errors.Is(d.try(s, d.env(-1)), bus.ErrFull), "a full stage of the zero configuration takes more")
 	})
 	rest()
-	equal(d, "handlers at once in a stage of the zero configuration", gate.Waiting(), c.Concurrency)
+	equal(d, "handlers at once in a stage of the zero configuration", gate.Waiting(), shardsOfKeys(d.allShards(), c.Capacity))
 	gate.Open()
 	d.wantEnd(0, bus.DeadLettered, reason.Attempts)
 	equal(d, "handler calls at one attempt each", len(d.seen()), c.Capacity)

@@ -97,3 +97,12 @@ func checkKeyShards(c bus.StageConfig, byShard []uint64, calls map[string]uint64
 	}
 	return nil
 }
+
+// shardsOfKeys is on how many of the shards the keys of envelopes 0 to n-1 fall. Of hundreds, some get none.
+func shardsOfKeys(shards, n int) int {
+	layout, used := shard.NewLayout(shards), map[int]bool{}
+	for i := range n {
+		used[layout.Of(shard.Hash(keyOf(i)))] = true
+	}
+	return len(used)
+}

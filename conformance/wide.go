@@ -181,6 +181,9 @@ func ownStageOnAllShards(d *bed) {
 		}
 		for i := range wideCapacity + 1 { // more than there can be room for
 			inside, before := d.keyed(100*(1+number(e))+i), time.Now()
+			if number(e) == 0 {
+				inside.Key = e.Key // these stay behind it, however many idle shards take the others at once
+			}
 			err := s.Publish(ctx, inside)
 			if err == nil {
 				d.noteAccepted(number(inside))
