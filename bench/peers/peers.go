@@ -20,7 +20,7 @@ func Systems() []load.System {
 // queues of their own, and what a workload asks of the bus beyond moving messages.
 func supported(open func(*load.Run) (load.Instance, error)) func(*load.Run) (load.Instance, error) {
 	return func(r *load.Run) (load.Instance, error) {
-		if s := r.Spec(); !s.Bare() || s.Keys > 0 || s.Subscribers > 1 || s.Laps > 1 {
+		if s := r.Spec(); !s.Straight() || s.Keys > 0 || s.Subscribers > 1 {
 			return nil, load.ErrUnsupported
 		}
 		return open(r)

@@ -82,9 +82,12 @@ func (s Spec) InOrder() bool {
 	return s.Producers == 1 && s.Concurrency == 1 && s.Stages == 1 && s.Laps <= 1 && !s.Mixed
 }
 
-// Bare says that nothing beyond moving messages is asked for, so that the
-// workload has a form written by hand.
+// Bare says that nothing beyond moving messages is asked for.
 func (s Spec) Bare() bool { return !s.Mixed && !s.Equipped }
+
+// Straight says that the workload is bare, goes through its stages once and has work
+// at the last alone: all that the forms written by hand and the peers do.
+func (s Spec) Straight() bool { return s.Bare() && (s.Laps == 0 || (s.Laps == 1 && s.Work == Noop)) }
 
 // KeyAt is the key that a message with the key has at a stage, from 0 on.
 func (s Spec) KeyAt(key uint32, stage int) uint32 {

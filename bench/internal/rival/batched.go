@@ -34,7 +34,7 @@ type batchedStage struct {
 
 func openBatched(r *load.Run) (load.Instance, error) {
 	spec := r.Spec()
-	if !spec.Bare() || spec.Rekey || spec.Rate > 0 || spec.Work == load.Sleep {
+	if !spec.Straight() || spec.Rekey || spec.Rate > 0 || spec.Work == load.Sleep {
 		// A batch would run its sleeps one after another, hold messages back at a
 		// low rate, and have to be sorted anew for new keys.
 		return nil, load.ErrUnsupported

@@ -54,7 +54,7 @@ type chanStage struct {
 
 func openChan(r *load.Run) (load.Instance, error) {
 	spec := r.Spec()
-	if !spec.Bare() {
+	if !spec.Straight() {
 		return nil, load.ErrUnsupported
 	}
 	in := &chanInstance{spec: spec, stages: make([]chanStage, spec.Stages)}

@@ -15,7 +15,7 @@ type directInstance struct {
 
 func openDirect(r *load.Run) (load.Instance, error) {
 	spec := r.Spec()
-	if !spec.Bare() {
+	if !spec.Straight() {
 		return nil, load.ErrUnsupported
 	}
 	in := &directInstance{spec: spec}

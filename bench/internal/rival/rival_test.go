@@ -36,3 +36,14 @@ func TestBatchesRefuseSleepingHandlers(t *testing.T) {
 		}
 	}
 }
+
+// A rival that went round once, or worked at its last stage alone, would be compared with a bus that does 24 times as much.
+func TestRivalsRefuseWhatTheyWouldDoOnlyAPartOf(t *testing.T) {
+	for _, sys := range append(rival.Systems(), rival.Direct()) {
+		for name, want := range map[string]error{"L24": nil, "L24s": load.ErrUnsupported, "R3": load.ErrUnsupported, "R8s": load.ErrUnsupported} {
+			spec, err := load.Lookup(name)
+			require.NoError(t, err)
+			require.ErrorIs(t, load.RunCount(sys, spec, 1, nil, nil), want, "%s in %s", sys.Name, name)
+		}
+	}
+}
