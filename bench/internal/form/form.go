@@ -183,7 +183,7 @@ func (in *instance) buildLine() error {
 
 // buildTopic makes a pub/sub stage and its subscribers.
 func (in *instance) buildTopic() error {
-	c := bus.StageConfig{Capacity: in.spec.Capacity, Delivery: bus.PubSub, ExactTiming: in.exact}
+	c := bus.StageConfig{Capacity: in.spec.Capacity, Delivery: bus.PubSub, ExactTiming: in.exact, Full: in.full, Credit: in.config().Credit}
 	if in.api == publish {
 		c.Concurrency = 1 // in sharded mode plain publishes are spread, and their order is wanted
 	}

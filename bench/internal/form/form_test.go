@@ -1,6 +1,8 @@
 package form_test
 
 import (
+	"errors"
+	"strings"
 	"testing"
 	"time"
 
@@ -45,6 +47,21 @@ func TestPoliciesKeepTheirPromises(t *testing.T) {
 				require.NoError(t, load.RunCount(sys, spec, 203, nil, nil))
 			})
 		}
+	}
+}
+
+// The policy is that of the stage that the producers publish to, also if it is a topic.
+func TestATopicHasThePolicyOfItsSystem(t *testing.T) {
+	spec, err := load.Lookup("W4")
+	require.NoError(t, err)
+	for _, sys := range form.PolicySystems() {
+		run := load.NewRun(spec, 203)
+		in, err := sys.Open(run)
+		require.NoError(t, err)
+		require.NoError(t, errors.Join(in.Produce(run.Sources()[0]), in.Close(), run.Verify()))
+		observer, ok := in.(load.Observer)
+		require.True(t, ok)
+		assert.Equal(t, strings.HasPrefix(sys.Name, "credit"), observer.Read(time.Second).Window > 0, sys.Name)
 	}
 }
 
