@@ -50,7 +50,7 @@ func run(ctx context.Context, args []string, out, diag io.Writer) error {
 	case o.one == hogJob:
 		return hog(ctx, os.Stdin)
 	case o.one != "":
-		return report.Serve(out, findSystem, o.one, o.dur, o.spin)
+		return report.Serve(out, findSystem, o.one, o.dur, o.turns())
 	case o.cpuprofile != "":
 		return profileOne(o, out)
 	default:
@@ -61,7 +61,7 @@ func run(ctx context.Context, args []string, out, diag io.Writer) error {
 // table runs the plan and prints what came out. It fails only when a system
 // broke a promise; missed floors do not make it fail.
 func table(ctx context.Context, o *options, out, diag io.Writer) error {
-	o.spin = load.Calibrate()
+	spin := o.turns()
 	plan := report.PlanOf(o.rows)
 	start := time.Now()
 	say := func(text string) { _, _ = fmt.Fprintln(diag, text) } // progress only
@@ -78,7 +78,7 @@ func table(ctx context.Context, o *options, out, diag io.Writer) error {
 		Args: func(c report.Cell) []string {
 			return []string{
 				"--one", c.Workload + "/" + c.System, "--dur", o.dur.String(),
-				"--spin", strconv.FormatUint(o.spin, 10),
+				"--spin", strconv.FormatUint(spin, 10),
 			}
 		},
 		Limit: o.limit, Tries: o.tries, Patience: o.wait, Timeout: 2*time.Minute + 4*o.dur,
@@ -121,10 +121,7 @@ func table(ctx context.Context, o *options, out, diag io.Writer) error {
 }
 
 func measure(o *options, sys load.System, spec load.Spec) (load.Sample, error) {
-	if o.spin == 0 {
-		o.spin = load.Calibrate()
-	}
-	load.SetSpin(o.spin)
+	load.SetSpin(o.turns())
 	return load.Measure(sys, spec, o.dur)
 }
 

@@ -71,11 +71,38 @@ func parse(args []string, diag io.Writer) (*options, error) {
 	if err := o.chooseWorkloads(only); err != nil {
 		return nil, err
 	}
-	if systems != "" || second {
-		o.handles = false
-		return o, o.chooseSystems(systems, second)
+	return o, o.chooseRows(set, systems, second)
+}
+
+// chooseRows takes the rows of the systems if there are any, else those of the sets.
+func (o *options) chooseRows(sets, systems string, second bool) (err error) {
+	if systems != "" {
+		err = o.chooseSystems(systems)
+	} else {
+		err = o.chooseSets(sets)
 	}
-	return o, o.chooseSets(set)
+	if err != nil {
+		return err
+	}
+	if second {
+		var exact []string
+		for _, s := range form.ExactSystems() {
+			exact = append(exact, s.Name)
+		}
+		o.addRowsOf(exact)
+	}
+	if len(o.rows) == 0 {
+		return errors.New("none of the sets or systems has a row in these workloads")
+	}
+	return nil
+}
+
+// turns is how many turns of the spinning loop are a microsecond: as given, or else as measured now.
+func (o *options) turns() uint64 {
+	if o.spin == 0 {
+		return load.Calibrate()
+	}
+	return o.spin
 }
 
 func (o *options) chooseWorkloads(only string) error {
@@ -89,30 +116,27 @@ func (o *options) chooseWorkloads(only string) error {
 	return nil
 }
 
-// chooseSystems makes the rows of the systems in the chosen workloads.
-func (o *options) chooseSystems(systems string, second bool) error {
-	o.systems = list(systems)
-	if systems == "" {
-		for _, s := range append(rival.Systems(), form.Systems()...) {
-			o.systems = append(o.systems, s.Name)
-		}
-	}
-	if second {
-		for _, s := range form.ExactSystems() {
-			o.systems = append(o.systems, s.Name)
-		}
-	}
-	for _, name := range o.systems {
+// chooseSystems takes the rows of the systems with these names.
+func (o *options) chooseSystems(names string) error {
+	systems := list(names)
+	for _, name := range systems {
 		if _, err := findSystem(name); err != nil && !slices.Contains(report.Peers(), name) {
 			return err
 		}
 	}
+	o.handles = false
+	o.addRowsOf(systems)
+	return nil
+}
+
+// addRowsOf adds the rows of the systems in the chosen workloads.
+func (o *options) addRowsOf(systems []string) {
 	workloads := o.only
 	if len(workloads) == 0 {
 		workloads = load.All()
 	}
-	o.rows = report.RowsOf(workloads, o.systems)
-	return nil
+	o.systems = append(o.systems, systems...)
+	o.rows = append(o.rows, report.RowsOf(workloads, systems)...)
 }
 
 // chooseSets takes the rows of the sets that are in a chosen workload.
@@ -138,9 +162,6 @@ func (o *options) chooseSets(names string) error {
 				o.rows = append(o.rows, r)
 			}
 		}
-	}
-	if len(o.rows) == 0 {
-		return errors.New("none of the sets has a row in these workloads")
 	}
 	o.handles = o.handles && has("core")
 	if has("shards") {
