@@ -102,7 +102,7 @@ func (b *book) tables(w io.Writer) error {
 		_, err := io.WriteString(w, "\n"+title+"\n\n")
 		errs = append(errs, err, report.Markdown(w, rows))
 	}
-	print("Credit beside Block: throughput of no-op handlers.", b.rateTable())
+	print("Credit beside Block: throughput of no-op handlers, and in W5 of those that take 1 µs.", b.rateTable())
 	print("A stage of 16 handlers that sleep 1 ms, saturated by 8 and by 64 producers.", b.waitTable())
 	print("24 visits, round a ring and along a pipeline.", b.ringTable())
 	print("One publish while there is room.", b.costTable())
