@@ -39,7 +39,7 @@
 //
 //	chan      buffered channels of 64-byte values, a goroutine for each consumer
 //	chan-b32  channels of recycled slices of 32 messages
-//	direct    producers call the handlers themselves: the cost of the harness
+//	direct    producers call the handlers themselves, with keys under a lock for each
 //	publish   Stage.Publish
 //	handle    Producer.Publish, a handle for each producer
 //	batch     Producer.Begin(32) and Batch.Publish

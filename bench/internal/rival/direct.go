@@ -6,11 +6,18 @@ import (
 	"github.com/sedabus/seda/bench/internal/load"
 )
 
-// directInstance calls the handlers on the producers' goroutines. Each producer
-// keeps the order of its own keys by that.
+// directInstance calls the handlers on the producers' goroutines. With keys it
+// does so under the lock of the key: the others handle one at a time, too.
 type directInstance struct {
 	spec    load.Spec
 	tallies []*load.Tally // one for each producer
+	keys    []keyLock
+}
+
+type keyLock struct {
+	sync.Mutex
+
+	_ [120]byte // no two on one pair of lines
 }
 
 func openDirect(r *load.Run) (load.Instance, error) {
@@ -18,7 +25,7 @@ func openDirect(r *load.Run) (load.Instance, error) {
 	if !spec.Straight() {
 		return nil, load.ErrUnsupported
 	}
-	in := &directInstance{spec: spec}
+	in := &directInstance{spec: spec, keys: make([]keyLock, spec.Keys)}
 	for range max(spec.Producers, in.sleepers()*spec.Producers) {
 		in.tallies = append(in.tallies, r.Consumer())
 	}
@@ -42,11 +49,17 @@ func (in *directInstance) Produce(src *load.Source) error {
 	}
 	tally := in.tallies[src.Index()]
 	for m := src.Next(); m != nil; m = src.Next() {
+		if len(in.keys) > 0 {
+			in.keys[m.Key].Lock()
+		}
 		for range in.spec.Stages - 1 {
 			load.Pass(m)
 		}
 		for range in.spec.Subscribers {
 			tally.Value(m)
+		}
+		if len(in.keys) > 0 {
+			in.keys[m.Key].Unlock()
 		}
 	}
 	return nil
