@@ -9,8 +9,9 @@
 // which is not the default of all of them. What it promises with that is less than
 // the bus promises, or something else:
 //
-//	goroutine-bus  a locked list a stage, a goroutine for each burst of 16; an id, a
-//	               map of contents and a callback for each message; bounded; no retries
+//	goroutine-bus  a locked list a stage, a goroutine for each burst of 16; an id and
+//	               a map of contents for each message, and a callback if it has several
+//	               stages to visit; bounded; no retries
 //	watermill      GoChannel without persistence: a copy and an acknowledgement for each
 //	               message, redelivered if refused; no order; a window bounds it from outside
 //	pond           a pool a stage with a bounded queue; callers wait; no retries

@@ -13,7 +13,7 @@ import (
 
 // goroutineBus is a staged bus as it is often written: a linked list behind a
 // mutex for each stage, a goroutine for each burst, envelopes on the heap with a
-// random text id and a map of contents, and a map of callbacks by id.
+// random text id and a map of contents, and a map of callbacks by id for those with a slip.
 type goroutineBus struct {
 	stages map[string]*busStage
 	slip   []string // behind the first stage
@@ -21,7 +21,7 @@ type goroutineBus struct {
 	mu        sync.Mutex
 	callbacks map[string]func()
 
-	pending  sync.WaitGroup
+	draining sync.WaitGroup
 	panicked atomic.Bool
 }
 
@@ -73,13 +73,13 @@ func newBusID() string {
 
 // Produce sends what a producer has.
 func (b *goroutineBus) Produce(src *load.Source) error {
-	done := func() { b.pending.Done() }
 	for m := src.NextRef(); m != nil; m = src.NextRef() {
 		e := &busEnvelope{id: newBusID(), content: map[string]any{busPayload: m}, slip: slices.Clone(b.slip)}
-		b.pending.Add(1)
-		b.mu.Lock()
-		b.callbacks[e.id] = done
-		b.mu.Unlock()
+		if len(e.slip) > 0 {
+			b.mu.Lock()
+			b.callbacks[e.id] = func() {}
+			b.mu.Unlock()
+		}
 		b.publish(topic(0), e)
 	}
 	return nil
@@ -100,7 +100,7 @@ func (b *goroutineBus) publish(to string, e *busEnvelope) {
 func (b *goroutineBus) start(s *busStage) {
 	select {
 	case s.permits <- struct{}{}:
-		go b.drain(s)
+		b.draining.Go(func() { b.drain(s) })
 	default:
 	}
 }
@@ -148,12 +148,14 @@ func (b *goroutineBus) work(s *busStage, e *busEnvelope) {
 	done := b.callbacks[e.id]
 	delete(b.callbacks, e.id)
 	b.mu.Unlock()
-	done()
+	if done != nil {
+		done()
+	}
 }
 
-// Close waits until all is done.
+// Close waits until all is done: a goroutine that leaves work behind has started another.
 func (b *goroutineBus) Close() error {
-	b.pending.Wait()
+	b.draining.Wait()
 	if b.panicked.Load() {
 		return errors.New("peers: a handler panicked")
 	}
