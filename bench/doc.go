@@ -31,7 +31,8 @@
 //	W5h    W5 with half of the messages on one key; W5h80 with 80 %
 //	W6     32 producers, concurrency 256, the handler sleeps 1 ms
 //	L...   3 stages at a given rate: each message has its time, and the delay
-//	       counts from there, also when the system was held up
+//	       counts from there, also when the system was held up; the first fifth
+//	       of a run is left out
 //	W3busy W3 while another process takes one processor
 //	idle   3 stages that nobody publishes to
 //

@@ -9,13 +9,13 @@ import (
 	"github.com/stretchr/testify/require"
 )
 
-func TestDelaysWithinThreePercent(t *testing.T) {
-	for _, want := range []time.Duration{0, 1, 15, 16, 31, 32, 1_000, 123_456, 7 * time.Second} {
+func TestDelaysWithinHalfAPercent(t *testing.T) {
+	for _, want := range []time.Duration{0, 1, 127, 128, 255, 256, 1_000, 123_456, 7 * time.Second} {
 		var d delays
 		for range 3 {
 			d.add(want)
 		}
-		require.InDelta(t, float64(want), float64(d.quantile(0.5)), 0.03*float64(want)+0.5, "%d", want)
+		require.InDelta(t, float64(want), float64(d.quantile(0.5)), 0.004*float64(want)+0.5, "%d", want)
 	}
 	var d delays
 	require.Zero(t, d.quantile(0.99))
@@ -47,6 +47,22 @@ func TestARateIsKept(t *testing.T) {
 	assert.GreaterOrEqual(t, run.clock().Seconds(), (faultAt+100)/spec.Rate)
 	assert.Greater(t, run.delays.quantile(0.99), 14*time.Millisecond, "the messages behind the slow one were due, too")
 	require.NoError(t, run.Verify())
+}
+
+func TestDelaysOfTheWarmUpDoNotCount(t *testing.T) {
+	spec, err := Lookup("L20k")
+	require.NoError(t, err)
+	synctest.Test(t, func(t *testing.T) {
+		run := NewRun(spec, 2)
+		run.warm = time.Second
+		time.Sleep(run.warm + 100)
+		for _, due := range []time.Duration{0, run.warm} {
+			var m Msg
+			m.Data[dueAt] = uint64(due)
+			run.work(&m)
+		}
+		require.Equal(t, time.Duration(100), run.delays.quantile(1))
+	})
 }
 
 func TestIdleSendsNothing(t *testing.T) {

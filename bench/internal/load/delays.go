@@ -7,8 +7,8 @@ import (
 )
 
 const (
-	delaySteps = 16 // of equal width between two powers of two
-	delayBits  = 4  // log2 of it
+	delayBits  = 7              // fine enough for a ratio that is to be within 5 % of 1
+	delaySteps = 1 << delayBits // of equal width between two powers of two
 )
 
 // delays is a histogram of times. It is safe for concurrent use.
@@ -38,7 +38,7 @@ func delayAt(i int) time.Duration {
 	return time.Duration(low + 1<<shift/2)
 }
 
-// quantile returns the delay that the part q of all does not exceed, within 3 %;
+// quantile returns the delay that the part q of all does not exceed, within 0.4 %;
 // 0 if there are none.
 func (d *delays) quantile(q float64) time.Duration {
 	var all uint64

@@ -68,7 +68,7 @@ type Sample struct {
 	Turns    float64 `json:"turns"`    // times a goroutine was set running, per message
 	Waits    float64 `json:"waits"`    // times a producer waited, per message; see MeasureWaits
 	Switches float64 `json:"switches"` // times a thread waited in the kernel, per message
-	P50      float64 `json:"p50"`      // seconds from when a message was due until its last handler began; only with a rate
+	P50      float64 `json:"p50"`      // seconds from when a message was due until its last handler began; only with a rate, steady state
 	P99      float64 `json:"p99"`
 	IdleCPU  float64 `json:"idle_cpu"` // share of one processor; only where nothing is sent
 	Inside   Inside  `json:"inside"`
@@ -152,6 +152,7 @@ func RunCount(sys System, spec Spec, perProducer uint64, started, stopped func()
 
 func once(sys System, spec Spec, d time.Duration) (Sample, error) {
 	run := NewRun(spec, 0)
+	run.warm = d / 5 // as for allocations
 	runtime.GC()
 	inst, err := sys.Open(run)
 	if err != nil {

@@ -21,6 +21,7 @@ type Run struct {
 	lastSeq []uint64
 	plain   bool // neither work nor order to check, nor delays to measure
 	delays  *delays
+	warm    time.Duration // delays count from the messages that are due then
 	begun   time.Time
 	stopped chan struct{} // closed by Stop
 
@@ -152,8 +153,8 @@ func (r *Run) Visit(m *Msg) {
 }
 
 func (r *Run) work(m *Msg) {
-	if r.delays != nil {
-		r.delays.add(r.clock() - time.Duration(m.Data[dueAt]))
+	if due := time.Duration(m.Data[dueAt]); r.delays != nil && due >= r.warm {
+		r.delays.add(r.clock() - due)
 	}
 	switch r.spec.Work {
 	case Noop:
