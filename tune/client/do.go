@@ -37,6 +37,7 @@ type request struct {
 	version uint64 // for If-Match; 0 is any
 	plain   bool   // 404 can only mean that the server has no such operation
 	also    int    // a status besides 200 with which the answer may come
+	tells   string // a field without which the answer is not of this operation
 }
 
 // call sends r, again if need be, and decodes the answer into out.
@@ -63,7 +64,7 @@ func (c *Client) call(ctx context.Context, r *request, out any) error {
 	for attempt := 1; ; attempt++ {
 		answer, err := c.once(ctx, r, header, body)
 		if err == nil {
-			return accept(ctx, answer, out)
+			return lastWord(unanswered, accept(ctx, r, answer, out))
 		}
 		pause, again := comeAgain(err, wait)
 		if !again || attempt >= c.cfg.Attempts || !sleep(ctx, pause) {
@@ -269,12 +270,24 @@ func (e *unsupportedError) Error() string {
 func (e *unsupportedError) Unwrap() []error { return []error{errors.ErrUnsupported, e.problem} }
 
 // accept decodes an answer and keeps it where the caller asked for that.
-func accept(ctx context.Context, body []byte, out any) error {
+func accept(ctx context.Context, r *request, body []byte, out any) error {
 	if err := json.Unmarshal(body, out); err != nil {
 		return fmt.Errorf("%w: its answer cannot be read: %w", ErrNotAPI, err)
+	}
+	if !r.answeredBy(body) {
+		return fmt.Errorf("%w: its answer says nothing of the %s; check the address and its prefix", ErrNotAPI, r.name)
 	}
 	if k, ok := ctx.Value(keepKey{}).(*Answer); ok {
 		k.Body, k.into = body, out
 	}
 	return nil
+}
+
+// answeredBy is false for JSON that decodes only because it holds nothing of ours: a write would seem done.
+func (r *request) answeredBy(body []byte) bool {
+	if r.tells == "" {
+		return string(bytes.TrimSpace(body)) != "null"
+	}
+	var fields map[string]json.RawMessage
+	return json.Unmarshal(body, &fields) == nil && fields[r.tells] != nil
 }

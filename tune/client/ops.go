@@ -113,7 +113,7 @@ func (c *Client) Write(ctx context.Context, resource string, version uint64, w *
 	if err != nil {
 		return nil, err
 	}
-	r.method, r.version, r.body = http.MethodPatch, version, w
+	r.method, r.version, r.body, r.tells = http.MethodPatch, version, w, "changes"
 	return ask[api.Written](ctx, c, r)
 }
 
@@ -226,12 +226,12 @@ func (c *Client) Content(ctx context.Context, id string) (*api.Content, error) {
 
 // Redrive sends dead letters back to where they failed.
 func (c *Client) Redrive(ctx context.Context, q *api.LettersRequest) (*api.LettersDone, error) {
-	return ask[api.LettersDone](ctx, c, &request{name: "redrive", method: http.MethodPost, path: []string{"v1", "letters", "redrive"}, body: q, plain: true})
+	return ask[api.LettersDone](ctx, c, &request{name: "redrive", method: http.MethodPost, path: []string{"v1", "letters", "redrive"}, body: q, plain: true, tells: "redriven"})
 }
 
 // Purge deletes dead letters.
 func (c *Client) Purge(ctx context.Context, q *api.LettersRequest) (*api.LettersDone, error) {
-	return ask[api.LettersDone](ctx, c, &request{name: "purge", method: http.MethodPost, path: []string{"v1", "letters", "purge"}, body: q, plain: true})
+	return ask[api.LettersDone](ctx, c, &request{name: "purge", method: http.MethodPost, path: []string{"v1", "letters", "purge"}, body: q, plain: true, tells: "purged"})
 }
 
 // History reads up to limit entries (1 to 1000; 0 is 100) behind the one with

@@ -80,7 +80,7 @@ func TestTextsOfOthersDoNotSteerTheTerminal(t *testing.T) {
 	for _, c := range []struct{ args, kind, body string }{
 		{"dlq show 1 --content", api.TypeJSON, `{"headers":{` + text + `:"v"}}`},
 		{"dlq show 1 -o json", api.TypeJSON, `{"error":` + text + `}`},
-		{"dlq redrive 1 -m x", api.TypeJSON, `{"refused":1,"error":` + text + `}`},
+		{"dlq redrive 1 -m x", api.TypeJSON, `{"redriven":0,"refused":1,"error":` + text + `}`},
 		{"get parse/credit", api.TypeJSON, `{"settings":{"window":{"note":` + text + `}}}`},
 		{"get", api.TypeProblem, `{"reason":"conflict","detail":` + text + `}`},
 		{"watch --limit 1 -o json", api.TypeEvents, "event: change\ndata: {\"reason\":" + text + "}\n\n"},

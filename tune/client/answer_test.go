@@ -1,0 +1,56 @@
+package client_test
+
+import (
+	"net/http"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/tune/api"
+	"github.com/sedabus/seda/tune/client"
+)
+
+func says(body string) http.HandlerFunc {
+	return func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Type", api.TypeJSON)
+		_, _ = w.Write([]byte(body))
+	}
+}
+
+// A stub, or another program at that port, may say 200 to everything.
+func TestJSONThatTellsOfNoWriteIsNoSuccess(t *testing.T) {
+	for _, body := range []string{`null`, " null\n", `{}`, `{"status":"ok"}`} {
+		synctest.Test(t, func(t *testing.T) {
+			c, _ := serve(t, says(body), client.Config{})
+			refused := func(_ any, err error) {
+				t.Helper()
+				assert.ErrorIs(t, err, client.ErrNotAPI, body)
+			}
+			refused(c.Write(t.Context(), "bus", 0, person(`{"max_handlers":4}`)))
+			refused(c.Purge(t.Context(), &api.LettersRequest{}))
+			refused(c.Redrive(t.Context(), &api.LettersRequest{}))
+			refused(c.Pause(t.Context(), &api.HoldRequest{}))
+			refused(c.ResumeStage(t.Context(), "parse", &api.HoldRequest{}))
+			if body[0] != '{' { // an empty object is what the API says to this one
+				refused(nil, c.Cancel(t.Context(), "parse", "1", "ann", "test"))
+			}
+		})
+	}
+}
+
+func TestForeignJSONAtTheRepetitionLeavesAWriteInDoubt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var asked atomic.Int32
+		c, _ := serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if asked.Add(1) == 1 {
+				panic(http.ErrAbortHandler)
+			}
+			says(`{}`)(w, r)
+		}), client.Config{})
+		_, err := c.Write(t.Context(), "bus", 0, person(`{"max_handlers":4}`))
+		require.ErrorIs(t, err, client.ErrUnreachable)
+	})
+}
