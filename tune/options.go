@@ -42,7 +42,7 @@ const (
 )
 
 // Token is a bearer token that is read from a file. The file is read again when
-// it changes; one that is gone, empty or below 16 bytes lets nobody in.
+// it changes; one that is gone, empty, below 16 bytes or a pipe lets nobody in.
 type Token struct {
 	Name string // shown in the history and to the audit hook; required
 	Path string

@@ -53,6 +53,10 @@ func (c *credential) hash(now int64) ([sha256.Size]byte, error) {
 // has to look at it. Stat needs none, so that using them up keeps no token alive whose file was replaced or removed.
 func (c *credential) readLocked() {
 	file, _ := os.Stat(c.Path) // nil is like no other
+	if file != nil && file.Mode()&os.ModeNamedPipe != 0 {
+		c.mu.ok, c.mu.why = false, errors.New("it is a pipe, which cannot be read again")
+		return
+	}
 	f, err := os.Open(c.Path)
 	if err != nil {
 		c.mu.ok = c.mu.ok && (errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE)) && unchanged(c.mu.file, file)

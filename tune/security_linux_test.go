@@ -52,3 +52,21 @@ func TestTokensOfAProgramThatCanOpenNoFile(t *testing.T) {
 		})
 	}
 }
+
+// To open one waits for a writer, and every request with any token would wait behind that.
+func TestAPipeIsNoTokenFile(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const token = "first-0123456789"
+		p := filepath.Join(t.TempDir(), "t")
+		require.NoError(t, os.WriteFile(p, []byte(token), 0o600))
+		b, o := newBus(t), tune.Options{Tokens: []tune.Token{{Name: "x", Path: p, Role: tune.Read}}}
+		a := newAPI(t, b, o)
+		require.NoError(t, errors.Join(os.Remove(p), syscall.Mkfifo(p, 0o600)))
+		time.Sleep(time.Second)
+		require.Equal(t, 401, do(a, "GET", "/v1/stages", "", "Authorization", "Bearer "+token).Code)
+
+		_, err := tune.New(b, o)
+		require.ErrorIs(t, err, tune.ErrInvalid)
+		require.ErrorContains(t, err, "pipe")
+	})
+}

@@ -41,7 +41,8 @@ type Config struct {
 	// unix:/path/of/socket:/prefix. The path of a socket may be relative.
 	Server string
 	// TokenFile holds the bearer token. It is read for each request, so that the
-	// token can be replaced while the client is in use; a pipe only once. "" sends none.
+	// token can be replaced while the client is in use; a pipe only once, and the wait
+	// for its writer counts against Timeout and Attempts. "" sends none.
 	TokenFile string
 	// TLS is for https; nil trusts the roots of the system. New copies it.
 	TLS *tls.Config
@@ -71,8 +72,10 @@ type Client struct {
 	base *url.URL
 	http *http.Client
 
-	tokens sync.Mutex // held while the token is read
-	piped  string     // the token, if its file cannot be read again
+	mu struct {
+		sync.Mutex
+		piped *pipedToken // if the token's file cannot be read again
+	}
 }
 
 // New returns a client. It sends nothing. All faults of cfg come at once and

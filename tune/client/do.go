@@ -12,7 +12,6 @@ import (
 	"net"
 	"net/http"
 	"net/url"
-	"os"
 	"strconv"
 	"strings"
 	"time"
@@ -22,7 +21,6 @@ import (
 
 const (
 	maxBody   = 64 << 20
-	maxToken  = 4096
 	firstWait = 100 * time.Millisecond // before the second attempt; doubles
 	maxWait   = 5 * time.Second        // the longest pause; a server that asks for more is not waited for
 )
@@ -104,7 +102,7 @@ func comeAgain(err error, wait time.Duration) (time.Duration, bool) {
 		d, err := time.ParseDuration(p.RetryWait)
 		return max(d, wait), p.Reason == api.TooMany && err == nil && d <= maxWait
 	}
-	return wait, errors.Is(err, ErrUnreachable)
+	return wait, errors.Is(err, ErrUnreachable) || errors.Is(err, errSilentPipe)
 }
 
 // sleep returns false if ctx ends first.
@@ -152,7 +150,7 @@ func (c *Client) sendTo(ctx context.Context, method string, u *url.URL, header h
 		return nil, fmt.Errorf("%w: %w", ErrInvalid, err)
 	}
 	req.Header = header.Clone()
-	token, err := c.token()
+	token, err := c.token(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -172,35 +170,6 @@ func escaped(segments []string) []string {
 		out[i] = url.PathEscape(s)
 	}
 	return out
-}
-
-// token reads the file anew: tokens are replaced in place.
-func (c *Client) token() (string, error) {
-	if c.cfg.TokenFile == "" {
-		return "", nil
-	}
-	c.tokens.Lock()
-	defer c.tokens.Unlock()
-	if c.piped != "" {
-		return c.piped, nil
-	}
-	f, err := os.Open(c.cfg.TokenFile)
-	if err != nil {
-		return "", fmt.Errorf("%w: Config.TokenFile: %w", ErrInvalid, err)
-	}
-	defer f.Close() //nolint:errcheck // it was only read
-	raw, err := io.ReadAll(io.LimitReader(f, maxToken))
-	if err != nil {
-		return "", fmt.Errorf("%w: Config.TokenFile: %w", ErrInvalid, err)
-	}
-	token := strings.TrimSpace(string(raw))
-	if token == "" || strings.ContainsFunc(token, func(r rune) bool { return r <= ' ' || r > '~' }) {
-		return "", fmt.Errorf("%w: Config.TokenFile: %s must hold one token and nothing else", ErrInvalid, c.cfg.TokenFile)
-	}
-	if info, err := f.Stat(); err == nil && !info.Mode().IsRegular() {
-		c.piped = token
-	}
-	return token, nil
 }
 
 // unreachable says why no answer came: the caller's own context goes first.
