@@ -70,10 +70,10 @@ groups:
           summary: 'Handlers of stage {{ $labels.stage }} of bus {{ $labels.bus }} hold up {{ $value | printf "%.1f" }} shards on average, and all that has its keys there'
           runbook: https://github.com/sedabus/seda/blob/main/docs/runbook.md#sedashardheldup
   - name: 'seda: accepted work that was not completed'
+    # None of these has a `for`: what was lost all at once would leave the window before the alert fires.
     rules:
       - alert: SedaDeadLetters
         expr: sum by (bus, stage) (increase(seda_stage_dead_lettered_total[10m])) > 5
-        for: 10m
         labels:
           severity: warning
         annotations:
@@ -88,7 +88,6 @@ groups:
           runbook: https://github.com/sedabus/seda/blob/main/docs/runbook.md#sedadeadletterslost
       - alert: SedaWorkExpires
         expr: 'sum by (bus, stage) (increase(seda_stage_dropped_total{reason=~"expired|doomed"}[5m])) > 30'
-        for: 5m
         labels:
           severity: warning
         annotations:

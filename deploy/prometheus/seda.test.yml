@@ -201,6 +201,26 @@ tests:
             exp_annotations:
               summary: 'Stage parse of bus shop has made 10 dead letters in 10 minutes'
               runbook: https://github.com/sedabus/seda/blob/main/docs/runbook.md#sedadeadletters
+  - name: 'SedaDeadLetters and SedaWorkExpires: many between two scrapes fire, too'
+    interval: 1m
+    input_series:
+      - {series: 'seda_stage_dead_lettered_total{bus="shop", stage="parse"}', values: '0x20 900x20'}
+      - {series: 'seda_stage_dropped_total{bus="shop", stage="parse", reason="expired"}', values: '0x20 900x20'}
+    alert_rule_test:
+      - eval_time: 23m
+        alertname: SedaDeadLetters
+        exp_alerts:
+          - exp_labels: {severity: warning, bus: shop, stage: parse}
+            exp_annotations:
+              summary: 'Stage parse of bus shop has made 900 dead letters in 10 minutes'
+              runbook: https://github.com/sedabus/seda/blob/main/docs/runbook.md#sedadeadletters
+      - eval_time: 23m
+        alertname: SedaWorkExpires
+        exp_alerts:
+          - exp_labels: {severity: warning, bus: shop, stage: parse}
+            exp_annotations:
+              summary: 'In stage parse of bus shop 900 envelopes missed their deadline in 5 minutes'
+              runbook: https://github.com/sedabus/seda/blob/main/docs/runbook.md#sedaworkexpires
   - name: 'SedaDeadLettersLost'
     interval: 1m
     input_series:
