@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -15,19 +16,25 @@ import (
 	"github.com/sedabus/seda/bus"
 )
 
-// source yields a line at each Read and keeps count.
+// source yields no more than a line at each Read and keeps count of those it has begun.
 type source struct {
 	left int
+	rest string
 	read atomic.Int64
 }
 
 func (s *source) Read(p []byte) (int, error) {
-	if s.left == 0 {
-		return 0, io.EOF
+	if s.rest == "" {
+		if s.left == 0 {
+			return 0, io.EOF
+		}
+		s.left--
+		s.read.Add(1)
+		s.rest = fmt.Sprintf("line %d\n", s.left)
 	}
-	s.left--
-	s.read.Add(1)
-	return copy(p, fmt.Sprintf("line %d\n", s.left)), nil
+	n := copy(p, s.rest)
+	s.rest = s.rest[n:]
+	return n, nil
 }
 
 // TestReadsNoFasterThanItWorks: what was read and is not done yet never exceeds
@@ -88,5 +95,18 @@ func TestWhatWasReadIsDone(t *testing.T) {
 		require.EqualValues(t, 1, src.read.Load())
 		require.Regexp(t, "^1 lines", out.String())
 		require.EqualError(t, err, context.Canceled.Error(), "it is no want of credits")
+	})
+}
+
+// TestWhatIsNotDoneStaysInTheSource: a file or a pipe gives as much as is asked for, not a line.
+func TestWhatIsNotDoneStaysInTheSource(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const lines, line = 5000, "y\n"
+		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+		defer cancel()
+		src := strings.NewReader(strings.Repeat(line, lines))
+		var out bytes.Buffer
+		require.ErrorIs(t, run(ctx, src, &out, store), context.DeadlineExceeded)
+		require.Regexp(t, fmt.Sprintf("^%d lines", lines-src.Len()/len(line)), out.String())
 	})
 }

@@ -64,7 +64,7 @@ func run(ctx context.Context, in io.Reader, out io.Writer, work func(context.Con
 func read(ctx context.Context, in io.Reader, lines *bus.Stage) error {
 	p := lines.Producer()
 	defer p.Close() // credits that were not used go back
-	source := bufio.NewScanner(in)
+	source := bufio.NewScanner(byteWise{in})
 	for {
 		if err := p.Acquire(ctx, 1); err != nil {
 			return cmp.Or(context.Cause(ctx), err) // an interrupt is no want of credits
@@ -78,3 +78,10 @@ func read(ctx context.Context, in io.Reader, lines *bus.Stage) error {
 		}
 	}
 }
+
+// byteWise keeps a scanner from reading ahead, as read of the shell does: the lines
+// in its buffer would have left the source without a credit, and be lost at an interrupt.
+type byteWise struct{ io.Reader }
+
+// Read reads one byte at most.
+func (r byteWise) Read(p []byte) (int, error) { return r.Reader.Read(p[:min(len(p), 1)]) }
