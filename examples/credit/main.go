@@ -21,6 +21,10 @@ import (
 )
 
 func main() {
+	if len(os.Args) > 1 { // else it would wait for the terminal in silence
+		fmt.Fprintln(os.Stderr, "usage: credit < file")
+		os.Exit(2)
+	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	context.AfterFunc(ctx, stop) // a second interrupt ends the program, even while the source is silent
 	err := run(ctx, os.Stdin, os.Stdout, store)
