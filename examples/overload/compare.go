@@ -29,7 +29,7 @@ func compare(ctx context.Context, o *options, listen func() (*network, error), s
 			if out == nil || ctx.Err() != nil { // the figures of a part of a run would be wrong
 				continue
 			}
-			perSecond := float64(out.inTime) / o.length.Seconds()
+			perSecond := float64(out.inTime) / max(o.length, out.last).Seconds()
 			_, _ = fmt.Fprintf(table, "%g\t%s\t%d\t%d\t%d\t%d\t%d\t%d\t%.0f\t%.0f%%\t%v\t%v\t\n",
 				load, onOff(shed), out.sent, out.inTime, out.late, out.refused, out.failed, out.unsent,
 				perSecond, 100*perSecond/o.capacity(), round(out.quantile(.5)), round(out.quantile(.99)))

@@ -16,6 +16,7 @@ type outcome struct {
 	unsent                              int // due while too many were without an answer
 
 	latencies []time.Duration // of those that were served, sorted
+	last      time.Duration   // from the start to the last answer that was in time
 }
 
 // quantile is that of the latencies, 0 if nothing was served.
@@ -39,7 +40,8 @@ func hammer(ctx context.Context, o *options, client *http.Client, url string, pe
 	places := make(chan struct{}, o.outstanding)
 	began := time.Now()
 	for due := time.Duration(0); ; {
-		due += time.Duration(rnd.ExpFloat64() / perSecond * float64(time.Second))
+		gap := rnd.ExpFloat64() / perSecond * float64(time.Second)
+		due += time.Duration(min(gap, float64(o.length))) // that of a tiny load would overflow
 		if due >= o.length || !waitUntil(ctx, began.Add(due)) {
 			break
 		}
@@ -56,7 +58,7 @@ func hammer(ctx context.Context, o *options, client *http.Client, url string, pe
 			<-places
 			mu.Lock()
 			defer mu.Unlock()
-			out.count(o, status, err, took)
+			out.count(o, status, err, due, took)
 		})
 	}
 	wg.Wait()
@@ -65,7 +67,7 @@ func hammer(ctx context.Context, o *options, client *http.Client, url string, pe
 }
 
 // count adds one answer.
-func (o *outcome) count(opt *options, status int, err error, took time.Duration) {
+func (o *outcome) count(opt *options, status int, err error, due, took time.Duration) {
 	switch {
 	case err != nil:
 		o.failed++
@@ -77,6 +79,7 @@ func (o *outcome) count(opt *options, status int, err error, took time.Duration)
 		o.latencies = append(o.latencies, took)
 		if took <= opt.patience {
 			o.inTime++
+			o.last = max(o.last, due+took)
 		} else {
 			o.late++
 		}

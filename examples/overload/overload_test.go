@@ -165,6 +165,35 @@ func TestInterrupted(t *testing.T) {
 	})
 }
 
+// compared is what the program prints and returns on a network in a bubble.
+func compared(t *testing.T, listen func() (*network, error), args string) (text string, err error) {
+	t.Helper()
+	o, err := parseFlags(strings.Fields(args), io.Discard)
+	require.NoError(t, err)
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		var out bytes.Buffer
+		err = compare(ctx, &o, listen, &out)
+		text = out.String()
+	})
+	require.NotContains(t, text, "interrupted", "it did not end by itself")
+	return text, err
+}
+
+// Those who are patient are served long after the last request was sent.
+func TestNoServiceDoesMoreThanItsCapacity(t *testing.T) {
+	text, err := compared(t, inProcess, "--workers 1 --loads 3 --for 300ms --patience 10s")
+	require.NoError(t, err)
+	require.Regexp(t, `off .* (9\d|100)% `, text)
+}
+
+func TestALoadTooSmallForARequestSendsNone(t *testing.T) {
+	text, err := compared(t, inProcess, "--loads 1e-15")
+	require.NoError(t, err)
+	require.Regexp(t, `off +0 .*\n.*on +0 `, text)
+}
+
 func TestUsage(t *testing.T) {
 	for _, c := range []struct {
 		args string
