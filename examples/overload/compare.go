@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"text/tabwriter"
 	"time"
@@ -28,6 +29,9 @@ func compare(ctx context.Context, o *options, listen func() (*network, error), s
 			}
 			if out == nil || ctx.Err() != nil { // the figures of a part of a run would be wrong
 				continue
+			}
+			if out.why != nil {
+				errs = append(errs, fmt.Errorf("%d requests failed, the first with: %w; if files or ports run out, lower --outstanding", out.failed, out.why))
 			}
 			perSecond := float64(out.inTime) / max(o.length, out.last).Seconds()
 			_, _ = fmt.Fprintf(table, "%g\t%s\t%d\t%d\t%d\t%d\t%d\t%d\t%.0f\t%.0f%%\t%v\t%v\t\n",
@@ -67,7 +71,7 @@ func measure(ctx context.Context, o *options, listen func() (*network, error), s
 	}
 	srv := s.server()
 	served := make(chan error, 1)
-	go func() { served <- srv.Serve(nw) }() // ends with the server
+	go func() { served <- srv.Serve(brittle{nw}) }() // ends with the server
 	tr := &http.Transport{DialContext: nw.dial, MaxIdleConns: o.outstanding, MaxIdleConnsPerHost: o.outstanding, DisableCompression: true}
 	out := hammer(ctx, o, &http.Client{Transport: tr}, "http://"+nw.Addr().String()+"/work", load*o.capacity())
 	tr.CloseIdleConnections()
@@ -77,6 +81,19 @@ func measure(ctx context.Context, o *options, listen func() (*network, error), s
 		return out, err
 	}
 	return out, s.balance(out)
+}
+
+// brittle ends its server at the first error. That would else try again for ever when files
+// have run out: the clients hold them, in this very process, until they are answered.
+type brittle struct{ net.Listener }
+
+// Accept wraps errors, so that the server takes none for temporary.
+func (l brittle) Accept() (net.Conn, error) {
+	c, err := l.Listener.Accept()
+	if err != nil {
+		return nil, fmt.Errorf("the service gave up: %w", err)
+	}
+	return c, nil
 }
 
 func ignoreClosed(err error) error {

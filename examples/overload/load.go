@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"io"
 	"math/rand/v2"
@@ -17,6 +18,7 @@ type outcome struct {
 
 	latencies []time.Duration // of those that were served, sorted
 	last      time.Duration   // from the start to the last answer that was in time
+	why       error           // of the first that got no answer
 }
 
 // quantile is that of the latencies, 0 if nothing was served.
@@ -71,6 +73,7 @@ func (o *outcome) count(opt *options, status int, err error, due, took time.Dura
 	switch {
 	case err != nil:
 		o.failed++
+		o.why = cmp.Or(o.why, err)
 	case status == opt.status:
 		o.refused++
 	case status != http.StatusOK:

@@ -20,8 +20,8 @@
 //	/work    one unit of work
 //	/stats   what the shedder knows, as JSON
 //
-// The exit status is 0, 1 when the account of requests does not balance or the
-// service cannot start, and 2 for wrong usage.
+// The exit status is 0, 1 when requests fail, their account does not balance or
+// the service cannot start, and 2 for wrong usage.
 package main
 
 import (

@@ -10,6 +10,7 @@ import (
 	"regexp"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -48,6 +49,8 @@ func inProcess() (*network, error) {
 		select {
 		case p.conns <- theirs:
 			return ours, nil
+		case <-p.closed:
+			return nil, net.ErrClosed
 		case <-ctx.Done():
 			return nil, ctx.Err()
 		}
@@ -192,6 +195,32 @@ func TestALoadTooSmallForARequestSendsNone(t *testing.T) {
 	text, err := compared(t, inProcess, "--loads 1e-15")
 	require.NoError(t, err)
 	require.Regexp(t, `off +0 .*\n.*on +0 `, text)
+}
+
+// noFiles is the listener of a process that may open no more files.
+type noFiles struct{ net.Listener }
+
+func (noFiles) Accept() (net.Conn, error) {
+	return nil, &net.OpError{Op: "accept", Err: syscall.EMFILE}
+}
+
+// Both ends of each connection are files of this process: the defaults need some 2,000.
+func TestWantOfFilesIsTold(t *testing.T) {
+	for name, starve := range map[string]func(*network){
+		"the server": func(nw *network) { nw.Listener = noFiles{nw.Listener} },
+		"the client": func(nw *network) {
+			nw.dial = func(context.Context, string, string) (net.Conn, error) { return nil, syscall.EMFILE }
+		},
+	} {
+		text, err := compared(t, func() (*network, error) {
+			nw, err := inProcess()
+			starve(nw)
+			return nw, err
+		}, "--loads 1 --for 20ms")
+		require.ErrorIs(t, err, syscall.EMFILE, name)
+		require.ErrorContains(t, err, "--outstanding", name)
+		require.NotContains(t, text, "every request", name)
+	}
 }
 
 func TestUsage(t *testing.T) {
