@@ -19,14 +19,14 @@ type panel struct {
 type target struct{ expr, legend string }
 
 // Expression is what one line of a panel asks Prometheus.
-type Expression struct{ Panel, Query string }
+type Expression struct{ Panel, Query, Legend string }
 
 // Expressions returns all of them, with Grafana's variables as they are.
 func Expressions() (out []Expression) {
 	for _, r := range rows {
 		for _, p := range r.panels {
 			for _, t := range p.targets {
-				out = append(out, Expression{p.title, t.expr})
+				out = append(out, Expression{p.title, t.expr, t.legend})
 			}
 		}
 	}

@@ -17,7 +17,9 @@ const (
 	buses  = `{bus=~"$bus"}`
 	stages = `{bus=~"$bus", stage=~"$stage"}`
 
-	perStage = "{{bus}}/{{stage}}"
+	// Rates and quantiles are of all instances together. Gauges are not: a sum would hide the one that is full.
+	perStage    = "{{bus}}/{{stage}}"
+	perInstance = perStage + " at {{instance}}"
 
 	// farAboveConsumers are the pull stages whose bound, 1,024 unless it is set, says nothing and would flatten all other lines.
 	farAboveConsumers = "(seda_stage_pull" + stages + " == 1 and seda_stage_concurrency" + stages + " > 2 * seda_stage_offered_load" + stages + ")"
@@ -32,7 +34,7 @@ var rows = []row{
 		},
 		{
 			"Refused, by reason", "Publishes that were told no at once. The runbook has a section for each reason.", "ops",
-			[]target{{rate("seda_bus_refused_total"+buses, "bus, reason") + " > 0", "{{reason}}"}},
+			[]target{{rate("seda_bus_refused_total"+buses, "bus, reason") + " > 0", "{{reason}}: {{bus}}"}},
 		},
 		{
 			"Time in a stage, p99", "From entry to the end of the handler call.", "s",
@@ -51,14 +53,14 @@ var rows = []row{
 			"Workers: needed, busy, allowed", "Needed is arrivals times service time. Above what is allowed, the queue grows or work is refused. " +
 				"Of a pull stage allowed is max_outstanding, shown once half of it is needed; how many consumers there are is not known.", "none",
 			[]target{
-				{"seda_stage_offered_load" + stages, "needed: " + perStage},
-				{"seda_stage_busy_workers" + stages, "busy: " + perStage},
-				{"seda_stage_concurrency" + stages + " unless " + farAboveConsumers, "allowed: " + perStage},
+				{"seda_stage_offered_load" + stages, "needed: " + perInstance},
+				{"seda_stage_busy_workers" + stages, "busy: " + perInstance},
+				{"seda_stage_concurrency" + stages + " unless " + farAboveConsumers, "allowed: " + perInstance},
 			},
 		},
 		{
 			"Queue, share of the capacity", "What waits: queued, delayed and parked.", "percentunit",
-			[]target{{"seda_stage_depth" + stages + " / seda_stage_capacity" + stages, perStage}},
+			[]target{{"seda_stage_depth" + stages + " / seda_stage_capacity" + stages, perInstance}},
 		},
 		{
 			"Wait, p99", "From entry to the start of the handler call.", "s",
@@ -66,7 +68,7 @@ var rows = []row{
 		},
 		{
 			"Oldest that waits", "Grows steadily when a stage stands still.", "s",
-			[]target{{"seda_stage_oldest_waiting_seconds" + stages, perStage}},
+			[]target{{"seda_stage_oldest_waiting_seconds" + stages, perInstance}},
 		},
 	}},
 	{"Why", []panel{
@@ -84,30 +86,30 @@ var rows = []row{
 		{
 			"Stuck, parked and publishers that wait", "Stuck handlers have not returned after their time. Parked work has no room at the next stage.", "none",
 			[]target{
-				{"seda_stage_stuck" + stages, "stuck: " + perStage},
-				{"seda_stage_parked" + stages, "parked: " + perStage},
-				{"seda_stage_waiters" + stages, "publishers: " + perStage},
+				{"seda_stage_stuck" + stages, "stuck: " + perInstance},
+				{"seda_stage_parked" + stages, "parked: " + perInstance},
+				{"seda_stage_waiters" + stages, "publishers: " + perInstance},
 			},
 		},
 		{
 			"Shedder: how many may wait", "Stages with a shedder only.", "none",
-			[]target{{"seda_stage_shedder_bound" + stages, "bound: " + perStage}, {"seda_stage_depth" + stages + " and seda_stage_shedder_bound" + stages, "waiting: " + perStage}},
+			[]target{{"seda_stage_shedder_bound" + stages, "bound: " + perInstance}, {"seda_stage_depth" + stages + " and seda_stage_shedder_bound" + stages, "waiting: " + perInstance}},
 		},
 		{
 			"Credits", "Stages with the policy Credit only.", "none",
-			[]target{{"seda_stage_credit_window" + stages, "window: " + perStage}, {"seda_stage_credit_in_hand" + stages, "in hand: " + perStage}},
+			[]target{{"seda_stage_credit_window" + stages, "window: " + perInstance}, {"seda_stage_credit_in_hand" + stages, "in hand: " + perInstance}},
 		},
 		{
 			"Shards held up, on average", "By handlers of which stage. What has its keys on such a shard waits, in every stage. Buses with shards only.", "none",
-			[]target{{"avg_over_time(seda_stage_stalled_shards" + stages + "[$__rate_interval])", perStage}},
+			[]target{{"avg_over_time(seda_stage_stalled_shards" + stages + "[$__rate_interval])", perInstance}},
 		},
 		{
 			"Busiest shard and hottest key, share of the work", "A key that makes more than an even part of it is what the stage waits for. Buses with shards only.", "percentunit",
-			[]target{{"seda_stage_hot_shard_ratio" + stages, "shard: " + perStage}, {"seda_stage_hot_key_ratio" + stages, "key: " + perStage}},
+			[]target{{"seda_stage_hot_shard_ratio" + stages, "shard: " + perInstance}, {"seda_stage_hot_key_ratio" + stages, "key: " + perInstance}},
 		},
 		{
 			"Dead-letter store", "Letters that wait for a redrive or a purge.", "none",
-			[]target{{"seda_bus_letters" + buses, "{{bus}}"}},
+			[]target{{"seda_bus_letters" + buses, "{{bus}} at {{instance}}"}},
 		},
 	}},
 }
