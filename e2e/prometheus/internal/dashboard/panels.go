@@ -21,6 +21,8 @@ const (
 	perStage    = "{{bus}}/{{stage}}"
 	perInstance = perStage + " at {{instance}}"
 
+	coarse = " Unless Prometheus scrapes native histograms, this is only a point in a wide bucket: calls of 101 ms show as 300 to 500 ms, and nothing as more than 30 s."
+
 	// farAboveConsumers are the pull stages whose bound, 1,024 unless it is set, says nothing and would flatten all other lines.
 	farAboveConsumers = "(seda_stage_pull" + stages + " == 1 and seda_stage_concurrency" + stages + " > 2 * seda_stage_offered_load" + stages + ")"
 )
@@ -37,7 +39,7 @@ var rows = []row{
 			[]target{{rate("seda_bus_refused_total"+buses, "bus, reason") + " > 0", "{{reason}}: {{bus}}"}},
 		},
 		{
-			"Time in a stage, p99", "From entry to the end of the handler call.", "s",
+			"Time in a stage, p99", "From entry to the end of the handler call." + coarse, "s",
 			[]target{{quantile("0.99", "total"), perStage}},
 		},
 		{
@@ -63,7 +65,7 @@ var rows = []row{
 			[]target{{"seda_stage_depth" + stages + " / seda_stage_capacity" + stages, perInstance}},
 		},
 		{
-			"Wait, p99", "From entry to the start of the handler call.", "s",
+			"Wait, p99", "From entry to the start of the handler call." + coarse, "s",
 			[]target{{quantile("0.99", "wait"), perStage}},
 		},
 		{
@@ -73,7 +75,7 @@ var rows = []row{
 	}},
 	{"Why", []panel{
 		{
-			"Service time, p50 and p99", "Of handler calls.", "s",
+			"Service time, p50 and p99", "Of handler calls." + coarse, "s",
 			[]target{{quantile("0.5", "service"), "p50: " + perStage}, {quantile("0.99", "service"), "p99: " + perStage}},
 		},
 		{
