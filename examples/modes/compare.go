@@ -48,6 +48,9 @@ func compare(ctx context.Context, o *options, stdout io.Writer) error {
 		_, _ = fmt.Fprintf(stdout, "\n%s: %s", mode(o.shards[i]), o.verdict(runs[i], runs[0], mode(o.shards[0])))
 	}
 	for i, n := range o.shards {
+		if all := shardsOf(n); o.concurrency < all {
+			_, _ = fmt.Fprintf(stdout, "\n%s: each stage is on %d of them; --concurrency %d puts it on all", mode(n), o.concurrency, all)
+		}
 		if median(runs[i], func(f figures) float64 { return float64(f.growth) }) > float64(o.length/10) {
 			_, _ = fmt.Fprintf(stdout, "\n%s did not keep up: its delays grow for as long as a run lasts; try a lower --rate", mode(n))
 		}
@@ -74,10 +77,17 @@ func mode(shards int) string {
 	case 1:
 		return "1 shard"
 	case bus.AutoShards:
-		return fmt.Sprintf("auto (%d shards)", runtime.GOMAXPROCS(0))
+		return fmt.Sprintf("auto (%d shards)", shardsOf(shards))
 	default:
 		return fmt.Sprintf("%d shards", shards)
 	}
+}
+
+func shardsOf(setting int) int {
+	if setting == bus.AutoShards {
+		return runtime.GOMAXPROCS(0)
+	}
+	return setting
 }
 
 // verdict says what all rounds but the oddest ones agree on.

@@ -31,6 +31,14 @@ func TestCompares(t *testing.T) {
 	}
 }
 
+// Else the row would seem to show what more shards bring.
+func TestSaysThatAStageIsNotOnAllShards(t *testing.T) {
+	var out bytes.Buffer
+	require.Zero(t, run(t.Context(), strings.Fields("--shards 0,2,8 --concurrency 2 --for 1ms --rounds 1"), &out, io.Discard))
+	require.Contains(t, out.String(), "8 shards: each stage is on 2 of them; --concurrency 8 puts it on all")
+	require.Equal(t, 1, strings.Count(out.String(), "each stage is on"))
+}
+
 // With slow handlers, what is queued when a run is over lasts for minutes.
 func TestAnInterruptDoesNotWaitForTheQueues(t *testing.T) {
 	for _, shards := range []int{0, 2} {
