@@ -57,8 +57,10 @@ export const pathOf = (stage, part = '') => 'v1/' + (stage ? 'stages/' + encodeU
 const silence = 5000; // statistics come each second: then the connection is dead
 
 // follow reads events until it is aborted, and connects again when the stream
-// ends. on gets (name, data); link gets true when it is up, else why it is not.
+// ends. on gets (name, data), and "begin" ahead of each stream; link gets true when it is up, else why it is not.
 // It does not ask for what it has missed: another start of the program may answer.
+// A hidden tab asks for the statistics instead, which its title needs: a browser has six
+// connections to a server for all its tabs, and with a stream on each no write would be sent.
 export async function follow(on, link, signal) {
   let wait = 250;
   while (!signal.aborted) {
@@ -67,23 +69,18 @@ export async function follow(on, link, signal) {
     signal.addEventListener('abort', stop, { once: true });
     let timer = setTimeout(stop, silence);
     try {
-      const answer = await ask('v1/events', { headers: headers(), signal: cut.signal });
-      const reader = answer.body.pipeThrough(new TextDecoderStream()).getReader();
-      for (let rest = ''; ;) {
-        const { done, value } = await reader.read();
-        if (done) break;
-        clearTimeout(timer);
-        timer = setTimeout(stop, silence);
-        wait = 250;
-        const frames = (rest + value).split('\n\n');
-        rest = frames.pop();
-        for (const f of frames) {
-          const event = parse(f);
-          if (event.data) on(event.name, JSON.parse(event.data));
-        }
+      if (document.hidden) {
+        on('stats', await get('v1/stages', cut.signal));
+        wait = 1000;
         link(true);
+      } else {
+        await stream(on, cut.signal, () => {
+          clearTimeout(timer);
+          timer = setTimeout(stop, silence);
+          wait = 250;
+          link(true);
+        });
       }
-      link(new Refused(0, { reason: 'offline', detail: 'The server ended the stream.' }));
     } catch (e) {
       if (signal.aborted) return;
       link(e instanceof Refused ? e : new Refused(0, { reason: 'offline', detail: 'The connection was lost.' }));
@@ -94,6 +91,25 @@ export async function follow(on, link, signal) {
     await new Promise((done) => { setTimeout(done, wait * (0.75 + Math.random() / 2)); });
     wait = Math.min(wait * 2, 5000);
   }
+}
+
+// stream reads events until the tab is hidden, and calls alive whenever something has come.
+async function stream(on, signal, alive) {
+  const answer = await ask('v1/events', { headers: headers(), signal });
+  const reader = answer.body.pipeThrough(new TextDecoderStream()).getReader();
+  on('begin');
+  for (let rest = ''; !document.hidden;) {
+    const { done, value } = await reader.read();
+    if (done) throw new Refused(0, { reason: 'offline', detail: 'The server ended the stream.' });
+    const frames = (rest + value).split('\n\n');
+    rest = frames.pop();
+    for (const f of frames) {
+      const event = parse(f);
+      if (event.data) on(event.name, JSON.parse(event.data));
+    }
+    alive();
+  }
+  await reader.cancel();
 }
 
 function parse(frame) {

@@ -9,7 +9,7 @@ export const model = {
   me: null,
   problem: null, // why it is locked
   link: { up: false, why: null, since: 0 }, // since: when figures were last fresh
-  links: 0, // how often it has come up
+  links: 0, // how often a stream has begun
   now: null, // the latest statistics
   rates: new Map(), // of each stage, with the seconds since it was seen to start a call, and of the bus under ""
   course: [], // the last fifteen minutes of the bus
@@ -70,9 +70,7 @@ export function close(problem = null) {
 function onLink(up) {
   if (up === true) {
     model.link.since = Date.now();
-    if (model.link.up) return;
-    tell({ link: { ...model.link, up: true, why: null }, links: model.links + 1, seen: model.seen + 1 });
-    recall(session.signal);
+    if (!model.link.up) tell({ link: { ...model.link, up: true, why: null } });
     return;
   }
   if (up.status === 401 || up.status === 403) close(up);
@@ -83,6 +81,10 @@ let streamed = 0; // how many changes events have brought
 
 function onEvent(name, data) {
   switch (name) {
+    case 'begin':
+      tell({ links: model.links + 1, seen: model.seen + 1 });
+      recall(session.signal);
+      break;
     case 'stats':
       tell({ now: data, rates: ratesOf(data) });
       break;
