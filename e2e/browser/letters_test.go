@@ -2,8 +2,12 @@ package main
 
 import (
 	"context"
+	"net/http"
+	"net/http/httptest"
+	"sync/atomic"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/sedabus/seda/bus"
@@ -31,4 +35,43 @@ func TestLettersWithoutAStageArePurgedAsAKind(t *testing.T) {
 	p.shows("2 letters purged.")
 	require.Len(t, b.Letters().List(bus.LetterFilter{Stage: "gone"}), 1)
 	bustest.RequireBalanced(t, b)
+}
+
+// failed returns a bus that has ended with a dead letter of each of these errors.
+func failed(t *testing.T, stage string, errs ...string) *bus.Bus {
+	t.Helper()
+	b := bustest.New(t, bus.Config{})
+	s := bustest.Stage(t, b, stage, bus.StageConfig{}, func(_ context.Context, e *bus.Envelope) error { return bus.DeadLetter(e.Key) })
+	bustest.Start(t, b)
+	for _, text := range errs {
+		require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Key: text}))
+	}
+	bustest.Drain(t, b)
+	return b
+}
+
+// Each start of the program has a letter 1.
+func TestAPurgeIsNotSentToAnotherStartOfTheProgram(t *testing.T) {
+	t.Parallel()
+	first, second := newAPI(t, failed(t, "pay", "of the first start")), newAPI(t, failed(t, "pay", "of the second start"))
+	var serving atomic.Pointer[tune.API]
+	serving.Store(first)
+	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { serving.Load().ServeHTTP(w, r) }))
+	t.Cleanup(func() { second.Close(); srv.CloseClientConnections(); srv.Close() })
+	p := openPage(t, srv.URL+"/ui/#/letters", "503", "ERR_")
+	p.press("Purge letter 1")
+	p.waitFor("dialog")
+	const barred = `document.querySelector("dialog .main").disabled`
+	first.Close()
+	p.shows("not live")
+	assert.True(t, evaluate[bool](p, barred), "nobody knows who would answer")
+	serving.Store(second)
+	p.waitFor(".link.ok")
+	require.True(t, evaluate[bool](p, barred))
+	p.shows("The program has started anew")
+	p.press("Cancel")
+	p.shows("of the second start")
+	p.press("Purge letter 1")
+	p.confirm("ann")
+	p.shows("1 letter purged.")
 }

@@ -57,7 +57,8 @@ export const pathOf = (stage, part = '') => 'v1/' + (stage ? 'stages/' + encodeU
 const silence = 5000; // statistics come each second: then the connection is dead
 
 // follow reads events until it is aborted, and connects again when the stream
-// ends. on gets (name, data), and "begin" ahead of each stream; link gets true when it is up, else why it is not.
+// ends. on gets (name, data), and "begin" with the start of the program ahead of each stream;
+// link gets true when it is up, else why it is not.
 // It does not ask for what it has missed: another start of the program may answer.
 // A hidden tab asks for the statistics instead, which its title needs: a browser has six
 // connections to a server for all its tabs, and with a stream on each no write would be sent.
@@ -97,7 +98,7 @@ export async function follow(on, link, signal) {
 async function stream(on, signal, alive) {
   const answer = await ask('v1/events', { headers: headers(), signal });
   const reader = answer.body.pipeThrough(new TextDecoderStream()).getReader();
-  on('begin');
+  on('begin', answer.headers.get('Seda-Start'));
   for (let rest = ''; !document.hidden;) {
     const { done, value } = await reader.read();
     if (done) throw new Refused(0, { reason: 'offline', detail: 'The server ended the stream.' });

@@ -16,11 +16,12 @@ let author = ''; // who writes; asked once where the server does not know
 //   changes, version           settings: [{name, from, to}], and the version they were read at
 //   length                     "for": a hold may end by itself; "hold": settings may be held
 //   fresh                      reads the settings anew and returns {body, changes, version}
+//   ids                        it names letters or envelopes by numbers, which each start of the program counts anew
 //   speed                      offers to do it slowly
 //   done, after                text or function of the answer; called with it, the version that it replaced, and what was sent
 //   undo                       function of the answer: what "Undo" does, if anything
 export function ask(spec) {
-  open = { ...spec, key: newKey(), from: document.activeElement };
+  open = { ...spec, key: newKey(), start: model.start, from: document.activeElement };
   tell({});
 }
 
@@ -53,6 +54,13 @@ export function Dialog() {
 const lengths = { '': 'until somebody changes it', '5m': '5 minutes', '15m': '15 minutes', '30m': '30 minutes', '2h': '2 hours', '12h': '12 hours' };
 
 const inDoubt = 'No answer came, so the change may be in force or not.';
+
+// barred says why a write cannot be sent now, if so: it might meet something else than what was chosen.
+function barred({ ids, start }) {
+  if (!ids) return '';
+  if (start !== model.start) return 'The program has started anew, and what was chosen here may be something else now. Close this and look again.';
+  return model.link.up ? '' : 'This can be sent when the connection is back.';
+}
 
 function Form({ spec: first }) {
   const [spec, setSpec] = useState(first);
@@ -112,6 +120,7 @@ function Form({ spec: first }) {
     }
   };
   const again = (more) => submit({ key: newKey(), ...more });
+  const bar = barred(spec);
 
   return html`<dialog ref=${box} aria-labelledby="ask-title" onCancel=${(e) => { e.preventDefault(); shut(); }}>
     <form onSubmit=${(e) => { e.preventDefault(); again(unsure ? { key: spec.key } : {}); }}>
@@ -119,6 +128,7 @@ function Form({ spec: first }) {
       ${spec.text && html`<p>${spec.text}</p>`}
       ${spec.more && html`<p>${spec.more}</p>`}
       ${spec.changes && html`<${ChangeList} changes=${spec.changes} />`}
+      ${bar && html`<p class="note bad" role="alert">${bar}</p>`}
       ${problem && html`<${Refusal} problem=${problem} spec=${spec} busy=${busy} again=${again} />`}
       <label for="ask-reason">Reason <span class="quiet">for the history</span></label>
       <input id="ask-reason" autofocus required maxlength="400" autocomplete="off" readonly=${unsure} value=${reason} onInput=${(e) => setReason(e.target.value)} />
@@ -136,7 +146,7 @@ function Form({ spec: first }) {
         <label class="check"><input type="checkbox" disabled=${unsure} checked=${back} onChange=${(e) => setBack(e.target.checked)} /> Then back to the program's own value</label>`}
       <div class="buttons">
         <button type="button" onClick=${shut}>Cancel</button>
-        <button class=${spec.danger ? 'main danger' : 'main'} disabled=${busy}>${busy ? 'Sending' : unsure ? 'Try again' : spec.verb}</button>
+        <button class=${spec.danger ? 'main danger' : 'main'} disabled=${busy || Boolean(bar)}>${busy ? 'Sending' : unsure ? 'Try again' : spec.verb}</button>
       </div>
     </form>
   </dialog>`;
@@ -161,7 +171,7 @@ function Refusal({ problem, spec, busy, again }) {
   } else if (reason === 'owned' && owner) {
     text = `Nothing was changed: ${owner.actor} holds this for another ${time(owner.left)}. Ask them, or wait.`;
   } else if (reason === 'offline') {
-    text = `${inDoubt} ${problem.since ? `Asked again, the program says: ${problem.since}. ` : ''}Trying again is safe: it is done once.`;
+    text = `${inDoubt} ${problem.since ? `Asked again, the program says: ${problem.since}. ` : ''}${barred(spec) ? '' : 'Trying again is safe: it is done once.'}`;
   } else if (wait > 0) {
     text = `${detail}. Again possible in ${goDuration(Math.ceil(wait))}.`;
   } else if (reason === 'too_soon' || reason === 'too_many') {

@@ -17,7 +17,7 @@ export function Letters({ query }) {
   const [turn, setTurn] = useState(0); // rises to read anew
   const stored = model.now.bus.letters;
   const asked = Object.fromEntries(Object.entries(filter).filter(([, v]) => v));
-  const { value, problem } = usePoll(async (signal) => ({ ...await get('v1/letters?' + new URLSearchParams({ ...asked, limit: most }), signal), filter }), 5000, [filter, turn]);
+  const { value, problem } = usePoll(async (signal) => ({ ...await get('v1/letters?' + new URLSearchParams({ ...asked, limit: most }), signal), filter }), 5000, [filter, turn, model.links]);
   const list = value?.letters ?? [];
   const after = () => setTurn((n) => n + 1);
   const some = Object.keys(asked).length > 0;
@@ -32,7 +32,7 @@ export function Letters({ query }) {
     <${Filter} filter=${filter} set=${setFilter} list=${list} />
     ${problem && html`<p class="note bad" role="alert">${problem.message}</p>`}
     ${value && !list.length && html`<p class="quiet">${some && stored ? 'None matches.' : 'There are none.'}</p>`}
-    <ul class="letters">${kinds(list).map((k) => (k.letters.length === 1
+    <ul class="letters" key=${model.start}>${kinds(list).map((k) => (k.letters.length === 1
     ? html`<${Letter} key=${k.letters[0].id} l=${k.letters[0]} after=${after} />`
     : html`<${Kind} key=${k.key} of=${k} partial=${partial} after=${after} />`))}</ul>
     ${partial && html`<p class="quiet">These are the oldest ${count(most)}. A filter shows others.</p>`}
@@ -89,7 +89,7 @@ function Filter({ filter, set, list }) {
 
 function redrive(title, which, after, error = '') {
   ask({
-    title, verb: 'Redrive', method: 'POST', path: 'v1/letters/redrive', body: which, after, speed: !which.id,
+    title, verb: 'Redrive', method: 'POST', path: 'v1/letters/redrive', body: which, ids: true, after, speed: !which.id,
     text: error && html`<code>${error}</code>`, more: 'Each goes back to the stage where it failed, with the rest of its way before it. What a stage does not take stays here.',
     done: (d) => `${plural(d.redriven, 'letter')} redriven` + (d.refused ? `, ${d.refused} refused and still here: ${d.error}` : '') + '.',
   });
@@ -97,7 +97,7 @@ function redrive(title, which, after, error = '') {
 
 function purge(title, which, after, error = '') {
   ask({
-    title, verb: 'Purge', danger: true, method: 'POST', path: 'v1/letters/purge', body: which, after,
+    title, verb: 'Purge', danger: true, method: 'POST', path: 'v1/letters/purge', body: which, ids: true, after,
     text: error && html`<code>${error}</code>`, more: 'They are gone for good.', done: (d) => `${plural(d.purged, 'letter')} purged.`,
   });
 }

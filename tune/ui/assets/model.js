@@ -10,6 +10,7 @@ export const model = {
   problem: null, // why it is locked
   link: { up: false, why: null, since: 0 }, // since: when figures were last fresh
   links: 0, // how often a stream has begun
+  start: null, // names the start of the program that has sent it
   now: null, // the latest statistics
   rates: new Map(), // of each stage, with the seconds since it was seen to start a call, and of the bus under ""
   course: [], // the last fifteen minutes of the bus
@@ -82,7 +83,7 @@ let streamed = 0; // how many changes events have brought
 function onEvent(name, data) {
   switch (name) {
     case 'begin':
-      tell({ links: model.links + 1, seen: model.seen + 1 });
+      tell({ start: data, links: model.links + 1, seen: model.seen + 1 });
       recall(session.signal);
       break;
     case 'stats':

@@ -125,13 +125,13 @@ function InFlight({ path, s }) {
 }
 
 function Flights({ path, stage }) {
-  const { value } = usePoll((signal) => get(path + '/inflight', signal), 2000, [path]);
+  const { value } = usePoll((signal) => get(path + '/inflight', signal), 2000, [path, model.links]);
   const list = value?.in_flight ?? [];
   if (value && !list.length) return html`<p class="quiet">Nothing.</p>`;
   return html`<ul class="flights">${list.slice(0, 50).map((f) => html`<li key=${f.id}>
     <span>${f.id}</span><span class=${f.overdue ? 'bad' : ''}>${time(f.age)}${f.overdue && ', overdue'}</span><span class="quiet">${f.attempt > 1 && 'attempt ' + f.attempt}</span>
     ${canWrite() && html`<button onClick=${() => ask({
-      title: `Cancel ${f.id} in ${stage}`, verb: 'Cancel it', danger: true, method: 'DELETE', path: `${path}/inflight/${f.id}`, done: 'Its context is cancelled.',
+      title: `Cancel ${f.id} in ${stage}`, verb: 'Cancel it', danger: true, method: 'DELETE', path: `${path}/inflight/${f.id}`, ids: true, done: 'Its context is cancelled.',
       text: 'The context of its handler is cancelled. The envelope ends when the handler returns.',
     })}>Cancel</button>`}
   </li>`)}</ul>${list.length > 50 && html`<p class="quiet">and ${list.length - 50} more</p>`}`;
