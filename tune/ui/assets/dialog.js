@@ -25,9 +25,10 @@ export function ask(spec) {
   tell({});
 }
 
-// lift ends a hold of the bus or a stage, whoever made it.
+// lift ends a hold of the bus or a stage, whoever made it. done is said if it was the last.
 export const lift = (h, title, path, done) => ask({
-  title, verb: 'Resume', method: 'POST', path: path + '/resume', body: { holder: h.by }, done,
+  title, verb: 'Resume', method: 'POST', path: path + '/resume', body: { holder: h.by },
+  done: (left) => (left.length ? `The hold of ${h.by} is lifted; others stay.` : done),
   text: `${h.by} has held it since ${at(h.since)}${because(h)}.`,
 });
 

@@ -22,7 +22,8 @@ export function Stage({ name, of }) {
     <a class="back" href="#/">← All stages</a>
     <div class="head"><h2 id="stage"><${Mark} level=${health.level} />${name}</h2><${Suspend} name=${name} path=${path} s=${s} /></div>
     ${health.notes.map((n) => html`<p class=${'say ' + n.level}>${n.text}</p>`)}
-    ${(s.holds ?? []).map((h) => html`<p class="note bad" key=${h.by}>Suspended by ${h.by} since ${at(h.since)}${because(h)}${h.until && `, until ${at(h.until)}`}</p>`)}
+    ${(s.holds ?? []).map((h) => html`<p class="note bad" key=${h.by}>Suspended by ${h.by} since ${at(h.since)}${because(h)}${h.until && `, until ${at(h.until)}`}
+      ${canWrite() && html`<br /><button onClick=${() => lift(h, `Resume ${name}`, path, `${name} works again.`)}>Resume</button>`}</p>`)}
     <${Advice} advice=${advice} of=${of} set=${(n) => setDraft({ ...draft, '': { ...draft[''], concurrency: n } })} />
     <${Heat} s=${s} shards=${model.now.bus.shards} />
     <${Settings} name=${name} of=${settings} draft=${draft} setDraft=${setDraft} />
@@ -45,11 +46,7 @@ export function Whole() {
 }
 
 function Suspend({ name, path, s }) {
-  if (!canWrite()) return null;
-  if (s.suspended) {
-    const h = s.holds?.[0];
-    return h && html`<button onClick=${() => lift(h, `Resume ${name}`, path, s.holds.length > 1 ? `The hold of ${h.by} is lifted; others stay.` : `${name} works again.`)}>Resume</button>`;
-  }
+  if (!canWrite() || s.suspended) return null;
   const r = model.rates.get(name);
   return html`<button onClick=${() => ask({
     title: `Suspend ${name}`, verb: 'Suspend', danger: true, method: 'POST', path: path + '/suspend', length: 'for', done: `${name} is suspended.`,
