@@ -1,11 +1,16 @@
 package main
 
 import (
+	"context"
 	"testing"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/shedder"
+	"github.com/sedabus/seda/tune"
 )
 
 func TestEachHoldOfAStageCanBeLifted(t *testing.T) {
@@ -26,4 +31,21 @@ func TestEachHoldOfAStageCanBeLifted(t *testing.T) {
 	s.pay.Suspend(bus.Hold{By: "bob"})
 	p.confirm("")
 	p.shows("The hold of migration is lifted; others stay.")
+}
+
+func TestSheddingThatIsOffForAWhileComesBack(t *testing.T) {
+	t.Parallel()
+	b := bustest.New(t, bus.Config{NewShedder: shedder.Default})
+	bustest.Stage(t, b, "pay", bus.StageConfig{}, func(context.Context, *bus.Envelope) error { return nil })
+	p := openPage(t, serveUI(t, b, tune.Options{Open: true}))
+	for _, c := range []struct{ link, setting string }{{"pay", "#shedder-mode"}, {"Limits of the bus", "#bus-shedding"}} {
+		p.press(c.link)
+		p.waitFor(c.setting)
+		p.choose(c.setting, "off")
+		p.press("Change…")
+		p.waitFor("dialog")
+		p.choose("#ask-length", "5m")
+		p.confirm("ann")
+		assert.Contains(t, p.once("ann holds this"), "then back to the program's value", c.setting)
+	}
 }

@@ -15,6 +15,7 @@ let author = ''; // who writes; asked once where the server does not know
 //   method, path, body         what is sent, with actor and reason
 //   changes, version           settings: [{name, from, to}], and the version they were read at
 //   length                     "for": a hold may end by itself; "hold": settings may be held
+//   back                       a hold goes back to the program's value, unless the person says otherwise
 //   fresh                      reads the settings anew and returns {body, changes, version}
 //   ids                        it names letters or envelopes by numbers, which each start of the program counts anew
 //   speed                      offers to do it slowly
@@ -68,7 +69,7 @@ function Form({ spec: first }) {
   const [name, setName] = useState(model.me?.name || author);
   const [reason, setReason] = useState('');
   const [length, setLength] = useState('');
-  const [back, setBack] = useState(false);
+  const [back, setBack] = useState(Boolean(first.back));
   const [speed, setSpeed] = useState('');
   const [busy, setBusy] = useState(false);
   const [problem, setProblem] = useState(null);

@@ -98,6 +98,7 @@ export function change({ name, part = '', of, draft, after }) {
   const where = (name || 'the bus') + (part && ', ' + part);
   ask({
     title: `Change ${where}`, verb: 'Change', method: 'PATCH', path, length: 'hold',
+    back: 'shedding' in draft || 'mode' in draft, // as in the API: nobody forgets that shedding is off
     body: { settings: settingsOf(of, draft) }, version: of.version, changes: changesOf(kind, of, draft),
     after: (answer, version, sent) => {
       written.set(writtenKey(answer.resource, version), { ...answer, number: ++writes, named: sent.settings, owner: ownerAfter(sent) });
