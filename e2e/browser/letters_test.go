@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/http"
 	"net/http/httptest"
+	"strings"
 	"sync/atomic"
 	"testing"
 
@@ -74,4 +75,20 @@ func TestAPurgeIsNotSentToAnotherStartOfTheProgram(t *testing.T) {
 	p.press("Purge letter 1")
 	p.confirm("ann")
 	p.shows("1 letter purged.")
+}
+
+func TestABoundThatDeletesLettersSaysSoBeforehand(t *testing.T) {
+	t.Parallel()
+	p := openPage(t, serveUI(t, newShop(t).bus, tune.Options{Open: true})+"#/bus")
+	p.press("4 more settings")
+	for _, c := range []struct {
+		setting, value string
+		deletes        bool
+	}{{"count", "5", true}, {"count", "5000000", false}, {"age", "1h", true}} {
+		p.fill("#bus-letters_max_"+c.setting, c.value)
+		p.press("Change…")
+		assert.Equal(t, c.deletes, strings.Contains(p.once("Change the bus"), "are deleted"), c)
+		p.press("Cancel")
+		p.press("Discard")
+	}
 }

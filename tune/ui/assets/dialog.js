@@ -13,7 +13,7 @@ let author = ''; // who writes; asked once where the server does not know
 // ask shows the dialog. Its fields:
 //   title, text, more, verb, danger  what it says
 //   method, path, body         what is sent, with actor and reason
-//   changes, version           settings: [{name, from, to}], and the version they were read at
+//   changes, version           settings: [{name, from, to, warning}], and the version they were read at
 //   length                     "for": a hold may end by itself; "hold": settings may be held
 //   back                       a hold goes back to the program's value, unless the person says otherwise
 //   fresh                      reads the settings anew and returns {body, changes, version}
@@ -157,6 +157,7 @@ function Form({ spec: first }) {
 export function ChangeList({ changes }) {
   return html`<ul class="changes">${changes.map((c) => html`<li key=${c.name}>
     <span>${c.label ?? c.name}</span> <s>${value(c.from)}</s> <span aria-label="becomes">→</span> <b>${value(c.to)}</b>
+    ${c.warning && html`<p class="bad">${c.warning}</p>`}
   </li>`)}</ul>`;
 }
 

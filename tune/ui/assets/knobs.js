@@ -85,9 +85,16 @@ function askAtEnter(e) {
 
 const same = (a, b) => a === b || (typeof a === 'string' && seconds(a) === seconds(b));
 
-const changesOf = (kind, r, draft) => Object.entries(draft).filter(([n]) => r.settings[n]).map(([n, to]) => ({
-  name: n, label: words[kind][n]?.[0] ?? n, from: r.settings[n].value, to: to === null ? r.settings[n].baseline : to,
-}));
+const changesOf = (kind, r, draft) => Object.entries(draft).filter(([n]) => r.settings[n]).map(([n, wanted]) => {
+  const from = r.settings[n].value, to = wanted ?? r.settings[n].baseline;
+  return { name: n, label: words[kind][n]?.[0] ?? n, from, to, warning: evicts(n, from, to) && 'Dead letters beyond that are deleted at once, and for good.' };
+});
+
+// evicts says that a change tightens a bound of the dead letters, where 0 is none. No undo brings them back.
+function evicts(name, from, to) {
+  const size = (v) => (typeof v === 'string' ? seconds(v) : v) || Infinity;
+  return name.startsWith('letters_max_') && size(to) < size(from);
+}
 
 // The program's own value is sent as null: as a number it would follow no other, and bounds would refuse "no limit".
 const settingsOf = (r, draft) => Object.fromEntries(Object.entries(draft).map(([n, to]) => [n, same(to, r.settings[n]?.baseline) ? null : to]));
