@@ -92,3 +92,12 @@ func TestABoundThatDeletesLettersSaysSoBeforehand(t *testing.T) {
 		p.press("Discard")
 	}
 }
+
+func TestTheNumbersOfAPayloadKeepTheirDigits(t *testing.T) {
+	t.Parallel()
+	reveal := func(bus.Letter) (any, map[string]string) { return map[string]int64{"order": 1790123456789012345}, nil }
+	p := openPage(t, serveUI(t, failed(t, "pay", "declined"), tune.Options{Open: true, Reveal: reveal})+"#/letters")
+	p.press("pay handler")
+	p.press("Show")
+	require.Contains(t, p.once(`"order"`), `"order": 1790123456789012345`)
+}

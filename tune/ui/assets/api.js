@@ -40,6 +40,12 @@ export async function get(path, signal) {
   return answer.json();
 }
 
+// getExactly is get for what is to be shown by JSON.stringify: numbers keep their digits, which an id of 64 bits would not.
+export async function getExactly(path) {
+  const answer = await ask(path, { headers: headers() });
+  return JSON.parse(await answer.text(), (_, v, of) => (typeof v === 'number' && of && String(v) !== of.source ? JSON.rawJSON(of.source) : v));
+}
+
 // newKey names one write, so that sending it again does it once.
 export const newKey = () => Array.from(crypto.getRandomValues(new Uint8Array(16)), (b) => b.toString(16).padStart(2, '0')).join('');
 

@@ -1,7 +1,7 @@
 // Dead letters: look, send them back to work, or purge them.
 
 import { html, useState } from './vendor/preact.js';
-import { get } from './api.js';
+import { get, getExactly } from './api.js';
 import { ask } from './dialog.js';
 import { ago, at, count, plural } from './format.js';
 import { canWrite, model } from './model.js';
@@ -131,7 +131,7 @@ function Detail({ l }) {
 // Content is read only when somebody asks to see it.
 function Content({ id }) {
   const [got, set] = useState(null);
-  if (!got) return html`<button onClick=${async () => { try { set(await get(`v1/letters/${id}/content`)); } catch (e) { set({ problem: e.message }); } }}>Show</button>`;
+  if (!got) return html`<button onClick=${async () => { try { set(await getExactly(`v1/letters/${id}/content`)); } catch (e) { set({ problem: e.message }); } }}>Show</button>`;
   if (got.problem) return html`<span class="bad">${got.problem}</span>`;
   return html`${got.type}${got.size >= 0 && `, ${count(got.size)} bytes`}${got.redacted && html` <span class="quiet">The program shows only a part.</span>`}
     ${got.headers && html`<pre>${Object.entries(got.headers).map(([k, v]) => `${k}: ${v}`).join('\n')}</pre>`}
