@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"net/http"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -47,5 +48,19 @@ func TestSheddingThatIsOffForAWhileComesBack(t *testing.T) {
 		p.choose("#ask-length", "5m")
 		p.confirm("ann")
 		assert.Contains(t, p.once("ann holds this"), "then back to the program's value", c.setting)
+	}
+}
+
+func TestChangesAreFoundByTheWordsThatAreShown(t *testing.T) {
+	t.Parallel()
+	address := serveUI(t, newShop(t).bus, tune.Options{Open: true})
+	write(t, http.MethodPost, address, "v1/stages/pay/suspend", `{"actor":"ann","reason":"the \"bank\" is down"}`)
+	patch(t, address, `{"actor":"bob","reason":"r","settings":{"concurrency":4}}`)
+	p := openPage(t, address+"#/changes")
+	p.shows("ann suspended pay")
+	for text, want := range map[string]int{"ann suspended pay": 1, `"bank" is`: 1, "Handlers at once": 1, "concurrency": 1, "pay": 2, "actor": 0} {
+		p.fill("input[type=search]", text)
+		p.until("true")
+		assert.Equal(t, want, evaluate[int](p, `document.querySelectorAll(".entries li").length`), text)
 	}
 }

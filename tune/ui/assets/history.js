@@ -15,14 +15,15 @@ function parse(resource) {
   return { kind, name, part: id ? '' : part, what: id && `${id} in ` };
 }
 
+const labelOf = (on, c) => words[on.part || on.kind]?.[c.setting]?.[0] ?? c.setting;
+
 export function Entry({ entry: e, children }) {
   const on = parse(e.resource);
-  const known = words[on.part || on.kind] ?? {};
   const whole = on.kind === 'bus' && ['set', 'refused', 'expired'].includes(e.action);
   return html`<li><div>
     <p><time datetime=${e.at} title=${e.at}>${at(e.at)}</time> <span class="quiet">${ago(e.at)}</span></p>
     <p><b>${e.actor}</b> ${actions[e.action] ?? e.action} ${whole ? 'the bus' : on.what}${on.name && html`<a href=${linkTo(on.name)}>${on.name}</a>`}${on.part && `, ${on.part}`}</p>
-    ${(e.changes ?? []).map((c) => html`<p class="change" key=${c.setting}>${known[c.setting]?.[0] ?? c.setting} <s>${value(c.from)}</s> → <b>${value(c.to)}</b></p>`)}
+    ${(e.changes ?? []).map((c) => html`<p class="change" key=${c.setting}>${labelOf(on, c)} <s>${value(c.from)}</s> → <b>${value(c.to)}</b></p>`)}
     ${e.detail && html`<p class="change">${e.detail}</p>`}
     <p class="reason">${e.reason}</p>
   </div>${children}</li>`;
@@ -33,12 +34,19 @@ function back(e) {
   undo(name, part, e.changes);
 }
 
+// wordsOf is what a search looks through: what is shown of an entry, and its names in the API.
+function wordsOf(e) {
+  const on = parse(e.resource);
+  const changes = (e.changes ?? []).flatMap((c) => [c.setting, labelOf(on, c), c.from, c.to]);
+  return [e.actor, actions[e.action], on.name, e.action, e.resource, e.identity, at(e.at), e.at, ...changes, e.detail, e.reason].join(' ').toLowerCase();
+}
+
 const most = 300; // entries that are shown at a time
 
 export function Changes() {
   const [text, setText] = useState('');
   const wanted = text.trim().toLowerCase();
-  const list = model.changes.filter((e) => !wanted || JSON.stringify(e).toLowerCase().includes(wanted));
+  const list = model.changes.filter((e) => !wanted || wordsOf(e).includes(wanted));
   const earlier = (model.changes.at(-1)?.seq ?? 1) - 1;
   return html`<section class="page" aria-labelledby="changes">
     <div class="head"><h2 id="changes">Changes</h2>
