@@ -63,13 +63,19 @@ function layout(names, edges, room) {
   const split = columns.flatMap((c) => Array.from({ length: Math.ceil(c.length / box.rows) }, (_, i) => c.slice(i * box.rows, (i + 1) * box.rows)));
   const tall = Math.max(1, ...split.map((c) => c.length));
   const at = new Map();
-  const each = (room / smallest - box.left - box.right) / split.length;
+  // An arrow from outside needs room in every column: else it would begin in the stage before, and seem to come from there.
+  const entries = new Set(edges.filter((e) => e.from === '').map((e) => e.to));
+  const lead = split.map((c, i) => (!i || c.some((n) => entries.has(n)) ? box.left : 0));
+  const each = (room / smallest - lead.reduce((a, b) => a + b, 0) - box.right) / split.length;
   const gapX = each < box.narrow + box.gapX ? box.gapX - 10 : box.gapX;
   const w = Math.min(box.wide, Math.max(box.narrow, Math.floor(each - gapX)));
-  split.forEach((c, x) => c.forEach((n, y) => at.set(n, {
-    w, x: box.left + x * (w + gapX), y: 8 + (y + (tall - c.length) / 2) * (box.h + box.gapY),
-  })));
-  return { at, width: box.left + split.length * (w + gapX) - gapX + box.right, height: 8 + tall * (box.h + box.gapY) };
+  let x = 0;
+  split.forEach((c, i) => {
+    x += lead[i];
+    c.forEach((n, y) => at.set(n, { w, x, y: 8 + (y + (tall - c.length) / 2) * (box.h + box.gapY) }));
+    x += w + gapX;
+  });
+  return { at, width: x - gapX + box.right, height: 8 + tall * (box.h + box.gapY) };
 }
 
 function way(a, b) {
