@@ -133,11 +133,12 @@ export function Flow({ stages: all, picked }) {
 const short = (text, n) => (text.length > n ? text.slice(0, n - 1) + '…' : text);
 
 // fitted narrows a line that would reach out of its box.
-const fitted = (text, room) => (text.length * 6.5 > room ? { textLength: room, lengthAdjust: 'spacingAndGlyphs' } : {});
+const fitted = (text, room, letter = 6.5) => (text.length * letter > room ? { textLength: room, lengthAdjust: 'spacingAndGlyphs' } : {});
 
 function Node({ x: { s, r, health }, at, outside, picked }) {
   if (!at) return null;
   const last = s.suspended ? 'suspended' : r.refusedSum > 0 ? `refuses ${perSecond(r.refusedSum)}` : `${knownRate(r, 'out')} out`;
+  const name = short(s.name, Math.floor(at.w / 8));
   const fill = s.capacity > 0 ? Math.min(1, s.depth / s.capacity) : 0;
   return html`<a href=${linkTo(s.name)} tabindex="-1" class=${'node ' + health.level + (picked ? ' picked' : '')}>
     ${outside && html`<g class=${'from' + (outside.accepted > 0 ? ' live' : '')}>
@@ -145,7 +146,7 @@ function Node({ x: { s, r, health }, at, outside, picked }) {
       <text x=${at.x - 47} y=${at.y + box.h / 2 - 7}>${knownRate(outside, 'accepted')}</text></g>`}
     <rect x=${at.x} y=${at.y} width=${at.w} height=${box.h} rx="6" />
     <title>${s.name}</title>
-    <text class="name" x=${at.x + 10} y=${at.y + 19}>${short(s.name, Math.floor(at.w / 8))}</text>
+    <text class="name" x=${at.x + 10} y=${at.y + 19} ...${fitted(name, at.w - 16, 8)}>${name}</text>
     <rect class="track" x=${at.x + 10} y=${at.y + 26} width=${at.w - 20} height="4" rx="2" />
     ${fill > 0 && html`<rect class=${'fill' + (fill >= 0.8 ? ' high' : '')} x=${at.x + 10} y=${at.y + 26} width=${Math.max(3, fill * (at.w - 20))} height="4" rx="2" />`}
     <text x=${at.x + 10} y=${at.y + 42}>${count(s.depth)} waiting</text>

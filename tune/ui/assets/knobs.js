@@ -192,21 +192,22 @@ function Control({ id, label, of, least, value, set }) {
   const scale = scaleOf(of, number, least);
   const from = (x) => (long ? goDuration(x) : x);
   const n = number(value);
+  const digits = Math.max(show(of.value).length, show(from(scale.at(scale.steps))).length); // not of what the hand sets: the slider would move under it
   const bad = !Number.isFinite(n) || n < (of.min ?? -Infinity) || n > (of.max ?? Infinity);
   return html`<div class="turn">
     <input type="range" min="0" max=${scale.steps} step="1" value=${scale.place(n)} aria-label=${label + ', slider'} aria-valuetext=${show(value)}
       onInput=${(e) => set(from(scale.at(Number(e.target.value))))} />
-    <${Field} id=${id} value=${value} long=${long} set=${set} bad=${bad} />
+    <${Field} id=${id} value=${value} long=${long} set=${set} bad=${bad} digits=${digits} />
   </div>`;
 }
 
 // Field keeps what is typed until it can be read. Till then it is no change: "2,000" is not 2.
-function Field({ id, value, long, set, bad }) {
+function Field({ id, value, long, set, bad, digits }) {
   const [text, setText] = useState(null);
   const read = (t) => (long ? (Number.isNaN(seconds(t)) ? undefined : t.trim()) : t.trim() === '' || !Number.isFinite(Number(t)) ? undefined : Number(t));
   const wrong = bad || (text !== null && read(text) === undefined);
   return html`<input id=${id} class="value" type="text" inputmode=${long ? 'text' : 'decimal'} autocomplete="off" aria-describedby=${id + '-help'} aria-invalid=${wrong ? 'true' : undefined}
-    value=${text ?? show(value)} onInput=${(e) => { setText(e.target.value); set(read(e.target.value)); }} onBlur=${() => setText(null)} />`;
+    style=${{ width: `calc(${digits}ch + 24px)` }} value=${text ?? show(value)} onInput=${(e) => { setText(e.target.value); set(read(e.target.value)); }} onBlur=${() => setText(null)} />`;
 }
 
 // scaleOf maps a slider to values: evenly where the range is small, else so that

@@ -11,6 +11,9 @@ import { ends, whyEnded } from './words.js';
 
 const most = 1000; // letters that are read at a time
 
+// gist is both ends of an error, which may hold a whole page that some server has sent. An opened letter has all of it.
+const gist = (error) => (error.length > 400 ? `${error.slice(0, 200)} … ${error.slice(-150)}` : error);
+
 // Letters shows alike letters as one, since at night there are thousands of few kinds.
 export function Letters({ query }) {
   const [filter, setFilter] = useState({ stage: query.get('stage') ?? '', letter_reason: '', text: '' });
@@ -64,7 +67,7 @@ function Kind({ of: { stage, reason, error, letters }, partial, after }) {
   const n = letters.length;
   const [what, which] = counted(letters, partial, `of ${stage} with this error`, { stage: stage || undefined, letter_reason: reason, text: error, exact: true }); // a hop may have had no name
   return html`<li><details onToggle=${(e) => { if (e.target === e.currentTarget) setOpen(e.target.open); }}>
-      <summary><b class="badge">${count(n)}</b> <b>${stage}</b> <span class="tag">${reason}</span> <span class="error">${error}</span>
+      <summary><b class="badge">${count(n)}</b> <b>${stage}</b> <span class="tag">${reason}</span> <span class="error">${gist(error)}</span>
         <span class="quiet"> ${ago(letters[0].last)} to ${ago(letters.at(-1).last)}</span></summary>
       ${open && html`<ul class="letters inner">${letters.slice(0, 50).map((l) => html`<${Letter} key=${l.id} l=${l} after=${after} brief />`)}</ul>
         ${n > 50 && html`<p class="quiet">and ${count(n - 50)} more</p>`}`}
@@ -90,7 +93,7 @@ function Filter({ filter, set, list }) {
 function redrive(title, which, after, error = '') {
   ask({
     title, verb: 'Redrive', method: 'POST', path: 'v1/letters/redrive', body: which, ids: true, after, speed: !which.id,
-    text: error && html`<code>${error}</code>`, more: 'Each goes back to the stage where it failed, with the rest of its way before it. What a stage does not take stays here.',
+    text: error && html`<code>${gist(error)}</code>`, more: 'Each goes back to the stage where it failed, with the rest of its way before it. What a stage does not take stays here.',
     done: (d) => `${plural(d.redriven, 'letter')} redriven` + (d.refused ? `, ${d.refused} refused and still here: ${d.error}` : '') + '.',
   });
 }
@@ -98,14 +101,14 @@ function redrive(title, which, after, error = '') {
 function purge(title, which, after, error = '') {
   ask({
     title, verb: 'Purge', danger: true, method: 'POST', path: 'v1/letters/purge', body: which, ids: true, after,
-    text: error && html`<code>${error}</code>`, more: 'They are gone for good.', done: (d) => `${plural(d.purged, 'letter')} purged.`,
+    text: error && html`<code>${gist(error)}</code>`, more: 'They are gone for good.', done: (d) => `${plural(d.purged, 'letter')} purged.`,
   });
 }
 
 function Letter({ l, after, brief }) {
   const [open, setOpen] = useState(false);
   return html`<li><details onToggle=${(e) => setOpen(e.target.open)}>
-      <summary>${brief ? l.id : html`<b>${l.stage}</b> <span class="tag">${l.reason}</span> <span class="error">${l.error}</span>`} <span class="quiet">${ago(l.last)}</span></summary>
+      <summary>${brief ? l.id : html`<b>${l.stage}</b> <span class="tag">${l.reason}</span> <span class="error">${gist(l.error)}</span>`} <span class="quiet">${ago(l.last)}</span></summary>
       ${open && html`<${Detail} l=${l} />`}
     </details>
     ${canWrite() && html`<div class="buttons">

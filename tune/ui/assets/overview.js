@@ -131,7 +131,7 @@ function Row({ x: { s, r, health }, picked }) {
   const point = model.latest[s.name];
   const top = r.refused[0];
   return html`<tr class=${picked ? 'picked' : ''}>
-    <th scope="row"><${Mark} level=${health.level} /><a href=${linkTo(s.name)} aria-current=${picked ? 'true' : undefined}>${s.name}</a></th>
+    <th scope="row"><${Mark} level=${health.level} /><a href=${linkTo(s.name)} title=${s.name} aria-current=${picked ? 'true' : undefined}>${s.name}</a></th>
     <td data-name="waiting"><${Gauge} part=${s.depth} whole=${s.capacity} /></td>
     <td data-name="busy">${isTopic(s.name) ? html`<span class="quiet" title="with its subscribers">${count(s.in_flight)} under way</span>`
       : s.pull ? html`<span class="quiet" title="held by its consumers">${count(s.in_flight)} pulled</span>` : html`<${Gauge} part=${s.in_flight} whole=${s.concurrency} calm />`}</td>
