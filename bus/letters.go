@@ -316,7 +316,7 @@ type LetterFilter struct {
 	ID      uint64 // the letter of that id alone
 	Stage   string
 	Reason  reason.Reason
-	Text    string // is contained in the error text
+	Text    string // is contained in the error text; U+FFFD also stands for a byte that is not UTF-8
 	Exact   bool   // Text is the whole error text, also if it is empty
 	After   uint64 // letters behind the one with this Seq, whether it is still there or not: for paging
 	Through uint64 // letters up to the one with this Seq, likewise: spares those that came since one has looked
@@ -325,7 +325,13 @@ type LetterFilter struct {
 
 func (f *LetterFilter) matches(l *Letter) bool {
 	return (f.ID == 0 || f.ID == l.ID) && (f.Stage == "" || f.Stage == l.Stage) && (f.Reason == reason.None || f.Reason == l.Reason) &&
-		(f.Text == l.Error || (!f.Exact && strings.Contains(l.Error, f.Text)))
+		f.matchesText(l.Error)
+}
+
+// matchesText also takes an error as JSON lists it, with U+FFFD for each byte that is not UTF-8.
+func (f *LetterFilter) matchesText(text string) bool {
+	is := func(s string) bool { return f.Text == s || (!f.Exact && strings.Contains(s, f.Text)) }
+	return is(text) || strings.Contains(f.Text, "\uFFFD") && is(string([]rune(text)))
 }
 
 // List returns the letters that match, oldest first.

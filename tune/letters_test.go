@@ -290,3 +290,23 @@ func TestAReasonThatIsNoneIsAnsweredWithThoseThatThereAre(t *testing.T) {
 	p := problemOf(t, do(a, "GET", "/v1/letters?letter_reason=attempt", ""), 400, api.Invalid)
 	require.Regexp(t, `^must be one of invalid, .*, attempts, .*, shutdown$`, p.Faults[0].Bound)
 }
+
+// An error may quote a payload, or a text that was cut within a character.
+func TestAnErrorThatIsNotUTF8IsChosenAsItIsListed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBus(t)
+		a := newAPI(t, b, tune.Options{})
+		s, _ := b.Lookup("parse")
+		require.NoError(t, s.Handle(func(_ context.Context, e *bus.Envelope) error { return bus.DeadLetter(e.Key) }))
+		for _, why := range []string{"price 5 \xe2\x82", "name M\xc3", "name M\xc3\xbc"} {
+			require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Key: why}))
+		}
+		synctest.Wait()
+		var page api.Letters
+		require.NoError(t, json.Unmarshal(do(a, "GET", "/v1/letters", "").Body.Bytes(), &page))
+		for _, filter := range []string{`"exact":true,"text":"` + page.Letters[0].Error + `"`, `"text":"M\ufffd"`} {
+			require.JSONEq(t, `{"redriven":0,"refused":0,"purged":1}`, do(a, "POST", "/v1/letters/purge", `{"actor":"a","reason":"r",`+filter+`}`).Body.String(), filter)
+		}
+		require.Equal(t, 1, b.Letters().Stats().Count)
+	})
+}
