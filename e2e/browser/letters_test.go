@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/chromedp/chromedp"
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
@@ -30,7 +31,9 @@ func TestLettersWithoutAStageArePurgedAsAKind(t *testing.T) {
 	_, err := b.Shutdown(t.Context())
 	require.NoError(t, err)
 	p := openPage(t, serveUI(t, b, tune.Options{Open: true}))
-	p.press("Dead letters")
+	p.do(chromedp.Evaluate[chromedp.Void](`void (location.hash = "#/letters?stage=route")`)) // as "Its dead letters" does
+	require.Contains(t, p.once("None matches."), "kept under the stage where it would go on")
+	p.choose(".filter select", "")
 	p.press("Purge these")
 	p.confirm("ann")
 	p.shows("2 letters purged.")

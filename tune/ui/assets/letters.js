@@ -35,6 +35,7 @@ export function Letters({ query }) {
     <${Filter} filter=${filter} set=${setFilter} list=${list} />
     ${problem && html`<p class="note bad" role="alert">${problem.message}</p>`}
     ${value && !list.length && html`<p class="quiet">${some && stored ? 'None matches.' : 'There are none.'}</p>`}
+    ${value && !list.length && filter.stage && stored > 0 && html`<p class="quiet">A letter is kept under the stage where it would go on: the next one if that did not take it, or the subscriber of a topic.</p>`}
     <ul class="letters" key=${model.start}>${kinds(list).map((k) => (k.letters.length === 1
     ? html`<${Letter} key=${k.letters[0].id} l=${k.letters[0]} after=${after} />`
     : html`<${Kind} key=${k.key} of=${k} partial=${partial} after=${after} />`))}</ul>
