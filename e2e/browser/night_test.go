@@ -121,6 +121,7 @@ func TestWhoSignsInNextWritesUnderTheirOwnName(t *testing.T) {
 
 	p.press("Pause admission")
 	p.confirm("")
+	p.shows("does not take your token any more")
 	signIn(ann)
 	p.do(chromedp.Evaluate[chromedp.Void](`new PerformanceObserver((l) => { window.late ||= l.getEntries().some((e) => e.name.endsWith("/pause")); }).observe({ type: "resource" })`))
 	let()

@@ -158,6 +158,9 @@ func TestNothingIsShownBeforeSignIn(t *testing.T) {
 	p.fill("#token", "some-other-token-1234")
 	p.press("Sign in")
 	p.shows("does not know this token")
+	p.fill("#token", token+"→") // the keyboard of the test types nothing invisible
+	p.press("Sign in")
+	p.shows("has a character that is not plain ASCII")
 	p.fill("#token", token)
 	p.press("Sign in")
 	p.shows("corner-shop")

@@ -21,14 +21,16 @@ function route() {
 
 function SignIn() {
   const [busy, setBusy] = useState(false);
-  const [failed, setFailed] = useState('');
+  const [failed, setFailed] = useState(model.revoked ? 'The server does not take your token any more.' : '');
   const field = useRef();
   useEffect(() => field.current?.focus(), []);
   const submit = async (e) => {
     e.preventDefault();
     setBusy(true);
-    setToken(field.current.value.trim());
+    const token = field.current.value.trim();
     try {
+      if (/[^ -~]/.test(token)) throw new Error('This has a character that is not plain ASCII, perhaps an invisible one that was copied with it.');
+      setToken(token);
       await open();
     } catch (problem) {
       setToken('');

@@ -8,6 +8,7 @@ export const model = {
   phase: 'boot', // 'boot', 'locked' or 'open'
   me: null,
   problem: null, // why it is locked
+  revoked: false, // that is a token which had been taken
   link: { up: false, why: null, since: 0 }, // since: when figures were last fresh
   links: 0, // how often a stream has begun
   start: null, // names the start of the program that has sent it
@@ -62,6 +63,7 @@ export function close(problem = null) {
   session?.abort();
   readings.length = 0;
   tell({
+    revoked: Boolean(model.me) && problem?.status === 401,
     phase: 'locked', me: null, problem, recalled: false, now: null, rates: new Map(), course: [], latest: {}, changes: [],
     graph: { stages: [], edges: [] }, link: { up: false, why: null, since: 0 },
   });
