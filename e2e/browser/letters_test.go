@@ -104,3 +104,12 @@ func TestTheNumbersOfAPayloadKeepTheirDigits(t *testing.T) {
 	p.press("Show")
 	require.Contains(t, p.once(`"order"`), `"order": 1790123456789012345`)
 }
+
+func TestTheFilterOfLettersIsThatOfTheAddress(t *testing.T) {
+	t.Parallel()
+	p := openPage(t, serveUI(t, failed(t, "pay", "declined"), tune.Options{Open: true})+"#/letters?stage=gone")
+	p.shows("None matches.")
+	assert.Equal(t, "gone", evaluate[string](p, `document.querySelector(".filter select").value`))
+	p.do(chromedp.Evaluate[chromedp.Void](`location.hash = "#/letters"`))
+	p.shows("declined")
+}

@@ -126,7 +126,7 @@ function App() {
     ${model.now && html`<${Holds} bus=${model.now.bus} />`}
     <main id="main" tabindex="-1" class=${model.link.up ? '' : 'old'}>
       ${!model.now ? html`<p class="quiet center">${model.link.why ? model.link.why.message + ' Trying again.' : 'Waiting for the first figures.'}</p>`
-    : view === 'letters' ? html`<${Letters} query=${here.query} />`
+    : view === 'letters' ? html`<${Letters} key=${String(here.query)} query=${here.query} />`
       : view === 'changes' ? html`<${Changes} />`
         : html`<${Overview} picked=${here.view === 'bus' ? null : here.view === 'stages' ? here.name : ''} />`}
     </main>

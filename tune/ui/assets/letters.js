@@ -81,10 +81,11 @@ function Kind({ of: { stage, reason, error, letters }, partial, after }) {
 
 function Filter({ filter, set, list }) {
   const reasons = new Set([...Object.keys(ends), ...list.map((l) => l.reason), filter.letter_reason]); // a shedder's policy may give any
+  const stages = new Set([...model.now.stages.map((s) => s.name), filter.stage]); // a hop may have been meant for one that is not there
   const on = (name) => (e) => set({ ...filter, [name]: e.target.value });
   return html`<form class="filter" role="search" onSubmit=${(e) => e.preventDefault()}>
     <label>Stage <select value=${filter.stage} onChange=${on('stage')}><option value="">all</option>
-      ${model.now.stages.map((s) => html`<option value=${s.name} selected=${s.name === filter.stage}>${s.name}</option>`)}</select></label>
+      ${[...stages].filter(Boolean).map((n) => html`<option value=${n} selected=${n === filter.stage}>${n}</option>`)}</select></label>
     <label>Reason <select value=${filter.letter_reason} onChange=${on('letter_reason')}><option value="">all</option>
       ${[...reasons].filter(Boolean).map((k) => html`<option key=${k} value=${k}>${k}</option>`)}</select></label>
     <label>Error <input type="search" placeholder="part of the text" value=${filter.text} onInput=${on('text')} /></label>
