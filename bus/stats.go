@@ -93,6 +93,7 @@ type StageStats struct {
 	Postponed int  // of Delayed: later publishes, and letters that were redriven for later
 	Parked    int  // of Depth: acknowledged; the next stage is full, or at the bound of its shedder or its window of credits
 	Lagging   int  // copies parked for slow subscribers; they hold places here while those are subscribed
+	Holding   int  // of Lagging: those that do; not those of a subscriber that has left, or come back without LagWait
 	Waiters   int  // publishers that wait for room, with shards maybe on theirs alone; with Full Credit also at a later stage of their slip
 	Stuck     int  // of InFlight: cancelled or over their limit, and not returned
 	Executors int  // goroutines at work for it: in a handler, between two calls, or starting
@@ -399,7 +400,7 @@ func (s *Stage) readGaugesLocked(dst *StageStats, now int64) {
 
 func (s *Stage) readInFlightLocked(dst *StageStats, now int64) {
 	m := &s.mu
-	dst.InFlight, dst.Lagging, dst.Stuck, dst.OldestInFlight, dst.InFlightSeconds = 0, 0, 0, 0, 0
+	dst.InFlight, dst.Lagging, dst.Holding, dst.Stuck, dst.OldestInFlight, dst.InFlightSeconds = 0, 0, 0, 0, 0, 0
 	if m.topic != nil {
 		s.readTopicLocked(dst)
 		return
@@ -449,7 +450,7 @@ func (s *StageStats) addInFlight(ago int64, overdue bool) {
 // readTopicLocked is readInFlightLocked for a pub/sub stage.
 func (s *Stage) readTopicLocked(dst *StageStats) {
 	m := &s.mu
-	dst.InFlight = m.topic.out
+	dst.InFlight, dst.Holding = m.topic.out, max(0, m.topic.lagging)
 	for _, a := range m.topic.behind {
 		dst.Lagging += max(0, a.n)
 	}

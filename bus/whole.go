@@ -187,6 +187,7 @@ func (s *StageStats) add(o *StageStats) {
 	s.Postponed += o.Postponed
 	s.Parked += o.Parked
 	s.Lagging += o.Lagging
+	s.Holding += o.Holding
 	s.Waiters += o.Waiters
 	s.Stuck += o.Stuck
 	s.Executors += o.Executors

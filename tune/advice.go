@@ -161,7 +161,7 @@ func (a *API) waitsFor(s *bus.StageStats) string {
 	switch {
 	case s.Suspended:
 		return api.WaitsForResume
-	case topic && s.Lagging > 0:
+	case s.Holding > 0:
 		return api.WaitsForSubscribers
 	case a.congested(s.Name):
 		return api.WaitsForDependency

@@ -388,3 +388,43 @@ func TestKeysAreNotBlamedWhileNoneIsBeingHandled(t *testing.T) {
 		bustest.Drain(t, b)
 	})
 }
+
+// What is parked for such a subscriber stays, maybe for good, and must not hide what the topic does wait for.
+func TestATopicDoesNotWaitForASubscriberThatHasLeft(t *testing.T) {
+	for _, shards := range []int{0, 4} {
+		bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+			const n = 8
+			ack := func(context.Context, *bus.Envelope) error { return nil }
+			topic := bustest.Stage(t, b, "topic", bus.StageConfig{Delivery: bus.PubSub}, nil)
+			subscribe := func(lag bus.Lag) *bus.Stage {
+				s, err := topic.Subscribe("stuck", bus.StageConfig{Capacity: 1}, lag, ack)
+				require.NoError(t, err)
+				return s
+			}
+			stuck := subscribe(bus.LagWait)
+			stuck.Suspend(bus.Hold{})
+			bustest.Start(t, b)
+			a := newAPI(t, b, tune.Options{})
+			defer a.Close()
+			for range n {
+				require.NoError(t, topic.Publish(t.Context(), &bus.Envelope{Key: "one"}))
+			}
+			var got []string
+			look := func() {
+				time.Sleep(time.Second)
+				got = append(got, fetch[api.StageDetail](t, a, "/v1/stages/topic").Stage.WaitsFor)
+			}
+			look()
+			for _, lag := range []bus.Lag{bus.LagDrop, bus.LagWait} {
+				require.NoError(t, topic.Unsubscribe("stuck"))
+				look()
+				subscribe(lag)
+				look()
+			}
+			stuck.Resume("")
+			bustest.Drain(t, b)
+			require.EqualValues(t, n, bustest.RequireBalanced(t, b).Completed)
+			require.Equal(t, []string{"subscribers", "", "", "", "subscribers"}, got, "%d shards", shards)
+		})
+	}
+}
