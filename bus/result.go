@@ -265,6 +265,9 @@ func CallAs[T any](ctx context.Context, s *Stage, e *Envelope) (T, Result, error
 	}
 	v, ok := r.Reply.(T)
 	switch {
+	case r.Reply == nil && !ok && (s.mu.topic != nil || s.bus.lookup(r.Stage).mu.topic != nil): // topic is immutable
+		return zero, r, fmt.Errorf("%w: stage %q gave no reply, or nil: a subscriber cannot reply; "+
+			"a handler before or after the pub/sub stage must call Envelope.Reply, here with the type %v", ErrType, s.name, TypeOf[T]())
 	case r.Reply == nil && !ok:
 		return zero, r, fmt.Errorf("%w: stage %q gave no reply, or nil: a handler must call Envelope.Reply, here with the type %v", ErrType, s.name, TypeOf[T]())
 	case !ok:
