@@ -182,3 +182,39 @@ func TestFailedPublishIsToldByItsFirstSubscriberThatFailedSo(t *testing.T) {
 		})
 	}
 }
+
+// The bound is that of StageConfig.Capacity: what the topic has accepted is copied for all, stuck or not.
+func TestWhatLagsStaysBoundedOverSuspensions(t *testing.T) {
+	const capacity, claim, stuck = 16, 4, 3
+	for _, shards := range []int{0, 4} {
+		onShards(t, fmt.Sprint(shards), shards, func(t *testing.T, b *bus.Bus) {
+			topic := topicOf(t, b, bus.StageConfig{Capacity: capacity, Batch: claim})
+			var subs []*bus.Stage
+			for i := range stuck {
+				subs = append(subs, subscribe(t, topic, fmt.Sprint("s", i), bus.StageConfig{Capacity: 1}, bus.LagWait, ack))
+				subs[i].Suspend(bus.Hold{})
+			}
+			accepted, most := 0, 0
+			for round := range 12 {
+				topic.Suspend(bus.Hold{}) // so that it fills before a copy takes a place
+				for topic.TryPublish(&bus.Envelope{Key: fmt.Sprint(accepted)}) == nil {
+					accepted++
+				}
+				topic.Resume("")
+				settle()
+				st := readStage(topic)
+				most = max(most, st.Depth+st.Lagging)
+				subs[round%stuck].Resume("")
+				settle()
+				subs[round%stuck].Suspend(bus.Hold{})
+			}
+			for _, s := range subs {
+				s.Resume("")
+			}
+			bustest.Drain(t, b)
+			require.EqualValues(t, accepted, readStage(topic).Completed)
+			require.Greater(t, most, capacity)
+			require.LessOrEqual(t, most, stuck*(capacity+claim*max(1, shards)))
+		})
+	}
+}

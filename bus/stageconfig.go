@@ -27,10 +27,14 @@ type StageConfig struct {
 	// so a publish may find no room below the Capacity. Where the hops do not come, because
 	// a call takes long, the places are free again after a few milliseconds.
 	//
-	// Work under way is never refused, and may exceed it on each shard: arriving hops by one, and
+	// Work under way is never refused, and may exceed it on each shard: arriving hops and copies by one, and
 	// what comes out of handlers to be retried or parked by the concurrency, or by their claims
 	// where fast handlers change slips. A topic parks whatever travels on from its subscribers. The
 	// stages of a ring that has been full take a few more for each handler, so that it moves.
+	//
+	// In a topic each copy that waits for a subscriber with LagWait takes a place as well, see [StageStats].Lagging.
+	// What the topic has accepted is copied even if there is none. So for each such subscriber as many
+	// copies may wait as the Capacity, and on each shard those of one claim more (see Batch).
 	Capacity int
 	// Concurrency is how many handlers run at once. Default 1, in sharded mode one
 	// a shard; at most 1<<20. In sharded mode one that is set gives the stage as
