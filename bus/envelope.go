@@ -119,7 +119,8 @@ const (
 const keepFlags = flagCopy | flagRedriven | flagLetter | flagGuarded
 
 // ID returns the number that the bus gave to the envelope at publish: unique
-// in the life of a bus and never 0. It is 0 before.
+// in the life of a bus and never 0. It is 0 before. A subscriber's copy has a
+// number of its own; what it shares with the publish is the TextID.
 func (e *Envelope) ID() uint64 {
 	e.checkValid()
 	return e.id

@@ -93,6 +93,9 @@ func (l *Lease) overdue(now int64) bool {
 // flight. The envelope ends as dropped with the reason canceled: at once if a
 // consumer has it, else when its handler returns an error. A handler that
 // ignores the cancellation keeps its slot until it returns, and counts as stuck.
+//
+// A pub/sub stage finds nothing, and its subscribers nothing by the id of the publish: cancel
+// a copy at its subscriber, by its own id, which InFlight lists there.
 func (s *Stage) Cancel(id uint64) bool {
 	if s.parts() != nil {
 		return slices.ContainsFunc(s.parts(), func(p *Stage) bool { return p.Cancel(id) })
