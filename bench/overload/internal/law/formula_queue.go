@@ -1,6 +1,7 @@
 package law
 
 import (
+	"slices"
 	"time"
 
 	"github.com/sedabus/seda/bench/overload/internal/sim"
@@ -16,18 +17,29 @@ const (
 // the shortest delay was above the target, what waited longer than twice the
 // target is thrown away when its turn comes.
 type codel struct {
-	sim.Base
-
 	least      time.Duration
 	next       time.Duration
 	reset      bool
 	overloaded bool
 }
 
-func newCodel() *codel { return &codel{reset: true} }
+// codels has one for the queue of each class: the shortest delay of all would be
+// that of the highest, which is never overloaded.
+type codels struct {
+	sim.Base
 
-// Start applies the rule.
-func (c *codel) Start(w *sim.World, j *sim.Job, _ int) bool {
+	of []codel
+}
+
+func newCodels(s *sim.Spec) codels {
+	return codels{of: slices.Repeat([]codel{{reset: true}}, max(1, len(s.Classes)))}
+}
+
+// Start asks that of the job's class.
+func (c codels) Start(w *sim.World, j *sim.Job, _ int) bool { return c.of[j.Class].start(w, j) }
+
+// start applies the rule.
+func (c *codel) start(w *sim.World, j *sim.Job) bool {
 	delay := w.Now - j.Entered
 	if w.Now > c.next && !c.reset {
 		c.reset = true
@@ -49,32 +61,37 @@ func (c *codel) Start(w *sim.World, j *sim.Job, _ int) bool {
 type lifo struct {
 	sim.Base
 
-	empty time.Duration // when the queue was last seen empty
+	empty []time.Duration // when the queue of each stage was last seen empty
 }
 
 // Admit notes an empty queue.
 func (l *lifo) Admit(w *sim.World, _ *sim.Job) sim.Action {
-	l.look(w)
+	l.look(w, 0)
 	return sim.Admit
 }
 
-func (l *lifo) look(w *sim.World) {
-	if w.At[0].Waiting == 0 {
-		l.empty = w.Now
+// Done notes it of the stage to which the job goes on.
+func (l *lifo) Done(w *sim.World, _ *sim.Job, stage int, _ time.Duration, _ bool) {
+	if stage+1 < len(w.At) {
+		l.look(w, stage+1)
 	}
 }
 
-func (l *lifo) standing(w *sim.World) bool { return w.Now-l.empty > codelInterval }
+func (l *lifo) look(w *sim.World, stage int) {
+	if w.At[stage].Waiting == 0 {
+		l.empty[stage] = w.Now
+	}
+}
 
 // Newest says whether a queue stands.
-func (l *lifo) Newest(w *sim.World, _ int) bool { return l.standing(w) }
+func (l *lifo) Newest(w *sim.World, stage int) bool { return w.Now-l.empty[stage] > codelInterval }
 
 // Start times out.
-func (l *lifo) Start(w *sim.World, j *sim.Job, _ int) bool {
+func (l *lifo) Start(w *sim.World, j *sim.Job, stage int) bool {
 	limit := codelInterval
-	if l.standing(w) {
+	if l.Newest(w, stage) {
 		limit = codelTarget
 	}
-	l.look(w)
+	l.look(w, stage)
 	return w.Now-j.Entered <= limit
 }

@@ -35,11 +35,18 @@ func newBreakwater(s *sim.Spec) *breakwater {
 	return &breakwater{credits: c, floor: c, target: s.Budget() * 4 / 10, rtt: s.Service}
 }
 
-// Admit spends a credit.
+// Admit spends a credit. The delay is the sum over the queues of how long the oldest
+// in each has waited.
 func (b *breakwater) Admit(w *sim.World, _ *sim.Job) sim.Action {
 	delay := time.Duration(0)
-	if id := w.At[0].Oldest(0); id >= 0 {
-		delay = w.Now - w.Jobs[id].Entered
+	for i := range w.At {
+		since := w.Now
+		for class := range max(1, len(w.Spec.Classes)) {
+			if id := w.At[i].Oldest(class); id >= 0 {
+				since = min(since, w.Jobs[id].Entered)
+			}
+		}
+		delay += w.Now - since
 	}
 	b.worst = max(b.worst, delay)
 	if w.Now >= b.until {

@@ -149,3 +149,20 @@ func TestWhatHasExpiredIsADropToLawsOfLoss(t *testing.T) {
 		require.Less(t, n, first, name)
 	}
 }
+
+// Ours has a policy at each stage and counts all classes. A law of queue delay that
+// looked at one queue alone, or at all as one, would never see this overload.
+func TestLawsOfQueueDelaySeeEveryQueue(t *testing.T) {
+	t.Parallel()
+	behind := &sim.Spec{Stages: []sim.Stage{{Workers: 4, Service: small.Service / 4}, {Workers: 4, Service: small.Service}}}
+	below := &sim.Spec{Classes: []sim.Class{{Part: .1}, {Part: .9}}}
+	for name, specs := range map[string][]*sim.Spec{"codel-folly": {behind, below}, "lifo-fb": {behind}, "breakwater": {behind, below}} {
+		for i, spec := range specs {
+			spec.Scale, spec.Load = small, []sim.Piece{sim.Flat(2*time.Second, 2)}
+			spec.Span = sim.Span{From: time.Second, To: 2 * time.Second}
+			if s := score.Of(report.Simulate(t, spec, find(t, name), 1)); s.Late >= s.Good {
+				t.Errorf("%s, case %d: %.2f s of work in time, %.2f s late", name, i, s.Good, s.Late)
+			}
+		}
+	}
+}
