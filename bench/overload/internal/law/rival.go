@@ -114,6 +114,37 @@ func (k known) Admit(w *sim.World, _ *sim.Job) sim.Action {
 	return sim.Refuse
 }
 
+// Pairs returns, by the name of a library, a call that lets a job in and settles it.
+// It has not the closure of an Asker, which is the bench's and costs an allocation.
+func Pairs() map[string]func() {
+	ofGoZero := func(s load.Shedder) func() {
+		return func() {
+			if p, err := s.Allow(); err == nil {
+				p.Pass()
+			}
+		}
+	}
+	ofAegis := func(l *bbr.BBR) func() {
+		return func() {
+			if done, err := l.Allow(); err == nil {
+				done(ratelimit.DoneInfo{})
+			}
+		}
+	}
+	limiter := adaptivelimiter.NewWithDefaults[any]()
+	return map[string]func(){
+		"go-zero":      ofGoZero(load.NewAdaptiveShedder()),
+		"go-zero-open": ofGoZero(load.NewAdaptiveShedder(load.WithCpuThreshold(0))),
+		"aegis":        ofAegis(bbr.NewLimiter()),
+		"aegis-open":   ofAegis(bbr.NewLimiter(bbr.WithCPUThreshold(0))),
+		"failsafe": func() {
+			if p, ok := limiter.TryAcquirePermit(); ok {
+				p.Record()
+			}
+		},
+	}
+}
+
 // tokenBurst is how many tokens the bucket holds.
 const tokenBurst = 64
 

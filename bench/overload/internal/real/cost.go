@@ -121,13 +121,9 @@ func thingsToPrice() ([]priced, error) {
 			}
 		}},
 	}
+	pairs := law.Pairs()
 	for _, l := range law.Libraries() {
-		ask := l.New()
-		out = append(out, priced{law: l.Name, what: allowPass, f: func() {
-			if settle, ok := ask(); ok {
-				settle(true)
-			}
-		}})
+		out = append(out, priced{law: l.Name, what: allowPass, f: pairs[l.Name]})
 		if full := l.New(); fill(full) {
 			out = append(out, priced{law: l.Name, what: allowShed, f: func() { full() }})
 		}

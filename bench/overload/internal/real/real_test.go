@@ -107,3 +107,16 @@ func TestQuickestBurstIsPositive(t *testing.T) {
 	}
 	require.GreaterOrEqual(t, len(things), 9)
 }
+
+// The closure in which an Asker wraps a promise is the bench's, and ours is called
+// without one.
+func TestLibrariesArePricedWithoutTheirWrappers(t *testing.T) {
+	law.Silence()
+	things, err := thingsToPrice()
+	require.NoError(t, err)
+	for _, p := range things {
+		if p.what == allowPass && p.law != "go-zero-open" { // which allocates more when it refuses
+			require.LessOrEqual(t, testing.AllocsPerRun(100, p.f), 1., p.law)
+		}
+	}
+}
