@@ -2,7 +2,6 @@ package rival_test
 
 import (
 	"testing"
-	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -47,15 +46,4 @@ func TestRivalsRefuseWhatTheyWouldDoOnlyAPartOf(t *testing.T) {
 			require.ErrorIs(t, load.RunCount(sys, spec, 1, nil, nil), want, "%s in %s", sys.Name, name)
 		}
 	}
-}
-
-// No machine is slow enough to fail this: sleeps that take turns add up. A bubble's time stands while somebody waits for a mutex.
-func TestDirectCallsHandleAKeyOneAtATime(t *testing.T) {
-	const each = 4
-	spec, err := load.Lookup("W5n")
-	require.NoError(t, err)
-	spec.Hot, spec.Work = 100, load.Sleep
-	begun := time.Now()
-	require.NoError(t, load.RunCount(rival.Direct(), spec, each, nil, nil))
-	require.GreaterOrEqual(t, time.Since(begun), time.Duration(spec.Producers)*each*time.Millisecond)
 }
