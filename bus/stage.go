@@ -196,7 +196,7 @@ type Stage struct {
 	branches  atomic.Bool  // of a part: much of its work passes a slow next stage by, see slowBranchLocked
 	contested atomic.Bool  // see noteContestLocked
 	retuning  atomic.Bool  // of a whole: its parts are getting new settings
-	arriving  atomic.Int32 // of a part: the hops and copies that were parked there at its last unlock
+	arriving  atomic.Int32 // of a part: the hops and copies that were parked there; a hint, which a calm unlock leaves as it is
 	saved     savedRoom
 	shortfall shortfall     // in sharded mode that of the whole counts
 	permitted permitTime    // likewise
