@@ -39,7 +39,9 @@ func compare(ctx context.Context, o *options, listen func() (*network, error), s
 				perSecond, 100*perSecond/o.capacity(), round(out.quantile(.5)), round(out.quantile(.99)))
 		}
 	}
-	_ = table.Flush()
+	if err := table.Flush(); err != nil {
+		errs = append(errs, err)
+	}
 	switch {
 	case ctx.Err() != nil:
 		_, _ = fmt.Fprintln(stdout, "\ninterrupted: runs that were not finished are left out")

@@ -20,8 +20,8 @@
 //	/work    one unit of work
 //	/stats   what the shedder knows, as JSON
 //
-// The exit status is 0, 1 when requests fail, their account does not balance or
-// the service cannot start, and 2 for wrong usage.
+// The exit status is 0, 1 when requests fail, their account does not balance,
+// the service cannot start or the table cannot be written, and 2 for wrong usage.
 package main
 
 import (
@@ -46,6 +46,7 @@ const (
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
+	context.AfterFunc(ctx, stop) // a second interrupt does not wait for the requests in hand
 	status := run(ctx, os.Args[1:], os.Stdout, os.Stderr)
 	stop()
 	os.Exit(status)

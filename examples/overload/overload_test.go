@@ -168,6 +168,16 @@ func TestInterrupted(t *testing.T) {
 	})
 }
 
+func TestATableThatCannotBeWrittenIsAnError(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		o, err := parseFlags([]string{"--loads", "0.1", "--for", "100ms"}, io.Discard)
+		require.NoError(t, err)
+		r, w := io.Pipe()
+		require.NoError(t, r.Close())
+		require.ErrorIs(t, compare(t.Context(), &o, inProcess, w), io.ErrClosedPipe)
+	})
+}
+
 // compared is what the program prints and returns on a network in a bubble.
 func compared(t *testing.T, listen func() (*network, error), args string) (text string, err error) {
 	t.Helper()
