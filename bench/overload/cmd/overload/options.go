@@ -95,12 +95,13 @@ const (
 	allSeeds = 5
 )
 
-// selection is what shows the matter in a few minutes.
+// selection is what shows the matter in a few minutes. It has no law that reads
+// the processors: these would be busy with the simulation itself.
 func selection() scope {
 	return scope{
 		shapes: "step,flash,after,triple,bimodal,trickle,cold,classes,senders,deadlines,tandem,outage",
 		scales: "16x5ms,4x100ms,1x1ms",
-		laws:   "adaptive,oracle,best-bound,none,cap64,go-zero,aegis,failsafe,x-rate",
+		laws:   "adaptive,oracle,best-bound,none,cap64,cap-tuned,aegis-open,failsafe,failsafe-tuned,x-rate",
 		seeds:  fewSeeds,
 	}
 }

@@ -108,6 +108,22 @@ func TestDroppingWhatHasExpiredDoesMuchWithoutALaw(t *testing.T) {
 	require.Less(t, report.Goodput(of("none"), best), .1)
 }
 
+// The documents tell by these rows what the defaults of others cost them. With one
+// worker each default lets so many wait that much ends late.
+func TestTunedRowsDoWhatTheirDefaultsDoNot(t *testing.T) {
+	t.Parallel()
+	spec := &sim.Spec{
+		Scale: sim.Scale{Workers: 1, Service: time.Millisecond},
+		Load:  []sim.Piece{sim.Flat(2*time.Second, 2)}, Span: sim.Span{To: 2 * time.Second},
+	}
+	of := func(name string) *score.Score { return score.Of(report.Simulate(t, spec, find(t, name), 1)) }
+	best := of(law.OracleName)
+	for tuned, plain := range map[string]string{"cap-tuned": "cap64", "failsafe-tuned": "failsafe", "x-rate-tuned": "x-rate"} {
+		require.Greater(t, report.Goodput(of(tuned), best), .8, tuned)
+		require.Less(t, report.Goodput(of(plain), best), .7, plain)
+	}
+}
+
 // Whoever is careful looks at the context before starting work, whatever is at
 // the door. Only none does not, to show what that costs.
 func TestOnlyNoneServesWhatHasExpired(t *testing.T) {

@@ -81,8 +81,7 @@ func aegis(opts ...bbr.Option) Asker {
 	}
 }
 
-func failsafe() Asker {
-	l := adaptivelimiter.NewWithDefaults[any]()
+func failsafe(l adaptivelimiter.AdaptiveLimiter[any]) Asker {
 	return func() (func(bool), bool) {
 		p, ok := l.TryAcquirePermit()
 		if !ok {
@@ -163,7 +162,7 @@ func Libraries() []Library {
 		{Name: "go-zero-open", New: func() Asker { return goZero(load.WithCpuThreshold(0)) }, Open: true},
 		{Name: "aegis", New: func() Asker { return aegis() }},
 		{Name: "aegis-open", New: func() Asker { return aegis(bbr.WithCPUThreshold(0)) }, Open: true},
-		{Name: "failsafe", New: failsafe},
+		{Name: "failsafe", New: func() Asker { return failsafe(adaptivelimiter.NewWithDefaults[any]()) }},
 	}
 }
 

@@ -13,6 +13,7 @@ const (
 	Oracle  Kind = "oracle"
 	Plain   Kind = "plain"
 	Rival   Kind = "rival"
+	Tuned   Kind = "tuned by hand"
 	Formula Kind = "formula row"
 	Broken  Kind = "broken on purpose"
 )
@@ -44,6 +45,7 @@ func All() []Row {
 	rows := ours()
 	rows = append(rows, plain()...)
 	rows = append(rows, rivals()...)
+	rows = append(rows, tuned()...)
 	return append(rows, formulas()...)
 }
 

@@ -3,6 +3,7 @@ package report
 import (
 	"fmt"
 	"io"
+	"slices"
 	"text/tabwriter"
 
 	"github.com/sedabus/seda/bench/overload/internal/law"
@@ -13,9 +14,9 @@ import (
 // worth a word even where all seeds show it.
 const noise = .001
 
-// Better lists the libraries and formulas that do more work in time than a law
-// by more than noise: the 99 % interval of the difference on the same seeds is
-// above a thousandth of the oracle's goodput.
+// Better lists the libraries, tuned rows and formulas that do more work in time
+// than a law by more than noise: the 99 % interval of the difference on the same
+// seeds is above a thousandth of the oracle's goodput.
 func Better(w io.Writer, p *Plan, d Data, name string) error {
 	if _, err := fmt.Fprintf(w, "\nmore goodput than %s, by more than noise:\n\n", name); err != nil {
 		return err
@@ -32,7 +33,7 @@ func Better(w io.Writer, p *Plan, d Data, name string) error {
 			ours, oracle := d[Key{sh.Name, sc.Name, name}], d[Key{sh.Name, sc.Name, law.OracleName}]
 			for _, l := range p.Laws {
 				theirs := d[Key{sh.Name, sc.Name, l.Name}]
-				if l.Kind != law.Rival && l.Kind != law.Formula || ours == nil || oracle == nil {
+				if !slices.Contains([]law.Kind{law.Rival, law.Tuned, law.Formula}, l.Kind) || ours == nil || oracle == nil {
 					continue
 				}
 				diff := make([]float64, len(theirs))

@@ -30,6 +30,7 @@ func columns() []column {
 		{"wait_p50_seconds", func(s *score.Score) float64 { return s.Wait.P50 }},
 		{"wait_p99_seconds", func(s *score.Score) float64 { return s.Wait.P99 }},
 		{"wait_p999_seconds", func(s *score.Score) float64 { return s.Wait.P999 }},
+		{"wait_all_p99_seconds", func(s *score.Score) float64 { return s.WaitAll.P99 }},
 		{"total_p50_seconds", func(s *score.Score) float64 { return s.Total.P50 }},
 		{"total_p99_seconds", func(s *score.Score) float64 { return s.Total.P99 }},
 		{"total_p999_seconds", func(s *score.Score) float64 { return s.Total.P999 }},

@@ -87,7 +87,7 @@ func line(row law.Row, xs, ys []float64) plot.Line {
 		style = plot.Dashed
 	case law.Formula:
 		style = plot.Dotted
-	case law.Plain, law.Rival, law.Broken:
+	case law.Plain, law.Rival, law.Tuned, law.Broken:
 	}
 	return plot.Line{Name: row.Name, X: xs, Y: ys, Style: style}
 }

@@ -18,8 +18,8 @@ func Table(w io.Writer, p *Plan, d Data) error {
 			return err
 		}
 		tw := tabwriter.NewWriter(w, 0, 0, 1, ' ', 0)
-		row(tw, "stage", "law", "goodput/oracle [99 %]", "shed", "false", "wait p50", "p99", "p99.9", "total p50", "p99", "p99.9",
-			"late", "dropped", "conv", "swing", "inv", "Jain", "doomed", "top", "amp", "recov")
+		row(tw, "stage", "law", "goodput/oracle [99 %]", "shed", "false", "wait p50", "p99", "p99.9", "p99 all",
+			"total p50", "p99", "p99.9", "late", "dropped", "conv", "swing", "inv", "Jain", "doomed", "top", "amp", "recov")
 		for _, sc := range sh.Over(p.Scales) {
 			for _, l := range p.Laws {
 				if s, ok := d[Key{sh.Name, sc.Name, l.Name}]; ok {
@@ -59,6 +59,7 @@ func cells(scale, name string, s, oracle []*score.Score) []string {
 		secs(func(s *score.Score) float64 { return s.Wait.P50 }),
 		secs(func(s *score.Score) float64 { return s.Wait.P99 }),
 		secs(func(s *score.Score) float64 { return s.Wait.P999 }),
+		secs(func(s *score.Score) float64 { return s.WaitAll.P99 }),
 		secs(func(s *score.Score) float64 { return s.Total.P50 }),
 		secs(func(s *score.Score) float64 { return s.Total.P99 }),
 		secs(func(s *score.Score) float64 { return s.Total.P999 }),

@@ -25,6 +25,8 @@ type Score struct {
 	// Wait and Total are quantiles, in seconds, of the jobs that were started,
 	// from ten units after the beginning of the span on.
 	Wait, Total Quantiles
+	// WaitAll is Wait with those ten units, in which a law may let a burst wait.
+	WaitAll Quantiles
 	// False is the share of jobs shed while the load was below 0.95 of capacity.
 	False float64
 	// FalseOf counts the arrivals under that condition, FalseShed those shed.
@@ -74,7 +76,7 @@ func Of(r *sim.Result) *Score {
 	s := r.Spec
 	out := &Score{Inversions: r.Inversions, MaxWaiting: r.MaxWaiting}
 	settled := s.From + min(10*s.Unit(), s.Len()/3)
-	var waits, totals []time.Duration
+	var waits, early, totals []time.Duration
 	tried, attempts := 0, 0
 	wasted, work := time.Duration(0), time.Duration(0)
 	top, topDone := 0, 0
@@ -106,11 +108,13 @@ func Of(r *sim.Result) *Score {
 		if j.Wasted {
 			wasted += j.Work
 		}
-		if j.At >= settled {
-			waits = append(waits, j.Wait)
-			if j.Fate == sim.Completed {
-				totals = append(totals, j.End-j.At)
-			}
+		if j.At < settled {
+			early = append(early, j.Wait)
+			continue
+		}
+		waits = append(waits, j.Wait)
+		if j.Fate == sim.Completed {
+			totals = append(totals, j.End-j.At)
 		}
 	}
 	for i := range r.Jobs {
@@ -122,6 +126,7 @@ func Of(r *sim.Result) *Score {
 	stages := float64(len(s.Itinerary()))
 	out.Amplification = share(float64(attempts)/stages, float64(tried))
 	out.Wait, out.Total = quantiles(waits), quantiles(totals)
+	out.WaitAll = quantiles(append(waits, early...))
 	out.Doomed = share(wasted.Seconds(), work.Seconds())
 	out.Top = share(float64(topDone), float64(top))
 	out.falseSheds(r)

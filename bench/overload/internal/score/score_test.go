@@ -45,6 +45,8 @@ func TestGoodputCountsWorkThatEndsInTimeAndInTheSpan(t *testing.T) {
 	require.Equal(t, []int{1, 6}, []int{g.FalseShed, g.FalseOf})
 	require.InDelta(t, 1./6, g.False, 1e-9)
 	require.InDelta(t, .009, g.Wait.P50, 1e-9, "jobs of the first ten units are left out")
+	require.InDelta(t, .009, g.Wait.P99, 1e-9)
+	require.InDelta(t, .020, g.WaitAll.P99, 1e-9, "but not here")
 	require.InDelta(t, 1, g.Amplification, 1e-9)
 }
 

@@ -34,6 +34,7 @@ func All() []Shape {
 		{Name: "below", Title: "0.9 of capacity, Poisson", Make: below(1)},
 		{Name: "batch", Title: "0.9 of capacity, arrivals in batches of 32", Make: below(32)},
 		{Name: "step", Title: "0.5 to 2 times capacity", Make: step},
+		{Name: "long", Title: "2 times capacity, after a minute of it", Make: longStep, Only: &longScale},
 		{Name: "flash", Title: "flash crowd: 0.5 to 10 times, and back", Make: flash},
 		{Name: "after", Title: "after the flash crowd", Make: after},
 		{Name: "spike", Title: "0.7 to 1.4 times capacity", Make: spike},
@@ -100,6 +101,15 @@ func below(batch int) func(sim.Scale) *sim.Spec {
 }
 
 func step(sc sim.Scale) *sim.Spec { return spec(sc, flat(100, .5), flat(300, 2)) }
+
+// longScale is where a first limit of 20 is the furthest above a good one. At
+// the quickest scales a minute would be over ten million jobs.
+var longScale = sim.Scale{Name: "1x1ms", Workers: 1, Service: time.Millisecond}
+
+// longStep is step for laws that change their limit about once a second.
+func longStep(sc sim.Scale) *sim.Spec {
+	return spec(sc, flat(100, .5), flat(int(time.Minute/sc.Unit()), 2), flat(300, 2))
+}
 
 func flash(sc sim.Scale) *sim.Spec {
 	s := spec(sc, flat(100, .5), flat(60, 10))
