@@ -22,8 +22,18 @@ let author = ''; // who writes; asked once where the server does not know
 //   done, after                text or function of the answer; called with it, the version that it replaced, and what was sent
 //   undo                       function of the answer: what "Undo" does, if anything
 export function ask(spec) {
-  open = { ...spec, key: newKey(), start: model.start, from: document.activeElement };
+  open = { ...spec, key: newKey(), start: model.start, from: around(document.activeElement) };
   tell({});
+}
+
+const around = (element) => (element ? [element, ...around(element.parentElement)] : []);
+
+// refocus gives the focus back to where it was. A button may go with its write: then to the nearest that is left around it.
+function refocus(from = []) {
+  const to = from.find((e) => e.isConnected);
+  if (!to || to === document.body) return;
+  if (to.tabIndex < 0) to.tabIndex = -1;
+  to.focus({ preventScroll: true });
 }
 
 // lift ends a hold of the bus or a stage, whoever made it. done is said if it was the last.
@@ -33,9 +43,15 @@ export const lift = (h, title, path, done) => ask({
   text: `${h.by} has held it since ${at(h.since)}${because(h)}.`,
 });
 
-export function say(text, undo) {
-  said = { text, undo, at: Date.now() };
-  setTimeout(() => { if (said && Date.now() - said.at >= 9900) { said = null; tell({}); } }, 10000);
+export function say(text, undo, from) {
+  said = { text, undo, from, at: Date.now() };
+  setTimeout(() => { if (said && Date.now() - said.at >= 9900) unsay(); }, 10000);
+  tell({});
+}
+
+function unsay() {
+  if (document.activeElement?.closest('.said')) refocus(said.from);
+  said = null;
   tell({});
 }
 
@@ -43,14 +59,14 @@ function shut() {
   const from = open?.from;
   open = null;
   tell({});
-  setTimeout(() => { if (from?.isConnected) from.focus(); }); // after the dialog has gone
+  setTimeout(() => refocus(from)); // after the dialog has gone
 }
 
 export function Dialog() {
   useLayoutEffect(() => () => { open = null; said = null; }, []); // they are not for whoever signs in next
   return html`
     ${open && html`<${Form} key=${open.key} spec=${open} />`}
-    <div class="said" role="status">${said && html`<p>${said.text}${said.undo && html` <button onClick=${() => { const { undo } = said; said = null; undo(); }}>Undo</button>`}</p>`}</div>`;
+    <div class="said" role="status">${said && html`<p>${said.text}${said.undo && html` <button onClick=${() => { const { undo } = said; unsay(); undo(); }}>Undo</button>`}</p>`}</div>`;
 }
 
 const lengths = { '': 'until somebody changes it', '5m': '5 minutes', '15m': '15 minutes', '30m': '30 minutes', '2h': '2 hours', '12h': '12 hours' };
@@ -95,7 +111,7 @@ function Form({ spec: first }) {
       const answer = await send(sent.method, sent.path + signed, sent.method === 'DELETE' ? null : body, { key: sent.key, version: sent.version });
       if (!signedIn()) return;
       if (stillOpen()) shut();
-      say(typeof sent.done === 'function' ? sent.done(answer) : sent.done, sent.undo?.(answer));
+      say(typeof sent.done === 'function' ? sent.done(answer) : sent.done, sent.undo?.(answer), first.from);
       sent.after?.(answer, sent.version, body);
     } catch (e) {
       if (!signedIn()) return;

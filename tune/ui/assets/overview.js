@@ -1,7 +1,7 @@
 // The first screen: is it healthy, what is refused and why, what changed last,
 // and what can be turned.
 
-import { html, useEffect, useState } from './vendor/preact.js';
+import { html, useEffect, useLayoutEffect, useRef, useState } from './vendor/preact.js';
 import { Chart } from './chart.js';
 import { Flow } from './flow.js';
 import { count, knownRate, seconds, time } from './format.js';
@@ -19,6 +19,7 @@ export function Overview({ picked }) {
   const [first, setFirst] = useState('');
   const worst = all.troubled[0]?.cause || (all.troubled[0]?.s.name ?? all.stages[0]?.s.name ?? '');
   useEffect(() => { if (!first && all.level && model.recalled) setFirst(worst); }); // then it stays: nothing moves under a hand
+  useFocusInSight(picked);
   const name = picked || first;
   const one = picked === null ? undefined : all.stages.find((x) => x.s.name === name);
   return html`<div class=${'overview' + (picked !== '' ? ' picked' : '')}>
@@ -34,6 +35,25 @@ export function Overview({ picked }) {
     ${picked === null ? html`<${Whole} />` : one ? html`<${Stage} key=${name} name=${name} of=${one} />`
     : picked && html`<section class="panel"><p>There is no stage ${picked}.</p><a href="#/">All stages</a></section>`}
   </div>`;
+}
+
+// useFocusInSight takes the focus along in a narrow window, which shows either all stages or one: to
+// the top of what was picked, and back to the link that has led there.
+function useFocusInSight(picked) {
+  const last = useRef({ picked, link: null }).current;
+  useLayoutEffect(() => {
+    if (picked === last.picked) return;
+    last.picked = picked;
+    const whole = document.querySelector('.whole');
+    if (!whole.offsetParent) {
+      if (whole.contains(document.activeElement)) last.link = document.activeElement;
+      document.getElementById('stage')?.focus({ preventScroll: true });
+      scrollTo(0, 0);
+    } else if (picked === '') {
+      if (!document.activeElement.closest('header')) (last.link?.isConnected ? last.link : document.getElementById('main')).focus();
+      last.link = null;
+    }
+  }, [picked]);
 }
 
 function Verdict({ all }) {

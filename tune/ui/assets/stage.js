@@ -20,7 +20,7 @@ export function Stage({ name, of }) {
   const [draft, setDraft] = useState({});
   return html`<section class="panel" aria-labelledby="stage">
     <a class="back" href="#/">← All stages</a>
-    <div class="head"><h2 id="stage"><${Mark} level=${health.level} />${name}</h2><${Suspend} name=${name} path=${path} s=${s} /></div>
+    <div class="head"><h2 id="stage" tabindex="-1"><${Mark} level=${health.level} />${name}</h2><${Suspend} name=${name} path=${path} s=${s} /></div>
     ${health.notes.map((n) => html`<p class=${'say ' + n.level}>${n.text}</p>`)}
     ${(s.holds ?? []).map((h) => html`<p class="note bad" key=${h.by}>Suspended by ${h.by} since ${at(h.since)}${because(h)}${h.until && `, until ${at(h.until)}`}
       ${canWrite() && html`<br /><button onClick=${() => lift(h, `Resume ${name}`, path, `${name} works again.`)}>Resume</button>`}</p>`)}
@@ -39,7 +39,7 @@ export function Whole() {
   const [draft, setDraft] = useState({});
   return html`<section class="panel" aria-labelledby="stage">
     <a class="back" href="#/">← Overview</a>
-    <h2 id="stage">Limits of the bus</h2>
+    <h2 id="stage" tabindex="-1">Limits of the bus</h2>
     <${Settings} name="" of=${settings} draft=${draft} setDraft=${setDraft} />
     <${Account} s=${{ ...model.now.bus, name: '' }} />
   </section>`;
