@@ -7,6 +7,7 @@ import { isTopic, model } from './model.js';
 import { linkTo } from './parts.js';
 
 const box = { wide: 124, narrow: 96, h: 74, gapX: 28, gapY: 12, left: 50, right: 12, rows: 8 };
+const pitch = box.h + box.gapY;
 const smallest = 0.88; // scale at which it is still read; beyond that it scrolls
 
 // layers puts each stage behind those that it gets work from. Ways back do not count.
@@ -70,22 +71,44 @@ function layout(names, edges, room) {
   const gapX = each < box.narrow + box.gapX ? box.gapX - 10 : box.gapX;
   const w = Math.min(box.wide, Math.max(box.narrow, Math.floor(each - gapX)));
   let x = 0;
-  split.forEach((c, i) => {
-    x += lead[i];
-    c.forEach((n, y) => at.set(n, { w, x, y: 8 + (y + (tall - c.length) / 2) * (box.h + box.gapY) }));
-    x += w + gapX;
+  const places = split.map((c, column) => {
+    const left = x, top = box.gapY + (tall - c.length) / 2 * pitch;
+    const layer = columns.findIndex((all) => all.includes(c[0]));
+    c.forEach((n, i) => at.set(n, { w, x: left + lead[column], y: top + i * pitch, column, layer }));
+    x += lead[column] + w + gapX;
+    return { left, right: x - gapX, top, rows: c.length, layer };
   });
-  return { at, width: x - gapX + box.right, height: 8 + tall * (box.h + box.gapY) };
+  return { at, columns: places, width: x - gapX + box.right, height: box.gapY + tall * pitch };
 }
 
-function way(a, b) {
-  const [x1, y1, x2, y2] = [a.x + a.w, a.y + box.h / 2, b.x - 5, b.y + box.h / 2];
-  if (x2 > x1) {
-    const bend = (x2 - x1) / 2;
-    return `M${x1} ${y1}C${x1 + bend} ${y1} ${x2 - bend} ${y2} ${x2} ${y2}`;
+// lane is the height nearest to y at which a way passes a column: between its stages, or clear of all.
+function lane({ top, rows }, y) {
+  const above = top - box.gapY / 2, row = (y - above) / pitch;
+  return row < 0 || row > rows ? y : above + Math.round(row) * pitch;
+}
+
+// way leads from one stage to another, and behind none: it would seem to begin or end there.
+function way(a, b, columns) {
+  const [from, to] = [a.y + box.h / 2, b.y + box.h / 2];
+  let [x, y] = [a.x + a.w, from];
+  let d = `M${x} ${y}`;
+  const pass = (x1, y1, x2 = x1) => { // bends to x1, and goes straight on to x2
+    const bend = (x + x1) / 2;
+    d += `C${bend} ${y} ${bend} ${y1} ${x1} ${y1}${x2 === x1 ? '' : 'H' + x2}`;
+    [x, y] = [x2, y1];
+  };
+  if (b.column > a.column) {
+    // In a layer of several columns what leaves keeps below its row, and what comes above.
+    for (const c of columns.slice(a.column + 1, b.column)) pass(c.left, lane(c, c.layer === a.layer ? from + 1 : to - 1), c.right);
+    pass(b.x - 5, to);
+    return d;
   }
-  const low = Math.max(a.y, b.y) + box.h + 11; // back, below both
-  return `M${x1} ${y1}c18 0 18 ${low - y1} 0 ${low - y1}H${x2}c-18 0 -18 ${y2 - low} 0 ${y2 - low}`;
+  const turn = (out, y1) => { d += `c${out} 0 ${out} ${y1 - y} 0 ${y1 - y}`; y = y1; };
+  const low = Math.max(a.y, b.y) + box.h + box.gapY / 2; // back, below both
+  turn(14, lane(columns[a.column], low));
+  for (const c of columns.slice(b.column, a.column + 1).reverse()) pass(c.right, lane(c, low), c === columns[b.column] ? b.x - 5 : c.left);
+  turn(-14, to);
+  return d;
 }
 
 const width = (rate) => (rate > 0 ? Math.min(6, 1.5 + Math.log10(1 + rate)) : 1);
@@ -122,7 +145,7 @@ export function Flow({ stages: all, picked }) {
     <div class="flow" aria-hidden="true" tabindex="-1" ref=${frame}>
       <svg viewBox=${`0 0 ${plan.width} ${plan.height}`} style=${{ maxWidth: plan.width + 'px', minWidth: plan.width * smallest + 'px' }}>
         <defs><marker id="tip" viewBox="0 0 6 6" refX="4" refY="3" markerWidth="7" markerHeight="7" markerUnits="userSpaceOnUse" orient="auto"><path d="M0 0L6 3L0 6z" /></marker></defs>
-        ${edges.filter((e) => plan.at.has(e.from) && plan.at.has(e.to)).map((e) => html`<path key=${e.from + '>' + e.to + e.kind} d=${way(plan.at.get(e.from), plan.at.get(e.to))}
+        ${edges.filter((e) => plan.at.has(e.from) && plan.at.has(e.to)).map((e) => html`<path key=${e.from + '>' + e.to + e.kind} d=${way(plan.at.get(e.from), plan.at.get(e.to), plan.columns)}
           class=${'way ' + e.kind + (e.per_second > 0 ? ' live' : '')} stroke-width=${width(e.per_second)} marker-end="url(#tip)"><title>${e.from} to ${e.to}: ${perSecond(e.per_second)} over the last 10 to 20 seconds</title></path>`)}
         ${stages.map((x) => html`<${Node} key=${x.s.name} x=${x} at=${plan.at.get(x.s.name)} outside=${fromOutside(x, edges)} picked=${picked === x.s.name} />`)}
       </svg>

@@ -1,0 +1,42 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"testing"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/tune"
+)
+
+func succeed(context.Context, *bus.Envelope) error { return nil }
+
+// Behind a stage a way would seem to begin or end there.
+func TestNoWayPassesBehindAStage(t *testing.T) {
+	t.Parallel()
+	b := bustest.New(t, bus.Config{})
+	bustest.Start(t, b)
+	first := bustest.Stage(t, b, "first", bus.StageConfig{}, succeed)
+	bustest.Stage(t, b, "last", bus.StageConfig{}, succeed)
+	slips := [][]string{{"last"}, {"region-0", "last", "first"}, {"region-3", "region-3"}} // past a layer, back, and in a loop
+	for i := range 19 {
+		s := bustest.Stage(t, b, fmt.Sprint("region-", i), bus.StageConfig{}, succeed)
+		slips = append(slips, []string{s.Name(), "last"})
+	}
+	for _, slip := range slips {
+		require.NoError(t, first.Publish(t.Context(), &bus.Envelope{Slip: bus.Via(slip...)}))
+	}
+	bustest.Drain(t, b)
+	p := openPage(t, serveUI(t, b, tune.Options{Open: true}))
+	p.until(`document.querySelectorAll("svg > .way").length === 41`)
+	require.Empty(t, evaluate[[]string](p, `{
+		const boxes = [...document.querySelectorAll(".node > rect:first-of-type")].map((e) => e.getBBox());
+		const hidden = ({ x, y }) => boxes.some((n) => x > n.x + 1 && x < n.x + n.width - 1 && y > n.y && y < n.y + n.height);
+		const points = (way) => Array.from({ length: 100 }, (_, i) => way.getPointAtLength(way.getTotalLength() * i / 100));
+		[...document.querySelectorAll("svg > .way")].filter((way) => points(way).some(hidden)).map((way) => way.textContent);
+	}`))
+	require.Zero(t, evaluate[int](p, `((e) => e.scrollHeight - e.clientHeight)(document.querySelector(".flow"))`), "nor is a stage out of sight below")
+}
