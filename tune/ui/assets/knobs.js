@@ -193,12 +193,22 @@ function Control({ id, label, of, least, value, set }) {
   const from = (x) => (long ? goDuration(x) : x);
   const n = number(value);
   const digits = Math.max(show(of.value).length, show(from(scale.at(scale.steps))).length); // not of what the hand sets: the slider would move under it
-  const bad = !Number.isFinite(n) || n < (of.min ?? -Infinity) || n > (of.max ?? Infinity);
+  const bad = !Number.isFinite(n) || outside(of, n, number);
   return html`<div class="turn">
     <input type="range" min="0" max=${scale.steps} step="1" value=${scale.place(n)} aria-label=${label + ', slider'} aria-valuetext=${show(value)}
       onInput=${(e) => set(from(scale.at(Number(e.target.value))))} />
     <${Field} id=${id} value=${value} long=${long} set=${set} bad=${bad} digits=${digits} />
   </div>`;
+}
+
+// What a 0 stands for where the server counts it as above every maximum.
+const endless = ['no limit', 'adapts', 'measured', 'the concurrency'];
+
+// outside says that the server would refuse n as too little or too much. It holds only changes to
+// the bounds, and lets a 0 that stands for something come back if that is the program's own.
+function outside({ value, baseline, zero, min = -Infinity, max = Infinity }, n, number) {
+  if (n === number(value) || (zero && n === 0 && number(baseline) === 0)) return false;
+  return n < min || (n === 0 && endless.includes(zero) ? Infinity : n) > max;
 }
 
 // Field keeps what is typed until it can be read. Till then it is no change: "2,000" is not 2.
