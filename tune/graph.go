@@ -1,6 +1,7 @@
 package tune
 
 import (
+	"slices"
 	"sync"
 	"time"
 
@@ -45,6 +46,12 @@ func (m *edgeRates) since(now time.Time, edges []bus.Edge) edgeMark {
 	return m.old
 }
 
+// unsubscribed says that e leads to a subscriber that has left.
+func (a *API) unsubscribed(e bus.Edge) bool {
+	topic, ok := a.bus.Lookup(e.From)
+	return ok && e.Kind == bus.EdgeCopy && !slices.Contains(topic.Subscribers(), e.To)
+}
+
 // getGraph gives rates over the last ten to twenty seconds.
 func (a *API) getGraph(*call) (any, *api.Problem) {
 	edges := a.bus.AppendEdges(nil)
@@ -64,7 +71,7 @@ func (a *API) getGraph(*call) (any, *api.Problem) {
 	old := a.flows.since(now, edges)
 	secs := now.Sub(old.at).Seconds()
 	for i, e := range edges {
-		out.Edges[i] = api.Edge{From: e.From, To: e.To, Hops: e.Count, Kind: e.Kind.String()}
+		out.Edges[i] = api.Edge{From: e.From, To: e.To, Hops: e.Count, Kind: e.Kind.String(), Unsubscribed: a.unsubscribed(e)}
 		if before := old.count[way{e.From, e.To, e.Kind}]; secs > 0 && e.Count > before {
 			out.Edges[i].PerSecond = float64(e.Count-before) / secs
 		}

@@ -40,3 +40,21 @@ func TestNoWayPassesBehindAStage(t *testing.T) {
 	}`))
 	require.Zero(t, evaluate[int](p, `((e) => e.scrollHeight - e.clientHeight)(document.querySelector(".flow"))`), "nor is a stage out of sight below")
 }
+
+func TestNoWayLeadsToASubscriberThatHasLeft(t *testing.T) {
+	t.Parallel()
+	b := bustest.New(t, bus.Config{})
+	news, err := b.Stage("news", bus.StageConfig{Delivery: bus.PubSub})
+	require.NoError(t, err)
+	for _, name := range []string{"mail", "audit"} {
+		_, err := news.Subscribe(name, bus.StageConfig{}, bus.LagWait, succeed)
+		require.NoError(t, err)
+	}
+	bustest.Start(t, b)
+	require.NoError(t, news.Publish(t.Context(), &bus.Envelope{}))
+	bustest.Drain(t, b)
+	require.NoError(t, news.Unsubscribe("audit"))
+	p := openPage(t, serveUI(t, b, tune.Options{Open: true}))
+	p.waitFor(".flow .from")
+	require.Equal(t, []string{"news to news.mail"}, evaluate[[]string](p, `[...document.querySelectorAll("svg > .way")].map((e) => e.textContent.split(":")[0])`))
+}

@@ -256,6 +256,8 @@ type Edge struct {
 	Hops      uint64  `json:"hops"`       // since the start
 	PerSecond float64 `json:"per_second"` // of late
 	Kind      string  `json:"kind"`       // "hop", "copy" to a subscriber, or "letter" to a dead-letter stage
+
+	Unsubscribed bool `json:"unsubscribed,omitempty"` // the subscriber has left: the edge stays for its count
 }
 
 // Content is what a dead letter holds, as far as the embedder shows it.

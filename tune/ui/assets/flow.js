@@ -141,7 +141,7 @@ export function Flow({ stages: all, picked }) {
   }, [picked, plan]);
   if (!names.length) return html`<section aria-labelledby="flow"><h3 id="flow">Flow</h3><p class="quiet">Nothing has moved yet. The ways that work takes are drawn as they are seen.</p></section>`;
   return html`<section aria-labelledby="flow">
-    <h3 id="flow">Flow${stages.length < all.length && html` <span class="quiet">without ${plural(all.length - stages.length, 'stage')} that nothing came to</span>`}</h3>
+    <h3 id="flow">Flow${stages.length < all.length && html` <span class="quiet">without ${plural(all.length - stages.length, 'stage')} that nothing comes to</span>`}</h3>
     <div class="flow" aria-hidden="true" tabindex="-1" ref=${frame}>
       <svg viewBox=${`0 0 ${plan.width} ${plan.height}`} style=${{ maxWidth: plan.width + 'px', minWidth: plan.width * smallest + 'px' }}>
         <defs><marker id="tip" viewBox="0 0 6 6" refX="4" refY="3" markerWidth="7" markerHeight="7" markerUnits="userSpaceOnUse" orient="auto"><path d="M0 0L6 3L0 6z" /></marker></defs>

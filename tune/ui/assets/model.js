@@ -123,7 +123,8 @@ async function refresh(signal) {
   while (!signal.aborted) {
     try {
       const [graph, recent] = await Promise.all([get('v1/graph', signal), readCourse(signal)]);
-      tell({ recalled: true, graph, latest: recent.latest ?? {}, course: recent.points });
+      const edges = graph.edges.filter((e) => !e.unsubscribed); // no work takes these ways any more
+      tell({ recalled: true, graph: { ...graph, edges }, latest: recent.latest ?? {}, course: recent.points });
     } catch { /* the stream tells why */ }
     await new Promise((done) => { setTimeout(done, 5000); });
   }

@@ -36,14 +36,21 @@ table, json and yaml there are the forms dot, for Graphviz, and mermaid, for pag
 		}
 		switch s.form {
 		case formDot:
-			_, err = s.env.Stdout.Write([]byte(dot(g)))
+			_, err = s.env.Stdout.Write([]byte(dot(inUse(g))))
 			return err
 		case formMermaid:
-			_, err = s.env.Stdout.Write([]byte(mermaid(g)))
+			_, err = s.env.Stdout.Write([]byte(mermaid(inUse(g))))
 			return err
 		}
 		return s.show(&a, func() []table.Line { return graphLines(g) })
 	}, formDot, formMermaid)
+}
+
+// inUse is the graph for a picture: without the ways to subscribers that have left.
+func inUse(g *api.Graph) *api.Graph {
+	out := *g
+	out.Edges = slices.DeleteFunc(slices.Clone(g.Edges), func(e api.Edge) bool { return e.Unsubscribed })
+	return &out
 }
 
 const outside = "publishers"
@@ -57,6 +64,9 @@ func graphLines(g *api.Graph) []table.Line {
 		}
 		if kind == "hop" {
 			kind = ""
+		}
+		if e.Unsubscribed {
+			kind += ", unsubscribed"
 		}
 		rows = append(rows, cells(from, "->", e.To, table.Rate(e.PerSecond)+"/s", table.Count(e.Hops), kind))
 	}
