@@ -43,7 +43,7 @@ export function judge(s, r, point, held = []) {
   if (s.parked && !r.newlyParked) note('warn', `${plural(s.parked, 'envelope')} done here. The next stage is full, or its shedder or credits let no more in.`, 1);
   if (theirs.length) note('warn', toldNo(theirs), 0);
   notes.sort((a, b) => rank[b.level] - rank[a.level] || b.weight - a.weight);
-  return { level: notes[0]?.level ?? 'ok', notes, still, busy: busyOf(s, point), refuses: forLoad, weight: notes[0]?.weight ?? 0 };
+  return { level: notes[0]?.level ?? 'ok', notes, still, ...loadOf(s, busyOf(s, point)), refuses: forLoad, weight: notes[0]?.weight ?? 0 };
 }
 
 const toldNo = (refused) => `Publishers are told no, ${perSecond(refused.reduce((n, x) => n + x.rate, 0))}: ${refused.map((x) => why(x.why)).join('; ')}.`;
@@ -89,7 +89,19 @@ function busyOf(s, point) {
   return s.pull ? Number(s.depth > s.delayed + s.parked && seconds(point.wait_p99) > seconds(point.service)) : point.utilisation * fewer;
 }
 
-const workersOf = (s, busy) => (s.pull ? 'its consumers do not keep up' : `${plural(s.concurrency, 'handler')}, busy ${share(busy)} of the time`);
+// loadOf is how busy those are that limit a stage, and who they are. On shards that may be one handler
+// while the others have time: that of a shard, or with more handlers than shards that of a key.
+function loadOf(s, busy) {
+  if (s.pull) return { busy, workers: 'its consumers do not keep up' };
+  const all = { busy, workers: `${plural(s.concurrency, 'handler')}, busy ${share(busy)} of the time` };
+  if (!s.heat || busy >= tight || s.delivered < enough) return all;
+  const { shards, shard, shard_share: ofShard, key_share: ofKey } = s.heat;
+  const one = (part) => Math.min(1, busy * s.concurrency * part);
+  if (s.concurrency <= shards) return { busy: one(ofShard), workers: `shard ${shard} has ${share(ofShard)} of its work, and the handler there is busy ${share(one(ofShard))} of the time` };
+  return uneven(s, shards) ? { busy: one(ofKey), workers: `one key makes ${share(ofKey)} of its work, and keeps a handler busy ${share(one(ofKey))} of the time` } : all;
+}
+
+const enough = 1000; // calls, for shares of shards and keys to mean something
 
 // bottleneck finds what holds a refusing stage up when its own handlers have time:
 // the busiest stage that gets its work.
@@ -107,7 +119,7 @@ const long = 2; // seconds for which a shard may stand still before that is the 
 // work, or more. A stage with one handler has one shard by design, and a pull stage few.
 export function uneven(s, shards) {
   const homes = s.pull ? 1 : Math.min(shards ?? 0, s.concurrency);
-  return homes > 1 && s.delivered >= 1000 && s.heat?.shard_share >= 1.5 / homes ? 1 / homes : 0;
+  return homes > 1 && s.delivered >= enough && s.heat?.shard_share >= 1.5 / homes ? 1 / homes : 0;
 }
 
 const tight = 0.85; // handlers that are busy for that share of the time have none to spare
@@ -123,14 +135,14 @@ export function overall(model) {
   for (const x of stages) {
     if (!(x.health.refuses > 0) || x.s.waits_for === 'credits') continue; // its notes say why
     if (x.health.busy < tight) x.cause = bottleneck(x.s.name, model.graph, stages);
-    else x.health.notes.splice(1, 0, { level: 'warn', text: `It is the bottleneck: ${workersOf(x.s, x.health.busy)}.`, weight: 0 });
+    else x.health.notes.splice(1, 0, { level: 'warn', text: `It is the bottleneck: ${x.health.workers}.`, weight: 0 });
     const at = x.cause && stages.find((y) => y.s.name === x.cause);
     if (!at) continue;
     at.serves = Math.max(at.serves ?? 1, 1 + x.health.refuses / Math.max(x.r.in, 0.1));
     if (at.health.level === 'ok') at.health.level = 'warn';
     at.health.weight = Math.max(at.health.weight, x.health.refuses); // it is what has to be mended, and only the first are shown
     if (at.health.notes.some((n) => n.bottleneck)) continue;
-    at.health.notes.splice(at.health.level === 'bad' ? 1 : 0, 0, { bottleneck: true, level: 'warn', text: `The bottleneck: ${workersOf(at.s, at.health.busy)}.`, weight: 0 });
+    at.health.notes.splice(at.health.level === 'bad' ? 1 : 0, 0, { bottleneck: true, level: 'warn', text: `The bottleneck: ${at.health.workers}.`, weight: 0 });
   }
   const troubled = stages.filter((x) => x.health.level !== 'ok')
     .sort((a, b) => rank[b.health.level] - rank[a.health.level] || b.health.weight - a.health.weight);
