@@ -110,7 +110,7 @@ function purge(title, which, after, error = '') {
 function Letter({ l, after, brief }) {
   const [open, setOpen] = useState(false);
   return html`<li><details onToggle=${(e) => setOpen(e.target.open)}>
-      <summary>${brief ? l.id : html`<b>${l.stage}</b> <span class="tag">${l.reason}</span> <span class="error">${gist(l.error)}</span>`} <span class="quiet">${ago(l.last)}</span></summary>
+      <summary>${brief ? html`<b>${l.id}</b>` : html`<b>${l.stage}</b> <span class="tag">${l.reason}</span> <span class="error">${gist(l.error)}</span>`} <span class="quiet">${ago(l.last)}</span></summary>
       ${open && html`<${Detail} l=${l} />`}
     </details>
     ${canWrite() && html`<div class="buttons">
