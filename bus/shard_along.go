@@ -117,8 +117,13 @@ func (ex *executor) beginLate() {
 	s := ex.stage
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	d := max(0, s.bus.clock.Touch()-ex.start)
-	ex.late, ex.start, ex.waited, ex.least = false, ex.start+d, ex.waited+d, ex.least+d
+	ex.late = false
+	ex.countAsWaitLocked(max(0, s.bus.clock.Touch()-ex.start))
+}
+
+// countAsWaitLocked takes d out of the time of ex's claim: its envelopes have waited for so long.
+func (ex *executor) countAsWaitLocked(d int64) {
+	ex.start, ex.waited, ex.least = ex.start+d, ex.waited+d, ex.least+d
 }
 
 // goAlong runs the executors of next stages that ex has invited, one after the

@@ -92,7 +92,7 @@ func (t *thread) run(ex *executor, pin bool) {
 	}()
 	runtime.LockOSThread()
 	if pin {
-		t.pin()
+		t.pin(ex)
 		pin = false
 	}
 	if ex.late {
@@ -107,15 +107,31 @@ func (t *thread) run(ex *executor, pin bool) {
 	}
 }
 
-// pin calls Config.Pin. A shard that cannot be pinned works all the same.
-func (t *thread) pin() {
+// pin calls Config.Pin, for which ex waits. A shard that cannot be pinned works all the same.
+func (t *thread) pin(ex *executor) {
 	b := t.bus
+	defer ex.stoodSince(b.clock.Now())
 	defer b.timers.remove(b.timers.push(b.clock.Now()+int64(b.cfg.Stall), (*slowPin)(t)))
 	b.contain("pin", "", 0, func() {
 		if err := b.cfg.Pin(t.shard); err != nil {
 			t.tellUnpinned(err.Error())
 		}
 	})
+}
+
+// stoodSince keeps the time since then out of the claims that a Goexit has interrupted: that of ex, or of its guest.
+func (ex *executor) stoodSince(then int64) {
+	d := max(0, ex.stage.bus.clock.Touch()-then)
+	for _, x := range [...]*executor{ex, ex.along} {
+		if x == nil {
+			continue
+		}
+		x.stage.mu.Lock()
+		if x.working {
+			x.countAsWaitLocked(d)
+		}
+		x.stage.mu.Unlock()
+	}
 }
 
 // slowPin tells of a Pin that holds the shard up; the stall detector looks at handlers only.

@@ -16,6 +16,7 @@ import (
 
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/retry"
 )
 
 // threads notes which threads Pin was called on.
@@ -198,6 +199,45 @@ func TestASlowPinIsNoServiceTime(t *testing.T) {
 		require.InEpsilon(t, time.Millisecond, st.Service.Mean(), 0.1)
 		require.InEpsilon(t, time.Second, st.Wait.Mean(), 0.1)
 	})
+}
+
+func TestThePinAfterAGoexitIsNoServiceTime(t *testing.T) {
+	pin := func(int) error {
+		time.Sleep(time.Second)
+		return nil
+	}
+	for name, c := range map[string]bus.StageConfig{
+		"plain":   {},
+		"retried": {Retry: retry.Policy{MaxAttempts: 2}},
+	} {
+		for _, first := range []string{"s", "before"} { // after a quick stage it runs in the turn of that
+			t.Run(name+" from "+first, func(t *testing.T) {
+				bustest.Run(t, bus.Config{Shards: 1, Pin: pin}, func(t *testing.T, b *bus.Bus) {
+					before := bustest.Stage(t, b, "before", bus.StageConfig{}, ack)
+					s := bustest.Stage(t, b, "s", c, func(_ context.Context, e *bus.Envelope) error {
+						if e.Payload == 10 {
+							runtime.Goexit()
+						}
+						return nil
+					})
+					bustest.Start(t, b)
+					for i := range 20 {
+						e := &bus.Envelope{Payload: i}
+						if first != "s" {
+							e.Slip = bus.Via("s")
+						}
+						require.NoError(t, b.Publish(t.Context(), first, e))
+						time.Sleep(time.Minute)
+					}
+					require.EqualValues(t, 19, bustest.Drain(t, b).Stats.Completed)
+					for _, st := range []*bus.Stage{before, s} {
+						stats := readStage(st)
+						assert.Less(t, stats.Service.Seconds(), 0.001, st.Name())
+					}
+				})
+			})
+		}
+	}
 }
 
 func TestPinIsSettledByNewAndNeedsShards(t *testing.T) {
