@@ -173,8 +173,9 @@ func awaitStandstill(ctx context.Context, b *bus.Bus) {
 	var st bus.Stats
 	var last uint64
 	stood := 0
-	for before, held := uint64(0), time.Duration(0); ; {
-		wait, stop := context.WithTimeout(ctx, standstill)
+	// The first look only gives something to compare with, so it comes soon: on shards a day takes real time.
+	for before, held, pause := uint64(0), time.Duration(0), time.Minute; ; pause = standstill {
+		wait, stop := context.WithTimeout(ctx, pause)
 		<-wait.Done()
 		stop()
 		if ctx.Err() != nil {

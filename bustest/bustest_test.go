@@ -148,12 +148,13 @@ func TestDrainFailsTheTestThatHasLeftAGateClosed(t *testing.T) {
 			s := bustest.Stage(t, b, "work", bus.StageConfig{}, bustest.NewGate().Handler(nil))
 			bustest.Start(t, b)
 			require.NoError(t, s.TryPublish(&bus.Envelope{}))
-			f := &failing{TB: t}
+			f, began := &failing{TB: t}, time.Now()
 			var wg sync.WaitGroup
 			wg.Go(func() { bustest.Drain(f, b) })
 			wg.Wait()
 			require.Contains(t, f.text, "nothing has moved")
 			require.Contains(t, f.text, `stuck: stage "work"`)
+			require.InDelta(t, 24, time.Since(began).Hours(), 1, "on shards each day takes real time")
 		})
 	}
 }
