@@ -38,6 +38,22 @@ func TestBadArguments(t *testing.T) {
 	require.Equal(t, []string{"none", "deadline"}, []string{some[0].name, some[1].name})
 }
 
+func TestOnlyTakesEveryMatchOnce(t *testing.T) {
+	for only, want := range map[string][]string{
+		"shedder":         {"none", "shedder", "shedder, 64 senders"},
+		"Order,ByKey,non": {"none", "`Order: InOrder`", "`Order: ByKey`, 64 keys"},
+		"on,":             {"none", "`OnDone`"}, // the first is a match like any other
+	} {
+		chosen, err := choose(only)
+		require.NoError(t, err)
+		var names []string
+		for _, f := range chosen {
+			names = append(names, f.name)
+		}
+		require.Equal(t, want, names, only)
+	}
+}
+
 // Classes cost most where they come mixed, and have to be sorted.
 func TestEachPublisherUsesBothClasses(t *testing.T) {
 	chosen, err := choose("two classes")

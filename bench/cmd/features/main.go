@@ -87,23 +87,25 @@ func run(out io.Writer, rounds int, dur time.Duration, only string) error {
 	return report.Markdown(out, rows(chosen, took))
 }
 
-// choose returns the features with the names given, and always the plain one first.
+// choose returns the features that have one of the parts given in their names, and always the plain one first.
 func choose(only string) ([]feature, error) {
 	if only == "" {
 		return features, nil
 	}
-	chosen := features[:1:1]
-	for name := range strings.SplitSeq(only, ",") {
-		i := slices.IndexFunc(features, func(f feature) bool { return strings.Contains(f.name, name) })
-		if i < 0 {
+	parts := strings.FieldsFunc(only, func(r rune) bool { return r == ',' })
+	for _, part := range parts {
+		if !slices.ContainsFunc(features, func(f feature) bool { return strings.Contains(f.name, part) }) {
 			var names []string
 			for _, f := range features {
 				names = append(names, f.name)
 			}
-			return nil, fmt.Errorf("no feature has %q in its name; there are: %s", name, strings.Join(names, ", "))
+			return nil, fmt.Errorf("no feature has %q in its name; there are: %s", part, strings.Join(names, ", "))
 		}
-		if i > 0 {
-			chosen = append(chosen, features[i])
+	}
+	chosen := features[:1:1]
+	for _, f := range features[1:] {
+		if slices.ContainsFunc(parts, func(part string) bool { return strings.Contains(f.name, part) }) {
+			chosen = append(chosen, f)
 		}
 	}
 	return chosen, nil
