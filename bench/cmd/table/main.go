@@ -22,6 +22,7 @@ import (
 	"os/signal"
 	"runtime"
 	"runtime/pprof"
+	"slices"
 	"strconv"
 	"time"
 
@@ -129,6 +130,9 @@ func measure(o *options, sys load.System, spec load.Spec) (load.Sample, error) {
 func profileOne(o *options, out io.Writer) error {
 	if len(o.only) != 1 || len(o.systems) != 1 {
 		return errors.New("--cpuprofile needs one workload (--only) and one system (--systems)")
+	}
+	if slices.Contains(report.Peers(), o.systems[0]) {
+		return fmt.Errorf("--cpuprofile: %s is a peer, and runs in another program, which takes no profile", o.systems[0])
 	}
 	sys, err := findSystem(o.systems[0])
 	if err != nil {

@@ -49,7 +49,7 @@ func parse(args []string, diag io.Writer) (*options, error) {
 	f.BoolVar(&o.gate, "gate", false, "compare with the floors; advisory, the exit code stays 0")
 	f.BoolVar(&o.handles, "handles", true, "print the memory of a producer handle with the set core")
 	f.StringVar(&o.peers, "peers", "peers", "directory of the module of the peers")
-	f.StringVar(&o.cpuprofile, "cpuprofile", "", "write a CPU profile of one measurement (one workload, one system) to this file")
+	f.StringVar(&o.cpuprofile, "cpuprofile", "", "write a CPU profile of one measurement (one workload, one system that is no peer) to this file")
 	f.Float64Var(&o.limit, "limit", 0.12, "share of the machine others may take before a measurement is repeated")
 	f.IntVar(&o.tries, "tries", 3, "how often a measurement is taken at most")
 	f.DurationVar(&o.wait, "wait", time.Second, "how long to wait for a quiet moment before each try")

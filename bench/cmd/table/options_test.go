@@ -2,10 +2,13 @@ package main
 
 import (
 	"io"
+	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bench/internal/report"
 )
 
 func TestTheSecondRowIsAddedToWhatWasChosen(t *testing.T) {
@@ -31,6 +34,14 @@ func TestATableWithoutRowsIsRefused(t *testing.T) {
 		_, err := parse(strings.Fields(line+" --gate"), io.Discard)
 		require.ErrorContains(t, err, "has a row in these workloads", line)
 	}
+}
+
+// The error said that there is no such system, and listed it among those that there are.
+func TestAPeerCannotBeProfiled(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "cpu")
+	err := run(t.Context(), []string{"--only", "W1", "--systems", report.Peers()[0], "--cpuprofile", file}, io.Discard, io.Discard)
+	require.ErrorContains(t, err, "is a peer")
+	require.NoFileExists(t, file)
 }
 
 // With no turns the handlers of W5 would do nothing.
