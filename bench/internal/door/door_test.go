@@ -58,3 +58,12 @@ func TestFan(t *testing.T) {
 		})
 	}
 }
+
+// Producers that wait for each branch in turn send as much to each. More gets through only while the queues fill.
+func TestFanLeavesOutTheFillingOfTheQueues(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		o, err := door.RunFan(door.FanCase{Full: bus.Block, Mixed: true})
+		require.NoError(t, err)
+		require.InEpsilon(t, 3*o.Slow, o.Healthy, 0.02)
+	})
+}

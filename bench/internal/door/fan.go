@@ -19,7 +19,8 @@ const (
 	fanWorkers = 8
 	fanTook    = time.Millisecond
 	fanGap     = fanTook * 10 / (fanWorkers * 8) // between two jobs of a branch
-	fanSpan    = 5 * time.Second
+	fanWarm    = time.Second                     // the queues fill in it, and the windows are found
+	fanSpan    = 4 * time.Second                 // counts, after that
 )
 
 // HealthyOffered is how many jobs a second the healthy branches are sent.
@@ -45,7 +46,7 @@ func FanCases() []FanCase {
 	return all
 }
 
-// FanOutcome is what came of a case.
+// FanOutcome is what came of a case, without the warm-up.
 type FanOutcome struct {
 	Healthy, Slow, Skipped float64 // a second
 	P99                    time.Duration
@@ -72,12 +73,16 @@ func RunFan(c FanCase) (FanOutcome, error) {
 	if err := f.build(bs); err != nil {
 		return FanOutcome{}, err
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), fanSpan)
+	ctx, cancel := context.WithTimeout(context.Background(), fanWarm+fanSpan)
 	defer cancel()
 	var wg sync.WaitGroup
 	for i := range branches {
 		wg.Go(func() { f.produce(ctx, i) })
 	}
+	time.Sleep(fanWarm)
+	f.mu.Lock()
+	f.times, f.slow, f.skips = nil, 0, 0
+	f.mu.Unlock()
 	wg.Wait()
 	f.mu.Lock()
 	o := FanOutcome{
