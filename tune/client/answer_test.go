@@ -54,3 +54,33 @@ func TestForeignJSONAtTheRepetitionLeavesAWriteInDoubt(t *testing.T) {
 		require.ErrorIs(t, err, client.ErrUnreachable)
 	})
 }
+
+// Else it would seem to be a bus without stages, dead letters or changes.
+func TestJSONThatTellsNothingIsNoReading(t *testing.T) {
+	for _, body := range []string{`{}`, `{"status":"ok"}`, `{"id":1,"name":"shop","version":3}`} {
+		synctest.Test(t, func(t *testing.T) {
+			c, _ := serve(t, says(body), client.Config{})
+			refused := func(_ any, err error) {
+				t.Helper()
+				assert.ErrorIs(t, err, client.ErrNotAPI, body)
+			}
+			ctx := t.Context()
+			refused(c.Alive(ctx))
+			refused(c.Me(ctx))
+			refused(c.OpenAPI(ctx))
+			refused(c.Graph(ctx))
+			refused(c.Stages(ctx))
+			refused(c.Bus(ctx))
+			refused(c.Stage(ctx, "parse"))
+			refused(c.Recent(ctx, ""))
+			refused(c.Recent(ctx, "parse"))
+			refused(c.Settings(ctx, "bus"))
+			refused(c.Advice(ctx, "parse"))
+			refused(c.InFlight(ctx, "parse"))
+			refused(c.Letters(ctx, client.LettersFilter{}))
+			refused(c.Letter(ctx, "1"))
+			refused(c.Content(ctx, "1"))
+			refused(c.History(ctx, 0, 0))
+		})
+	}
+}

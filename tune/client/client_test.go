@@ -521,7 +521,7 @@ func TestAWriteWhoseUsedConnectionBreaksIsInDoubt(t *testing.T) {
 					switch {
 					case r.Method == http.MethodGet:
 						w.Header().Set("Content-Type", api.TypeJSON)
-						_, _ = w.Write([]byte("{}"))
+						_, _ = w.Write([]byte(`{"settings":{}}`))
 					case asked.Add(1) == 1:
 						panic(http.ErrAbortHandler)
 					default:

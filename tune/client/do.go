@@ -252,7 +252,7 @@ func accept(ctx context.Context, r *request, body []byte, out any) error {
 	return nil
 }
 
-// answeredBy is false for JSON that decodes only because it holds nothing of ours: a write would seem done.
+// answeredBy is false for JSON that decodes only because it holds nothing of ours: a write would seem done, a bus empty.
 func (r *request) answeredBy(body []byte) bool {
 	if r.tells == "" {
 		return string(bytes.TrimSpace(body)) != "null"

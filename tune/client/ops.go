@@ -14,9 +14,9 @@ import (
 	"github.com/sedabus/seda/tune/api"
 )
 
-// get reads one resource.
-func get[T any](ctx context.Context, c *Client, r *request) (*T, error) {
-	r.method = http.MethodGet
+// get reads one resource, of which every release has the field tells, unless that is "".
+func get[T any](ctx context.Context, c *Client, tells string, r *request) (*T, error) {
+	r.method, r.tells = http.MethodGet, tells
 	return ask[T](ctx, c, r)
 }
 
@@ -30,14 +30,14 @@ func ask[T any](ctx context.Context, c *Client, r *request) (*T, error) {
 
 // Alive says whether the server answers at all. It needs no token.
 func (c *Client) Alive(ctx context.Context) (*api.Health, error) {
-	return get[api.Health](ctx, c, &request{name: "health", path: []string{"healthz"}, plain: true})
+	return get[api.Health](ctx, c, "ok", &request{name: "health", path: []string{"healthz"}, plain: true})
 }
 
 // Ready says whether the bus takes work, and if not, why; that is no error. It
 // needs no token.
 func (c *Client) Ready(ctx context.Context) (*api.Health, error) {
-	// With 503 older servers say that the bus is not ready.
-	h, err := get[api.Health](ctx, c, &request{name: "readiness", path: []string{"readyz"}, plain: true, also: http.StatusServiceUnavailable})
+	// With 503 older servers say that the bus is not ready. So does any JSON without "ok", such as a gateway's.
+	h, err := get[api.Health](ctx, c, "", &request{name: "readiness", path: []string{"readyz"}, plain: true, also: http.StatusServiceUnavailable})
 	if p, ok := errors.AsType[*api.Problem](err); ok && p.Status == http.StatusServiceUnavailable {
 		return &api.Health{Reason: p.Detail}, nil
 	}
@@ -46,12 +46,12 @@ func (c *Client) Ready(ctx context.Context) (*api.Health, error) {
 
 // Me says who the server takes the holder of the token for.
 func (c *Client) Me(ctx context.Context) (*api.Me, error) {
-	return get[api.Me](ctx, c, &request{name: "identity check", path: []string{"v1", "me"}, plain: true})
+	return get[api.Me](ctx, c, "payloads", &request{name: "identity check", path: []string{"v1", "me"}, plain: true})
 }
 
 // OpenAPI reads the server's description of its API. It needs no token.
 func (c *Client) OpenAPI(ctx context.Context) (json.RawMessage, error) {
-	doc, err := get[json.RawMessage](ctx, c, &request{name: "OpenAPI description", path: []string{"openapi.json"}, plain: true})
+	doc, err := get[json.RawMessage](ctx, c, "openapi", &request{name: "OpenAPI description", path: []string{"openapi.json"}, plain: true})
 	if err != nil {
 		return nil, err
 	}
@@ -60,17 +60,17 @@ func (c *Client) OpenAPI(ctx context.Context) (json.RawMessage, error) {
 
 // Graph reads which ways envelopes take between stages, as observed.
 func (c *Client) Graph(ctx context.Context) (*api.Graph, error) {
-	return get[api.Graph](ctx, c, &request{name: "graph", path: []string{"v1", "graph"}, plain: true})
+	return get[api.Graph](ctx, c, "edges", &request{name: "graph", path: []string{"v1", "graph"}, plain: true})
 }
 
 // Stages reads the statistics of the bus and of all stages.
 func (c *Client) Stages(ctx context.Context) (*api.Stages, error) {
-	return get[api.Stages](ctx, c, &request{name: "statistics", path: []string{"v1", "stages"}, plain: true})
+	return get[api.Stages](ctx, c, "stages", &request{name: "statistics", path: []string{"v1", "stages"}, plain: true})
 }
 
 // Bus reads statistics and settings of the bus.
 func (c *Client) Bus(ctx context.Context) (*api.BusDetail, error) {
-	return get[api.BusDetail](ctx, c, &request{name: "bus", path: []string{"v1", "bus"}, plain: true})
+	return get[api.BusDetail](ctx, c, "settings", &request{name: "bus", path: []string{"v1", "bus"}, plain: true})
 }
 
 // Stage reads statistics and settings of one stage.
@@ -79,7 +79,7 @@ func (c *Client) Stage(ctx context.Context, stage string) (*api.StageDetail, err
 	if err != nil {
 		return nil, err
 	}
-	return get[api.StageDetail](ctx, c, r)
+	return get[api.StageDetail](ctx, c, "settings", r)
 }
 
 // Recent reads how the bus, or a stage unless it is "", did in the last fifteen
@@ -92,7 +92,7 @@ func (c *Client) Recent(ctx context.Context, stage string) (*api.Recent, error) 
 			return nil, err
 		}
 	}
-	return get[api.Recent](ctx, c, r)
+	return get[api.Recent](ctx, c, "points", r)
 }
 
 // Settings reads the settings of a resource by the name that it has in the
@@ -102,7 +102,7 @@ func (c *Client) Settings(ctx context.Context, resource string) (*api.Resource, 
 	if err != nil {
 		return nil, err
 	}
-	return get[api.Resource](ctx, c, r)
+	return get[api.Resource](ctx, c, "settings", r)
 }
 
 // Write changes settings of a resource, see [Client.Settings] for its name. All
@@ -160,7 +160,7 @@ func (c *Client) Advice(ctx context.Context, stage string) (*api.Advice, error) 
 	if err != nil {
 		return nil, err
 	}
-	return get[api.Advice](ctx, c, r)
+	return get[api.Advice](ctx, c, "why", r)
 }
 
 // InFlight lists what is in the handlers of a stage, oldest first.
@@ -169,10 +169,11 @@ func (c *Client) InFlight(ctx context.Context, stage string) (*api.Flights, erro
 	if err != nil {
 		return nil, err
 	}
-	return get[api.Flights](ctx, c, r)
+	return get[api.Flights](ctx, c, "in_flight", r)
 }
 
-// Cancel ends the context of the handler that has envelope id.
+// Cancel ends the context of the handler that has envelope id. The answer holds nothing
+// by which that of another program could be told from it; that of [Client.InFlight], which gives the id, does.
 func (c *Client) Cancel(ctx context.Context, stage, id, actor, reason string) error {
 	if err := segment("delivery", id); err != nil {
 		return err
@@ -204,7 +205,7 @@ func (c *Client) Letters(ctx context.Context, f LettersFilter) (*api.Letters, er
 			q.Set(name, v)
 		}
 	}
-	return get[api.Letters](ctx, c, &request{name: "list of dead letters", path: []string{"v1", "letters"}, query: q, plain: true})
+	return get[api.Letters](ctx, c, "letters", &request{name: "list of dead letters", path: []string{"v1", "letters"}, query: q, plain: true})
 }
 
 // Letter reads one dead letter, without its content.
@@ -212,7 +213,7 @@ func (c *Client) Letter(ctx context.Context, id string) (*api.Letter, error) {
 	if err := segment("letter", id); err != nil {
 		return nil, err
 	}
-	return get[api.Letter](ctx, c, &request{name: "dead letter", path: []string{"v1", "letters", id}})
+	return get[api.Letter](ctx, c, "attempts", &request{name: "dead letter", path: []string{"v1", "letters", id}})
 }
 
 // Content reads what a dead letter holds, as far as the embedder shows it. It
@@ -221,7 +222,7 @@ func (c *Client) Content(ctx context.Context, id string) (*api.Content, error) {
 	if err := segment("letter", id); err != nil {
 		return nil, err
 	}
-	return get[api.Content](ctx, c, &request{name: "content of dead letters", path: []string{"v1", "letters", id, "content"}})
+	return get[api.Content](ctx, c, "redacted", &request{name: "content of dead letters", path: []string{"v1", "letters", id, "content"}})
 }
 
 // Redrive sends dead letters back to where they failed.
@@ -241,7 +242,7 @@ func (c *Client) History(ctx context.Context, after uint64, limit int) (*api.His
 	if limit != 0 {
 		q.Set("limit", whole(limit))
 	}
-	page, err := get[api.History](ctx, c, &request{name: "history", path: []string{"v1", "history"}, query: q, plain: true})
+	page, err := get[api.History](ctx, c, "entries", &request{name: "history", path: []string{"v1", "history"}, query: q, plain: true})
 	if err == nil && slices.ContainsFunc(page.Entries, func(e api.Entry) bool { return e.Seq <= after }) { // who reads on would never end
 		return nil, fmt.Errorf("%w: %s answers with entries of the history that are not behind %d; a proxy before it may ignore the query", ErrNotAPI, c.Server(), after)
 	}

@@ -85,7 +85,7 @@ func TestFilesForTLSAreFoundBesideTheConfigurationAndChecked(t *testing.T) {
 	t.Parallel()
 	srv := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
-		_, _ = io.WriteString(w, "{}") // the command misses it
+		_, _ = io.WriteString(w, `{"payloads":false}`) // the command misses it
 	}))
 	defer srv.Close()
 	dir := t.TempDir()

@@ -78,8 +78,8 @@ func TestTextsOfOthersDoNotSteerTheTerminal(t *testing.T) {
 	t.Parallel()
 	const text = `"\u001b[2J` + "\u009b" + `2J"` // JSON needs no escape for the second
 	for _, c := range []struct{ args, kind, body string }{
-		{"dlq show 1 --content", api.TypeJSON, `{"headers":{` + text + `:"v"}}`},
-		{"dlq show 1 -o json", api.TypeJSON, `{"error":` + text + `}`},
+		{"dlq show 1 --content", api.TypeJSON, `{"redacted":false,"headers":{` + text + `:"v"}}`},
+		{"dlq show 1 -o json", api.TypeJSON, `{"attempts":1,"error":` + text + `}`},
 		{"dlq redrive 1 -m x", api.TypeJSON, `{"redriven":0,"refused":1,"error":` + text + `}`},
 		{"get parse/credit", api.TypeJSON, `{"settings":{"window":{"note":` + text + `}}}`},
 		{"get", api.TypeProblem, `{"reason":"conflict","detail":` + text + `}`},
@@ -94,7 +94,7 @@ func TestTextsOfOthersDoNotSteerTheTerminal(t *testing.T) {
 
 func TestHeadersOfALetterAreInOrderAndApartFromTheirValues(t *testing.T) {
 	t.Parallel()
-	server := answering(t, api.TypeJSON, `{"size":-1,"headers":{"traceparent":"00-4b","b":"2","a":"1"}}`)
+	server := answering(t, api.TypeJSON, `{"size":-1,"redacted":false,"headers":{"traceparent":"00-4b","b":"2","a":"1"}}`)
 	got := world{}.call("dlq", "show", "1", "--content", "--server", server)
 	require.Equal(t, "header a        1\nheader b        2\nheader traceparent 00-4b\n", got.out)
 }
