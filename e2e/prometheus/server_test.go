@@ -53,13 +53,18 @@ func start(t *testing.T, target string, native bool) *server {
 	rules, err := filepath.Abs(deploy + "prometheus/seda.rules.yml")
 	require.NoError(t, err)
 	config := filepath.Join(dir, "prometheus.yml")
-	require.NoError(t, os.WriteFile(config, fmt.Appendf(nil, `
+	configure := func(more string) {
+		require.NoError(t, os.WriteFile(config, fmt.Appendf(nil, `
 global: {scrape_interval: 250ms, scrape_timeout: 250ms, evaluation_interval: 1s}
 rule_files: [%q]
-scrape_configs: [{job_name: seda, static_configs: [{targets: [%q]}]}]
-`, rules, target), 0o600))
+scrape_configs: [{job_name: seda, static_configs: [{targets: [%q]}]%s}]
+`, rules, target, more), 0o600))
+	}
 	args := []string{"--config.file=" + config, "--storage.tsdb.path=" + filepath.Join(dir, "data"), "--web.listen-address=127.0.0.1:0"}
-	if native {
+	if !native {
+		configure("")
+	} else if configure(", scrape_native_histograms: true"); exec.Command(program(t, "promtool"), "check", "config", config).Run() != nil {
+		configure("") // before version 3.8 there is no such setting; after it the flag does nothing
 		args = append(args, "--enable-feature=native-histograms")
 	}
 	cmd := exec.Command(path, args...)
