@@ -3,6 +3,7 @@ package bus
 import (
 	"cmp"
 	"slices"
+	"time"
 
 	faults "github.com/sedabus/seda/internal/fault"
 	"github.com/sedabus/seda/reason"
@@ -10,14 +11,15 @@ import (
 
 // groupRun collects consecutive completed copies of one group.
 type groupRun struct {
-	g    *group
-	s    *Stage
-	bits members
+	g     *group
+	s     *Stage
+	bits  members
+	ended []ending // by the runs before, see keep
 }
 
 func (r *groupRun) add(s *Stage, e *Envelope, resv *reservations) {
-	if r.g != e.par.group {
-		r.flush()
+	if r.g != e.par.group || r.s != s {
+		r.end(true)
 		r.g, r.s = e.par.group, s
 		if r.g.tells && s.bus.cfg.Hooks.DeadLetter != nil {
 			resv.giveBack() // the hop of a publish may fail, see failedHop
@@ -26,11 +28,29 @@ func (r *groupRun) add(s *Stage, e *Envelope, resv *reservations) {
 	r.bits = r.bits.with(memberOf(e))
 }
 
-func (r *groupRun) flush() {
-	if r.g != nil {
+// end ends the copies of the run; more says that another one follows.
+func (r *groupRun) end(more bool) {
+	switch {
+	case r.g == nil:
+	case r.s.bus.cfg.Journal == nil || (!more && r.ended == nil):
 		r.g.end(r.s, r.bits)
+	default:
+		r.keep(more)
 	}
-	*r = groupRun{}
+	r.g, r.bits = nil, members{}
+}
+
+// flush ends all that r has, for by if that is not nil.
+func (r *groupRun) flush(by *executor) {
+	if r.g == nil {
+		return
+	}
+	if b := r.s.bus; by != nil && b.cfg.Journal != nil {
+		began := b.clock.Now()
+		defer func() { by.recording += time.Duration(b.clock.Now() - began) }()
+	}
+	r.end(false)
+	r.finishKept()
 }
 
 // failed ends one copy that did not complete.
@@ -54,10 +74,10 @@ func (g *group) end(s *Stage, mask members) {
 		s.telling(1)
 		defer s.telling(-1)
 	}
-	if g.travels {
-		g.endInTurn(s, mask)
+	if busy := s.mustNotAwaitJournal(); g.travels || busy {
+		g.endInTurn(s, mask, busy)
 	} else if mine := g.mark(s, mask); mine != (members{}) {
-		g.finish(mine)
+		g.finish(mine, false, nil)
 	}
 	g.release(mask.count())
 }
@@ -71,8 +91,9 @@ func (g *group) release(n int) {
 
 // ending is publishes of a group whose copies have all ended.
 type ending struct {
-	g    *group
-	mask members
+	g        *group
+	mask     members
+	recorded bool // the journal has those that completed
 }
 
 // mostEndings is how many may wait for their turn before the topic makes no more copies.
@@ -80,7 +101,8 @@ const mostEndings = 64
 
 // endInTurn is end for publishes that travel on. One subscriber may be the last for one of them, and
 // another for the next, which must not overtake it: who finds somebody at work leaves its own to that one.
-func (g *group) endInTurn(at *Stage, mask members) {
+// Who is busy leaves them in any case.
+func (g *group) endInTurn(at *Stage, mask members, busy bool) {
 	s := cmp.Or(g.stage.whole, g.stage) // after a move two parts have publishes of one key
 	t := s.mu.topic
 	s.mu.Lock()
@@ -88,13 +110,15 @@ func (g *group) endInTurn(at *Stage, mask members) {
 	if mine := g.mark(at, mask); mine != (members{}) {
 		g.refs.Add(1)
 		t.waiting.Add(1)
-		t.endings = append(t.endings, ending{g, mine})
+		t.endings = append(t.endings, ending{g: g, mask: mine})
 	}
 	if !first || len(t.endings) == 0 {
 		s.mu.Unlock()
 		return
 	}
-	s.endFirstLocked()
+	if !busy {
+		s.endFirstLocked()
+	}
 	if len(t.endings) > 0 {
 		go t.endRest() // ends when none is left, which may be never: the caller has a key or a shard
 	}
@@ -112,9 +136,12 @@ func (s *Stage) endRest() {
 // endFirstLocked ends the first that waits for its turn. It releases s.mu meanwhile.
 func (s *Stage) endFirstLocked() {
 	t := s.mu.topic
+	if s.bus.cfg.Journal != nil && !t.endings[0].recorded {
+		s.recordEndingsLocked()
+	}
 	next := t.endings[0]
 	s.mu.Unlock()
-	next.g.finish(next.mask)
+	next.g.finish(next.mask, next.recorded, nil)
 	next.g.release(1)
 	switch t.waiting.Add(-1) {
 	case 0:
@@ -165,8 +192,9 @@ func (g *group) mark(s *Stage, mask members) members {
 	return g.ended.add(mask)
 }
 
-// finish ends the publishes in mask.
-func (g *group) finish(mask members) {
+// finish ends the publishes in mask; recorded is as in an ending. Those that are copies themselves
+// go to above, if there is one.
+func (g *group) finish(mask members, recorded bool, above *groupRun) {
 	s := g.stage
 	n := mask.count()
 	defer g.forget(mask)
@@ -192,6 +220,11 @@ func (g *group) finish(mask members) {
 		if g.plain.has(i) {
 			continue
 		}
+		if above != nil && e.flags&flagCopy != 0 {
+			t.completed[1]++
+			above.add(s, e, &reservations{})
+			continue
+		}
 		if out == nil {
 			out = s.bus.chunks.Get()
 		}
@@ -199,7 +232,7 @@ func (g *group) finish(mask members) {
 		out.N++
 	}
 	if out != nil {
-		s.settleChunk(nil, out, 0, out.N, &reservations{}, &t)
+		s.settlePublishes(out, recorded, &t)
 		s.bus.chunks.Put(out)
 	}
 	lagged := counted.and(g.lagged.load()).count()

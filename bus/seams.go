@@ -60,7 +60,7 @@ const (
 	OpAccept     Op = iota // the envelope is about to be accepted by Stage
 	OpRefuse               // an accept that was recorded came to nothing
 	OpAdvance              // Stage has acknowledged it; Next is where it goes, and still the first of its Slip
-	OpSettle               // it ended with End, but not as a dead letter
+	OpSettle               // it ended with End, but not as a dead letter; End is DeadLettered if a copy did
 	OpDelay                // it waits for Delay at Stage: for a retry, or, told with its accept, for its start
 	OpDeadLetter           // it ended as a dead letter of Stage
 )
@@ -212,16 +212,20 @@ func (s *Stage) reserve(ctx context.Context, e *Envelope, par *parent, asked *as
 func (s *Stage) journalAcks(c *chunk, a, b int) {
 	j := s.bus.newJournalCall(s.name, nil)
 	for i := a; i < b; i++ {
-		e := &c.Items[i]
-		switch {
-		case e.disp == dispGone || e.flags&flagCopy != 0:
-		case e.Slip.route == nil:
-			j.entries = append(j.entries, Entry{Op: OpSettle, Stage: s.name, Envelope: e, End: Completed})
-		default:
-			j.entries = append(j.entries, Entry{Op: OpAdvance, Stage: s.name, Next: e.Slip.next(), NextKey: e.nextKey(), Envelope: e})
-		}
+		j.addAck(s, &c.Items[i])
 	}
 	j.record()
+}
+
+// addAck adds what becomes of e, which s has acknowledged, unless it is gone or a copy.
+func (j *journalCall) addAck(s *Stage, e *Envelope) {
+	switch {
+	case e.disp == dispGone || e.flags&flagCopy != 0:
+	case e.Slip.route == nil:
+		j.entries = append(j.entries, Entry{Op: OpSettle, Stage: s.name, Envelope: e, End: Completed})
+	default:
+		j.entries = append(j.entries, Entry{Op: OpAdvance, Stage: s.name, Next: e.Slip.next(), NextKey: e.nextKey(), Envelope: e})
+	}
 }
 
 // telling notes that code of a user, which may take its time, is about to be told of

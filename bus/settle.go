@@ -130,6 +130,11 @@ func (s *Stage) settleChunk(by *executor, c *chunk, a, b int, resv *reservations
 			by.recording = time.Duration(s.bus.clock.Now() - began)
 		}
 	}
+	s.settleRecorded(by, c, a, b, resv, t)
+}
+
+// settleRecorded is settleChunk once the journal has been told, if there is one.
+func (s *Stage) settleRecorded(by *executor, c *chunk, a, b int, resv *reservations, t *tally) {
 	hops := make([]uint8, 0, queue.Len)
 	leaving := departure{from: s, by: by}
 	var group groupRun
@@ -155,7 +160,7 @@ func (s *Stage) settleChunk(by *executor, c *chunk, a, b int, resv *reservations
 			hops = append(hops, uint8(i))
 		}
 	}
-	group.flush()
+	group.flush(by)
 	if len(hops) > 0 {
 		leaving.send(c, hops, resv, t)
 	}
