@@ -399,6 +399,9 @@ func (s *Stage) startClaimLocked(ex *executor, now int64) {
 	if !ex.single {
 		m.claimed += ex.size
 		s.loosenLocked()
+		if s.bus.cfg.Journal != nil {
+			ex.noteAges(c.Items[c.Rd:c.N])
+		}
 	} else if !ex.keeps {
 		ex.released = 1
 	}

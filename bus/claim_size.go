@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/sedabus/seda/internal/queue"
+	"github.com/sedabus/seda/internal/stat"
 )
 
 const (
@@ -58,7 +59,7 @@ func (s *Stage) recordLocked(ex *executor, now int64) {
 	}
 	took := now - ex.start
 	if !shown { // not at its start, since some or all may be taken back
-		s.mu.wait.Add(ex.waited, uint64(n))
+		ex.addTimes(&s.mu.wait, 0, n, 0)
 	}
 	if ex.heldUp && n > 1 { // the last call has taken the time, and those before it have not waited for that
 		before := min(int64(n-1)*int64(min(s.mu.per, slowHandler)), took/2)
@@ -67,10 +68,13 @@ func (s *Stage) recordLocked(ex *executor, now int64) {
 			last = repeats
 		}
 		last = min(last, int64(n-1-unstarted)+repeats) // no more than there were calls: all may have expired
-		s.mu.recordCalls(n-1, repeats-last-int64(unstarted), before, ex.waited+before)
-		s.mu.recordCalls(1, last, took-before, ex.waited+took)
+		s.mu.recordCalls(int64(n-1-unstarted)+repeats-last, before)
+		s.mu.recordCalls(1+last, took-before)
+		ex.addTimes(&s.mu.total, 0, n-1, before)
+		ex.addTimes(&s.mu.total, n-1, n, took)
 	} else {
-		s.mu.recordCalls(n, repeats-int64(unstarted), max(0, took-recorded), ex.waited+took)
+		s.mu.recordCalls(int64(n-unstarted)+repeats, max(0, took-recorded))
+		ex.addTimes(&s.mu.total, 0, n, took)
 	}
 	if started := n - unstarted; started > 0 { // the others say nothing of the handler
 		per := time.Duration(took / int64(started))
@@ -112,13 +116,30 @@ func (ex *executor) unrecordedLocked(now int64) int64 {
 	return 0
 }
 
-// recordCalls records the calls for n envelopes, and so many more or fewer, that took so long together, and
-// each envelope so long from its entry.
-func (m *stageMu) recordCalls(n int, more, took, total int64) {
-	if calls := int64(n) + more; calls > 0 {
+// recordCalls records so many calls that took so long together.
+func (m *stageMu) recordCalls(calls, took int64) {
+	if calls > 0 {
 		m.svc.Add(took/calls, uint64(calls))
 	}
-	m.total.Add(total, uint64(n))
+}
+
+// addTimes records for the envelopes a to b of the claim their wait, and so much on top.
+func (ex *executor) addTimes(h *stat.Histogram, a, b int, more int64) {
+	if ex.single || len(ex.younger) == 0 {
+		h.Add(ex.waited+more, uint64(b-a))
+		return
+	}
+	for _, by := range ex.younger[a:b] {
+		h.Add(max(0, ex.waited-by)+more, 1)
+	}
+}
+
+// noteAges is for a claim that is not of contemporaries. What is taken back goes from its end.
+func (ex *executor) noteAges(items []Envelope) {
+	ex.younger = ex.younger[:0]
+	for i := range items {
+		ex.younger = append(ex.younger, items[i].entered-items[0].entered)
+	}
 }
 
 // age is a time of entry, as exact as the bucket in which the wait since then is recorded.
@@ -131,8 +152,11 @@ func (s *Stage) ageOf(e *Envelope) age {
 func (a age) has(e *Envelope) bool { return max(e.entered-a.entered, a.entered-e.entered) <= a.within }
 
 // contemporaries returns how many of the first n of c have waited about as long as the first: one
-// wait is recorded for all of a claim.
+// wait is recorded for all of a claim. Not with a journal: each of such small claims would wait for that, see noteAges.
 func (s *Stage) contemporaries(c *chunk, n int) int {
+	if s.bus.cfg.Journal != nil {
+		return n
+	}
 	items := c.Items[c.Rd : c.Rd+n]
 	first := s.ageOf(&items[0])
 	if c.Alike && first.has(&items[n-1]) { // else it may be put together from lanes or parts, with older ones between younger

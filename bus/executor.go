@@ -116,7 +116,8 @@ type executor struct {
 
 	index int // in stage.mu.execs, while it is at work; guarded by stage.mu
 
-	booked bookings // guarded by stage.mu
+	booked  bookings // guarded by stage.mu
+	younger []int64  // with a journal: how much later than the first each of a claim has entered; guarded by stage.mu
 }
 
 // tally is what an executor has done since it last held the lock.

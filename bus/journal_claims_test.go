@@ -1,0 +1,97 @@
+package bus_test
+
+import (
+	"context"
+	"fmt"
+	"runtime"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+)
+
+// claimsTake is a journal that takes d for anything but an accept.
+func claimsTake(d time.Duration) bus.Journal {
+	disk := journalFunc(func(entries []bus.Entry) error {
+		if entries[0].Op != bus.OpAccept {
+			time.Sleep(d)
+		}
+		return nil
+	})
+	return &disk
+}
+
+func callOf50us(context.Context, *bus.Envelope) error {
+	time.Sleep(50 * time.Microsecond)
+	return nil
+}
+
+// journalLine is a line of like stages behind a journal of 1 ms, for which claims may grow to 20.
+type journalLine struct {
+	shards, stages int
+	config         bus.StageConfig
+	keys           bool
+}
+
+// takes is the time for n envelopes, which are published as fast as there is room.
+func (l *journalLine) takes(t *testing.T, n int) (took time.Duration) {
+	t.Helper()
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(2)) // the number of slots follows it
+	bustest.Run(t, bus.Config{Shards: l.shards, Journal: claimsTake(time.Millisecond)}, func(t *testing.T, b *bus.Bus) {
+		first := bustest.Stage(t, b, "first", l.config, callOf50us)
+		var later []string
+		for i := range l.stages - 1 {
+			later = append(later, strconv.Itoa(i))
+			bustest.Stage(t, b, later[i], l.config, callOf50us)
+		}
+		bustest.Start(t, b)
+		began := time.Now()
+		for k := range n {
+			e := bus.Envelope{Slip: bus.Via(later...)}
+			if l.keys {
+				e.Key = strconv.Itoa(k)
+			}
+			require.NoError(t, first.Publish(t.Context(), &e))
+		}
+		require.EqualValues(t, n, bustest.Drain(t, b).Stats.Completed)
+		took = time.Since(began)
+	})
+	return took
+}
+
+// Under a steady load those who wait in one slot have come at different times.
+func TestKeysOfAnyAgeShareTheirWaitForTheJournal(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		t.Run(fmt.Sprint(shards), func(t *testing.T) {
+			c := bus.StageConfig{Order: bus.ByKey, Concurrency: 2, Blocking: true, Capacity: 128}
+			l := journalLine{shards: shards, stages: 1, config: c, keys: true}
+			require.Less(t, l.takes(t, 800), 110*time.Millisecond)
+		})
+	}
+}
+
+func TestEachOfAClaimBehindAJournalHasItsOwnWait(t *testing.T) {
+	const n, apart = 50, 100 * time.Millisecond
+	bustest.Run(t, bus.Config{Journal: claimsTake(time.Millisecond)}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{}, callOf50us)
+		bustest.Start(t, b)
+		s.Suspend(bus.Hold{})
+		for range n {
+			require.NoError(t, s.TryPublish(&bus.Envelope{}))
+			time.Sleep(apart)
+		}
+		s.Resume("")
+		time.Sleep(apart)
+		var st bus.StageStats
+		s.ReadStats(&st)
+		for _, times := range []*bus.Timing{&st.Wait, &st.Total} {
+			require.EqualValues(t, n, times.Count())
+			require.InEpsilon(t, (n+1)*apart/2, times.Mean(), 0.02)
+		}
+		require.EqualValues(t, n, bustest.Drain(t, b).Stats.Completed)
+	})
+}
