@@ -84,7 +84,7 @@ func (s *Stage) recordLocked(ex *executor, now int64) {
 			per, own = max(1, calls/time.Duration(started)), 0
 			s.mu.timed.note(per, time.Duration(took)-calls)
 		}
-		s.adaptLocked(per, own, n, s.mu.slowClaim(per-recording/time.Duration(started), recording))
+		s.adaptLocked(per, own, n, slowClaim(per-recording/time.Duration(started), recording))
 	}
 }
 
@@ -195,18 +195,28 @@ func (s *Stage) crampedLocked(to *Stage, n int) {
 
 // slowClaim is how far claims grow in a slow stage, by the time of a call and that of the journal for a claim. The
 // latter is shared by as many as take no longer than it, nor until the watchdog comes.
-func (m *stageMu) slowClaim(call, recording time.Duration) int {
-	if recording < slowHandler || !m.slotsSuffice() {
+func slowClaim(call, recording time.Duration) int {
+	if recording < slowHandler {
 		return 1
 	}
 	return int(max(1, min(mostBatch, min(recording, watchAfter)/max(1, call))))
 }
 
-// slotsSuffice says that all handlers have work if each claims a whole slot of keys, as with a claim of several.
-func (m *stageMu) slotsSuffice() bool {
+// sharesWait says that claims are of several only to share their wait for the journal.
+func (m *stageMu) sharesWait() bool { return m.batch > 1 && m.per >= slowHandler && m.cfg.Batch == 0 }
+
+// slotsSufficeLocked says that all handlers have work if each claims a whole slot of keys, as with a claim of
+// several from this one. A part goes by the handlers that its siblings leave it.
+func (s *Stage) slotsSufficeLocked(slot *keySlot) bool {
 	const deep = 8 // with so many for each, hardly any finds all free slots empty
-	k, handlers := m.keyed, m.cfg.Concurrency
-	return k == nil || k.serial || handlers == 1 || (handlers <= len(k.slots) && k.n-k.aside >= deep*handlers)
+	k, handlers := s.mu.keyed, s.mu.cfg.Concurrency
+	if k.serial || handlers == 1 || (k.loose && slot == k.slotOf("")) { // nobody owns that one
+		return true
+	}
+	if s.whole != nil {
+		handlers -= max(0, s.whole.limits.out()-s.mu.active)
+	}
+	return handlers <= 1 || (handlers <= len(k.slots) && k.n-k.aside >= deep*handlers)
 }
 
 // adaptLocked chooses the claim size from the service time of n envelopes, up to ifSlow if that is long. Together

@@ -95,3 +95,13 @@ func TestEachOfAClaimBehindAJournalHasItsOwnWait(t *testing.T) {
 		require.EqualValues(t, n, bustest.Drain(t, b).Stats.Completed)
 	})
 }
+
+// The slots of one shard are too few for all handlers of the stage, but it has only some of them; and what has no key takes none.
+func TestManyHandlersOnShardsShareTheirWaitForTheJournal(t *testing.T) {
+	for _, keys := range []bool{false, true} {
+		t.Run(fmt.Sprint(keys), func(t *testing.T) {
+			l := journalLine{shards: 4, stages: 1, config: bus.StageConfig{Concurrency: 12, Capacity: 256}, keys: keys}
+			require.Less(t, l.takes(t, 1200), 60*time.Millisecond, "it is 105 ms with a call for each")
+		})
+	}
+}

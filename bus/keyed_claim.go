@@ -10,7 +10,7 @@ func (k *keyed) claim(s *Stage, ex *executor, force bool) bool {
 	for k.ready.n > 0 {
 		switch slot := k.ready.pop(); {
 		case slot.busy: // by a claim of what was set aside, whose end offers it again
-		case s.mu.batch > 1 && (len(slot.held) == 0 || s.passesRetriesLocked()):
+		case s.mu.batch > 1 && (len(slot.held) == 0 || s.passesRetriesLocked()) && (!s.mu.sharesWait() || s.slotsSufficeLocked(slot)):
 			if k.claimSlot(s, ex, slot, force) {
 				return true
 			}
