@@ -291,6 +291,9 @@ func (s *Stage) shareLocked() int {
 		return m.batch // sharing costs more than it brings, or cannot be
 	}
 	if s.stealableLocked() { // other stages of the shard wait for the end of the claim
+		if m.sharesWait() && !s.hasLoopToFeed(s.whole.place.Load().n) {
+			return m.batch // no thief would come for the rest, and the loop would wait for the journal once more
+		}
 		return min(m.batch, max(int(slowHandler/max(1, m.per)), 1+s.queuedLocked()/s.widthLocked()))
 	}
 	if m.ready.n > 1 {

@@ -105,3 +105,8 @@ func TestManyHandlersOnShardsShareTheirWaitForTheJournal(t *testing.T) {
 		})
 	}
 }
+
+func TestBusyShardsLeaveNoPartOfAClaimToThieves(t *testing.T) {
+	l := journalLine{shards: 4, stages: 3, config: bus.StageConfig{Capacity: 256}}
+	require.Less(t, l.takes(t, 800), 110*time.Millisecond)
+}
