@@ -110,3 +110,20 @@ func TestBusyShardsLeaveNoPartOfAClaimToThieves(t *testing.T) {
 	l := journalLine{shards: 4, stages: 3, config: bus.StageConfig{Capacity: 256}}
 	require.Less(t, l.takes(t, 800), 110*time.Millisecond)
 }
+
+func TestASlotWithAKeyInAHandlerSharesItsWaitForTheJournal(t *testing.T) {
+	const n = 800
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(2)) // the number of slots follows it
+	bustest.Run(t, bus.Config{Journal: claimsTake(time.Millisecond)}, func(t *testing.T, b *bus.Bus) {
+		s := newSleeper(t, b, "s", bus.StageConfig{Order: bus.ByKey, Concurrency: 2}, 50*time.Microsecond)
+		bustest.Start(t, b)
+		require.NoError(t, s.TryPublish(&bus.Envelope{Key: "long", Payload: nap{d: time.Second}}))
+		time.Sleep(10 * time.Millisecond)
+		for k := range n {
+			require.NoError(t, s.TryPublish(&bus.Envelope{Key: strconv.Itoa(k)}))
+		}
+		time.Sleep(130 * time.Millisecond) // an eighth of them, with a call for each, would add 100 ms to 90
+		require.EqualValues(t, n, bustest.RequireBalanced(t, b).Completed)
+		require.EqualValues(t, n+1, bustest.Drain(t, b).Stats.Completed)
+	})
+}

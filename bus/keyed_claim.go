@@ -10,7 +10,7 @@ func (k *keyed) claim(s *Stage, ex *executor, force bool) bool {
 	for k.ready.n > 0 {
 		switch slot := k.ready.pop(); {
 		case slot.busy: // by a claim of what was set aside, whose end offers it again
-		case s.mu.batch > 1 && (len(slot.held) == 0 || s.passesRetriesLocked()) && (!s.mu.sharesWait() || s.slotsSufficeLocked(slot)):
+		case s.mu.batch > 1 && s.takesSlotLocked(slot):
 			if k.claimSlot(s, ex, slot, force) {
 				return true
 			}
@@ -43,6 +43,15 @@ func (k *keyed) anyFirstFree() bool {
 		}
 	}
 	return false
+}
+
+// takesSlotLocked says whether a claim of several is made from slot. One that shares its wait for the journal goes up to
+// the next key that is held: else a slot in which claims were of one for a moment would never be free of these again.
+func (s *Stage) takesSlotLocked(slot *keySlot) bool {
+	if k := s.mu.keyed; s.mu.sharesWait() {
+		return (len(slot.held) == 0 || (!k.loose && !k.serial)) && s.slotsSufficeLocked(slot)
+	}
+	return len(slot.held) == 0 || s.passesRetriesLocked()
 }
 
 // passesRetriesLocked says that the keys which are held are presumably so by retries that pause, and tell
