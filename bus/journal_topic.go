@@ -23,7 +23,7 @@ func (r *groupRun) finishKept() {
 	if r.ended == nil {
 		return
 	}
-	r.s.recordEndings(r.ended)
+	recordEndings(r.ended)
 	var above groupRun
 	for _, next := range r.ended {
 		next.g.finish(next.mask, true, &above)
@@ -43,15 +43,16 @@ func (s *Stage) mustNotAwaitJournal() bool {
 func (s *Stage) recordEndingsLocked() {
 	all := s.mu.topic.endings // others only append
 	s.mu.Unlock()
-	s.recordEndings(all)
+	recordEndings(all)
 	s.mu.Lock()
 	for i := range all {
 		s.mu.topic.endings[i].recorded = true
 	}
 }
 
-// recordEndings tells the journal of those whose copies have all completed.
-func (s *Stage) recordEndings(all []ending) {
+// recordEndings tells the journal of those whose copies have all completed. A panic there is told for the topic of the first.
+func recordEndings(all []ending) {
+	s := all[0].g.stage
 	j := s.bus.newJournalCall(s.name, nil)
 	for _, next := range all {
 		for g, mask := next.g, next.mask; mask != (members{}); {

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/sedabus/seda/bus"
@@ -99,5 +100,31 @@ func (tree topicTree) behindJournal(t *testing.T, shards int) {
 		if tree.slip.Len() > 0 {
 			require.Equal(t, want, came)
 		}
+	})
+}
+
+func TestAPanicOfTheJournalOverSeveralPublishesNamesTheirTopic(t *testing.T) {
+	const n = 10
+	var most int
+	disk := journalFunc(func(entries []bus.Entry) error {
+		if entries[0].Op == bus.OpAccept {
+			return nil
+		}
+		time.Sleep(5 * time.Millisecond)
+		most = max(most, len(entries))
+		panic("disk")
+	})
+	hooks := bus.Hooks{Panic: func(p bus.PanicInfo) { assert.Equal(t, "topic", p.Stage) }}
+	bustest.Run(t, bus.Config{Journal: &disk, Hooks: hooks}, func(t *testing.T, b *bus.Bus) {
+		topic := topicTree{beside: []bool{false}, handlers: 1}.build(t, b)
+		bustest.Start(t, b)
+		for range n {
+			require.NoError(t, topic.TryPublish(&bus.Envelope{}))
+			time.Sleep(time.Millisecond)
+		}
+		st := bustest.Drain(t, b).Stats
+		require.Greater(t, most, 1)
+		require.EqualValues(t, n, st.JournalErrors)
+		require.EqualValues(t, n, st.Completed)
 	})
 }
