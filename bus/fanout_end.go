@@ -74,7 +74,7 @@ func (g *group) end(s *Stage, mask members) {
 		s.telling(1)
 		defer s.telling(-1)
 	}
-	if busy := s.mustNotAwaitJournal(); g.travels || busy {
+	if busy := s.mustNotAwaitJournal(); busy || g.needsTurn() {
 		g.endInTurn(s, mask, busy)
 	} else if mine := g.mark(s, mask); mine != (members{}) {
 		g.finish(mine, false, nil)
@@ -98,6 +98,13 @@ type ending struct {
 
 // mostEndings is how many may wait for their turn before the topic makes no more copies.
 const mostEndings = 64
+
+// needsTurn says that the publishes of g could overtake others on their way on: also with one subscriber, if
+// some still wait from when there were more.
+func (g *group) needsTurn() bool { return g.travels || (g.onward && g.stage.endsInTurn()) }
+
+// endsInTurn says that publishes of the topic s, or of its whole, wait for their turn or have it.
+func (s *Stage) endsInTurn() bool { return cmp.Or(s.whole, s).mu.topic.waiting.Load() > 0 }
 
 // endInTurn is end for publishes that travel on. One subscriber may be the last for one of them, and
 // another for the next, which must not overtake it: who finds somebody at work leaves its own to that one.

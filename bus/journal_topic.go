@@ -1,14 +1,12 @@
 package bus
 
-import "cmp"
-
 // A publish to a topic is recorded as ended by who ends its last copy. Publishes that came one by one are a group each,
 // and with a call of the journal for each group the time of that call would bound the rate of the topic.
 
 // keep is groupRun.end with a journal, for one of several runs: their publishes are recorded in one call.
 func (r *groupRun) keep(more bool) {
 	g := r.g
-	if g.travels || r.s.mustNotAwaitJournal() {
+	if g.needsTurn() || r.s.mustNotAwaitJournal() {
 		r.finishKept() // they must not be overtaken
 		g.endInTurn(r.s, r.bits, more || r.s.mustNotAwaitJournal())
 	} else if mine := g.mark(r.s, r.bits); mine != (members{}) {
@@ -36,7 +34,7 @@ func (r *groupRun) finishKept() {
 // mustNotAwaitJournal says that s is a topic which ends its publishes in turn. If it waited for
 // the record of each at the topic before it, none would ever gather there.
 func (s *Stage) mustNotAwaitJournal() bool {
-	return s.bus.cfg.Journal != nil && s.mu.topic != nil && cmp.Or(s.whole, s).mu.topic.waiting.Load() > 0
+	return s.bus.cfg.Journal != nil && s.mu.topic != nil && s.endsInTurn()
 }
 
 // recordEndingsLocked tells the journal of all that wait for their turn. It releases s.mu meanwhile.

@@ -128,3 +128,42 @@ func TestAPanicOfTheJournalOverSeveralPublishesNamesTheirTopic(t *testing.T) {
 		require.EqualValues(t, n, st.Completed)
 	})
 }
+
+// With one subscriber left publishes need no turn, but for those that wait for theirs already.
+func TestAnUnsubscribeLetsNoPublishPassOneThatWaitsForTheJournal(t *testing.T) {
+	for name, beside := range map[string][]bool{"topic": {true}, "topic.inner": {false, true}} {
+		for _, claim := range []int{1, 3} {
+			t.Run(fmt.Sprint(name, "/", claim), func(t *testing.T) {
+				disk := journalFunc(func(entries []bus.Entry) error {
+					if entries[0].Op == bus.OpAdvance && entries[0].Envelope.Payload == 0 {
+						time.Sleep(time.Second)
+					}
+					return nil
+				})
+				bustest.Run(t, bus.Config{Journal: &disk}, func(t *testing.T, b *bus.Bus) {
+					topic := topicTree{beside: beside, handlers: 1, service: time.Microsecond}.build(t, b)
+					leaves, _ := b.Lookup(name)
+					stays, _ := b.Lookup(name + ".idle")
+					require.NoError(t, stays.Tune(func(c *bus.StageConfig) { c.Batch = claim }))
+					var came []any
+					bustest.Stage(t, b, "next", bus.StageConfig{Order: bus.InOrder}, func(_ context.Context, e *bus.Envelope) error {
+						came = append(came, e.Payload)
+						return nil
+					})
+					bustest.Start(t, b)
+					for i := range 4 {
+						if i == 1 {
+							require.NoError(t, leaves.Unsubscribe("works"))
+							stays.Suspend(bus.Hold{})
+						}
+						require.NoError(t, topic.TryPublish(&bus.Envelope{Payload: i, Slip: bus.Via("next")}))
+						time.Sleep(time.Millisecond)
+					}
+					stays.Resume("")
+					require.EqualValues(t, 4, bustest.Drain(t, b).Stats.Completed)
+					require.Equal(t, []any{0, 1, 2, 3}, came)
+				})
+			})
+		}
+	}
+}

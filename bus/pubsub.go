@@ -239,7 +239,7 @@ func (s *Stage) subscribe(sub *subscription) error {
 
 // Unsubscribe removes the subscriber of that name: a stage's, or else the one
 // given to Subscribe. Copies made from then on do not include it; what it has queued
-// it still handles, and what is parked for it, which holds the publishers back no more.
+// it still handles, and what is parked for it, which holds the publishers back no more. Later publishes may travel on before those.
 // With Pull, receive and settle that rest: else it stays for the next one of that name, and holds up a shutdown.
 // Its stage stays, so that Subscribe can take it up again, and takes
 // about 32 KiB, and 22 more for each shard: use names again. Unless it is

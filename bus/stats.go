@@ -1,7 +1,6 @@
 package bus
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"time"
@@ -514,7 +513,7 @@ func (s *Stage) pending() (n, behind int, entered uint64) {
 	s.gatherLanesLocked()
 	c := &s.mu.count
 	// Else some copies may not have been made yet, or all have ended and the publish travels on.
-	if s.mu.topic != nil && s.mu.active == 0 && cmp.Or(s.whole, s).mu.topic.waiting.Load() == 0 {
+	if s.mu.topic != nil && s.mu.active == 0 && !s.endsInTurn() {
 		behind = s.mu.topic.out
 	}
 	if k := s.mu.keyed; k != nil && s.ordered && s.awaitsRetryLocked() {
