@@ -108,7 +108,11 @@ func TestATopicWaitsWhileWhatTravelsOnIsHeldUp(t *testing.T) {
 			bustest.Start(t, b)
 			saturate(topic.Publish, 0, "next")
 			assert.Less(t, mostHeld(topic), 120)
-			assert.Greater(t, next.busy(5*time.Millisecond), 0.5) // they come in about three lumps
+			const could = 2000 // they come in lumps of up to 64
+			before, _ := next.counts()
+			time.Sleep(could * 5 * time.Millisecond)
+			after, _ := next.counts()
+			assert.Greater(t, float64(after-before)/could, 0.95)
 		})
 	}
 }
