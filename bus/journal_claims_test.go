@@ -12,13 +12,14 @@ import (
 
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/shedder"
 )
 
-// claimsTake is a journal that takes d for anything but an accept.
-func claimsTake(d time.Duration) bus.Journal {
+// claimsTake1ms is a journal that takes so long for anything but an accept.
+func claimsTake1ms() bus.Journal {
 	disk := journalFunc(func(entries []bus.Entry) error {
 		if entries[0].Op != bus.OpAccept {
-			time.Sleep(d)
+			time.Sleep(time.Millisecond)
 		}
 		return nil
 	})
@@ -41,7 +42,7 @@ type journalLine struct {
 func (l *journalLine) takes(t *testing.T, n int) (took time.Duration) {
 	t.Helper()
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(2)) // the number of slots follows it
-	bustest.Run(t, bus.Config{Shards: l.shards, Journal: claimsTake(time.Millisecond)}, func(t *testing.T, b *bus.Bus) {
+	bustest.Run(t, bus.Config{Shards: l.shards, Journal: claimsTake1ms()}, func(t *testing.T, b *bus.Bus) {
 		first := bustest.Stage(t, b, "first", l.config, callOf50us)
 		var later []string
 		for i := range l.stages - 1 {
@@ -76,7 +77,7 @@ func TestKeysOfAnyAgeShareTheirWaitForTheJournal(t *testing.T) {
 
 func TestEachOfAClaimBehindAJournalHasItsOwnWait(t *testing.T) {
 	const n, apart = 50, 100 * time.Millisecond
-	bustest.Run(t, bus.Config{Journal: claimsTake(time.Millisecond)}, func(t *testing.T, b *bus.Bus) {
+	bustest.Run(t, bus.Config{Journal: claimsTake1ms()}, func(t *testing.T, b *bus.Bus) {
 		s := bustest.Stage(t, b, "s", bus.StageConfig{}, callOf50us)
 		bustest.Start(t, b)
 		s.Suspend(bus.Hold{})
@@ -114,7 +115,7 @@ func TestBusyShardsLeaveNoPartOfAClaimToThieves(t *testing.T) {
 func TestASlotWithAKeyInAHandlerSharesItsWaitForTheJournal(t *testing.T) {
 	const n = 800
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(2)) // the number of slots follows it
-	bustest.Run(t, bus.Config{Journal: claimsTake(time.Millisecond)}, func(t *testing.T, b *bus.Bus) {
+	bustest.Run(t, bus.Config{Journal: claimsTake1ms()}, func(t *testing.T, b *bus.Bus) {
 		s := newSleeper(t, b, "s", bus.StageConfig{Order: bus.ByKey, Concurrency: 2}, 50*time.Microsecond)
 		bustest.Start(t, b)
 		require.NoError(t, s.TryPublish(&bus.Envelope{Key: "long", Payload: nap{d: time.Second}}))
@@ -125,5 +126,24 @@ func TestASlotWithAKeyInAHandlerSharesItsWaitForTheJournal(t *testing.T) {
 		time.Sleep(130 * time.Millisecond) // an eighth of them, with a call for each, would add 100 ms to 90
 		require.EqualValues(t, n, bustest.RequireBalanced(t, b).Completed)
 		require.EqualValues(t, n+1, bustest.Drain(t, b).Stats.Completed)
+	})
+}
+
+// With more handlers than slots keys are claimed one by one: a slot is not the queue of one handler then.
+func TestABurstOfKeysBehindAJournalIsNotShedForItsSlots(t *testing.T) {
+	const bursts, each = 4, 128
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1)) // the number of slots follows it, and no handler starts during a burst
+	bustest.Run(t, bus.Config{Journal: claimsTake1ms()}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Order: bus.ByKey, Concurrency: 32, Shedder: shedder.Default("s")}, callOf50us)
+		bustest.Start(t, b)
+		for range bursts {
+			for k := range each {
+				e := bus.Envelope{Key: strconv.Itoa(k)}
+				e.SetDeadline(time.Now().Add(10 * time.Millisecond)) // a burst takes four calls of the journal
+				require.NoError(t, s.TryPublish(&e))
+			}
+			time.Sleep(20 * time.Millisecond)
+		}
+		require.EqualValues(t, bursts*each, bustest.Drain(t, b).Stats.Completed)
 	})
 }
