@@ -202,7 +202,8 @@ func slowClaim(call, recording time.Duration) int {
 	return int(max(1, min(mostBatch, min(recording, watchAfter)/max(1, call))))
 }
 
-// sharesWait says that claims are of several only to share their wait for the journal.
+// sharesWait says that claims are of several only to share their wait for the journal. Without one it can hold for
+// a topic with many subscribers, where it changes nothing: a part of a topic has one handler.
 func (m *stageMu) sharesWait() bool { return m.batch > 1 && m.per >= slowHandler && m.cfg.Batch == 0 }
 
 // slotsSufficeLocked says that all handlers have work if each claims a whole slot of keys, as with a claim of

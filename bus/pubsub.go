@@ -69,7 +69,7 @@ func (t *topic) setSubs(subs []*subscription) {
 // Cloner. lag says what happens when the subscriber's queue is full. A
 // subscriber's copies end there: one that pushes hops is dead-lettered. The
 // published envelope travels on when every copy has ended well: with several subscribers one
-// after the other, so that a slow hook for one of them holds up the rest. A [Journal] is told of all that wait at once.
+// after the other, so that a slow hook for one of them holds up the rest, and so does a slow [Journal], which is told of all that wait at once.
 //
 // h is the subscriber's handler, wrapped in mw as by Handle; it must be nil, and mw empty, if
 // c has Pull, and then the subscriber's own Receive hands the copies out, or if

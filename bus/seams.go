@@ -23,10 +23,12 @@ import (
 //
 // The ends of a claim are one call, too. Under a backlog claims grow until their handlers take as long as the journal, or a millisecond;
 // with keys only for a few handlers. A shedder or an adaptive window of credits may keep the backlog too short for that.
-// On shards that wait holds up the other stages of the shard, unless this one is Blocking. With Classes, keys do not share it
-// if the stage is Blocking or has more handlers than there are shards. docs/sharding.md has figures.
 // Work that is dropped at its start for its deadline is recorded in batches of its own, so that its end may be told after later ones.
 // Where each entry takes a time of its own, set [StageConfig].Batch to 1, which turns both off.
+// Whatever the Batch, publishes that wait to travel on from several subscribers are recorded in one call, and go on after it.
+//
+// On shards the wait for the journal holds up the other stages of the shard, unless the stage is Blocking. With Classes, keys do not share
+// that wait if the stage is Blocking or has more handlers than there are shards. docs/sharding.md has figures.
 //
 // Shedders and adaptive windows allow for the time of an accept, up to twice what it takes as the only one. If accepts take longer
 // for dozens of times their length while work is kept out, the bus holds them back for about two such times, six at most, to time one alone.
