@@ -1,6 +1,7 @@
 package bus_test
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"runtime"
@@ -34,6 +35,7 @@ func callOf50us(context.Context, *bus.Envelope) error {
 // journalLine is a line of like stages behind a journal of 1 ms, for which claims may grow to 20.
 type journalLine struct {
 	shards, stages int
+	processors     int // 2 if not set
 	config         bus.StageConfig
 	keys           bool
 }
@@ -41,7 +43,7 @@ type journalLine struct {
 // takes is the time for n envelopes, which are published as fast as there is room.
 func (l *journalLine) takes(t *testing.T, n int) (took time.Duration) {
 	t.Helper()
-	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(2)) // the number of slots follows it
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(cmp.Or(l.processors, 2))) // the number of slots follows it
 	bustest.Run(t, bus.Config{Shards: l.shards, Journal: claimsTake1ms()}, func(t *testing.T, b *bus.Bus) {
 		first := bustest.Stage(t, b, "first", l.config, callOf50us)
 		var later []string
