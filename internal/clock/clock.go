@@ -97,19 +97,16 @@ func (c *Clock) Date(mono int64) time.Time {
 
 // FromWall returns the reading that the clock shows at t: negative for a time
 // before the origin, never 0. If t has a monotonic reading, that decides. If
-// not (it was parsed, or built from a date), its distance from the wall clock
-// of this moment does, so that a wall clock set since the origin, or a machine
+// not (it was parsed, or built from a date), the wall clock as it is set at
+// this moment does, so that a wall clock set since the origin, or a machine
 // that slept, does not shift it. Times further than 292 years away give the
 // smallest or largest int64.
 func (c *Clock) FromWall(t time.Time) int64 {
-	var mono int64
+	origin := c.origin
 	if t.Round(0) == t { //nolint:staticcheck // Equal would not tell whether there is a monotonic reading
-		now := time.Now()
-		mono = addSaturating(int64(t.Sub(now)), int64(now.Sub(c.origin)))
-	} else {
-		mono = int64(t.Sub(c.origin))
+		origin = origin.Add(driftNow(origin)) // in steps, so that equal dates give equal readings
 	}
-	mono = addSaturating(mono, 1)
+	mono := addSaturating(int64(t.Sub(origin)), 1)
 	if mono == 0 {
 		return -1
 	}

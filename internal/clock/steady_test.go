@@ -47,3 +47,15 @@ func TestSteadyTimeDoesNotFollowTheWallClock(t *testing.T) {
 	assert.EqualValues(t, 1, steady(originBefore(50*year), time.Unix(0, 0).Add(year)))
 	assert.EqualValues(t, int64(math.MaxInt64), steady(originBefore(-year), time.Unix(0, math.MaxInt64-1)))
 }
+
+func TestADateHasOneReadingByTheWallClockAsItIsSet(t *testing.T) {
+	for _, set := range []time.Duration{0, time.Hour, -time.Hour} {
+		c := &Clock{origin: originBefore(set)}
+		date := time.Now().Add(time.Hour).Round(0)
+		first := c.FromWall(date)
+		assert.InDelta(t, int64(time.Hour), first, float64(time.Minute), "set by %v", set)
+		for range 10 {
+			assert.Equal(t, first, c.FromWall(date), "set by %v", set)
+		}
+	}
+}
