@@ -21,7 +21,7 @@ func explainBody(err error, body []byte, to any, unused []string) string {
 	switch name, unknown := strings.CutPrefix(err.Error(), "json: unknown field "); { // that error has no type
 	case len(bytes.TrimSpace(body)) == 0:
 		why = "it is empty"
-	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
+	case cutShort(body):
 		return "it ends in the middle of its JSON"
 	case unknown:
 		why = "there is no field " + clip(name)
@@ -33,6 +33,11 @@ func explainBody(err error, body []byte, to any, unused []string) string {
 		return err.Error()
 	}
 	return why + "; send an object with actor, reason and what you need of " + strings.Join(otherFields(to, unused), ", ")
+}
+
+// cutShort says that body is the beginning of a JSON value. What a Decoder's Token makes of that depends on the version of Go.
+func cutShort(body []byte) bool {
+	return errors.Is(json.NewDecoder(bytes.NewReader(body)).Decode(new(json.RawMessage)), io.ErrUnexpectedEOF)
 }
 
 // otherFields lists the fields of the struct that to points to, but for the two that every write has and the unused.
