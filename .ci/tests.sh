@@ -113,6 +113,16 @@ other_tests() {
   race_open_parts
 }
 
+# The other stages run with the older of the two releases of Go that are supported.
+stage_newest() {
+  GOTOOLCHAIN=$(go list -m -f '{{.Version}}' toolchain@latest)
+  unset SEDA_LONG # this is about the version
+  step "get $GOTOOLCHAIN" go version
+  step 'the test command of README.md' readme_test
+  step_in "$(nested_modules)" 'go test' go -C {} test ./...
+  step_in ". $(nested_modules)" 'go vet' go -C {} vet ./...
+}
+
 # stage_ahead is no gate. It puts what stage_test needs into the build cache, runs nothing, and may
 # be cut off at any time.
 stage_ahead() {
