@@ -79,7 +79,7 @@ func (ex *executor) overdue(now int64) bool {
 func (l *Lease) describe(now int64) InFlight {
 	return InFlight{
 		ID: l.given.id, Key: l.given.Key, Attempt: int(l.given.attempt),
-		Age: time.Duration(now - l.start), Overdue: l.overdue(now),
+		Age: time.Duration(max(0, now-l.start)), Overdue: l.overdue(now),
 	}
 }
 
