@@ -105,3 +105,12 @@ func (s *Stage) LookedAt() bool {
 
 // Watching says whether the watchdog is to look again.
 func (b *Bus) Watching() bool { return b.watching.Load() }
+
+// HoldTimers makes the bus's timers late, the watchdog among them, as they are in a process that has stood
+// still. In a bubble none ever is. No envelope may be delayed meanwhile.
+func (b *Bus) HoldTimers() (release func()) {
+	b.timers.mu.Lock()
+	defer b.timers.mu.Unlock()
+	b.timers.mu.running = true
+	return b.timers.entered
+}

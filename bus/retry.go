@@ -21,6 +21,9 @@ func (ex *executor) refused(e *Envelope, err error) (again bool) {
 			return false // it was done in spite of that
 		}
 	}
+	if ex.timeout > 0 || e.flags&flagTimed != 0 {
+		s.bus.clock.Touch() // it may have failed by a limit that an old coarse reading gave it: the next call shall not
+	}
 	o := s.outcomeOf(e, err)
 	if s.bus.state() >= stateClosed {
 		<-s.bus.root.Done() // the end of the bus may be why it has failed: it is about to be abandoned

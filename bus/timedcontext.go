@@ -111,6 +111,8 @@ func (c *timedContext) makeLocked() context.Context {
 		c.mu.real, c.mu.cancel = context.WithDeadlineCause(c.Context, c.clock.Wall(c.until.Load()), errHandlerTimeout) //nolint:fatcontext // made once
 		if over {
 			c.mu.cancel()
+		} else if c.mu.real.Err() != nil {
+			c.clock.Touch() // the limit may be by a coarse reading that is old, and so would be the next call's
 		}
 	}
 	return c.mu.real
