@@ -87,9 +87,11 @@ func (c *Clock) Wall(mono int64) time.Time {
 
 // Date is [Clock.Wall] by the wall clock as it is set now, for times that people read. It looks at the
 // clock, and two calls may differ in the time of day, though not in the monotonic reading.
-func (c *Clock) Date(mono int64) time.Time {
-	t, now := c.Wall(mono), time.Now()
-	if mono == 0 || drift(c.origin, now) == 0 {
+func (c *Clock) Date(mono int64) time.Time { return c.date(mono, time.Now()) }
+
+func (c *Clock) date(mono int64, now time.Time) time.Time {
+	t := c.Wall(mono)
+	if mono == 0 || drift(c.origin, now) == 0 || driftNow(c.origin) == 0 { // the thread may just have been stopped within time.Now
 		return t
 	}
 	return now.Add(t.Sub(now))

@@ -59,3 +59,10 @@ func TestADateHasOneReadingByTheWallClockAsItIsSet(t *testing.T) {
 		}
 	}
 }
+
+// time.Now reads two clocks. To a thread that is stopped between them it looks as if one had been set.
+func TestADateIsNotShiftedByAStopBetweenTheTwoClocks(t *testing.T) {
+	const stop = time.Hour
+	c := New()
+	assert.WithinDuration(t, c.Wall(1).Round(0), c.date(1, originBefore(stop)).Round(0), stop/2)
+}
