@@ -36,6 +36,9 @@ func (u *unfinished) Append(entries []bus.Entry) error {
 		case e.Op == bus.OpAccept: // now: the end of what is cut off in a handler has no payload
 			u.accepts++
 			u.work[id] = &resumption{turn: u.accepts, stage: e.Stage, env: e.Envelope.Clone()}
+			if e.NextKey != e.Envelope.Key { // a Clone has lost that
+				u.work[id].env.Rekey(e.NextKey)
+			}
 		case e.Op == bus.OpDelay && e.Envelope.Attempt() == 0: // not that of a retry, which the next of its key would overtake
 			u.work[id].due = time.Now().Add(e.Delay)
 		case e.Op == bus.OpAdvance:

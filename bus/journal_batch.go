@@ -53,7 +53,7 @@ func (s *Stage) publishRecorded(ctx context.Context, es []Envelope, by *Producer
 	entries, verdicts := make([]Entry, len(all)), make([]error, len(all))
 	for i := range all {
 		all[i].env.forgetDeliveries(0)
-		entries[i] = Entry{Op: OpAccept, Stage: s.name, Envelope: &all[i].env}
+		entries[i] = acceptOf(s.name, &all[i].env)
 	}
 	err := s.recordAccepts(entries)
 	for i := range all {

@@ -192,3 +192,58 @@ func TestAnExpiredHopIsToldAtTheStageThatItWaitedFor(t *testing.T) {
 		})
 	}
 }
+
+// A topic has no handler: only its publisher can change the key. And a letter keeps the Rekey of the attempt that has failed.
+func TestAKeyForTheNextHopThatCameWithTheAcceptIsRestored(t *testing.T) {
+	work := func() *bus.Envelope {
+		e := &bus.Envelope{Key: "old", Slip: bus.Via("next")}
+		e.Rekey("new")
+		return e
+	}
+	ways := map[string]func(*testing.T, *bus.Bus, *bus.Stage){
+		"publish": func(t *testing.T, _ *bus.Bus, s *bus.Stage) {
+			t.Helper()
+			require.NoError(t, s.Publish(t.Context(), work()))
+			must(s.PublishAfter(t.Context(), time.Second, work()))
+		},
+		"batch": func(t *testing.T, _ *bus.Bus, s *bus.Stage) {
+			t.Helper()
+			must(s.PublishBatch(t.Context(), []bus.Envelope{*work(), *work()}, nil))
+		},
+		"redrive": func(t *testing.T, b *bus.Bus, s *bus.Stage) {
+			t.Helper()
+			check(s.RemoveHandler())
+			must(s.Call(t.Context(), work()))
+			must(s.Call(t.Context(), work()))
+			check(s.Handle(ack))
+			require.Equal(t, 2, must(b.Letters().Redrive(t.Context(), bus.RedriveOptions{})).Redriven)
+		},
+	}
+	for name, enter := range ways {
+		for _, shards := range []int{0, 2} {
+			t.Run(fmt.Sprint(name, shards), func(t *testing.T) {
+				journal, keys := &unfinished{work: map[uint64]*resumption{}}, make(chan string, 2)
+				bustest.Run(t, bus.Config{Shards: shards, Journal: journal}, func(t *testing.T, b *bus.Bus) {
+					s := bustest.Stage(t, b, "s", bus.StageConfig{}, ack)
+					bustest.Start(t, b)
+					s.Suspend(bus.Hold{})
+					enter(t, b, s)
+					require.ErrorIs(t, b.Close(), bus.ErrNotDrained)
+				})
+				bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+					bustest.Stage(t, b, "s", bus.StageConfig{}, ack)
+					bustest.Stage(t, b, "next", bus.StageConfig{}, func(_ context.Context, e *bus.Envelope) error {
+						keys <- e.Key
+						return nil
+					})
+					bustest.Start(t, b)
+					for _, left := range journal.left() {
+						require.NoError(t, left.publishTo(t.Context(), b))
+					}
+					require.EqualValues(t, 2, bustest.Drain(t, b).Stats.Completed)
+				})
+				require.Equal(t, []string{"new", "new"}, []string{<-keys, <-keys})
+			})
+		}
+	}
+}

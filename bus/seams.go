@@ -80,16 +80,21 @@ type Entry struct {
 	Op       Op
 	Stage    string
 	Next     string
-	NextKey  string // of OpAdvance: the key that it has at Next, see [Envelope.Rekey]
+	NextKey  string // of OpAdvance: the key that it has at Next; of OpAccept: the one that it has so far for its next hop. See [Envelope.Rekey]
 	Envelope *Envelope
 	End      End
 	Reason   reason.Reason
 	Delay    time.Duration
 }
 
+// acceptOf is the record of e's accept. A Rekey that e brings along is in no Clone, so only this can tell of it.
+func acceptOf(stage string, e *Envelope) Entry {
+	return Entry{Op: OpAccept, Stage: stage, NextKey: e.nextKey(), Envelope: e}
+}
+
 // journalAccept asks the journal for e, which is to wait for delay first if that is above 0.
 func (s *Stage) journalAccept(e *Envelope, delay time.Duration) error {
-	entries := []Entry{{Op: OpAccept, Stage: s.name, Envelope: e}}
+	entries := []Entry{acceptOf(s.name, e)}
 	if delay > 0 {
 		entries = append(entries, Entry{Op: OpDelay, Stage: s.name, Envelope: e, Delay: delay})
 	}
@@ -256,7 +261,7 @@ func (s *Stage) journalEnd(e *Envelope, end End, why reason.Reason) {
 // journalLetter records that e has become a dead letter. The journal has not heard of a copy before.
 func (s *Stage) journalLetter(e *Envelope, c letterCause) {
 	shown := forJournal(e)
-	entries := []Entry{{Op: OpAccept, Stage: c.stage, Envelope: shown}, {Op: OpDeadLetter, Stage: c.stage, Envelope: shown, Reason: c.why}}
+	entries := []Entry{acceptOf(c.stage, shown), {Op: OpDeadLetter, Stage: c.stage, Envelope: shown, Reason: c.why}}
 	if e.flags&flagCopy == 0 {
 		entries = entries[1:]
 	}
