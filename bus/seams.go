@@ -21,6 +21,9 @@ import (
 // Give Append a time limit of its own: no context, pause or end of the bus ends the wait for it. A publish, also a TryPublish, waits
 // for the record of its accept and of what it evicts, and a [Result], also that of a Call which is abandoned, for the record of its end.
 //
+// Append may call the bus, but must not wait there without a limit, for room or a Result: it holds up the work that it is told of, on shards
+// the whole shard, and unlike a hook lets nobody go on meanwhile. What it publishes is recorded by another call, before that publish returns.
+//
 // The ends of a claim are one call, too. Under a backlog claims grow until their handlers take as long as the journal, or a millisecond;
 // with keys only for a few handlers. A shedder or an adaptive window of credits may keep the backlog too short for that.
 // Work that is dropped at its start for its deadline is recorded in batches of its own, so that its end may be told after later ones.
@@ -46,6 +49,9 @@ import (
 //   - A DedupWindow begins empty, and then counts what is restored: take the idempotency key off what had come by a hop, as a letter or by a redrive.
 //   - What was dropped or given up, and a publish that has ended at a pub/sub stage, may be recorded after later ones of its key, and so
 //     come back without them. All subscribers get a restored publish, also those that have had it.
+//   - An envelope that is abandoned because its handler has returned ErrClosed holds its key no longer: it comes back after later ones have ended.
+//   - Publishes for later may lose their order. A Delay counts from a moment before the call, so times that were equal or close come back
+//     shuffled, and what has fallen due takes its turn by its accept. Where that matters keep the time in a header, and restore by that.
 //   - Dead letters that leave the store are not recorded: no purge, no eviction, and a redrive only as an accept, of another id unless with KeepID.
 type Journal interface {
 	// Append records entries in order. An error refuses the publishes that asked
