@@ -40,7 +40,7 @@ func (u *unfinished) Append(entries []bus.Entry) error {
 				u.work[id].env.Rekey(e.NextKey)
 			}
 		case e.Op == bus.OpDelay && e.Envelope.Attempt() == 0: // not that of a retry, which the next of its key would overtake
-			u.work[id].due = time.Now().Add(e.Delay)
+			u.work[id].due = e.Due
 		case e.Op == bus.OpAdvance:
 			r := u.work[id]
 			r.stage, r.env = e.Next, e.Envelope.Clone()

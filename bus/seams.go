@@ -50,8 +50,7 @@ import (
 //   - What was dropped or given up, and a publish that has ended at a pub/sub stage, may be recorded after later ones of its key, and so
 //     come back without them. All subscribers get a restored publish, also those that have had it.
 //   - An envelope that is abandoned because its handler has returned ErrClosed holds its key no longer: it comes back after later ones have ended.
-//   - Publishes for later may lose their order. A Delay counts from a moment before the call, so times that were equal or close come back
-//     shuffled, and what has fallen due takes its turn by its accept. Where that matters keep the time in a header, and restore by that.
+//   - Publishes for later keep their order if they are restored for their Due. In the example what has fallen due takes its turn by its accept.
 //   - Dead letters that leave the store are not recorded: no purge, no eviction, and a redrive only as an accept, of another id unless with KeepID.
 type Journal interface {
 	// Append records entries in order. An error refuses the publishes that asked
@@ -90,7 +89,8 @@ type Entry struct {
 	Envelope *Envelope
 	End      End
 	Reason   reason.Reason
-	Delay    time.Duration
+	Delay    time.Duration // of OpDelay: how long it waits, from a moment before the call
+	Due      time.Time     // of OpDelay: the end of that by the wall clock; equal for publishes for one time
 }
 
 // acceptOf is the record of e's accept. A Rekey that e brings along is in no Clone, so only this can tell of it.
@@ -98,11 +98,18 @@ func acceptOf(stage string, e *Envelope) Entry {
 	return Entry{Op: OpAccept, Stage: stage, NextKey: e.nextKey(), Envelope: e}
 }
 
-// journalAccept asks the journal for e, which is to wait for delay first if that is above 0.
-func (s *Stage) journalAccept(e *Envelope, delay time.Duration) error {
+// delayOf is the record that e waits for d from now, a reading of the clock.
+func (s *Stage) delayOf(e *Envelope, now int64, d time.Duration) Entry {
+	return Entry{Op: OpDelay, Stage: s.name, Envelope: e, Delay: d, Due: s.bus.clock.Calendar(now + int64(d))}
+}
+
+// journalAccept asks the journal for e, which is to wait until due first if that is to come.
+func (s *Stage) journalAccept(e *Envelope, due int64) error {
 	entries := []Entry{acceptOf(s.name, e)}
-	if delay > 0 {
-		entries = append(entries, Entry{Op: OpDelay, Stage: s.name, Envelope: e, Delay: delay})
+	if due > 0 {
+		if now := s.bus.clock.Now(); due > now {
+			entries = append(entries, s.delayOf(e, now, time.Duration(due-now)))
+		}
 	}
 	return s.recordAccepts(entries)
 }
@@ -119,11 +126,11 @@ func (s *Stage) enterJournaled(ctx context.Context, v Envelope, par *parent, ask
 	e.id = s.mu.ids.id(s.bus)
 	s.mu.Unlock()
 	e.forgetDeliveries(0)
-	var delay time.Duration
+	var due int64
 	if par != nil && par.later != nil {
-		delay = time.Duration(max(0, par.later.when) - s.bus.clock.Now())
+		due = par.later.when
 	}
-	return s.enterRecorded(e, par, s.journalAccept(e, delay))
+	return s.enterRecorded(e, par, s.journalAccept(e, due))
 }
 
 // enterRecorded enters e, which has a place and an id, unless err, the journal's answer, or the end of the bus is against it.
@@ -165,7 +172,11 @@ func (s *Stage) askJournalLocked(e *Envelope, delay time.Duration) error {
 	}
 	s.mu.journaled++
 	s.mu.Unlock()
-	err := s.journalAccept(e, delay)
+	var due int64
+	if delay > 0 {
+		due = s.bus.clock.Now() + int64(delay)
+	}
+	err := s.journalAccept(e, due)
 	s.mu.Lock()
 	if s.leaveJournalLocked(e, err) {
 		return ErrClosed
@@ -283,7 +294,7 @@ func (s *Stage) journalDelayLocked(e *Envelope, d time.Duration) (left time.Dura
 	began := s.bus.clock.Now()
 	s.mu.telling++
 	s.unlockAndStart()
-	s.record([]Entry{{Op: OpDelay, Stage: s.name, Envelope: forJournal(e), Delay: d}})
+	s.record([]Entry{s.delayOf(forJournal(e), began, d)})
 	s.mu.Lock()
 	s.mu.telling--
 	return d - time.Duration(s.bus.clock.Now()-began)

@@ -97,6 +97,15 @@ func (c *Clock) date(mono int64, now time.Time) time.Time {
 	return now.Add(t.Sub(now))
 }
 
+// Calendar is [Clock.Date] for times that are stored: it has no monotonic reading, and is the same for
+// the same reading until the wall clock is set. [Clock.FromWall] gives that reading back.
+func (c *Clock) Calendar(mono int64) time.Time {
+	if mono == 0 {
+		return time.Time{}
+	}
+	return c.Wall(mono).Round(0).Add(driftNow(c.origin))
+}
+
 // FromWall returns the reading that the clock shows at t: negative for a time
 // before the origin, never 0. If t has a monotonic reading, that decides. If
 // not (it was parsed, or built from a date), the wall clock as it is set at

@@ -56,6 +56,7 @@ func TestADateHasOneReadingByTheWallClockAsItIsSet(t *testing.T) {
 		assert.InDelta(t, int64(time.Hour), first, float64(time.Minute), "set by %v", set)
 		for range 10 {
 			assert.Equal(t, first, c.FromWall(date), "set by %v", set)
+			assert.Equal(t, date, c.Calendar(first), "set by %v", set)
 		}
 	}
 }
