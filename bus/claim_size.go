@@ -84,7 +84,11 @@ func (s *Stage) recordLocked(ex *executor, now int64) {
 			per, own = max(1, calls/time.Duration(started)), 0
 			s.mu.timed.note(per, time.Duration(took)-calls)
 		}
-		s.adaptLocked(per, own, n, slowClaim(per-recording/time.Duration(started), recording))
+		ifSlow := slowClaim(per-recording/time.Duration(started), recording)
+		if recording > 0 && s.mu.keyed != nil {
+			s.mu.keyed.sharing.note(recording, started, ifSlow)
+		}
+		s.adaptLocked(per, own, n, ifSlow)
 	}
 }
 
@@ -207,9 +211,8 @@ func slowClaim(call, recording time.Duration) int {
 func (m *stageMu) sharesWait() bool { return m.batch > 1 && m.per >= slowHandler && m.cfg.Batch == 0 }
 
 // slotsSufficeLocked says that all handlers have work if each claims a whole slot of keys, as with a claim of
-// several from this one. A part goes by the handlers that its siblings leave it.
-func (s *Stage) slotsSufficeLocked(slot *keySlot) bool {
-	const deep = 8 // with so many for each, hardly any finds all free slots empty
+// several from this one, given that so many waiting for each are enough. A part goes by the handlers that its siblings leave it.
+func (s *Stage) slotsSufficeLocked(slot *keySlot, deep int) bool {
 	k, handlers := s.mu.keyed, s.mu.cfg.Concurrency
 	if k.serial || handlers == 1 || (k.loose && slot == k.slotOf("")) { // nobody owns that one
 		return true

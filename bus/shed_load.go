@@ -359,7 +359,7 @@ func (s *Stage) placeInSlotLocked(key string, l *shedder.Load, before int) int {
 		return 0
 	}
 	slot := k.slotOf(key)
-	if len(slot.held) > 0 || (m.sharesWait() && !s.slotsSufficeLocked(slot)) { // its keys are told apart, or will be
+	if len(slot.held) > 0 || (m.sharesWait() && !s.slotsSufficeLocked(slot, deepSlots)) { // its keys are told apart, or may be
 		return 0
 	}
 	n := slot.q.Len() + s.unstartedOfLocked(slot)

@@ -1,0 +1,90 @@
+package bus_test
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"runtime"
+	"strconv"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/shedder"
+)
+
+// Were the last of each burst claimed one by one, the shedder would meet the next with a service that has got slow.
+func TestBurstsOfKeysBehindAJournalAreLetIn(t *testing.T) {
+	const handlers, each, bursts, toLearn = 8, 24 * 8, 16, 6
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(2)) // the number of slots follows it
+	bustest.Run(t, bus.Config{Journal: claimsTake1ms()}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Order: bus.ByKey, Concurrency: handlers, Shedder: shedder.Default("s")}, callOf50us)
+		bustest.Start(t, b)
+		var admitted [bursts]int
+		all := 0
+		for i := range admitted {
+			for k := range each {
+				if s.TryPublish(&bus.Envelope{Key: strconv.Itoa(k)}) == nil {
+					all++
+				}
+			}
+			admitted[i] = all
+			time.Sleep(20 * time.Millisecond)
+		}
+		require.Greater(t, all-admitted[toLearn-1], (bursts-toLearn)*each*8/10)
+		require.EqualValues(t, all, bustest.Drain(t, b).Stats.Completed)
+	})
+}
+
+// keysAt offers four handlers of ByKey so many times what they can do with claims of one, behind a journal that takes
+// 1 ms for a call or for each entry. It returns the mean wait, and the part that was in claims of several.
+func keysAt(t *testing.T, load float64, call time.Duration, forEach bool) (wait time.Duration, shared float64) {
+	t.Helper()
+	const n, handlers = 1000, 4
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(2)) // the number of slots follows it
+	var together atomic.Int64
+	disk := journalFunc(func(entries []bus.Entry) error {
+		if entries[0].Op == bus.OpAccept {
+			return nil
+		}
+		if len(entries) > 1 {
+			together.Add(int64(len(entries)))
+		}
+		if forEach {
+			time.Sleep(time.Duration(len(entries)-1) * time.Millisecond)
+		}
+		time.Sleep(time.Millisecond)
+		return nil
+	})
+	bustest.Run(t, bus.Config{Journal: &disk}, func(t *testing.T, b *bus.Bus) {
+		s := newSleeper(t, b, "s", bus.StageConfig{Order: bus.ByKey, Concurrency: handlers}, call)
+		bustest.Start(t, b)
+		random := rand.New(rand.NewPCG(1, 2))
+		for k := range n {
+			require.NoError(t, s.TryPublish(&bus.Envelope{Key: strconv.Itoa(k)}))
+			time.Sleep(time.Duration(random.ExpFloat64() * float64(call+time.Millisecond) / handlers / load))
+		}
+		require.EqualValues(t, n, bustest.Drain(t, b).Stats.Completed)
+		var st bus.StageStats
+		s.ReadStats(&st)
+		wait = st.Wait.Mean()
+	})
+	return wait, float64(together.Load()) / n
+}
+
+func TestKeysNeedNoLongQueueToShareTheirWaitForTheJournal(t *testing.T) {
+	wait, _ := keysAt(t, 1.5, 50*time.Microsecond, false)
+	require.Less(t, wait, 2*time.Millisecond, "it is over 4 ms if eight have to wait for each handler")
+}
+
+func TestFewKeysKeepNoHandlerIdleForLittleGain(t *testing.T) {
+	for forEach, call := range map[bool]time.Duration{true: 50 * time.Microsecond, false: 450 * time.Microsecond} {
+		t.Run(fmt.Sprint(forEach), func(t *testing.T) {
+			_, shared := keysAt(t, 0.8, call, forEach)
+			require.Less(t, shared, 0.05)
+		})
+	}
+}
