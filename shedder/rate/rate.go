@@ -138,7 +138,8 @@ func (c Config) withDefaults() Config {
 // all methods are safe for concurrent use. It takes all times from its
 // requests. A time up to 10 s before the latest counts as that one: callers overtake
 // each other. A clock that goes further back stands still for the policy until it goes
-// on from there; nobody gains or loses by that.
+// on from there; nobody gains or loses by that. If it then leaps to where it has been, as when
+// a process has stood still while a caller had read the clock, that time does not count again.
 type Policy struct {
 	mu struct {
 		sync.Mutex

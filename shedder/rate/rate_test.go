@@ -370,6 +370,31 @@ func TestRequestsThatOvertakeEachOtherBringNoTokens(t *testing.T) {
 	require.InDelta(t, 110, in, 1)
 }
 
+// Where the process has stood still between the two, they are as far behind as after a clock was set.
+func TestRequestsFromBeforeAStandstillBringNoTokens(t *testing.T) {
+	for _, still := range []time.Duration{11 * time.Second, time.Hour} {
+		p := policy(t, rate.Config{Rate: 100, Burst: 10})
+		require.Equal(t, 10, admitted(p, 20, shedder.Request{Now: start}))
+		in := 0
+		for _, apart := range []time.Duration{1, 3, 0, 2} {
+			in += admitted(p, 20, shedder.Request{Now: start + still + apart})
+			in += admitted(p, 20, shedder.Request{Now: start + apart})
+		}
+		require.Equal(t, 10, in, "one burst after %v", still)
+		require.Equal(t, 5, admitted(p, 20, shedder.Request{Now: start + still + 55*time.Millisecond}), "and the rate from there")
+	}
+}
+
+func TestAClockThatWasSetBackPassesItsOldTimeWithoutLoss(t *testing.T) {
+	p := policy(t, rate.Config{Rate: 1, Burst: 1})
+	require.Equal(t, 1, admitted(p, 2, shedder.Request{Now: start}))
+	in := 0
+	for now := start - time.Minute; now <= start+time.Minute; now += time.Second {
+		in += admitted(p, 2, shedder.Request{Now: now})
+	}
+	require.Equal(t, 120, in)
+}
+
 // TestInFrontOfAnotherPolicy: within a shedder, who is let in by the rate and
 // refused further on, or gives up waiting, costs nothing.
 func TestInFrontOfAnotherPolicy(t *testing.T) {

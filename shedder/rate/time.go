@@ -21,12 +21,14 @@ const (
 // would count the way back to the later one twice.
 type steps struct {
 	given   time.Duration // as told last
+	latest  time.Duration // of all that were told, unless that is more than maxStep ahead
 	sum     time.Duration
 	started bool
 }
 
 // step goes on to now, and says whether the clock had to start again.
 func (s *steps) step(now time.Duration) (restarted bool) {
+	s.returnTo(now)
 	if s.started && now < s.given && uint64(s.given-now) <= uint64(overtaken) {
 		return false // or the way from there to the latest would count again
 	}
@@ -43,6 +45,18 @@ func (s *steps) step(now time.Duration) (restarted bool) {
 		return true
 	}
 	return false
+}
+
+// returnTo notices that the clock was not set after all: it leaps from an earlier time to where it has been. The
+// process has stood still for longer than overtaken, between a caller's look at the clock and its call.
+func (s *steps) returnTo(now time.Duration) {
+	leaps := now > s.given && uint64(now-s.given) > uint64(overtaken)
+	if s.started && leaps && (now > s.latest || uint64(s.latest-now) <= uint64(overtaken)) {
+		s.given = s.latest
+	}
+	if !s.started || now > s.latest || uint64(s.latest-now) > uint64(maxStep) {
+		s.latest = now
+	}
 }
 
 // at returns the time as the token buckets take it.
