@@ -569,7 +569,7 @@ func (d *desk) reapLocked() {
 // lapse is the timer that ends leases.
 type lapse desk
 
-func (t *lapse) fire(now int64) {
+func (t *lapse) fire(int64) {
 	d := (*desk)(t)
 	s := d.stage
 	s.mu.Lock()
@@ -579,7 +579,7 @@ func (t *lapse) fire(now int64) {
 	}
 	s.reapLanesLocked()
 	d.tellLocked()
-	at := time.Duration(now)
+	at := d.now() // the timer's may be from before the latest grant: the ledger would count the time between twice
 	for _, l := range s.mu.lanes {
 		if a := &l.acct; a.ahead > 0 && d.ledger.Keep(a.led, at) == 0 {
 			a.foldLocked()

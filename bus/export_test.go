@@ -1,6 +1,9 @@
 package bus
 
-import "context"
+import (
+	"context"
+	"time"
+)
 
 // Claims is how many the stage has made, on all shards. One costs as much as tens of envelopes
 // whose handlers do nothing, and unlike time it can be counted in a test.
@@ -113,4 +116,14 @@ func (b *Bus) HoldTimers() (release func()) {
 	defer b.timers.mu.Unlock()
 	b.timers.mu.running = true
 	return b.timers.entered
+}
+
+// LapseAsOf lets the timer of the credits' leases look with a reading of the clock that is so old, as after a wait for the lock.
+func (s *Stage) LapseAsOf(ago time.Duration) {
+	for _, p := range s.workers() {
+		p.mu.Lock()
+		d := p.mu.desk
+		p.mu.Unlock()
+		(*lapse)(d).fire(s.bus.clock.Now() - int64(ago))
+	}
 }
