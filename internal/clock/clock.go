@@ -91,8 +91,15 @@ func (c *Clock) Date(mono int64) time.Time { return c.date(mono, time.Now()) }
 
 func (c *Clock) date(mono int64, now time.Time) time.Time {
 	t := c.Wall(mono)
-	if mono == 0 || drift(c.origin, now) == 0 || driftNow(c.origin) == 0 { // the thread may just have been stopped within time.Now
+	seen := drift(c.origin, now)
+	if mono == 0 || seen == 0 {
 		return t
+	}
+	switch set := driftNow(c.origin); { // the thread may just have been stopped within time.Now
+	case set == 0:
+		return t
+	case set != seen:
+		now = time.Now()
 	}
 	return now.Add(t.Sub(now))
 }

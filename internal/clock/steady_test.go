@@ -66,4 +66,7 @@ func TestADateIsNotShiftedByAStopBetweenTheTwoClocks(t *testing.T) {
 	const stop = time.Hour
 	c := New()
 	assert.WithinDuration(t, c.Wall(1).Round(0), c.date(1, originBefore(stop)).Round(0), stop/2)
+
+	c = &Clock{origin: originBefore(3 * stop)}
+	assert.WithinDuration(t, c.Date(1).Round(0), c.date(1, originBefore(stop)).Round(0), stop/2, "nor where one was set")
 }
