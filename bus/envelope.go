@@ -162,7 +162,8 @@ func (e *Envelope) Redelivered() bool {
 // more: publishing it is refused then, and while it waits it is dropped. The
 // zero time, or one from the year 2262 on, removes the deadline. Call it before publishing; in a handler it
 // counts from the next hop on. The time that is left does not change when the
-// wall clock is set afterwards.
+// wall clock is set afterwards. If it passes while the process stands still, quick handlers
+// may get the envelope all the same, unless the stage has ExactTiming.
 //
 // A retry, or a [RetryAfter], that would be due after it is dropped at once, and leaves
 // no dead letter. A last attempt that fails makes one, also if the deadline has ended it.

@@ -36,6 +36,8 @@ type RedriveOptions struct {
 	Delay time.Duration
 	// Rate bounds the redrives a second by spreading their delays; 0 is none. It is that of one
 	// call: the rates add up if another is made before the last letter is due. No delay gets longer than 73 years.
+	// What falls due while the stage is suspended, its handlers hang or the process stands still
+	// is started afterwards as fast as the handlers take it.
 	Rate float64
 	// MaxRedrives leaves letters alone that were redriven so often, or 255 times; 0 is none.
 	// They do not count against the Limit.

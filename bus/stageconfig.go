@@ -89,8 +89,8 @@ type StageConfig struct {
 	// none. Live, for calls that are claimed afterwards. It does nothing with Pull,
 	// which has Lease, nor in a pub/sub stage: each subscriber has its own.
 	//
-	// While handlers are quick, a call may also lose the time for which its claim has had to
-	// wait for a processor, or the process has stood still. With ExactTiming none does.
+	// While handlers are quick, a call may also lose time from before its start: that for which its claim
+	// has had to wait for a processor, or the process has stood still. With ExactTiming none does.
 	HandlerTimeout time.Duration
 	// NoHandler is what happens to envelopes while the stage has no handler.
 	// Default NoHandlerDeadLetter; a Pull stage holds.
