@@ -47,7 +47,7 @@ func standStill(t *testing.T, b *bus.Bus, deadlines bool, timedOut func(context.
 	}
 	var over, acked uint64
 	s := bustest.Stage(t, b, "s", c, func(ctx context.Context, e *bus.Envelope) (err error) {
-		was := false
+		var was bool
 		if e.Payload != nil {
 			time.Sleep(2 * limit)
 		} else if was, err = timedOut(ctx); was {
