@@ -85,8 +85,8 @@ func (s *Stage) recordLocked(ex *executor, now int64) {
 			s.mu.timed.note(per, time.Duration(took)-calls)
 		}
 		ifSlow := slowClaim(per-recording/time.Duration(started), recording)
-		if recording > 0 && s.mu.keyed != nil {
-			s.mu.keyed.sharing.note(recording, started, ifSlow)
+		if s.bus.cfg.Journal != nil {
+			s.sharing.note(time.Duration(took), recording, ex.afforded, started, ifSlow)
 		}
 		s.adaptLocked(per, own, n, ifSlow)
 	}

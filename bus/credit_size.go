@@ -284,6 +284,7 @@ func (s *Stage) tellSizerLocked(t *credit.Sample) {
 	if t.Extra, _ = s.shortfallLocked(); t.Apart {
 		t.Extra /= s.whole.place.Load().homes
 	}
+	t.Extra += product(s.sharingRoomLocked(2), t.Workers) // credits are held in a claim, too
 	z.mu.Lock()
 	z.mu.Ended(*t)
 	z.mu.Unlock()

@@ -111,6 +111,7 @@ type executor struct {
 	calls     int          // those of its own that keep a permit; guarded by the mu of the bus's permits
 
 	recording time.Duration // how long the journal has taken for the claim
+	afforded  time.Duration // what the deadlines of the claim have left for this stage; set with recording
 	stopwatch stopwatch
 	paused    int64 // ns of it that others were let run, see letWokenRun
 

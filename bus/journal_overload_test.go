@@ -1,6 +1,7 @@
 package bus_test
 
 import (
+	"cmp"
 	"math/rand/v2"
 	"os"
 	"runtime"
@@ -17,72 +18,182 @@ import (
 	"github.com/sedabus/seda/shedder"
 )
 
-// journalLoad is offered to four handlers of 50 µs, behind a journal that takes so long for the ends of a claim.
+// journalLoad is offered to stages with four handlers of 50 µs, behind a journal that takes no time for accepts.
 type journalLoad struct {
-	name              string
-	journal, deadline time.Duration
-	rate              float64
-	order             bus.Order
+	name           string
+	journal        func() bus.Journal // nil takes 1 ms for a call
+	rate           float64
+	half, deadline time.Duration // only the second half of a run counts
+	order          bus.Order
+	blocking       bool
+	shards, later  int // later is how many stages follow the first
 }
 
-// It prints the table "Behind a slow journal" of docs/overload.md, and holds its advice.
-func TestWhatHelpsAShedderBehindAJournal(t *testing.T) {
-	if os.Getenv("SEDA_LONG") == "" {
-		t.Skip("it takes SEDA_LONG")
-	}
-	const ms = time.Millisecond
-	for _, l := range []journalLoad{
-		{name: "overload", journal: ms, rate: 80_000},
-		{name: "below the capacity", journal: ms, rate: 30_000},
-		{name: "keys", journal: ms, rate: 80_000, order: bus.ByKey},
-		{name: "a slower journal", journal: 5 * ms, rate: 30_000},
-		{name: "near deadlines", journal: ms, rate: 80_000, deadline: 3 * ms},
-	} {
-		t.Run(l.name, func(t *testing.T) {
-			law, err := shedder.NewAdaptive(shedder.AdaptiveConfig{MinTarget: 3 * l.journal})
-			require.NoError(t, err)
-			patient, err := shedder.New(shedder.Config{Policy: law})
-			require.NoError(t, err)
-			best := l.logGoodput(t, "without a shedder", nil)
-			l.logGoodput(t, "with the default", shedder.Default("s"))
-			require.GreaterOrEqual(t, l.logGoodput(t, "with MinTarget", patient), 0.9*best)
-		})
-	}
+// A guard sets up what keeps the queue of a stage short.
+type guard func(name string, cfg *bus.StageConfig)
+
+func unguarded(string, *bus.StageConfig)          {}
+func byShedder(name string, cfg *bus.StageConfig) { cfg.Shedder = shedder.Default(name) }
+func byCredit(_ string, cfg *bus.StageConfig)     { cfg.Full = bus.Credit }
+
+func eachGuard(t *testing.T, test func(*testing.T, guard)) {
+	t.Helper()
+	t.Run("shedder", func(t *testing.T) { test(t, byShedder) })
+	t.Run("credit", func(t *testing.T) { test(t, byCredit) })
 }
 
-// logGoodput logs and returns how many a second end in time, in the second half of a run.
-func (l *journalLoad) logGoodput(t *testing.T, what string, shed *shedder.Shedder) float64 {
+// goodput returns how many a second end in time, and the times of these from publish to end, sorted.
+func (l *journalLoad) goodput(t *testing.T, by guard) (float64, []time.Duration) {
 	t.Helper()
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(2)) // the number of slots follows it
 	var mu sync.Mutex
 	var times []time.Duration
-	half := 250 * l.journal
-	bustest.Run(t, bus.Config{Journal: journalThatTakes(l.journal)}, func(t *testing.T, b *bus.Bus) {
-		s := bustest.Stage(t, b, "s", bus.StageConfig{Concurrency: 4, Order: l.order, Shedder: shed}, callOf50us)
-		bustest.Start(t, b)
+	half, cfg := cmp.Or(l.half, 40*time.Millisecond), bus.Config{Journal: journalThatTakes(time.Millisecond), Shards: l.shards}
+	if l.journal != nil {
+		cfg.Journal = l.journal()
+	}
+	bustest.Run(t, cfg, func(t *testing.T, b *bus.Bus) {
+		first, slip := l.stages(t, b, by)
 		random, start := rand.New(rand.NewPCG(1, 2)), time.Now()
 		for k := 0; time.Since(start) < 2*half; k++ {
-			e, began := bus.Envelope{Key: strconv.Itoa(k)}, time.Now()
+			e, began := bus.Envelope{Slip: slip}, time.Now()
+			if l.order == bus.ByKey {
+				e.Key = strconv.Itoa(k)
+			}
 			if l.deadline > 0 {
 				e.SetDeadline(began.Add(l.deadline))
 			}
 			e.OnDone = func(r bus.Result) {
 				mu.Lock()
 				defer mu.Unlock()
-				if took := time.Since(began); began.Sub(start) > half && r.End == bus.Completed && (l.deadline == 0 || took <= l.deadline) {
+				if took := time.Since(began); time.Since(start)/half == 1 && r.End == bus.Completed && took <= cmp.Or(l.deadline, took) {
 					times = append(times, took)
 				}
 			}
-			_ = s.TryPublish(&e) // what is refused does not count
+			_ = first.TryPublish(&e) // what is refused does not count
 			time.Sleep(time.Duration(random.ExpFloat64() / l.rate * float64(time.Second)))
 		}
 		require.GreaterOrEqual(t, int(bustest.Drain(t, b).Stats.Completed), len(times))
 	})
-	var median time.Duration
-	if slices.Sort(times); len(times) > 0 {
-		median = times[len(times)/2]
+	slices.Sort(times)
+	return float64(len(times)) / half.Seconds(), times
+}
+
+// stages starts b, and returns its first stage and the way through the others.
+func (l *journalLoad) stages(t *testing.T, b *bus.Bus, by guard) (*bus.Stage, bus.Slip) {
+	t.Helper()
+	stages, names := make([]*bus.Stage, 1+l.later), make([]string, 1+l.later)
+	for i := range stages {
+		cfg := bus.StageConfig{Concurrency: 4, Order: l.order, Blocking: l.blocking}
+		names[i] = "s" + strconv.Itoa(i)
+		by(names[i], &cfg)
+		stages[i] = bustest.Stage(t, b, names[i], cfg, callOf50us)
 	}
-	rate := float64(len(times)) / half.Seconds()
-	t.Logf("%6.0f a second, in %v, %s", rate, median.Round(100*time.Microsecond), what)
-	return rate
+	bustest.Start(t, b)
+	return stages[0], bus.Via(names[1:]...)
+}
+
+// journalBy takes for the ends of n envelopes what took says, which needs no lock of its own.
+func journalBy(took func(n int) time.Duration) *journalFunc {
+	var mu sync.Mutex
+	f := journalFunc(func(entries []bus.Entry) error {
+		if entries[0].Op != bus.OpAccept {
+			mu.Lock()
+			d := took(len(entries))
+			mu.Unlock()
+			time.Sleep(d)
+		}
+		return nil
+	})
+	return &f
+}
+
+func unevenJournal() bus.Journal {
+	random := rand.New(rand.NewPCG(3, 4))
+	return journalBy(func(int) time.Duration { return time.Duration(random.ExpFloat64() * float64(time.Millisecond)) })
+}
+
+func journalThatSlowsDown() bus.Journal {
+	calls := 0
+	return journalBy(func(int) time.Duration {
+		if calls++; calls < 50 {
+			return 200 * time.Microsecond
+		}
+		return time.Millisecond
+	})
+}
+
+func journalByEntry() bus.Journal {
+	return journalBy(func(n int) time.Duration { return time.Duration(n) * time.Millisecond })
+}
+
+// With claims of one these stages do 3,800 a second, with full ones 38,000.
+func TestAShortQueueLeavesRoomToShareTheJournal(t *testing.T) {
+	const ms = time.Millisecond
+	for _, l := range []struct {
+		least float64
+		journalLoad
+	}{
+		{30_000, journalLoad{name: "overload", rate: 80_000}},
+		{25_000, journalLoad{name: "below the capacity", rate: 30_000}},
+		{30_000, journalLoad{name: "keys", rate: 80_000, order: bus.ByKey}},
+		{30_000, journalLoad{name: "shards", rate: 80_000, shards: 2}},
+		{30_000, journalLoad{name: "far deadlines", rate: 80_000, deadline: 10 * ms}},
+		{30_000, journalLoad{name: "a journal that slows down", rate: 50_000, journal: journalThatSlowsDown, half: 100 * ms}},
+		{10_000, journalLoad{name: "an uneven journal", rate: 50_000, journal: unevenJournal, half: 100 * ms}},
+		{28_000, journalLoad{name: "three stages", rate: 50_000, later: 2, half: 100 * ms}},
+	} {
+		t.Run(l.name, func(t *testing.T) {
+			eachGuard(t, func(t *testing.T, by guard) {
+				t.Helper()
+				rate, times := l.goodput(t, by)
+				require.Greater(t, rate, l.least)
+				require.Less(t, times[len(times)/2], time.Duration(1+l.later)*8*ms, "a full queue takes 28 ms")
+			})
+		})
+	}
+}
+
+func TestNoRoomIsKeptThatNearDeadlinesCannotAfford(t *testing.T) {
+	eachGuard(t, func(t *testing.T, by guard) {
+		t.Helper()
+		rate, _ := (&journalLoad{rate: 80_000, deadline: 3 * time.Millisecond}).goodput(t, by)
+		require.Greater(t, rate, 3500.0)
+	})
+}
+
+func TestNoRoomIsKeptWhereEachEntryTakesItsOwnTime(t *testing.T) {
+	_, times := (&journalLoad{rate: 8000, half: time.Second, journal: journalByEntry}).goodput(t, byShedder)
+	require.Less(t, times[len(times)*95/100], 3500*time.Microsecond, "it is 2.6 ms with claims of one")
+}
+
+// It prints the table "Behind a slow journal" of docs/overload.md.
+func TestGoodputBehindAJournal(t *testing.T) {
+	if os.Getenv("SEDA_LONG") == "" {
+		t.Skip("it takes SEDA_LONG")
+	}
+	const ms = time.Millisecond
+	for _, l := range []journalLoad{
+		{name: "overload", rate: 80_000},
+		{name: "below the capacity", rate: 30_000},
+		{name: "keys", rate: 80_000, order: bus.ByKey},
+		{name: "a slower journal", rate: 30_000, journal: func() bus.Journal { return journalThatTakes(5 * ms) }},
+		{name: "an uneven journal", rate: 80_000, journal: unevenJournal},
+		{name: "a time for each entry", rate: 80_000, journal: journalByEntry},
+		{name: "deadlines of 3 ms", rate: 80_000, deadline: 3 * ms},
+		{name: "deadlines of 5 ms", rate: 80_000, deadline: 5 * ms},
+		{name: "three stages", rate: 80_000, later: 2},
+		{name: "keys on two shards", rate: 80_000, shards: 2, order: bus.ByKey},
+		{name: "three stages on two shards", rate: 80_000, shards: 2, later: 2},
+		{name: "the same, Blocking", rate: 80_000, shards: 2, later: 2, blocking: true},
+	} {
+		t.Run(l.name, func(t *testing.T) {
+			l.half = time.Second
+			for i, by := range []guard{unguarded, byShedder, byCredit} {
+				rate, times := l.goodput(t, by)
+				median := append(times, 0)[len(times)/2].Round(100 * time.Microsecond)
+				t.Logf("%6.0f a second, in %v, %s", rate, median, []string{"unguarded", "with a shedder", "with Credit"}[i])
+			}
+		})
+	}
 }

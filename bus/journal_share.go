@@ -5,38 +5,106 @@ import "time"
 // deepSlots is how many have to wait for each handler so that hardly any finds all free slots empty.
 const deepSlots = 8
 
-// sharing says whether it pays to claim a slot for the few that it has, although that may leave a handler idle. One by one they
-// would keep a stage at a queue of deepSlots for each handler, and a shedder would take the end of each burst for a service that got slow.
+// roomFrom is the time of the journal from which claims need room to be kept for them. Below it they
+// grow within the wait that shedders and windows allow anyway, a millisecond.
+const roomFrom = watchAfter / 2
+
+// sharing is what a stage knows of the gain when the envelopes of a claim share one call of the journal.
 type sharing struct {
-	alone time.Duration // what the journal takes for a claim of one, of late
-	doubt int           // how many of these are to come before it is tried again
-	ample bool          // the journal takes as long as many calls
+	alone, shared time.Duration // what the journal takes for an entry, of late: in claims of one, and of several
+	spent         time.Duration // by the latest claims, the older the less,
+	ended         float64       // and for how many envelopes
+	allowed       time.Duration // what the deadlines of the latest claim have left for this stage
+	could         int           // how many could share the latest call
+	singles       int           // claims of one in a row
+	doubt         int           // how many of these are to come before sharing is tried again,
+	doubted       int           // and were to when the doubt began
 }
 
-// note is told what the journal has taken for a claim of n, and how many could share that.
-func (h *sharing) note(recording time.Duration, n, could int) {
-	const (
-		ample   = 8   // with fewer, a busy slot gets less done by one handler than by those that it keeps out
-		doubted = 256 // claims
-	)
-	h.ample = could >= ample
-	switch {
-	case n == 1 && h.alone == 0:
-		h.alone = recording
-	case n == 1:
-		h.alone += (recording - h.alone) / paceSpan
-		h.doubt = max(0, h.doubt-1)
-	case recording/time.Duration(n) > h.alone-h.alone/4: // each entry takes a time of its own
-		h.doubt = doubted
-	default:
-		h.doubt = 0
+// note is told of a claim of n: its time, the journal's part of that, what its deadlines allowed, and how many could share the call.
+func (h *sharing) note(took, recording, allowed time.Duration, n, could int) {
+	h.allowed, h.could = allowed, could
+	h.spent += took - h.spent/paceSpan
+	h.ended += float64(n) - h.ended/paceSpan
+	if n == 1 {
+		h.noteAlone(recording)
+	} else {
+		h.noteShared(recording / time.Duration(n))
 	}
 }
 
-// depthFor is how many have to wait for each handler before slot is claimed as a whole.
+// noteAlone believes only a row of claims of one while room is kept: one among large claims
+// may have waited behind these at the journal, and they would get more room for that.
+func (h *sharing) noteAlone(recording time.Duration) {
+	const calm = 8 // claims
+	h.singles, h.doubt = min(h.singles+1, calm), max(0, h.doubt-1)
+	switch {
+	case h.alone == 0:
+		h.alone = recording
+	case h.singles == calm || !h.pays():
+		h.alone += (recording - h.alone) / paceSpan
+	}
+}
+
+// noteShared doubts for twice as long each time: where there is no gain, a try makes some wait longer.
+func (h *sharing) noteShared(each time.Duration) {
+	const (
+		span                  = 8        // claims; one slow call says nothing
+		leastDoubt, mostDoubt = 64, 8192 // claims
+	)
+	h.shared += (each - h.shared) / span
+	h.singles = 0
+	switch {
+	case h.shared <= h.alone/2:
+		h.doubt, h.doubted = 0, 0
+	case h.shared <= h.alone-h.alone/4:
+		h.doubt = 0
+	case h.doubt == 0: // each entry takes a time of its own
+		h.doubted = min(max(leastDoubt, 2*h.doubted), mostDoubt)
+		h.doubt = h.doubted
+	}
+}
+
+// pays says that a longer queue gets more done, as far as the journal goes.
+func (h *sharing) pays() bool { return h.alone >= roomFrom && h.doubt == 0 }
+
+// depthFor is how many have to wait for each handler before slot is claimed as a whole, although that may leave a handler idle. One by
+// one they would keep a stage at a queue of deepSlots for each handler, and a shedder would take the end of each burst for a service that got slow.
 func (h *sharing) depthFor(slot *keySlot) int {
-	if h.ample && h.doubt == 0 && slot.q.Len() > 1 {
+	const ample = 8 // with fewer, a busy slot gets less done by one handler than by those that it keeps out
+	if h.could >= ample && h.doubt == 0 && slot.q.Len() > 1 {
 		return 0
 	}
 	return deepSlots
+}
+
+// sharingRoomLocked is for how many envelopes each handler needs room so that it has so many full claims. Shedders and
+// adaptive windows go by the rate that they measure: without that room claims would fall to one, and the rate would bear them out.
+// It is bounded in time, too, so that it grows only as far as the stage gets quicker by it.
+func (s *Stage) sharingRoomLocked(claims int) int {
+	const (
+		callsAClaim = 3 // of the journal: the most time that the room for a claim may cost
+		callsAnyway = 3 // what a deadline has to allow for a wait and a claim without any room
+	)
+	h, m := &s.sharing, &s.mu
+	if !h.pays() || m.topic != nil {
+		return 0
+	}
+	full := min(m.batch, h.could)
+	span := min(time.Duration(claims)*callsAClaim*h.alone, h.allowed-callsAnyway*h.alone)
+	if full <= 1 || span <= 0 || (m.keyed != nil && !s.slotsSufficeLocked(m.keyed.slotOf(""), 0)) {
+		return 0
+	}
+	return int(min(float64(claims*full), 0.5+float64(span)*h.ended/float64(max(1, h.spent))))
+}
+
+// allowedAStage is the least time that the deadline of any of items left, at its entry, for each stage that it had to pass.
+func (b *Bus) allowedAStage(items []Envelope) time.Duration {
+	least := maxDuration
+	for i := range items {
+		if e := &items[i]; e.disp != dispGone && e.deadline != 0 {
+			least = min(least, b.allowed(e)/time.Duration(1+e.Slip.Len()))
+		}
+	}
+	return least
 }

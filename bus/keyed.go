@@ -42,8 +42,6 @@ type keyed struct {
 	// began is the bus clock before which no claim was made but those known to be stuck: there may be
 	// thousands, and each publish beside a shedder asks.
 	began int64
-
-	sharing sharing // with a journal
 }
 
 // keySlots is the number of slots of a stage ordered by key. Slots are for fast

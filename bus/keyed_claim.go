@@ -49,7 +49,7 @@ func (k *keyed) anyFirstFree() bool {
 // the next key that is held: else a slot in which claims were of one for a moment would never be free of these again.
 func (s *Stage) takesSlotLocked(slot *keySlot) bool {
 	if k := s.mu.keyed; s.mu.sharesWait() {
-		return (len(slot.held) == 0 || (!k.loose && !k.serial)) && s.slotsSufficeLocked(slot, k.sharing.depthFor(slot))
+		return (len(slot.held) == 0 || (!k.loose && !k.serial)) && s.slotsSufficeLocked(slot, s.sharing.depthFor(slot))
 	}
 	return len(slot.held) == 0 || s.passesRetriesLocked()
 }

@@ -128,6 +128,7 @@ func (s *Stage) settleChunk(by *executor, c *chunk, a, b int, resv *reservations
 		began := s.bus.clock.Now()
 		if s.journalAcks(c, a, b); by != nil {
 			by.recording = time.Duration(s.bus.clock.Now() - began)
+			by.afforded = s.bus.allowedAStage(c.Items[a:b])
 		}
 	}
 	s.settleRecorded(by, c, a, b, resv, t)

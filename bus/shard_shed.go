@@ -217,13 +217,14 @@ func (s *Stage) describeGatheredLocked(e *Envelope, r *shedder.Request) {
 	}
 }
 
-// gatheredLocked is Request.Gathered: that room, that for a shortfall, or, for a narrow stage that takes turns with a slow next one,
+// gatheredLocked is Request.Gathered: that room, that for a shortfall or for claims that share the journal, or, for a narrow stage that takes turns with a slow next one,
 // two for each shard that it feeds.
 func (s *Stage) gatheredLocked(e *Envelope, r *shedder.Request) int {
 	n := s.turnRoomForLocked(e, r)
 	if owed, by := s.shortfallLocked(); owed > n && !slices.Contains(e.Slip.ahead(), by) {
 		n = owed
 	}
+	n = max(n, product(s.sharingRoomLocked(1), r.Concurrency))
 	if r.Key == "" && s.home != nil && s.mu.count.hopped > 0 && s.takesTurnsLocked(int64(r.Now)) {
 		n = max(n, 2*(s.whole.place.Load().n-r.Concurrency))
 	}

@@ -385,6 +385,14 @@ func (s *Stage) loadLocked() shedder.Load {
 	return l
 }
 
+// workersOfAllLocked is workersLocked of the whole stage.
+func (s *Stage) workersOfAllLocked() int {
+	if s.whole == nil || s.mu.pull != nil {
+		return s.workersLocked()
+	}
+	return s.bus.handlersAtMost(s.whole.info.Load().mostInFlight())
+}
+
 // workersLocked is how many envelopes handlers or consumers can have at once.
 func (s *Stage) workersLocked() int {
 	if s.mu.pull != nil {

@@ -195,6 +195,9 @@ func (s *Stage) boundHopsLocked() {
 		}
 		owed, _ := s.shortfallLocked()
 		bound += owed
+		if room := s.sharingRoomLocked(2); room > 0 { // a claim of the stage before holds places here, too
+			bound += product(room, s.workersOfAllLocked())
+		}
 		capacity := m.cfg.Capacity
 		if s.whole != nil { // the siblings' work is within the bound, too
 			capacity = s.capacityNow()

@@ -211,6 +211,8 @@ type Stage struct {
 	savesAt      []*Stage // next stages that it has asked to save places; likewise
 
 	handBacks atomic.Uint64 // not of a part: how often any of its desks has taken all credits back
+
+	sharing sharing // with a journal; guarded by mu
 }
 
 // stageMu is what Stage.mu guards. Lock order: Bus.mu, Stage.mu, then the

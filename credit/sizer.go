@@ -94,7 +94,7 @@ type Sample struct {
 	Behind int
 	// Keys is how many workers work these off, if more than one: the window falls so many times as fast.
 	Keys int
-	// Extra is for how many more units the window is to have room, as while workers are lent to others.
+	// Extra is for how many more units the window is to have room, as while workers are lent to others, or take units in batches that share a cost.
 	Extra int
 	// Apart says that the workers have one of several queues that draw on the same credits.
 	// Rare slow units do not shrink the window then: what comes to this queue

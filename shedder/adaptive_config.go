@@ -38,8 +38,8 @@ type AdaptiveConfig struct {
 	BurstJobs int
 	// MinTarget is the least wait in standing overload, for service times of
 	// microseconds: a processor may be away for this long. 1 ns to an hour,
-	// default 1 ms. Where units share a fixed cost, as the claims of a bus do a slow
-	// journal, it takes about three times that cost to get the most done.
+	// default 1 ms. Where units share a fixed cost it takes about three times that
+	// cost to get the most done; a bus sees to that for its journal, see Request.Gathered.
 	MinTarget time.Duration
 	// Spend is how many units of burst room one refusal costs while more is
 	// asked for than can be done, beyond what chance explains; 0.001 to 1000,

@@ -80,7 +80,8 @@ type Request struct {
 	// lump that comes faster than goroutines start. The bus sets it where handlers take 20 µs or more.
 	Starting int
 	// Gathered is how many of Waiting it takes to use the stage's turns at shards or handlers that it shares with a slower one, or to keep
-	// a wider next stage at work, or consumers that poll or take batches. [Adaptive] takes them for no queue, as far as its Budget and Guards.MaxTarget allow.
+	// a wider next stage at work, or consumers that poll or take batches, or to share calls of a slow journal.
+	// [Adaptive] takes them for no queue, as far as its Budget and Guards.MaxTarget allow.
 	// The bus takes their time off Deadline, unless that is nearer than such a turn at a shard is long.
 	Gathered int
 	// Behind is how many have the same key and are served before it one at a time, however many
