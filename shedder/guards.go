@@ -49,7 +49,7 @@ type rails struct {
 	// A bucket that each admission takes from and time fills: while something
 	// is in it, fewer than rate a second were admitted.
 	rate, tokens, burst float64
-	filled              time.Duration
+	filled, latest      time.Duration
 
 	// Each request earns share, each shed costs 1.
 	share, credit, cap float64
@@ -116,9 +116,17 @@ func (ra *rails) count(now time.Duration, shed bool) {
 // after it had read the clock. Further back the clock was set.
 const overtaken = 10 * time.Second
 
-// fill adds what the time brought. A clock that jumps back brings nothing.
+// farBefore says that a is earlier than b by more than overtaken.
+func farBefore(a, b time.Duration) bool { return a < b && uint64(b-a) > uint64(overtaken) }
+
+// fill adds what the time brought. A clock that jumps back brings nothing, nor does its leap to where it has
+// been: it was not set then, but the process has stood still between a caller's look at it and the call.
 func (ra *rails) fill(now time.Duration) float64 {
-	if now < ra.filled && uint64(ra.filled-now) <= uint64(overtaken) {
+	if farBefore(ra.filled, now) && !farBefore(now, ra.latest) {
+		ra.filled = ra.latest
+	}
+	ra.latest = max(ra.latest, now)
+	if now < ra.filled && !farBefore(now, ra.filled) {
 		return ra.tokens // or the way from there to the latest would count again
 	}
 	if now > ra.filled {

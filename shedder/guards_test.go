@@ -102,6 +102,29 @@ func TestGuardFloorRateAndRequestsThatOvertakeEachOther(t *testing.T) {
 	require.InDelta(t, 110, s.State(0).Rails, 1)
 }
 
+// Where the process has stood still between the two, they are as far behind as after a clock was set.
+func TestGuardFloorRateCountsAStandstillOnce(t *testing.T) {
+	for _, still := range []time.Duration{11 * time.Second, time.Hour} {
+		s := guarded(t, shedder.Guards{FloorRate: 100})
+		admitted := func(now time.Duration) uint64 {
+			before := s.State(0).Rails
+			for range 20 {
+				s.Decide(&shedder.Request{Now: now})
+			}
+			return s.State(0).Rails - before
+		}
+		require.EqualValues(t, 10, admitted(time.Second))
+		var in uint64
+		for _, apart := range []time.Duration{1, 3, 0, 2} {
+			in += admitted(time.Second + still + apart)
+			in += admitted(time.Second + apart)
+		}
+		require.EqualValues(t, 10, in, "one burst after %v", still)
+		require.EqualValues(t, 5, admitted(time.Second+still+55*milli), "and the rate from there")
+		requireAccount(t, s.State(0))
+	}
+}
+
 func TestGuardMaxShare(t *testing.T) {
 	for _, share := range []float64{0.01, 0.3, 0.999, 1} {
 		s := guarded(t, shedder.Guards{MaxShare: share})
