@@ -89,3 +89,29 @@ func TestTheJournalIsToldWhenARetryAndARedriveAreDue(t *testing.T) {
 		require.Equal(t, called[1:], due)
 	})
 }
+
+func TestASlowJournalDoesNotPutOffWhatItWasToldIsDue(t *testing.T) {
+	var due []time.Time
+	journal := journalFunc(func(entries []bus.Entry) error {
+		if last := entries[len(entries)-1]; last.Op == bus.OpDelay {
+			due = append(due, last.Due)
+			time.Sleep(time.Second)
+		}
+		return nil
+	})
+	bustest.Run(t, bus.Config{Journal: &journal}, func(t *testing.T, b *bus.Bus) {
+		var called []time.Time
+		answers := []error{bus.RetryAfter(time.Minute), bus.DeadLetter("for now"), nil}
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Retry: retry.Policy{MaxAttempts: 2}}, func(context.Context, *bus.Envelope) error {
+			called = append(called, time.Now().Round(0))
+			return answers[len(called)-1]
+		})
+		bustest.Start(t, b)
+		must(s.PublishAfter(t.Context(), time.Minute, &bus.Envelope{}))
+		time.Sleep(time.Hour)
+		must(b.Letters().Redrive(t.Context(), bus.RedriveOptions{Delay: time.Hour}))
+		require.EqualValues(t, 1, bustest.Drain(t, b).Stats.Completed)
+		require.Len(t, due, 3)
+		require.Equal(t, called, due)
+	})
+}

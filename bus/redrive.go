@@ -247,7 +247,11 @@ func (s *Stage) enterRedrive(e *Envelope, delay time.Duration) error {
 	}
 	defer s.bus.settled() // a shutdown waits for the journal's answer
 	e.forgetDeliveries(flagRedriven)
-	if err := s.recordAcceptLocked(e, delay); err != nil {
+	var due int64
+	if delay > 0 {
+		due = s.bus.clock.Now() + int64(delay) // before the journal, which is told of it, takes its time
+	}
+	if err := s.recordAcceptLocked(e, due); err != nil {
 		closed := s.mu.closed
 		s.unlockAndStart()
 		if closed {
@@ -258,7 +262,7 @@ func (s *Stage) enterRedrive(e *Envelope, delay time.Duration) error {
 	s.mu.count.redriven++
 	s.mu.forced = e.id
 	if delay > 0 {
-		s.admitRedriveLocked(e, delay)
+		s.admitRedriveLocked(e, due)
 	} else {
 		s.admitWithLocked(e, flagRedriven)
 	}
@@ -268,20 +272,20 @@ func (s *Stage) enterRedrive(e *Envelope, delay time.Duration) error {
 	return nil
 }
 
-func (s *Stage) admitRedriveLocked(e *Envelope, delay time.Duration) {
+func (s *Stage) admitRedriveLocked(e *Envelope, due int64) {
 	now := s.bus.clock.Tick()
 	redrives := e.redrives
 	s.mu.count.accepted++
 	s.mu.count.entered++
 	s.mu.addDelayed(1)
 	s.addPostponedLocked(1)
-	s.mu.desk.chargeLaterLocked(delay)
+	s.mu.desk.chargeLaterLocked(time.Duration(due - now))
 	s.noteDepthLocked(0) // it may be cancelled
 	d := &delayedEnvelope{stage: s, env: *e}
 	s.initLocked(&d.env, nil, now)
 	d.env.redrives = redrives
 	d.env.flags |= flagRedriven
-	s.bus.timers.delay(now+int64(delay), d)
+	s.bus.timers.delay(due, d)
 }
 
 // begin marks l as being redriven, so that nobody else does; nil says that it is gone.

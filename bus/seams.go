@@ -155,8 +155,8 @@ func (s *Stage) enterRecorded(e *Envelope, par *parent, err error) error {
 // recordAcceptLocked records an envelope of the bus itself, which holds a
 // place, before it is entered with the id that it gets here. s.mu is released
 // meanwhile; an error gives the place back.
-func (s *Stage) recordAcceptLocked(e *Envelope, delay time.Duration) error {
-	err := s.askJournalLocked(e, delay)
+func (s *Stage) recordAcceptLocked(e *Envelope, due int64) error {
+	err := s.askJournalLocked(e, due)
 	if err != nil {
 		s.releaseLocked(1)
 	}
@@ -164,7 +164,7 @@ func (s *Stage) recordAcceptLocked(e *Envelope, delay time.Duration) error {
 }
 
 // askJournalLocked is recordAcceptLocked for an envelope without a place.
-func (s *Stage) askJournalLocked(e *Envelope, delay time.Duration) error {
+func (s *Stage) askJournalLocked(e *Envelope, due int64) error {
 	if s.bus.cfg.Journal == nil {
 		return nil
 	}
@@ -173,10 +173,6 @@ func (s *Stage) askJournalLocked(e *Envelope, delay time.Duration) error {
 	}
 	s.mu.journaled++
 	s.mu.Unlock()
-	var due int64
-	if delay > 0 {
-		due = s.bus.clock.Now() + int64(delay)
-	}
 	err := s.journalAccept(e, due)
 	s.mu.Lock()
 	if s.leaveJournalLocked(e, err) {
