@@ -19,7 +19,7 @@ func (a *Adaptive) satWindow() float64 {
 // intervals that are over. It returns what is in hand, which is a.load.
 func (a *Adaptive) advance(now time.Duration, given *Load) *Load {
 	switch {
-	case now < a.now && a.now-now <= crossing:
+	case now < a.now && !farBefore(now, a.now): // its caller was overtaken
 		now = a.now
 	case now < a.now || now-a.now > farAhead: // the clock jumped: begin anew from there
 		a.began, a.ends, a.counted = now, now, now
@@ -53,10 +53,6 @@ func (a *Adaptive) advance(now time.Duration, given *Load) *Load {
 	}
 	return l
 }
-
-// crossing is how far a time goes back because calls of several goroutines
-// overtook each other; it counts as the latest. Further back the clock was set.
-const crossing = 20 * time.Millisecond
 
 // farAhead is a step of the clock that is not taken for time that passed.
 const farAhead = 365 * 24 * time.Hour

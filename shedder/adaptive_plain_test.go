@@ -84,8 +84,8 @@ func odd(rnd *rand.Rand, r *shedder.Request) {
 		r.Evictable = rnd.IntN(3)
 	case 11:
 		r.Busy = -1
-	case 12:
-		r.Now += time.Duration(rnd.IntN(1e9))
+	case 12: // so far that the next request finds the clock set back
+		r.Now += 11*time.Second + time.Duration(rnd.IntN(1e9))
 	case 13, 14:
 		r.Place = rnd.IntN(12) - 1
 	}

@@ -136,3 +136,28 @@ func TestAdaptiveAdmitsAtAnIdleWorker(t *testing.T) {
 		a.Admit(r)
 	}
 }
+
+// heldUp asks its policy every 100 ms with a time that was read 90 ms before, as in a container that is throttled.
+type heldUp struct {
+	shedder.Policy
+	last time.Duration
+}
+
+func (p *heldUp) Admit(r *shedder.Request) shedder.Verdict {
+	if r.Now-p.last < 100*ms {
+		return p.Policy.Admit(r)
+	}
+	late := *r
+	p.last, late.Now = r.Now, r.Now-90*ms
+	return p.Policy.Admit(&late)
+}
+
+func TestAdaptiveTakesNoCallerThatWasHeldUpForASetClock(t *testing.T) {
+	p99 := func(p shedder.Policy) time.Duration {
+		s := sim{workers: 4, mean: 10 * ms, seed: 7, policy: p, load: constant(2)}
+		s.from, s.until = 30*time.Second, time.Minute
+		return s.run().p99()
+	}
+	usual := p99(newAdaptive(t, shedder.AdaptiveConfig{}))
+	require.Less(t, p99(&heldUp{Policy: newAdaptive(t, shedder.AdaptiveConfig{})}), usual+usual/10)
+}
