@@ -86,7 +86,8 @@ func (s *Stage) recordLocked(ex *executor, now int64) {
 		}
 		ifSlow := slowClaim(per-recording/time.Duration(started), recording)
 		if s.bus.cfg.Journal != nil {
-			s.sharing.note(time.Duration(took), recording, ex.afforded, started, ifSlow)
+			s.sharing.noteRate(now, time.Duration(took), started, s.handlersHereLocked())
+			s.sharing.note(recording, ex.afforded, started, ifSlow)
 		}
 		s.adaptLocked(per, own, n, ifSlow)
 	}

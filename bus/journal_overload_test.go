@@ -2,6 +2,7 @@ package bus_test
 
 import (
 	"cmp"
+	"context"
 	"math/rand/v2"
 	"os"
 	"runtime"
@@ -26,7 +27,10 @@ type journalLoad struct {
 	half, deadline time.Duration // only the second half of a run counts
 	order          bus.Order
 	blocking       bool
-	shards, later  int // later is how many stages follow the first
+	shards, later  int           // later is how many stages follow the first
+	lastCall       time.Duration // of the last stage, if not 50 µs
+	oneKey         bool
+	urgent         int // if set, one in so many is of a higher class, and these alone have the deadline and count
 }
 
 // A guard sets up what keeps the queue of a stage short.
@@ -56,17 +60,12 @@ func (l *journalLoad) goodput(t *testing.T, by guard) (float64, []time.Duration)
 		first, slip := l.stages(t, b, by)
 		random, start := rand.New(rand.NewPCG(1, 2)), time.Now()
 		for k := 0; time.Since(start) < 2*half; k++ {
-			e, began := bus.Envelope{Slip: slip}, time.Now()
-			if l.order == bus.ByKey {
-				e.Key = strconv.Itoa(k)
-			}
-			if l.deadline > 0 {
-				e.SetDeadline(began.Add(l.deadline))
-			}
+			e, counts := l.envelope(k, slip)
+			began := time.Now()
 			e.OnDone = func(r bus.Result) {
 				mu.Lock()
 				defer mu.Unlock()
-				if took := time.Since(began); time.Since(start)/half == 1 && r.End == bus.Completed && took <= cmp.Or(l.deadline, took) {
+				if took := time.Since(began); counts && time.Since(start)/half == 1 && r.End == bus.Completed && took <= cmp.Or(l.deadline, took) {
 					times = append(times, took)
 				}
 			}
@@ -79,6 +78,28 @@ func (l *journalLoad) goodput(t *testing.T, by guard) (float64, []time.Duration)
 	return float64(len(times)) / half.Seconds(), times
 }
 
+// envelope returns the kth, and whether it counts.
+func (l *journalLoad) envelope(k int, slip bus.Slip) (bus.Envelope, bool) {
+	e := bus.Envelope{Slip: slip}
+	switch {
+	case l.oneKey:
+		e.Key = "hot"
+	case l.order == bus.ByKey:
+		e.Key = strconv.Itoa(k)
+	}
+	if l.urgent > 0 {
+		if k%l.urgent != 0 {
+			e.Meta = &bus.Meta{Class: "low"}
+			return e, false
+		}
+		e.Meta = &bus.Meta{Class: "high"}
+	}
+	if l.deadline > 0 {
+		e.SetDeadline(time.Now().Add(l.deadline))
+	}
+	return e, true
+}
+
 // stages starts b, and returns its first stage and the way through the others.
 func (l *journalLoad) stages(t *testing.T, b *bus.Bus, by guard) (*bus.Stage, bus.Slip) {
 	t.Helper()
@@ -87,7 +108,17 @@ func (l *journalLoad) stages(t *testing.T, b *bus.Bus, by guard) (*bus.Stage, bu
 		cfg := bus.StageConfig{Concurrency: 4, Order: l.order, Blocking: l.blocking}
 		names[i] = "s" + strconv.Itoa(i)
 		by(names[i], &cfg)
-		stages[i] = bustest.Stage(t, b, names[i], cfg, callOf50us)
+		if l.urgent > 0 {
+			cfg.Classes = []bus.Class{{Name: "high"}, {Name: "low"}}
+		}
+		call := callOf50us
+		if i == l.later && l.lastCall > 0 {
+			call = func(context.Context, *bus.Envelope) error {
+				time.Sleep(l.lastCall)
+				return nil
+			}
+		}
+		stages[i] = bustest.Stage(t, b, names[i], cfg, call)
 	}
 	bustest.Start(t, b)
 	return stages[0], bus.Via(names[1:]...)
@@ -160,6 +191,29 @@ func TestNoRoomIsKeptThatNearDeadlinesCannotAfford(t *testing.T) {
 		rate, _ := (&journalLoad{rate: 80_000, deadline: 3 * time.Millisecond}).goodput(t, by)
 		require.Greater(t, rate, 3500.0)
 	})
+}
+
+// Handlers that wait for a key or the next stage do not work the room off.
+func TestRoomForTheJournalGoesByWhatTheStageGetsDone(t *testing.T) {
+	const ms = time.Millisecond
+	for _, l := range []struct {
+		least float64
+		journalLoad
+	}{
+		{8000, journalLoad{name: "one key", rate: 30_000, order: bus.ByKey, oneKey: true, deadline: 15 * ms, half: 100 * ms}},
+		{900, journalLoad{name: "a slow next stage", rate: 5000, later: 1, lastCall: 3 * ms, deadline: 40 * ms, half: 500 * ms}},
+	} {
+		t.Run(l.name, func(t *testing.T) {
+			rate, _ := l.goodput(t, byCredit)
+			require.Greater(t, rate, l.least)
+		})
+	}
+}
+
+func TestRoomForTheJournalIsNotHeldAgainstTheDeadlineOfAHigherClass(t *testing.T) {
+	l := journalLoad{rate: 50_000, urgent: 100, deadline: 4 * time.Millisecond, half: 200 * time.Millisecond}
+	rate, _ := l.goodput(t, byShedder)
+	require.Greater(t, rate, 250.0, "500 a second are offered")
 }
 
 func TestNoRoomIsKeptWhereEachEntryTakesItsOwnTime(t *testing.T) {

@@ -12,8 +12,8 @@ const roomFrom = watchAfter / 2
 // sharing is what a stage knows of the gain when the envelopes of a claim share one call of the journal.
 type sharing struct {
 	alone, shared time.Duration // what the journal takes for an entry, of late: in claims of one, and of several
-	spent         time.Duration // by the latest claims, the older the less,
-	ended         float64       // and for how many envelopes
+	spent, ended  float64       // ns that handlers had for the latest claims, the older the less, and how many envelopes these were
+	endedAt       int64         // bus clock, of the latest claim
 	allowed       time.Duration // what the deadlines of the latest claim have left for this stage
 	could         int           // how many could share the latest call
 	singles       int           // claims of one in a row
@@ -21,11 +21,22 @@ type sharing struct {
 	doubted       int           // and were to when the doubt began
 }
 
-// note is told of a claim of n: its time, the journal's part of that, what its deadlines allowed, and how many could share the call.
-func (h *sharing) note(took, recording, allowed time.Duration, n, could int) {
+// noteRate is told of a claim of n that took so long. It goes by the time since the one before: handlers
+// that wait for a key, a permit or the next stage do not work the room off.
+func (h *sharing) noteRate(now int64, took time.Duration, n, handlers int) {
+	const (
+		rounds = 4 // of all handlers, whose claims may end together
+		pause  = 4 // claims; a longer one is for want of work
+	)
+	span := float64(max(paceSpan, rounds*handlers))
+	h.spent += float64(min(max(0, now-h.endedAt), pause*int64(took)))*float64(handlers) - h.spent/span
+	h.ended += float64(n) - h.ended/span
+	h.endedAt = now
+}
+
+// note is told of a claim of n: the journal's part of its time, what its deadlines allowed, and how many could share the call.
+func (h *sharing) note(recording, allowed time.Duration, n, could int) {
 	h.allowed, h.could = allowed, could
-	h.spent += took - h.spent/paceSpan
-	h.ended += float64(n) - h.ended/paceSpan
 	if n == 1 {
 		h.noteAlone(recording)
 	} else {
@@ -78,6 +89,14 @@ func (h *sharing) depthFor(slot *keySlot) int {
 	return deepSlots
 }
 
+// handlersHereLocked is workersLocked, but of a part no more than its share of the stage's, or than it uses.
+func (s *Stage) handlersHereLocked() int {
+	if s.whole == nil {
+		return s.workersLocked()
+	}
+	return min(s.workersLocked(), max(1, s.mu.active, s.workersOfAllLocked()/max(1, s.whole.place.Load().homes)))
+}
+
 // sharingRoomLocked is for how many envelopes each handler needs room so that it has so many full claims. Shedders and
 // adaptive windows go by the rate that they measure: without that room claims would fall to one, and the rate would bear them out.
 // It is bounded in time, too, so that it grows only as far as the stage gets quicker by it.
@@ -95,7 +114,7 @@ func (s *Stage) sharingRoomLocked(claims int) int {
 	if full <= 1 || span <= 0 || (m.keyed != nil && !s.slotsSufficeLocked(m.keyed.slotOf(""), 0)) {
 		return 0
 	}
-	return int(min(float64(claims*full), 0.5+float64(span)*h.ended/float64(max(1, h.spent))))
+	return int(min(float64(claims*full), 0.5+float64(span)*h.ended/max(1, h.spent)))
 }
 
 // allowedAStage is the least time that the deadline of any of items left, at its entry, for each stage that it had to pass.
