@@ -19,15 +19,6 @@ func (a *Adaptive) inLine(r *Request, l *Load) (queue, ahead float64) {
 	return max(queue-n, 0), max(ahead-n, 0)
 }
 
-// gathered is r.Gathered, as far as the limits of time leave room above the bound.
-func (a *Adaptive) gathered(r *Request) float64 {
-	most := a.cap
-	if a.cfg.Budget > 0 {
-		most = min(most, a.drain*float64(a.cfg.Budget)/4) // as in bounds
-	}
-	return max(min(float64(r.Gathered), most-a.bound()), 0)
-}
-
 // room returns how many may wait for a request that finds queue waiting, a.still or
 // more; bound is what bound returns.
 //

@@ -108,10 +108,13 @@ func (c *Chain) deserted(now, age time.Duration) {
 }
 
 // Bound returns the smallest bound that one of them gives.
-func (c *Chain) Bound() int {
+func (c *Chain) Bound() int { return c.least(Policy.Bound) }
+
+// least is the smallest bound of any, where 0 is none.
+func (c *Chain) least(bound func(Policy) int) int {
 	least := 0
 	for _, p := range c.policies {
-		if b := p.Bound(); b > 0 && (least == 0 || b < least) {
+		if b := bound(p); b > 0 && (least == 0 || b < least) {
 			least = b
 		}
 	}

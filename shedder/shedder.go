@@ -66,6 +66,8 @@ type Shedder struct {
 		slots slots
 		errs  refusals
 	}
+
+	mostWaiting atomic.Int64 // up to which BoundWith raises bound
 }
 
 // never is the time of what did not happen.
@@ -332,6 +334,7 @@ func (s *Shedder) tell(d *Done) {
 	s.mu.asking = true
 	s.mu.policy.Done(d)
 	change(&s.bound, int64(s.mu.policy.Bound()))
+	change(&s.mostWaiting, int64(mostWaiting(s.mu.policy)))
 	s.mu.asking = false
 }
 
@@ -340,6 +343,7 @@ func (s *Shedder) renewBound() {
 	defer s.contain()
 	s.mu.asking = true
 	change(&s.bound, int64(s.mu.policy.Bound()))
+	change(&s.mostWaiting, int64(mostWaiting(s.mu.policy)))
 	s.mu.asking = false
 }
 

@@ -1,0 +1,50 @@
+package shedder
+
+import "math"
+
+// gatherer is a policy that takes [Request.Gathered] for no queue.
+type gatherer interface {
+	// mostWaiting is how many may wait with these at most; 0 is no bound.
+	mostWaiting() int
+}
+
+func mostWaiting(p Policy) int {
+	if g, ok := p.(gatherer); ok {
+		return g.mostWaiting()
+	}
+	return p.Bound()
+}
+
+// BoundWith is [Shedder.Bound] where so many of those that wait are no queue, as with [Request.Gathered]. [Adaptive], also
+// in a [Chain], has room for them as far as its Budget and Guards.MaxTarget allow; other policies have none.
+//
+// hot: 0 allocs, no locks, no clock
+func (s *Shedder) BoundWith(gathered int) int {
+	bound := s.Bound()
+	if bound == 0 || gathered <= 0 {
+		return bound
+	}
+	return bound + max(0, min(gathered, int(s.mostWaiting.Load())-bound))
+}
+
+// withinLimits is how many may wait as far as the limits of time go.
+func (a *Adaptive) withinLimits() float64 {
+	if a.cfg.Budget > 0 {
+		return min(a.cap, a.drain*float64(a.cfg.Budget)/4) // as in bounds
+	}
+	return a.cap
+}
+
+// gathered is r.Gathered, as far as these leave room above the bound.
+func (a *Adaptive) gathered(r *Request) float64 {
+	return max(min(float64(r.Gathered), a.withinLimits()-a.bound()), 0)
+}
+
+func (a *Adaptive) mostWaiting() int {
+	if !a.warm {
+		return 0
+	}
+	return int(clampTo(math.Ceil(a.withinLimits()), 1, 1<<30))
+}
+
+func (c *Chain) mostWaiting() int { return c.least(mostWaiting) }
