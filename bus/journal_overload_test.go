@@ -30,7 +30,8 @@ type journalLoad struct {
 	shards, later  int           // later is how many stages follow the first
 	lastCall       time.Duration // of the last stage, if not 50 µs
 	oneKey         bool
-	urgent         int // if set, one in so many is of a higher class, and these alone have the deadline and count
+	median         time.Duration // that a test allows, if not the usual
+	urgent         int           // if set, one in so many is of a higher class, and these alone have the deadline and count
 }
 
 // A guard sets up what keeps the queue of a stage short.
@@ -154,6 +155,15 @@ func journalThatSlowsDown() bus.Journal {
 	})
 }
 
+// serialJournal makes its calls of 1 ms one after the other, as a file with a lock does.
+func serialJournal() bus.Journal {
+	var free time.Time
+	return journalBy(func(int) time.Duration {
+		free = time.Now().Add(max(0, time.Until(free)) + time.Millisecond)
+		return time.Until(free)
+	})
+}
+
 func journalByEntry() bus.Journal {
 	return journalBy(func(n int) time.Duration { return time.Duration(n) * time.Millisecond })
 }
@@ -172,14 +182,15 @@ func TestAShortQueueLeavesRoomToShareTheJournal(t *testing.T) {
 		{30_000, journalLoad{name: "far deadlines", rate: 80_000, deadline: 10 * ms}},
 		{30_000, journalLoad{name: "a journal that slows down", rate: 50_000, journal: journalThatSlowsDown, half: 100 * ms}},
 		{10_000, journalLoad{name: "an uneven journal", rate: 50_000, journal: unevenJournal, half: 100 * ms}},
-		{28_000, journalLoad{name: "three stages", rate: 50_000, later: 2, half: 100 * ms}},
+		{15_000, journalLoad{name: "a serial journal", rate: 25_000, journal: serialJournal, half: 300 * ms, median: 20 * ms}},
+		{28_000, journalLoad{name: "three stages", rate: 50_000, later: 2, half: 100 * ms, median: 24 * ms}},
 	} {
 		t.Run(l.name, func(t *testing.T) {
 			eachGuard(t, func(t *testing.T, by guard) {
 				t.Helper()
 				rate, times := l.goodput(t, by)
 				require.Greater(t, rate, l.least)
-				require.Less(t, times[len(times)/2], time.Duration(1+l.later)*8*ms, "a full queue takes 28 ms")
+				require.Less(t, times[len(times)/2], cmp.Or(l.median, 8*ms), "a full queue takes 28 ms or more")
 			})
 		})
 	}
@@ -221,6 +232,61 @@ func TestNoRoomIsKeptWhereEachEntryTakesItsOwnTime(t *testing.T) {
 	require.Less(t, times[len(times)*95/100], 3500*time.Microsecond, "it is 2.6 ms with claims of one")
 }
 
+// The time for a claim of one says how much room there is, and is not measured while there is room.
+func TestRoomForAJournalThatWasOnceSlowIsNotKeptForGood(t *testing.T) {
+	const ms = time.Millisecond
+	for name, c := range map[string]struct {
+		calls      int
+		took, half time.Duration
+	}{
+		"its first calls": {4, 100 * ms, time.Second},
+		"a spell":         {100, 3 * ms, 5 * time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			journal := func() bus.Journal {
+				calls := 0
+				return journalBy(func(n int) time.Duration {
+					if calls++; calls <= c.calls {
+						return c.took
+					}
+					return time.Duration(n) * ms
+				})
+			}
+			_, times := (&journalLoad{rate: 8000, half: c.half, journal: journal}).goodput(t, byShedder)
+			require.Less(t, times[len(times)/2], 3*ms)
+		})
+	}
+}
+
+func TestHopsGetNoRoomForTheJournalBeyondALimitThatWasSet(t *testing.T) {
+	for name, cfg := range map[string]shedder.Config{
+		"Fixed":     {Policy: must(shedder.NewFixed(10))},
+		"MaxTarget": {Guards: shedder.Guards{MaxTarget: time.Millisecond}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			const n = 2000
+			bustest.Run(t, bus.Config{Journal: journalThatTakes(time.Millisecond)}, func(t *testing.T, b *bus.Bus) {
+				first := bustest.Stage(t, b, "first", bus.StageConfig{Concurrency: 4, Capacity: n}, func(ctx context.Context, e *bus.Envelope) error {
+					e.Push("next")
+					return callOf50us(ctx, e)
+				})
+				next := bustest.Stage(t, b, "next", bus.StageConfig{Concurrency: 4, Shedder: must(shedder.New(cfg))}, callOf50us)
+				bustest.Start(t, b)
+				for range n {
+					require.NoError(t, first.TryPublish(&bus.Envelope{}))
+				}
+				var st bus.StageStats
+				time.Sleep(40 * time.Millisecond)
+				next.ReadStats(&st)
+				require.Positive(t, st.Completed)
+				require.Less(t, st.Completed, uint64(n*9/10), "it is in the midst of the work")
+				require.LessOrEqual(t, st.Depth, 40)
+				require.EqualValues(t, n, bustest.Drain(t, b).Stats.Completed)
+			})
+		})
+	}
+}
+
 // It prints the table "Behind a slow journal" of docs/overload.md.
 func TestGoodputBehindAJournal(t *testing.T) {
 	if os.Getenv("SEDA_LONG") == "" {
@@ -232,6 +298,7 @@ func TestGoodputBehindAJournal(t *testing.T) {
 		{name: "below the capacity", rate: 30_000},
 		{name: "keys", rate: 80_000, order: bus.ByKey},
 		{name: "a slower journal", rate: 30_000, journal: func() bus.Journal { return journalThatTakes(5 * ms) }},
+		{name: "a serial journal", rate: 80_000, journal: serialJournal},
 		{name: "an uneven journal", rate: 80_000, journal: unevenJournal},
 		{name: "a time for each entry", rate: 80_000, journal: journalByEntry},
 		{name: "deadlines of 3 ms", rate: 80_000, deadline: 3 * ms},

@@ -9,16 +9,22 @@ const deepSlots = 8
 // grow within the wait that shedders and windows allow anyway, a millisecond.
 const roomFrom = watchAfter / 2
 
+// timing is how many claims of one it takes to know the journal anew.
+const timing = 2 * paceSpan
+
 // sharing is what a stage knows of the gain when the envelopes of a claim share one call of the journal.
 type sharing struct {
 	alone, shared time.Duration // what the journal takes for an entry, of late: in claims of one, and of several
+	call          time.Duration // what it takes for a claim, of late
 	spent, ended  float64       // ns that handlers had for the latest claims, the older the less, and how many envelopes these were
 	endedAt       int64         // bus clock, of the latest claim
 	allowed       time.Duration // what the deadlines of the latest claim have left for this stage
 	could         int           // how many could share the latest call
 	singles       int           // claims of one in a row
-	doubt         int           // how many of these are to come before sharing is tried again,
+	doubt         int           // how many claims are to come before sharing is tried again,
 	doubted       int           // and were to when the doubt began
+	toTime        int           // claims of one that are still to come, see keepTimed
+	untimed       int           // claims with long calls since the last of these
 }
 
 // noteRate is told of a claim of n that took so long. It goes by the time since the one before: handlers
@@ -37,6 +43,12 @@ func (h *sharing) noteRate(now int64, took time.Duration, n, handlers int) {
 // note is told of a claim of n: the journal's part of its time, what its deadlines allowed, and how many could share the call.
 func (h *sharing) note(recording, allowed time.Duration, n, could int) {
 	h.allowed, h.could = allowed, could
+	h.call += (recording - h.call) / paceSpan
+	if h.doubt > 0 {
+		if h.doubt--; h.doubt == 0 {
+			h.shared = min(h.shared, h.alone*7/10) // so that it takes a few claims to doubt again, and one is no proof
+		}
+	}
 	if n == 1 {
 		h.noteAlone(recording)
 	} else {
@@ -47,8 +59,12 @@ func (h *sharing) note(recording, allowed time.Duration, n, could int) {
 // noteAlone believes only a row of claims of one while room is kept: one among large claims
 // may have waited behind these at the journal, and they would get more room for that.
 func (h *sharing) noteAlone(recording time.Duration) {
-	const calm = 8 // claims
-	h.singles, h.doubt = min(h.singles+1, calm), max(0, h.doubt-1)
+	const (
+		calm    = 8 // claims
+		outlier = 4 // times what is known; a first call, or one that hangs, would give room for good
+	)
+	recording = min(recording, max(outlier*h.alone, watchAfter))
+	h.singles, h.toTime = min(h.singles+1, calm), max(0, h.toTime-1)
 	switch {
 	case h.alone == 0:
 		h.alone = recording
@@ -70,10 +86,25 @@ func (h *sharing) noteShared(each time.Duration) {
 		h.doubt, h.doubted = 0, 0
 	case h.shared <= h.alone-h.alone/4:
 		h.doubt = 0
-	case h.doubt == 0: // each entry takes a time of its own
+	case h.doubt == 0: // each entry takes a time of its own, or alone is out of date
 		h.doubted = min(max(leastDoubt, 2*h.doubted), mostDoubt)
-		h.doubt = h.doubted
+		h.doubt, h.toTime = h.doubted, timing
 	}
+}
+
+// keepTimed returns how large the next claim may be where room is kept. That goes by alone, and keeps it from being measured:
+// so there are claims of one when a doubt begins, and now and then while calls take far longer, as if the journal had changed.
+func (h *sharing) keepTimed() int {
+	const trusted = 1024 // claims
+	if h.pays() && h.call > 2*h.alone {
+		if h.untimed++; h.untimed >= trusted {
+			h.toTime, h.untimed = timing, 0
+		}
+	}
+	if h.toTime > 0 && h.call >= roomFrom {
+		return 1
+	}
+	return h.could
 }
 
 // pays says that a longer queue gets more done, as far as the journal goes.
@@ -110,7 +141,7 @@ func (s *Stage) sharingRoomLocked(claims int) int {
 		return 0
 	}
 	full := min(m.batch, h.could)
-	span := min(time.Duration(claims)*callsAClaim*h.alone, h.allowed-callsAnyway*h.alone)
+	span := min(time.Duration(claims)*callsAClaim*h.alone, h.allowed-callsAnyway*max(h.alone, h.call))
 	if full <= 1 || span <= 0 || (m.keyed != nil && !s.slotsSufficeLocked(m.keyed.slotOf(""), 0)) {
 		return 0
 	}

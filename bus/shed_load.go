@@ -180,6 +180,9 @@ func (s *Stage) hopRoom() int64 { return s.free.Load() - s.slack.Load() }
 // mostBound is more than fits into memory, and leaves room to add to a policy's bound without an overflow.
 const mostBound = math.MaxInt / 8
 
+// roomBeyondBound is for how many of n that are no queue the shedder has room beyond its bound.
+func (s *Stage) roomBeyondBound(n int) int { return max(0, min(n, s.shed.BoundWith(n)-s.shed.Bound())) }
+
 // boundHopsLocked takes the shedder's bound over for hops, unless nothing starts
 // because somebody wants it so, or each is asked about. What is delayed or
 // parked here is not in the queue that the bound is for.
@@ -196,7 +199,7 @@ func (s *Stage) boundHopsLocked() {
 		owed, _ := s.shortfallLocked()
 		bound += owed
 		if room := s.sharingRoomLocked(2); room > 0 { // a claim of the stage before holds places here, too
-			bound += product(room, s.workersOfAllLocked())
+			bound += s.roomBeyondBound(product(room, s.workersOfAllLocked()))
 		}
 		capacity := m.cfg.Capacity
 		if s.whole != nil { // the siblings' work is within the bound, too
