@@ -88,7 +88,7 @@ func (s *Stage) recordLocked(ex *executor, now int64) {
 		if s.bus.cfg.Journal != nil {
 			s.sharing.noteRate(now, time.Duration(took), started, s.handlersHereLocked())
 			s.sharing.note(recording, ex.afforded, started, ifSlow)
-			if s.shed != nil || s.mu.desk != nil {
+			if s.grantsRoomLocked() {
 				ifSlow = s.sharing.keepTimed()
 			}
 		}

@@ -318,3 +318,32 @@ func TestGoodputBehindAJournal(t *testing.T) {
 		})
 	}
 }
+
+// Claims of one that time the journal serve the room, and only cost time where none can be had.
+func TestABacklogIsNotHeldUpToTimeTheJournalWhereNoRoomIsKept(t *testing.T) {
+	const n = 200
+	for name, by := range map[string]guard{
+		"Observe": func(_ string, cfg *bus.StageConfig) {
+			cfg.Shedder = must(shedder.New(shedder.Config{Mode: shedder.Observe}))
+		},
+		"Fixed": func(_ string, cfg *bus.StageConfig) {
+			cfg.Shedder = must(shedder.New(shedder.Config{Policy: must(shedder.NewFixed(n))}))
+		},
+		"a window that is set": func(_ string, cfg *bus.StageConfig) { cfg.Full, cfg.Credit.Window = bus.Credit, n },
+	} {
+		t.Run(name, func(t *testing.T) {
+			bustest.Run(t, bus.Config{Journal: journalThatTakes(10 * time.Millisecond)}, func(t *testing.T, b *bus.Bus) {
+				cfg := bus.StageConfig{Concurrency: 1, Capacity: n}
+				by("s", &cfg)
+				s := bustest.Stage(t, b, "s", cfg, callOf50us)
+				bustest.Start(t, b)
+				start := time.Now()
+				for range n {
+					require.NoError(t, s.TryPublish(&bus.Envelope{}))
+				}
+				require.EqualValues(t, n, bustest.Drain(t, b).Stats.Completed)
+				require.Less(t, time.Since(start), 250*time.Millisecond, "it takes 16 claims")
+			})
+		})
+	}
+}

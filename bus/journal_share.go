@@ -128,6 +128,11 @@ func (s *Stage) handlersHereLocked() int {
 	return min(s.workersLocked(), max(1, s.mu.active, s.workersOfAllLocked()/max(1, s.whole.place.Load().homes)))
 }
 
+// grantsRoomLocked says that the stage has a window or a shedder which would be wider by the room.
+func (s *Stage) grantsRoomLocked() bool {
+	return (s.mu.desk != nil && s.mu.cfg.Credit.Window == 0) || (s.shed != nil && s.roomBeyondBound(1) > 0)
+}
+
 // sharingRoomLocked is for how many envelopes each handler needs room so that it has so many full claims. Shedders and
 // adaptive windows go by the rate that they measure: without that room claims would fall to one, and the rate would bear them out.
 // It is bounded in time, too, so that it grows only as far as the stage gets quicker by it.
