@@ -2,15 +2,14 @@ package shedder
 
 import "math"
 
-// gatherer is a policy that takes [Request.Gathered] for no queue.
-type gatherer interface {
-	// mostWaiting is how many may wait with these at most; 0 is no bound.
-	mostWaiting() int
-}
-
+// mostWaiting is how many p lets wait at most, with those that are gathered; 0 is no bound.
+// It goes by the type: a policy that embeds one of these may have a Bound of its own.
 func mostWaiting(p Policy) int {
-	if g, ok := p.(gatherer); ok {
-		return g.mostWaiting()
+	switch p := p.(type) {
+	case *Adaptive:
+		return p.mostWaiting()
+	case *Chain:
+		return p.least(mostWaiting)
 	}
 	return p.Bound()
 }
@@ -46,5 +45,3 @@ func (a *Adaptive) mostWaiting() int {
 	}
 	return int(clampTo(math.Ceil(a.withinLimits()), 1, 1<<30))
 }
-
-func (c *Chain) mostWaiting() int { return c.least(mostWaiting) }

@@ -9,6 +9,10 @@ import (
 	"github.com/sedabus/seda/shedder"
 )
 
+type boundedAt7 struct{ *shedder.Adaptive }
+
+func (boundedAt7) Bound() int { return 7 }
+
 func TestBoundWithKeepsTheLimitsThatWereSet(t *testing.T) {
 	const gathered = 1000
 	chain := func(p shedder.Policy) shedder.Policy {
@@ -24,6 +28,7 @@ func TestBoundWithKeepsTheLimitsThatWereSet(t *testing.T) {
 		"MaxTarget":            {shedder.Config{Guards: shedder.Guards{MaxTarget: 100 * ms}}, 400},
 		"Budget":               {shedder.Config{Policy: newAdaptive(t, shedder.AdaptiveConfig{Budget: 800 * ms})}, 800},
 		"another policy":       {shedder.Config{Policy: &script{bound: 7}}, 7},
+		"one that embeds it":   {shedder.Config{Policy: boundedAt7{newAdaptive(t, shedder.AdaptiveConfig{})}}, 7},
 		"a chain":              {cfg: shedder.Config{Policy: chain(&script{})}},
 		"a chain with a bound": {shedder.Config{Policy: chain(&script{bound: 500})}, 500},
 	} {
