@@ -287,6 +287,23 @@ func TestHopsGetNoRoomForTheJournalBeyondALimitThatWasSet(t *testing.T) {
 	}
 }
 
+func TestACallOfTheJournalThatHangsIsNoSignThatSharingDoesNotPay(t *testing.T) {
+	var ones, all int
+	journal := func() bus.Journal {
+		return journalBy(func(n int) time.Duration {
+			if all++; n == 1 {
+				ones++
+			}
+			if all%100 == 0 {
+				return 200 * time.Millisecond
+			}
+			return time.Millisecond
+		})
+	}
+	(&journalLoad{rate: 20_000, half: time.Second, journal: journal}).goodput(t, byCredit)
+	require.Less(t, ones, all/20, "of %d claims", all)
+}
+
 // It prints the table "Behind a slow journal" of docs/overload.md.
 func TestGoodputBehindAJournal(t *testing.T) {
 	if os.Getenv("SEDA_LONG") == "" {

@@ -43,27 +43,26 @@ func (h *sharing) noteRate(now int64, took time.Duration, n, handlers int) {
 // note is told of a claim of n: the journal's part of its time, what its deadlines allowed, and how many could share the call.
 func (h *sharing) note(recording, allowed time.Duration, n, could int) {
 	h.allowed, h.could = allowed, could
-	h.call += (recording - h.call) / paceSpan
+	h.call += (tamed(recording, h.call) - h.call) / paceSpan
 	if h.doubt > 0 {
 		if h.doubt--; h.doubt == 0 {
 			h.shared = min(h.shared, h.alone*7/10) // so that it takes a few claims to doubt again, and one is no proof
 		}
 	}
 	if n == 1 {
-		h.noteAlone(recording)
+		h.noteAlone(tamed(recording, h.alone))
 	} else {
-		h.noteShared(recording / time.Duration(n))
+		h.noteShared(tamed(recording/time.Duration(n), h.alone))
 	}
 }
+
+// tamed is how much of a time counts beside what is known. A first call, or one that hangs, would give room for good, or raise a doubt.
+func tamed(took, known time.Duration) time.Duration { return min(took, max(4*known, watchAfter)) }
 
 // noteAlone believes only a row of claims of one while room is kept: one among large claims
 // may have waited behind these at the journal, and they would get more room for that.
 func (h *sharing) noteAlone(recording time.Duration) {
-	const (
-		calm    = 8 // claims
-		outlier = 4 // times what is known; a first call, or one that hangs, would give room for good
-	)
-	recording = min(recording, max(outlier*h.alone, watchAfter))
+	const calm = 8 // claims
 	h.singles, h.toTime = min(h.singles+1, calm), max(0, h.toTime-1)
 	switch {
 	case h.alone == 0:
