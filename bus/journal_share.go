@@ -66,7 +66,7 @@ func (h *sharing) noteAlone(recording time.Duration) {
 	h.singles, h.toTime = min(h.singles+1, calm), max(0, h.toTime-1)
 	switch {
 	case h.alone == 0:
-		h.alone = recording
+		h.alone, h.shared = recording, recording/2
 	case h.singles == calm || !h.pays():
 		h.alone += (recording - h.alone) / paceSpan
 	}
@@ -75,8 +75,8 @@ func (h *sharing) noteAlone(recording time.Duration) {
 // noteShared doubts for twice as long each time: where there is no gain, a try makes some wait longer.
 func (h *sharing) noteShared(each time.Duration) {
 	const (
-		span                  = 8        // claims; one slow call says nothing
-		leastDoubt, mostDoubt = 64, 8192 // claims
+		span                  = 8         // claims; one slow call says nothing
+		leastDoubt, mostDoubt = 256, 8192 // claims
 	)
 	h.shared += (each - h.shared) / span
 	h.singles = 0
