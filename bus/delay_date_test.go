@@ -64,54 +64,33 @@ func TestPublishesForOneDateKeepTheirOrderInARestore(t *testing.T) {
 	require.Equal(t, published, listed)
 }
 
-func TestTheJournalIsToldWhenARetryAndARedriveAreDue(t *testing.T) {
-	var due []time.Time
-	journal := journalFunc(func(entries []bus.Entry) error {
-		for _, e := range entries {
-			if e.Op == bus.OpDelay {
-				due = append(due, e.Due)
+// A journal that takes its time does not put off what it was told.
+func TestTheJournalIsToldWhenAPublishARetryAndARedriveAreDue(t *testing.T) {
+	for _, takes := range []time.Duration{0, time.Second} {
+		var due []time.Time
+		journal := journalFunc(func(entries []bus.Entry) error {
+			for _, e := range entries {
+				if e.Op == bus.OpDelay {
+					due = append(due, e.Due)
+					time.Sleep(takes)
+				}
 			}
-		}
-		return nil
-	})
-	bustest.Run(t, bus.Config{Journal: &journal}, func(t *testing.T, b *bus.Bus) {
-		var called []time.Time
-		answers := []error{bus.RetryAfter(time.Minute), bus.DeadLetter("for now"), nil}
-		s := bustest.Stage(t, b, "s", bus.StageConfig{Retry: retry.Policy{MaxAttempts: 2}}, func(context.Context, *bus.Envelope) error {
-			called = append(called, time.Now().Round(0))
-			return answers[len(called)-1]
+			return nil
 		})
-		bustest.Start(t, b)
-		must(s.Call(t.Context(), &bus.Envelope{}))
-		must(b.Letters().Redrive(t.Context(), bus.RedriveOptions{Delay: time.Hour}))
-		require.EqualValues(t, 1, bustest.Drain(t, b).Stats.Completed)
-		require.Len(t, due, 2)
-		require.Equal(t, called[1:], due)
-	})
-}
-
-func TestASlowJournalDoesNotPutOffWhatItWasToldIsDue(t *testing.T) {
-	var due []time.Time
-	journal := journalFunc(func(entries []bus.Entry) error {
-		if last := entries[len(entries)-1]; last.Op == bus.OpDelay {
-			due = append(due, last.Due)
-			time.Sleep(time.Second)
-		}
-		return nil
-	})
-	bustest.Run(t, bus.Config{Journal: &journal}, func(t *testing.T, b *bus.Bus) {
-		var called []time.Time
-		answers := []error{bus.RetryAfter(time.Minute), bus.DeadLetter("for now"), nil}
-		s := bustest.Stage(t, b, "s", bus.StageConfig{Retry: retry.Policy{MaxAttempts: 2}}, func(context.Context, *bus.Envelope) error {
-			called = append(called, time.Now().Round(0))
-			return answers[len(called)-1]
+		bustest.Run(t, bus.Config{Journal: &journal}, func(t *testing.T, b *bus.Bus) {
+			var called []time.Time
+			answers := []error{bus.RetryAfter(time.Minute), bus.DeadLetter("for now"), nil}
+			s := bustest.Stage(t, b, "s", bus.StageConfig{Retry: retry.Policy{MaxAttempts: 2}}, func(context.Context, *bus.Envelope) error {
+				called = append(called, time.Now().Round(0))
+				return answers[len(called)-1]
+			})
+			bustest.Start(t, b)
+			must(s.PublishAfter(t.Context(), time.Minute, &bus.Envelope{}))
+			time.Sleep(time.Hour)
+			must(b.Letters().Redrive(t.Context(), bus.RedriveOptions{Delay: time.Hour}))
+			require.EqualValues(t, 1, bustest.Drain(t, b).Stats.Completed)
+			require.Len(t, due, 3)
+			require.Equal(t, called, due, "with a journal of %v", takes)
 		})
-		bustest.Start(t, b)
-		must(s.PublishAfter(t.Context(), time.Minute, &bus.Envelope{}))
-		time.Sleep(time.Hour)
-		must(b.Letters().Redrive(t.Context(), bus.RedriveOptions{Delay: time.Hour}))
-		require.EqualValues(t, 1, bustest.Drain(t, b).Stats.Completed)
-		require.Len(t, due, 3)
-		require.Equal(t, called, due)
-	})
+	}
 }
