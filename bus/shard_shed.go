@@ -267,8 +267,8 @@ func (a *asking) allowForTurnsLocked(s *Stage, e *Envelope, r *shedder.Request) 
 		return fit // what came early in the slow call expires, and takes no time: it is the latest that can be in time
 	}
 	n := r.Gathered + fit
-	if s.sharingRoomLocked(1) > 0 { // a higher class passes what is gathered for the journal
-		n = min(n, r.Ahead+fit)
+	if r.Ahead < r.Gathered && s.sharingRoomLocked(1) > 0 { // a higher class passes what is gathered for the journal
+		n = r.Ahead + fit
 	}
 	if n > 0 { // s has its loops for half of the time at most
 		a.gathering = max(a.gathering, 2*s.mu.per*time.Duration(n)/time.Duration(max(1, r.Concurrency)))
