@@ -520,9 +520,7 @@ func (s *Stage) takeBackFrom(ex *executor) (j job, ok bool) {
 func (s *Stage) putBackLocked(ex *executor, a, b int) {
 	m := &s.mu
 	if ex.slot != nil && (!m.keyed.loose || s.heldLocked() == 0) {
-		ex.slot.q.PushFrontRange(&m.pool, ex.c, a, b)
-		m.keyed.n += b - a
-		m.keyed.offer(ex.slot) // unless it is ex's own
+		m.keyed.putBack(&m.pool, ex, a, b)
 	} else {
 		ex.unbookLocked(a, b)
 		s.returnLocked(ex.c, a, b)

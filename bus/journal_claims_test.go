@@ -1,7 +1,6 @@
 package bus_test
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"runtime"
@@ -35,7 +34,6 @@ func callOf50us(context.Context, *bus.Envelope) error {
 // journalLine is a line of like stages behind a journal of 1 ms, for which claims may grow to 20.
 type journalLine struct {
 	shards, stages int
-	processors     int // 2 if not set
 	config         bus.StageConfig
 	keys           bool
 }
@@ -43,7 +41,6 @@ type journalLine struct {
 // takes is the time for n envelopes, which are published as fast as there is room.
 func (l *journalLine) takes(t *testing.T, n int) (took time.Duration) {
 	t.Helper()
-	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(cmp.Or(l.processors, 2))) // the number of slots follows it
 	bustest.Run(t, bus.Config{Shards: l.shards, Journal: claimsTake1ms()}, func(t *testing.T, b *bus.Bus) {
 		first := bustest.Stage(t, b, "first", l.config, callOf50us)
 		var later []string
@@ -99,7 +96,6 @@ func TestEachOfAClaimBehindAJournalHasItsOwnWait(t *testing.T) {
 	})
 }
 
-// The slots of one shard are too few for all handlers of the stage, but it has only some of them; and what has no key takes none.
 func TestManyHandlersOnShardsShareTheirWaitForTheJournal(t *testing.T) {
 	for _, keys := range []bool{false, true} {
 		t.Run(fmt.Sprint(keys), func(t *testing.T) {
@@ -116,7 +112,6 @@ func TestBusyShardsLeaveNoPartOfAClaimToThieves(t *testing.T) {
 
 func TestASlotWithAKeyInAHandlerSharesItsWaitForTheJournal(t *testing.T) {
 	const n = 800
-	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(2)) // the number of slots follows it
 	bustest.Run(t, bus.Config{Journal: claimsTake1ms()}, func(t *testing.T, b *bus.Bus) {
 		s := newSleeper(t, b, "s", bus.StageConfig{Order: bus.ByKey, Concurrency: 2}, 50*time.Microsecond)
 		bustest.Start(t, b)
@@ -134,7 +129,7 @@ func TestASlotWithAKeyInAHandlerSharesItsWaitForTheJournal(t *testing.T) {
 // With more handlers than slots keys are claimed one by one: a slot is not the queue of one handler then.
 func TestABurstOfKeysBehindAJournalIsNotShedForItsSlots(t *testing.T) {
 	const bursts, each = 4, 128
-	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1)) // the number of slots follows it, and no handler starts during a burst
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1)) // no handler starts during a burst
 	bustest.Run(t, bus.Config{Journal: claimsTake1ms()}, func(t *testing.T, b *bus.Bus) {
 		s := bustest.Stage(t, b, "s", bus.StageConfig{Order: bus.ByKey, Concurrency: 32, Shedder: shedder.Default("s")}, callOf50us)
 		bustest.Start(t, b)

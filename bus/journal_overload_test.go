@@ -5,7 +5,6 @@ import (
 	"context"
 	"math/rand/v2"
 	"os"
-	"runtime"
 	"slices"
 	"strconv"
 	"sync"
@@ -29,7 +28,8 @@ type journalLoad struct {
 	blocking       bool
 	shards, later  int           // later is how many stages follow the first
 	lastCall       time.Duration // of the last stage, if not 50 µs
-	oneKey         bool
+	oneKey, keys   bool          // ByKey has keys anyway
+	handlers       int           // if not four
 	median         time.Duration // that a test allows, if not the usual
 	urgent         int           // if set, one in so many is of a higher class, and these alone have the deadline and count
 }
@@ -50,7 +50,6 @@ func eachGuard(t *testing.T, test func(*testing.T, guard)) {
 // goodput returns how many a second end in time, and the times of these from publish to end, sorted.
 func (l *journalLoad) goodput(t *testing.T, by guard) (float64, []time.Duration) {
 	t.Helper()
-	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(2)) // the number of slots follows it
 	var mu sync.Mutex
 	var times []time.Duration
 	half, cfg := cmp.Or(l.half, 40*time.Millisecond), bus.Config{Journal: journalThatTakes(time.Millisecond), Shards: l.shards}
@@ -85,7 +84,7 @@ func (l *journalLoad) envelope(k int, slip bus.Slip) (bus.Envelope, bool) {
 	switch {
 	case l.oneKey:
 		e.Key = "hot"
-	case l.order == bus.ByKey:
+	case l.keys || l.order == bus.ByKey:
 		e.Key = strconv.Itoa(k)
 	}
 	if l.urgent > 0 {
@@ -106,7 +105,7 @@ func (l *journalLoad) stages(t *testing.T, b *bus.Bus, by guard) (*bus.Stage, bu
 	t.Helper()
 	stages, names := make([]*bus.Stage, 1+l.later), make([]string, 1+l.later)
 	for i := range stages {
-		cfg := bus.StageConfig{Concurrency: 4, Order: l.order, Blocking: l.blocking}
+		cfg := bus.StageConfig{Concurrency: cmp.Or(l.handlers, 4), Order: l.order, Blocking: l.blocking}
 		names[i] = "s" + strconv.Itoa(i)
 		by(names[i], &cfg)
 		if l.urgent > 0 {

@@ -15,10 +15,6 @@ func TestWhatHelpsShardsBehindAJournal(t *testing.T) {
 		t.Skip("it takes SEDA_LONG")
 	}
 	type remedies map[string]func(*bus.StageConfig)
-	spreadOrMore := remedies{
-		"Spread":                      func(c *bus.StageConfig) { c.Spread = true },
-		"four times as many handlers": func(c *bus.StageConfig) { c.Concurrency *= 4 },
-	}
 	classes := []bus.Class{{Name: "high"}, {Name: "low"}}
 	for _, c := range []struct {
 		name  string
@@ -33,17 +29,10 @@ func TestWhatHelpsShardsBehindAJournal(t *testing.T) {
 		{
 			"classes and keys",
 			journalLine{shards: 4, stages: 1, keys: true, config: bus.StageConfig{Concurrency: 4, Blocking: true, Classes: classes}},
-			spreadOrMore,
-		},
-		{
-			"keys and 64 handlers",
-			journalLine{shards: 4, stages: 1, keys: true, config: bus.StageConfig{Concurrency: 64}},
-			spreadOrMore,
-		},
-		{
-			"ByKey on 16 processors",
-			journalLine{shards: 16, processors: 16, stages: 1, keys: true, config: bus.StageConfig{Concurrency: 16, Blocking: true, Order: bus.ByKey}},
-			remedies{"a Capacity of 8,192": func(c *bus.StageConfig) { c.Capacity = 8192 }},
+			remedies{
+				"Spread":                      func(c *bus.StageConfig) { c.Spread = true },
+				"four times as many handlers": func(c *bus.StageConfig) { c.Concurrency *= 4 },
+			},
 		},
 	} {
 		t.Run(c.name, func(t *testing.T) {

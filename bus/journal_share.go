@@ -109,11 +109,11 @@ func (h *sharing) keepTimed() int {
 // pays says that a longer queue gets more done, as far as the journal goes.
 func (h *sharing) pays() bool { return h.alone >= roomFrom && h.doubt == 0 }
 
-// depthFor is how many have to wait for each handler before slot is claimed as a whole, although that may leave a handler idle. One by
+// depthFor is how many have to wait for each handler before a claim, of several or not, owns its slot, although that may leave a handler idle. One by
 // one they would keep a stage at a queue of deepSlots for each handler, and a shedder would take the end of each burst for a service that got slow.
-func (h *sharing) depthFor(slot *keySlot) int {
+func (h *sharing) depthFor(several bool) int {
 	const ample = 8 // with fewer, a busy slot gets less done by one handler than by those that it keeps out
-	if h.could >= ample && h.doubt == 0 && slot.q.Len() > 1 {
+	if h.could >= ample && h.doubt == 0 && several {
 		return 0
 	}
 	return deepSlots

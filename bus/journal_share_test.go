@@ -3,7 +3,6 @@ package bus_test
 import (
 	"fmt"
 	"math/rand/v2"
-	"runtime"
 	"strconv"
 	"sync/atomic"
 	"testing"
@@ -19,7 +18,6 @@ import (
 // Were the last of each burst claimed one by one, the shedder would meet the next with a service that has got slow.
 func TestBurstsOfKeysBehindAJournalAreLetIn(t *testing.T) {
 	const handlers, each, bursts, toLearn = 8, 24 * 8, 16, 6
-	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(2)) // the number of slots follows it
 	bustest.Run(t, bus.Config{Journal: claimsTake1ms()}, func(t *testing.T, b *bus.Bus) {
 		s := bustest.Stage(t, b, "s", bus.StageConfig{Order: bus.ByKey, Concurrency: handlers, Shedder: shedder.Default("s")}, callOf50us)
 		bustest.Start(t, b)
@@ -44,7 +42,6 @@ func TestBurstsOfKeysBehindAJournalAreLetIn(t *testing.T) {
 func keysAt(t *testing.T, load float64, call time.Duration, forEach bool) (wait time.Duration, shared float64) {
 	t.Helper()
 	const n, handlers = 1000, 4
-	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(2)) // the number of slots follows it
 	var together atomic.Int64
 	disk := journalFunc(func(entries []bus.Entry) error {
 		if entries[0].Op == bus.OpAccept {

@@ -68,6 +68,7 @@ type keySlot struct {
 	failed *followers            // of the key that has failed in its claim, or nil
 	ready  bool                  // in the ready list
 	next   *keySlot
+	also   *keySlot // the next that its owner has, see keyed_span.go
 
 	resumed resumedLine
 }
@@ -339,12 +340,13 @@ func (k *keyed) release(slot *keySlot, key string) {
 
 // finish ends ex's claim of a slot or a key.
 func (k *keyed) finish(ex *executor) {
-	slot := ex.slot
 	if ex.holding {
-		k.release(slot, ex.key)
+		k.release(ex.slot, ex.key)
 	} else if !ex.passed {
-		slot.busy, slot.failed, slot.resumed = false, nil, resumedLine{}
-		k.offer(slot)
+		for slot := ex.slot; slot != nil; slot = slot.also {
+			slot.failed, slot.resumed = nil, resumedLine{}
+		}
+		k.disown(ex)
 	}
 	ex.slot, ex.holding, ex.passed, ex.retries = nil, false, false, false
 }
@@ -352,21 +354,14 @@ func (k *keyed) finish(ex *executor) {
 // keepOnlyKey turns ex's claim of a slot into one of the key that it is
 // handling, so that others can go on with the slot.
 func (k *keyed) keepOnlyKey(ex *executor, key string) {
-	slot := ex.slot
-	if k.loose && key == "" {
-		ex.passed = true
-	} else {
-		key = k.orderKey(key)
-		slot.hold(key)
-		ex.holding, ex.key = true, key
-	}
-	slot.busy = false
-	k.offer(slot)
+	slot := k.ownedFor(ex, key)
+	k.disown(ex)
+	k.take(ex, slot, key)
 }
 
 // isClaimedBy says whether ex's claim has that key. It may not, if a handler has written to its envelope's.
 func (k *keyed) isClaimedBy(ex *executor, key string) bool {
-	return ex.slot == k.slotOf(key) && (!ex.holding || ex.key == k.orderKey(key))
+	return ex.owns(k.slotOf(key)) && (!ex.holding || ex.key == k.orderKey(key))
 }
 
 // holdForRetry leaves the key of ex's envelope held while it waits for its
@@ -376,8 +371,9 @@ func (k *keyed) holdForRetry(ex *executor, key string) {
 		ex.holding, ex.passed = false, true // the hold goes to the retry
 		return
 	}
-	ex.slot.hold(k.orderKey(key))
-	ex.slot.failed = ex.slot.held[k.orderKey(key)]
+	slot := k.slotOf(key)
+	slot.hold(k.orderKey(key))
+	slot.failed = slot.held[k.orderKey(key)]
 	ex.retries = true
 }
 

@@ -49,7 +49,8 @@ func (k *keyed) anyFirstFree() bool {
 // the next key that is held: else a slot in which claims were of one for a moment would never be free of these again.
 func (s *Stage) takesSlotLocked(slot *keySlot) bool {
 	if k := s.mu.keyed; s.mu.sharesWait() {
-		return (len(slot.held) == 0 || (!k.loose && !k.serial)) && s.slotsSufficeLocked(slot, s.sharing.depthFor(slot))
+		deep := s.sharing.depthFor(slot.q.Len() > 1 || s.spansSlotsLocked() > 0)
+		return (len(slot.held) == 0 || (!k.loose && !k.serial)) && s.slotsSufficeLocked(slot, deep)
 	}
 	return len(slot.held) == 0 || s.passesRetriesLocked()
 }
@@ -69,7 +70,16 @@ func (k *keyed) claimSlot(s *Stage, ex *executor, slot *keySlot, force bool) boo
 	if head == nil {
 		return false
 	}
-	n := s.allowedLocked(ex, head, slot.unheld(head, k.mostOf(s, head)), force)
+	n := slot.unheld(head, k.mostOf(s, head))
+	if c := k.preview(s, slot, n); c == nil {
+		n = s.allowedLocked(ex, head, n, force)
+	} else if all := s.allowedLocked(ex, c, c.Size(), force); all > n {
+		k.claimPreview(&s.mu.pool, ex, slot, c, all)
+		return true
+	} else {
+		n = all
+		s.mu.pool.Put(c)
+	}
 	for n == 0 && k.loose {
 		if head = k.setAside(s, slot, queue.Len); head == nil {
 			return false

@@ -30,6 +30,9 @@ const (
 // fitSlotsLocked gives the stage the slots that suit it, at a moment when nobody owns one.
 func (s *Stage) fitSlotsLocked() {
 	m, k := &s.mu, s.mu.keyed
+	if m.sharesWait() {
+		s.addSlotsLocked()
+	}
 	if k.serial || k.loose || m.cfg.Concurrency <= 1 {
 		return
 	}
@@ -39,12 +42,25 @@ func (s *Stage) fitSlotsLocked() {
 		k.vote(k.net, s.slow.Load())
 	}
 	switch {
-	case k.swift == k.whole() || slices.ContainsFunc(k.slots, func(slot keySlot) bool { return slot.busy }):
+	case k.swift == k.whole() || k.anyOwned():
 	case k.swift:
 		s.reslotLocked(1)
 	case own || !k.holds():
 		s.reslotLocked(keySlots())
 	}
+}
+
+// addSlotsLocked gives all slots to a stage whose claims share the journal. Handlers that wait for it need no
+// processor, so there may be more than keySlots provides for; and claims span slots, so many make them no smaller.
+func (s *Stage) addSlotsLocked() {
+	k := s.mu.keyed
+	if n := len(k.slots); n > 1 && n < mostSlots && !k.anyOwned() {
+		s.reslotLocked(mostSlots + n%2) // one more for what has no key
+	}
+}
+
+func (k *keyed) anyOwned() bool {
+	return slices.ContainsFunc(k.slots, func(slot keySlot) bool { return slot.busy })
 }
 
 // noteClaim notes the service time of a claim of n. Several slots make small claims, whose own cost would
@@ -130,7 +146,9 @@ func (s *Stage) reslotLocked(n int) {
 		}
 	}
 	for _, ex := range s.mu.execs {
-		if ex.slot != nil {
+		if ex.slot == &old[0] && k.loose {
+			ex.slot = &k.slots[0] // it has no key
+		} else if ex.slot != nil {
 			ex.slot = k.slotOf(ex.key)
 		}
 	}

@@ -379,7 +379,7 @@ func (s *Stage) placeInSlotLocked(key string, l *shedder.Load, before int) int {
 // unstartedOfLocked is how many wait in the claim that owns slot.
 func (s *Stage) unstartedOfLocked(slot *keySlot) int {
 	for i := 0; slot.busy && i < len(s.mu.execs); i++ {
-		if ex := s.mu.execs[i]; ex.slot == slot && !ex.single {
+		if ex := s.mu.execs[i]; ex.owns(slot) && !ex.single {
 			w := ex.claim.Load()
 			return claimLim(w) - claimCur(w)
 		}

@@ -1,0 +1,103 @@
+package bus_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"runtime"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/retry"
+)
+
+// The slots of keys follow GOMAXPROCS. With claims from one of many, or with more handlers than slots, it was a tenth to a half of this.
+func TestKeysShareTheJournalOnAnyNumberOfProcessors(t *testing.T) {
+	for _, l := range []struct {
+		processors int
+		journalLoad
+	}{
+		{16, journalLoad{name: "many processors", order: bus.ByKey}},
+		{2, journalLoad{name: "shards", order: bus.ByKey, shards: 2}},
+		{16, journalLoad{name: "keys without an order", keys: true, shards: 2}},
+		{2, journalLoad{name: "many handlers", order: bus.ByKey, handlers: 12}},
+	} {
+		t.Run(l.name, func(t *testing.T) {
+			defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(l.processors))
+			l.rate = 50_000
+			eachGuard(t, func(t *testing.T, by guard) {
+				t.Helper()
+				rate, _ := l.goodput(t, by)
+				require.Greater(t, rate, 30_000.0)
+			})
+		})
+	}
+}
+
+// troubled is mostly quick, but may take long enough for its claim to be taken back, or fail. Then it calls h.
+func troubled(fails bool, h bus.Handler) bus.Handler {
+	return func(ctx context.Context, e *bus.Envelope) error {
+		switch what := rand.IntN(200); {
+		case what == 0:
+			time.Sleep(5 * time.Millisecond)
+		case fails && what < 4:
+			return bus.RetryNow()
+		case fails && what < 8:
+			return errors.New("later")
+		}
+		time.Sleep(50 * time.Microsecond)
+		return h(ctx, e)
+	}
+}
+
+func TestAClaimOfManyKeysKeepsTheOrderOfEach(t *testing.T) {
+	const n, keys = 3000, 100
+	for _, c := range []struct {
+		shards int
+		order  bus.Order
+	}{{0, bus.ByKey}, {2, bus.ByKey}, {2, bus.Unordered}} {
+		t.Run(fmt.Sprint(c), func(t *testing.T) {
+			bustest.Run(t, bus.Config{Shards: c.shards, Journal: claimsTake1ms()}, func(t *testing.T, b *bus.Bus) {
+				cfg := bus.StageConfig{Order: c.order, Concurrency: 4, Capacity: 96, Retry: retry.Policy{MaxAttempts: 20, Kind: retry.Constant, Base: 3 * time.Millisecond}}
+				fails := c.order == bus.ByKey // else a retry is passed
+				first := bustest.Stage(t, b, "first", cfg, troubled(fails, watchKeys(t, keys).handle))
+				cfg.Capacity /= 2 // so that claims are cut short
+				bustest.Stage(t, b, "next", cfg, troubled(false, watchKeys(t, keys).handle))
+				bustest.Start(t, b)
+				var sent [keys]int
+				for range n {
+					key := rand.IntN(keys)
+					sent[key]++
+					e := bus.Envelope{Key: strconv.Itoa(key), Payload: numbered{key, sent[key]}, Slip: bus.Via("next")}
+					require.NoError(t, first.Publish(t.Context(), &e))
+				}
+				require.EqualValues(t, n, bustest.Drain(t, b).Stats.Completed)
+			})
+		})
+	}
+}
+
+func TestAHandlerThatHangsInAClaimOfManyKeysKeepsOnlyItsOwn(t *testing.T) {
+	const n, hangs = 600, 400
+	bustest.Run(t, bus.Config{Journal: claimsTake1ms()}, func(t *testing.T, b *bus.Bus) {
+		s := newSleeper(t, b, "s", bus.StageConfig{Order: bus.ByKey, Concurrency: 2, Capacity: 48}, 50*time.Microsecond)
+		bustest.Start(t, b)
+		for k := range n {
+			e := bus.Envelope{Key: strconv.Itoa(k)}
+			if k == hangs {
+				e.Payload = nap{d: time.Hour}
+			}
+			require.NoError(t, s.Publish(t.Context(), &e))
+		}
+		require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Key: strconv.Itoa(hangs)}))
+		time.Sleep(time.Second)
+		require.EqualValues(t, n-1, bustest.RequireBalanced(t, b).Completed)
+		require.EqualValues(t, n+1, bustest.Drain(t, b).Stats.Completed)
+	})
+}
