@@ -52,16 +52,22 @@ func (u *unfinished) Append(entries []bus.Entry) error {
 	return nil
 }
 
-// left returns the work in the order of its accepts.
+// left returns the work in the order of its accepts. What has fallen due is for later no more.
 func (u *unfinished) left() []*resumption {
 	u.mu.Lock()
 	defer u.mu.Unlock()
+	now := time.Now() // one for all: if their time came during the restore, the rest would overtake those that wait for it
+	for _, r := range u.work {
+		if !r.due.After(now) {
+			r.due = time.Time{}
+		}
+	}
 	return slices.SortedFunc(maps.Values(u.work), func(a, b *resumption) int { return cmp.Compare(a.turn, b.turn) })
 }
 
 // publishTo gives r to another bus, which has a journal of its own. Forget r only when that has succeeded.
 func (r *resumption) publishTo(ctx context.Context, b *bus.Bus) error {
-	if s, ok := b.Lookup(r.stage); ok && r.due.After(time.Now()) {
+	if s, ok := b.Lookup(r.stage); ok && !r.due.IsZero() {
 		_, err := s.PublishAt(ctx, r.due, &r.env)
 		return err
 	}

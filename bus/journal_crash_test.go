@@ -247,3 +247,34 @@ func TestAKeyForTheNextHopThatCameWithTheAcceptIsRestored(t *testing.T) {
 		}
 	}
 }
+
+// The time passes in the middle of the restore. Published at once, the rest would overtake those that are still in the timers.
+func TestPublishesForLaterKeepTheirOrderIfTheyFallDueDuringTheRestore(t *testing.T) {
+	const n = 1000
+	journal := &unfinished{work: map[uint64]*resumption{}}
+	bustest.Run(t, bus.Config{Journal: journal}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{}, ack)
+		bustest.Start(t, b)
+		for i := range n {
+			must(s.PublishAfter(t.Context(), time.Second, &bus.Envelope{Payload: i}))
+		}
+		require.ErrorIs(t, b.Close(), bus.ErrNotDrained)
+	})
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		var got []int
+		bustest.Stage(t, b, "s", bus.StageConfig{Order: bus.InOrder}, func(_ context.Context, e *bus.Envelope) error {
+			got = append(got, e.Payload.(int))
+			return nil
+		})
+		bustest.Start(t, b)
+		for i, left := range journal.left() {
+			if i == n/2 {
+				time.Sleep(time.Second)
+			}
+			require.NoError(t, left.publishTo(t.Context(), b))
+		}
+		bustest.Drain(t, b)
+		require.Len(t, got, n)
+		require.True(t, slices.IsSorted(got), "some were overtaken")
+	})
+}
