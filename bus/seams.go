@@ -52,6 +52,7 @@ import (
 //     come back without them. All subscribers get a restored publish, also those that have had it.
 //   - An envelope that is abandoned because its handler has returned ErrClosed holds its key no longer: it comes back after later ones have ended.
 //   - Publishes for later keep their order if they are restored for their Due. In the example what has fallen due takes its turn by its accept.
+//     Write an accept and its OpDelay as one: without that it would start at once.
 //   - Dead letters that leave the store are not recorded: no purge, no eviction, and a redrive only as an accept, of another id unless with KeepID.
 type Journal interface {
 	// Append records entries in order. An error refuses the publishes that asked
