@@ -329,7 +329,7 @@ func (ex *executor) soloSlot() *Envelope {
 // next stage has no room.
 func (s *Stage) claimFrom(ex *executor, q *fifo, limit int, force bool) bool {
 	for q.Len() > 0 {
-		head := q.Head()
+		head := s.headLocked(q, limit)
 		n := ex.mayClaimLocked(head, min(limit, head.Size()))
 		if n == 0 {
 			return false

@@ -51,49 +51,59 @@ func (m *stageMu) tuneBatch(old, next int) {
 	}
 }
 
-// recordLocked takes the claim's times and chooses the size of the next one.
+// recordLocked takes the claim's times and chooses the size of the next one. With ExactTiming each
+// call has done both, but none knows how long a journal takes.
 func (s *Stage) recordLocked(ex *executor, now int64) {
-	n, repeats, unstarted, recording, shown, recorded := ex.size, ex.repeats, ex.unstarted, ex.recording, ex.waitShown, ex.recorded
-	if ex.repeats, ex.unstarted, ex.recording, ex.waitShown, ex.recorded = 0, 0, 0, false, 0; n <= 0 || ex.timed {
-		return
+	if ex.size > 0 && !ex.timed {
+		s.recordTimesLocked(ex, now-ex.start)
 	}
-	took := now - ex.start
-	if !shown { // not at its start, since some or all may be taken back
+	if started := ex.size - ex.unstarted; started > 0 && (!ex.timed || s.bus.cfg.Journal != nil) { // the others say nothing of the handler
+		s.sizeClaimsLocked(ex, now, started)
+	}
+	ex.repeats, ex.unstarted, ex.recording, ex.waitShown, ex.recorded = 0, 0, 0, false, 0
+}
+
+func (s *Stage) recordTimesLocked(ex *executor, took int64) {
+	n, repeats, unstarted := ex.size, ex.repeats, ex.unstarted
+	if !ex.waitShown { // not at its start, since some or all may be taken back
 		ex.addTimes(&s.mu.wait, 0, n, 0)
 	}
-	if ex.heldUp && n > 1 { // the last call has taken the time, and those before it have not waited for that
-		before := min(int64(n-1)*int64(min(s.mu.per, slowHandler)), took/2)
-		var last int64
-		if ex.begun.Load() > ex.start+int64(watchAfter) { // it was called again after it had been held up
-			last = repeats
-		}
-		last = min(last, int64(n-1-unstarted)+repeats) // no more than there were calls: all may have expired
-		s.mu.recordCalls(int64(n-1-unstarted)+repeats-last, before)
-		s.mu.recordCalls(1+last, took-before)
-		ex.addTimes(&s.mu.total, 0, n-1, before)
-		ex.addTimes(&s.mu.total, n-1, n, took)
-	} else {
-		s.mu.recordCalls(int64(n-unstarted)+repeats, max(0, took-recorded))
+	if !ex.heldUp || n == 1 {
+		s.mu.recordCalls(int64(n-unstarted)+repeats, max(0, took-ex.recorded))
 		ex.addTimes(&s.mu.total, 0, n, took)
+		return
 	}
-	if started := n - unstarted; started > 0 { // the others say nothing of the handler
-		per := time.Duration(took / int64(started))
-		s.notePaceLocked(per, now)
-		own := claimCost
-		if calls := ex.stopwatch.took; calls > 0 {
-			per, own = max(1, calls/time.Duration(started)), 0
-			s.mu.timed.note(per, time.Duration(took)-calls)
-		}
-		ifSlow := slowClaim(per-recording/time.Duration(started), recording)
-		if s.bus.cfg.Journal != nil {
-			s.sharing.noteRate(now, time.Duration(took), started, s.handlersHereLocked())
-			s.sharing.note(recording, ex.afforded, started, ifSlow)
-			if s.grantsRoomLocked() {
-				ifSlow = s.sharing.keepTimed()
-			}
-		}
-		s.adaptLocked(per, own, n, ifSlow)
+	// The last call has taken the time, and those before it have not waited for that.
+	before := min(int64(n-1)*int64(min(s.mu.per, slowHandler)), took/2)
+	var last int64
+	if ex.begun.Load() > ex.start+int64(watchAfter) { // it was called again after it had been held up
+		last = repeats
 	}
+	last = min(last, int64(n-1-unstarted)+repeats) // no more than there were calls: all may have expired
+	s.mu.recordCalls(int64(n-1-unstarted)+repeats-last, before)
+	s.mu.recordCalls(1+last, took-before)
+	ex.addTimes(&s.mu.total, 0, n-1, before)
+	ex.addTimes(&s.mu.total, n-1, n, took)
+}
+
+// sizeClaimsLocked learns from the claim of ex, of which so many were started.
+func (s *Stage) sizeClaimsLocked(ex *executor, now int64, started int) {
+	took := time.Duration(now - ex.start)
+	per, own := took/time.Duration(started), claimCost
+	s.notePaceLocked(per, now)
+	if calls := ex.stopwatch.took; calls > 0 {
+		per, own = max(1, calls/time.Duration(started)), 0
+		s.mu.timed.note(per, took-calls)
+	}
+	ifSlow := slowClaim(per-ex.recording/time.Duration(started), ex.recording)
+	if s.bus.cfg.Journal != nil {
+		s.sharing.noteRate(now, took, started, s.handlersHereLocked())
+		s.sharing.note(ex.recording, ex.afforded, started, ifSlow)
+		if s.grantsRoomLocked() {
+			ifSlow = s.sharing.keepTimed()
+		}
+	}
+	s.adaptLocked(per, own, ex.size, ifSlow)
 }
 
 // repeatLocked notes that a call has failed, and is made again now. In a claim of one each may be long, so
@@ -303,6 +313,9 @@ func (s *Stage) shareLocked() int {
 			return m.batch // no thief would come for the rest, and the loop would wait for the journal once more
 		}
 		return min(m.batch, max(int(slowHandler/max(1, m.per)), 1+s.queuedLocked()/s.widthLocked()))
+	}
+	if m.sharesWait() && s.sharing.affordsMore() { // rounded down, a short queue would go one by one for good
+		return min(m.batch, 1+s.queuedLocked()/min(s.handlersHereLocked(), m.active+1))
 	}
 	if m.ready.n > 1 {
 		return m.batch // each executor has a lane of its own to claim from

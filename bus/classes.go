@@ -250,7 +250,7 @@ func (l *lanes) claimOf(s *Stage, ex *executor, i int, force bool) bool {
 func (l *lanes) claimMixed(s *Stage, ex *executor) bool {
 	limit := s.shareLocked()
 	first := l.choose(0)
-	if first < 0 || limit < leastMixed || l.q[first].Len() == l.n || l.q[first].Head().Size() >= limit/2 && l.owed[first] < wholeOne {
+	if first < 0 || !l.worthMixing(s, first, limit) {
 		return false
 	}
 	p := &s.mu.pool
@@ -258,7 +258,7 @@ func (l *lanes) claimMixed(s *Stage, ex *executor) bool {
 	copy(l.before, l.owed)
 	for i := first; i >= 0 && c.N < limit; i = l.choose(0) {
 		before := c.N
-		if before > 0 && !s.ageOf(&c.Items[0]).has(l.q[i].Front()) {
+		if before > 0 && !s.sharing.gathers() && !s.ageOf(&c.Items[0]).has(l.q[i].Front()) {
 			break // the claim would end here, and all the rest be copied back
 		}
 		l.q[i].PopInto(p, c, l.turn(i, limit-before))
@@ -288,6 +288,19 @@ func (l *lanes) claimMixed(s *Stage, ex *executor) bool {
 		i = end
 	}
 	return true
+}
+
+// worthMixing says that the class which is served first would not fill a claim of so many.
+func (l *lanes) worthMixing(s *Stage, first, limit int) bool {
+	q, owed := &l.q[first], l.owed[first] >= wholeOne
+	switch {
+	case q.Len() == l.n:
+		return false
+	case s.sharing.gathers():
+		return limit > 1 && (owed || q.Len() < limit) && !s.hurriesLocked(q.Front())
+	default:
+		return limit >= leastMixed && (owed || q.Head().Size() < limit/2)
+	}
 }
 
 // leastMixed is the size of claims from which a small one costs more than the copies

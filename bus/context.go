@@ -148,8 +148,10 @@ func (ex *executor) recordCall(entered, start int64) {
 	s.mu.wait.Add(start-entered, 1)
 	s.mu.svc.Add(end-start, 1)
 	s.mu.total.Add(end-entered, 1)
-	s.notePaceLocked(time.Duration(end-start), end)
-	s.adaptLocked(time.Duration(end-start), claimCost, s.mu.batch, 1)
+	if s.bus.cfg.Journal == nil { // see recordLocked
+		s.notePaceLocked(time.Duration(end-start), end)
+		s.adaptLocked(time.Duration(end-start), claimCost, s.mu.batch, 1)
+	}
 }
 
 // tooLate says why e, whose turn it is, is not handled any more, or returns nil.

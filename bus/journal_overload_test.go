@@ -26,6 +26,9 @@ type journalLoad struct {
 	half, deadline time.Duration // only the second half of a run counts
 	order          bus.Order
 	blocking       bool
+	exact          bool
+	shares         bool          // of three classes in turn, the lower ones have 30 % each
+	producers      int           // that publish by chance; 0 is none
 	shards, later  int           // later is how many stages follow the first
 	lastCall       time.Duration // of the last stage, if not 50 µs
 	oneKey, keys   bool          // ByKey has keys anyway
@@ -59,6 +62,7 @@ func (l *journalLoad) goodput(t *testing.T, by guard) (float64, []time.Duration)
 	bustest.Run(t, cfg, func(t *testing.T, b *bus.Bus) {
 		first, slip := l.stages(t, b, by)
 		random, start := rand.New(rand.NewPCG(1, 2)), time.Now()
+		publish := l.publisher(t, first)
 		for k := 0; time.Since(start) < 2*half; k++ {
 			e, counts := l.envelope(k, slip)
 			began := time.Now()
@@ -69,13 +73,26 @@ func (l *journalLoad) goodput(t *testing.T, by guard) (float64, []time.Duration)
 					times = append(times, took)
 				}
 			}
-			_ = first.TryPublish(&e) // what is refused does not count
+			_ = publish(&e) // what is refused does not count
 			time.Sleep(time.Duration(random.ExpFloat64() / l.rate * float64(time.Second)))
 		}
 		require.GreaterOrEqual(t, int(bustest.Drain(t, b).Stats.Completed), len(times))
 	})
 	slices.Sort(times)
 	return float64(len(times)) / half.Seconds(), times
+}
+
+func (l *journalLoad) publisher(t *testing.T, s *bus.Stage) func(*bus.Envelope) error {
+	t.Helper()
+	if l.producers == 0 {
+		return s.TryPublish
+	}
+	all := make([]*bus.Producer, l.producers)
+	for i := range all {
+		all[i] = s.Producer()
+		t.Cleanup(all[i].Close)
+	}
+	return func(e *bus.Envelope) error { return all[rand.IntN(len(all))].TryPublish(e) }
 }
 
 // envelope returns the kth, and whether it counts.
@@ -86,6 +103,9 @@ func (l *journalLoad) envelope(k int, slip bus.Slip) (bus.Envelope, bool) {
 		e.Key = "hot"
 	case l.keys || l.order == bus.ByKey:
 		e.Key = strconv.Itoa(k)
+	}
+	if l.shares {
+		e.Meta = &bus.Meta{Class: strconv.Itoa(k % 3)}
 	}
 	if l.urgent > 0 {
 		if k%l.urgent != 0 {
@@ -105,11 +125,14 @@ func (l *journalLoad) stages(t *testing.T, b *bus.Bus, by guard) (*bus.Stage, bu
 	t.Helper()
 	stages, names := make([]*bus.Stage, 1+l.later), make([]string, 1+l.later)
 	for i := range stages {
-		cfg := bus.StageConfig{Concurrency: cmp.Or(l.handlers, 4), Order: l.order, Blocking: l.blocking}
+		cfg := bus.StageConfig{Concurrency: cmp.Or(l.handlers, 4), Order: l.order, Blocking: l.blocking, ExactTiming: l.exact}
 		names[i] = "s" + strconv.Itoa(i)
 		by(names[i], &cfg)
 		if l.urgent > 0 {
 			cfg.Classes = []bus.Class{{Name: "high"}, {Name: "low"}}
+		}
+		if l.shares {
+			cfg.Classes = []bus.Class{{Name: "0"}, {Name: "1", MinShare: 30}, {Name: "2", MinShare: 30}}
 		}
 		call := callOf50us
 		if i == l.later && l.lastCall > 0 {
@@ -142,6 +165,11 @@ func journalBy(took func(n int) time.Duration) *journalFunc {
 func unevenJournal() bus.Journal {
 	random := rand.New(rand.NewPCG(3, 4))
 	return journalBy(func(int) time.Duration { return time.Duration(random.ExpFloat64() * float64(time.Millisecond)) })
+}
+
+func nearlyEvenJournal() bus.Journal {
+	random := rand.New(rand.NewPCG(3, 4))
+	return journalBy(func(int) time.Duration { return time.Duration(800+random.IntN(401)) * time.Microsecond })
 }
 
 func journalThatSlowsDown() bus.Journal {
@@ -193,6 +221,37 @@ func TestAShortQueueLeavesRoomToShareTheJournal(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A claim that is smaller than it could be takes as long a call as a full one.
+func TestClaimsBehindAJournalAreFilled(t *testing.T) {
+	const us = time.Microsecond
+	for _, l := range []struct {
+		least float64
+		journalLoad
+	}{
+		{36_000, journalLoad{name: "from two chunks", journal: func() bus.Journal { return journalThatTakes(750 * us) }}},
+		{34_000, journalLoad{name: "behind a journal of half a millisecond", journal: func() bus.Journal { return journalThatTakes(480 * us) }}},
+		{30_000, journalLoad{name: "from many producers", producers: 64}},
+		{30_000, journalLoad{name: "from several classes", shares: true}},
+		{30_000, journalLoad{name: "with ExactTiming", exact: true}},
+		{10_000, journalLoad{name: "from the short queues of shards", shards: 2, later: 2, half: 100 * time.Millisecond}},
+	} {
+		t.Run(l.name, func(t *testing.T) {
+			l.rate = 50_000
+			eachGuard(t, func(t *testing.T, by guard) {
+				t.Helper()
+				rate, _ := l.goodput(t, by)
+				require.Greater(t, rate, l.least)
+			})
+		})
+	}
+}
+
+func TestNoLowerClassFillsTheClaimOfWorkWithANearDeadline(t *testing.T) {
+	l := journalLoad{rate: 50_000, urgent: 50, deadline: 3 * time.Millisecond, half: 100 * time.Millisecond}
+	_, times := l.goodput(t, byCredit)
+	require.Less(t, times[len(times)/2], 1900*time.Microsecond, "a full claim takes 2 ms")
 }
 
 func TestNoRoomIsKeptThatNearDeadlinesCannotAfford(t *testing.T) {
@@ -319,6 +378,9 @@ func TestGoodputBehindAJournal(t *testing.T) {
 		{name: "a time for each entry", rate: 80_000, journal: journalByEntry},
 		{name: "deadlines of 3 ms", rate: 80_000, deadline: 3 * ms},
 		{name: "deadlines of 5 ms", rate: 80_000, deadline: 5 * ms},
+		{name: "the same, with calls that differ a little", rate: 80_000, deadline: 5 * ms, journal: nearlyEvenJournal},
+		{name: "three classes", rate: 80_000, shares: true},
+		{name: "64 producers", rate: 80_000, producers: 64},
 		{name: "three stages", rate: 80_000, later: 2},
 		{name: "keys on two shards", rate: 80_000, shards: 2, order: bus.ByKey},
 		{name: "three stages on two shards", rate: 80_000, shards: 2, later: 2},

@@ -7,7 +7,10 @@ const deepSlots = 8
 
 // roomFrom is the time of the journal from which claims need room to be kept for them. Below it they
 // grow within the wait that shedders and windows allow anyway, a millisecond.
-const roomFrom = watchAfter / 2
+const roomFrom = watchAfter * 3 / 8
+
+// callsAnyway is how many calls of the journal a deadline has to allow for a wait and a claim without any room.
+const callsAnyway = 3
 
 // timing is how many claims of one it takes to know the journal anew.
 const timing = 2 * paceSpan
@@ -109,6 +112,26 @@ func (h *sharing) keepTimed() int {
 // pays says that a longer queue gets more done, as far as the journal goes.
 func (h *sharing) pays() bool { return h.alone >= roomFrom && h.doubt == 0 }
 
+// gathers says that a claim is worth putting together from several chunks, slots or lanes.
+func (h *sharing) gathers() bool { return h.call >= slowHandler && h.doubt == 0 }
+
+// affordsMore says that sharing pays, and that deadlines allow for a wait and a claim that are somewhat longer than a call.
+func (h *sharing) affordsMore() bool { return h.pays() && h.allowed > h.call*5/2 }
+
+// hurriesLocked says that the deadline of e may not allow for a full claim, which takes up to two calls.
+func (s *Stage) hurriesLocked(e *Envelope) bool {
+	return e.deadline != 0 && s.bus.timeLeft(e, s.bus.clock.Coarse()) < callsAnyway*s.sharing.call
+}
+
+// headLocked returns the first chunk of q. Behind a journal that has n envelopes if q has as many: the rest of a
+// chunk would make a claim by itself, and take as long a call as a full one.
+func (s *Stage) headLocked(q *fifo, n int) *chunk {
+	if s.sharing.gathers() {
+		q.FillHead(&s.mu.pool, n)
+	}
+	return q.Head()
+}
+
 // depthFor is how many have to wait for each handler before a claim, of several or not, owns its slot, although that may leave a handler idle. One by
 // one they would keep a stage at a queue of deepSlots for each handler, and a shedder would take the end of each burst for a service that got slow.
 func (h *sharing) depthFor(several bool) int {
@@ -136,10 +159,7 @@ func (s *Stage) grantsRoomLocked() bool {
 // adaptive windows go by the rate that they measure: without that room claims would fall to one, and the rate would bear them out.
 // It is bounded in time, too, so that it grows only as far as the stage gets quicker by it.
 func (s *Stage) sharingRoomLocked(claims int) int {
-	const (
-		callsAClaim = 3 // of the journal: the most time that the room for a claim may cost
-		callsAnyway = 3 // what a deadline has to allow for a wait and a claim without any room
-	)
+	const callsAClaim = 3 // of the journal: the most time that the room for a claim may cost
 	h, m := &s.sharing, &s.mu
 	if !h.pays() || m.topic != nil {
 		return 0

@@ -66,7 +66,7 @@ func (s *Stage) passesRetriesLocked() bool {
 // beside them.
 func (k *keyed) claimSlot(s *Stage, ex *executor, slot *keySlot, force bool) bool {
 	k.followFirst(&s.mu.pool, slot)
-	head := slot.q.Head()
+	head := s.headLocked(&slot.q, s.mu.batch)
 	if head == nil {
 		return false
 	}

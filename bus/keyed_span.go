@@ -7,7 +7,7 @@ import "github.com/sedabus/seda/internal/queue"
 
 // spansSlotsLocked is how many slots a claim may take beside its first: its handler's part of those that are ready.
 func (s *Stage) spansSlotsLocked() int {
-	if h := &s.sharing; h.call < slowHandler || h.doubt > 0 {
+	if !s.sharing.gathers() {
 		return 0
 	}
 	return s.mu.keyed.ready.n / s.handlersHereLocked()

@@ -342,8 +342,8 @@ func (s *Stage) claimLane(ex *executor, limit int, force bool) bool {
 		if l.full.Len() == 0 {
 			l.gatherLocked()
 		}
-		if limit >= mostBatch && l.worthPoolingLocked() {
-			s.poolLanesLocked(l)
+		if s.mu.ready.n > 0 && l.full.Len() < s.tooManyToPoolLocked(limit, 1) {
+			s.poolLanesLocked(l, limit)
 			if s.claimFrom(ex, &s.mu.back, limit, force) {
 				return true
 			}
@@ -363,21 +363,27 @@ func (s *Stage) claimLane(ex *executor, limit int, force bool) bool {
 	return false
 }
 
-// worthPoolingLocked says whether l has too few for a claim of their own, and others have
-// something.
-func (l *lane) worthPoolingLocked() bool {
-	return l.full.Len() < scattered && l.stage.mu.ready.n > 0 && l.stage.mu.per > 0 && l.stage.mu.per < briefHandler
+// tooManyToPoolLocked is from how many a lane has a claim of its own, and shares none that has so many of other lanes.
+// Claims are pooled where they cost more than their calls: those of brief handlers, and behind a journal.
+func (s *Stage) tooManyToPoolLocked(limit, others int) int {
+	switch per := s.mu.per; {
+	case s.sharing.gathers():
+		return limit - others + 1
+	case limit >= mostBatch && per > 0 && per < briefHandler && others <= queue.Len/2:
+		return scattered
+	}
+	return 0
 }
 
 // poolLanesLocked puts the few envelopes of l, and of the next lanes that have few, at the
 // front of the queue for one claim. Producers that have waited for room leave one each.
-func (s *Stage) poolLanesLocked(l *lane) {
+func (s *Stage) poolLanesLocked(l *lane, limit int) {
 	m := &s.mu
 	for left := m.ready.n; ; left-- {
 		m.laned -= l.full.Len()
 		m.back.AppendDensely(&m.pool, &l.full)
 		l.relistLocked()
-		if next := m.ready.head; left == 0 || m.back.Len() > queue.Len/2 || next.full.Len()+next.unreadLocked() >= scattered {
+		if next := m.ready.head; left == 0 || next.full.Len()+next.unreadLocked() >= s.tooManyToPoolLocked(limit, m.back.Len()) {
 			return
 		}
 		l = m.ready.pop()

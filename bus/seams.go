@@ -25,7 +25,7 @@ import (
 // the whole shard, and unlike a hook lets nobody go on meanwhile. What it publishes is recorded by another call, before that publish returns.
 //
 // The ends of a claim are one call, too. Under a backlog claims grow until their handlers take as long as the journal, or a millisecond;
-// with keys only for a few handlers. Shedders and adaptive windows of credits leave room for that backlog where deadlines allow it, at the price
+// with keys only for up to 64 handlers. Shedders and adaptive windows of credits leave room for that backlog where deadlines allow it, at the price
 // of a few calls of the journal in latency; on shards a shedder not always. docs/overload.md has figures.
 // Work that is dropped at its start for its deadline is recorded in batches of its own, so that its end may be told after later ones.
 // Where each entry takes a time of its own, set [StageConfig].Batch to 1, which turns both off.

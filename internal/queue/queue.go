@@ -253,6 +253,16 @@ func (q *FIFO[T]) PopInto(p *Pool[T], dst *Chunk[T], limit int) {
 	}
 }
 
+// FillHead sees to it that the first n values, or all if they are fewer, are in one chunk. n is Len at most.
+func (q *FIFO[T]) FillHead(p *Pool[T], n int) {
+	if n = min(n, q.n); n == 0 || q.head.Size() >= n {
+		return
+	}
+	c := p.For(n)
+	q.PopInto(p, c, n)
+	q.Prepend(&FIFO[T]{head: c, tail: c, n: n})
+}
+
 // Prepend moves other's values before the first one; other is empty then.
 func (q *FIFO[T]) Prepend(other *FIFO[T]) {
 	if other.head == nil {

@@ -126,6 +126,12 @@ var ops = []func(m *model, p, other *pair){
 		p.want = p.want[n:]
 		m.pool.Put(c)
 	},
+	func(m *model, p, _ *pair) {
+		n := m.r.IntN(queue.Len + 1)
+		if p.q.FillHead(&m.pool, n); len(p.want) > 0 {
+			require.GreaterOrEqual(m.t, p.q.Head().Size(), min(n, len(p.want)))
+		}
+	},
 	func(_ *model, p, other *pair) {
 		p.q.Prepend(&other.q)
 		p.want, other.want = append(slices.Clone(other.want), p.want...), nil
