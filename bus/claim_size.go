@@ -97,7 +97,7 @@ func (s *Stage) sizeClaimsLocked(ex *executor, now int64, started int) {
 	}
 	ifSlow := slowClaim(per-ex.recording/time.Duration(started), ex.recording)
 	if s.bus.cfg.Journal != nil {
-		s.sharing.noteRate(now, took, started, s.handlersHereLocked())
+		s.sharing.noteRate(now, took, started, s.handlersHereLocked(), s.queuedLocked()+s.heldLocked()+s.sentLocked() == 0)
 		s.sharing.note(ex.recording, ex.afforded, started, ifSlow)
 		if s.grantsRoomLocked() {
 			ifSlow = s.sharing.keepTimed()

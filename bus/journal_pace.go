@@ -133,6 +133,32 @@ func (a *asking) allowForJournal(s *Stage, r *shedder.Request, others int) {
 	a.waiting = notAlike
 }
 
+// doorRoom is the room for sharing the journal that is left beside r.Gathered, and the time that each in it adds.
+type doorRoom struct {
+	n    int
+	each time.Duration
+}
+
+func (s *Stage) doorRoomLocked(r *shedder.Request) doorRoom {
+	if !s.sharing.pays() {
+		return doorRoom{}
+	}
+	return doorRoom{product(s.sharingRoomLocked(1), r.Concurrency) - r.Gathered, 2 * s.mu.per / time.Duration(max(1, r.Concurrency))}
+}
+
+// gatherAtDoor gives that to the others, who wait for the record of their accepts. A lump is all there
+// before the first is in the queue, and would be cut to a few claims of one.
+func (a *asking) gatherAtDoor(r *shedder.Request, room doorRoom, others int) {
+	n := min(room.n, others, r.Waiting-1-r.Gathered)
+	if n <= 0 || a.inside {
+		return
+	}
+	takes := room.each * time.Duration(n)
+	if r.Gathered, a.gathering = r.Gathered+n, a.gathering+takes; r.Deadline != 0 {
+		r.Deadline = max(1, r.Deadline-takes)
+	}
+}
+
 // nested says that e is the Call of a handler whose own work a shedder has let in, with no later deadline. The queue of the journal
 // is not held against it. It has less time left than new work, which would take its place, only to fail at its own Call.
 func (b *Bus) nested(ctx context.Context, e *Envelope, par *parent) bool {

@@ -9,18 +9,17 @@ const deepSlots = 8
 // grow within the wait that shedders and windows allow anyway, a millisecond.
 const roomFrom = watchAfter * 3 / 8
 
-// callsAnyway is how many calls of the journal a deadline has to allow for a wait and a claim without any room.
-const callsAnyway = 3
-
 // timing is how many claims of one it takes to know the journal anew.
 const timing = 2 * paceSpan
 
 // sharing is what a stage knows of the gain when the envelopes of a claim share one call of the journal.
 type sharing struct {
 	alone, shared time.Duration // what the journal takes for an entry, of late: in claims of one, and of several
-	call          time.Duration // what it takes for a claim, of late
+	among         time.Duration // the same in any claim of one, also among large ones
+	call, claim   time.Duration // what it takes for a claim, and what a claim takes in all, of late
 	spent, ended  float64       // ns that handlers had for the latest claims, the older the less, and how many envelopes these were
 	endedAt       int64         // bus clock, of the latest claim
+	drained       bool          // it has left nothing waiting
 	allowed       time.Duration // what the deadlines of the latest claim have left for this stage
 	could         int           // how many could share the latest call
 	singles       int           // claims of one in a row
@@ -31,16 +30,22 @@ type sharing struct {
 }
 
 // noteRate is told of a claim of n that took so long. It goes by the time since the one before: handlers
-// that wait for a key, a permit or the next stage do not work the room off.
-func (h *sharing) noteRate(now int64, took time.Duration, n, handlers int) {
+// that wait for a key, a permit or the next stage do not work the room off. But not if that one has left nothing
+// waiting: between lumps that were cut short they idle for want of room.
+func (h *sharing) noteRate(now int64, took time.Duration, n, handlers int, drained bool) {
 	const (
 		rounds = 4 // of all handlers, whose claims may end together
 		pause  = 4 // claims; a longer one is for want of work
 	)
 	span := float64(max(paceSpan, rounds*handlers))
-	h.spent += float64(min(max(0, now-h.endedAt), pause*int64(took)))*float64(handlers) - h.spent/span
+	h.claim += (tamed(took, h.claim) - h.claim) / paceSpan
+	spent := float64(took)
+	if !h.drained {
+		spent = float64(min(max(0, now-h.endedAt), pause*int64(took))) * float64(handlers)
+	}
+	h.spent += spent - h.spent/span
 	h.ended += float64(n) - h.ended/span
-	h.endedAt = now
+	h.endedAt, h.drained = now, drained
 }
 
 // note is told of a claim of n: the journal's part of its time, what its deadlines allowed, and how many could share the call.
@@ -67,6 +72,7 @@ func tamed(took, known time.Duration) time.Duration { return min(took, max(4*kno
 func (h *sharing) noteAlone(recording time.Duration) {
 	const calm = 8 // claims
 	h.singles, h.toTime = min(h.singles+1, calm), max(0, h.toTime-1)
+	h.among += (recording - h.among) / calm
 	switch {
 	case h.alone == 0:
 		h.alone, h.shared = recording, recording/2
@@ -112,15 +118,23 @@ func (h *sharing) keepTimed() int {
 // pays says that a longer queue gets more done, as far as the journal goes.
 func (h *sharing) pays() bool { return h.alone >= roomFrom && h.doubt == 0 }
 
+// usual is the time of a call, as far as room may go by it. Under load a group commit takes up to twice what the first, lone ones took.
+func (h *sharing) usual() time.Duration { return min(max(h.alone, h.among), 2*h.alone) }
+
+// affordable is the time that deadlines leave for a queue, beyond the claim that ends it and part of one under way.
+func (h *sharing) affordable() time.Duration {
+	return h.allowed - max(2*h.alone, 2*h.call, h.claim*3/2)
+}
+
 // gathers says that a claim is worth putting together from several chunks, slots or lanes.
 func (h *sharing) gathers() bool { return h.call >= slowHandler && h.doubt == 0 }
 
 // affordsMore says that sharing pays, and that deadlines allow for a wait and a claim that are somewhat longer than a call.
 func (h *sharing) affordsMore() bool { return h.pays() && h.allowed > h.call*5/2 }
 
-// hurriesLocked says that the deadline of e may not allow for a full claim, which takes up to two calls.
+// hurriesLocked says that the deadline of e may not allow for a full claim, which takes up to two calls, and one more.
 func (s *Stage) hurriesLocked(e *Envelope) bool {
-	return e.deadline != 0 && s.bus.timeLeft(e, s.bus.clock.Coarse()) < callsAnyway*s.sharing.call
+	return e.deadline != 0 && s.bus.timeLeft(e, s.bus.clock.Coarse()) < 3*s.sharing.call
 }
 
 // headLocked returns the first chunk of q. Behind a journal that has n envelopes if q has as many: the rest of a
@@ -165,7 +179,7 @@ func (s *Stage) sharingRoomLocked(claims int) int {
 		return 0
 	}
 	full := min(m.batch, h.could)
-	span := min(time.Duration(claims)*callsAClaim*h.alone, h.allowed-callsAnyway*max(h.alone, h.call))
+	span := min(time.Duration(claims)*callsAClaim*h.usual(), h.affordable())
 	if full <= 1 || span <= 0 || (m.keyed != nil && !s.slotsSufficeLocked(m.keyed.slotOf(""), 0)) {
 		return 0
 	}

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"strconv"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -82,6 +83,68 @@ func TestFewKeysKeepNoHandlerIdleForLittleGain(t *testing.T) {
 		t.Run(fmt.Sprint(forEach), func(t *testing.T) {
 			_, shared := keysAt(t, 0.8, call, forEach)
 			require.Less(t, shared, 0.05)
+		})
+	}
+}
+
+// groupCommit flushes in about 1 ms whatever was appended before that began, accepts too.
+func groupCommit() bus.Journal {
+	var mu sync.Mutex
+	var begins, ends time.Time // of the latest flush
+	random := rand.New(rand.NewPCG(3, 4))
+	disk := journalFunc(func([]bus.Entry) error {
+		mu.Lock()
+		if now := time.Now(); begins.Before(now) {
+			begins = now.Add(max(0, ends.Sub(now)))
+			ends = begins.Add(time.Duration(800+random.IntN(401)) * time.Microsecond)
+		}
+		left := time.Until(ends)
+		mu.Unlock()
+		time.Sleep(left)
+		return nil
+	})
+	return &disk
+}
+
+// With claims of one the stage does 2,000 a second. It is offered 50,000, which it can do, and as a rule lets in three quarters or more.
+func TestAStageBehindAGroupCommitIsNotKeptToClaimsOfOne(t *testing.T) {
+	const half, apart = 200 * time.Millisecond, 20 * time.Microsecond
+	for name, c := range map[string]struct {
+		lump   int
+		within time.Duration
+	}{
+		"lumps":          {192, time.Hour},
+		"near deadlines": {4, 8 * time.Millisecond},
+	} {
+		t.Run(name, func(t *testing.T) {
+			eachGuard(t, func(t *testing.T, by guard) {
+				t.Helper()
+				var inTime atomic.Int64
+				bustest.Run(t, bus.Config{Journal: groupCommit()}, func(t *testing.T, b *bus.Bus) {
+					cfg := bus.StageConfig{Concurrency: 4}
+					by("s", &cfg)
+					s := newSleeper(t, b, "s", cfg, 20*time.Microsecond)
+					bustest.Start(t, b)
+					var all sync.WaitGroup
+					for start := time.Now(); time.Since(start) < 2*half; time.Sleep(time.Duration(c.lump) * apart) {
+						e, began := bus.Envelope{}, time.Now()
+						e.SetDeadline(began.Add(c.within))
+						e.OnDone = func(r bus.Result) {
+							if r.End == bus.Completed && began.Sub(start) >= half && time.Since(began) <= c.within {
+								inTime.Add(1)
+							}
+						}
+						for range c.lump {
+							own := e
+							all.Go(func() { _ = s.TryPublish(&own) }) // what is refused does not count
+						}
+					}
+					all.Wait()
+					require.GreaterOrEqual(t, int64(bustest.Drain(t, b).Stats.Completed), inTime.Load())
+				})
+				t.Log(inTime.Load())
+				require.Greater(t, inTime.Load(), int64(half/apart)/5)
+			})
 		})
 	}
 }

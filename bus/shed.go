@@ -320,7 +320,7 @@ func (s *Stage) describeLoad(a *asking, e *Envelope, own int32, r *shedder.Reque
 	if free > 0 {
 		a.waiting = notAlike // it is refused for those at the door with it
 	}
-	fit := a.allowForTurnsLocked(s, e, r)
+	fit, sharing := a.allowForTurnsLocked(s, e, r), s.doorRoomLocked(r)
 	delayed := s.delayedOfAllLocked()
 	retries := max(0, delayed-s.postponedOfAll())
 	before, postponed, late := max(0, a.before-fit)+retries, a.postponed+delayed-retries, a.late
@@ -339,6 +339,7 @@ func (s *Stage) describeLoad(a *asking, e *Envelope, own int32, r *shedder.Reque
 		r.Deadline = max(1, time.Duration(e.deadline-s.bus.epoch)-needed) // 0 would be none
 	}
 	a.allowForJournal(s, r, others)
+	a.gatherAtDoor(r, sharing, others)
 	if s.load.below != nil {
 		s.addEvictableOfSiblings(r)
 	}
