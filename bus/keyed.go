@@ -27,6 +27,7 @@ type keyed struct {
 	trial  swiftTrial
 	seed   maphash.Seed
 	marked bool // envelopes may have marks; in sharded mode the field has another use
+	added  bool // it has more slots than keySlots, see addSlotsLocked
 	ready  slotList
 	turns  uint8 // claims, see favourOldest
 	sides  sideLists

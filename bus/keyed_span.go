@@ -6,11 +6,13 @@ import "github.com/sedabus/seda/internal/queue"
 // call of the journal. So such a claim spans several slots, and owns them all.
 
 // spansSlotsLocked is how many slots a claim may take beside its first: its handler's part of those that are ready.
+// Slots that were added stay when the journal gets quick, so claims go on to span them.
 func (s *Stage) spansSlotsLocked() int {
-	if !s.sharing.gathers() {
+	k := s.mu.keyed
+	if !s.sharing.gathers() && (!k.added || s.mu.sharesWait()) {
 		return 0
 	}
-	return s.mu.keyed.ready.n / s.handlersHereLocked()
+	return k.ready.n / s.handlersHereLocked()
 }
 
 // maySpan says whether slot can be one of several of a claim.

@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"runtime"
 	"strconv"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -100,4 +101,37 @@ func TestAHandlerThatHangsInAClaimOfManyKeysKeepsOnlyItsOwn(t *testing.T) {
 		require.EqualValues(t, n-1, bustest.RequireBalanced(t, b).Completed)
 		require.EqualValues(t, n+1, bustest.Drain(t, b).Stats.Completed)
 	})
+}
+
+// The slots that a stage was given for a slow journal stay. With claims from one of them it was two fifths of the rate, for good.
+func TestAJournalThatWasSlowOnceLeavesClaimsOfKeysNoSmaller(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(2))
+	const n = 10_000
+	takes := func(slowCalls int64) (took time.Duration) {
+		var calls atomic.Int64
+		disk := journalFunc(func(entries []bus.Entry) error {
+			switch {
+			case entries[0].Op == bus.OpAccept:
+			case calls.Add(1) <= slowCalls:
+				time.Sleep(time.Millisecond)
+			default:
+				time.Sleep(15 * time.Microsecond)
+			}
+			return nil
+		})
+		bustest.Run(t, bus.Config{Journal: &disk}, func(t *testing.T, b *bus.Bus) {
+			s := newSleeper(t, b, "s", bus.StageConfig{Order: bus.ByKey, Concurrency: 2, Capacity: 256}, time.Microsecond)
+			bustest.Start(t, b)
+			for range 2 { // the second time counts
+				start := time.Now()
+				for k := range n {
+					require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Key: strconv.Itoa(k)}))
+				}
+				took = time.Since(start)
+			}
+			require.EqualValues(t, 2*n, bustest.Drain(t, b).Stats.Completed)
+		})
+		return took
+	}
+	require.Less(t, takes(20), takes(0)*3/2)
 }

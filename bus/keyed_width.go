@@ -56,6 +56,7 @@ func (s *Stage) addSlotsLocked() {
 	k := s.mu.keyed
 	if n := len(k.slots); n > 1 && n < mostSlots && !k.anyOwned() {
 		s.reslotLocked(mostSlots + n%2) // one more for what has no key
+		k.added = true
 	}
 }
 
@@ -134,7 +135,7 @@ func (k *keyed) holds() bool {
 func (s *Stage) reslotLocked(n int) {
 	k := s.mu.keyed
 	old := k.slots
-	k.slots, k.ready = make([]keySlot, n), slotList{}
+	k.slots, k.ready, k.added = make([]keySlot, n), slotList{}, false
 	for q := oldestOf(old); q != nil; q = oldestOf(old) {
 		k.n--
 		k.push(&s.mu.pool, q.Front())
