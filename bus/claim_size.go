@@ -2,6 +2,7 @@ package bus
 
 import (
 	"cmp"
+	"slices"
 	"time"
 
 	"github.com/sedabus/seda/internal/queue"
@@ -158,6 +159,7 @@ func (ex *executor) noteAges(items []Envelope) {
 	for i := range items {
 		ex.younger = append(ex.younger, items[i].entered-items[0].entered)
 	}
+	ex.least = max(0, ex.waited-slices.Max(ex.younger)) // the last need not be the youngest
 }
 
 // age is a time of entry, as exact as the bucket in which the wait since then is recorded.

@@ -144,3 +144,26 @@ func TestABurstOfKeysBehindAJournalIsNotShedForItsSlots(t *testing.T) {
 		require.EqualValues(t, bursts*each, bustest.Drain(t, b).Stats.Completed)
 	})
 }
+
+// The last of a claim from several classes or slots need not be its youngest.
+func TestAPolicyIsToldTheShortestWaitOfAClaim(t *testing.T) {
+	const n, long = 400, 5 * time.Millisecond
+	bustest.Run(t, bus.Config{Journal: claimsTake1ms()}, func(t *testing.T, b *bus.Bus) {
+		policy := &asked{}
+		cfg := bus.StageConfig{Shedder: shell(t, policy), Classes: []bus.Class{{Name: "high"}, {Name: "low", Strict: true}}}
+		s := newSleeper(t, b, "s", cfg, 50*time.Microsecond)
+		bustest.Start(t, b)
+		for range n {
+			require.NoError(t, s.Publish(t.Context(), &bus.Envelope{}))
+		}
+		for range 100 { // for longer than these take, so that each claim has some
+			require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Meta: &bus.Meta{Class: "high"}}))
+			time.Sleep(time.Millisecond)
+		}
+		require.EqualValues(t, n+100, bustest.Drain(t, b).Stats.Completed)
+		require.NotEmpty(t, policy.done)
+		for _, d := range policy.done {
+			require.Less(t, d.Wait, long)
+		}
+	})
+}
