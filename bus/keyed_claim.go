@@ -70,15 +70,9 @@ func (k *keyed) claimSlot(s *Stage, ex *executor, slot *keySlot, force bool) boo
 	if head == nil {
 		return false
 	}
-	n := slot.unheld(head, k.mostOf(s, head))
-	if c := k.preview(s, slot, n); c == nil {
-		n = s.allowedLocked(ex, head, n, force)
-	} else if all := s.allowedLocked(ex, c, c.Size(), force); all > n {
-		k.claimPreview(&s.mu.pool, ex, slot, c, all)
+	n, claimed := k.trySpan(s, ex, slot, slot.unheld(head, k.mostOf(s, head)), force)
+	if claimed {
 		return true
-	} else {
-		n = all
-		s.mu.pool.Put(c)
 	}
 	for n == 0 && k.loose {
 		if head = k.setAside(s, slot, queue.Len); head == nil {

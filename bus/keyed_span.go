@@ -28,6 +28,20 @@ func (slot *keySlot) startable(most int) int {
 	return 0
 }
 
+// trySpan makes ex's claim from the first n of slot and further slots, if it can. Else it returns how many of these n may be claimed.
+func (k *keyed) trySpan(s *Stage, ex *executor, slot *keySlot, n int, force bool) (allowed int, claimed bool) {
+	c := k.preview(s, slot, n)
+	if c == nil {
+		return s.allowedLocked(ex, slot.q.Head(), n, force), false
+	}
+	if allowed = s.allowedLocked(ex, c, c.Size(), force); allowed <= n {
+		s.mu.pool.Put(c)
+		return allowed, false
+	}
+	k.claimPreview(&s.mu.pool, ex, slot, c, allowed)
+	return allowed, true
+}
+
 // preview returns a copy of the first n of slot and of what a claim can take from the next slots that are ready, or nil without these.
 func (k *keyed) preview(s *Stage, slot *keySlot, n int) *chunk {
 	most, more := s.mu.batch, s.spansSlotsLocked()

@@ -54,10 +54,15 @@ func (s *Stage) fitSlotsLocked() {
 // processor, so there may be more than keySlots provides for; and claims span slots, so many make them no smaller.
 func (s *Stage) addSlotsLocked() {
 	k := s.mu.keyed
-	if n := len(k.slots); n > 1 && n < mostSlots && !k.anyOwned() {
-		s.reslotLocked(mostSlots + n%2) // one more for what has no key
-		k.added = true
+	if n := len(k.slots); n == 1 || n >= mostSlots || k.anyOwned() {
+		return
 	}
+	n := mostSlots
+	if k.loose {
+		n++ // for what has no key
+	}
+	s.reslotLocked(n)
+	k.added = true
 }
 
 func (k *keyed) anyOwned() bool {
