@@ -207,6 +207,7 @@ func TestAShortQueueLeavesRoomToShareTheJournal(t *testing.T) {
 		{30_000, journalLoad{name: "keys", rate: 80_000, order: bus.ByKey}},
 		{30_000, journalLoad{name: "shards", rate: 80_000, shards: 2}},
 		{30_000, journalLoad{name: "far deadlines", rate: 80_000, deadline: 10 * ms}},
+		{31_000, journalLoad{name: "deadlines of under three claims", rate: 80_000, deadline: 5 * ms, journal: nearlyEvenJournal, half: 200 * ms}},
 		{30_000, journalLoad{name: "a journal that slows down", rate: 50_000, journal: journalThatSlowsDown, half: 100 * ms}},
 		{10_000, journalLoad{name: "an uneven journal", rate: 50_000, journal: unevenJournal, half: 100 * ms}},
 		{15_000, journalLoad{name: "a serial journal", rate: 25_000, journal: serialJournal, half: 300 * ms, median: 20 * ms}},

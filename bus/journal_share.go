@@ -121,9 +121,14 @@ func (h *sharing) pays() bool { return h.alone >= roomFrom && h.doubt == 0 }
 // usual is the time of a call, as far as room may go by it. Under load a group commit takes up to twice what the first, lone ones took.
 func (h *sharing) usual() time.Duration { return min(max(h.alone, h.among), 2*h.alone) }
 
-// affordable is the time that deadlines leave for a queue, beyond the claim that ends it and part of one under way.
-func (h *sharing) affordable() time.Duration {
-	return h.allowed - max(2*h.alone, 2*h.call, h.claim*3/2)
+// affordable is the time that deadlines leave for a queue, beyond the claim that ends it and half of one under way.
+// A window needs all of that one: unlike a shedder it lets in what will be late.
+func (h *sharing) affordable(window bool) time.Duration {
+	claims := h.claim * 3 / 2
+	if window {
+		claims = 2 * h.claim
+	}
+	return h.allowed - max(2*h.alone, 2*h.call, claims)
 }
 
 // gathers says that a claim is worth putting together from several chunks, slots or lanes.
@@ -179,7 +184,7 @@ func (s *Stage) sharingRoomLocked(claims int) int {
 		return 0
 	}
 	full := min(m.batch, h.could)
-	span := min(time.Duration(claims)*callsAClaim*h.usual(), h.affordable())
+	span := min(time.Duration(claims)*callsAClaim*h.usual(), h.affordable(m.desk != nil))
 	if full <= 1 || span <= 0 || (m.keyed != nil && !s.slotsSufficeLocked(m.keyed.slotOf(""), 0)) {
 		return 0
 	}
