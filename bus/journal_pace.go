@@ -139,8 +139,9 @@ type doorRoom struct {
 	each time.Duration
 }
 
+// doorRoomLocked is none while the journal has a queue that stands: who is let in makes the calls longer that size the room.
 func (s *Stage) doorRoomLocked(r *shedder.Request) doorRoom {
-	if !s.sharing.pays() {
+	if !s.sharing.pays() || s.bus.accepting.queue.overloaded() {
 		return doorRoom{}
 	}
 	return doorRoom{product(s.sharingRoomLocked(1), r.Concurrency) - r.Gathered, 2 * s.mu.per / time.Duration(max(1, r.Concurrency))}

@@ -148,3 +148,42 @@ func TestAStageBehindAGroupCommitIsNotKeptToClaimsOfOne(t *testing.T) {
 		})
 	}
 }
+
+// Each accept takes a turn of the journal, so those at the door make its calls longer, and the room is sized by these.
+// With claims of one, work takes some 90 ms.
+func TestTheQueueOfAJournalGetsNoRoomForSharing(t *testing.T) {
+	const half, apart = 2 * time.Second, 200 * time.Microsecond
+	var mu sync.Mutex
+	var free time.Time
+	disk := journalFunc(func([]bus.Entry) error { // one call at a time
+		mu.Lock()
+		left := max(0, time.Until(free)) + time.Millisecond
+		free = time.Now().Add(left)
+		mu.Unlock()
+		time.Sleep(left)
+		return nil
+	})
+	var ended, took atomic.Int64
+	bustest.Run(t, bus.Config{Journal: &disk}, func(t *testing.T, b *bus.Bus) {
+		s := newSleeper(t, b, "s", bus.StageConfig{Concurrency: 16, Shedder: shedder.Default("s")}, 20*time.Microsecond)
+		bustest.Start(t, b)
+		var all sync.WaitGroup
+		random := rand.New(rand.NewPCG(1, 2))
+		for start := time.Now(); time.Since(start) < 2*half; time.Sleep(time.Duration(random.ExpFloat64() * float64(apart))) {
+			e, began := bus.Envelope{}, time.Now()
+			e.OnDone = func(r bus.Result) {
+				if r.End == bus.Completed && began.Sub(start) >= half {
+					ended.Add(1)
+					took.Add(int64(time.Since(began)))
+				}
+			}
+			all.Go(func() { _ = s.TryPublish(&e) }) // what is refused does not count
+		}
+		all.Wait()
+		require.GreaterOrEqual(t, int64(bustest.Drain(t, b).Stats.Completed), ended.Load())
+	})
+	require.Greater(t, ended.Load(), int64(half/time.Millisecond)/3)
+	mean := time.Duration(took.Load() / ended.Load())
+	t.Log(mean)
+	require.Less(t, mean, 200*time.Millisecond)
+}
