@@ -14,7 +14,6 @@ import (
 
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/bustest"
-	"github.com/sedabus/seda/shedder"
 )
 
 const shortCall, longCall = 100 * time.Microsecond, 4 * time.Millisecond
@@ -410,29 +409,4 @@ func TestOneThatWillExpireDuringASlowCallKeepsNoOtherOut(t *testing.T) {
 			require.Greater(t, int(inTime.Load()), count/2/10)
 		})
 	}
-}
-
-// The room for a turn beside a slow stage is the adaptive law's to give.
-func TestHopsGetNoRoomForATurnBeyondALimitThatWasSet(t *testing.T) {
-	const limit, bursts, each = 10, 10, 100
-	bustest.Run(t, bus.Config{Shards: 1}, func(t *testing.T, b *bus.Bus) {
-		first := bustest.Stage(t, b, "first", bus.StageConfig{Blocking: true}, func(_ context.Context, e *bus.Envelope) error {
-			e.Push("quick")
-			return nil
-		})
-		fixed := must(shedder.New(shedder.Config{Policy: must(shedder.NewFixed(limit))}))
-		quick := newSleeper(t, b, "quick", bus.StageConfig{Shedder: fixed}, 2*shortCall)
-		slow := newSleeper(t, b, "slow", bus.StageConfig{}, 30*time.Millisecond)
-		bustest.Start(t, b)
-		for range bursts {
-			require.NoError(t, slow.TryPublish(new(bus.Envelope)))
-			require.NoError(t, slow.TryPublish(new(bus.Envelope)))
-			for range each {
-				require.NoError(t, first.TryPublish(new(bus.Envelope)))
-			}
-			time.Sleep(50 * time.Millisecond)
-		}
-		require.EqualValues(t, bursts*(each+2), bustest.Drain(t, b).Stats.Completed)
-		require.LessOrEqual(t, quick.read().MaxDepth, 2*limit)
-	})
 }

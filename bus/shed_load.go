@@ -181,12 +181,7 @@ func (s *Stage) hopRoom() int64 { return s.free.Load() - s.slack.Load() }
 const mostBound = math.MaxInt / 8
 
 // roomBeyondBound is for how many of n that are no queue the shedder has room beyond its bound.
-func (s *Stage) roomBeyondBound(n int) int {
-	if n == 0 {
-		return 0 // each release of the lock asks
-	}
-	return max(0, min(n, s.shed.BoundWith(n)-s.shed.Bound()))
-}
+func (s *Stage) roomBeyondBound(n int) int { return max(0, min(n, s.shed.BoundWith(n)-s.shed.Bound())) }
 
 // boundHopsLocked takes the shedder's bound over for hops, unless nothing starts
 // because somebody wants it so, or each is asked about. What is delayed or
@@ -201,15 +196,15 @@ func (s *Stage) boundHopsLocked() {
 		if s.waitsForKeysLocked() {
 			bound *= 2 // room for those of other keys
 		}
-		room, _ := s.shortfallLocked()
-		if each := s.sharingRoomLocked(2); each > 0 { // a claim of the stage before holds places here, too
-			room += product(each, s.workersOfAllLocked())
+		owed, _ := s.shortfallLocked()
+		bound += owed
+		if room := s.sharingRoomLocked(2); room > 0 { // a claim of the stage before holds places here, too
+			bound += s.roomBeyondBound(product(room, s.workersOfAllLocked()))
 		}
-		bound += s.roomBeyondBound(room)
 		capacity := m.cfg.Capacity
 		if s.whole != nil { // the siblings' work is within the bound, too
 			capacity = s.capacityNow()
-			bound = s.boundOfPart(bound) + s.roomBeyondBound(s.turnRoomLocked())
+			bound = s.boundOfPart(bound) + s.turnRoomLocked()
 		}
 		slack = int64(max(0, capacity-bound-m.delayed-max(0, m.parked)))
 		if m.desk != nil {
