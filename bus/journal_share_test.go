@@ -106,7 +106,7 @@ func groupCommit() bus.Journal {
 	return &disk
 }
 
-// With claims of one the stage does 2,000 a second. It is offered 50,000, which it can do, and as a rule lets in three quarters or more.
+// With claims of one the stage does 2,000 a second. It is offered 50,000, which it can do, and lets in half or more.
 func TestAStageBehindAGroupCommitIsNotKeptToClaimsOfOne(t *testing.T) {
 	const half, apart = 200 * time.Millisecond, 20 * time.Microsecond
 	for name, c := range map[string]struct {
