@@ -105,6 +105,12 @@ func TestManyHandlersOnShardsShareTheirWaitForTheJournal(t *testing.T) {
 	}
 }
 
+// The slots of one shard are too few for all handlers of the stage, but it has only some of them.
+func TestMoreHandlersThanSlotsOnShardsShareTheirWaitForTheJournal(t *testing.T) {
+	l := journalLine{shards: 4, stages: 1, config: bus.StageConfig{Concurrency: 96, Capacity: 2048}, keys: true}
+	require.Less(t, l.takes(t, 9600), 60*time.Millisecond, "it is 105 ms with a call for each")
+}
+
 func TestBusyShardsLeaveNoPartOfAClaimToThieves(t *testing.T) {
 	l := journalLine{shards: 4, stages: 3, config: bus.StageConfig{Capacity: 256}}
 	require.Less(t, l.takes(t, 800), 110*time.Millisecond)
