@@ -65,7 +65,7 @@ type executor struct {
 	keeps    bool      // the places of the claim are given back when its envelopes have left
 	sampling bool      // the next call is to be a sample of the stage's extensions
 	key      string
-	slot     *keySlot      // the key slot that the claim owns, or nil
+	slot     *keySlot      // the first key slot that the claim owns, or nil
 	locked   *keyLock      // the key that it has locked, or nil
 	holding  bool          // the claim holds key in its slot
 	passed   bool          // the hold went on to a retry

@@ -132,7 +132,7 @@ func TestASlotWithAKeyInAHandlerSharesItsWaitForTheJournal(t *testing.T) {
 	})
 }
 
-// With more handlers than slots keys are claimed one by one: a slot is not the queue of one handler then.
+// While few wait for each handler keys may be claimed one by one: a slot is not the queue of one handler then.
 func TestABurstOfKeysBehindAJournalIsNotShedForItsSlots(t *testing.T) {
 	const bursts, each = 4, 128
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1)) // no handler starts during a burst

@@ -47,7 +47,7 @@ type keyed struct {
 
 // keySlots is the number of slots of a stage ordered by key. Slots are for fast
 // handlers, of which no more than GOMAXPROCS run at once: four for each keep
-// them busy, and more would make claims smaller.
+// them busy, and more would make claims smaller. But see addSlotsLocked.
 func keySlots() int {
 	n := leastSlots
 	for n < 4*runtime.GOMAXPROCS(0) && n < mostSlots {
