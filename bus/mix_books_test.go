@@ -134,12 +134,12 @@ func (it *item) String() string {
 
 // verdict books what the publish has answered.
 func (it *item) verdict(err error) {
+	if err != nil { // first: the books are compared as soon as all have answered
+		it.books.refuse(err)
+	}
 	it.mu.Lock()
 	it.asked, it.taken = true, err == nil
 	it.mu.Unlock()
-	if err != nil {
-		it.books.refuse(err)
-	}
 }
 
 func (b *books) refuse(err error) {
