@@ -253,7 +253,7 @@ func (b *Batch) mayWaitLocked() bool {
 func (b *Batch) waitLocked(ctx context.Context) error {
 	s := b.stage
 	s.helpLocked() // leases and claims may hold places that nobody uses
-	if s.mu.waiters.n == 0 && s.mu.arrivals.Len() == 0 {
+	if s.mu.waiters.Len() == 0 && s.mu.arrivals.Len() == 0 {
 		if k := b.takeAtLeastLocked(1, b.c.Size()); k > 0 {
 			b.enterLocked(k)
 			s.unlockAndStart()
@@ -314,7 +314,7 @@ func (b *Batch) takePlacesLocked(n int) int {
 	switch {
 	case m.draining:
 		return 0
-	case m.desk == nil && (m.waiters.n > 0 || m.arrivals.Len() > 0):
+	case m.desk == nil && (m.waiters.Len() > 0 || m.arrivals.Len() > 0):
 		return 0
 	default:
 		return b.takeAtLeastLocked(min(n, worthMoving), n)

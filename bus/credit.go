@@ -102,7 +102,7 @@ func (d *desk) open(a *account) {
 	}
 	a.index = len(d.accounts)
 	d.accounts = append(d.accounts, a)
-	if m := &d.stage.mu; m.waiters.n > 0 || m.arrivals.Len() > 0 {
+	if m := &d.stage.mu; m.waiters.Len() > 0 || m.arrivals.Len() > 0 {
 		d.recallLocked() // with one more each may keep fewer
 	}
 }
@@ -296,7 +296,7 @@ func (s *Stage) spendManyLocked(a *account, least, n int) int {
 	}
 	more := n - a.held
 	switch {
-	case more <= 0 || s.mu.waiters.n > 0 || s.mu.arrivals.Len() > 0:
+	case more <= 0 || s.mu.waiters.Len() > 0 || s.mu.arrivals.Len() > 0:
 		more = 0
 	case s.whole == nil:
 		more = s.passManyLocked(a, min(least, more), more)
@@ -386,7 +386,7 @@ func (s *Stage) serveLocked() {
 	if s.whole != nil && s.whole.retuning.Load() {
 		return
 	}
-	for m.waiters.n > 0 && m.arrivals.Len() == 0 && !m.emptied && (m.active == 0 || !faults.On(faults.CreditWaits)) {
+	for m.waiters.Len() > 0 && m.arrivals.Len() == 0 && !m.emptied && (m.active == 0 || !faults.On(faults.CreditWaits)) {
 		a := d.nextLocked()
 		if a == nil {
 			return
@@ -394,7 +394,7 @@ func (s *Stage) serveLocked() {
 		if s.whole != nil {
 			s.noteNeedLocked()
 		}
-		w := a.turns.head
+		w := a.turns.Front()
 		if why := s.dueRefusal(w); why != reason.None {
 			s.leaveLineLocked(w)
 			w.ready <- why
@@ -429,7 +429,7 @@ func (s *Stage) dueRefusal(w *waiter) reason.Reason {
 
 // nextLocked returns the account whose turn it is, or nil.
 func (d *desk) nextLocked() *account {
-	if a := d.called; a != nil && a.turns.head != nil {
+	if a := d.called; a != nil && a.turns.Len() > 0 {
 		d.called = nil
 		return a
 	}

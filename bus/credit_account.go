@@ -8,6 +8,7 @@ import (
 
 	"github.com/sedabus/seda/credit"
 	faults "github.com/sedabus/seda/internal/fault"
+	"github.com/sedabus/seda/internal/list"
 	"github.com/sedabus/seda/internal/queue"
 	"github.com/sedabus/seda/reason"
 )
@@ -37,11 +38,11 @@ type account struct {
 
 	granted uint64 // in sharded mode, Stage.handBacks when it was last granted credits
 
-	led    *credit.Account // nil until it is needed, and in a stage without Credit
-	index  int             // in desk.accounts
-	held   int             // credits in hand, beside those that the lane has leased
-	booked int             // envelopes of the lane's open chunk that the ledger knows as spent
-	turns  turnList        // who waits
+	led    *credit.Account   // nil until it is needed, and in a stage without Credit
+	index  int               // in desk.accounts
+	held   int               // credits in hand, beside those that the lane has leased
+	booked int               // envelopes of the lane's open chunk that the ledger knows as spent
+	turns  list.List[waiter] // who waits
 	waits  blockTime
 	closed bool
 	orphan atomic.Bool // its producer was collected
@@ -207,7 +208,7 @@ func (a *account) closeLocked() {
 		return
 	}
 	a.closed = true
-	for w := a.turns.head; w != nil; w = a.turns.head { // under way, against the rules
+	for w := a.turns.Front(); w != nil; w = a.turns.Front() { // under way, against the rules
 		if w.want > 0 {
 			a.stage.leaveLineLocked(w)
 			w.ready <- reason.Invalid
@@ -251,7 +252,7 @@ func (l *lane) leaseCreditLocked(ctx context.Context, e *Envelope, now int64) (l
 		d.open(a)
 	}
 	// What was leased is used up, and booked with its chunk: there is nothing to fold.
-	if a.held == 0 && s.mu.waiters.n == 0 && s.mu.arrivals.Len() == 0 { // else enterFull helps
+	if a.held == 0 && s.mu.waiters.Len() == 0 && s.mu.arrivals.Len() == 0 { // else enterFull helps
 		if d.aheadLocked(a, l.wantsLocked()) == 0 {
 			s.helpLocked()
 			d.aheadLocked(a, l.wantsLocked())

@@ -2,6 +2,7 @@ package bus
 
 import (
 	"github.com/sedabus/seda/credit"
+	"github.com/sedabus/seda/internal/list"
 	"github.com/sedabus/seda/reason"
 )
 
@@ -17,18 +18,18 @@ type clogLine struct {
 
 // pathLine is the FIFO of those of one class.
 type pathLine struct {
-	acct       *credit.Account
-	head, tail *pathWaiter
+	acct    *credit.Account
+	waiters list.List[pathWaiter]
 }
 
 // pathWaiter is a publish that waits for a clogged edge.
 type pathWaiter struct {
-	ready      chan reason.Reason
-	line       *pathLine // nil unless it is in one
-	door       *Stage    // that it is published to; no part
-	part       *Stage    // of the next stage
-	inside     bool
-	next, prev *pathWaiter
+	ready  chan reason.Reason
+	line   *pathLine // nil unless it is in one
+	door   *Stage    // that it is published to; no part
+	part   *Stage    // of the next stage
+	inside bool
+	link   list.Link[pathWaiter]
 }
 
 // open makes a FIFO for each of the classes.
@@ -46,14 +47,11 @@ func (q *clogLine) open(classes []Class) {
 // join puts a publish at the end of its class.
 func (q *clogLine) join(class int, door, part *Stage, inside bool) *pathWaiter {
 	l := &q.classes[class]
-	w := &pathWaiter{ready: make(chan reason.Reason, 1), door: door, part: part, inside: inside, line: l, prev: l.tail}
-	if l.tail == nil {
-		l.head = w
+	w := &pathWaiter{ready: make(chan reason.Reason, 1), door: door, part: part, inside: inside, line: l}
+	if l.waiters.Len() == 0 {
 		q.turns.Want(l.acct, 1)
-	} else {
-		l.tail.next = w
 	}
-	l.tail = w
+	l.waiters.Push(w, &w.link)
 	q.len++
 	q.bound[part]++
 	return w
@@ -63,14 +61,14 @@ func (q *clogLine) join(class int, door, part *Stage, inside bool) *pathWaiter {
 func (q *clogLine) takeTurn() *pathWaiter {
 	l, _ := q.turns.Next().Tag.(*pathLine)
 	q.turns.Pass(l.acct, 1)
-	return l.head
+	return l.waiters.Front()
 }
 
 // all yields those who wait, the highest class first. Who is yielded may be removed.
 func (q *clogLine) all(yield func(*pathWaiter) bool) {
 	for i := range q.classes {
-		for w := q.classes[i].head; w != nil; {
-			next := w.next
+		for w := q.classes[i].waiters.Front(); w != nil; {
+			next := w.link.Next()
 			if !yield(w) {
 				return
 			}
@@ -98,20 +96,11 @@ func (q *clogLine) answer(w *pathWaiter, why reason.Reason) {
 
 func (q *clogLine) remove(w *pathWaiter) {
 	l := w.line
-	if w.prev == nil {
-		l.head = w.next
-	} else {
-		w.prev.next = w.next
-	}
-	if w.next == nil {
-		l.tail = w.prev
-	} else {
-		w.next.prev = w.prev
-	}
-	if l.head == nil {
+	l.waiters.Remove(&w.link)
+	if l.waiters.Len() == 0 {
 		q.turns.Want(l.acct, 0)
 	}
-	w.next, w.prev, w.line = nil, nil, nil
+	w.line = nil
 	q.len--
 	q.bound[w.part]--
 }

@@ -2,36 +2,6 @@ package bus
 
 import "time"
 
-// turnLink links a waiter into its account's line.
-type turnLink struct{ next, prev *waiter }
-
-// turnList is the FIFO of those who wait for credits of one account.
-type turnList struct{ head, tail *waiter }
-
-func (l *turnList) push(w *waiter) {
-	w.turn = turnLink{prev: l.tail}
-	if l.tail == nil {
-		l.head = w
-	} else {
-		l.tail.turn.next = w
-	}
-	l.tail = w
-}
-
-func (l *turnList) remove(w *waiter) {
-	if w.turn.prev == nil {
-		l.head = w.turn.next
-	} else {
-		w.turn.prev.turn.next = w.turn.next
-	}
-	if w.turn.next == nil {
-		l.tail = w.turn.prev
-	} else {
-		w.turn.next.turn.prev = w.turn.prev
-	}
-	w.turn = turnLink{}
-}
-
 // kinds tells whether those who wait differ in weight, in class, or in that they bring a batch, without a look at each: numbers
 // are all the same if their squares add up to as many squares of their mean.
 type kinds struct{ n, sum, squares int64 }
@@ -63,12 +33,12 @@ func (s *Stage) grantsSingly() bool { return s.slow.Load() || s.slowOnAverage.Lo
 // othersWaitLocked says that somebody waits besides who is being served, in any part. Then no credits are
 // granted ahead: that one has called such back when it came, and does not do it again.
 func (s *Stage) othersWaitLocked() bool {
-	here := s.mu.waiters.n > 1 || s.mu.room != nil
+	here := s.mu.waiters.Len() > 1 || s.mu.room != nil
 	if here || s.whole == nil {
 		return here
 	}
 	n := s.whole.hungry.Load()
-	return int(s.whole.waiting.Load()) > s.mu.waiters.n || n > 1 || (n == 1 && !s.starves.Load())
+	return int(s.whole.waiting.Load()) > s.mu.waiters.Len() || n > 1 || (n == 1 && !s.starves.Load())
 }
 
 // nextLacksLocked says that the free credits here do not serve the one whose turn it is: they are too
@@ -86,7 +56,7 @@ func (s *Stage) nextLacksLocked() bool {
 // mode that one is counted already, since others line up at other parts at the same time.
 func (s *Stage) mayLineUpLocked() bool {
 	if s.whole == nil {
-		return s.mu.waiters.n < s.mu.cfg.MaxWaiters
+		return s.mu.waiters.Len() < s.mu.cfg.MaxWaiters
 	}
 	for waiting := &s.whole.waiting; ; {
 		n := waiting.Load()
@@ -101,7 +71,7 @@ func (s *Stage) mayLineUpLocked() bool {
 
 // unlistLocked takes w off the list of waiters, so that another one may wait.
 func (s *Stage) unlistLocked(w *waiter) {
-	s.mu.waiters.remove(w)
+	s.mu.waiters.Remove(&w.link)
 	if s.whole != nil {
 		s.whole.waiting.Add(-1)
 	}
@@ -109,7 +79,7 @@ func (s *Stage) unlistLocked(w *waiter) {
 
 // lineUpLocked lets w wait for room, or for its producer's turn.
 func (s *Stage) lineUpLocked(w *waiter) {
-	s.mu.waiters.push(w)
+	s.mu.waiters.Push(w, &w.link)
 	if s.mu.desk == nil {
 		return
 	}
@@ -139,9 +109,9 @@ func (s *Stage) takeTurnLocked(w *waiter) {
 	if s.whole != nil && s.taken() <= 0 { // siblings may have used up the window, without a grant here
 		s.mu.desk.ledger.Forgive()
 	}
-	a.turns.push(w)
+	a.turns.Push(w, &w.turn)
 	s.mu.desk.kinds.add(a, w.batch != nil, 1)
-	if a.turns.head == w {
+	if a.turns.Front() == w {
 		s.mu.desk.ledger.Want(a.led, max(1, w.want))
 		s.noteFirstLocked(a)
 	}
@@ -179,7 +149,7 @@ func (s *Stage) leaveLineLocked(w *waiter) {
 // the one that has left.
 func (s *Stage) leftLargestLocked() {
 	was, most := int(s.acquires.Load()), 0
-	for w := s.mu.waiters.head; w != nil && most < was; w = w.next {
+	for w := s.mu.waiters.Front(); w != nil && most < was; w = w.link.Next() {
 		most = max(most, w.want)
 	}
 	s.acquires.Store(int32(most))
@@ -195,12 +165,12 @@ func (s *Stage) leftLargestLocked() {
 // leaveTurnLocked takes w out of its account's line.
 func (s *Stage) leaveTurnLocked(w *waiter) {
 	a := w.acct
-	head := a.turns.head == w
-	a.turns.remove(w)
+	head := a.turns.Front() == w
+	a.turns.Remove(&w.turn)
 	s.mu.desk.kinds.add(a, w.batch != nil, -1)
 	if head {
 		want := 0
-		if next := a.turns.head; next != nil {
+		if next := a.turns.Front(); next != nil {
 			want = max(1, next.want)
 		}
 		s.mu.desk.ledger.Want(a.led, want)

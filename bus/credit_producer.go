@@ -206,7 +206,7 @@ func (s *Stage) anybodyWaits() bool {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.mu.waiters.n > 0
+	return s.mu.waiters.Len() > 0
 }
 
 // stretchToTry gives the window room for that until endTry, and reports whether it has. It does so for one
@@ -249,7 +249,7 @@ func (s *Stage) acquireLocked(a *account, n int) bool {
 	if a.led == nil {
 		d.open(a)
 	}
-	for again := false; s.mu.waiters.n == 0 && s.mu.arrivals.Len() == 0; again = true {
+	for again := false; s.mu.waiters.Len() == 0 && s.mu.arrivals.Len() == 0; again = true {
 		if d.grantLocked(a, n, n) > 0 {
 			a.holdLocked(n)
 			return true
@@ -375,10 +375,10 @@ func (s *Stage) whyNoCreditLocked(a *account) string {
 		return "the window is 0: the stage grants no credits"
 	case m.arrivals.Len() > 0:
 		return fmt.Sprintf("%d hops from other stages wait for room and come first", m.arrivals.Len())
-	case m.waiters.n > a.waits.n:
-		return fmt.Sprintf("%d others wait for the %d credits of the window", m.waiters.n-a.waits.n, window)
-	case a.turns.head != nil && a.turns.head.want > 1:
-		return fmt.Sprintf("it waits for %d of the %d credits of the window at once", a.turns.head.want, window)
+	case m.waiters.Len() > a.waits.n:
+		return fmt.Sprintf("%d others wait for the %d credits of the window", m.waiters.Len()-a.waits.n, window)
+	case a.turns.Len() > 0 && a.turns.Front().want > 1:
+		return fmt.Sprintf("it waits for %d of the %d credits of the window at once", a.turns.Front().want, window)
 	case s.mayLend(forWorkInside) && m.shut > s.beyond.Load():
 		return fmt.Sprintf("what is free of the %d credits of the window is left to hops", window)
 	default:

@@ -326,7 +326,7 @@ func (s *Stage) behindKeysLocked(t *credit.Sample) (waiting, keys int) {
 // producers wait for credits, unless a sibling has work for it.
 func (s *Stage) starvedLocked(now int64) {
 	m := &s.mu
-	if m.waiters.n == 0 || m.cfg.Credit.Window != 0 || s.startableLocked() > 0 || (s.pooledLocked() && s.whole.limits.wanted()) {
+	if m.waiters.Len() == 0 || m.cfg.Credit.Window != 0 || s.startableLocked() > 0 || (s.pooledLocked() && s.whole.limits.wanted()) {
 		return
 	}
 	z := s.sizerLocked()

@@ -88,7 +88,7 @@ func (s *Stage) readOwnCredit(dst *CreditState) {
 		dst.Used = max(0, s.capacityNow()-free-c.Outstanding) // a sibling may be borrowing at this moment
 	}
 	dst.Free = max(0, free-int(s.beyond.Load()))
-	dst.Waiting = m.waiters.n
+	dst.Waiting = m.waiters.Len()
 	blocked := d.blocked + float64(d.waited)
 	dst.Blocked, dst.BlockedSeconds = math.MaxInt64, blocked/float64(time.Second)
 	if blocked < math.MaxInt64 {
@@ -127,7 +127,7 @@ func (a *account) readLocked(now int64) ProducerCredit {
 	a.bookOpenLocked()
 	c := a.led.Counts()
 	p := ProducerCredit{
-		Plain: a.plain, Weight: max(1, a.weight), InHand: c.Outstanding, Waiting: a.turns.head != nil, Blocked: a.waits.at(now),
+		Plain: a.plain, Weight: max(1, a.weight), InHand: c.Outstanding, Waiting: a.turns.Len() > 0, Blocked: a.waits.at(now),
 		Granted: c.Granted, Spent: c.Spent, Returned: c.Returned, Expired: c.Expired,
 	}
 	if cl := a.stage.mu.cfg.Classes; len(cl) > 0 {

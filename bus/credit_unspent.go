@@ -58,7 +58,7 @@ func (s *Stage) lookAtUnspent() unspent.Look {
 			d.tellLocked()
 			l.InHand += d.ledger.Unspent()
 			l.Work += p.taken() - d.ledger.Unspent() - p.cloggedLocked()
-			l.Wanted = l.Wanted || p.mu.waiters.n > 0
+			l.Wanted = l.Wanted || p.mu.waiters.Len() > 0
 			l.Target = max(l.Target, p.sizerLocked().state().Target)
 			usual += d.shared
 		}

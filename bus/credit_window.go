@@ -96,7 +96,7 @@ func (s *Stage) tuneCreditLocked() {
 		s.keepPlacesLocked()
 		m.desk = newDesk(s)
 		now := s.bus.clock.Tick()
-		for w := m.waiters.head; w != nil; w = w.next {
+		for w := m.waiters.Front(); w != nil; w = w.link.Next() {
 			w.acct = s.payerLocked(&w.env, w.par)
 			w.since = now
 			w.acct.waits.begin(now)
@@ -174,8 +174,8 @@ func (s *Stage) closeDeskLocked() {
 	if d == nil {
 		return
 	}
-	for w := m.waiters.head; w != nil; {
-		next := w.next
+	for w := m.waiters.Front(); w != nil; {
+		next := w.link.Next()
 		if w.want > 0 {
 			s.leaveLineLocked(w)
 			w.ready <- reason.NoCredit
@@ -366,16 +366,16 @@ func (s *Stage) refuseTooManyLocked(same bool) {
 }
 
 func (s *Stage) refuseAboveLocked(most int) {
-	before := s.mu.waiters.n
-	for w := s.mu.waiters.head; w != nil; {
-		next := w.next
+	before := s.mu.waiters.Len()
+	for w := s.mu.waiters.Front(); w != nil; {
+		next := w.link.Next()
 		if w.want > most {
 			s.leaveLineLocked(w)
 			w.ready <- reason.NoCredit
 		}
 		w = next
 	}
-	if s.mu.waiters.n < before {
+	if s.mu.waiters.Len() < before {
 		s.unstretchLocked()
 	}
 }
@@ -383,7 +383,7 @@ func (s *Stage) refuseAboveLocked(most int) {
 // check verifies, in the assertion build, that every credit in hand is a place
 // that is taken.
 func (d *desk) check() {
-	if d.stage.mu.waiters.head == nil && d.kinds != (kinds{}) {
+	if d.stage.mu.waiters.Len() == 0 && d.kinds != (kinds{}) {
 		invariant.Violated("stage %q: nobody waits, but some of these kinds do: %v", d.stage.name, d.kinds)
 	}
 	invariant.Check(len(d.overdue.ids) <= d.stage.inLineLocked(), "stage %q: %d are overdue, but fewer wait", d.stage.name, len(d.overdue.ids))

@@ -287,7 +287,7 @@ func (v *evictable) consider(q *fifo, count *int, side *followers) {
 func (s *Stage) evictableLocked() evictable {
 	m := &s.mu
 	switch {
-	case (m.arrivals.Len() > 0 && !s.hopWaitsLocked()) || m.waiters.n > 0:
+	case (m.arrivals.Len() > 0 && !s.hopWaitsLocked()) || m.waiters.Len() > 0:
 		return evictable{} // others come first
 	case faults.On(faults.EvictsRetries) && m.due.Len() > 0:
 		return evictable{q: &m.due, e: m.due.Front()}

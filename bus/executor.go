@@ -231,7 +231,7 @@ func (s *Stage) chasesLocked(ex *executor, since time.Duration) bool {
 		return false
 	}
 	first := &ex.c.Items[ex.c.Rd]
-	if m.due.Len()+m.waiters.n > 0 || s.queuedLocked()+s.heldLocked() >= s.enoughForClaimsLocked() || first.par != nil {
+	if m.due.Len()+m.waiters.Len() > 0 || s.queuedLocked()+s.heldLocked() >= s.enoughForClaimsLocked() || first.par != nil {
 		return false // there is more already, or a caller waits instead of publishing
 	}
 	if s.home == nil {
@@ -270,7 +270,7 @@ func (s *Stage) retireLocked(ex *executor) {
 	if !ex.relieved {
 		s.keepLocked(ex)
 	}
-	if s.mu.waiters.n > 0 {
+	if s.mu.waiters.Len() > 0 {
 		s.feedWaitersLocked()
 	}
 	if s.mu.active == 0 && s.atWork.Load() {

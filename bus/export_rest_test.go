@@ -47,7 +47,7 @@ func (s *Stage) checkRest() (err error) {
 
 func (m *stageMu) checkRest() error {
 	err := errors.Join(noneLeft("executors", m.active), noneLeft("claimed", m.claimed), noneLeft("parked", m.parked),
-		noneLeft("journaled", m.journaled), noneLeft("telling", m.telling), noneLeft("waiters", m.waiters.n))
+		noneLeft("journaled", m.journaled), noneLeft("telling", m.telling), noneLeft("waiters", m.waiters.Len()))
 	if m.locks != nil {
 		err = errors.Join(err, noneLeft("locked keys", len(m.locks.byKey)))
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/sedabus/seda/internal/clock"
 	faults "github.com/sedabus/seda/internal/fault"
+	"github.com/sedabus/seda/internal/list"
 	"github.com/sedabus/seda/reason"
 )
 
@@ -15,60 +16,28 @@ import (
 // queue by whoever makes room, so that first come is first served and a
 // publisher that gives up leaves nothing behind.
 type waiter struct {
-	env        Envelope
-	par        *parent
-	reserve    bool     // wants the place only: the journal is asked next
-	alone      bool     // has got the place only: its envelope belongs to another part
-	batch      *Batch   // waits for room for all that is left in it, instead of env
-	want       int      // credits to be held in hand, for Producer.Acquire; else 0
-	acct       *account // in a stage with Credit: whose turn it waits for
-	turn       turnLink // in its line
-	since      int64    // bus clock, when it began to wait
-	inside     bool     // publishes from inside a handler: the end of admission does not concern it
-	ready      chan reason.Reason
-	timer      *time.Timer // used again; nil until a wait has a limit
-	next, prev *waiter
-	queued     bool
-	asleep     atomic.Bool // it waits for nothing but ready
-	waker      *worker     // see handOffLocked
+	env     Envelope
+	par     *parent
+	reserve bool     // wants the place only: the journal is asked next
+	alone   bool     // has got the place only: its envelope belongs to another part
+	batch   *Batch   // waits for room for all that is left in it, instead of env
+	want    int      // credits to be held in hand, for Producer.Acquire; else 0
+	acct    *account // in a stage with Credit: whose turn it waits for
+	since   int64    // bus clock, when it began to wait
+	inside  bool     // publishes from inside a handler: the end of admission does not concern it
+	ready   chan reason.Reason
+	timer   *time.Timer       // used again; nil until a wait has a limit
+	link    list.Link[waiter] // in stageMu.waiters
+	turn    list.Link[waiter] // in account.turns
+	served  *waiter           // the next one to be woken with it
+	asleep  atomic.Bool       // it waits for nothing but ready
+	waker   *worker           // see handOffLocked
 }
 
 // newWaiters returns a pool of waiters. Each bus has its own: a channel that
 // was made in a synctest bubble cannot be used in another one.
 func newWaiters() *sync.Pool {
 	return &sync.Pool{New: func() any { return &waiter{ready: make(chan reason.Reason, 1)} }}
-}
-
-// waitList is a FIFO of waiters, guarded by Stage.mu.
-type waitList struct {
-	head, tail *waiter
-	n          int
-}
-
-func (l *waitList) push(w *waiter) {
-	w.prev, w.next, w.queued = l.tail, nil, true
-	if l.tail == nil {
-		l.head = w
-	} else {
-		l.tail.next = w
-	}
-	l.tail = w
-	l.n++
-}
-
-func (l *waitList) remove(w *waiter) {
-	if w.prev == nil {
-		l.head = w.next
-	} else {
-		w.prev.next = w.next
-	}
-	if w.next == nil {
-		l.tail = w.prev
-	} else {
-		w.next.prev = w.prev
-	}
-	w.next, w.prev, w.queued = nil, nil, false
-	l.n--
 }
 
 // enterFull is what a publish does that found no room. It unlocks s.mu.
@@ -144,7 +113,7 @@ func (s *Stage) refusesLocked(ctx context.Context) reason.Reason {
 // hold places that nobody uses. While others wait there are no leases, since the first
 // of them has called them back.
 func (s *Stage) helpFullLocked() {
-	if s.mu.waiters.n == 0 || s.mu.claimed > 0 || s.whole != nil || s.mu.desk != nil {
+	if s.mu.waiters.Len() == 0 || s.mu.claimed > 0 || s.whole != nil || s.mu.desk != nil {
 		s.helpLocked()
 	}
 }
@@ -295,7 +264,7 @@ func (s *Stage) waitLimits(ctx context.Context, e *Envelope, d time.Duration) (s
 // giveUp takes w off the list; if it was served meanwhile, that stands.
 func (s *Stage) giveUp(w *waiter) reason.Reason {
 	s.mu.Lock()
-	queued, why := w.queued, s.fullLocked()
+	queued, why := w.link.Listed(), s.fullLocked()
 	if queued {
 		s.leaveLineLocked(w)
 		s.unstretchLocked()
@@ -325,8 +294,8 @@ func (s *Stage) feedWaitersLocked() {
 // wake tells those who were served, from w on. They need not be told under the lock.
 func (w *waiter) wake() {
 	for w != nil {
-		next := w.next // w is its publisher's again then
-		w.next = nil
+		next := w.served // w is its publisher's again then
+		w.served = nil
 		w.ready <- reason.None
 		w = next
 	}
@@ -340,10 +309,10 @@ func (s *Stage) admitWaitersLocked() (served *waiter) {
 	}
 	last := &served
 	now := int64(0)
-	for s.mu.waiters.n > 0 && s.mu.arrivals.Len() == 0 && s.free.Add(-1) >= 0 {
-		w := s.mu.waiters.head
+	for s.mu.waiters.Len() > 0 && s.mu.arrivals.Len() == 0 && s.free.Add(-1) >= 0 {
+		w := s.mu.waiters.Front()
 		if faults.On(faults.LastComeFirst) {
-			w = s.mu.waiters.tail
+			w = s.mu.waiters.Back()
 		}
 		if w.batch != nil && !w.batch.feedLocked(1+s.takePlaces(w.batch.c.Size()-1)) {
 			return served // it has taken all there was, and waits on
@@ -358,10 +327,10 @@ func (s *Stage) admitWaitersLocked() (served *waiter) {
 			}
 			s.admitLocked(&w.env, w.par, now)
 		}
-		*last, last = w, &w.next
+		*last, last = w, &w.served
 	}
 	// Every way out but an empty list has taken one place too many.
-	if s.mu.waiters.n > 0 && s.mu.arrivals.Len() == 0 {
+	if s.mu.waiters.Len() > 0 && s.mu.arrivals.Len() == 0 {
 		s.free.Add(1)
 	}
 	return served
@@ -369,8 +338,8 @@ func (s *Stage) admitWaitersLocked() (served *waiter) {
 
 // answerWaitersLocked refuses everyone who waits.
 func (s *Stage) answerWaitersLocked(why reason.Reason) {
-	for s.mu.waiters.n > 0 && !faults.On(faults.WaitersForgotten) {
-		w := s.mu.waiters.head
+	for s.mu.waiters.Len() > 0 && !faults.On(faults.WaitersForgotten) {
+		w := s.mu.waiters.Front()
 		s.leaveLineLocked(w)
 		w.ready <- why
 	}
@@ -379,8 +348,8 @@ func (s *Stage) answerWaitersLocked(why reason.Reason) {
 // answerOutsideLocked refuses those who wait, but for publishers inside
 // handlers: work under way finishes.
 func (s *Stage) answerOutsideLocked(why reason.Reason) {
-	for w := s.mu.waiters.head; w != nil && !faults.On(faults.WaitersForgotten); {
-		next := w.next
+	for w := s.mu.waiters.Front(); w != nil && !faults.On(faults.WaitersForgotten); {
+		next := w.link.Next()
 		if !w.inside {
 			s.leaveLineLocked(w)
 			w.ready <- why
@@ -423,7 +392,7 @@ func (s *Stage) releaseLocked(n int) {
 	}
 	s.saveLocked()
 	s.forgiveIfEmptyLocked()
-	if s.mu.waiters.n > 0 && s.worthWakingLocked() {
+	if s.mu.waiters.Len() > 0 && s.worthWakingLocked() {
 		s.feedWaitersLocked()
 	}
 	s.tellRoomLocked()
@@ -433,7 +402,7 @@ func (s *Stage) releaseLocked(n int) {
 // none may come by soon to serve those who wait.
 func (s *Stage) releaseAsideLocked(n int) {
 	s.releaseLocked(n)
-	if s.mu.waiters.n > 0 {
+	if s.mu.waiters.Len() > 0 {
 		s.feedWaitersLocked()
 	}
 }

@@ -514,7 +514,7 @@ func (t *parkTimeout) fire(now int64) {
 			s.bus.timers.push(next, t)
 		}
 	}
-	if s.mu.waiters.n > 0 {
+	if s.mu.waiters.Len() > 0 {
 		s.feedWaitersLocked()
 	}
 	s.unlockAndStart()

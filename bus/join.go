@@ -59,7 +59,7 @@ func (m *stageMu) staffed() bool {
 
 // admitsAtOnce says that a publish needs nothing but a place to get into the queue.
 func (m *stageMu) admitsAtOnce() bool {
-	return m.waiters.n == 0 && m.arrivals.Len() == 0 && !m.draining && !m.closed && !m.holds.any()
+	return m.waiters.Len() == 0 && m.arrivals.Len() == 0 && !m.draining && !m.closed && !m.holds.any()
 }
 
 // queueOf is the queue of e's key or class, and the count of all these queues; nil if it has to be

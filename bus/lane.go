@@ -166,7 +166,7 @@ func (l *lane) lease(ctx context.Context, e *Envelope) (leased bool, err error) 
 	if m.desk != nil {
 		return l.leaseCreditLocked(ctx, e, now) // unlocks
 	}
-	if l.off || s.laneless.Load() || m.draining || m.waiters.n > 0 || m.arrivals.Len() > 0 || l.astrayLocked(e) {
+	if l.off || s.laneless.Load() || m.draining || m.waiters.Len() > 0 || m.arrivals.Len() > 0 || l.astrayLocked(e) {
 		l.sealLocked()
 		return false, s.enterFull(ctx, e, &l.par, now) // unlocks
 	}
@@ -543,7 +543,7 @@ func (l *lane) close() {
 	s.mu.Lock()
 	if !l.off {
 		l.closeLocked()
-		if s.mu.waiters.n > 0 {
+		if s.mu.waiters.Len() > 0 {
 			s.feedWaitersLocked()
 		}
 		s.tellRoomLocked()

@@ -5,7 +5,7 @@ package bus
 // Its turns in a row go by its length, so that a round takes three times as long at most.
 func (l *lane) keepTurnLocked() {
 	m := &l.stage.mu
-	if l.listed && (m.desk != nil || (m.waiters.n > 0 && l.lateLocked())) {
+	if l.listed && (m.desk != nil || (m.waiters.Len() > 0 && l.lateLocked())) {
 		waits := l.stage.taken()
 		if m.desk != nil {
 			waits -= m.executed

@@ -79,7 +79,7 @@ func (ex *executor) claimHopLocked(from *Stage, e *Envelope, now int64) {
 // waits for anything here.
 func (s *Stage) bareLocked() bool {
 	m := &s.mu
-	return m.q.Len() == 0 && m.ready.n == 0 && m.waiters.n == 0 && !m.stalled && m.room == nil && len(m.notes) == 0 && len(m.grants) == 0 &&
+	return m.q.Len() == 0 && m.ready.n == 0 && m.waiters.Len() == 0 && !m.stalled && m.room == nil && len(m.notes) == 0 && len(m.grants) == 0 &&
 		m.keyed == nil && s.simpleLocked() && s.nothingAsideLocked()
 }
 

@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 
 	faults "github.com/sedabus/seda/internal/fault"
+	"github.com/sedabus/seda/internal/list"
 	"github.com/sedabus/seda/internal/shrink"
 	"github.com/sedabus/seda/reason"
 )
@@ -15,7 +16,7 @@ type pullState struct {
 	claimer *executor // makes the claims; never runs
 	out     map[uint64]*Lease
 	peak    shrink.Peak // of out
-	waiting receiverList
+	waiting list.List[receiver]
 	last    int64 // when a consumer came last
 	run     int   // how many have in a row, soon after each other, since the watchdog's last look
 
@@ -64,10 +65,9 @@ func (s *Stage) pulledBrisklyLocked() bool {
 
 // receiver is a consumer that waits in Receive, or who does in AwaitRoom.
 type receiver struct {
-	ready      chan struct{}
-	next, prev *receiver
-	queued     bool
-	woken      bool // it counts in pullState.woken
+	ready chan struct{}
+	link  list.Link[receiver]
+	woken bool // it counts in pullState.woken
 }
 
 // pullWait is a consumer's receivers, one for each part, and the channel that they share.
@@ -98,8 +98,8 @@ func (b *Bus) endPullWait(w *pullWait) {
 
 // wakeFirstLocked wakes the receiver that has waited longest.
 func (p *pullState) wakeFirstLocked() {
-	r := p.waiting.head
-	p.waiting.remove(r)
+	r := p.waiting.Front()
+	p.waiting.Remove(&r.link)
 	r.woken = true
 	p.woken.Add(1)
 	r.ready <- struct{}{}
@@ -111,38 +111,6 @@ func (p *pullState) awake(r *receiver) {
 		r.woken = false
 		p.woken.Add(-1)
 	}
-}
-
-// receiverList is a FIFO of receivers.
-type receiverList struct {
-	head, tail *receiver
-	n          int
-}
-
-func (l *receiverList) push(r *receiver) {
-	r.prev, r.next, r.queued = l.tail, nil, true
-	if l.tail == nil {
-		l.head = r
-	} else {
-		l.tail.next = r
-	}
-	l.tail = r
-	l.n++
-}
-
-func (l *receiverList) remove(r *receiver) {
-	if r.prev == nil {
-		l.head = r.next
-	} else {
-		r.prev.next = r.next
-	}
-	if r.next == nil {
-		l.tail = r.prev
-	} else {
-		r.next.prev = r.prev
-	}
-	r.next, r.prev, r.queued = nil, nil, false
-	l.n--
 }
 
 // Receive hands out the next envelope of a stage with Pull, waiting until
@@ -225,7 +193,7 @@ func (s *Stage) receive(ctx context.Context, dst []*Lease) (int, error) {
 func (s *Stage) joinReceivers(r *receiver) {
 	s.mu.Lock()
 	if s.pullEndedLocked() == nil && !s.pullReadyLocked() {
-		s.mu.pull.waiting.push(r)
+		s.mu.pull.waiting.Push(r, &r.link)
 	} else {
 		r.ready <- struct{}{}
 	}
@@ -236,8 +204,8 @@ func (s *Stage) joinReceivers(r *receiver) {
 // the next one.
 func (s *Stage) leaveReceivers(r *receiver) {
 	s.mu.Lock()
-	if r.queued {
-		s.mu.pull.waiting.remove(r)
+	if r.link.Listed() {
+		s.mu.pull.waiting.Remove(&r.link)
 	}
 	s.mu.pull.awake(r)
 	s.wakeReceiversLocked()
@@ -323,7 +291,7 @@ func (s *Stage) heldLessLocked() {
 		return
 	}
 	s.whole.mu.pull.again.Add(1)
-	if p := s.mu.pull; p.waiting.n > 0 {
+	if p := s.mu.pull; p.waiting.Len() > 0 {
 		p.wakeFirstLocked()
 	}
 }
@@ -331,7 +299,7 @@ func (s *Stage) heldLessLocked() {
 // wakeReceiversLocked wakes as many receivers as may find something.
 func (s *Stage) wakeReceiversLocked() {
 	p := s.mu.pull
-	if p.waiting.n == 0 {
+	if p.waiting.Len() == 0 {
 		return
 	}
 	if !s.pullReadyLocked() {
@@ -346,7 +314,7 @@ func (s *Stage) wakeReceiversLocked() {
 	}
 	// At least one: a lane may be listed with nothing in it, and is not offered again before somebody has looked.
 	wanted := max(1, min(s.mu.due.Len()+queued+s.heldLocked(), s.mu.cfg.MaxOutstanding-s.outstandingLocked()))
-	for n := wanted - int(p.woken.Load()); n > 0 && p.waiting.n > 0; n-- {
+	for n := wanted - int(p.woken.Load()); n > 0 && p.waiting.Len() > 0; n-- {
 		p.wakeFirstLocked()
 	}
 }
@@ -356,7 +324,7 @@ func (s *Stage) wakeAllReceiversLocked() {
 	if s.mu.pull == nil {
 		return
 	}
-	for p := s.mu.pull; p.waiting.n > 0 && !faults.On(faults.ReceiversAsleep); {
+	for p := s.mu.pull; p.waiting.Len() > 0 && !faults.On(faults.ReceiversAsleep); {
 		p.wakeFirstLocked()
 	}
 }

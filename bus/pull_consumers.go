@@ -47,7 +47,7 @@ func (s *Stage) consumers() *consumers {
 // countConsumersLocked is told of each delivery.
 func (s *Stage) countConsumersLocked() {
 	m, was := &s.mu, s.workersLocked()
-	s.consumers().see(s.outstandingLocked()+m.pull.waiting.n, s.claimableLocked())
+	s.consumers().see(s.outstandingLocked()+m.pull.waiting.Len(), s.claimableLocked())
 	if m.desk != nil && s.workersLocked() != was {
 		s.followSizerLocked()
 	}

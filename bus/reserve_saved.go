@@ -111,7 +111,7 @@ func (s *Stage) saveLocked() {
 	if asked == 0 && has == 0 {
 		return
 	}
-	if s.backlogLocked()+s.mu.claimed+s.mu.waiters.n == 0 && !s.askerComes() { // the flood is over
+	if s.backlogLocked()+s.mu.claimed+s.mu.waiters.Len() == 0 && !s.askerComes() { // the flood is over
 		asked = 0
 		v.asked.Store(0)
 	}

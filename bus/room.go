@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/sedabus/seda/internal/list"
 	"github.com/sedabus/seda/reason"
 )
 
@@ -77,10 +78,10 @@ const insistRounds = 4
 func (s *Stage) insistLocked(n int, take func() bool) bool {
 	m := &s.mu
 	for range insistRounds {
-		if m.closed || !s.makeRoomLocked(forPublishes, n+int(m.shut)+m.waiters.n) {
+		if m.closed || !s.makeRoomLocked(forPublishes, n+int(m.shut)+m.waiters.Len()) {
 			return false
 		}
-		if m.waiters.n > 0 {
+		if m.waiters.Len() > 0 {
 			s.feedWaitersLocked()
 		}
 		if take() {
@@ -106,7 +107,7 @@ func (s *Stage) makeRoomLocked(p purpose, n int) bool {
 // roomBehindLocked says whether a place is free here beside one for each who waits.
 func (s *Stage) roomBehindLocked() bool {
 	m := &s.mu
-	return s.free.Load()-m.shut > int64(m.waiters.n+m.arrivals.Len())
+	return s.free.Load()-m.shut > int64(m.waiters.Len()+m.arrivals.Len())
 }
 
 // waitsLocked says whether a publish with ctx would wait for room.
@@ -118,17 +119,17 @@ func (s *Stage) waitsLocked(ctx context.Context) bool {
 	if s.whole != nil {
 		return int(s.whole.waiting.Load()) < m.cfg.MaxWaiters
 	}
-	return m.waiters.n < m.cfg.MaxWaiters
+	return m.waiters.Len() < m.cfg.MaxWaiters
 }
 
 // joinRoomLineLocked puts one more at the end of those who wait for room. Room wakes the first, who
 // stays that until it returns, and then the next if there still is some: all at once would look in vain for each place.
 func (s *Stage) joinRoomLineLocked() *receiver {
 	if s.mu.room == nil {
-		s.mu.room = new(receiverList)
+		s.mu.room = new(list.List[receiver])
 	}
 	r := &receiver{ready: make(chan struct{}, 1)}
-	s.mu.room.push(r)
+	s.mu.room.Push(r, &r.link)
 	return r
 }
 
@@ -137,7 +138,7 @@ func (s *Stage) leaveRoomLineLocked(r *receiver) {
 	if r == nil {
 		return
 	}
-	if s.mu.room.remove(r); s.mu.room.n == 0 {
+	if s.mu.room.Remove(&r.link); s.mu.room.Len() == 0 {
 		s.mu.room = nil
 	}
 }
@@ -171,7 +172,7 @@ func (s *Stage) roomError(ctx context.Context, why reason.Reason, hopTimeout tim
 // roomOrEndLocked says whether who waits for room has to look again.
 func (s *Stage) roomOrEndLocked() bool {
 	m := &s.mu
-	return m.closed || (s.free.Load() > m.shut && m.waiters.n == 0 && m.arrivals.Len() == 0 && s.grantsLocked())
+	return m.closed || (s.free.Load() > m.shut && m.waiters.Len() == 0 && m.arrivals.Len() == 0 && s.grantsLocked())
 }
 
 // wakeForRoomLocked lets all who wait for room look again.
@@ -179,7 +180,7 @@ func (s *Stage) wakeForRoomLocked() {
 	if s.mu.room == nil {
 		return
 	}
-	for r := s.mu.room.head; r != nil; r = r.next {
+	for r := s.mu.room.Front(); r != nil; r = r.link.Next() {
 		r.wake()
 	}
 }

@@ -41,7 +41,7 @@ type partyKey struct {
 func (r *arbiter) noteLocked(a *account) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	switch waits := a.turns.head != nil; {
+	switch waits := a.turns.Len() > 0; {
 	case waits && !a.listed:
 		r.list(a)
 	case !waits && a.listed:
@@ -54,7 +54,7 @@ func (r *arbiter) list(a *account) {
 		r.join(a)
 	}
 	a.listed, a.party.waiting = true, append(a.party.waiting, a)
-	a.confined = a.stage.confinesLocked(a.turns.head)
+	a.confined = a.stage.confinesLocked(a.turns.Front())
 	r.mu.ledger.Want(a.party.led, 1)
 	r.count(a, 1)
 }

@@ -212,7 +212,7 @@ func (a *account) takeOver(granted uint64) {
 	}
 	a.held++
 	a.granted = max(a.granted, granted)
-	d.overtaken = s.mu.waiters.n
+	d.overtaken = s.mu.waiters.Len()
 	d.ledger.Hold(a.led, 1) // it was acquired, or is as good as spent
 	a.toldLocked()
 	d.noteAheadLocked(a)
@@ -224,7 +224,7 @@ func (a *account) takeOver(granted uint64) {
 // a credit that came along with its publish. The part that it came from seems poor for ever
 // by giving them away, and would get all places.
 func (d *desk) owesTurnLocked() bool {
-	if d.overtaken = min(d.overtaken, d.stage.mu.waiters.n); d.overtaken == 0 {
+	if d.overtaken = min(d.overtaken, d.stage.mu.waiters.Len()); d.overtaken == 0 {
 		return false
 	}
 	d.overtaken--

@@ -258,7 +258,7 @@ func (mv *move) tellAround() {
 		}
 		p.mu.Lock()
 		p.feedArrivalsLocked() // places have been dealt out without looking who waits
-		if p.mu.waiters.n > 0 {
+		if p.mu.waiters.Len() > 0 {
 			p.feedWaitersLocked()
 		}
 		p.tellUpstreamLocked()

@@ -274,13 +274,13 @@ func (s *Stage) noteHungerLocked() (hungry bool) {
 		s.starves.Store(hungry)
 		if hungry {
 			s.whole.hungry.Add(1)
-			m.unasked = m.unasked || m.waiters.n == 0
+			m.unasked = m.unasked || m.waiters.Len() == 0
 			s.whole.watchHolders()
 		} else {
 			s.whole.hungry.Add(-1)
 		}
 	}
-	if hungry && m.unasked && (s.slow.Load() || (m.active == 0 && m.waiters.n > 0)) {
+	if hungry && m.unasked && (s.slow.Load() || (m.active == 0 && m.waiters.Len() > 0)) {
 		m.unasked = false
 		m.notes = append(m.notes, note{to: s, recall: true})
 	}
@@ -296,7 +296,7 @@ func (s *Stage) evenLocked() bool {
 }
 
 // wantsRoomLocked says whether somebody waits for room here.
-func (s *Stage) wantsRoomLocked() bool { return s.mu.waiters.n > 0 || s.othersWantRoomLocked() }
+func (s *Stage) wantsRoomLocked() bool { return s.mu.waiters.Len() > 0 || s.othersWantRoomLocked() }
 
 // noteNeedLocked says to the siblings how many credits the one needs whose turn it is: 0 for work inside. The part
 // looks for them afterwards: so it finds what a sibling has not told of for the need before.
@@ -368,7 +368,7 @@ func (s *Stage) searchLocked(ctx context.Context, par *parent) bool {
 		s.askSiblingsLocked()
 	case s.free.Load() > s.mu.shut:
 	case s.mu.cfg.Full == Block && s.sated():
-		if !s.mayStandFor(ctx) || s.borrow(forPublishes, s.mu.waiters.n+lendLot) == 0 {
+		if !s.mayStandFor(ctx) || s.borrow(forPublishes, s.mu.waiters.Len()+lendLot) == 0 {
 			s.mu.unasked = true
 			break
 		}

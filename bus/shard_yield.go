@@ -55,7 +55,7 @@ func (e *edge) bypassedLocked() bool {
 	if e.held.Len() == 0 {
 		return false
 	}
-	for w, n := e.from.mu.waiters.head, 0; w != nil && n < bypassLooks; w, n = w.next, n+1 {
+	for w, n := e.from.mu.waiters.Front(), 0; w != nil && n < bypassLooks; w, n = w.link.Next(), n+1 {
 		if w.want == 0 && w.env.Slip.next() != e.to.name {
 			return true
 		}

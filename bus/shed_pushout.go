@@ -27,7 +27,7 @@ func (s *Stage) hasPlaceLocked() bool {
 }
 
 func (s *Stage) barsPublishLocked() bool {
-	return s.mu.waiters.n > 0 || (s.mu.desk != nil && s.mu.holds.any())
+	return s.mu.waiters.Len() > 0 || (s.mu.desk != nil && s.mu.holds.any())
 }
 
 // freesPlaceLocked says that a place which comes back here is left for a publish. It is not if it goes to somebody

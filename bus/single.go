@@ -53,7 +53,7 @@ func (ex *executor) goOnLocked(end, now int64) (served *waiter, ok bool) {
 	if s.whole != nil {
 		s.yieldLocked()
 	}
-	if m.waiters.n > 0 && s.worthWakingLocked() {
+	if m.waiters.Len() > 0 && s.worthWakingLocked() {
 		served = s.admitWaitersLocked()
 	}
 	return served, true
@@ -65,7 +65,7 @@ const crowd = 32
 // noteFlowLocked notes that the places of a part come back in a flow. The watchdog ends it with each look, so that
 // nobody counts on it for longer.
 func (s *Stage) noteFlowLocked() {
-	if m := &s.mu; s.whole != nil && m.waiters.n > 0 && m.executed >= crowd && m.per < time.Duration(m.executed)*slowHandler && !s.flowing.Load() {
+	if m := &s.mu; s.whole != nil && m.waiters.Len() > 0 && m.executed >= crowd && m.per < time.Duration(m.executed)*slowHandler && !s.flowing.Load() {
 		s.flowing.Store(true)
 		s.watch()
 	}
@@ -134,8 +134,8 @@ func (l *lane) popLocked(to *Envelope) bool {
 func (s *Stage) unlockBusy() {
 	m := &s.mu
 	most := (m.active >= m.cfg.Concurrency || (s.home != nil && m.lined)) && (!s.stealableLocked() || s.backlogged.Load())
-	quiet := m.waiters.n == 0 && s.home == nil
-	if m.waiters.n > 0 {
+	quiet := m.waiters.Len() == 0 && s.home == nil
+	if m.waiters.Len() > 0 {
 		quiet = s.mayWaitLocked()
 	}
 	if !most || !quiet || m.room != nil || len(m.notes) > 0 || invariant.Enabled {

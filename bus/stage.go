@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/sedabus/seda/internal/list"
 	"github.com/sedabus/seda/internal/queue"
 	"github.com/sedabus/seda/internal/spin"
 	"github.com/sedabus/seda/internal/stat"
@@ -276,8 +277,8 @@ type stageMu struct {
 	arrPool   queue.Pool[arrival]
 	parkTimer int64 // when a timer looks for arrivals that wait too long; 0 is never
 	round     roundabout
-	waiters   waitList
-	room      *receiverList // those in AwaitRoom; nil is nobody
+	waiters   list.List[waiter]    // publishers, in the order of their coming
+	room      *list.List[receiver] // those in AwaitRoom; nil is nobody
 	edges     []*edge
 	moves     uint32     // of the bus, at the last claim
 	sources   []source   // what has entered from other stages

@@ -381,7 +381,7 @@ func (s *Stage) readGaugesLocked(dst *StageStats, now int64) {
 	m := &s.mu
 	dst.Depth, dst.Delayed, dst.Parked = max(0, s.depthLocked()), m.delayed, max(0, m.parked) // a hop may be quicker than its booking
 	dst.Postponed, dst.Spare = m.postponed, s.spareExecutorsLocked()
-	dst.Waiters, dst.Executors, dst.moved = m.waiters.n+int(s.atEdges.Load()), m.active, int(m.count.moved)
+	dst.Waiters, dst.Executors, dst.moved = m.waiters.Len()+int(s.atEdges.Load()), m.active, int(m.count.moved)
 	dst.Capacity, dst.Concurrency, dst.Batch = m.cfg.Capacity, m.cfg.mostInFlight(), m.batch
 	dst.Capped = dst.Depth > dst.Delayed+dst.Parked && s.runnableLocked() && s.bus.permits.awaited(s)
 	dst.Pull, dst.Delivery, dst.Order, dst.Full = m.cfg.Pull, m.cfg.Delivery, m.cfg.Order, m.cfg.Full

@@ -74,7 +74,7 @@ func checkStageTokens(t *testing.T, s *Stage) {
 	if depth == 0 {
 		require.False(t, m.escape, "%s: the place above capacity", s.name)
 		require.Zero(t, m.arrivals.Len(), "%s: arrivals", s.name)
-		require.Zero(t, m.waiters.n, "%s: waiters", s.name)
+		require.Zero(t, m.waiters.Len(), "%s: waiters", s.name)
 	}
 }
 
@@ -299,7 +299,7 @@ func (r *tokenRun) left(st *Stats) string {
 			fmt.Fprintf(&out, "\n%s: in flight %d, depth %d, held %d, due %d, delayed %d, parked %d, arrivals %d, free %d, "+
 				"escape %v, waiters %d, active %d, ready lanes %d, slow %v, capacity %d, egress %d, permit queued %v",
 				v.Name, v.InFlight, v.Depth, s.heldLocked(), s.mu.due.Len(), s.mu.delayed, s.mu.parked, s.mu.arrivals.Len(), s.free.Load(),
-				s.mu.escape, s.mu.waiters.n, s.mu.active, s.mu.ready.n, s.slow.Load(), s.mu.cfg.Capacity,
+				s.mu.escape, s.mu.waiters.Len(), s.mu.active, s.mu.ready.n, s.slow.Load(), s.mu.cfg.Capacity,
 				s.mu.cfg.egressCap(), s.permits[ofBus].queued)
 			for _, e := range s.mu.edges {
 				fmt.Fprintf(&out, "\n   -> %s: held %d, parked %d, want %v", e.to.name, e.held.Len(), e.parked, e.want.Load())

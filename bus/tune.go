@@ -138,7 +138,7 @@ func (s *Stage) apply(old, next *StageConfig) {
 	if m.desk != nil {
 		s.setWindowLocked() // it follows capacity and concurrency
 	}
-	if m.waiters.n > 0 {
+	if m.waiters.Len() > 0 {
 		s.feedWaitersLocked()
 	}
 	s.startManyLocked()

@@ -59,7 +59,7 @@ func (s *Stage) unlockAndFollow(by *executor, now int64) {
 // lock is released, which is the common case.
 func (s *Stage) calmLocked() bool {
 	m := &s.mu
-	return s.shed == nil && (s.whole == nil || s.evenLocked()) && m.waiters.n == 0 && m.room == nil && len(m.notes) == 0 && len(m.grants) == 0 &&
+	return s.shed == nil && (s.whole == nil || s.evenLocked()) && m.waiters.Len() == 0 && m.room == nil && len(m.notes) == 0 && len(m.grants) == 0 &&
 		(m.handler != nil || m.pull != nil) && s.blockedOn.Load() == nil && m.clearOfRings() && !invariant.Enabled
 }
 
@@ -133,7 +133,7 @@ func (s *Stage) handBackSetLocked(set permitSet, grants []grant) []grant {
 // serveWaitingLocked serves those who wait for room: places may come back by
 // ways that serve nobody.
 func (s *Stage) serveWaitingLocked() {
-	if s.mu.waiters.n > 0 && (s.free.Load() > s.mu.shut || (!s.sated() && s.borrow(forPublishes, s.mu.waiters.n) > 0)) {
+	if s.mu.waiters.Len() > 0 && (s.free.Load() > s.mu.shut || (!s.sated() && s.borrow(forPublishes, s.mu.waiters.Len()) > 0)) {
 		switch {
 		case s.worthWakingLocked():
 			s.feedWaitersLocked()
@@ -145,7 +145,7 @@ func (s *Stage) serveWaitingLocked() {
 		}
 	}
 	if s.mu.room != nil && s.roomOrEndLocked() {
-		s.mu.room.head.wake()
+		s.mu.room.Front().wake()
 	}
 }
 

@@ -90,13 +90,13 @@ func (s *Stage) watchClaims(now int64) (again bool) {
 func (s *Stage) serveLateLocked(slow bool) {
 	if slow {
 		s.helpLocked()
-		if n := s.mu.waiters.n; n > 0 && s.free.Load() <= s.mu.shut {
+		if n := s.mu.waiters.Len(); n > 0 && s.free.Load() <= s.mu.shut {
 			s.borrow(forPublishes, n) // after the feeding it would be left for a sibling to borrow back
 		}
 	} else if s.starving() {
 		s.revokeLanesLocked()
 	}
-	if s.mu.waiters.n > 0 {
+	if s.mu.waiters.Len() > 0 {
 		s.feedWaitersLocked()
 	}
 }

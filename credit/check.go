@@ -43,7 +43,7 @@ func (a *Account) check(i int) error {
 			i, c.Granted, c.Spent, c.Returned, c.Expired, c.Outstanding)
 	case a.unspent < 0 || a.held < 0 || a.held > a.unspent || a.want < 0:
 		return fmt.Errorf("credit: account %d: %d on hold of %d unspent, %d wanted", i, a.held, a.unspent, a.want)
-	case a.index != i || (a.want > 0) != (a.place >= 0) || a.unspent > 0 && !a.leased:
+	case a.index != i || (a.want > 0) != (a.place >= 0) || a.unspent > 0 && !a.link.Listed():
 		return fmt.Errorf("credit: account %d: in the wrong place", i)
 	}
 	return nil

@@ -8,6 +8,7 @@ import (
 
 	"github.com/sedabus/seda/internal/clock"
 	faults "github.com/sedabus/seda/internal/fault"
+	"github.com/sedabus/seda/internal/list"
 	"github.com/sedabus/seda/reason"
 )
 
@@ -54,44 +55,17 @@ type Gate struct {
 type member struct {
 	gate   *Gate
 	acct   *Account
-	queue  waitList
+	queue  list.List[waiter] // the calls that wait for this producer
 	orphan atomic.Bool
 }
 
 // waiter is a call that waits for credits.
 type waiter struct {
-	n          int
-	spend      bool // it is a Use
-	since      time.Duration
-	ready      chan error // of one
-	next, prev *waiter
-}
-
-// waitList is a FIFO of the calls that wait for one producer.
-type waitList struct{ head, tail *waiter }
-
-func (l *waitList) push(w *waiter) {
-	w.prev = l.tail
-	if l.tail != nil {
-		l.tail.next = w
-	} else {
-		l.head = w
-	}
-	l.tail = w
-}
-
-func (l *waitList) remove(w *waiter) {
-	if w.prev != nil {
-		w.prev.next = w.next
-	} else {
-		l.head = w.next
-	}
-	if w.next != nil {
-		w.next.prev = w.prev
-	} else {
-		l.tail = w.prev
-	}
-	w.next, w.prev = nil, nil
+	n     int
+	spend bool // it is a Use
+	since time.Duration
+	ready chan error // of one
+	link  list.Link[waiter]
 }
 
 // NewGate returns a Gate without producers. The error lists all faults of c and
@@ -234,8 +208,8 @@ func (g *Gate) stretchLocked(n int) {
 func (g *Gate) serveLocked(a *Account, now time.Duration) {
 	m := &g.mu
 	b := a.Tag.(*member) //nolint:forcetypeassert,errcheck // the gate has set it
-	w := b.queue.head
-	if w.next == nil {
+	w := b.queue.Front()
+	if b.queue.Len() == 1 {
 		g.grantLocked(a, w.n, now)
 	} else { // its next call would wait beside what it got ahead, and later ones spend that
 		m.ledger.Grant(a, w.n, now)
@@ -262,11 +236,11 @@ func (g *Gate) grantLocked(a *Account, n int, now time.Duration) {
 // leaveLocked takes w out of those that wait; its producer wants what the next
 // one needs.
 func (g *Gate) leaveLocked(b *member, w *waiter) {
-	b.queue.remove(w)
+	b.queue.Remove(&w.link)
 	g.mu.waiters--
 	n := 0
-	if b.queue.head != nil {
-		n = b.queue.head.n
+	if b.queue.Len() > 0 {
+		n = b.queue.Front().n
 	}
 	g.mu.ledger.Want(b.acct, n)
 }
@@ -339,8 +313,8 @@ func (g *Gate) reapLocked() bool {
 
 // closeLocked closes the account of one producer.
 func (g *Gate) closeLocked(b *member) {
-	for b.queue.head != nil {
-		w := b.queue.head
+	for b.queue.Len() > 0 {
+		w := b.queue.Front()
 		g.leaveLocked(b, w)
 		w.ready <- ErrClosed
 	}
@@ -409,8 +383,8 @@ func (g *Gate) rewindLocked() {
 	limit := g.limitLocked()
 	for a := range g.mu.ledger.All() {
 		b := a.Tag.(*member) //nolint:forcetypeassert,errcheck // the gate has set it
-		for w := b.queue.head; w != nil; {
-			next := w.next
+		for w := b.queue.Front(); w != nil; {
+			next := w.link.Next()
 			if w.n > limit && !faults.On(faults.CreditStretched) {
 				g.leaveLocked(b, w)
 				w.ready <- &LimitError{Want: w.n, Limit: limit}

@@ -4,13 +4,14 @@ import (
 	"errors"
 	"math"
 	"time"
+
+	"github.com/sedabus/seda/internal/list"
 )
 
 // lease is an account's entry in the list of leases.
 type lease struct {
-	until      time.Duration // by leases.now
-	next, prev *Account
-	leased     bool
+	until time.Duration // by leases.now
+	link  list.Link[Account]
 }
 
 // leases is the list of accounts with credits in the order in which their
@@ -21,9 +22,9 @@ type lease struct {
 // whatever the caller's clock does: after a jump, leases that run still end a
 // lease's length later at the latest.
 type leases struct {
-	first, last *Account
-	now         time.Duration
-	clock       time.Duration // the caller's, at now
+	all   list.List[Account]
+	now   time.Duration
+	clock time.Duration // the caller's, at now
 }
 
 const (
@@ -43,7 +44,7 @@ func (l *leases) advance(clock, length time.Duration) {
 	l.clock = clock
 	l.now += min(max(step, 0), length+1) // longer, and everything is over in any case
 	if l.now > farthest {
-		for a := l.first; a != nil; a = a.next {
+		for a := l.all.Front(); a != nil; a = a.link.Next() {
 			a.until -= l.now
 		}
 		l.now = 0
@@ -77,7 +78,7 @@ func (l *leases) outside(t time.Duration) time.Duration {
 
 // over says whether a has no lease that lasts beyond clock.
 func (l *leases) over(a *Account, clock time.Duration) bool {
-	if !a.leased {
+	if !a.link.Listed() {
 		return true
 	}
 	return a.until <= l.now+max(l.step(clock), 0)
@@ -87,47 +88,24 @@ func (l *leases) over(a *Account, clock time.Duration) bool {
 func (l *leases) renew(a *Account, clock, length time.Duration) {
 	l.advance(clock, length)
 	a.until = l.now + length
-	if l.last == a {
+	if l.all.Back() == a {
 		return
 	}
 	l.remove(a)
-	a.leased = true
-	a.prev = l.last
-	if l.last != nil {
-		l.last.next = a
-	} else {
-		l.first = a
-	}
-	l.last = a
+	l.all.Push(a, &a.link)
 }
 
 func (l *leases) remove(a *Account) {
-	if !a.leased {
-		return
+	if a.link.Listed() {
+		l.all.Remove(&a.link)
 	}
-	if a.prev != nil {
-		a.prev.next = a.next
-	} else {
-		l.first = a.next
-	}
-	if a.next != nil {
-		a.next.prev = a.prev
-	} else {
-		l.last = a.prev
-	}
-	a.next, a.prev, a.leased = nil, nil, false
 }
 
 func (l *leases) check() error {
-	var prev *Account
-	for a := l.first; a != nil; a = a.next {
-		if a.prev != prev || !a.leased || prev != nil && prev.until > a.until {
+	for a := l.all.Front(); a != nil; a = a.link.Next() {
+		if next := a.link.Next(); next != nil && a.until > next.until {
 			return errors.New("credit: the order of the leases is broken")
 		}
-		prev = a
-	}
-	if prev != l.last {
-		return errors.New("credit: the list of leases is broken")
 	}
 	return nil
 }

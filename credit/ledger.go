@@ -317,7 +317,7 @@ const maxUsed = 1 << 30
 func (l *Ledger) Expire(now time.Duration, f func(a *Account, n int)) (n int, next time.Duration) {
 	l.leases.advance(now, l.cfg.Lease)
 	for {
-		a := l.leases.first
+		a := l.leases.all.Front()
 		switch {
 		case a == nil:
 			l.lower()

@@ -179,9 +179,9 @@ func (p *Producer) enter(n int, spend, wait bool) (*waiter, error) {
 		return nil, ErrNoCredit
 	}
 	w := &waiter{n: n, spend: spend, since: g.now(), ready: make(chan error, 1)}
-	b.queue.push(w)
+	b.queue.Push(w, &w.link)
 	m.waiters++
-	if b.queue.head == w {
+	if b.queue.Front() == w {
 		m.ledger.Want(b.acct, n)
 	}
 	g.pumpLocked()
@@ -261,7 +261,7 @@ func (p *Producer) Blocked() (Blocked, bool) {
 	defer g.mu.Unlock()
 	m := &g.mu
 	var s Blocked
-	if w := b.queue.head; w != nil {
+	if w := b.queue.Front(); w != nil {
 		s.Since, s.Want = w.since, w.n
 	}
 	switch {

@@ -10,7 +10,7 @@ func (l *Ledger) Tune(exclusive int, lease time.Duration) {
 	c := Config{Exclusive: min(max(exclusive, -1), maxExclusive), Lease: min(max(lease, 0), maxLease)}
 	c = c.withDefaults()
 	l.cfg.Exclusive, l.cfg.Lease = c.Exclusive, c.Lease
-	for a := l.leases.first; a != nil; a = a.next {
+	for a := l.leases.all.Front(); a != nil; a = a.link.Next() {
 		a.until = min(a.until, l.leases.now+c.Lease)
 	}
 	l.checked()
