@@ -185,6 +185,8 @@ func (e *RejectedError) describeFull(b *strings.Builder) {
 		fmt.Fprintf(b, "; %s, or publish less", e.remedy)
 	case e.remedy == moreHandlers:
 		b.WriteString("; raise Capacity or Concurrency, or publish less")
+	case e.remedy == moreForKeys:
+		fmt.Fprintf(b, "; raise Capacity, %s, or publish less; if one key fills the stage, a shedder keeps room for the others", e.remedy)
 	default:
 		fmt.Fprintf(b, "; raise Capacity, %s, or publish less", e.remedy)
 	}

@@ -13,6 +13,8 @@ import (
 
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/retry"
+	"github.com/sedabus/seda/shedder"
 )
 
 // Three keys come twice as often as a handler is done, and others in lumps that idle handlers can start at once.
@@ -133,4 +135,51 @@ func TestTheLineOfAHotKeyIsNotHeldAgainstOthersWhileItsShardWaitsForAHandler(t *
 		}
 		require.EqualValues(t, 100+12*3, bustest.Drain(t, b).Stats.Completed)
 	})
+}
+
+// The destination of one key is down: its first envelope waits for retries, and the others behind it.
+func TestAShedderKeepsAKeyThatFailsFromFillingItsStage(t *testing.T) {
+	for _, shards := range []int{0, 8} {
+		for _, on := range []bool{false, true} {
+			t.Run(fmt.Sprint(shards, " shards, shedding ", on), func(t *testing.T) {
+				bustest.Run(t, bus.Config{Shards: shards, NewShedder: shedder.Default}, func(t *testing.T, b *bus.Bus) {
+					b.SetShedding(on)
+					refusal := refusalBesideAFailingKey(t, b)
+					if on {
+						require.NoError(t, refusal)
+					} else {
+						require.ErrorContains(t, refusal, "if one key fills the stage, a shedder keeps room for the others")
+					}
+				})
+			})
+		}
+	}
+}
+
+// refusalBesideAFailingKey returns the last refusal of a healthy key. The large Budget spares every retry.
+func refusalBesideAFailingKey(t *testing.T, b *bus.Bus) (refusal error) {
+	t.Helper()
+	s := bustest.Stage(t, b, "deliver", bus.StageConfig{
+		Capacity: 128, Concurrency: 8, Order: bus.ByKey, Blocking: true, Full: bus.Reject,
+		Retry: retry.Policy{MaxAttempts: 3, Kind: retry.Constant, Base: 500 * time.Millisecond, Budget: 1000},
+	}, func(_ context.Context, e *bus.Envelope) error {
+		time.Sleep(10 * time.Millisecond)
+		if e.Key == "c2" {
+			return assert.AnError
+		}
+		return nil
+	})
+	bustest.Start(t, b)
+	for i := range 3000 {
+		key := fmt.Sprint("c", i%10)
+		if err := s.TryPublish(&bus.Envelope{Key: key}); err != nil && key != "c2" {
+			refusal = err
+		}
+		time.Sleep(5 * time.Millisecond)
+	}
+	bustest.Drain(t, b)
+	for _, l := range b.Letters().List(bus.LetterFilter{}) {
+		require.Equal(t, 3, l.Attempts, l.Reason)
+	}
+	return refusal
 }
