@@ -172,9 +172,10 @@ func grouped(id string, all ...*cobra.Command) []*cobra.Command {
 	return all
 }
 
-// onlyRemote refuses the flags of a server where there is none.
+// onlyRemote refuses the flags of a server where there is none. A group such as dlq asks for a command instead.
 func onlyRemote(cmd *cobra.Command, _ []string) error {
-	if cmd.Annotations[remoteMark] != "" || cmd.Name() == cobra.ShellCompRequestCmd || cmd.Name() == cobra.ShellCompNoDescRequestCmd {
+	if cmd.Annotations[remoteMark] != "" || cmd.HasSubCommands() ||
+		cmd.Name() == cobra.ShellCompRequestCmd || cmd.Name() == cobra.ShellCompNoDescRequestCmd {
 		return nil
 	}
 	var err error

@@ -56,6 +56,7 @@ func TestUsage(t *testing.T) {
 		errs string
 	}{
 		"nothing":               {nil, 2, "", "sedactl: no command given\n\nUsage:\n  sedactl command [flags]"},
+		"group with a server":   {[]string{"dlq", "--server", "shop:7030"}, 2, "", "sedactl: no command given\n\nUsage:\n  sedactl dlq command [flags]"},
 		"unknown command":       {[]string{"bake"}, 2, "", "sedactl: unknown command \"bake\"\n\n\"sedactl help\" lists the commands.\n"},
 		"near a command":        {[]string{"demoo"}, 2, "", `unknown command "demoo", do you mean demo?`},
 		"begin of a command":    {[]string{"dem"}, 2, "", `unknown command "dem", do you mean demo?`},
