@@ -156,15 +156,16 @@ func TestAShedderKeepsAKeyThatFailsFromFillingItsStage(t *testing.T) {
 	}
 }
 
-// refusalBesideAFailingKey returns the last refusal of a healthy key. The large Budget spares every retry.
+// refusalBesideAFailingKey returns the last refusal of a healthy key. One in seven envelopes of these fails once.
+// Most handlers are idle, so that the budget of retries must cost none of them its second attempt.
 func refusalBesideAFailingKey(t *testing.T, b *bus.Bus) (refusal error) {
 	t.Helper()
 	s := bustest.Stage(t, b, "deliver", bus.StageConfig{
 		Capacity: 128, Concurrency: 8, Order: bus.ByKey, Blocking: true, Full: bus.Reject,
-		Retry: retry.Policy{MaxAttempts: 3, Kind: retry.Constant, Base: 500 * time.Millisecond, Budget: 1000},
+		Retry: retry.Policy{MaxAttempts: 3, Kind: retry.Constant, Base: 100 * time.Millisecond},
 	}, func(_ context.Context, e *bus.Envelope) error {
 		time.Sleep(10 * time.Millisecond)
-		if e.Key == "c2" {
+		if e.Key == "c2" || e.Payload == true && e.Attempt() == 1 {
 			return assert.AnError
 		}
 		return nil
@@ -172,14 +173,14 @@ func refusalBesideAFailingKey(t *testing.T, b *bus.Bus) (refusal error) {
 	bustest.Start(t, b)
 	for i := range 3000 {
 		key := fmt.Sprint("c", i%10)
-		if err := s.TryPublish(&bus.Envelope{Key: key}); err != nil && key != "c2" {
+		if err := s.TryPublish(&bus.Envelope{Key: key, Payload: i%7 == 0}); err != nil && key != "c2" {
 			refusal = err
 		}
 		time.Sleep(5 * time.Millisecond)
 	}
 	bustest.Drain(t, b)
 	for _, l := range b.Letters().List(bus.LetterFilter{}) {
-		require.Equal(t, 3, l.Attempts, l.Reason)
+		require.Equal(t, "c2", l.Envelope.Key, l.Reason)
 	}
 	return refusal
 }

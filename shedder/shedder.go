@@ -218,7 +218,7 @@ func (s *Shedder) refuseLocked(r *Request, v *Verdict) {
 		v.Action = Admit
 		return
 	}
-	if v.Reason == reason.Shed || v.Reason == reason.ShedDeadline && (r.Waiting > 0 || v.Rule == RuleCongested) {
+	if v.Reason == reason.Shed && v.Rule != RuleKey || v.Reason == reason.ShedDeadline && (r.Waiting > 0 || v.Rule == RuleCongested) {
 		s.overloadedAt(r.Now)
 	}
 }
@@ -379,8 +379,8 @@ func (s *Shedder) Doomed(now, deadline time.Duration) bool {
 }
 
 // Overloaded says whether something was shed within the last unit of time, see
-// [Shedder.Unit]. A refusal for a rate, or for a deadline that could not be met
-// although nothing waited, is no sign of overload, but for [RuleCongested].
+// [Shedder.Unit]. These refusals are no sign of overload: for a rate, for the line of one key
+// ([RuleKey]), and for a deadline that could not be met although nothing waited, unless by [RuleCongested].
 //
 // hot: 0 allocs, no locks, no clock
 func (s *Shedder) Overloaded(now time.Duration) bool {
