@@ -14,68 +14,88 @@ import (
 	"github.com/sedabus/seda/shedder"
 )
 
-// Config configures a Bus. The zero value is valid; every zero field means its
-// documented default, and a value out of its bounds is an error of New that
-// names field, value and bound, all faults at once.
+// Config configures a Bus. The zero value is valid: a zero field means its documented
+// default. If values are out of bounds, New returns one error that names each field, its
+// value and the bound. Fields marked live can be changed with [Bus.Tune] while the bus
+// runs.
 type Config struct {
-	// Name labels the bus in statistics and errors; default "bus". The same
-	// alphabet as for stage names.
+	// Name labels the bus in statistics and errors; default "bus". The rules for stage names
+	// apply, see [Bus.Stage].
 	Name string
-	// MaxHandlers bounds the handlers that run at once over all stages; 0 is no
-	// bound, at most 1<<20. Each stage keeps a reserved share of one, so that
-	// none is starved by the others. When a handler returns, the stage that has fewest at work
-	// of those that want more goes next: so a stage that has got slow keeps only what others
-	// leave, or an equal part; with more busy stages than handlers, an equal part of their time (see Stall).
-	// Pull consumers do not count. Live-tunable.
-	// A handler that waits in Publish or Call does count: where handlers do that, allow at
-	// least one for each stage, or they may keep all from the stage that they wait for, until its HopTimeout.
-	// The bus does not see handlers that wait for a lock which is held over a Call. If these have the rest, as
-	// after the bound was lowered, all stand until that Call's context ends (see HandlerTimeout) or the bound is raised.
+	// MaxHandlers limits how many handlers run at once over all stages. Default 0 is no limit;
+	// at most 1<<20. Pull consumers do not count. Live.
+	//
+	// Each stage has a reserved share of one handler, so that none is starved. When a handler
+	// returns, the waiting stage with the fewest running handlers goes next. So a stage that
+	// has become slow keeps only an equal part, or what the others do not use. With more busy
+	// stages than handlers, each gets an equal part of the time (see Stall).
+	//
+	// A handler that waits in Publish or Call still counts. If handlers do that, allow at
+	// least one per stage, or they may starve the stage that they wait for until its
+	// HopTimeout. The bus cannot see handlers that wait for a lock which another handler holds
+	// during a Call. If they use up the rest of the limit, for example after it was lowered,
+	// all handlers are stuck until that Call's context ends (see HandlerTimeout) or the limit
+	// is raised.
 	MaxHandlers int
-	// DeadLetters bounds the dead-letter store. Live-tunable.
+	// DeadLetters bounds the dead-letter store. Live.
 	DeadLetters LetterBounds
-	// Grace is how long Run waits for a drain, and a Shutdown by a handler, hook or callback; default 30 s.
+	// Grace is how long Run waits for accepted work to finish; default 30 s. It also limits a
+	// Shutdown without a deadline that is called from a handler, hook or callback.
 	Grace time.Duration
-	// Hooks are called on changes; all fields are optional.
+	// Hooks report drops, dead letters, panics and changes of state; all are optional.
 	Hooks Hooks
-	// Logger gets changes of state and contained panics; nil is silent. Each kind
-	// of change has one line a second and stage at most, and so have panics, with
-	// the number of those left out. If that was the newest change, its line comes
-	// within a second, so that the last line is what holds. Nothing is logged for
-	// an envelope. A line is written before the State or Panic hook is called, and
-	// waited for in the same way: a log that blocks, as on a full pipe, holds up Start, Tune,
-	// SetShedding and holds once their change is in force, a worker whose handler has panicked, and these hooks.
-	// Statistics do not wait for it, and Shutdown as for the State hook.
+	// Logger receives changes of state and recovered panics; nil logs nothing. Handler errors,
+	// dead letters and other events of single envelopes are never logged: use Hooks.
+	//
+	// Each kind of change is logged at most once per second and stage, and so are panics, with
+	// the number of lines left out. If the newest change was left out, it is logged within a
+	// second, so the last line shows the current state.
+	//
+	// A line is written before the State or Panic hook is called, and is waited for like that
+	// hook. So a logger that blocks, as on a full pipe, holds up these hooks, a worker whose
+	// handler has panicked, and the return of Start, Tune, SetShedding and calls that set or
+	// lift a [Hold]; their change is already in force. Statistics do not wait for it, and
+	// Shutdown waits only as long as for the State hook.
 	Logger *slog.Logger
-	// Shards turns sharded mode on: each stage is split into as many parts, and
-	// what the parts of one shard handle they handle one after the other, on one
-	// goroutine at a time. A key belongs to one shard, and in every stage it is
-	// handled one at a time, in order but for retries and for what waits for room at
-	// its next stage; an Order keeps that as well. 0 is off, AutoShards one
-	// shard for each of GOMAXPROCS; at most 1024. A stage whose Concurrency is not
-	// set has one handler a shard; handlers that wait for something hold up their
-	// shard, unless the stage is marked Blocking. But while one, or a hook, waits in the bus,
-	// as in Publish or Call, or a stage waits for slow OnDones, the other stages of its shard go on, beside each other, and
-	// finish what they have in hand after the wait (not with Pin). So what the handlers
-	// of different stages share needs a lock, even on one shard.
-	// Live-tunable, but not from or to 0: a change keeps the order of each key, loses
-	// nothing, and waits for no handler but those of a stage with a [Local]. But a stage starts nothing
-	// after a change until the calls have returned that it was making to a [Cloner], or to the [Journal] for a hop.
+	// Shards turns on sharded mode, see docs/sharding.md. Default 0 is off, and AutoShards is
+	// one shard for each of GOMAXPROCS; at most 1024.
+	//
+	// Each stage is split into that many parts, and a shard runs its parts of all stages in
+	// turn, on one goroutine at a time. A stage without a Concurrency has one handler per
+	// shard. A key belongs to one shard, and every stage handles its envelopes one at a time
+	// and in order. Only a retry, or an envelope that waits for room in its next stage, can be
+	// overtaken; StageConfig.Order prevents that too.
+	//
+	// A handler that waits holds up its whole shard, unless its stage is Blocking. Waits
+	// inside the bus are an exception (but not with Pin): while a handler or hook waits in a
+	// method such as Publish or Call, or a stage waits for slow OnDone callbacks, the other
+	// stages of the shard run concurrently, and when the wait ends they still finish what they
+	// have begun. So data that handlers of different stages share needs a lock, even on one
+	// shard.
+	//
+	// Live, but not from or to 0. A change keeps the order of each key, loses nothing, and
+	// waits only for the handlers of stages with a [Local]. After a change, a stage starts no
+	// work until its pending calls to a [Cloner], or to the [Journal] for a hop, have
+	// returned.
 	Shards     int
 	autoShards bool // it follows GOMAXPROCS
-	// Stall is for how long one handler may hold up its shard before the shard
-	// counts as stalled, which AppendShards and the State hook tell. Default 100 ms,
-	// 1 ms at least. Where stages share the time of a shard or of MaxHandlers, no call counts for longer.
+	// Stall is how long one handler may hold up its shard before AppendShards and the State
+	// hook report the shard as stalled. Default 100 ms; at least 1 ms. Where stages share the
+	// time of a shard or of MaxHandlers, no call is charged more than this.
 	Stall time.Duration
-	// Pin, if set, gives each shard a thread of its own, for the handlers that run in its
-	// loop. Those of a Blocking stage never do. Where the Concurrency is above the number of
-	// shards, or above 1 with InOrder, any call may run elsewhere, also the only one. Pin is
-	// called on that thread before the first handler, which waits for it, and again on the next
-	// thread if a handler has called runtime.Goexit; calls for different shards may overlap.
-	// shard.BindTo returns one that binds threads to processors. After an error the shard
-	// works all the same, and the State hook is told "unpinned", as it is when Pin takes longer than Stall. Threads end with the
-	// bus. It needs Shards. To wake a thread takes many times as long as to wake a goroutine, which
-	// shards that are often idle pay for; see docs/sharding.md.
+	// Pin, if set, gives each shard its own OS thread and is called on that thread.
+	// shard.BindTo returns a Pin that binds threads to processors. It needs Shards. Waking a
+	// thread takes many times as long as waking a goroutine, which slows shards that are often
+	// idle; see docs/sharding.md. The threads end with the bus.
+	//
+	// Only handlers in the shard's loop run on that thread; those of a Blocking stage never
+	// do. If a stage's Concurrency is above the number of shards, or above 1 with InOrder, any
+	// of its calls may run elsewhere, even when it is the only one.
+	//
+	// The first handler of a shard waits for Pin to return. Pin is called again on a new
+	// thread if a handler has called runtime.Goexit, and calls for different shards may
+	// overlap. If it returns an error or takes longer than Stall, the State hook is told
+	// "unpinned". After an error the shard works all the same.
 	Pin func(shard int) error
 	// Journal records accepted work and its ends; nil is none. Its type, and
 	// that of Tracer, must be comparable, such as a pointer.
@@ -85,10 +105,10 @@ type Config struct {
 	// ProfileLabels puts the labels bus and stage on the goroutines that run
 	// handlers, so that profiles can be read by stage; see [runtime/pprof.Do].
 	ProfileLabels bool
-	// NewShedder makes the shedder of each stage that is registered without one
-	// of its own; a nil result is none, and so is a nil NewShedder. It is called
-	// with the registry locked and must neither call the bus nor block: SetShedding, Pause, package tune
-	// and Shutdown, whatever its context, wait for it. See shedder.Default.
+	// NewShedder creates the shedder of each stage that is registered without one;
+	// shedder.Default is the usual choice. If it is nil or returns nil, the stage has none. It
+	// is called with the registry of stages locked, so it must neither call the bus nor block:
+	// SetShedding, Pause, package tune and Shutdown, whatever its context, wait for it.
 	NewShedder func(stage string) *shedder.Shedder
 }
 
@@ -184,7 +204,8 @@ const AutoShards = -1
 // ShardsFollow says whether Shards follows GOMAXPROCS, as [AutoShards] asks for.
 func (c *Config) ShardsFollow() bool { return c.autoShards }
 
-// FixShards ends that, also if Shards is left as it is: for use in [Bus.Tune].
+// FixShards stops Shards from following GOMAXPROCS, even if the number stays the same. Call
+// it inside [Bus.Tune].
 func (c *Config) FixShards() { c.autoShards = false }
 
 func (c *Config) checkShards(where string) error {

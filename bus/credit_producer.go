@@ -21,8 +21,8 @@ type ProducerConfig struct {
 	// the weight, twice the rate. Default 1, at most 1000. It counts only while the
 	// producer waits; docs/policies.md says where that is not enough.
 	Weight int
-	// Class is the priority class in whose turn it waits for credits. Default ""
-	// is the stage's last one.
+	// Class is the priority class in which the producer waits for credits. Default "" is the
+	// stage's last class. It does not set the class of the envelopes: use Meta.Class for that.
 	Class string
 }
 

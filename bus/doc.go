@@ -1,52 +1,70 @@
 // Package bus is an in-process bus of stages: named bounded queues, each with
 // handlers and a limit on how many of them run at once.
 //
-// A program makes a [Bus], registers stages with [Bus.Stage] and handlers with
-// [Stage.Handle], starts it, and publishes envelopes. A nil error from a
-// publish means accepted: from then on the bus owes the envelope exactly one
-// [Result]. Any other answer means refused, and the error says why and where.
+// A program creates a [Bus] with [New], registers stages with [Bus.Stage] and handlers with
+// [Stage.Handle], calls [Bus.Start], and publishes an [Envelope] for each unit of work. If
+// a publish returns nil, the envelope was accepted and will get exactly one [Result]. Any
+// error means that it was refused, and says why and where. [Bus.Shutdown] waits for
+// accepted work to finish.
+//
+// # Terms
+//
+//   - A slip is the list of stages that an envelope visits after the current one; see
+//     [Via]. Its itinerary is its whole route, and a ring is a route that returns to a
+//     stage.
+//   - A hop is the move to the next stage of the slip, made when a handler returns nil. If
+//     that stage is full, the envelope is parked: it waits in the stage that it is leaving,
+//     without occupying a handler.
+//   - A dead letter is an envelope that was given up, usually after its last attempt
+//     failed. The bus keeps it in [Letters]; to redrive it is to publish it again.
+//   - A delivery is one attempt to handle an envelope. It is settled when the handler
+//     returns, or when a pull consumer acks or nacks it.
+//   - An executor, or worker, is a goroutine that calls a stage's handler. A claim, or
+//     chunk, is the group of envelopes that it takes from the queue at once.
+//   - A topic is a stage with [PubSub] delivery. Each subscriber gets a copy of every
+//     envelope.
+//   - A shedder refuses work early under overload; see package shedder. "At the door" means
+//     at the time of the publish, before the work is accepted.
+//   - A credit is a place in a stage that is granted before the publish; see
+//     [CreditConfig].
+//   - A [Hold] pauses publishing to the bus, or suspends the handlers of a stage.
+//   - A live setting can be changed while the bus runs, with [Stage.Tune] or [Bus.Tune].
+//
+// # Defaults
+//
+// A stage with the zero [StageConfig] runs one handler at a time, queues 1024 envelopes,
+// and makes publishers wait when it is full. It does not retry: the first error makes a
+// dead letter. So does a hop that finds no room for 5 s (HopTimeout). Dead letters are not
+// logged: watch them with [Hooks].DeadLetter, [Bus.Letters] or package metrics.
 //
 // # The account
 //
-// Nothing is lost silently. Whenever nothing is moving,
+// Nothing is lost silently. Whenever no envelope is on the move,
 //
 //	accepted = completed + dead-lettered + dropped + abandoned + pending
 //
-// holds on the bus, and the same by stage; see [Stats.Check].
-//
-// # Timing
-//
-// One coarse clock stamps entry, start and end, read once a chunk of
-// envelopes. A stage whose handlers take less than about 20 µs is handled in
-// chunks of up to 64 envelopes, 128 below 2 µs: the recorded wait is that of the chunk's first
-// envelope and the recorded service time the chunk's mean, so p50 and p99 are
-// those of chunks, with an error of at most the time of one chunk (below
-// 1.3 ms; some milliseconds at the moment when handlers turn slow). A call that takes
-// several milliseconds among fast ones is recorded by itself. The waits of one chunk are
-// within a millisecond or 3.2 % of each other, which adds to their error.
-// Slower stages are timed envelope by envelope, unless StageConfig.Batch fixes
-// larger chunks, and the error with them; a call and its retries at once are
-// recorded with their mean. Either way the
-// histogram's buckets add at most 3.2 %. StageConfig.ExactTiming reads the
-// clock for every envelope. Without it the service time of a handler includes
-// what its executor then waits for: the journal, the DeadLetter hook, or callbacks that lag.
+// holds for the bus and for each stage; see [Stats.Check]. Dropped work was accepted and
+// then discarded, for example because its deadline passed. Abandoned work was unfinished
+// when the bus stopped.
 //
 // # Shards
 //
-// With Config.Shards each stage is split over shards, and a key belongs to one of
-// them: it is handled one at a time, in order, without a lock between the shards.
+// With Config.Shards each stage is split into shards. Every key belongs to one shard, so
+// its envelopes are handled one at a time and in order, without a lock between shards. Each
+// shard has a loop that runs the handlers of all stages in turn.
 //
-//   - [Bus.Tune] changes the number of shards, and [Stage.Tune] the Concurrency that
-//     says how many of them a stage uses, under load and without waiting for handlers.
-//   - Idle shards take on work without a key that waits at others. Unless Concurrency, Spread
-//     or Blocking is set, what one [Producer] has published is handled one at a time even so,
-//     but not across a change of the number of shards.
-//   - [Local] is state that the handlers of a stage use without a lock.
-//   - A handler in the loop of a shard holds the others of that shard up. One that waits
-//     for something outside the bus belongs in a stage with Blocking; [Bus.AppendShards] and the State
-//     hook tell of one that does not.
-//   - StageStats.HotKey names a key that makes most of the work; a stage to which keys
-//     mean nothing takes it apart with Spread.
+//   - A handler that blocks holds up every stage on its shard. If it waits for something
+//     outside the bus, such as a database, mark its stage Blocking. [Bus.AppendShards] and
+//     the State hook report shards that are held up.
+//   - [Bus.Tune] changes the number of shards, and [Stage.Tune] the Concurrency, which
+//     decides how many of them a stage uses. Both work under load and do not wait for
+//     handlers, except those of a stage with a [Local].
+//   - [Local] is per-shard state that the handlers of a stage use without a lock.
+//   - Idle shards take over keyless work that waits at other shards. But keyless work from
+//     one [Producer] is still handled one at a time, unless Concurrency, Spread or Blocking
+//     is set, or the number of shards changes.
+//   - StageStats.HotKey names a key that causes most of the work. If a stage does not need
+//     order by key, Spread lets all shards handle that key.
 //
 // # Concurrency
 //
@@ -54,8 +72,26 @@
 // handlers, hooks and callbacks. A [Producer] and a [Batch] belong to one
 // goroutine at a time. No hook or callback is called with a lock held.
 //
-// A Bus, Stage, Producer, Lease or Letters comes from [New] or from a method, and is
-// used by that pointer. Their zero values are of no use, nor is the nil that comes
-// with an error or from a failed [Bus.Lookup]: their methods panic. [Bus.Publish]
-// takes a name, and answers an unknown one with ErrNoStage.
+// Use a Bus, Stage, Producer, Lease or Letters only through the pointer that [New] or a
+// method returned. Methods panic on their zero values, and on the nil that comes with an
+// error or from a failed [Bus.Lookup]. [Bus.Publish] takes a stage's name, and returns
+// ErrNoStage for an unknown one.
+//
+// # Timing
+//
+// To keep the statistics cheap, the bus reads a coarse clock once per chunk of envelopes.
+// StageConfig.ExactTiming reads it for every envelope instead. Either way the histogram's
+// buckets add an error of at most 3.2 %.
+//
+// A stage whose handlers take less than about 20 µs works in chunks of up to 64 envelopes,
+// or 128 below 2 µs. It records the wait of the chunk's first envelope and the chunk's mean
+// service time. So p50 and p99 are those of chunks, and are off by at most the duration of
+// one chunk: below 1.3 ms, or a few milliseconds at the moment when handlers turn slow. The
+// waits within a chunk differ by up to a millisecond or 3.2 %, which adds to their error. A
+// single call that takes several milliseconds among fast ones is recorded by itself.
+//
+// Slower stages are timed envelope by envelope, unless StageConfig.Batch fixes larger
+// chunks, which raises the error. A call and its immediate retries are recorded with their
+// mean. Without ExactTiming, a handler's service time includes what its executor waits for
+// afterwards: the journal, the DeadLetter hook, or callbacks that lag.
 package bus

@@ -61,23 +61,27 @@ type Meta struct {
 type Envelope struct {
 	// Payload is the work. A pointer costs nothing; another value is boxed once.
 	Payload any
-	// Key orders envelopes in a stage with Order ByKey. In sharded mode the statistics keep up to 16 keys
-	// a stage and shard: clone one that is cut from a large string.
+	// Key groups envelopes that must be handled one at a time and in order. It has that effect
+	// in a stage with Order ByKey, and in sharded mode. There the statistics keep up to 16
+	// keys per stage and shard, so use strings.Clone on a key that is cut from a large string.
 	Key string
 	// Headers travel along. The elements are not copied: once published nobody may write to
 	// them, neither the publisher nor a handler. SetHeader and append are safe in a handler.
 	Headers []Header
 	// Slip names the stages to visit after this one.
 	Slip Slip
-	// OnDone is called exactly once with the envelope's end if it was accepted,
-	// on a goroutine of the bus that serves all callbacks, one after the other.
-	// Keep it short: while one blocks no other is called, and once 8,192 wait the
-	// stages that handle envelopes with an OnDone, and Receive, slow down to its pace. They never stop, since a callback may wait for them:
-	// behind one that does not return the backlog goes on growing, ever more slowly, down to a claim a second for each handler.
-	// Once 262,144 wait, TryReceive finds nothing, and an envelope with an OnDone is ErrFull where it would
-	// evict another, become a dead letter for want of a handler, or is published for later.
-	// Hand what takes longer, or waits for such a stage, to a goroutine of yours, or to another stage.
-	// [Stats].CallbacksPending says how many wait.
+	// OnDone, if set, is called exactly once with the Result of an accepted envelope. One
+	// goroutine of the bus runs all these callbacks in turn, so keep it short. Hand anything
+	// slow, or anything that waits for a stage whose envelopes have an OnDone, to your own
+	// goroutine or to another stage.
+	//
+	// [Stats].CallbacksPending says how many callbacks wait. From 8,192 on, Receive and the
+	// stages that handle envelopes with an OnDone slow down to the pace of the callbacks. They
+	// never stop, since a callback may be waiting for them: behind one that does not return,
+	// the backlog keeps growing ever more slowly, down to one claim per second and handler.
+	// From 262,144 on, TryReceive finds nothing, and an envelope with an OnDone is refused
+	// with ErrFull if it would evict another, would become a dead letter for lack of a
+	// handler, or is published for later.
 	OnDone func(Result)
 	// Meta holds what is rarely used; nil is valid. It is not copied: once published nobody may write to it.
 	Meta *Meta

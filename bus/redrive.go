@@ -52,17 +52,22 @@ type RedriveReport struct {
 	Err      error // the first refusal
 }
 
-// Redrive publishes dead letters again, each at the stage where it failed,
-// with the rest of its slip. Each is a new envelope of the account; the first
-// publisher gets no second Result. That of a subscriber's copy goes to this subscriber alone,
-// and is no copy any more: it goes where its handler pushes it, and not along the slip of the publish,
-// which has ended. A stage that does not take one, because it
-// is full say, leaves it in the store, which the report says and Stats.Refused does not. It never waits for
-// room. Options out of their bounds are ErrInvalid and redrive nothing; if ctx
-// ends, its error comes with the report of what was done until then.
+// Redrive publishes dead letters again, each at the stage where it failed and with the rest
+// of its slip. It never waits for room: a letter that its stage refuses, for example
+// because it is full, stays in the store. The report counts these, and Stats.Refused does
+// not; they do not make Redrive return an error. Options out of bounds are ErrInvalid and
+// redrive nothing. If ctx ends, its error comes with the report of what was done until
+// then.
 //
-// A redriven envelope has no deadline and no OnDone any more. Neither a Pause nor a DedupWindow keeps it out.
-// It has left the store although it is not due yet: a Shutdown that cannot wait for it abandons it.
+// A redriven letter is a new envelope in the account, without a deadline or an OnDone; the
+// first publisher gets no second Result. It does not regain its place in the order of its
+// key: it comes after what is queued, and with a Delay or Rate newer envelopes may pass it.
+// Neither a Pause nor a DedupWindow keeps it out. It leaves the store at once, even if it
+// is not due yet, so a Shutdown that cannot wait for it abandons it.
+//
+// The letter of a subscriber's copy goes to that subscriber alone, and is no longer a copy:
+// it goes where its handler pushes it, not along the slip of the original publish, which
+// has ended.
 func (ls *Letters) Redrive(ctx context.Context, o RedriveOptions) (RedriveReport, error) {
 	if err := o.validate(); err != nil {
 		return RedriveReport{}, err

@@ -135,7 +135,8 @@ func shardDefaults(c *StageConfig, n int) {
 // that is not set does.
 func (c *StageConfig) ConcurrencyFollows() bool { return c.anyShard }
 
-// FixConcurrency ends that, as another number does: for use in [Stage.Tune].
+// FixConcurrency stops Concurrency from following the number of shards, as setting a
+// different number does. Call it inside [Stage.Tune].
 func (c *StageConfig) FixConcurrency() { c.anyShard = false }
 
 // unsetConcurrency is what a Concurrency that is not set comes to with n shards.

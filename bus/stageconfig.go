@@ -14,150 +14,180 @@ import (
 	"github.com/sedabus/seda/shedder"
 )
 
-// StageConfig configures a stage. The zero value is valid; every zero field
-// means its documented default, and a value out of its bounds is an error at
-// registration that names field, value and bound, all faults at once. Fields
-// marked live can be changed with Stage.Tune while the bus runs.
+// StageConfig configures a stage. The zero value is valid: a zero field means its
+// documented default. If values are out of bounds, [Bus.Stage] returns one error that names
+// each field, its value and the bound. Fields marked live can be changed with [Stage.Tune]
+// while the bus runs. Most stages need only Capacity, Concurrency, Full and Retry. The
+// package documentation explains terms such as hop, parked and claim.
 type StageConfig struct {
-	// Capacity bounds the stage's depth: what waits, is delayed or parked here.
-	// With Full Credit what is in handlers counts too, so that it bounds the Concurrency.
-	// Default 1024, at most 1<<30. Live.
+	// Capacity limits the stage's depth: the envelopes that are queued, delayed or parked
+	// here. With Full set to Credit, those in handlers count too, so it also limits the
+	// Concurrency. Default 1024, at most 1<<30. Live.
 	//
-	// Places are kept for hops that are about to come. They are in no Depth of the statistics,
-	// so a publish may find no room below the Capacity. Where the hops do not come, because
-	// a call takes long, the places are free again after a few milliseconds.
+	// Places are reserved for hops that are about to arrive. The Depth in the statistics does
+	// not show them, so a publish may find no room below the Capacity. If the hops do not come
+	// because a call takes long, the places are freed after a few milliseconds.
 	//
-	// Work under way is never refused, and may exceed it on each shard: arriving hops and copies by one, and
-	// what comes out of handlers to be retried or parked by the concurrency, or by their claims
-	// where fast handlers change slips. A topic parks whatever travels on from its subscribers. The
-	// stages of a ring that has been full take a few more for each handler, so that it moves.
+	// Work that is already under way is never refused, so the depth can exceed the Capacity.
+	// On each shard, arriving hops and copies may exceed it by one. Envelopes that leave a
+	// handler to be retried or parked may exceed it by the Concurrency, or by the handlers'
+	// claims if fast handlers change slips. A topic parks everything that travels on after its
+	// subscribers. The stages of a ring that has been full take a few more per handler, to
+	// keep it moving.
 	//
-	// In a topic each copy that waits for a subscriber with LagWait takes a place as well, see [StageStats].Lagging.
-	// What the topic has accepted is copied even if there is none. So for each such subscriber as many
-	// copies may wait as the Capacity, and on each shard those of one claim more (see Batch).
+	// In a topic, each copy that waits for a subscriber with LagWait also takes a place, see
+	// [StageStats].Lagging. An accepted envelope is copied even if no place is free. So each
+	// such subscriber can have Capacity copies waiting, plus one claim per shard (see Batch).
 	Capacity int
-	// Concurrency is how many handlers run at once. Default 1, in sharded mode one
-	// a shard; at most 1<<20. In sharded mode one that is set gives the stage as
-	// many homes: 1 is truly serial, and what is above the number of shards runs
-	// beside their loops, one at a time for each key.
-	// Live: raising starts waiting work at once, lowering cancels nothing. Writing
-	// the number that is shown while it is not set changes nothing: it stays unset.
+	// Concurrency is how many calls of the handler run at once. Default 1, in sharded mode one
+	// per shard; at most 1<<20. Live: raising it starts waiting work at once, and lowering it
+	// cancels nothing.
+	//
+	// In sharded mode the stage uses at most that many shards, so 1 is truly serial. Calls
+	// beyond the number of shards run outside the shards' loops, still one at a time for each
+	// key. While it is unset, Tune shows the number in effect; writing that same number leaves
+	// it unset, see [StageConfig.FixConcurrency].
 	Concurrency int
-	// Batch is how many envelopes an executor claims at a time. Default 0 adapts
-	// from 1 (handlers above 20 µs) to 64, or 128 below 2 µs, and to deadlines that are near; else fixed, at most 64. With
-	// Classes it adapts in any case, up to what is set. Slow handlers may get more where they share a wait for the [Journal]. Live.
+	// Batch is how many envelopes an executor claims from the queue at once. The handler is
+	// still called for each one; to process several together, use Pull and
+	// [Stage.ReceiveBatch]. Default 0 adapts to the handler's speed and to near deadlines:
+	// from 1 (above 20 µs) to 64, or 128 below 2 µs. Slow handlers may get more where they
+	// share a wait for the [Journal]. Another value, at most 64, is fixed, except that with
+	// Classes it is the limit up to which the size adapts. Live.
 	Batch int
-	// EgressCap is how many envelopes may wait parked for one next stage before
-	// this stage starts no more of those that go there. Default 0 is the
-	// concurrency. Live. In sharded mode each shard has a share of it, one at least, towards each other;
-	// all of it in a topic, and towards a stage of a ring in which hops have had to wait.
-	// It cannot hold back hops that handlers push, what pull consumers hold, nor what subscribers of a
-	// topic have yet to handle: all that these stages hold may be parked, so let the next one's HopTimeout cover that.
-	// What it does hold back takes turns with those. A topic keeps its order, and so waits as a whole.
-	// Towards a stage that leads back here all handlers may start while nothing is parked, so that a long call
-	// stops no ring. That may fail where over 64 stages lead here.
+	// EgressCap passes backpressure upstream: once this many envelopes are parked for one next
+	// stage, this stage starts no more envelopes that are bound for it. Default 0 means the
+	// Concurrency. Live.
+	//
+	// It cannot hold back hops that handlers add with [Envelope.Push], deliveries that pull
+	// consumers hold, or what a topic's subscribers have yet to handle. Everything in such a
+	// stage may end up parked, so give the next stage a HopTimeout that covers it. Envelopes
+	// that the cap does hold back take turns with these. A topic keeps its order, so it waits
+	// as a whole.
+	//
+	// In sharded mode each shard has a share of the cap, at least one, towards each other
+	// shard. It has the whole cap in a topic, and towards a stage of a ring in which hops have
+	// had to wait. If the next stage leads back here, all handlers may start while nothing is
+	// parked, so that one long call does not stop the ring. That may fail if more than 64
+	// stages lead here.
 	EgressCap int
-	// Delivery is PointToPoint (default) or PubSub, which excludes Pull, ByKey,
-	// Classes and a Concurrency above 1: set them on the subscribers. In sharded mode subscribers
-	// get the copies of each key in the order of the publishes, and all of them only with InOrder here.
+	// Delivery is PointToPoint (default) or PubSub, which makes the stage a topic; see
+	// [Stage.Subscribe]. A topic cannot have Pull, ByKey, Classes or a Concurrency above 1:
+	// set these on its subscribers. In sharded mode subscribers get the copies of each key in
+	// publish order; for one order over all keys, give the topic InOrder.
 	Delivery Delivery
 	// Full is what a publish does when the stage is full. Default Block. Live.
 	Full FullPolicy
 	// Credit is how the stage grants credits to its producers while Full is
 	// Credit. Live.
 	Credit CreditConfig
-	// Order is Unordered (default), ByKey or InOrder.
+	// Order is Unordered (default), ByKey or InOrder. With ByKey, the envelopes behind one
+	// that is being retried keep their places, so one failing key can fill the stage and lock
+	// out all others. A Shedder prevents that by refusing only that key.
 	Order Order
-	// Classes are the priority classes, highest first; at most 16, not together
-	// with Order. None is one class. In sharded mode a key is handled one at a time,
-	// and in order within each class and next stage; classes order what waits on each
-	// shard, and the shards take turns whatever classes they have.
+	// Classes are the priority classes, highest first; an envelope names its own in
+	// Meta.Class. At most 16, and not together with Order. Default is a single class. In
+	// sharded mode a key is handled one at a time, and in order among envelopes with the same
+	// class and next stage. Priority then applies within each shard: shards take turns
+	// whatever their classes.
 	Classes []Class
-	// Retry says how often and when a failed envelope is handled again. Default
-	// one attempt. Live. For Decorrelated jitter the previous wait is not kept: the one
-	// without jitter stands for it, so that Factor says how fast these waits grow.
-	// A pub/sub stage retries nothing: each subscriber has its own.
+	// Retry says how often and when a failed envelope is handled again. After the last attempt
+	// it becomes a dead letter. Default is one attempt: nothing is retried unless MaxAttempts
+	// is above 1. Live. A topic retries nothing: each subscriber has its own policy.
+	// Decorrelated jitter is based on the previous wait without jitter, since the actual one
+	// is not stored; so Factor says how fast these waits grow.
 	Retry retry.Policy
-	// HopTimeout bounds how long an envelope that comes to this stage may wait
-	// parked for room, and how long a publish from inside a handler waits: one on its goroutine,
-	// whatever the context, or with its context.
-	// Default 5 s. Live: what is parked gets the time of a higher one and loses none
-	// by a lower one; a publish that waits keeps its limit.
+	// HopTimeout limits how long an envelope from another stage stays parked waiting for room
+	// in this one. It then becomes a dead letter with the reason hop_timeout, even with the
+	// full policy Block or Credit. It also limits how long a publish to this stage waits if it
+	// is made from inside a handler, that is, on the handler's goroutine or with its context.
+	// Default 5 s. Live: raising it gives parked envelopes more time, lowering it takes none
+	// away, and a publish that is already waiting keeps its limit.
 	HopTimeout time.Duration
-	// HandlerTimeout cancels a handler's context after that time, or up to a
-	// hundredth earlier; the delivery settles when the handler returns. Default
-	// none. Live, for calls that are claimed afterwards. It does nothing with Pull,
-	// which has Lease, nor in a pub/sub stage: each subscriber has its own.
+	// HandlerTimeout cancels a handler's context after that time, or up to 1 % earlier. The
+	// delivery is settled only when the handler returns. Default none. Live, for calls that
+	// are claimed afterwards. It has no effect with Pull (use Lease) or in a topic (set it on
+	// the subscribers).
 	//
-	// While handlers are quick, a call may also lose time from before its start: that for which its claim
-	// has had to wait for a processor, or the process has stood still. With ExactTiming none does.
+	// While handlers are fast, a call's timeout may include time before its start, during
+	// which its claim waited for a processor or the process was paused. ExactTiming prevents
+	// that.
 	HandlerTimeout time.Duration
-	// NoHandler is what happens to envelopes while the stage has no handler.
-	// Default NoHandlerDeadLetter; a Pull stage holds.
+	// NoHandler is what happens to envelopes while the stage has no handler. Default
+	// NoHandlerDeadLetter; a Pull stage keeps them queued.
 	NoHandler NoHandler
-	// DeadLetterTo names the stage that gets this stage's dead letters. Default
-	// "" is the bus's store. The stage must exist, and rings are refused. See [Envelope.Letter].
-	// A copy that a subscriber gives up goes where the subscriber's says, not the pub/sub stage's.
+	// DeadLetterTo names the stage that gets this stage's dead letters, see [Envelope.Letter].
+	// Default "" is the bus's store. That stage must be registered first, and cycles are
+	// refused. A copy that a subscriber gives up follows the subscriber's DeadLetterTo, not
+	// the topic's.
 	DeadLetterTo string
-	// Accepts is the payload type that the stage takes, an interface for all
-	// that implement it; nil takes everything. See TypeOf.
+	// Accepts is the payload type that the stage takes; an interface type accepts all that
+	// implement it, and nil accepts everything. See [TypeOf].
 	Accepts reflect.Type
-	// DedupWindow is how many idempotency keys of accepted envelopes are remembered:
-	// another one with such a key is refused as a duplicate. While one is being
-	// published, which may wait for room or the journal, a Publish of its key waits for the outcome,
-	// and a TryPublish is refused as full even if there is room. Only publishes count: hops, a topic's
-	// copies, dead letters and redrives are neither refused nor remembered. Default 0 is off; at most 1<<24.
+	// DedupWindow is how many idempotency keys (Meta.Idempotency) of accepted envelopes the
+	// stage remembers. A publish with a remembered key is refused with ErrDuplicate. Default 0
+	// is off; at most 1<<24.
+	//
+	// While one publish of a key is in progress, perhaps waiting for room or the journal, a
+	// second Publish waits for its outcome, and a TryPublish is refused as full even if there
+	// is room. Only publishes count: hops, a topic's copies, dead letters and redrives are
+	// neither refused nor remembered.
 	DedupWindow int
-	// MaxWaiters bounds the publishers that wait in a full stage with Block or Credit,
-	// over all shards; the next one is refused as if it could not wait. With Credit
-	// as many again may wait because a later stage of their slip has no room.
-	// Default 10,000, at most 1<<24. Live.
+	// MaxWaiters limits how many publishers may wait for a full stage with Block or Credit,
+	// over all shards. Any further one is refused like a TryPublish. With Credit, the same
+	// number again may wait because a later stage of their slip has no room. Default 10,000,
+	// at most 1<<24. Live.
 	MaxWaiters int
-	// Blocking says that handlers wait for something: in sharded mode they run
-	// beside the loop of their shard, which else would stand still meanwhile. A wait in the bus itself,
-	// on the handler's goroutine or with its context, as in Publish or Call, needs it with Config.Pin only.
+	// Blocking says that the handlers wait for something, such as I/O. In sharded mode they
+	// then run outside the shard's loop, which they would otherwise hold up. It has nothing to
+	// do with the full policy Block. Waits inside the bus, as in Publish or Call on the
+	// handler's goroutine or with its context, need it only with Config.Pin.
 	Blocking bool
-	// Spread lets all shards handle envelopes of the same key, at the same time and
-	// in any order: the answer to a hot key, for a stage to which keys mean nothing.
-	// Without shards it does nothing; not with an Order. The next stage has the key again;
-	// Envelope.Rekey changes it for good. Between two such stages work stays on its
-	// shard while the handlers of both take less than 2 µs.
+	// Spread lets all shards handle envelopes of the same key, concurrently and in any order.
+	// Use it against a hot key in a stage that does not need order by key. It has no effect
+	// without shards, and cannot be combined with Order. The next stage goes by the key again;
+	// Envelope.Rekey changes the key for good. Between two Spread stages work stays on its
+	// shard while both handlers take less than 2 µs.
 	Spread bool
 
 	anyShard    bool // Concurrency is not set: one a shard
 	isPart      bool // of a stage in sharded mode, whose shedder it shares
 	egressShare int  // of a part: its share of the egress cap
-	// Pull hands envelopes out through Receive instead of to handlers: as many at once
-	// as consumers ask for, up to MaxOutstanding, whatever the Concurrency.
+	// Pull makes consumers fetch envelopes with [Stage.Receive] instead of having a handler
+	// called. They can hold up to MaxOutstanding at once, whatever the Concurrency. Keep them
+	// receiving until they get ErrClosed: Shutdown needs them to empty the stage.
 	Pull bool
-	// MaxOutstanding bounds the deliveries that pull consumers hold unsettled.
-	// Default the capacity at registration, at most 1<<30; only with Pull. Live.
+	// MaxOutstanding limits the deliveries that pull consumers have received and not yet
+	// settled. Default is the Capacity at registration, at most 1<<30; only with Pull. Live.
 	MaxOutstanding int
-	// Lease is how long a pull consumer may hold a delivery before it goes back
-	// to the stage, which costs an attempt. Default none; only with Pull. Live, for
-	// deliveries that are made afterwards.
+	// Lease is how long a pull consumer may hold a delivery. If it runs out, the attempt has
+	// failed: the envelope is delivered again if Retry allows it, and becomes a dead letter
+	// otherwise, as it does with the default Retry. Default is no limit; only with Pull. Live,
+	// for deliveries that are made afterwards.
 	Lease time.Duration
 	// ExactTiming reads the clock for every envelope instead of every chunk.
 	ExactTiming bool
-	// Shedder decides at the door which new itineraries are let in: those that
-	// are published here, and those published elsewhere whose slip leads here.
-	// What a handler adds to a slip is guessed from where the stage's work went of late, if
-	// that stage has a shedder too, and three quarters of the work meet a backlog. A smaller
-	// branch that handlers choose is not shed at the door: give it ShedInside.
-	// Later stages without a shedder count against a deadline by their queues and
-	// their service times of late.
-	// It serves this stage only. Default nil: Config.NewShedder is asked for
-	// one. Its settings are its own: see Shedder.Tune.
+	// Shedder refuses new work under overload, when it is published: both work published to
+	// this stage and work published elsewhere whose slip leads here. Default nil asks
+	// Config.NewShedder for one. A shedder serves one stage only, and has its own settings:
+	// see Shedder.Tune.
+	//
+	// Stages that a handler adds to a slip are not known at the publish. They are predicted
+	// from where the recent work of the handler's stage went, if that stage has a shedder too
+	// and three quarters of its work meets a backlog. A smaller branch that handlers choose is
+	// not shed at the publish: give it ShedInside. To judge a deadline, later stages without a
+	// shedder are estimated from their queues and recent service times.
 	Shedder *shedder.Shedder
-	// ShedInside asks the Shedder about arriving hops and about retries, too:
-	// those that it refuses become dead letters with its reason, such as shed or shed_deadline. It is not
-	// told their Sender: fairness acts at the door alone. A retry is asked about while its failed call
-	// still counts as in service, and pushes nobody out. Hops do not wait at its
-	// bound then. The default law still refuses at the door what it can foresee there,
-	// and inside what it could not: work for a small branch or a hot key that handlers choose.
-	// The policy is asked with accepted work in hand: if it calls runtime.Goexit, which
-	// it must not, that work is lost. A panic admits.
-	// Default off: work under way finishes. Needs a shedder, this one or that of Config.NewShedder.
+	// ShedInside also asks the Shedder about arriving hops and about retries. Those that it
+	// refuses become dead letters with its reason, such as shed or shed_deadline; hops no
+	// longer wait at its bound. Default off: work under way finishes. It needs a shedder, from
+	// Shedder or Config.NewShedder.
+	//
+	// The default policy still refuses at the publish what it can foresee there, and inside
+	// only the rest: work for a small branch or a hot key that handlers choose. Fairness
+	// between senders applies at the publish only. A retry is judged while its failed call
+	// still counts as running, and pushes no other work out. If a custom policy panics, the
+	// work is admitted. It must not call runtime.Goexit, which would lose the accepted work.
 	ShedInside bool
 }
 

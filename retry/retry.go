@@ -63,12 +63,16 @@ type Policy struct {
 	// entered the stage: no retry falls due later, though one may then wait for a
 	// handler; a deadline bounds that, too. 0 means no bound.
 	MaxElapsed time.Duration
-	// Budget is how many retries a stage with a shedder that sheds may make, while
-	// it is overloaded, for each delivery: 0.1 is ten per cent of extra load. A failed
-	// envelope beyond it is dead-lettered with the reason retry_budget. 0 means
-	// 0.1; a large value, up to 1,000, is no budget. After an overload it holds until
-	// fewer fail than it allows for, except while most handlers are idle, or these have of late
-	// been busy for less than 70 % of their time and fewer than 40 % of the calls have failed with an attempt left.
+	// Budget limits retries while a stage is overloaded, so that they do not keep it so. It
+	// applies only in a stage whose shedder is on. It is the number of retries allowed per
+	// delivery: 0.1 is ten per cent of extra load. A failed envelope beyond it is
+	// dead-lettered with the reason retry_budget. 0 means 0.1; a large value, up to 1,000,
+	// turns the budget off. Many keys that fail at once, each with envelopes waiting behind
+	// its retry, can count as an overload although handlers are idle.
+	//
+	// After an overload it stays in force until fewer calls fail than it allows for. It is
+	// waived meanwhile if most handlers are idle, or if recently they were busy for less than
+	// 70 % of the time and fewer than 40 % of the calls failed with an attempt left.
 	Budget float64
 	// Seed starts the random numbers for jitter, so that a run can be
 	// repeated. 0 means a random seed.
