@@ -82,6 +82,31 @@ func TestSizerForgivesAPauseOfAllWorkers(t *testing.T) {
 	require.GreaterOrEqual(t, c.window(), hitsWindow)
 }
 
+// In a real process the latest unit that has lost its processor for a moment is never long ago.
+func TestSizerForgivesAStandstillAmongHiccups(t *testing.T) {
+	const standstill = 30 * time.Second
+	c := newCache(t, false)
+	hiccups := func() {
+		for range 3 {
+			c.hits(1000)
+			c.end(1, 100*time.Microsecond, 100*time.Microsecond)
+		}
+		c.hits(200)
+	}
+	hiccups()
+	usual := c.window()
+	c.now += standstill
+	for range cacheWorkers {
+		c.end(1, standstill, 0)
+		c.hits(100)
+	}
+	hiccups()
+	require.InEpsilon(t, usual, c.window(), 0.2)
+
+	c.mixed()
+	require.InEpsilon(t, cacheMiss/200, c.State().Service, 0.1, "slow units that keep coming still count")
+}
+
 func TestSizerTakesNoOutageForRareUnits(t *testing.T) {
 	c := newCache(t, false)
 	c.end(100, cacheMiss, cacheMiss/cacheWorkers)
