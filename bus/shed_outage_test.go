@@ -20,6 +20,7 @@ type outage struct {
 	Shards, Stage int
 	Heeds         bool // calls return when their deadline has passed
 	Bare          bool // the stage has no shedder, while the others have
+	Inside        bool // all have ShedInside
 	Trickle       bool // one message in 10 s has no deadline, as a health check may
 }
 
@@ -27,7 +28,7 @@ type outage struct {
 // dropped for that teaches nothing better.
 func TestWorkWithDeadlinesIsHandledAgainAfterAnOutage(t *testing.T) {
 	for stage := range 3 {
-		for _, o := range []outage{{}, {Heeds: true}, {Shards: 2}, {Bare: true}, {Trickle: true}} {
+		for _, o := range []outage{{}, {Heeds: true}, {Shards: 2}, {Bare: true}, {Trickle: true}, {Inside: true}, {Inside: true, Heeds: true, Shards: 2}} {
 			o.Stage = stage
 			t.Run(fmt.Sprintf("%+v", o), func(t *testing.T) { bustest.Run(t, bus.Config{Shards: o.Shards}, o.run) })
 		}
@@ -39,7 +40,7 @@ func (o outage) run(t *testing.T, b *bus.Bus) {
 	const service, deadline, hang, gap = 10 * time.Millisecond, time.Second, 2 * time.Second, 200 * time.Millisecond
 	var down atomic.Bool
 	for i := range 3 {
-		c := bus.StageConfig{Concurrency: 16, Blocking: true}
+		c := bus.StageConfig{Concurrency: 16, Blocking: true, ShedInside: o.Inside}
 		if !o.Bare || i != o.Stage {
 			c.Shedder = shedder.Default("")
 		}

@@ -211,14 +211,14 @@ func (a *Adaptive) admit(r *Request, v *Verdict) {
 		v.Service = 0 // or a later stage would refuse it for that
 	}
 	if v.Action != Refuse {
-		a.admitted(r, c)
+		a.admitted(r, c, v.Rule)
 	}
 }
 
-// admitted notes that r, of class c, was let in.
-func (a *Adaptive) admitted(r *Request, c *class) {
+// admitted notes that r, of class c, was let in by that rule.
+func (a *Adaptive) admitted(r *Request, c *class, by Rule) {
 	if r.Later {
-		a.coming.add(r)
+		a.coming.add(r, by)
 	}
 	if c != nil && !a.coming.here {
 		c.tokens = max(c.tokens-1, -a.mayOwe(c))

@@ -97,6 +97,10 @@ func startsAtOnce(r *Request, l *Load) bool {
 func (a *Adaptive) mayBeQuick(r *Request, l *Load, v *Verdict, w wait, left float64) bool {
 	q, span := &a.quick, a.quickSpan()
 	q.turn(a.now, span)
+	if a.coming.takeTrial(r) {
+		v.Service, v.Rule = 0, RuleTrial
+		return true
+	}
 	if startsAtOnce(r, l) {
 		if v.Wait = 0; q.time() <= left {
 			v.Service = toDuration(q.time())
