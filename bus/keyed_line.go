@@ -24,6 +24,15 @@ func (slot *keySlot) resumedOf(key string) int {
 	return 0
 }
 
+// pauses says that key is held by a retry that waits for its time, or by a stuck handler. k may be nil.
+func (k *keyed) pauses(key string) bool {
+	if k == nil {
+		return false
+	}
+	side := k.slotOf(key).held[key]
+	return side != nil && side.delayed
+}
+
 // lineOf is how many are known to wait for key, also between two of its calls. k may be nil.
 func (k *keyed) lineOf(key string) int {
 	if k == nil || k.n == 0 || k.serial {

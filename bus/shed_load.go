@@ -402,7 +402,7 @@ func (s *Stage) describeKeyLocked(r *shedder.Request, stuck int) {
 	if s.whole != nil {
 		taken = s.whole.placesTaken()
 	}
-	r.Aside = max(0, taken-r.Waiting-stuck)
+	r.Aside, r.Paused = max(0, taken-r.Waiting-stuck), s.mu.keyed.pauses(r.Key)
 }
 
 func (d *door) noteShed(now int64) {

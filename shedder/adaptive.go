@@ -47,6 +47,8 @@ import (
 //     that, and it may have its part of the bound, or what keeps the worker busy for 95 % of the time.
 //   - While workers idle, no more may wait for one key ([Request.Behind]) or one worker than there are places
 //     left, or than may in a burst for a single worker. For a key that holds also while all are busy.
+//     A line that is [Request.Paused] gets no such burst once half of the places are [Request.Aside],
+//     and its share of those left then falls to none as the rest are set aside.
 //     A line that has filled the queue ([Request.Full]) gets half of what that held, or [AdaptiveConfig.BurstJobs], until it runs dry.
 //     The line of a [Request.Key] that does not run dry comes down to such a burst. Budget and [Guards.MaxTarget] hold for such lines, too.
 //   - While work is refused, the senders of a class get equal shares of what is done for it, and none

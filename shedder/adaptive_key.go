@@ -30,6 +30,14 @@ func placesLeft(r *Request) float64 {
 	return float64(r.Capacity) - float64(r.Waiting) - float64(r.Aside)
 }
 
+// pausedLimit is the limit of a line that is not being worked off, once more than half of the places
+// are set aside. A burst for each of many keys that are down would take them all. The plain threshold
+// would leave one part in n+1 to the other keys, which is too little: this one falls with the square
+// of what is left, and so leaves about one part in the root of 2n.
+func pausedLimit(r *Request) float64 {
+	return placesLeft(r) * max(0, 2-2*float64(r.Aside)/float64(r.Capacity))
+}
+
 // filled is how many waited when the queue itself refused work for a line while workers idled. A line may have a burst for one
 // worker whatever is left, and with quick ones that is all places; a window of credits has fewer than Capacity. So once
 // a line has taken them it goes by those that there were, until it runs dry.
@@ -100,6 +108,9 @@ func (a *Adaptive) longLine(r *Request) (limit float64, long bool) {
 	}
 	if left := placesLeft(r); r.Capacity > 0 && line >= left {
 		limit = min(limit, max(left, a.burstOfOne()))
+	}
+	if r.Paused && 2*r.Aside > r.Capacity && r.Capacity > 0 {
+		limit = min(limit, pausedLimit(r))
 	}
 	if filling > 0 {
 		a.filled.until = max(a.filled.until, a.dryAt(filling))

@@ -76,6 +76,9 @@ type Request struct {
 	// waits for its key or its shard, while a worker is free for this. With Later,
 	// Inbound may still take that.
 	Passes bool
+	// Paused says that those in Behind are not being worked off: their key is held by a retry
+	// that waits for its time, or by a handler that is stuck. The bus sets it with Aside.
+	Paused bool
 	// Starting is how many of Waiting have woken a worker that has not taken them yet, as in a
 	// lump that comes faster than goroutines start. The bus sets it where handlers take 20 µs or more.
 	Starting int
