@@ -8,9 +8,8 @@ import (
 	"github.com/sedabus/seda/internal/queue"
 )
 
-// Begin returns the producer's batch for up to n envelopes, from 1 to 64;
-// other values are taken as the nearest one. The batch of an earlier Begin
-// that was not published is discarded.
+// Begin starts the producer's batch, with room for n envelopes. An n outside 1 to 64 is clamped
+// to that range. If the batch of an earlier Begin was not published, it is discarded.
 func (p *Producer) Begin(n int) *Batch {
 	if p.parts != nil {
 		p = p.partForBatch()
@@ -32,8 +31,8 @@ func (b *Batch) discard() {
 	}
 }
 
-// Batch is a set of envelopes that is filled in place and published in one go.
-// Pass on the pointer: publishing a copy is ErrInvalid.
+// Batch is a set of envelopes that is filled in place and published with one call. Pass it by
+// pointer: publishing a copy of a Batch returns ErrInvalid.
 type Batch struct {
 	_     [0]sync.Mutex // so that go vet tells of copies, also of a Producer
 	self  *Producer
@@ -52,8 +51,8 @@ type Batch struct {
 	loans []*Envelope // in the assertion build: what Next has returned
 }
 
-// Next returns the next envelope to fill, empty, or nil when the batch has as
-// many as Begin was told. It is valid until Publish.
+// Next returns the next empty envelope to fill, or nil if the batch already has the number
+// given to Begin. The envelope is valid until Publish.
 func (b *Batch) Next() *Envelope {
 	if b.c == nil || b.c.N >= b.limit {
 		return nil
@@ -73,10 +72,12 @@ func (b *Batch) Len() int {
 	return b.c.N
 }
 
-// Publish publishes the envelopes in order and returns how many were accepted.
-// It is not atomic: each has its own verdict in Errs, and err is the first
-// refusal. From inside a handler none waits any more once one was refused for want of
-// room. The batch is empty afterwards; call Begin for the next one.
+// Publish publishes the envelopes in order and returns how many were accepted. It is not
+// atomic: Errs has the outcome of each envelope, and err is the first refusal. The batch is
+// empty afterwards; call Begin for the next one.
+//
+// Inside a handler, once one envelope was refused for lack of room, the rest no longer wait for
+// room.
 func (b *Batch) Publish(ctx context.Context) (accepted int, err error) {
 	b.errs = b.errs[:0]
 	if b.c == nil || b.c.N == 0 {
@@ -135,8 +136,8 @@ func (b *Batch) publish(ctx context.Context, together bool) (accepted int, err e
 	return n - refused, err
 }
 
-// Errs returns the verdicts of the last Publish in order; nil means that all
-// were accepted. It is valid until the next Begin.
+// Errs returns the error of each envelope of the last Publish, in order. A nil slice means that
+// all were accepted. The slice is valid until the next Begin.
 func (b *Batch) Errs() []error {
 	if len(b.errs) == 0 {
 		return nil

@@ -113,11 +113,12 @@ const (
 
 func (b *Bus) state() int32 { return b.phase.Load() }
 
-// New returns a bus with the given configuration and no stages. All faults of
-// the configuration are returned at once, joined.
+// New returns a bus with the given configuration and no stages. If the configuration is
+// invalid, the error lists every problem.
 //
-// End it with Shutdown or Close: goroutines that have handled something rest for up to
-// 0.1 s, those of pinned shards until then, and a testing/synctest bubble fails if one is left at its end.
+// End the bus with Shutdown or Close. Otherwise its idle worker goroutines stay for up to
+// 0.1 s, and those of pinned shards stay forever. A testing/synctest bubble fails if one of
+// them is left at its end.
 func New(c Config) (*Bus, error) {
 	if err := c.validate(); err != nil {
 		return nil, err
@@ -146,18 +147,18 @@ func New(c Config) (*Bus, error) {
 // Name returns the bus's name.
 func (b *Bus) Name() string { return b.cfg.Name }
 
-// Stage registers a stage, before or after Start, and returns it. A name has 1
-// to 128 ASCII letters, digits, '_', '-' and '.', a letter or digit first, no
-// '.' last and no two in a row, and is no device name of Windows.
+// Stage registers a stage, before or after Start, and returns it.
 //
-// Registering a name again with the settings in force returns the stage that is
-// there; other settings are ErrConflict. A bad name and settings out of bounds
-// are ErrInvalid, all faults at once. During and after a shutdown it is
-// ErrClosed.
+// A name has 1 to 128 ASCII letters, digits, '_', '-' and '.'. It must start with a letter or
+// digit, must not end in '.' or contain "..", and must not be a Windows device name.
 //
-// A stage lives as long as its bus, and has metrics of its own: name it after a
-// kind of work, not after a customer or a request. A bus has at most 10,000, with
-// those of subscribers; one more is ErrInvalid.
+// Registering a name again with its current settings returns the existing stage; with other
+// settings it returns ErrConflict. A bad name or settings out of bounds return ErrInvalid, in
+// one error that lists every problem. During and after a shutdown the error is ErrClosed.
+//
+// A stage lives as long as its bus and has its own metrics, so name it after a kind of work,
+// not after a customer or a request. A bus has at most 10,000 stages, including those of
+// subscribers; registering another returns ErrInvalid.
 func (b *Bus) Stage(name string, c StageConfig) (*Stage, error) {
 	defer b.reportKept()
 	s, err := b.register(name, c)

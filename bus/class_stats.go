@@ -5,9 +5,10 @@ import (
 	"time"
 )
 
-// ReadClass returns how many envelopes of a priority class wait for their first start here, and for how
-// long the oldest of these has, which shows a class that starves. Retries, publishes for later and what
-// an executor has claimed are not among them. ok is false if the name is none of the stage's Classes.
+// ReadClass returns how many envelopes of a priority class wait for their first start in this
+// stage, and how long the oldest of them has waited. Use it to detect a class that starves.
+// Retries, envelopes published for later and those that an executor has claimed are not
+// counted. ok is false if the name is not one of the stage's Classes.
 func (s *Stage) ReadClass(name string) (queued int, oldest time.Duration, ok bool) {
 	i := slices.IndexFunc(s.info.Load().Classes, func(c Class) bool { return c.Name == name })
 	if i < 0 {

@@ -97,8 +97,8 @@ type Config struct {
 	// overlap. If it returns an error or takes longer than Stall, the State hook is told
 	// "unpinned". After an error the shard works all the same.
 	Pin func(shard int) error
-	// Journal records accepted work and its ends; nil is none. Its type, and
-	// that of Tracer, must be comparable, such as a pointer.
+	// Journal records accepted envelopes and how they end; nil is none. Its type, and that of
+	// Tracer, must be comparable, such as a pointer.
 	Journal Journal
 	// Tracer sees publishes and handler calls; nil is none.
 	Tracer Tracer
@@ -112,17 +112,17 @@ type Config struct {
 	NewShedder func(stage string) *shedder.Shedder
 }
 
-// LetterBounds bounds the dead-letter store; whichever bound is reached first
-// evicts the oldest letters, which is counted.
+// LetterBounds limits the dead-letter store. When any limit is reached, the oldest letters are
+// evicted; LetterStats.Evicted counts them.
 type LetterBounds struct {
-	// MaxCount is the number of letters; default 10,000, at most 1<<30.
+	// MaxCount limits the number of letters; default 10,000, at most 1<<30.
 	MaxCount int
-	// MaxBytes bounds the estimated size of the letters: 512 bytes each, and
-	// the lengths of texts and headers, and the payload's if it is a string or a
-	// []byte, also of a named type, or has a method Size() int. A letter that is larger by itself is
-	// evicted at once, and alone. Default 64 MiB.
+	// MaxBytes limits the estimated total size of the letters; default 64 MiB. A letter counts
+	// as 512 bytes plus the length of its texts and headers. The payload counts too if it is a
+	// string or a []byte (named types included), or has a method Size() int. A letter that
+	// exceeds the limit by itself is evicted at once, and evicts no others.
 	MaxBytes int64
-	// MaxAge is how long a letter is kept; default 0, for ever.
+	// MaxAge is how long a letter is kept; default 0 is no limit.
 	MaxAge time.Duration
 }
 
@@ -191,14 +191,18 @@ func (c *Config) validate() error {
 	return errors.Join(errs...)
 }
 
-// AutoShards lets a bus have as many shards as GOMAXPROCS says, and follow when that
-// changes: within Config.Stall while handlers are at work. Pull consumers do not count, since
-// their stages stay as they are at any change of the shards. Setting another
-// number than the present one ends that, or [Config.FixShards]. So does a change that is refused, as for a
-// handler of a stage with a [Local] that does not return in time: the State hook is told
-// "shards fixed", and AutoShards has to be set again.
-// Go sets GOMAXPROCS from the CPU quota of a container, rounded up and to 2 at least.
-// More shards than processors only make the parts of each stage smaller.
+// AutoShards is the value of Config.Shards that gives the bus as many shards as GOMAXPROCS. The
+// bus follows a change of GOMAXPROCS within Config.Stall, provided that handlers are running.
+// Pull consumers do not count for this, since their stages are not affected by a change of
+// shards.
+//
+// The bus stops following when you set a number other than the current one or call
+// [Config.FixShards]. It also stops if a change is refused, for example because a handler of a
+// stage with a [Local] does not return in time. The State hook then gets "shards fixed", and
+// AutoShards has to be set again.
+//
+// Go sets GOMAXPROCS from a container's CPU quota, rounded up and to at least 2. More shards
+// than processors only make the parts of each stage smaller.
 const AutoShards = -1
 
 // ShardsFollow says whether Shards follows GOMAXPROCS, as [AutoShards] asks for.

@@ -257,8 +257,9 @@ func typeFits(payload any, want reflect.Type) bool {
 	return have == want || (want.Kind() == reflect.Interface && have.Implements(want))
 }
 
-// Typed adapts a handler of payloads of type T, or of an interface T. Another
-// payload is dead-lettered with ErrType, also if middleware wraps that error.
+// Typed adapts a handler whose payloads have type T, or implement T if it is an interface. An
+// envelope with any other payload is dead-lettered with ErrType, even if middleware wraps that
+// error.
 func Typed[T any](h func(ctx context.Context, payload T, e *Envelope) error) Handler {
 	if h == nil {
 		return nil

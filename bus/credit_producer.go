@@ -13,13 +13,13 @@ import (
 	"github.com/sedabus/seda/reason"
 )
 
-// ProducerConfig is what a producer of a stage with Full Credit may say of
-// itself. The zero value is valid. In sharded mode it holds over all shards, but gets no
-// credits for a shard that has work enough while another one would run dry.
+// ProducerConfig configures a producer of a stage whose full policy is Credit. The zero value
+// is valid. In sharded mode the settings apply across all shards, but they do not win the
+// producer credits for a shard that has enough work while another shard would run out of work.
 type ProducerConfig struct {
-	// Weight is its share of the credits while there are too few for all: twice
-	// the weight, twice the rate. Default 1, at most 1000. It counts only while the
-	// producer waits; docs/policies.md says where that is not enough.
+	// Weight is the producer's share of the credits while there are too few for everyone: twice
+	// the weight gives twice the rate. Default 1, at most 1000. It counts only while the
+	// producer is waiting; docs/policies.md describes where that is not enough.
 	Weight int
 	// Class is the priority class in which the producer waits for credits. Default "" is the
 	// stage's last class. It does not set the class of the envelopes: use Meta.Class for that.
@@ -28,8 +28,8 @@ type ProducerConfig struct {
 
 const maxWeight = 1000
 
-// NewProducer is [Stage.Producer] with settings. The error names all that are
-// out of their bounds.
+// NewProducer is [Stage.Producer] with settings. The error names every setting that is out of
+// bounds.
 func (s *Stage) NewProducer(c ProducerConfig) (*Producer, error) {
 	class, unknown := s.producerClass(c.Class)
 	if err := errors.Join(checkInt(s.where(), "Weight", c.Weight, maxWeight), unknown); err != nil {
@@ -58,21 +58,27 @@ func (s *Stage) producerClass(name string) (int, error) {
 	return 0, fault(s.where(), "Class", fmt.Sprintf("%q", name), "must be one of the stage's Classes")
 }
 
-// Acquire waits until the producer has n further credits in hand, all at once:
-// the next n publishes with it find room without waiting. (One whose slip leads to a slow branch
-// may still wait for that, see "Clogged edges" in docs/policies.md.) They are good for
-// CreditConfig.Lease; what is not spent then goes back, as it does with Close,
-// when the stage is suspended and when the bus is paused. Those who wait are
-// served by class, then by weight, then first come first served.
-// Return what is left before acquiring again, or it piles up: each grant renews the lease of all
-// (with shards, of all that the granting shard gave).
+// Acquire waits until the producer is granted n more credits, all at once. Its next n publishes
+// then find room without waiting. (A publish whose slip leads to a slow branch may still wait
+// for that branch; see "Clogged edges" in docs/policies.md.) Waiting producers are served by
+// class, then by weight, then first come first served.
 //
-// It needs a stage with Full Credit and, as n, 1 to its window less what is left
-// to hops; an adaptive window grows for n, so the capacity counts in its place. Else, and when the producer is closed meanwhile, the error matches
-// ErrInvalid. It returns ctx's error with ErrNoCredit if that ends during the wait, and without if it has ended before;
-// ErrNoCredit when the window can no longer have n or the stage leaves Credit, and as a publish does beyond MaxWaiters
-// or, in a handler, the HopTimeout; ErrPaused while admission is paused; and ErrClosed once the bus takes
-// nothing in any more.
+// Credits are valid for CreditConfig.Lease. Unspent ones go back to the stage after that time,
+// and also when the producer is closed, the stage is suspended or the bus is paused. Each grant
+// renews the lease of all the producer's credits (in sharded mode, of all that came from the
+// granting shard). So return what is left before acquiring again, or credits pile up.
+//
+// The stage's full policy must be Credit, and n must be between 1 and the window minus the
+// credits reserved for hops. An adaptive window grows to fit n, so there the Capacity takes the
+// place of the window. The error matches:
+//
+//   - ErrInvalid if these conditions are not met, or the producer is closed during the call;
+//   - ctx's error if ctx has already ended, and both that and ErrNoCredit if it ends during the
+//     wait;
+//   - ErrNoCredit if the window can no longer hold n or the full policy changes from Credit,
+//     and, as for a publish, beyond MaxWaiters or after the HopTimeout inside a handler;
+//   - ErrPaused while the bus is paused;
+//   - ErrClosed once the bus accepts no more work.
 func (p *Producer) Acquire(ctx context.Context, n int) error {
 	if p.parts != nil {
 		return p.toAcquire().Acquire(ctx, n)
@@ -133,9 +139,9 @@ func neverMet(err error, n int) error {
 	return &own
 }
 
-// TryAcquire is Acquire that never waits: without enough free credits it is
-// refused with ErrNoCredit and has none more. It gets more than an adaptive window has while half of that is free
-// and nobody waits.
+// TryAcquire is like Acquire but never waits. If there are not enough free credits, it returns
+// ErrNoCredit and acquires none. It can get more credits than an adaptive window currently has,
+// provided that half of the window is free and nobody is waiting.
 func (p *Producer) TryAcquire(n int) error {
 	if p.parts != nil {
 		return p.toAcquire().TryAcquire(n)
@@ -262,8 +268,8 @@ func (s *Stage) acquireLocked(a *account, n int) bool {
 	return false // they come first
 }
 
-// Return gives n of the producer's unspent credits back, or as many as it has,
-// those of Acquire first, and returns how many.
+// Return gives back up to n of the producer's unspent credits, starting with those from
+// Acquire, and returns how many it gave back.
 func (p *Producer) Return(n int) int {
 	if p.parts != nil {
 		return p.returnOfParts(n)
@@ -289,11 +295,14 @@ func (a *account) handBack(n int, acquired bool) int {
 	return n
 }
 
-// Credits returns how many credits the producer has in hand: that many
-// publishes find room without waiting, as [Producer.Acquire] says. Of those that Acquire did not get, some
-// may be called back when others wait for them. It is 0 in a stage without
-// Credit. Unlike the other methods it may be called from any goroutine. In sharded mode it adds up one shard
-// after the other: while the producer publishes, a credit that goes to another one may be missed or counted twice.
+// Credits returns how many unspent credits the producer holds. That many publishes find room
+// without waiting, as described for [Producer.Acquire]. Credits that did not come from Acquire
+// may be recalled when other producers wait. The result is 0 if the stage's full policy is not
+// Credit.
+//
+// Like Blocked, and unlike the other methods, it may be called from any goroutine. In sharded
+// mode it adds up the shards one by one, so while the producer publishes, a credit that moves
+// between shards may be missed or counted twice.
 func (p *Producer) Credits() int {
 	if p.parts != nil {
 		return p.creditsOfParts()
@@ -307,23 +316,25 @@ func (p *Producer) Credits() int {
 // Blocked says whether a producer has to wait for credits, why, and for how
 // long it has waited.
 type Blocked struct {
-	// Reason is why a publish would wait now: no_credit, paused for an admission
-	// that is paused, or closed; none if it would not.
+	// Reason is why a publish would wait now: no_credit, paused (the bus is paused) or closed.
+	// It is none if a publish would not wait.
 	Reason reason.Reason
-	// Why says more to people, such as who has suspended the stage.
+	// Why gives details for people to read, such as who suspended the stage.
 	Why string
-	// Waits says that it is waiting, since then.
+	// Waits says that the producer is waiting now, and Since says when that wait began.
 	Waits bool
 	Since time.Time
-	// Total is how long it has waited so far in all.
+	// Total is the total time that the producer has waited so far.
 	Total time.Duration
 }
 
-// Blocked says whether a publish with the producer would wait now, and why. It
-// may be called from any goroutine. It is a forecast: a first publish may get a credit that
-// another producer could keep until then, and in sharded mode a publish waits behind
-// those on the shard that it goes to, which need not be the producer's own. It knows no slip, and so
-// nothing of a wait for a slow branch.
+// Blocked reports whether a publish with the producer would wait now, and why. It may be called
+// from any goroutine.
+//
+// The answer is only a forecast. A first publish may get a credit that another producer was
+// allowed to keep until then. In sharded mode a publish queues on the shard that it goes to,
+// which need not be the producer's own. And Blocked does not know the slip, so it cannot
+// foresee a wait for a slow branch.
 func (p *Producer) Blocked() Blocked {
 	if p.parts != nil {
 		return p.blockedOfParts()

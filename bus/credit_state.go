@@ -6,42 +6,46 @@ import (
 	"time"
 )
 
-// CreditState is a reading of a stage's credits. Granted = Spent + Returned +
-// Expired + InHand holds at every instant, for all producers together and for
-// each; and InHand + Used exceeds Window only after that was lowered, or by
-// retries, hops and copies that must not wait. Shards are read one after the other: a credit that
-// one lends to another meanwhile may be missing from InHand, Used and Free, or be there twice.
+// CreditState is a snapshot of a stage's credits. Granted = Spent + Returned + Expired + InHand
+// holds at every instant, for each producer and for all together. InHand + Used exceeds Window
+// only after the window was lowered, or because of retries, hops and copies that must not wait.
+//
+// Shards are read one by one. A credit that one shard lends to another during the reading may
+// be missing from InHand, Used and Free, or be counted twice.
 type CreditState struct {
-	On     bool   // the stage has Full Credit
-	Window int    // credits in all, in force
+	On     bool   // the stage's full policy is Credit
+	Window int    // total number of credits now in effect
 	Asked  int    // CreditConfig.Window
-	Note   string // why Window is not what was asked for, else ""
+	Note   string // why Window differs from Asked, or ""
 
-	InHand  int // granted and not spent
-	Used    int // places of envelopes: waiting, delayed, parked or in handlers; a hop above the window has none
-	Free    int // to be granted
-	Reserve int // of it: left to hops that arrive from other stages
+	InHand int // granted and not spent
+	// Used counts the places of envelopes that are queued, delayed, parked or in handlers. A
+	// hop that arrived beyond the window has no place.
+	Used    int
+	Free    int // available to be granted
+	Reserve int // of Free: reserved for hops that arrive from other stages
 	Waiting int // producers that wait for credits
 
 	Granted, Spent, Returned, Expired uint64
 
-	// Blocked is for how long producers have waited, added up over all of them.
-	// A wait that goes on is not in it before it ends; that of its producer has it.
-	// It stays at the greatest Duration, 292 years; BlockedSeconds is the same without an end.
+	// Blocked is the total time that producers have waited. A wait is added here only when it
+	// ends; the producer's own figure includes a wait in progress. Blocked saturates at the
+	// largest Duration, 292 years; BlockedSeconds is the same total without that limit.
 	Blocked        time.Duration
 	BlockedSeconds float64
-	// Target is the wait in the stage that the window aims at, and Drain how many
-	// envelopes a second it takes the stage for; 0 is not known.
+	// Target is the queueing time that the window aims at, and Drain is the estimated number of
+	// envelopes that the stage handles per second. 0 means unknown.
 	Target time.Duration
 	Drain  float64
 
-	// Producers has, in sharded mode, one reading for each shard on which a producer has asked for credits.
+	// Producers describes each producer. In sharded mode a producer has one entry for each
+	// shard on which it has asked for credits.
 	Producers []ProducerCredit
 }
 
-// ProducerCredit is a reading of one producer's credits.
+// ProducerCredit is a snapshot of one producer's credits.
 type ProducerCredit struct {
-	Plain   bool   // publishes without a Producer, of one class
+	Plain   bool   // stands for the publishes of one class that use no Producer
 	Class   string // "" without classes
 	Weight  int
 	InHand  int
@@ -51,8 +55,8 @@ type ProducerCredit struct {
 	Granted, Spent, Returned, Expired uint64
 }
 
-// ReadCredit writes a reading of the stage's credits to dst. It reuses dst's
-// memory: with enough of it nothing is allocated, unless there is a Note.
+// ReadCredit writes a snapshot of the stage's credits to dst. It reuses dst's memory, and
+// allocates nothing if that is large enough, unless there is a Note.
 func (s *Stage) ReadCredit(dst *CreditState) {
 	if dst == nil {
 		return

@@ -10,33 +10,37 @@ import (
 	"github.com/sedabus/seda/reason"
 )
 
-// CreditConfig is how a stage with Full Credit grants credits. A credit is the
-// right to publish one envelope: the stage grants it, and a producer knows
-// before it publishes. The zero value is valid.
+// CreditConfig says how a stage with the full policy Credit grants credits. A credit is the
+// right to publish one envelope. The stage grants it in advance, so a producer knows that there
+// is room before it publishes. The zero value is valid.
 type CreditConfig struct {
-	// Window is how many credits there are in all: those that producers hold and
-	// have not spent, and a spent one until its envelope has left the stage, so
-	// what is in handlers counts. Default 0 adapts it to how fast the stage gets
-	// its work done; CreditNone grants none; else it is fixed, at most 1<<30. What
-	// is above the Capacity is taken as that, which Stage.ReadCredit says.
-	// An adaptive one does not grow for handlers that publish to their own stage, as a crawler's do:
-	// they are refused after the HopTimeout, unless they publish for later. Fix it at what such a stage may have to hold.
+	// Window is the total number of credits. It covers the credits that producers hold, and
+	// each spent credit until its envelope has left the stage, so envelopes in handlers count.
+	// Default 0 adapts the window to the stage's throughput, and CreditNone grants no credits.
+	// Any other value, at most 1<<30, is fixed. A value above the Capacity is reduced to the
+	// Capacity, which Stage.ReadCredit reports.
+	//
+	// An adaptive window does not grow for handlers that publish to their own stage, as in a
+	// crawler: their publishes are refused after the HopTimeout, unless they are for later.
+	// Give such a stage a fixed window that covers all it may have to hold.
 	Window int
-	// TargetFactor is the wait in the stage that an adaptive window aims at, in
-	// mean service times. Default 2, from 0.1 to 1000.
+	// TargetFactor is the queueing time that an adaptive window aims at, as a multiple of the
+	// mean service time. Default 2, from 0.1 to 1000.
 	TargetFactor float64
-	// Exclusive is how many credits a producer may keep in hand although others
-	// wait for them, as long as they are not half of the window less what is left to hops, and no Acquire
-	// waits for more than half. Default 2, at most 1<<20; -1 is none.
+	// Exclusive is how many unspent credits a producer may keep even while others wait for
+	// credits. Default 2, at most 1<<20; -1 is none. It is reduced so that all producers
+	// together keep at most half of the window, not counting the credits reserved for hops.
+	// None are kept while an Acquire waits for more than half.
 	Exclusive int
-	// Lease is for how long credits are good that are not spent; while handlers are quick, a millisecond
-	// or two less. Default 1 s, at most 24 h.
+	// Lease is how long unspent credits stay valid; while handlers are fast, a millisecond or
+	// two less. Default 1 s, at most 24 h.
 	Lease time.Duration
-	// HopReserve is how many credits publishes leave to hops that arrive from
-	// other stages. Default 0 is none, but in a ring of stages what keeps it going
-	// at full speed; -1 is none there either; at most 1<<30.
-	// With shards each has its part of it, less than its part of the window, and
-	// lends that to hops only.
+	// HopReserve is how many credits are reserved for hops that arrive from other stages;
+	// publishes cannot use them. Default 0 reserves none, except in a ring, where it reserves
+	// enough to keep the ring at full speed. -1 reserves none even there. At most 1<<30.
+	//
+	// In sharded mode each shard has a share of the reserve, smaller than its share of the
+	// window, and lends it only to hops.
 	HopReserve int
 }
 

@@ -112,21 +112,22 @@ func (s *Stage) endRetryLocked(d *delayedEnvelope) {
 	}
 }
 
-// DelayedInfo describes an envelope that waits for its time.
+// DelayedInfo describes an envelope that is not due yet.
 type DelayedInfo struct {
 	ID    uint64
 	Key   string
 	Due   time.Time
-	Retry bool // a retry; else a later publish
+	Retry bool // true for a retry, false for a publish for later
 }
 
-// PublishAt publishes e at t, or at once if t has passed. It is accepted now:
-// it counts in the depth and capacity until it is due, its deadline is checked
-// now and when it is due, and until then the id cancels it, see [Stage.CancelDelayed]. The zero time
-// is ErrInvalid, and so is one that is more than 73 years away.
+// PublishAt publishes e for later: it becomes due at t, or at once if t has passed. The
+// envelope is accepted now, and counts towards the stage's depth and capacity while it waits.
+// Its deadline is checked now and again when it is due. Until then it can be cancelled with the
+// returned id, see [Stage.CancelDelayed]. The zero time, or one more than 73 years away,
+// returns ErrInvalid.
 //
-// Such envelopes join the queue in the order of their times, also of times that have passed:
-// a Publish that is made after it may come first, whatever the Order.
+// Such envelopes join the queue in the order of their times, even if those times have already
+// passed. So a later Publish may overtake them, whatever the Order.
 func (s *Stage) PublishAt(ctx context.Context, t time.Time, e *Envelope) (id uint64, err error) {
 	if ctx == nil || e == nil {
 		return 0, s.refuse(reason.Invalid, nilArgument(ctx, e))
@@ -219,8 +220,7 @@ func (s *Stage) admitLaterLocked(e *Envelope, l *later, now int64) {
 	s.bus.timers.delay(l.when, d)
 }
 
-// Delayed lists the envelopes of the stage that wait for their time, earliest
-// first.
+// Delayed lists the stage's envelopes that are not due yet, earliest first.
 func (s *Stage) Delayed() []DelayedInfo {
 	var out []DelayedInfo
 	s.bus.timers.eachOf(s, func(d *delayedEnvelope) {
@@ -232,10 +232,12 @@ func (s *Stage) Delayed() []DelayedInfo {
 	return out
 }
 
-// CancelDelayed ends a delayed envelope as dropped with the reason canceled
-// and reports whether it was still waiting for its time. One that has fallen due is in the
-// queue like any other, also while it cannot start, as behind a retry of its key: Delayed does
-// not list it, and nothing cancels it before it is in flight, see [Stage.Cancel].
+// CancelDelayed drops a delayed envelope with the reason canceled, and reports whether it was
+// still delayed.
+//
+// An envelope that has become due is queued like any other, even if it cannot start yet, for
+// example behind a retry of its key. Delayed does not list it, and it cannot be cancelled until
+// it is in flight; see [Stage.Cancel].
 func (s *Stage) CancelDelayed(id uint64) bool {
 	d := s.bus.timers.takeDelayed(s, id)
 	if d != nil {

@@ -16,20 +16,20 @@ type Header struct {
 	Name, Value string
 }
 
-// Meta holds an envelope's rarely used properties. Envelopes may share one
-// Meta, and a publish does not copy it: the bus never changes it, and from then on neither the
-// publisher nor a handler may. Give an envelope another one instead.
+// Meta holds an envelope's rarely used properties. Envelopes may share one Meta, and a publish
+// does not copy it. The bus never changes it, and after the publish neither the publisher nor a
+// handler may: give the envelope a new Meta instead.
 type Meta struct {
-	// ID is the user's own identity of the envelope, beside the bus's number.
+	// ID is your own identifier for the envelope, in addition to the number that the bus
+	// assigns.
 	ID string
-	// Sender names who published it. The default shedder gives each an equal share in an overload.
-	// Work without one has no share: name all senders of a stage, or none.
+	// Sender names the publisher. Under overload the default shedder gives each sender an equal
+	// share. Work without a sender has no share, so name all senders of a stage or none.
 	Sender string
 	// Class names a priority class of the stage. Empty, or a name that a stage
 	// does not know, means its last class.
 	Class string
-	// Idempotency is the key by which a stage with a DedupWindow recognises an
-	// envelope that it has seen.
+	// Idempotency is the key by which a stage with a DedupWindow recognises duplicates.
 	Idempotency string
 	// Values, if set, answers the handler context's Value for keys that the bus
 	// does not know; set it to a context's Value method to pass its values on.
@@ -39,25 +39,31 @@ type Meta struct {
 	hash   uint64 // of newKey; 0 is none
 }
 
-// Envelope is one unit of work. The caller fills the exported fields and
-// publishes it; the bus copies it, so the caller may reuse it at once, but not write to
-// its Meta or to the elements of its Headers, which the copy shares.
+// Envelope is one unit of work. The caller fills the exported fields and publishes it. The bus
+// copies it, so the caller may reuse it at once, but must not write to its Meta or to the
+// elements of its Headers, which the copy shares.
 //
-// A handler gets the bus's own copy, which is valid only until the handler
-// returns. Use Clone to keep it, and to publish it elsewhere: published as it is, it
-// takes OnDone along, which is then called for both. What a handler writes to
-// Payload, Headers and Slip travels on to the next stage, and stays for a retry.
+// A handler gets the bus's own copy, which is valid only until the handler returns. Use Clone
+// to keep it or to publish it elsewhere. If it is published without Clone, OnDone goes along
+// and is called for both envelopes. A handler's changes to Payload, Headers and Slip travel on
+// to the next stage, and remain for a retry.
 //
-// A handler must not write Key, or the order of keys is lost: use Rekey. Nor OnDone, or who waits for its
-// Result may never get it. Nor must it overwrite the envelope as a whole (*e = ...): the bus puts back what
-// it was when the handler returns, and makes a dead letter that says so. A normal build does not catch all of that.
-// One that is abandoned before its handler returns gets no Result. And in a stage at its quickest one without
-// OnDone, Call or Journal that is no subscriber's copy may go on as what was written, Slip included: if that is
-// another envelope of the bus, and no Clone, that one ends twice, which can hang or crash the bus.
+// A handler must not write:
 //
-// With the race detector or the build tag invariants, an envelope that was kept for too long, from a
-// handler, a [Batch], the [Journal] or the drop hook, is poisoned: its Payload says so, and
-// its methods and a publish of it panic.
+//   - Key, or order by key is lost. Use Rekey.
+//   - OnDone, or the Result may never be delivered.
+//   - The whole envelope (*e = ...). The bus restores it when the handler returns, and makes it
+//     a dead letter that says so.
+//
+// A normal build does not catch every such overwrite. An overwritten envelope that is abandoned
+// before its handler returns gets no Result. And on a stage's fastest path, an envelope that
+// has no OnDone, Call or Journal and is not a subscriber's copy may travel on as what was
+// written, Slip included. If that was another envelope of the bus, rather than a Clone, that
+// envelope ends twice, which can hang or crash the bus.
+//
+// With the race detector or the build tag invariants, an envelope from a handler, a [Batch],
+// the [Journal] or the drop hook is poisoned once it is no longer valid: its Payload says so,
+// and calling its methods or publishing it panics.
 type Envelope struct {
 	// Payload is the work. A pointer costs nothing; another value is boxed once.
 	Payload any
@@ -65,8 +71,9 @@ type Envelope struct {
 	// in a stage with Order ByKey, and in sharded mode. There the statistics keep up to 16
 	// keys per stage and shard, so use strings.Clone on a key that is cut from a large string.
 	Key string
-	// Headers travel along. The elements are not copied: once published nobody may write to
-	// them, neither the publisher nor a handler. SetHeader and append are safe in a handler.
+	// Headers travel with the envelope. The elements are not copied, so after the publish
+	// neither the publisher nor a handler may write to them. SetHeader and append are safe in a
+	// handler.
 	Headers []Header
 	// Slip names the stages to visit after this one.
 	Slip Slip
@@ -83,7 +90,8 @@ type Envelope struct {
 	// with ErrFull if it would evict another, would become a dead letter for lack of a
 	// handler, or is published for later.
 	OnDone func(Result)
-	// Meta holds what is rarely used; nil is valid. It is not copied: once published nobody may write to it.
+	// Meta holds rarely used properties; nil is valid. It is not copied, so it must not be
+	// written to after the publish.
 	Meta *Meta
 
 	par      *parent // who waits for the end: a call or a pub/sub group
@@ -122,15 +130,15 @@ const (
 // keepFlags are the flags that survive a hop.
 const keepFlags = flagCopy | flagRedriven | flagLetter | flagGuarded
 
-// ID returns the number that the bus gave to the envelope at publish: unique
-// in the life of a bus and never 0. It is 0 before. A subscriber's copy has a
-// number of its own; what it shares with the publish is the TextID.
+// ID returns the number that the bus assigned when the envelope was published, or 0 before
+// that. It is unique for the life of the bus and never 0. A subscriber's copy has its own
+// number, but the same TextID as the original.
 func (e *Envelope) ID() uint64 {
 	e.checkValid()
 	return e.id
 }
 
-// TextID returns the user's own identity, or "".
+// TextID returns Meta.ID, or "" if there is none.
 func (e *Envelope) TextID() string {
 	e.checkValid()
 	if e.Meta == nil {
@@ -139,8 +147,8 @@ func (e *Envelope) TextID() string {
 	return e.Meta.ID
 }
 
-// Attempt returns which delivery at this stage it is: 1 for the first. It
-// starts anew at each hop and saturates at 65,535.
+// Attempt returns the number of this delivery at the current stage, starting at 1. It starts
+// again after each hop, and saturates at 65,535.
 func (e *Envelope) Attempt() int {
 	e.checkValid()
 	return int(e.attempt)
@@ -153,24 +161,27 @@ func (e *Envelope) notDelivered() {
 	}
 }
 
-// Redelivered reports whether the envelope may have been handled before
-// without a settlement: a lease has lapsed at this stage, or it was redriven from the
-// dead-letter store, to this stage or an earlier one. A subscriber's copy starts anew, and
-// so does what a program publishes again from its Journal.
+// Redelivered reports whether the envelope may have been handled before without being settled:
+// a lease has expired at this stage, or the envelope was redriven from the dead-letter store to
+// this stage or an earlier one. A subscriber's copy does not inherit this mark, nor does an
+// envelope that a program publishes again from its Journal.
 func (e *Envelope) Redelivered() bool {
 	e.checkValid()
 	return e.flags&(flagRedelive|flagRedriven) != 0
 }
 
-// SetDeadline sets the time after which the envelope need not be handled any
-// more: publishing it is refused then, and while it waits it is dropped. The
-// zero time, or one from the year 2262 on, removes the deadline. Call it before publishing; in a handler it
-// counts from the next hop on. The time that is left does not change when the
-// wall clock is set afterwards. If it passes while the process stands still, quick handlers
-// may get the envelope all the same, unless the stage has ExactTiming.
+// SetDeadline sets the time after which the envelope no longer needs to be handled. After that
+// time a publish of it is refused, and if it is still waiting it is dropped. The zero time, or
+// one in the year 2262 or later, removes the deadline. Call it before publishing; in a handler
+// it takes effect from the next hop on.
 //
-// A retry, or a [RetryAfter], that would be due after it is dropped at once, and leaves
-// no dead letter. A last attempt that fails makes one, also if the deadline has ended it.
+// Setting the wall clock afterwards does not change the remaining time. If the deadline passes
+// while the process is paused, fast handlers may still get the envelope, unless the stage has
+// ExactTiming.
+//
+// If a retry or a [RetryAfter] would be due after the deadline, the envelope is dropped at once
+// and leaves no dead letter. A last attempt that fails does make a dead letter, even if it
+// failed because of the deadline.
 func (e *Envelope) SetDeadline(t time.Time) {
 	e.checkValid()
 	switch sec := t.Unix(); {
@@ -226,8 +237,8 @@ func (e *Envelope) SetHeader(name, value string) {
 	e.Headers = append(hs, Header{name, value})
 }
 
-// Push puts stages before the rest of the slip, in the order given: the first
-// one is visited next. They stay for a retry, which would push them once more: push when
+// Push inserts stages at the front of the slip; the first one given is visited next. They
+// remain if the envelope is retried, and the retry would push them again. So push only when
 // nothing can fail any more.
 //
 // hot: 0 allocs for a slip that others have got of late, as a rule
@@ -236,8 +247,8 @@ func (e *Envelope) Push(stages ...string) {
 	e.Slip = e.Slip.push(stages)
 }
 
-// Reply sets the value that a waiting Call returns at the end of the
-// itinerary. The last one set counts; without a Call, and in a subscriber's copy, it does nothing.
+// Reply sets the value that a waiting Call returns at the end of the itinerary. The last value
+// set wins. Reply does nothing without a Call, or in a subscriber's copy.
 func (e *Envelope) Reply(v any) {
 	e.checkValid()
 	if e.par != nil && e.par.call != nil {
@@ -245,8 +256,9 @@ func (e *Envelope) Reply(v any) {
 	}
 }
 
-// Rekey sets the key that the envelope has from the next hop on. Until then that is kept in
-// a new Meta: replace e.Meta, or give it to other envelopes, before the call and not after it.
+// Rekey sets the key that the envelope has from the next hop on. Until then the new key is
+// stored in a new Meta. So if you replace e.Meta or give it to other envelopes, do that before
+// calling Rekey, not after.
 //
 // hot: 0 allocs for a key that others have got of late, unless the envelope has a Meta
 func (e *Envelope) Rekey(key string) {
@@ -311,9 +323,9 @@ func (m *Meta) empty() bool {
 	return m.ID == "" && m.Sender == "" && m.Class == "" && m.Idempotency == "" && m.Values == nil
 }
 
-// Clone returns a copy that stays valid after the handler has returned. It has
-// its own headers and no completion callback, and is a new envelope when
-// published: a Rekey of e does not hold for it. The payload is shared.
+// Clone returns a copy that stays valid after the handler has returned. The copy has its own
+// headers and no OnDone, and shares the payload. When published it is a new envelope, and a
+// Rekey of e does not apply to it.
 func (e *Envelope) Clone() Envelope {
 	e.checkValid()
 	meta := e.Meta
@@ -327,11 +339,10 @@ func (e *Envelope) Clone() Envelope {
 	}
 }
 
-// Cloner is implemented by payloads that must not be shared between the
-// subscribers of a pub/sub stage: each gets what ClonePayload returns. It is
-// called once a subscriber, and may run concurrently with handlers. A panic or a
-// runtime.Goexit in it is contained and told to Hooks.Panic; that subscriber then gets the
-// payload itself, shared.
+// Cloner is implemented by payloads that must not be shared between the subscribers of a topic.
+// ClonePayload is called once per subscriber, which gets the result, and may run concurrently
+// with handlers. If it panics or calls runtime.Goexit, the bus recovers and reports that to
+// Hooks.Panic, and that subscriber gets the original, shared payload.
 type Cloner interface {
 	ClonePayload() any
 }

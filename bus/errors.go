@@ -19,7 +19,7 @@ var (
 	ErrRejected = errors.New("bus: rejected")
 	// ErrInvalid: a nil or malformed argument.
 	ErrInvalid = errors.New("bus: invalid argument")
-	// ErrClosed: the bus shuts down or is closed.
+	// ErrClosed: the bus is shutting down or closed.
 	ErrClosed = errors.New("bus: closed")
 	// ErrNoStage: no stage of that name.
 	ErrNoStage = errors.New("bus: no such stage")
@@ -41,17 +41,18 @@ var (
 	ErrFull = errors.New("bus: full")
 	// ErrDropped: the stage is full and drops the newest.
 	ErrDropped = errors.New("bus: dropped newest")
-	// ErrNoHandler: the stage has no handler and rejects.
+	// ErrNoHandler: the stage has no handler, and its policy is NoHandlerReject.
 	ErrNoHandler = errors.New("bus: no handler")
 	// ErrStore: the journal could not take the envelope.
 	ErrStore = errors.New("bus: store failed")
-	// ErrSettled: the delivery was settled before.
+	// ErrSettled: the delivery has already been settled.
 	ErrSettled = errors.New("bus: already settled")
-	// ErrLeaseExpired: the delivery's lease has lapsed and it was given back.
+	// ErrLeaseExpired: the lease has expired, and the delivery was taken back.
 	ErrLeaseExpired = errors.New("bus: lease expired")
 	// ErrEmpty: there is nothing to receive now.
 	ErrEmpty = errors.New("bus: nothing to receive")
-	// ErrConflict: a registration or a change does not go with what is there, or with the state of the bus.
+	// ErrConflict: a registration or a change conflicts with what already exists, or with the
+	// state of the bus.
 	ErrConflict = errors.New("bus: conflict")
 )
 
@@ -73,20 +74,30 @@ func sentinelOf(r reason.Reason) error {
 	return nil
 }
 
-// RejectedError says why a publish was refused. Values are immutable and
-// shared: the figures in one are at most 10 ms old while refusals keep coming. Where
-// they come seldom and nothing moves in the bus, up to 64 of them may share older ones.
-// The figures of a shedder, RetryAfter too, may be those of another key or sender that the same rule has refused.
+// RejectedError says why a publish was refused. Values are immutable and shared between
+// refusals, so their figures may be slightly stale: at most 10 ms old while refusals keep
+// coming. If refusals are rare and nothing moves in the bus, up to 64 of them may share older
+// figures. A shedder's figures, including RetryAfter, may be those of another key or sender
+// that the same rule refused.
 type RejectedError struct {
-	Stage           string        // the stage, or the name asked for
-	Reason          reason.Reason // why
-	Policy          FullPolicy    // the stage's full policy
-	Capacity, Depth int           // of the stage; 0 if it does not exist. Places kept for hops, and in a pub/sub stage lagging copies, count in Depth here
-	At              string        // shed, no_credit: the stage that refused; Stage itself, or a later one of the slip
-	Rule            shedder.Rule  // shed: which of its rules decided
-	Limit, Value    float64       // shed: the limit that decided and the value it was compared with; no_credit: the window and the credits out
-	RetryAfter      time.Duration // a hint: when to try again; 0 is unknown
-	Cause           error         // a further error that errors.Is matches, such as the context's; may be nil
+	Stage  string        // the stage, or the name asked for
+	Reason reason.Reason // why
+	Policy FullPolicy    // the stage's full policy
+	// Capacity and Depth are those of the stage, or 0 if it does not exist. This Depth includes
+	// places reserved for hops and, in a topic, lagging copies.
+	Capacity, Depth int
+	// At is the stage that refused, for the reasons shed and no_credit. It is Stage itself or a
+	// later stage of the slip.
+	At string
+	// Rule is the shedder's rule that decided, for the reason shed.
+	Rule shedder.Rule
+	// Limit and Value are, for shed, the deciding limit and the value compared with it. For
+	// no_credit they are the window and the credits that are out.
+	Limit, Value float64
+	// RetryAfter is a hint for when to try again; 0 is unknown.
+	RetryAfter time.Duration
+	// Cause is another error that errors.Is matches, such as the context's. It may be nil.
+	Cause error
 
 	keyBusy    bool // it is not room that was missing, but the outcome of another publish of the idempotency key
 	dueTooLate bool // it was published for a time after its deadline
@@ -385,11 +396,11 @@ func (o *outcome) Error() string {
 // Is matches ErrType for a payload that a typed handler does not take.
 func (o *outcome) Is(target error) bool { return o.kind == outWrongType && target == ErrType }
 
-// RetryAfter returns the error by which a handler asks to get the envelope
-// again after d, without calling it a failure: it does not count against
-// MaxAttempts, only against the policy's MaxElapsed. A negative d counts as 0;
-// one of more than 73 years makes a dead letter with the reason retry_time.
-// If d ends after the envelope's deadline, it is dropped as expired at once.
+// RetryAfter returns an error with which a handler asks to get the envelope again after d. This
+// is not a failure: it does not count against MaxAttempts, only against the policy's
+// MaxElapsed. A negative d counts as 0, and a d of more than 73 years makes a dead letter with
+// the reason retry_time. If the retry would be due after the envelope's deadline, the envelope
+// is dropped as expired at once.
 func RetryAfter(d time.Duration) error { return &outcome{kind: outRetry, delay: max(0, d)} }
 
 // RetryNow is RetryAfter(0): the envelope comes back before anything else.
@@ -397,12 +408,12 @@ func RetryNow() error { return errRetryNow }
 
 var errRetryNow = RetryAfter(0)
 
-// DeadLetter returns the error by which a handler dead-letters the envelope at
-// once, whatever attempts are left.
+// DeadLetter returns an error with which a handler dead-letters the envelope at once, even if
+// attempts are left.
 func DeadLetter(why string) error { return &outcome{kind: outLetter, why: why} }
 
-// Discard returns the error by which a handler drops the envelope: it ends
-// Dropped with the reason discarded, without dead letter.
+// Discard returns an error with which a handler drops the envelope. It ends Dropped with the
+// reason discarded, and leaves no dead letter.
 func Discard(why string) error { return &outcome{kind: outDiscard, why: why} }
 
 // outcomeOf returns what a handler's error for e asks for. Methods of that

@@ -5,17 +5,17 @@ type EdgeKind uint8
 
 // Kinds of edges.
 const (
-	EdgeHop    EdgeKind = iota // by publishes from outside, or acknowledged at the stage before
-	EdgeCopy                   // copied by a pub/sub stage
+	EdgeHop    EdgeKind = iota // published from outside, or hopped from the previous stage
+	EdgeCopy                   // copied by a topic
 	EdgeLetter                 // as dead letters of another stage
 )
 
 func (k EdgeKind) String() string { return enumName(k, "hop", "copy", "letter") }
 
-// Edge counts what came into a stage by one way. All edges into a stage add up
-// to its StageStats.Entered.
+// Edge counts the envelopes that entered a stage by one route. All edges into a stage add up to
+// its StageStats.Entered.
 type Edge struct {
-	From  string // "" is every publish, from inside handlers as well, and redrives
+	From  string // "" stands for all publishes, including those from handlers, and redrives
 	To    string
 	Kind  EdgeKind
 	Count uint64 // never goes down
@@ -65,8 +65,8 @@ func (s *Stage) sourceLocked(from *Stage, kind EdgeKind, n int) {
 	m.sources = append(m.sources, source{from: from, kind: kind, count: uint64(n)})
 }
 
-// AppendEdges appends all edges over which something has come to dst, by stage
-// in the order of registration. With room in dst it allocates nothing.
+// AppendEdges appends every edge that has carried an envelope to dst, ordered by stage in the
+// order of registration. It allocates nothing if dst has room.
 //
 // hot: 0 allocs
 func (b *Bus) AppendEdges(dst []Edge) []Edge {

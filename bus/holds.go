@@ -8,18 +8,20 @@ import (
 	"github.com/sedabus/seda/reason"
 )
 
-// Hold keeps a bus's admission paused or a stage suspended. Holds of different
-// holders are kept apart: it stays until every holder has lifted its own.
+// Hold keeps a bus paused or a stage suspended. Each holder has its own hold, and the pause or
+// suspension lasts until all of them are lifted.
 type Hold struct {
-	// By names the holder; default "operator". A second hold by the same one
-	// replaces the first.
+	// By names the holder; default "operator". A second hold by the same holder replaces the
+	// first.
 	By string
 	// Why is shown to people.
 	Why string
-	// For ends the hold by itself after that time; 0 is until Resume. With a negative
-	// one, such as a remaining time that is over, it is set and then ends as after a nanosecond. A closed bus
-	// keeps no time: its holds stay listed as they were, and can still be set and
-	// lifted, which the State hook is told of, to no other effect.
+	// For lifts the hold automatically after that time; 0 keeps it until Resume. With a
+	// negative value, such as a remaining time that has run out, the hold is set and then ends
+	// as if For were a nanosecond.
+	//
+	// Holds of a closed bus do not expire. They stay listed and can still be set and lifted,
+	// but the only effect is a call of the State hook.
 	For time.Duration
 	// Since and Until are set by the bus; Until is zero without For.
 	Since, Until time.Time
@@ -120,9 +122,9 @@ func holderOf(by string) string {
 	return by
 }
 
-// Pause stops admission: publishes from outside are refused with ErrPaused,
-// and those that wait for room, or for another publish of their idempotency key,
-// as well; what was accepted goes on.
+// Pause makes the bus refuse publishes from outside with ErrPaused. That includes publishes
+// that are waiting for room, or for another publish of their idempotency key. Accepted work
+// continues.
 func (b *Bus) Pause(h Hold) {
 	b.mu.Lock()
 	told := b.mu.holds.set(b, h, b.endHold)
@@ -143,8 +145,8 @@ func (b *Bus) Pause(h Hold) {
 	}
 }
 
-// Resume lifts the hold of that holder ("" is "operator") and reports whether
-// there was one. Admission goes on when no holder is left.
+// Resume lifts the hold of that holder ("" is "operator") and reports whether there was one.
+// The bus accepts publishes again when no hold is left.
 func (b *Bus) Resume(by string) bool {
 	return b.liftPause(holderOf(by), nil, func(h *holds) bool { return h.lift(b, holderOf(by)) })
 }
@@ -167,17 +169,16 @@ func (b *Bus) liftPause(by string, t *holdEnd, lift func(*holds) bool) bool {
 	return ok
 }
 
-// Holds lists who keeps admission paused, and until when.
+// Holds lists who keeps the bus paused, and until when.
 func (b *Bus) Holds() []Hold {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.mu.holds.all()
 }
 
-// Suspend keeps the stage's handlers from starting; those that run go on, its
-// queue stays, and publishes are accepted as long as there is room. A stage with
-// Credit takes the credits back that its producers have not spent, and grants
-// none until Resume.
+// Suspend stops the stage from starting handlers. Running handlers continue, the queue is kept,
+// and publishes are accepted as long as there is room. A stage with Credit takes back its
+// producers' unspent credits, and grants none until Resume.
 func (s *Stage) Suspend(h Hold) {
 	_ = s.together(func(p *Stage) (func(), error) {
 		then := p.suspend(h)

@@ -14,36 +14,47 @@ import (
 	"github.com/sedabus/seda/reason"
 )
 
-// Hooks are called on changes. Every field is optional. No lock is held during
-// a call, and a panic or a runtime.Goexit in one is contained and counted. Each
-// runs on a goroutine of its own, for which the bus waits. One that publishes and has to wait lets the other stages of a shard
-// go on, as a handler does (not with Config.Pin), but only its context limits that wait.
+// Hooks are functions that the bus calls when something happens. Every field is optional. No
+// lock is held during a call, and a panic or runtime.Goexit in a hook is recovered and counted.
+// Each hook runs on its own goroutine, and the bus waits for it.
+//
+// If a hook publishes and has to wait, the other stages of its shard keep running, as they do
+// when a handler waits (but not with Config.Pin). Unlike a handler's wait, this one is limited
+// only by the context of the publish.
 type Hooks struct {
-	// Drop gets every envelope that ended Dropped, in batches, on a goroutine
-	// of the bus that serves all drops one after the other. The slice is valid
-	// during the call only. While a call does not return, up to 65,536 drops wait
-	// for the next one; it is not told of more, see Stats.DropsUntold. Of a publish to
-	// a pub/sub stage that ends Dropped because copies did, it gets these copies.
+	// Drop receives the envelopes that ended Dropped, in batches. One goroutine of the bus
+	// makes all these calls in turn. The slice is valid only during the call. While a call is
+	// in progress, up to 65,536 drops are kept for the next one; any more are not reported, see
+	// Stats.DropsUntold. If a publish to a topic ends Dropped because copies were dropped, Drop
+	// gets those copies.
 	Drop func([]DropInfo)
-	// DeadLetter is called for every dead letter, before its Result is given. While it, or the
-	// Journal, holds up 1,024 envelopes of a stage whose lease, hop or delay has run out, each
-	// further one takes a place there until it returns: a hook that publishes to that stage should not wait without a limit.
-	// Nor should it for the stage that a failed hop comes from: a change of that one's shards or Concurrency stops it until the hook returns.
+	// DeadLetter is called for every dead letter, before its Result is delivered.
+	//
+	// The hook should not wait without a time limit for either of these stages:
+	//
+	//   - The stage of the dead letter. Once the hook or the Journal holds up 1,024 of its
+	//     envelopes whose lease, hop or delay has run out, each further one takes a place in
+	//     that stage until the call returns.
+	//   - The stage that a failed hop comes from. A change of its shards or Concurrency stops
+	//     it until the hook returns.
 	DeadLetter func(LetterInfo)
 	// Panic is called after a handler, callback or hook panicked.
 	Panic func(PanicInfo)
-	// State is called after the bus or a stage changed its state, before the
-	// call that changed it returns. Shutdown waits for it until a second after its
-	// context has ended, and Close for a second. A pub/sub stage that has detached
-	// a subscriber goes on meanwhile, and so does a shard that could not be pinned.
-	// Run shuts the bus down also while "started" is told.
-	// Keep it short where package tune makes the change: further changes of settings, or of holds, wait for it. The kill
-	// switch does not, but for a second for the call that tells of its own last change.
-	// A setting is in force while "tuned" is told, but that package shows it, records it and begins its lease only afterwards.
+	// State is called after the bus or a stage has changed state, before the call that made the
+	// change returns. There are exceptions to that wait. Shutdown waits for the hook until a
+	// second after its context has ended, and Close waits for a second. A topic that has
+	// detached a subscriber does not wait, nor does a shard that could not be pinned. Run can
+	// shut the bus down while the call for "started" is still in progress.
+	//
+	// Keep the hook short if changes are made through package tune: further changes of settings
+	// wait for it, and so do further changes of holds. The kill switch does not wait, except
+	// for a second for the call that reports its own last change. During the call for "tuned"
+	// the setting is already in force, but package tune shows it, records it and starts its
+	// lease only afterwards.
 	State func(StateInfo)
 }
 
-// Join returns hooks that call those of h and then those of next, these also if the first has panicked.
+// Join returns hooks that call those of h and then those of next, even if the first one panics.
 // Both get the same slice of drops.
 func (h Hooks) Join(next Hooks) Hooks {
 	return Hooks{
@@ -68,15 +79,17 @@ func both[T any](first, second func(T)) func(T) {
 
 // DropInfo describes an envelope that was dropped.
 type DropInfo struct {
-	Stage    string // whose slip and key it has: for a hop that waited for room the next one, unlike in its Result and the statistics
+	// Stage is the stage that the envelope's slip and key apply to. For a hop that was waiting
+	// for room this is the next stage, unlike in the Result and the statistics.
+	Stage    string
 	Reason   reason.Reason
-	Err      error    // the handler's last error, if that was why, such as a Discard
+	Err      error    // the handler's last error, if it caused the drop, such as a Discard
 	Envelope Envelope // as it was; the payload is shared
 }
 
 // LetterInfo describes a dead letter.
 type LetterInfo struct {
-	Stage  string // where to resume
+	Stage  string // the stage at which to resume it
 	Reason reason.Reason
 	ID     uint64
 	TextID string
@@ -84,10 +97,12 @@ type LetterInfo struct {
 	To     string // the dead-letter stage, or "" for the store
 }
 
-// PanicInfo describes a contained panic.
+// PanicInfo describes a panic that the bus has recovered.
 type PanicInfo struct {
 	Stage string
-	Where string // "handler", "callback", "hook", "admission", "journal", "tracer", "shedder", "local", "pin", "clone", "size" or "error"
+	// Where is "handler", "callback", "hook", "admission", "journal", "tracer", "shedder",
+	// "local", "pin", "clone", "size" or "error".
+	Where string
 	ID    uint64
 	Err   *PanicError
 }
@@ -95,7 +110,10 @@ type PanicInfo struct {
 // StateInfo describes a change of state.
 type StateInfo struct {
 	Stage string // "" is the bus
-	State string // "started", "paused", "resumed", "suspended", "draining", "closed", "tuned", "window clamped", "detached", "stalled", "unstalled", "shards fixed", "unpinned"
+	// State is "started", "paused", "resumed", "suspended", "draining", "closed", "tuned",
+	// "window clamped", "detached", "stalled", "unstalled", "shards fixed", "unpinned",
+	// "shedding on" or "shedding off".
+	State string
 	By    string
 	Why   string
 }
@@ -245,9 +263,9 @@ func (b *Bus) fireApart(what string, info StateInfo) {
 	}()
 }
 
-// WatchStates calls f after every change of state, as [Hooks].State would, until
-// stop is called. A call that is under way may end after that. It is for those
-// who come when the bus is there already, such as an API that shows it.
+// WatchStates calls f after every change of state, like [Hooks].State, until stop is called. A
+// call that is in progress may end after stop has returned. Use it in code that attaches to an
+// existing bus, such as an API that displays it.
 func (b *Bus) WatchStates(f func(StateInfo)) (stop func()) {
 	if f == nil {
 		return func() {}

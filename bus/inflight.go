@@ -11,15 +11,17 @@ import (
 type InFlight struct {
 	ID      uint64
 	Key     string
-	Age     time.Duration // since it was started; for fast handlers, since its chunk was
+	Age     time.Duration // since its start; for fast handlers, since the start of its chunk
 	Attempt int
-	Overdue bool // cancelled, or over its handler timeout, deadline or lease, and not returned: stuck
+	Overdue bool // stuck: still running after Cancel or its handler timeout, deadline or lease
 }
 
-// InFlight lists the envelopes inside handlers and with pull consumers, oldest
-// first. Those handled in microseconds may be gone before they are listed. In sharded mode it takes
-// one shard after the other: each was in flight during the call, but not all of them at once.
-// A long call may stay listed after it has returned, while the [Journal] records those before it in its claim.
+// InFlight lists the envelopes that are inside handlers or held by pull consumers, oldest
+// first. Envelopes that are handled in microseconds may be gone before they are listed.
+//
+// In sharded mode the shards are read one by one: each envelope was in flight at some time
+// during the call, but not necessarily all at once. A long handler call may stay listed after
+// it has returned, while the [Journal] records the earlier envelopes of its claim.
 func (s *Stage) InFlight() []InFlight {
 	if s.parts() != nil {
 		return s.inFlightOfParts()
@@ -88,14 +90,14 @@ func (l *Lease) overdue(now int64) bool {
 	return (l.until != 0 && now >= l.until) || (l.given.deadline != 0 && l.stage.bus.expired(l.given.deadline, now))
 }
 
-// Cancel cancels the context of the handler call that has the envelope of that
-// id, or takes it from its pull consumer, and reports whether it was in
-// flight. The envelope ends as dropped with the reason canceled: at once if a
-// consumer has it, else when its handler returns an error. A handler that
-// ignores the cancellation keeps its slot until it returns, and counts as stuck.
+// Cancel cancels the in-flight envelope with that id, and reports whether it was in flight. If
+// a pull consumer holds the envelope, it is taken away and dropped at once with the reason
+// canceled. If a handler has it, the handler's context is cancelled, and the envelope is
+// dropped with that reason when the handler returns an error. A handler that ignores the
+// cancellation keeps its slot until it returns, and counts as stuck.
 //
-// A pub/sub stage finds nothing, and its subscribers nothing by the id of the publish: cancel
-// a copy at its subscriber, by its own id, which InFlight lists there.
+// Cancel finds nothing in a topic, and subscribers do not know the id of the original publish.
+// Cancel a copy at its subscriber, using the id that InFlight lists there.
 func (s *Stage) Cancel(id uint64) bool {
 	if s.parts() != nil {
 		return slices.ContainsFunc(s.parts(), func(p *Stage) bool { return p.Cancel(id) })

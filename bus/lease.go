@@ -12,12 +12,12 @@ import (
 	"github.com/sedabus/seda/reason"
 )
 
-// Lease is a delivery that a pull consumer holds until it settles it with Ack,
-// Nack, RetryAfter or DeadLetter. The first settlement counts; a further one
-// is ErrSettled, one after the lease has lapsed ErrLeaseExpired, after [Stage.Cancel]
-// context.Canceled, and after the end of the bus ErrClosed. Its methods are safe for concurrent use.
+// Lease is a delivery that a pull consumer holds until it settles it with Ack, Nack, RetryAfter
+// or DeadLetter. Only the first settlement counts; another one returns ErrSettled. A settlement
+// returns ErrLeaseExpired after the lease has expired, context.Canceled after [Stage.Cancel],
+// and ErrClosed after the bus has ended. All methods are safe for concurrent use.
 //
-// Pass on the pointer: settling or extending a copy, or nil, is ErrInvalid.
+// Pass it by pointer: settling or extending a copy of a Lease, or nil, returns ErrInvalid.
 type Lease struct {
 	_     [0]sync.Mutex // so that go vet tells of copies
 	self  *Lease
@@ -77,9 +77,9 @@ func (l *Lease) resultLocked() Envelope {
 	return e
 }
 
-// Envelope returns the envelope. What is written to it counts from the settlement
-// on, and for nothing once the lease has lapsed or was taken away. Its id, Key and
-// OnDone stay what they were: use Rekey for another key.
+// Envelope returns the envelope. Changes to it take effect when the lease is settled, and are
+// ignored if the lease has expired or was taken away. Its id, Key and OnDone cannot be changed;
+// use Rekey to set another key.
 func (l *Lease) Envelope() *Envelope { return &l.env }
 
 func (s *Stage) armLeaseLocked(l *Lease, d time.Duration, now int64) {
@@ -301,8 +301,8 @@ func (s *Stage) ackLocked(l *Lease, e *Envelope) {
 // Ack acknowledges the delivery.
 func (l *Lease) Ack() error { return l.settle(nil) }
 
-// Nack refuses the delivery: the retry policy decides. A nil err is allowed;
-// one of RetryAfter, DeadLetter or Discard does what it says.
+// Nack fails the delivery, and the retry policy decides what happens next. err may be nil. An
+// error from RetryAfter, DeadLetter or Discard has the same effect as from a handler.
 func (l *Lease) Nack(err error) error {
 	if err == nil {
 		err = errNack
@@ -310,15 +310,15 @@ func (l *Lease) Nack(err error) error {
 	return l.settle(err)
 }
 
-// RetryAfter gives the delivery back for a further attempt after d, without
-// calling it a failure.
+// RetryAfter gives the delivery back for another attempt after d. This does not count as a
+// failure.
 func (l *Lease) RetryAfter(d time.Duration) error { return l.settle(RetryAfter(d)) }
 
-// DeadLetter gives the envelope up.
+// DeadLetter makes the envelope a dead letter.
 func (l *Lease) DeadLetter(why string) error { return l.settle(DeadLetter(why)) }
 
-// Extend lets the lease end d from now instead; 0 or less is without end. If it is
-// over already, the error is that of a settlement.
+// Extend sets the lease to expire d from now; 0 or less means never. If the lease is already
+// over, it returns the same error as a settlement would.
 func (l *Lease) Extend(d time.Duration) error {
 	if l == nil || l.self != l {
 		return notALease(l)

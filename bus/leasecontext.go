@@ -6,13 +6,14 @@ import (
 	"time"
 )
 
-// Context returns the context to work in. It has the values of Receive's context and
-// the envelope's, and what [Config.Tracer] has added. It does not end with Receive's
-// context but with the lease: when the delivery is settled, when its time or the
-// envelope's deadline has passed, and when it is cancelled or the bus is closed;
-// [context.Cause] tells which. A publish with it is one from inside the bus, as with that of a [Handler].
-// A Call with it is not watched as a handler's is: if that may need the consumer's own place or key, give the
-// context a deadline, or the stage a Lease.
+// Context returns the context in which to process the delivery. It has the values of Receive's
+// context and of the envelope, and those that [Config.Tracer] has added. It ends with the
+// lease, not with Receive's context: when the delivery is settled or cancelled, when the lease
+// or the envelope's deadline expires, or when the bus is closed. [context.Cause] tells which.
+//
+// A publish with this context counts as coming from inside the bus, as with the context of a
+// [Handler]. But a Call with it is not checked for deadlock as a handler's is. If the Call may
+// need the consumer's own place or key, give the context a deadline or the stage a Lease.
 func (l *Lease) Context() context.Context {
 	l.stage.mu.Lock()
 	defer l.stage.mu.Unlock()

@@ -52,10 +52,13 @@ func withoutLetter(hs []Header) []Header {
 	return slices.DeleteFunc(hs, func(h Header) bool { return strings.HasPrefix(h.Name, headerLetter) })
 }
 
-// Letter returns what the store would have recorded of an envelope that has come to a dead-letter stage,
-// and whether it is one. That travels in headers whose names begin with "seda-letter-". Seq is 0, and
-// Envelope is a Clone without these headers: to resume, give it Via(Slip...) and publish it to Stage.
-// It has its idempotency key still, which a DedupWindow there may remember.
+// Letter reports whether e has arrived in a dead-letter stage as a dead letter, and if so
+// returns the record that the store would have kept. That information travels in headers whose
+// names begin with "seda-letter-". In the result Seq is 0, and Envelope is a Clone without
+// these headers.
+//
+// To resume the envelope, set its slip to Via(l.Slip...) and publish it to l.Stage. It still
+// has its idempotency key, which a DedupWindow in that stage may remember.
 func (e *Envelope) Letter() (l Letter, ok bool) {
 	if l.Stage, ok = e.Header(HeaderLetterStage); !ok {
 		return l, false

@@ -19,13 +19,13 @@ import (
 // Letter is a dead letter: an envelope that was given up.
 type Letter struct {
 	ID       uint64
-	Seq      uint64 // its place in the store: higher than that of every earlier letter
+	Seq      uint64 // position in the store; higher than that of every earlier letter
 	TextID   string
 	Stage    string // where a redrive resumes
 	From     string // the stage that it came from, if a hop failed
 	Reason   reason.Reason
 	Error    string    // the handler's last error
-	Attempts int       // deliveries at the stage that gave it up; not known after a hop timeout, and 1 then
+	Attempts int       // deliveries at the stage that gave it up; 1 (unknown) after a hop timeout
 	First    time.Time // when it entered the stage
 	Last     time.Time // when it was given up
 	Slip     []string  // the stages after Stage
@@ -313,14 +313,22 @@ func (ls *Letters) sizeOf(l *Letter) int64 {
 
 // LetterFilter selects dead letters; zero fields match everything.
 type LetterFilter struct {
-	ID      uint64 // the letter of that id alone
-	Stage   string
-	Reason  reason.Reason
-	Text    string // is contained in the error text; U+FFFD also stands for a byte that is not UTF-8
-	Exact   bool   // Text is the whole error text, also if it is empty
-	After   uint64 // letters behind the one with this Seq, whether it is still there or not: for paging
-	Through uint64 // letters up to the one with this Seq, likewise: spares those that came since one has looked
-	Limit   int    // at most so many; 0 is all, and less than that none
+	ID     uint64 // only the letter with this id
+	Stage  string
+	Reason reason.Reason
+	// Text must be contained in the error text. U+FFFD also matches a byte that is not valid
+	// UTF-8.
+	Text string
+	// Exact requires Text to equal the whole error text, even if Text is empty.
+	Exact bool
+	// After selects letters with a higher Seq, for paging. The letter with this Seq need not
+	// exist any more.
+	After uint64
+	// Through selects letters up to and including this Seq, which need not exist either. Use it
+	// to spare letters that arrived after you looked.
+	Through uint64
+	// Limit is the maximum number of letters. 0 selects all, and a negative value none.
+	Limit int
 }
 
 func (f *LetterFilter) matches(l *Letter) bool {
@@ -417,8 +425,8 @@ type LetterStats struct {
 	Bytes   int64
 	Oldest  time.Duration // age of the oldest letter
 	Added   uint64        // letters stored so far, which is the Seq of the latest
-	Evicted uint64        // of them: evicted by a bound
-	Purged  uint64        // of them: purged
+	Evicted uint64        // of Added: evicted by a bound
+	Purged  uint64        // of Added: purged
 }
 
 // Stats returns the store's size and counts.

@@ -11,8 +11,8 @@ import (
 	"github.com/sedabus/seda/reason"
 )
 
-// Start lets publishes in and handlers run. It is an error to start a bus
-// twice or after it was shut down.
+// Start makes the bus accept publishes and run handlers. It is an error to start a bus twice,
+// or after it was shut down.
 func (b *Bus) Start() error {
 	if err := b.start(); err != nil {
 		return err
@@ -41,12 +41,13 @@ func (b *Bus) start() error {
 	return nil
 }
 
-// Run starts the bus, waits until ctx ends, and shuts it down within
-// Config.Grace. It returns nil if everything was drained. It also returns, with
-// the same error, when a Shutdown or Close from elsewhere has ended the bus.
+// Run starts the bus, waits until ctx ends, and shuts the bus down within Config.Grace. It
+// returns nil if everything was drained. If a Shutdown or Close from elsewhere ends the bus,
+// Run returns too, with the same error.
 //
-// A publish right after "go b.Run(ctx)" may come first, and is ErrNotStarted then;
-// and Run after Start is an error. A program that publishes at once uses Start and Shutdown.
+// A publish right after "go b.Run(ctx)" may come before the start and get ErrNotStarted, and
+// calling Run after Start is an error. So a program that publishes right away should use Start
+// and Shutdown.
 func (b *Bus) Run(ctx context.Context) error {
 	if ctx == nil {
 		return fault("run", "ctx", "nil", "must not be nil")
@@ -69,18 +70,20 @@ func (b *Bus) Run(ctx context.Context) error {
 	return err
 }
 
-// Shutdown stops outside publishes, wakes every waiter, and lets what was
-// accepted finish until ctx ends: hops, retries and publishes from inside go
-// on. It does not wait for a retry or a later publish that is due after ctx's
-// deadline. What is left then is abandoned, and each such envelope gets that
-// Result: their callbacks are waited for, for up to a second after ctx has ended.
-// It returns the report, and an error that matches ErrNotDrained if
-// something was abandoned or somebody was not told. Further and concurrent calls
-// return the same report.
+// Shutdown stops publishes from outside, wakes every waiter, and lets accepted work finish
+// until ctx ends. Hops, retries and publishes from inside the bus continue. Shutdown does not
+// wait for a retry, or a publish for later, that is due after ctx's deadline. Unfinished
+// envelopes are then abandoned and get that Result; Shutdown waits for their callbacks for up
+// to a second after ctx has ended.
 //
-// A call from a handler, a hook or a callback waits for that one as well. So if ctx has no deadline then, it
-// gets Config.Grace, as it does from any func that this bus or another one has called. To drain without that wait, call it on a new
-// goroutine with a new context, and return.
+// It returns a report. The error matches ErrNotDrained if work was abandoned, or if an
+// envelope's end could not be reported in time. Later and concurrent calls return the same
+// report.
+//
+// When called from a handler, hook or callback, Shutdown also waits for its own caller. So if
+// ctx has no deadline, Config.Grace is used as one; that applies inside any function called by
+// this or another bus. To drain without that wait, call Shutdown on a new goroutine with a new
+// context, and return.
 func (b *Bus) Shutdown(ctx context.Context) (Report, error) {
 	if ctx == nil {
 		return Report{}, fault("shutdown", "ctx", "nil", "must not be nil")
@@ -181,11 +184,13 @@ func (b *Bus) tellClosed(ctx context.Context, draining <-chan struct{}, left str
 	}
 }
 
-// Close cuts: what was accepted and is not finished is abandoned at once, and
-// the handlers' contexts are cancelled. It does not wait for handlers. For the journal and the
-// hooks that are told of ends, then for the callbacks, then for the State hook it waits a
-// second each at most, so that one that hangs costs the others nothing. It is an error if something was abandoned,
-// or somebody was not told of an end by then.
+// Close stops the bus at once: accepted work that has not finished is abandoned, and the
+// handlers' contexts are cancelled. It returns an error if work was abandoned, or if an
+// envelope's end could not be reported in time.
+//
+// Close does not wait for handlers. It waits up to a second for the journal and the hooks that
+// report ends, then up to a second for the callbacks, and then up to a second for the State
+// hook. So one that hangs takes no time from the others.
 func (b *Bus) Close() error {
 	over, cancel := context.WithCancel(context.Background())
 	cancel()

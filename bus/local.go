@@ -11,39 +11,50 @@ import (
 	"github.com/sedabus/seda/internal/layout"
 )
 
-// Local is state of a stage that its handlers use without a lock: one value for
-// each shard, or a single one on a bus without shards. Set its fields, then
-// Attach it. While the handlers of that stage can run only they may use it, and only during the call.
-// Every Tune of the bus and its stages waits for a New or Move that is under way, without a limit.
+// Local is state that the handlers of one stage use without a lock. There is one value per
+// shard, or a single value on a bus without shards. Set its fields, then call Attach. While the
+// stage's handlers can run, only they may use it, and only during their call.
+//
+// Every Tune of the bus and its stages waits, without a time limit, for a New or Move that is
+// in progress.
 type Local[T any] struct {
-	// New makes the value of a shard. Nil is the zero value.
+	// New creates the value of a shard. If it is nil, the zero value is used.
 	New func() T
-	// Move is called when keys change shards, once for each shard that may lose
-	// some, before anything of these keys is handled: it moves what it finds in from
-	// to where it belongs. to returns the value of a key's shard, which may be from
-	// itself; to("") is where everything goes that belongs to no key: with an Order,
-	// to the shard that handles envelopes without one. No handler of the stage runs
-	// meanwhile. It must not call the bus. What it leaves in from stays there, also if that shard is
-	// given up: All yields it, and handlers get it again when the shard comes back.
-	// If it panics, which is contained and told to Hooks.Panic, the change goes on with the values as it has left them.
-	// Without it such changes are refused as ErrConflict.
+	// Move transfers state when keys change shards. If it is nil, such changes are refused with
+	// ErrConflict. It is called once for each shard that may lose keys, before any envelope of
+	// those keys is handled. No handler of the stage runs meanwhile. It must not call the bus.
+	//
+	// Move should move each entry of from to the value that to returns for the entry's key,
+	// which may be from itself. to("") is the value for state that belongs to no key; with an
+	// Order, it is that of the shard that handles envelopes without a key. State left in from
+	// stays there even if that shard is removed: All still yields it, and handlers get it again
+	// when the shard comes back.
+	//
+	// A panic in Move is recovered and reported to Hooks.Panic, and the change goes on with the
+	// values as Move left them.
 	Move func(from *T, to func(key string) *T)
 
 	stage  *Stage
 	values []*T // by shard; changed while no handler of the stage runs
 }
 
-// Attach gives s state for each shard. Its handlers must run one at a time on
-// each: a stage with Pull or PubSub, with Blocking on a bus with shards, or, unless it is InOrder, with a
-// Concurrency above the number of shards (above 1 without shards), is ErrConflict, and so is a later change that
-// makes it one. A change that moves keys waits for the handlers of the stage, for as
-// long as the HopTimeout at most; then it is refused as ErrConflict, with the shard
-// that did not come to an end, and everything stays as it was. So a handler of s
-// cannot make such a change; and since the changes of a bus are made one at a time, one that
-// calls any Tune while such a change waits for it stands until that is refused: let it
-// tune on a goroutine that it does not wait for. Nor should it wait for a handler that
-// makes such a change. A Local belongs to one stage for good: a second Attach is
-// ErrConflict. Attach it before the stage starts handlers that use it.
+// Attach gives s one value per shard. Call it before the stage starts handlers that use the
+// Local. A Local belongs to one stage permanently: a second Attach returns ErrConflict.
+//
+// The stage's handlers must run one at a time on each shard. So Attach returns ErrConflict for
+// the following stages, as does a later change that would turn s into one:
+//
+//   - a stage with Pull or PubSub;
+//   - a Blocking stage on a bus with shards;
+//   - a stage whose Concurrency is above the number of shards (above 1 without shards), unless
+//     it is InOrder.
+//
+// A change that moves keys waits for the stage's running handlers, for at most the HopTimeout.
+// After that it is refused with an ErrConflict that names the shard that did not finish, and
+// nothing is changed. So a handler of s cannot make such a change, and should not wait for a
+// handler that makes one. A bus also makes one change at a time: if a handler calls any Tune
+// while such a change is waiting for that handler, it blocks until the change is refused. Let
+// it call Tune on a goroutine that it does not wait for.
 func (l *Local[T]) Attach(s *Stage) error {
 	if s == nil {
 		return fault("local", "stage", "nil", "must not be nil")
@@ -63,10 +74,13 @@ func (l *Local[T]) Attach(s *Stage) error {
 	return nil
 }
 
-// Get returns the value of the shard that the handler runs on. ctx is the handler's
-// context, or one made of it; with any other, such as that of another stage's handler, the result
-// is nil. So it is once the handler has returned, unless the stage is in a later call by then:
-// calls share their contexts, so neither ctx nor the value may be kept for use after the call.
+// Get returns the value of the shard that the handler runs on. ctx must be the handler's
+// context or derived from it. With any other context, such as that of another stage's handler,
+// Get returns nil.
+//
+// It also returns nil after the handler has returned, unless the stage is in a later call by
+// then, since calls share their contexts. So keep neither ctx nor the value for use after the
+// call.
 func (l *Local[T]) Get(ctx context.Context) *T {
 	if ctx == nil {
 		return nil
@@ -84,10 +98,13 @@ func (l *Local[T]) Get(ctx context.Context) *T {
 	}
 }
 
-// All calls yield with the value of each shard, also of those given up, until it returns false. It may be
-// used only while no handler of the stage can run, such as after a shutdown whose [Report] has none of
-// them as Stuck: nobody waits for those, nor does Close, and they may still write to their values.
-// It waits for a change that is under way, so New and Move must not call it.
+// All calls yield with the value of each shard, including removed shards, until yield returns
+// false.
+//
+// Use it only while no handler of the stage can run, such as after a shutdown whose [Report]
+// lists none of them as Stuck. Neither Shutdown nor Close waits for stuck handlers, and they
+// may still write to their values. All waits for a change that is in progress, so New and Move
+// must not call it.
 func (l *Local[T]) All(yield func(shard int, v *T) bool) {
 	if l.stage == nil || yield == nil {
 		return
@@ -102,9 +119,10 @@ func (l *Local[T]) All(yield func(shard int, v *T) bool) {
 	}
 }
 
-// Of returns the value that the handlers of a key get, as Move's to does; nil before Attach.
-// With it a program puts back before Start what it has saved by [Local.All], whatever the number of
-// shards was. It may be used when All may, and a change that comes later calls Move for what was put there.
+// Of returns the value that the handlers of a key get, like the function to of Move; it returns
+// nil before Attach. Use it before Start to restore state that was saved with [Local.All], even
+// with a different number of shards. It may be called whenever All may. A later change of
+// shards calls Move for the restored state as usual.
 func (l *Local[T]) Of(key string) *T {
 	if l.stage == nil {
 		return nil

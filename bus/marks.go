@@ -30,7 +30,7 @@ func (s *Stage) sampleLanesLocked() (unread int) {
 // lanesAClaim is how many lanes are looked at for a claim of one, on average; fewer for larger ones.
 const lanesAClaim = 8
 
-// ResetMarks starts the high-water marks anew at the present figures.
+// ResetMarks resets the high-water marks to the current values.
 func (s *Stage) ResetMarks() {
 	var depth, inFlight int
 	for _, p := range s.parts() {

@@ -8,21 +8,23 @@ import (
 	"github.com/sedabus/seda/internal/layout"
 )
 
-// Producer publishes to one stage and keeps the order of its envelopes, also
-// where several are handled at once: handlers claim them in that order, see [Unordered]. With shards
-// that holds for each key and for those without one, unless the stage has Spread. It is several
-// times faster than Stage.Publish where many publish at once, because it has a
-// lane of its own into the stage, and asks a shedder for many envelopes at once while
-// far less waits than may. A stage with InOrder, one that drops the oldest, and one with
-// Credit and Classes, has no lanes, and only the first 256 producers of a stage
-// have one; the others publish like Stage.Publish.
+// Producer publishes to one stage. It belongs to one goroutine at a time, and must not be
+// copied.
 //
-// What is in a lane may pass what has come by another way, or be passed by it, also with
-// the same key. Where that matters publish each key through one Producer or through
-// none, or give the stage InOrder. After a change to DropOldest it counts as younger than all else that waits,
-// and a change back does not bring the lanes back.
+// It keeps the order of its envelopes: handlers claim them in that order, even if several run
+// at once; see [Unordered]. In sharded mode that holds for each key, and among envelopes
+// without a key, unless the stage has Spread.
 //
-// It belongs to one goroutine at a time, and must not be copied.
+// When many goroutines publish at once, it is several times faster than Stage.Publish. It has
+// its own lane into the stage, and it asks a shedder about many envelopes at once while the
+// queue is far below the shedder's bound. Only the first 256 producers of a stage get a lane,
+// and there are no lanes in a stage with InOrder, with DropOldest, or with both Credit and
+// Classes. A producer without a lane publishes like Stage.Publish.
+//
+// Envelopes in a lane may overtake those that arrive another way, or be overtaken by them, even
+// if they have the same key. Where that matters, publish each key through one Producer or
+// through none, or give the stage InOrder. After a change to DropOldest, envelopes from lanes
+// count as younger than all others that wait, and changing back does not restore the lanes.
 type Producer struct {
 	stage *Stage
 	lane  *lane
@@ -38,10 +40,9 @@ type Producer struct {
 	parts         *siblings // in sharded mode, one a part; made when needed
 }
 
-// Producer returns a handle for publishing to the stage. Close it when it is
-// no longer needed. One that is forgotten loses nothing: what it has published
-// is handled, and once it was collected its lane is closed when the stage next
-// needs room or makes a Producer.
+// Producer returns a handle for publishing to the stage. Close it when it is no longer needed.
+// Forgetting to do so loses nothing: what it has published is handled, and after it is garbage
+// collected, its lane is closed when the stage next needs room or creates a Producer.
 func (s *Stage) Producer() *Producer {
 	if s.place.Load() != nil {
 		return s.producerOfParts()
@@ -119,7 +120,7 @@ func (p *Producer) publish(ctx context.Context, e *Envelope, over bool) (err err
 	return err
 }
 
-// Close gives back what the handle holds; what it has published is safe. A
+// Close releases what the producer holds; envelopes that it has published are not affected. A
 // publish after Close works like Stage.Publish.
 func (p *Producer) Close() {
 	p.usual, p.byKey = nil, keyLanes{}

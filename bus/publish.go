@@ -7,15 +7,14 @@ import (
 	"github.com/sedabus/seda/reason"
 )
 
-// Publish puts a copy of e into the stage. Nil means accepted: e's Result
-// comes exactly once. In a full stage it does what the full policy says; with
-// Block it waits, first come first served, until there is room or ctx ends.
-// Every error matches ErrRejected and the sentinel of its reason, and ctx's
-// error if that was the cause. ctx does not end a wait for the [Journal] or the [Tracer].
+// Publish puts a copy of e into the stage. A nil error means that it was accepted and will get
+// exactly one Result. If the stage is full, its full policy applies; with Block, Publish waits,
+// first come first served, until there is room or ctx ends. ctx does not end a wait for the
+// [Journal] or the [Tracer].
 //
-// Checks are made in this order and the first that fails counts: arguments,
-// closed, payload type, context over, not started or paused, deadline,
-// duplicate, shedder, room.
+// Every error matches ErrRejected and the sentinel of its reason, and also ctx's error if that
+// was the cause. The first failing check decides, in this order: arguments, bus closed, payload
+// type, context ended, bus not started or paused, deadline, duplicate, shedder, room.
 func (s *Stage) Publish(ctx context.Context, e *Envelope) error {
 	if ctx == nil || e == nil {
 		return s.refuse(reason.Invalid, nilArgument(ctx, e))
@@ -37,8 +36,8 @@ func (s *Stage) Publish(ctx context.Context, e *Envelope) error {
 	return to.enter(ctx, e, nil)
 }
 
-// TryPublish is Publish that never waits, but for a [Journal] or a [Tracer]: in a full stage with Block it is
-// refused at once.
+// TryPublish is like Publish but never waits, except for a [Journal] or a [Tracer]. If a stage
+// with Block is full, the envelope is refused at once.
 func (s *Stage) TryPublish(e *Envelope) error {
 	if e == nil {
 		if faults.On(faults.NilAccepted) {

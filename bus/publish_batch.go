@@ -5,10 +5,12 @@ import (
 	"fmt"
 )
 
-// PublishBatch publishes es in order and returns how many were accepted. It is
-// not atomic: each envelope has its own verdict in verdicts, which may be nil
-// or must be as long as es. err is the first refusal. From inside a handler none waits
-// any more once one was refused for want of room, or for another publish of its idempotency key.
+// PublishBatch publishes es in order and returns how many were accepted. It is not atomic: err
+// is the first refusal, and the outcome of each envelope is written to verdicts, which must be
+// nil or as long as es.
+//
+// Inside a handler, once one envelope was refused for lack of room or because another publish
+// of its idempotency key was in progress, the rest no longer wait.
 func (s *Stage) PublishBatch(ctx context.Context, es []Envelope, verdicts []error) (accepted int, err error) {
 	if verdicts != nil && len(verdicts) != len(es) {
 		return 0, fault(s.where(), "len(verdicts)", len(verdicts), fmt.Sprintf("must be %d, the number of envelopes, or verdicts nil", len(es)))

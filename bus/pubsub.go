@@ -63,25 +63,27 @@ func (t *topic) setSubs(subs []*subscription) {
 	t.subs.Store(&subs)
 }
 
-// Subscribe adds a subscriber with settings of its own to a pub/sub stage, as
-// a stage named "<stage>.<name>". It gets a copy of every envelope published
-// from then on: its own headers, and the payload shared unless that is a
-// Cloner. lag says what happens when the subscriber's queue is full. A
-// subscriber's copies end there: one that pushes hops is dead-lettered. The
-// published envelope travels on when every copy has ended well: with several subscribers one
-// after the other, so that a slow hook for one of them holds up the rest, and so does a slow [Journal], which is told of all that wait at once.
+// Subscribe adds a subscriber to a topic. The subscriber is a stage named "<stage>.<name>" with
+// the settings c. It gets a copy of every envelope published from then on. The copy has its own
+// headers, and shares the payload unless that is a [Cloner]. lag says what happens when the
+// subscriber's queue is full.
 //
-// h is the subscriber's handler, wrapped in mw as by Handle; it must be nil, and mw empty, if
-// c has Pull, and then the subscriber's own Receive hands the copies out, or if
-// c is pub/sub itself.
+// h is the subscriber's handler, wrapped in mw as by Handle. h must be nil and mw empty if c is
+// itself a topic, or if c has Pull; the subscriber's own Receive then hands out the copies.
 //
-// A name whose subscriber was unsubscribed or detached can be subscribed again:
-// its stage is taken up with what it has still queued, its account goes on, and
-// h and lag replace the earlier ones. c must equal the settings in force there. With
-// LagWait the copies that are still parked for it hold places of s again: if there are
-// too few, s copies nothing until it is within its capacity.
-// A name that is subscribed, a stage of that name from elsewhere, other settings,
-// and a DeadLetterTo that leads back to s are ErrConflict, and change nothing.
+// A copy ends at its subscriber: if the handler pushes hops, the copy is dead-lettered. The
+// published envelope travels on when all its copies have completed. With several subscribers
+// such envelopes travel on one after the other, so a slow hook for one of them holds up the
+// rest. So does a slow [Journal], which records all that are waiting in one call.
+//
+// A name that was unsubscribed or detached can be subscribed again. Its stage is reused with
+// its queue and its account, and h and lag replace the earlier ones; c must equal that stage's
+// current settings. With LagWait, copies that are still parked for it take places in s again.
+// If there are too few, s makes no copies until it is within its capacity.
+//
+// Subscribe returns ErrConflict and changes nothing if the name is already subscribed, if a
+// stage of that name was registered another way, if the settings differ, or if a DeadLetterTo
+// leads back to s.
 func (s *Stage) Subscribe(name string, c StageConfig, lag Lag, h Handler, mw ...Middleware) (*Stage, error) {
 	err := s.checkSubscribe(lag)
 	if errors.Is(err, ErrClosed) {
@@ -146,8 +148,8 @@ func (s *Stage) subscriberHandler(c *StageConfig, h Handler, mw []Middleware) (H
 	}
 }
 
-// SubscribeStage makes an existing stage of the bus a subscriber. One whose copies or
-// dead letters lead back to s is ErrConflict.
+// SubscribeStage makes an existing stage of the bus a subscriber. It returns ErrConflict if
+// that stage's copies or dead letters lead back to s.
 func (s *Stage) SubscribeStage(to *Stage, lag Lag) error {
 	if err := s.checkSubscribe(lag); err != nil {
 		return err
@@ -237,14 +239,17 @@ func (s *Stage) subscribe(sub *subscription) error {
 	return nil
 }
 
-// Unsubscribe removes the subscriber of that name: a stage's, or else the one
-// given to Subscribe. Copies made from then on do not include it; what it has queued
-// it still handles, and what is parked for it, which holds the publishers back no more. Later publishes may travel on before those.
-// With Pull, receive and settle that rest: else it stays for the next one of that name, and holds up a shutdown.
-// Its stage stays, so that Subscribe can take it up again, and takes
-// about 32 KiB, and 22 more for each shard: use names again. Unless it is
-// pub/sub itself or was given to another topic, it gives up its share of [Config].MaxHandlers within a second of the end of its work. An
-// unknown name is ErrNoStage.
+// Unsubscribe removes a subscriber. name is looked up first as a stage's name, then as a name
+// given to Subscribe. An unknown name returns ErrNoStage.
+//
+// The subscriber gets no new copies, but still handles those that are queued or parked for it.
+// These no longer hold publishers back, and later publishes may travel on before theirs do.
+// With Pull, receive and settle the remaining copies. Otherwise they stay for the next
+// subscriber of that name, and hold up a shutdown.
+//
+// The subscriber's stage remains, so that Subscribe can reuse it. It takes about 32 KiB, plus
+// 22 KiB per shard, so reuse names. It gives up its share of [Config].MaxHandlers within a
+// second of finishing its work, unless it is a topic itself or was subscribed to another topic.
 func (s *Stage) Unsubscribe(name string) error {
 	if s.mu.topic == nil {
 		return s.checkSubscribe(LagWait)

@@ -113,18 +113,17 @@ func (p *pullState) awake(r *receiver) {
 	}
 }
 
-// Receive hands out the next envelope of a stage with Pull, waiting until
-// there is one, MaxOutstanding allows it and the stage is not suspended. It
-// returns ctx's error when that ends first, and ErrClosed once the bus is
-// closed, or drained by a shutdown.
+// Receive returns the next envelope of a stage with Pull. It waits until there is one,
+// MaxOutstanding allows another delivery, and the stage is not suspended. It returns ctx's
+// error if ctx ends first, and ErrClosed once the bus is closed or a shutdown has drained it.
 func (s *Stage) Receive(ctx context.Context) (*Lease, error) {
 	var one [1]*Lease
 	_, err := s.ReceiveBatch(ctx, one[:])
 	return one[0], err
 }
 
-// TryReceive is Receive that returns ErrEmpty instead of waiting. While far too many
-// callbacks wait it hands out nothing, see [Envelope].OnDone; its error matches ErrEmpty then.
+// TryReceive is like Receive but returns ErrEmpty instead of waiting. It also returns an error
+// that matches ErrEmpty while too many callbacks are pending; see [Envelope].OnDone.
 func (s *Stage) TryReceive() (*Lease, error) {
 	if s.bus.callbacks.swamped() && s.bus.state() < stateClosed {
 		return nil, errSwampedPull
@@ -144,8 +143,8 @@ func (s *Stage) TryReceive() (*Lease, error) {
 	return one[0], err
 }
 
-// ReceiveBatch waits like Receive for the first envelope and fills dst with
-// what is there, at least one and at most len(dst).
+// ReceiveBatch waits like Receive for the first envelope, then fills dst with those that are
+// available: at least one and at most len(dst).
 func (s *Stage) ReceiveBatch(ctx context.Context, dst []*Lease) (int, error) {
 	if ctx == nil {
 		return 0, fault(s.where(), "ctx", "nil", "must not be nil")

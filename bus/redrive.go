@@ -11,7 +11,7 @@ import (
 	"github.com/sedabus/seda/reason"
 )
 
-// RedriveIdentity says who a redriven envelope is.
+// RedriveIdentity says whether a redriven envelope keeps its id and idempotency key.
 type RedriveIdentity uint8
 
 // Redrive identities.
@@ -25,22 +25,24 @@ const (
 // String returns the identity's name.
 func (r RedriveIdentity) String() string { return enumName(r, "keep-id", "new-id", "all-new") }
 
-// RedriveOptions says which letters go back, and how.
+// RedriveOptions says which letters are redriven, and how.
 type RedriveOptions struct {
-	// Filter selects the letters; its Limit is the maximum.
+	// Filter selects the letters; its Limit is the most that are redriven.
 	Filter LetterFilter
-	// Identity is who they are then.
+	// Identity says whether they keep their ids and idempotency keys.
 	Identity RedriveIdentity
-	// Delay is how long each waits at its stage before it is started. Those that wait take places
-	// there, but leave an eighth of the Capacity, or of a fixed window of credits, to other work.
+	// Delay is how long each letter waits in its stage before it is started. Waiting letters
+	// take places there, but leave an eighth of the Capacity, or of a fixed credit window, to
+	// other work.
 	Delay time.Duration
-	// Rate bounds the redrives a second by spreading their delays; 0 is none. It is that of one
-	// call: the rates add up if another is made before the last letter is due. No delay gets longer than 73 years.
-	// What falls due while the stage is suspended, its handlers hang or the process stands still
-	// is started afterwards as fast as the handlers take it.
+	// Rate limits the redrives per second by staggering their delays; 0 is no limit. It applies
+	// to one call, so rates add up if another call is made before the last letter is due. No
+	// delay exceeds 73 years. Letters that become due while the stage is suspended, its
+	// handlers hang or the process is paused are started afterwards as fast as the handlers
+	// take them.
 	Rate float64
-	// MaxRedrives leaves letters alone that were redriven so often, or 255 times; 0 is none.
-	// They do not count against the Limit.
+	// MaxRedrives skips letters that were already redriven that many times; 0 is no limit, and
+	// a value above 255 counts as 255. Skipped letters do not count against the Limit.
 	MaxRedrives int
 }
 

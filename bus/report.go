@@ -6,29 +6,30 @@ import (
 	"time"
 )
 
-// Report is what a shutdown has come to.
+// Report describes the outcome of a shutdown.
 type Report struct {
-	// Drained says that nothing had to be abandoned and everybody was told.
+	// Drained says that nothing was abandoned and every end was reported.
 	Drained bool
-	// Stats is the account at the end. Pending is zero, but for what was held by a
-	// journal, a hook, or a method of a payload or an error that did not return within a second more.
-	// Workers are not waited for: Delivered and the timings may lack their last claims, also after a drain.
+	// Stats is the final account. Pending is zero, except for envelopes held up by a journal, a
+	// hook, or a method of a payload or error that did not return within a further second. The
+	// shutdown does not wait for workers, so Delivered and the timings may lack their last
+	// claims, even after a full drain.
 	Stats Stats
-	// Abandoned names the envelopes that were given up, at most 1000 of them. A publish that a pub/sub stage
-	// had copied is there by its copies: they have its TextID, and the IDs of its Result's Copies.
-	// To do the work again later, keep it in a [Journal].
+	// Abandoned lists the abandoned envelopes, at most 1000 of them. A publish that a topic had
+	// already copied is listed as its copies: they have its TextID, and the IDs that appear in
+	// its Result's Copies. To redo the work later, record it in a [Journal].
 	Abandoned []AbandonedInfo
-	// Stuck names the handler calls and deliveries that were under way when the
-	// bus cut its work off. Their contexts are cancelled at that moment, and
-	// nobody waits for them: one may return right after. Their envelopes are
-	// abandoned.
+	// Stuck lists the handler calls and deliveries that were in progress when the bus stopped.
+	// Their envelopes are abandoned and their contexts cancelled at that moment. Nothing waits
+	// for them, so one may return right afterwards.
 	Stuck []StuckInfo
 	// Callbacks is the number of completion callbacks that had not begun.
 	Callbacks int
-	// StuckCallback is what the one that they wait for, which had not returned, was called with; else nil.
+	// StuckCallback is the argument of the callback that had not returned and was holding up
+	// the Callbacks, or nil.
 	StuckCallback *Result
-	// Untold is the number of ends that the journal, the tracer or a hook was still being
-	// told of. Such a record may be missing after a crash, so that the envelope comes
+	// Untold is the number of ends that were still being reported to the journal, the tracer or
+	// a hook. After a crash such a record may be missing, so the envelope would be delivered
 	// again.
 	Untold int
 	// Took is how long the shutdown waited.
@@ -38,7 +39,7 @@ type Report struct {
 	writing int  // publishes that waited for the journal; they are refused
 }
 
-// AbandonedInfo is an envelope that was given up.
+// AbandonedInfo describes an abandoned envelope.
 type AbandonedInfo struct {
 	Stage    string
 	ID       uint64

@@ -20,7 +20,7 @@ const (
 	Completed    End = iota // acknowledged at the end of its itinerary
 	DeadLettered            // given up; see Bus.Letters
 	Dropped                 // ended without completion or dead letter, for a reason
-	Abandoned               // the bus ended first
+	Abandoned               // unfinished when the bus stopped
 )
 
 // String returns the end's name.
@@ -28,18 +28,22 @@ func (e End) String() string {
 	return enumName(e, "completed", "dead-lettered", "dropped", "abandoned")
 }
 
-// Result is how an accepted envelope ended. Each one has exactly one. A publish that has failed
-// by its Copies has the Reason and Err of the first of them with the same End.
+// Result says how an accepted envelope ended; each has exactly one. If a publish to a topic
+// failed because of its Copies, Reason and Err are those of the first copy with the same End.
 type Result struct {
-	ID       uint64
-	TextID   string
-	End      End
-	Reason   reason.Reason // why, unless Completed
-	Stage    string        // where it ended
-	Err      error         // the handler's last error, if that was why
-	Reply    any           // what a handler set with Envelope.Reply; for Call only
-	Attempts int           // deliveries at the last stage; 0 if none had begun; 1 for a hop that ended while it waited for room
-	Copies   []Result      // the ends of a pub/sub stage's copies, unless all completed; of those that did: End and Stage
+	ID     uint64
+	TextID string
+	End    End
+	Reason reason.Reason // why, unless Completed
+	Stage  string        // where it ended
+	Err    error         // the handler's last error, if that was the cause
+	Reply  any           // what a handler set with Envelope.Reply; for Call only
+	// Attempts counts the deliveries at the last stage. It is 0 if none had begun, and 1 for a
+	// hop that ended while it waited for room.
+	Attempts int
+	// Copies has the results of a topic's copies, unless all of them completed. For a completed
+	// copy only End and Stage are set.
+	Copies []Result
 }
 
 // Error returns nil for a completed envelope, else an error that says how it
@@ -51,8 +55,9 @@ func (r *Result) Error() error {
 	return &EndError{Result: *r}
 }
 
-// EndError is the error form of a Result that is not Completed. From a handler it is a
-// plain nack, whatever the handler of that other envelope has asked for.
+// EndError is the error form of a Result that is not Completed. If a handler returns it, it is
+// an ordinary failure, even if it wraps a request such as RetryAfter or Discard from the other
+// envelope's handler.
 type EndError struct{ Result Result }
 
 // Error says how, where and why the envelope ended.
@@ -82,7 +87,7 @@ func (e *EndError) Unwrap() error { return e.Result.Err }
 type HopError struct {
 	From, To string
 	Reason   reason.Reason
-	Waited   fmt.Stringer // the hop timeout, if that was why
+	Waited   fmt.Stringer // the hop timeout, if that was the cause
 
 	types *typeError // if they were why
 	topic bool       // To is one
@@ -167,24 +172,31 @@ func (p *parent) patience(since int64) time.Duration {
 	return time.Duration(max(0, p.call.hungUp.Load()-since))
 }
 
-// Call publishes e, waits for its end and returns it with the reply that a
-// handler may have set. The error is about the publish or the wait: it is nil
-// for every Result, also one that is not Completed; see Result.Error. ctx's
-// deadline becomes the envelope's, if that has none. If ctx ends first, its
-// error is returned and the envelope lives on; the default shedder lets less wait while most callers hang up.
-// As in [Stage.Publish], ctx does not end the wait of the publish for the [Journal] or the [Tracer].
+// Call publishes e, waits for it to end, and returns its Result, with the reply that a handler
+// may have set. The error concerns only the publish or the wait: it is nil for every Result,
+// even one that is not Completed; see Result.Error.
 //
-// A handler that calls keeps what it has, which the envelope may need. On the handler's goroutine,
-// or with its context, the wait therefore ends after the HopTimeout of s, or a multiple of it, with an
-// error that matches context.DeadlineExceeded,
+// If the envelope has no deadline, it gets ctx's. If ctx ends first, Call returns ctx's error
+// and the envelope continues; while most callers leave like that, the default shedder shortens
+// the queue. As in [Stage.Publish], ctx does not end the publish's wait for the [Journal] or
+// the [Tracer].
 //
-//   - if the envelope, or a copy, is to visit the handler's own stage, or one whose handlers wait in Calls that lead
-//     back to it; and work has waited there for as long, while all its handlers are in Calls or it keeps keys apart;
-//   - if work waits for MaxHandlers while all handlers that run have been in a Call for as long;
-//   - with [Config].Pin, if the handler has stalled a shard for which work waits: mark its stage Blocking.
+// A handler that waits in Call keeps what it holds, such as its place and its key, which the
+// envelope may need. To break such deadlocks, a Call on a handler's goroutine or with its
+// context is checked once per HopTimeout of s. It fails with an error that matches
+// context.DeadlineExceeded in these cases:
 //
-// The stages that it is to visit are those of its Slip and those that handlers have added since.
-// A Call that the handler does not wait for is best made with another context.
+//   - The envelope or a copy is to visit the handler's own stage, or a stage whose handlers
+//     wait in Calls that lead back to it. In addition, work has waited in that stage for that
+//     timeout, and the stage either has all its handlers in Calls or handles each key one at a
+//     time.
+//   - Work is waiting for MaxHandlers, and all running handlers have been in a Call for that
+//     timeout.
+//   - With [Config].Pin, the handler has stalled a shard for which work is waiting. Mark its
+//     stage Blocking.
+//
+// The stages to visit are those of the envelope's Slip and those that handlers have added
+// since. If the handler does not wait for the Call, make it with another context.
 func (s *Stage) Call(ctx context.Context, e *Envelope) (Result, error) {
 	if ctx == nil || e == nil {
 		return Result{}, s.refuse(reason.Invalid, nilArgument(ctx, e))
@@ -248,9 +260,12 @@ func (s *Stage) awaitResult(ctx context.Context, c *call, from caller) (Result, 
 	}
 }
 
-// CallAs is Call for a reply of type T: it returns the reply of a completed envelope with its Result,
-// and an error for everything else. That is an [EndError] for another end, and matches [ErrType] for
-// a reply that is missing, nil or no T; both come with the Result. With an error of Call the Result is zero.
+// CallAs is Call for a reply of type T. If the envelope completes with such a reply, it returns
+// the reply and the Result. Otherwise it returns an error:
+//
+//   - an [EndError], with the Result, if the envelope did not complete;
+//   - one that matches [ErrType], with the Result, if the reply is missing, nil or not a T;
+//   - the error of Call, with a zero Result.
 func CallAs[T any](ctx context.Context, s *Stage, e *Envelope) (T, Result, error) {
 	var zero T
 	if s == nil {

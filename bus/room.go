@@ -8,16 +8,17 @@ import (
 	"github.com/sedabus/seda/reason"
 )
 
-// AwaitRoom waits until a publish would find room, whatever the full policy,
-// and returns nil; so a producer can wait before it reads its source. With
-// Credit, Producer.Acquire says more: what it has got stays. It takes
-// no place: others may be quicker, and in a stage of fast handlers it may return
-// up to two milliseconds late. It returns ctx's error if that ends first,
-// ErrPaused while admission is paused, and ErrClosed once the bus takes nothing in any more.
+// AwaitRoom waits until a publish would find room, whatever the full policy, and then returns
+// nil. A producer can use it to wait before it reads from its source. It reserves nothing, so
+// another publisher may take the room first; with Credit, use Producer.Acquire to reserve it.
+// In a stage with fast handlers it may return up to two milliseconds late.
 //
-// With a handler's context it goes on through a pause and to the end of a shutdown. But the
-// room may be a handler's own to make: there, with any context, it returns after the HopTimeout with ErrFull, or ErrNoCredit,
-// as a publish does.
+// It returns ctx's error if ctx ends first, ErrPaused while the bus is paused, and ErrClosed
+// once the bus accepts no more work. With a handler's context it keeps working during a pause
+// and until the end of a shutdown.
+//
+// A handler may be waiting for room that only it can make. So inside a handler, with any
+// context, AwaitRoom returns ErrFull or ErrNoCredit after the HopTimeout, as a publish does.
 func (s *Stage) AwaitRoom(ctx context.Context) error {
 	if ctx == nil {
 		return fault(s.where(), "ctx", "nil", "must not be nil")

@@ -8,58 +8,97 @@ import (
 	"github.com/sedabus/seda/reason"
 )
 
-// Journal records accepted work and its ends, for delivery after a crash. It
-// is called in batches at the boundaries of chunks, without a lock, and
-// concurrently. The calls for one envelope come one after the other, but for its end as
-// Abandoned, which waits for no call that is under way.
+// Journal records accepted envelopes and how they end, so that unfinished work can be delivered
+// again after a crash. The bus calls it concurrently, without holding a lock, with batches of
+// entries at the boundaries of chunks. The calls for one envelope come one after the other,
+// except that its end as Abandoned does not wait for a call in progress.
 //
-// Up to 64 envelopes of a [Batch] or a [Stage.PublishBatch] are accepted in one call, as far as they find room at once. They
-// come one by one in a bus with a tracer or a shedder, to a stage with DropOldest, and with an idempotency key to one with DedupWindow.
-// With Reject or DropNewest what a batch has beyond the free places may be refused, as without a journal: the handlers get no time to make room.
-// A publish takes its place before the journal is asked: what it has evicted or pushed out for that stays dropped if the journal refuses it.
+// # Waiting for Append
 //
-// Give Append a time limit of its own: no context, pause or end of the bus ends the wait for it. A publish, also a TryPublish, waits
-// for the record of its accept and of what it evicts, and a [Result], also that of a Call which is abandoned, for the record of its end.
+// Give Append its own time limit: no context, pause or shutdown ends the wait for it. A
+// publish, even a TryPublish, waits until its accept and any evictions that it causes are
+// recorded. A [Result] waits until the end is recorded, even for a Call that is abandoned.
 //
-// Append may call the bus, but must not wait there without a limit, for room or a Result: it holds up the work that it is told of, on shards
-// the whole shard, and unlike a hook lets nobody go on meanwhile. What it publishes is recorded by another call, before that publish returns.
+// Append may call the bus, but must not wait there for room or a Result without a time limit.
+// It holds up the work that it is recording, in sharded mode the whole shard, and unlike a hook
+// it lets nothing else run meanwhile. What it publishes is recorded by another call of Append,
+// before that publish returns.
 //
-// The ends of a claim are one call, too. Under a backlog claims grow until their handlers take as long as the journal, or a millisecond;
-// with keys only for up to 64 handlers. Shedders and adaptive windows of credits leave room for that backlog where deadlines allow it, at the price
-// of a few calls of the journal in latency; on shards a shedder not always. docs/overload.md has figures.
-// Work that is dropped at its start for its deadline is recorded in batches of its own, so that its end may be told after later ones.
-// Where each entry takes a time of its own, set [StageConfig].Batch to 1, which turns both off.
-// Whatever the Batch, publishes that wait to travel on from several subscribers are recorded in one call, and go on after it.
+// In sharded mode the wait for the journal holds up the other stages of the shard, unless the
+// stage is Blocking. With Classes, different keys do not share that wait if the stage is
+// Blocking or has more handlers than there are shards. docs/sharding.md has figures.
 //
-// On shards the wait for the journal holds up the other stages of the shard, unless the stage is Blocking. With Classes, keys do not share
-// that wait if the stage is Blocking or has more handlers than there are shards. docs/sharding.md has figures.
+// # Batching
 //
-// Shedders and adaptive windows allow for the time of an accept, up to twice what it takes as the only one. If accepts take longer
-// for dozens of times their length while work is kept out, the bus holds them back for about two such times, six at most, to time one alone.
+// Up to 64 envelopes of a [Batch] or a [Stage.PublishBatch] are accepted in one call, as far as
+// they find room at once. They are recorded one by one if the bus has a tracer or a shedder, if
+// the stage has DropOldest, or if they have an idempotency key and the stage has a DedupWindow.
+// With Reject or DropNewest, the part of a batch that exceeds the free places may be refused,
+// as without a journal, since the handlers get no time to make room. A publish takes its place
+// before the journal is called, so an envelope that it evicted or pushed out stays dropped even
+// if the journal refuses the publish.
 //
-// Both bound the wait for a journal that is the bottleneck itself, and a shedder holds it against deadlines.
-// A shedder leaves half of Capacity to that time at most.
+// The ends of a claim are also recorded in one call. The bus makes these batches larger in two
+// ways:
 //
-// A publish to a pub/sub stage is recorded as one envelope. Of its copies only those that
-// become dead letters are: OpAccept and OpDeadLetter in one call, before the end of the publish.
-// That end is Abandoned if any copy was, also where another copy has made its [Result] DeadLettered.
+//   - Under a backlog, claims grow until their handlers take as long as the journal, or a
+//     millisecond; with keys, only for up to 64 handlers. Shedders and adaptive credit windows
+//     leave room for that backlog if deadlines allow it, which adds the time of a few journal
+//     calls to the latency. In sharded mode a shedder does not always do so. docs/overload.md
+//     has figures.
+//   - Envelopes that are dropped at their start because of their deadline are recorded in
+//     separate batches, so their ends may be recorded after those of later envelopes.
 //
-// To restore, publish what has no end, or Abandoned, to the next bus in the order of the accepts, as the example does. Ids tell
-// no order, and each bus gives the same ones again: keep its entries apart from those of the last. Besides:
-//   - That is a publish like any other. It may be refused, or evict what was restored before it; its attempts begin anew.
-//   - A DedupWindow begins empty, and then counts what is restored: take the idempotency key off what had come by a hop, as a letter or by a redrive.
-//   - What was dropped or given up, and a publish that has ended at a pub/sub stage, may be recorded after later ones of its key, and so
-//     come back without them. All subscribers get a restored publish, also those that have had it.
-//   - An envelope that is abandoned because its handler has returned ErrClosed holds its key no longer: it comes back after later ones have ended.
-//   - Publishes for later keep their order if they are restored for their Due. In the example what has fallen due takes its turn by its accept.
-//     Write an accept and its OpDelay as one: without that it would start at once.
-//   - Dead letters that leave the store are not recorded: no purge, no eviction, and a redrive only as an accept, of another id unless with KeepID.
+// If batching saves your journal no time, set [StageConfig].Batch to 1, which turns both off.
+// Whatever the Batch, publishes that wait to travel on from a topic with several subscribers
+// are recorded in one call, and travel on after it.
+//
+// # Overload
+//
+// Shedders and adaptive windows allow for the time that recording an accept takes, up to twice
+// what it takes when it is the only call. If accepts stay slower than that for dozens of times
+// their duration while work is being kept out, the bus holds them back for about two such
+// durations, six at most, to time a single one.
+//
+// Both also limit the wait for a journal that is itself the bottleneck, and a shedder counts
+// that wait against deadlines. A shedder sets aside at most half of the Capacity for that time.
+//
+// # Topics
+//
+// A publish to a topic is recorded as one envelope. Its copies are recorded only if they become
+// dead letters: as OpAccept and OpDeadLetter in one call, before the end of the publish. That
+// end is recorded as Abandoned if any copy was abandoned, even if another copy has made the
+// [Result] DeadLettered.
+//
+// # Restoring
+//
+// To restore, publish every envelope that has no recorded end, or ended Abandoned, to the new
+// bus in the order of the accepts, as the example does. Ids say nothing about order, and each
+// bus assigns the same ids again, so keep its entries apart from those of the previous bus.
+// Also note:
+//
+//   - A restored envelope is published like any other. It may be refused, or evict one that was
+//     restored before it, and its attempts are counted from the start.
+//   - A DedupWindow starts empty and then remembers the restored keys. So remove the
+//     idempotency key from envelopes that had arrived by a hop, as a dead letter or by a
+//     redrive.
+//   - The end of a dropped or dead-lettered envelope, or of a publish that ended at a topic,
+//     may be recorded after those of later envelopes with its key. It may then be restored
+//     without them. All subscribers get a restored publish, even those that already had it.
+//   - An envelope that is abandoned because its handler returned ErrClosed releases its key, so
+//     it is restored after later envelopes have ended.
+//   - Publishes for later keep their order if they are restored for their Due time. In the
+//     example, those that are already due are restored in the order of their accepts. Write an
+//     accept and its OpDelay atomically: without the OpDelay the envelope would start at once.
+//   - Dead letters that leave the store are not recorded. A purge or an eviction leaves no
+//     entry, and a redrive appears only as an accept, with a new id unless it uses KeepID.
 type Journal interface {
-	// Append records entries in order. An error refuses the publishes that asked
-	// for it (OpAccept), and is counted in [Stats].JournalErrors for everything else.
-	// Nothing is told twice or taken back: accepts that were written in spite of an error get no OpRefuse, and if the dead
-	// letter of a copy could not be recorded, its publish ends all the same.
-	// The slice is valid during the call only.
+	// Append records entries in order. The slice is valid only during the call.
+	//
+	// An error refuses the publishes whose OpAccept entries were in the call. For all other
+	// entries it is counted in [Stats].JournalErrors. No entry is repeated or taken back:
+	// accepts that were written despite an error get no OpRefuse, and a publish to a topic
+	// still ends if the dead letter of a copy could not be recorded.
 	Append(entries []Entry) error
 }
 
@@ -69,10 +108,10 @@ type Op uint8
 // Ops.
 const (
 	OpAccept     Op = iota // the envelope is about to be accepted by Stage
-	OpRefuse               // an accept that was recorded came to nothing
-	OpAdvance              // Stage has acknowledged it; Next is where it goes, and still the first of its Slip
-	OpSettle               // it ended with End, but not as a dead letter; End is DeadLettered if a copy did
-	OpDelay                // it waits for Delay at Stage: for a retry, or, told with its accept, for its start
+	OpRefuse               // it was refused after its accept had been recorded
+	OpAdvance              // Stage has acknowledged it; it goes to Next, which is still first in its Slip
+	OpSettle               // it ended with End, not as a dead letter; End is DeadLettered if a copy was
+	OpDelay                // it waits for Delay at Stage: for a retry or, with its accept, for its start
 	OpDeadLetter           // it ended as a dead letter of Stage
 )
 
@@ -81,18 +120,24 @@ func (o Op) String() string {
 	return enumName(o, "accept", "refuse", "advance", "settle", "delay", "dead-letter")
 }
 
-// Entry is one journal record. Envelope may be read, and during the call only. It must not be written: it may be the
-// bus's own, whose Result is lost then. Of one that is abandoned inside a handler it has no payload, headers and slip.
+// Entry is one journal record. Envelope may be read only during the call, and must not be
+// written: it may be the bus's own copy, and its Result would then be lost. For an envelope
+// that is abandoned while inside a handler, it has no payload, headers or slip.
 type Entry struct {
-	Op       Op
-	Stage    string
-	Next     string
-	NextKey  string // of OpAdvance: the key that it has at Next; of OpAccept: the one that it has so far for its next hop. See [Envelope.Rekey]
+	Op    Op
+	Stage string
+	Next  string
+	// NextKey is, for OpAdvance, the key that the envelope has at Next. For OpAccept it is the
+	// key set so far for the next hop. See [Envelope.Rekey].
+	NextKey  string
 	Envelope *Envelope
 	End      End
 	Reason   reason.Reason
-	Delay    time.Duration // of OpDelay: how long it waits, from a moment before the call
-	Due      time.Time     // of OpDelay: the end of that by the wall clock; equal for publishes for one time
+	// Delay is, for OpDelay, how long the envelope waits, counted from shortly before the call.
+	Delay time.Duration
+	// Due is, for OpDelay, the wall-clock time at which that wait ends. Envelopes that were
+	// published for the same time have equal values.
+	Due time.Time
 }
 
 // acceptOf is the record of e's accept. A Rekey that e brings along is in no Clone, so only this can tell of it.
@@ -298,21 +343,27 @@ func (s *Stage) journalDelayLocked(e *Envelope, d time.Duration) (left time.Dura
 	return d - time.Duration(s.bus.clock.Now()-began)
 }
 
-// Tracer sees publishes and deliveries. They wait for it, also a Receive, whatever their contexts.
+// Tracer observes publishes and deliveries. They wait for its methods whatever their contexts,
+// and so does Receive.
 type Tracer interface {
-	// Publish is called before e is admitted, with the publisher's context, or an
-	// empty one if there is none; it may set headers, and must write nothing else.
+	// Publish is called before e is admitted, with the publisher's context, or an empty one if
+	// there is none. It may set headers, and must not change anything else.
 	Publish(ctx context.Context, stage string, e *Envelope)
-	// Handle is called before a handler call, and when a pull consumer gets a
-	// delivery. e has waited since it entered the stage, or was due if it was
-	// published for later; on a retry that includes the attempts before and the delays
-	// between them. The context goes to the handler, or is what Lease.Context returns; nil is ctx.
-	// It must be made of ctx: else no time limit or cancellation ends it, and [Local.Get] finds nothing with it.
-	// done, which may be nil, is called with the handler's error, or with an error of
-	// its own if the handler panics; for a lease with nil on Ack, and else with an error
-	// that says how it ended. Both may set headers: they travel on, and stay for a retry
-	// and in a dead letter. A runtime.Goexit in Handle keeps the handler from being called,
-	// and counts as one of its own.
+	// Handle is called before each handler call, and when a pull consumer gets a delivery.
+	// waited is the time since e entered the stage, or since it became due if it was published
+	// for later. For a retry it includes the earlier attempts and the delays between them.
+	//
+	// The returned context goes to the handler, or is returned by Lease.Context; nil means ctx.
+	// It must be derived from ctx. Otherwise no time limit or cancellation ends it, and
+	// [Local.Get] finds nothing with it.
+	//
+	// done may be nil. It is called with the handler's error, or with an error from the bus if
+	// the handler panics. For a lease it gets nil on Ack, and otherwise an error that says how
+	// the lease ended.
+	//
+	// Handle and done may set headers, which travel on and are kept for a retry and in a dead
+	// letter. If Handle calls runtime.Goexit, the handler is not called, and the Goexit counts
+	// as the handler's own.
 	Handle(ctx context.Context, stage string, e *Envelope, waited time.Duration) (_ context.Context, done func(error))
 }
 

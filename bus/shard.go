@@ -131,8 +131,8 @@ func shardDefaults(c *StageConfig, n int) {
 	c.anyShard, c.Concurrency = true, c.unsetConcurrency(n)
 }
 
-// ConcurrencyFollows says whether Concurrency follows the number of shards, as one
-// that is not set does.
+// ConcurrencyFollows says whether Concurrency follows the number of shards, as it does while it
+// is unset.
 func (c *StageConfig) ConcurrencyFollows() bool { return c.anyShard }
 
 // FixConcurrency stops Concurrency from following the number of shards, as setting a

@@ -549,8 +549,8 @@ func shedReason(v *shedder.Verdict) reason.Reason {
 // Shedder returns the stage's shedder, or nil.
 func (s *Stage) Shedder() *shedder.Shedder { return s.shed }
 
-// ShedderState returns what the stage's shedder knows and why it refuses; the
-// zero State without one.
+// ShedderState returns the measurements of the stage's shedder and why it refuses work, or the
+// zero State if the stage has no shedder.
 func (s *Stage) ShedderState() shedder.State {
 	if s.shed == nil {
 		return shedder.State{}
@@ -558,16 +558,16 @@ func (s *Stage) ShedderState() shedder.State {
 	return s.shed.State(time.Duration(s.bus.clock.Now()))
 }
 
-// Shedding says whether the stages may shed, as [Bus.SetShedding] has left it.
+// Shedding says whether the stages may shed; see [Bus.SetShedding].
 func (b *Bus) Shedding() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return !b.mu.shedOff
 }
 
-// SetShedding stops all shedding of the bus in one call, or lets it go on. It
-// concerns the stages that are there and those that come; the shedders go on
-// learning. If it was set otherwise while the hooks were told, they are told that once more: their last word is what holds.
+// SetShedding turns all shedding of the bus off or back on, for existing and future stages. The
+// shedders keep learning while it is off. If another call changes the setting while the State
+// hook runs, the hook is called again, so its last call shows the current setting.
 func (b *Bus) SetShedding(on bool) {
 	b.mu.Lock()
 	b.mu.shedOff = !on

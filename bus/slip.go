@@ -23,10 +23,9 @@ type route struct {
 	nameless bool // one of the names is empty
 }
 
-// Via returns the slip that visits stages in the order given. Names are looked
-// up when the envelope gets there: at one that is unknown then it is dead-lettered
-// with the reason no_stage. An empty name can never be a stage's, so a publish with
-// one is ErrInvalid.
+// Via returns a slip that visits the stages in the order given. Each name is looked up when the
+// envelope is about to go there; if it is unknown then, the envelope is dead-lettered with the
+// reason no_stage. An empty name is never valid, so a publish with one returns ErrInvalid.
 func Via(stages ...string) Slip {
 	if len(stages) == 0 {
 		return Slip{}

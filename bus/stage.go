@@ -16,18 +16,21 @@ import (
 	"github.com/sedabus/seda/shedder"
 )
 
-// Handler handles one envelope. It returns nil to acknowledge it or an error
-// to refuse it; see [RetryAfter], [RetryNow], [DeadLetter] and [Discard] for
-// errors that say more. A panic or a runtime.Goexit counts as an error; a panic with one of these does what that says.
+// Handler handles one envelope. It returns nil to acknowledge it, or an error to fail the
+// attempt; [RetryAfter], [RetryNow], [DeadLetter] and [Discard] return errors that ask for a
+// specific outcome. A panic or runtime.Goexit counts as an error, and a panic with one of those
+// special errors has that error's effect.
 //
-// The context is cancelled when the handler timeout or the envelope's deadline
-// passes, when the delivery is cancelled by id, and when the bus cuts its work
-// off. Where neither timeout nor deadline is set it may outlive the call. Else it
-// ends with the call; what is to go on afterwards must not ask it for the first time
-// only then, when it may be that of a later call.
-// A publish with it is a publish from inside the bus: it waits for room no
-// longer than the hop timeout, and is accepted during a shutdown. Another one, such as
-// a TryPublish, is not: an error that matches ErrClosed is no nack then, and the envelope is abandoned.
+// The context is cancelled when the handler timeout or the envelope's deadline passes, when
+// [Stage.Cancel] cancels the delivery, and when the bus abandons its work. Without a timeout or
+// deadline it may outlive the call. With one it ends with the call, but if it was never checked
+// (Deadline does not count) it may be reused for a later call. So work that continues after the
+// call must not wait until then to check it for the first time.
+//
+// A publish with this context counts as coming from inside the bus: it waits for room no longer
+// than the hop timeout, and is accepted during a shutdown. Other publishes, such as a
+// TryPublish, are refused during a shutdown. If the handler then returns an error that matches
+// ErrClosed, this is not a failed attempt: the envelope is abandoned.
 type Handler func(ctx context.Context, e *Envelope) error
 
 // Middleware wraps a handler.
@@ -366,11 +369,10 @@ func (s *Stage) Config() StageConfig {
 	return c
 }
 
-// Handle sets the stage's handler, wrapped in the middleware, the first of
-// which is the outermost. Up to Concurrency calls of it run at once: consumers
-// of a stage share its queue. It starts what is queued. It is an error if
-// there is a handler already, if h is nil, if the stage is used for pulling or
-// is pub/sub, and after the bus was closed.
+// Handle sets the stage's handler and starts any queued work. The handler is wrapped in the
+// middleware, with the first outermost. Up to Concurrency calls run at once, and share the
+// stage's queue. It is an error if the stage already has a handler, has Pull or is a topic, if
+// h is nil, or if the bus is closed.
 func (s *Stage) Handle(h Handler, mw ...Middleware) error {
 	h, err := s.compose(h, mw)
 	if err != nil {
@@ -456,10 +458,10 @@ func (s *Stage) checkHandleLocked() error {
 	return nil
 }
 
-// RemoveHandler takes the handler away; calls that run may finish, and none
-// starts after it has returned. The no-handler policy is in force then, also
-// for what is queued; with a Journal or a DeadLetter hook that becomes dead letters
-// only as these are told, for which it does not wait. Without a handler it does nothing.
+// RemoveHandler removes the handler, if there is one. Running calls may finish, and no call
+// starts after it has returned. The NoHandler policy then applies, also to queued envelopes.
+// With a Journal or a DeadLetter hook, these become dead letters only as they are reported
+// there; RemoveHandler does not wait for that.
 func (s *Stage) RemoveHandler() error {
 	return s.together(func(p *Stage) (func(), error) { return p.unsetHandler(), nil })
 }

@@ -203,9 +203,12 @@ const (
 // String returns the setting's name.
 func (d Delivery) String() string { return enumName(d, "point-to-point", "pub/sub") }
 
-// FullPolicy is what a publish does when the stage is full. With DropOldest a hop evicts as well, in
-// sharded mode on its own shard if it can. Retries, publishes for later and parked hops are never evicted,
-// and what an executor has claimed only if nothing else waits; with none to evict a publish is ErrFull.
+// FullPolicy is what a publish does when the stage is full.
+//
+// With DropOldest an arriving hop evicts too, in sharded mode from its own shard if it can.
+// Retries, publishes for later and parked hops are never evicted, and envelopes that an
+// executor has claimed only if nothing else is waiting. If there is nothing to evict, the
+// publish returns ErrFull.
 type FullPolicy uint8
 
 // Full policies.
@@ -213,7 +216,7 @@ const (
 	Block      FullPolicy = iota // wait, first come first served, until the context ends
 	Reject                       // refuse at once with ErrFull
 	DropNewest                   // refuse at once with ErrDropped
-	DropOldest                   // accept; the oldest that was never started is dropped
+	DropOldest                   // accept, and drop the oldest envelope that was never started
 	Credit                       // wait until the stage grants a credit, see CreditConfig
 )
 
@@ -222,24 +225,28 @@ func (p FullPolicy) String() string {
 	return enumName(p, "block", "reject", "drop-newest", "drop-oldest", "credit")
 }
 
-// Order is the order in which a stage handles envelopes. Publishers that wait
-// for one publish before the next see their order kept up to the queue, if all of it
-// goes through one [Producer] or through none; this says what happens behind it.
+// Order is the order in which a stage handles its queued envelopes. A publisher's envelopes
+// enter the queue in order if it waits for each publish before making the next, and makes all
+// of them through one [Producer] or through none.
 type Order uint8
 
 // Orders.
 const (
-	// Unordered starts envelopes first in, first out, lets several run at once
-	// and lets others pass one that is retried, or whose next stage is full. Where several run, each
-	// starts what it has claimed at its own pace: only with Batch 1 is none passed by a later claim.
+	// Unordered starts envelopes first in, first out, and lets several run at once. An envelope
+	// that is retried, or whose next stage is full, can be overtaken. Each executor works
+	// through its claim at its own pace, so with several of them a later claim may overtake an
+	// earlier one, unless Batch is 1.
 	Unordered Order = iota
-	// ByKey handles the envelopes of one key one at a time and in order; an
-	// envelope that is retried holds its key, other keys pass. Envelopes without
-	// a key share the empty one. While one cannot start because its next stage is full, see EgressCap,
-	// other keys may have to wait with it, even if they go elsewhere: give a branch that may stand an ordered stage of its own.
+	// ByKey handles the envelopes of each key one at a time and in order. An envelope that is
+	// retried holds up its key, but not other keys. Envelopes without a key share the empty
+	// key.
+	//
+	// While an envelope cannot start because its next stage is full (see EgressCap), other keys
+	// may have to wait with it, even if they go elsewhere. So give a branch that may stall its
+	// own ordered stage.
 	ByKey
-	// InOrder handles all envelopes one at a time and in order, whatever the
-	// concurrency and over all Producers; one that is retried holds all.
+	// InOrder handles all envelopes one at a time and in order, whatever the concurrency and
+	// across all Producers. An envelope that is retried holds up all others.
 	InOrder
 )
 
@@ -252,7 +259,7 @@ type NoHandler uint8
 // No-handler policies.
 const (
 	NoHandlerDeadLetter NoHandler = iota // accepted, then dead-lettered at once
-	NoHandlerReject                      // refused, also if published for later; what is queued waits
+	NoHandlerReject                      // refused, even if published for later; queued envelopes wait
 	NoHandlerHold                        // accepted and kept until there is one
 )
 
@@ -261,31 +268,34 @@ func (n NoHandler) String() string { return enumName(n, "dead-letter", "reject",
 
 // Class is a priority class of a stage.
 type Class struct {
-	// Name is what Meta.Class says.
+	// Name is the name by which Meta.Class selects the class.
 	Name string
-	// MinShare is the percentage of starts that the class gets at least while it
-	// has work, from 1 to 100; default 5. The shares of all classes must not
-	// exceed 100. Retries count as starts of their class, but do not wait for its turn.
-	// Of what waits for room in a full next stage, it is the share of that room.
-	// With a shedder and several shards a class without work saves it up, to four starts on each.
+	// MinShare is the minimum percentage of starts that the class gets while it has work, from
+	// 1 to 100; default 5. The shares of all classes must not add up to more than 100. Retries
+	// count as starts of their class, but do not wait for its turn. Among envelopes that wait
+	// for room in a full next stage, it is the class's share of that room.
 	//
-	// With shards it is a share of the starts of each shard on which the class has work, so it can be less of all.
-	// A shedder admits less than the share, and may push out some of that. When quick calls of a
-	// class turn slow, it may lose its share of what the handlers have claimed at that moment.
+	// In sharded mode the share applies to each shard on which the class has work, so its share
+	// of all starts can be smaller. With a shedder and several shards, a class without work
+	// saves up its share, up to four starts per shard.
+	//
+	// A shedder admits less than the share, and may push out some of what it admitted. When a
+	// class's fast calls turn slow, it may lose its share of what the handlers have claimed at
+	// that moment.
 	MinShare int
 	// Strict gives the class no minimum share: it is served only when nothing
 	// waits in a higher one. Its retries start when they are due.
 	Strict bool
 }
 
-// Lag is what a subscriber's fullness does. A publish of which a copy was
-// dropped ends Dropped with the reason lag when its other copies have ended, or
-// DeadLettered or Abandoned if one of those was, and does not travel on.
+// Lag is what a topic does when a subscriber is full. If a copy is dropped, the published
+// envelope does not travel on. Once its other copies have ended, it ends Dropped with the
+// reason lag, or DeadLettered or Abandoned if one of those copies did.
 type Lag uint8
 
 // Lag policies.
 const (
-	LagWait   Lag = iota // the pub/sub stage holds its publishers back; with DropOldest it refuses them
+	LagWait   Lag = iota // the topic holds its publishers back; with DropOldest it refuses them
 	LagDrop              // copies that do not fit are dropped and counted
 	LagDetach            // as LagDrop, and the subscriber is unsubscribed and counted
 )

@@ -41,17 +41,17 @@ func (l *runLoop) idle() bool { return l.watch.at.Load() == nil }
 // stands says that the loop is lent, or that the detector has seen one handler in it for longer than Config.Stall.
 func (l *runLoop) stands() bool { return l.lent() || l.watch.heldBy() != nil }
 
-// ShardStats is a reading of one shard.
+// ShardStats is a snapshot of one shard.
 type ShardStats struct {
 	Shard   int
-	Stage   string        // whose handler runs in its loop; "" is none
-	Busy    time.Duration // since that one was started; for fast handlers, since their chunk was
-	Stalled bool          // the detector has seen it for longer than Config.Stall
+	Stage   string        // the stage whose handler is running in the shard's loop, or ""
+	Busy    time.Duration // since that handler started; for fast handlers, since its chunk did
+	Stalled bool          // the handler has been seen running for longer than Config.Stall
 	Stalls  uint64        // how often it has stalled
 }
 
-// AppendShards appends a reading of each shard to dst; none if the bus has no
-// shards. Handlers that run beside the loops are in Stage.InFlight only.
+// AppendShards appends a snapshot of each shard to dst, or nothing if the bus has no shards.
+// Handlers that run outside the shards' loops are shown only by Stage.InFlight.
 func (b *Bus) AppendShards(dst []ShardStats) []ShardStats {
 	loops := b.loops.Load()
 	if loops == nil {

@@ -9,22 +9,24 @@ import (
 	"github.com/sedabus/seda/reason"
 )
 
-// Stats is a reading of the bus's account and its stages. Counters never go
-// down. A reading takes one stage after the other, so that it balances exactly
-// when nothing is moving. Work that moves can be missed, but not all of it: Pending is 0
-// only if there was a moment during the reading with nothing in any stage. Completion
-// callbacks and hooks may still run then, and publish more; [Bus.Shutdown] waits for these, too.
+// Stats is a snapshot of the bus's account and its stages. Counters never go down.
 //
-// A reading may itself set work going: what a worker has finished before the call that it is
-// in is passed on at once, not a moment later, and a parked hop gets the place of what it has begun.
-// Then only a later reading balances.
+// The stages are read one by one, so the account is only sure to balance when nothing is
+// moving. Moving work can be missed, but never all of it: Pending is 0 only if all stages were
+// empty at some moment during the reading. Completion callbacks and hooks may still be running
+// then, and publish more; [Bus.Shutdown] waits for these too.
+//
+// Reading the statistics can itself set work in motion. Envelopes that a worker finished before
+// its current call are passed on at once instead of a moment later, and a parked hop gets the
+// place of an envelope that the worker has started. In that case only a later reading balances.
 type Stats struct {
-	// At does not jump when the wall clock is set, so that rates can be computed from two readings wherever they were sent.
+	// At is the time of the snapshot. It does not jump when the wall clock is set, so rates can
+	// be computed from two snapshots, even after they were sent elsewhere.
 	At   time.Time
 	Name string
 
-	// The account: Accepted = Completed + DeadLettered + all Dropped +
-	// Abandoned + Pending. Copies of pub/sub stages are not part of it.
+	// The account: Accepted = Completed + DeadLettered + all Dropped + Abandoned + Pending. The
+	// copies that topics make are not part of it.
 	Accepted     uint64
 	Completed    uint64
 	DeadLettered uint64
@@ -32,19 +34,22 @@ type Stats struct {
 	Abandoned    uint64
 	Pending      uint64
 
-	// Refused counts publishes that were not accepted, over all stages, with those to unknown
-	// stages, and refusals of Acquire and TryAcquire, which stand for a publish. Redrives and dead letters that a stage does not take are none: the
-	// bus keeps them in its store, and nobody has lost anything. See [RedriveReport].
+	// Refused counts the publishes that were not accepted, over all stages. It includes
+	// publishes to unknown stages, and refusals of Acquire and TryAcquire, which stand for a
+	// publish. It excludes redrives and dead letters that a stage does not take: the bus keeps
+	// those in its store, so nothing is lost. See [RedriveReport].
 	Refused [reason.Count]uint64
-	// Copies is the account of the copies that pub/sub stages made.
+	// Copies is the account of the copies that topics made.
 	Copies CopyStats
 
-	Handlers         int    // the Executors of all stages: a goroutine that has followed a hop on its shard counts in both
+	// Handlers is the sum of the Executors of all stages. A goroutine that has followed a hop
+	// on its shard counts in both stages.
+	Handlers         int
 	MaxHandlers      int    // the limit; 0 is none
-	Panics           uint64 // contained in callbacks, hooks and seams
+	Panics           uint64 // recovered outside handlers: in callbacks, hooks, the journal and so on
 	JournalErrors    uint64 // entries that the journal refused after the accept
-	DropsUntold      uint64 // drops that Hooks.Drop was not told of, because it was too slow
-	CallbacksPending int    // completion callbacks not begun; from 8,192 on work that has one waits for them
+	DropsUntold      uint64 // drops not reported to Hooks.Drop, because it was too slow
+	CallbacksPending int    // completion callbacks not begun; from 8,192 on they slow down work that has one
 	Letters          LetterStats
 	Stages           []StageStats
 }
@@ -57,101 +62,127 @@ type CopyStats struct {
 	Dropped [reason.Count]uint64
 }
 
-// StageStats is a reading of one stage. Its account is
-// Entered = Hopped + Completed + DeadLettered + all Dropped + Abandoned +
-// Depth + InFlight.
+// StageStats is a snapshot of one stage. Its account is Entered = Hopped + Completed +
+// DeadLettered + all Dropped + Abandoned + Depth + InFlight.
 type StageStats struct {
 	At        time.Time
 	Name      string
 	Suspended bool
 
 	Accepted     uint64 // publishes, dead letters and redrives taken in
-	FromLetters  uint64 // of it: dead letters of other stages
-	FromRedrive  uint64 // of it: redrives
+	FromLetters  uint64 // of Accepted: dead letters of other stages
+	FromRedrive  uint64 // of Accepted: redrives
 	Entered      uint64 // all that came in: Accepted, hops, copies
-	CopiesMade   uint64 // of it: copies of pub/sub stages
+	CopiesMade   uint64 // of Entered: copies from topics
 	Hopped       uint64 // acknowledged and gone to the next stage
 	Completed    uint64 // acknowledged here at the end of the itinerary
 	DeadLettered uint64
 	Abandoned    uint64
 	Dropped      [reason.Count]uint64
-	Refused      [reason.Count]uint64 // publishes and acquires alone; see [Stats].Refused
-	Copies       CopyStats            // of the ends above: those of copies
+	Refused      [reason.Count]uint64 // only publishes and acquires; see [Stats].Refused
+	Copies       CopyStats            // the part of the ends above that were copies
 
-	Delivered uint64 // handler calls, when their claim has ended; deliveries handed out; publishes that a topic has copied
-	Nacked    uint64 // failures, with panics, lapsed leases and DeadLetter; not RetryAfter or Discard
-	Retried   uint64
-	Late      uint64 // settlements after the end
-	Panics    uint64
-	Lapsed    uint64 // leases
-	Detached  uint64 // subscribers
+	// Delivered counts handler calls (once their claim has ended), deliveries to pull
+	// consumers, and publishes that a topic has copied.
+	Delivered uint64
+	// Nacked counts failed attempts, including panics, expired leases and DeadLetter, but not
+	// RetryAfter or Discard.
+	Nacked  uint64
+	Retried uint64
+	// Late counts settlements that came after the delivery had ended, for example because its
+	// lease had expired or the bus had stopped.
+	Late     uint64
+	Panics   uint64
+	Lapsed   uint64 // leases that expired
+	Detached uint64 // subscribers that were detached
 
-	Depth     int  // queued + delayed + parked
-	InFlight  int  // in handlers, with pull consumers, copied to subscribers and not ended, or done and waiting for the journal or a hook
-	Delayed   int  // of Depth: retries and later publishes that wait for their time
-	Postponed int  // of Delayed: later publishes, and letters that were redriven for later
-	Parked    int  // of Depth: acknowledged; the next stage is full, or at the bound of its shedder or its window of credits
-	Lagging   int  // copies parked for slow subscribers; they hold places here while those are subscribed
-	Holding   int  // of Lagging: those that do; not those of a subscriber that has left, or come back without LagWait
-	Waiters   int  // publishers that wait for room, with shards maybe on theirs alone; with Full Credit also at a later stage of their slip
-	Stuck     int  // of InFlight: cancelled or over their limit, and not returned
-	Executors int  // goroutines at work for it: in a handler, between two calls, or starting
-	Spare     int  // of Executors: they have taken nothing yet, and what is next has to wait for its keys; with shards and classes, whatever is next
-	Capped    bool // it would start more, but for Config.MaxHandlers
-	moved     int  // of a part: what it has got from its siblings, less what it has given them
+	Depth int // queued + delayed + parked
+	// InFlight counts envelopes that are in handlers, with pull consumers, copied to
+	// subscribers and not yet ended, or finished and waiting for the journal or a hook.
+	InFlight  int
+	Delayed   int // of Depth: retries and publishes for later that are not due yet
+	Postponed int // of Delayed: publishes for later, and letters redriven for later
+	// Parked is the part of Depth that was acknowledged, but whose next stage is full, or at
+	// the bound of its shedder or its credit window.
+	Parked int
+	// Lagging counts the copies that are parked for slow subscribers. They hold places here
+	// while those are subscribed.
+	Lagging int
+	// Holding is the part of Lagging that holds a place. It excludes the copies of a subscriber
+	// that has left, or has come back without LagWait.
+	Holding int
+	// Waiters counts the publishers that wait for room; in sharded mode, possibly because just
+	// their own shard is full. With Credit it includes those that wait for a later stage of
+	// their slip.
+	Waiters int
+	// Stuck is the part of InFlight that was cancelled or is over its time limit, and has not
+	// returned.
+	Stuck int
+	// Executors counts the goroutines that work for the stage: in a handler, between two calls,
+	// or starting.
+	Executors int
+	// Spare counts the Executors that have claimed nothing yet, while the next work has to wait
+	// for its keys. With both shards and classes, it counts them whatever work is next.
+	Spare  int
+	Capped bool // Config.MaxHandlers keeps the stage from starting more handlers
+	moved  int  // of a part: what it has got from its siblings, less what it has given them
 
-	// High-water marks since the last call of Stage.ResetMarks. With Full Credit
-	// MaxDepth is what was out at most: credits in hand, what waited and what was
-	// in handlers. Of what waits in the lanes of many Producers it may miss a part. In
-	// sharded mode both are upper bounds: the sums of the shards' own marks. What
-	// waits for the journal or a hook is in MaxInFlight as far as a reading has seen it.
+	// High-water marks since the last Stage.ResetMarks. With Credit, MaxDepth covers unspent
+	// credits, waiting envelopes and those in handlers. It may miss some of what waits in the
+	// lanes of many Producers. MaxInFlight includes envelopes that wait for the journal or a
+	// hook only if a reading has seen them. In sharded mode both are upper bounds: the sums of
+	// the shards' own marks.
 	MaxDepth, MaxInFlight int
 
-	// In sharded mode: the shard that has delivered most of late, with its share of
-	// that, and the key that makes most of the work of late, with its share. Of late is
-	// ten seconds and a thousand deliveries at least, where there are as many. Keys are
-	// estimated from samples; one below a tenth may be missed. "" is none. With Spread a key
-	// counts with what one shard has of it. What shards did that are no more does not count.
+	// In sharded mode: the shard that has recently delivered the most, and the key that causes
+	// most of the recent work, each with its share. "Recent" covers at least ten seconds and a
+	// thousand deliveries, if there were that many. Keys are estimated from samples, so one
+	// with less than a tenth may be missed; "" is none. With Spread, only one shard's part of a
+	// key counts. Work of shards that were removed does not count.
 	HotShard                   int
 	HotShardShare, HotKeyShare float64
 	HotKey                     string
 	hot, hottest, lately       uint64
-	// In sharded mode: how many shards a handler of the stage holds up now, and how
-	// often one has; see Config.Stall.
+	// In sharded mode: how many shards are held up by a handler of this stage now, and how
+	// often that has happened; see Config.Stall.
 	Stalled int
 	Stalls  uint64
 
-	// The ages of the oldest that waits for a handler, so neither delayed nor parked,
-	// and of the oldest call or delivery. A pub/sub stage makes none: its subscribers
-	// have the ages of what it has in flight. OldestWaiting looks at the first of each
-	// queue: it is too low while an older one stands behind a younger, as among retries, behind those whose key has come free,
-	// where the work of a Producer has come together with other work, and after a change of shards.
+	// The age of the oldest envelope that waits for a handler (not delayed or parked), and of
+	// the oldest call or delivery. A topic makes no calls: its subscribers show the ages of
+	// what it has in flight.
+	//
+	// OldestWaiting looks only at the head of each queue, so it is too low while an older
+	// envelope is behind a younger one. That happens among retries, behind envelopes whose key
+	// has become free, where a Producer's work has merged with other work, and after a change
+	// of shards.
 	OldestWaiting, OldestInFlight time.Duration
-	// InFlightSeconds is the sum of the ages of the calls and deliveries under way. With Service.Seconds,
-	// which has a call only when it ends, it makes all the time that handlers have spent so far.
-	// Without ExactTiming a call lasts, in both, until the journal and the hooks have let its worker go.
+	// InFlightSeconds is the sum of the ages of the calls and deliveries in progress. Service
+	// includes a call only once it has ended, so InFlightSeconds + Service.Seconds() is the
+	// total time spent in handlers so far. Without ExactTiming, both count a call until the
+	// journal and the hooks have released its worker.
 	InFlightSeconds float64
 
-	// A retry has entered when its first attempt did. One that is made at once, in the same
-	// claim, is in Service alone, and what has expired by its start in Wait and Total
-	// alone, unless the stage has ExactTiming: only Service counts what Delivered does.
-	// With Pull what has expired is in Wait alone, in any case.
+	// A retry counts as having entered when its first attempt did. Only Service counts the same
+	// calls as Delivered: unless the stage has ExactTiming, an immediate retry in the same
+	// claim is only in Service, and an envelope that has expired by its start is only in Wait
+	// and Total. With Pull, an expired envelope is always only in Wait.
 	Wait    Timing // from entry to start
 	Service Timing // of handler calls
 	Total   Timing // from entry to the end of the claim that the call belongs to
 
 	Capacity    int
-	Concurrency int // how many may be in flight: 1 with InOrder, else of a Pull stage its MaxOutstanding
+	Concurrency int // how many may be in flight: 1 with InOrder, otherwise MaxOutstanding with Pull
 	Pull        bool
 	Delivery    Delivery
 	Order       Order
 	Full        FullPolicy
-	Batch       int // the claim size in force; with Pull 1
+	Batch       int // the current claim size; 1 with Pull
 }
 
-// Arrivals is how often the stage was asked to handle something: all that
-// entered, retries, and publishes that were refused for want of room. Others
-// that were refused would not have been work.
+// Arrivals is how often the stage was asked to handle something: envelopes that entered,
+// retries, and publishes that were refused for lack of room. Publishes refused for other
+// reasons are left out, since they would not have become work.
 func (s *StageStats) Arrivals() uint64 {
 	n := s.Entered + s.Retried
 	for _, why := range [...]reason.Reason{
@@ -168,8 +199,8 @@ func (s *Stats) Account() string {
 		s.Accepted, s.Completed, s.DeadLettered, sum(&s.Dropped), s.Abandoned, s.Pending)
 }
 
-// Check returns an error for every account that does not balance: the bus's,
-// the copies' and each stage's. It is meant for when nothing is moving.
+// Check returns an error for every account that does not balance: that of the bus, of the
+// copies, and of each stage. Use it only when nothing is moving.
 func (s *Stats) Check() error {
 	var errs []error
 	if s.Accepted != s.Completed+s.DeadLettered+sum(&s.Dropped)+s.Abandoned+s.Pending {
@@ -201,8 +232,8 @@ func sum(a *[reason.Count]uint64) (n uint64) {
 	return n
 }
 
-// ReadStats writes a reading of the bus and all its stages to dst. It reuses
-// dst's memory: with enough of it nothing is allocated. It may wait as [Stage.ReadStats] does.
+// ReadStats writes a snapshot of the bus and all its stages to dst. It reuses dst's memory, and
+// allocates nothing if that is large enough. It may wait, like [Stage.ReadStats].
 func (b *Bus) ReadStats(dst *Stats) {
 	if dst == nil {
 		return
@@ -249,7 +280,7 @@ func (b *Bus) missedWork(read *Stats) bool {
 	return pending > 0
 }
 
-// CallbacksPending is the figure of that name in [Stats], without a reading of all stages.
+// CallbacksPending returns [Stats].CallbacksPending without reading all stages.
 func (b *Bus) CallbacksPending() int { return b.callbacks.pending() }
 
 func (b *Bus) maxHandlers() int {
@@ -280,15 +311,17 @@ func (s *Stats) add(st *StageStats) {
 	s.Copies.Pending += c.Pending
 }
 
-// ReadStats writes a reading of the stage to dst, without allocating. In sharded mode
-// it takes one shard after the other. A place that is lent from one to the next meanwhile
-// does not bring Depth above the Capacity: what had it is then in no figure but Entered, as work
-// that moves may be in any reading. What a change of shards moves meanwhile counts once.
-// It settles what a claim has finished before a call that takes long, and waits for the [Journal] and the DeadLetter
-// hook to be told of that: 100 ms at most on each shard.
+// ReadStats writes a snapshot of the stage to dst, without allocating. If a claim is in a long
+// call, it first settles the envelopes that the claim has finished, and waits until the
+// [Journal] and the DeadLetter hook have been told of them: at most 100 ms per shard.
 //
-// It writes each field anew instead of clearing dst first: most of its 19 KB are
-// buckets that no duration falls into.
+// In sharded mode the shards are read one by one. A place that one shard lends to another
+// meanwhile does not raise Depth above the Capacity: the envelope that had the place then
+// appears only in Entered, as moving work may in any reading. Work that a change of shards
+// moves meanwhile is counted once.
+//
+// It overwrites each field instead of clearing dst first, because most of dst's 19 KB are
+// histogram buckets that stay empty.
 func (s *Stage) ReadStats(dst *StageStats) {
 	if dst == nil {
 		return

@@ -16,26 +16,28 @@ type Timing struct { //nolint:recvcheck // see String
 // Count is the number of durations.
 func (t *Timing) Count() uint64 { return t.h.Count() }
 
-// Quantile returns the duration below which the share q of them lies; 0 if
-// there are none. The bucket adds an error of at most 3.2 %.
+// Quantile returns the q-quantile of the durations, or 0 if there are none. The buckets add an
+// error of at most 3.2 %.
 func (t *Timing) Quantile(q float64) time.Duration { return t.h.Quantile(q) }
 
 // Mean is the mean duration. Buckets add no error to it, nor to Max, but see [Timing.Since].
 func (t *Timing) Mean() time.Duration { return t.h.Mean() }
 
-// Max is the longest duration that was recorded. Where chunks are timed, the longest wait of an
-// envelope may be longer by the time of one; see the package documentation.
+// Max is the longest recorded duration. Where chunks are timed, an envelope's longest wait may
+// exceed it by the duration of one chunk; see the package documentation.
 func (t *Timing) Max() time.Duration { return t.h.Max() }
 
-// Sum is the total. It stays at the greatest Duration, 292 years, which a thousand
-// envelopes that wait all the time reach in 107 days: use Seconds, or Since first.
+// Sum is the total of the durations. It saturates at the largest Duration, 292 years, which a
+// queue that always holds a thousand envelopes reaches in 107 days. To avoid that, use Seconds,
+// or call Since first.
 func (t *Timing) Sum() time.Duration { return t.h.Sum() }
 
-// Seconds is the total in seconds, which has no such end.
+// Seconds is the total in seconds. Unlike Sum it does not saturate.
 func (t *Timing) Seconds() float64 { return t.h.Seconds() }
 
-// Since returns what was added after old, an earlier reading of the same
-// stage; all of it if that is nil. Its Max is known by the bucket only, and may be 6.25 % too high.
+// Since returns the durations that were added after old, an earlier snapshot of the same stage,
+// or all of them if old is nil. The result's Max is only as precise as its bucket, and may be
+// 6.25 % too high.
 func (t *Timing) Since(old *Timing) Timing {
 	d := *t
 	if old != nil {

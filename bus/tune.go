@@ -46,13 +46,16 @@ func (l *changeLock) afterwards(f func()) { l.then = append(l.then, f) }
 // changing says whether somebody, perhaps the caller, holds one of them.
 func (b *Bus) changing() bool { return b.tuning.held.Load() || b.joining.held.Load() }
 
-// Tune changes live settings: change gets a copy of those in force and writes
-// to it. All of it takes effect before Tune returns, or nothing does: values
-// out of their bounds are ErrInvalid, all at once, and changes of settings that
-// are not live ErrConflict, all at once. Raising the concurrency starts waiting
-// work at once; lowering it or the capacity cancels nothing and throws nothing
-// away. A change of the full policy answers the publishers that wait under the
-// old one. change must not call into the bus, and every other Tune of the bus and its stages waits for it.
+// Tune changes live settings. change gets a copy of the current settings and modifies it.
+// Either the whole change takes effect before Tune returns, or none of it does. Values out of
+// bounds return ErrInvalid, and changes to settings that are not live return ErrConflict;
+// either error lists every such field.
+//
+// Raising the concurrency starts waiting work at once. Lowering the concurrency or the capacity
+// cancels and discards nothing. A change of the full policy gives an answer to the publishers
+// that are waiting under the old one.
+//
+// change must not call the bus. Every other Tune of the bus and its stages waits for it.
 func (s *Stage) Tune(change func(*StageConfig)) error {
 	if change == nil {
 		return fault(s.where(), "change", "nil", "must not be nil")
@@ -201,8 +204,8 @@ func (s *Stage) answerPolicyLocked(p FullPolicy) {
 	}
 }
 
-// Tune changes the bus's live settings, MaxHandlers, DeadLetters and Shards, in
-// the way of Stage.Tune.
+// Tune changes the bus's live settings: MaxHandlers, DeadLetters and Shards. It works like
+// Stage.Tune.
 func (b *Bus) Tune(change func(*Config)) error {
 	if change == nil {
 		return fault("config", "change", "nil", "must not be nil")

@@ -136,8 +136,7 @@ func (c *Config) frozenChanges(o *Config) (fields []string) {
 // silent says whether l is as the default of Config.Logger, which is a new one each time.
 func silent(l *slog.Logger) bool { return l.Handler() == slog.DiscardHandler }
 
-// Phase returns where the bus is in its life: "new", "running", "draining" or
-// "closed".
+// Phase returns the bus's life-cycle phase: "new", "running", "draining" or "closed".
 func (b *Bus) Phase() string {
 	switch b.state() {
 	case stateNew:
