@@ -9,59 +9,77 @@ import (
 	"github.com/sedabus/seda/reason"
 )
 
-// Adaptive is the default admission law. It needs no number to be set: it
-// measures how long work takes and how fast the stage gets it done, and bounds
-// what may wait by that. Since the queue at the door is known, the wait of the
-// next unit is predicted, not learnt from waits that are over: there is no
-// interval in which a flash crowd is let in, no baseline that drifts, and no
-// state that lasts longer than the overload.
+// Adaptive is the default admission policy, and needs no configuration. It measures the stage's
+// service time and throughput, and limits the queue accordingly. It predicts the wait of the
+// next unit of work from the current queue, instead of learning it from past waits. So there is
+// no interval during which a flash crowd gets in, no baseline that drifts, and no state that
+// outlasts the overload.
 //
-//   - In standing overload as much may wait as is worked off in the target,
-//     [AdaptiveConfig.TargetFactor] mean service times, and at least
+// The bound on the queue:
+//
+//   - In standing (sustained) overload, the queue may hold as much as can be done in the target
+//     time, which is [AdaptiveConfig.TargetFactor] mean service times, and at least
 //     [AdaptiveConfig.FloorJobs].
-//   - A burst may wait in a much longer queue. Refusals spend this burst budget
-//     while more is asked for than can be done, by more than chance explains;
-//     idle workers give it back.
-//   - Work that is predicted to miss its deadline is refused. But when no service
-//     has borne the prediction out for 16 service times, or for 10 s and four times
-//     what the deadline allows, a free worker tries one unit; a stage with nothing at all to do,
-//     after 16 of its usual service times. If that is in time, as after an outage, the
-//     service time is learnt anew.
-//   - Work with a deadline that is too short for the mean may be of a cheaper kind. A free worker
-//     takes it if the quickest service of late would be in time; if it has to wait, it is judged
-//     by what such work took ([Done.Urgent]). While neither is known, one is tried in 16
-//     service times ([RuleTrial]).
-//   - If three in four are late by their service alone, workers may be in each other's way, as at a pool of
-//     connections. Work with a deadline is then let in only while so few are in hand that nearly all is
-//     in time ([RuleCongested]), low classes and senders above their share fewest. That ends with the overload, or if it does not help.
-//   - If most callers leave in service after a wait, see [Promise.Done], the queue is cut to half a round of the
-//     workers until most stay ([RuleDeserted]). The law hears of that alone or in a [Chain], not inside another policy.
-//     If their work is done all the same ([Done.Patience]), it is cut to about half of the time that they stay.
-//   - Once the bound was reached, low classes are refused first, and may be
-//     pushed out. Before that there is room for every class.
-//   - If the queue itself refuses in an overload, because it is shorter than the bound,
-//     classes and senders are told apart below its length.
-//   - A hop that was admitted at the door of its itinerary counts once, and has over
-//     twice the room when it comes: what is too much is refused at the door.
-//   - Where each worker has a queue of its own ([Request.Place]), the wait is predicted from
-//     that, and it may have its part of the bound, or what keeps the worker busy for 95 % of the time.
-//   - While workers idle, no more may wait for one key ([Request.Behind]) or one worker than there are places
-//     left, or than may in a burst for a single worker. For a key that holds also while all are busy.
-//     A line that is [Request.Paused] gets no such burst once half of the places are [Request.Aside],
-//     and its share of those left then falls to none as the rest are set aside.
-//     A line that has filled the queue ([Request.Full]) gets half of what that held, or [AdaptiveConfig.BurstJobs], until it runs dry.
-//     The line of a [Request.Key] that does not run dry comes down to such a burst. Budget and [Guards.MaxTarget] hold for such lines, too.
-//   - While work is refused, the senders of a class get equal shares of what is done for it, and none
-//     more than it asks for.
+//   - A burst may use a much longer queue. Refusals use up this burst budget while demand
+//     exceeds capacity by more than chance explains; idle workers restore it.
+//   - If most callers leave during service after having waited (see [Promise.Done]), the queue
+//     is cut to half a round of the workers until most callers stay ([RuleDeserted]). Adaptive
+//     learns of this when it is used alone or in a [Chain], but not inside another policy. If
+//     their work is completed anyway ([Done.Patience]), the queue is cut to about half the time
+//     that they stay.
+//   - A hop that was admitted at the door of its itinerary is counted once, and has more than
+//     twice the room when it arrives, so that the excess is refused at the door.
 //
-// A stage with a free worker and nothing waiting never refuses but for a
-// deadline or such a line, nor does one of which too little has ended to know it, unless its callers leave. One that is
-// held refuses nothing at all: its queue knows its own capacity.
+// Deadlines:
 //
-// Failed work counts like any other: it took a worker for as long as it did. Only
-// what is usual in the long term is not learnt from calls that fail at once.
+//   - Work that is predicted to miss its deadline is refused. But if no service has confirmed
+//     the prediction for 16 service times, or for both 10 s and four times what the deadline
+//     allows, a free worker tries one unit. A completely idle stage does so after 16 of its
+//     usual service times. If that unit finishes in time, as after an outage, the service time
+//     is learnt again.
+//   - Work whose deadline is too short for the mean service time may be of a cheaper kind. A
+//     free worker takes it if the fastest recent service would be in time. If it has to wait,
+//     it is judged by how long such work has taken ([Done.Urgent]). While neither is known, one
+//     unit is tried every 16 service times ([RuleTrial]).
+//   - If three in four units are late because of their service time alone, the workers may be
+//     contending for something, such as a connection pool. Work with a deadline is then
+//     admitted only while so little is in progress that nearly all of it is in time
+//     ([RuleCongested]). Low classes and senders above their share get the least. This ends
+//     with the overload, or if it does not help.
 //
-// An Adaptive is a [Policy]: not safe for concurrent use.
+// Classes and senders:
+//
+//   - Until the bound is reached there is room for every class. After that, low classes are
+//     refused first, and may be pushed out.
+//   - If the queue is full before the bound is reached, and so refuses work itself in an
+//     overload, classes and senders are told apart below the length at which it was full.
+//   - While work is being refused, the senders of a class get equal shares of the work done for
+//     that class, and none gets more than it asks for.
+//
+// Work that only one worker can serve:
+//
+//   - If each worker has its own queue ([Request.Place]), the wait is predicted from that
+//     queue. It may hold its share of the bound, or enough to keep its worker busy 95 % of the
+//     time.
+//   - While workers are idle, the line for one key ([Request.Behind]) or one worker may be no
+//     longer than the number of places left or a burst for a single worker, whichever is more.
+//     For a key this also applies while all workers are busy. A line that has filled the queue
+//     ([Request.Full]) is limited to half of what the queue held, or
+//     [AdaptiveConfig.BurstJobs], until it empties. The line of a [Request.Key] that does not
+//     empty is brought down to such a burst. Budget and [Guards.MaxTarget] apply to these lines
+//     too.
+//   - Once half of the places are [Request.Aside], a line that is [Request.Paused] gets no
+//     burst, and its share of the places left falls to zero as the rest are set aside.
+//
+// A stage with a free worker and nothing waiting refuses work only because of a deadline or
+// such a line. The same is true of a stage that has finished too little work to be measured,
+// unless its callers leave. A stage that is held ([Load.Held]) refuses nothing: its queue
+// enforces its own capacity.
+//
+// Failed work counts like any other, since it occupied a worker. Only the long-term service
+// time is not learnt from calls that fail at once.
+//
+// An Adaptive is a [Policy], and is not safe for concurrent use.
 type Adaptive struct {
 	cfg        AdaptiveConfig
 	deviations float64 // of cfg, but 0 for no margin: there that is the default
@@ -362,7 +380,7 @@ func (a *Adaptive) decline(v *Verdict, rule Rule, limit, value float64) {
 	v.RetryAfter = quantise(v.Wait)
 }
 
-// Undo takes an admission back.
+// Undo takes back an admission.
 func (a *Adaptive) Undo(r *Request) {
 	if r.Deadline != 0 && spare(&a.load) {
 		a.doubt.undo(r)
@@ -383,7 +401,7 @@ func (a *Adaptive) Undo(r *Request) {
 	}
 }
 
-// Done tells of work that ended.
+// Done reports work that has ended.
 //
 // hot: 0 allocs
 func (a *Adaptive) Done(d *Done) {
@@ -421,7 +439,7 @@ func (a *Adaptive) Done(d *Done) {
 	a.derive()
 }
 
-// Bound returns how many may wait; 0 while it is not known.
+// Bound returns how many units may wait, or 0 while that is not known.
 func (a *Adaptive) Bound() int {
 	if !a.warm {
 		return 0

@@ -14,53 +14,51 @@ import (
 // change for any service time or concurrency; 0 in a field is its default. The
 // defaults come from the sweep in docs/shedder-sweep.md.
 type AdaptiveConfig struct {
-	// TargetFactor is the wait in standing overload, in mean service times;
-	// 0.25 to 1000, default 1.
+	// TargetFactor is the queueing time in standing overload, in mean service times; 0.25 to
+	// 1000, default 1.
 	TargetFactor float64
-	// FloorJobs is how many may wait behind one worker in standing overload of
-	// twice the capacity however few the target allows for, so that a stage of few
-	// workers does not run out of work between two arrivals: with seven, one worker
-	// idles 0.3 % of the time. It follows the measured load and the number of
-	// workers, as the queue of M/M/c/K does, and the variance of the service times,
-	// and stays within seven service times of wait. Two workers get five or six.
-	// 1 to 1,000,000, default 7.
+	// FloorJobs is the minimum bound for a stage with one worker in a standing overload of
+	// twice its capacity, however few units the target allows. It keeps a stage with few
+	// workers from running out of work between two arrivals: with seven, one worker is idle
+	// 0.3 % of the time. 1 to 1,000,000, default 7.
+	//
+	// The actual floor follows the measured load and the number of workers, like an M/M/c/K
+	// queue, and the variance of the service times. It stays within a wait of seven service
+	// times. Two workers get five or six.
 	FloorJobs int
-	// BurstFactor is the wait in a burst, in mean service times: those of late
-	// or the long-term ones, whichever are shorter. 1 to 1000, default 16; a
-	// burst may have twice the bound of standing overload in any case, and where
-	// work keeps coming in batches, those of service times of microseconds may
-	// wait for 10 MinTarget.
+	// BurstFactor is the queueing time in a burst, in mean service times: the recent mean or
+	// the long-term one, whichever is shorter. 1 to 1000, default 16. A burst may always have
+	// twice the bound of standing overload. If work keeps arriving in batches and service times
+	// are microseconds, a batch may wait for 10 times MinTarget.
 	BurstFactor float64
-	// BurstJobs is how many may wait in a burst at least: one that comes within
-	// half a service time while a worker is idle, or that chance explains. What
-	// goes on for longer and is overload may wait in the part of BurstFactor that
-	// chance leaves. 1 to 1,000,000, default 20.
+	// BurstJobs is the minimum number of units that may wait in a burst that arrives within
+	// half a service time while a worker is idle, or that chance explains. A burst that lasts
+	// longer and is an overload gets only the part of BurstFactor that is left after allowing
+	// for chance. 1 to 1,000,000, default 20.
 	BurstJobs int
-	// MinTarget is the least wait in standing overload, for service times of
-	// microseconds: a processor may be away for this long. 1 ns to an hour,
-	// default 1 ms. Where units share a fixed cost it takes about three times that
-	// cost to get the most done; a bus sees to that for its journal, see Request.Gathered.
+	// MinTarget is the minimum queueing time in standing overload. It matters for service times
+	// of microseconds, since a worker may lose its processor for this long. 1 ns to an hour,
+	// default 1 ms. If units share a fixed cost, the best throughput needs about three times
+	// that cost. A bus takes care of that for its journal; see Request.Gathered.
 	MinTarget time.Duration
-	// Spend is how many units of burst room one refusal costs while more is
-	// asked for than can be done, beyond what chance explains; 0.001 to 1000,
-	// default 2.
+	// Spend is how many units of the burst budget one refusal costs while demand exceeds
+	// capacity by more than chance explains; 0.001 to 1000, default 2.
 	Spend float64
-	// Budget is the time that work may spend here in all. The wait in standing
-	// overload stays below a quarter and the wait in a burst below half of it.
-	// 0, the default, is none.
+	// Budget is the total time that work may spend in this stage. The wait stays below a
+	// quarter of it in standing overload, and below half of it in a burst. Default 0 is no
+	// budget.
 	Budget time.Duration
-	// Deviations is the margin of the deadline test while the queue is at the
-	// bound of standing overload, in standard deviations of the predicted time.
-	// It shrinks with the queue, to a third where nothing waits: an idle stage
-	// has nothing better to do than to try. A standard deviation counts for no
-	// more than Deviations times the predicted time. 0 is the default 3, at most
-	// 10; negative is no margin.
+	// Deviations is the safety margin of the deadline test, in standard deviations of the
+	// predicted time. The full margin applies while the queue is at the bound of standing
+	// overload. It shrinks with the queue, to a third when nothing waits, since an idle stage
+	// loses nothing by trying. A standard deviation counts for no more than Deviations times
+	// the predicted time. Default (0) is 3, at most 10; negative is no margin.
 	Deviations float64
 	// Warm is how many units must have ended, beyond the concurrency, before
 	// the measurements are used; 1 to 1,000,000, default 4.
 	Warm int
-	// Senders is how many senders are told apart for fairness in each class; the rest share
-	// one place. 1 to 1,000,000, default 1024.
+	// Senders is how many senders are tracked for fairness in each class; any others are
+	// treated as one. 1 to 1,000,000, default 1024.
 	Senders int
 }
 

@@ -7,10 +7,9 @@ import (
 	"time"
 )
 
-// Chain is a [Policy] of several: the first that refuses decides, and those that
-// had admitted before are told that it came to nothing. Work is let in when all
-// admit, and pushes out when one of them says so. Its bound is the smallest of
-// theirs.
+// Chain is a [Policy] that combines several policies. The first one that refuses decides, and
+// the admissions of those before it are undone. Work is admitted if all of them admit it, and
+// pushes other work out if any of them says so. The bound is the smallest of their bounds.
 type Chain struct {
 	policies []Policy
 }
@@ -28,8 +27,8 @@ func NewChain(policies ...Policy) (*Chain, error) {
 	return &Chain{policies: append([]Policy(nil), policies...)}, nil
 }
 
-// Admit asks in turn. Wait, Service and RetryAfter are the longest of those who
-// were asked.
+// Admit asks the policies in turn. Wait, Service and RetryAfter are the longest that any policy
+// asked has returned.
 //
 // hot: 0 allocs, no locks, no clock
 func (c *Chain) Admit(r *Request) (v Verdict) {
@@ -57,7 +56,7 @@ func (c *Chain) Admit(r *Request) (v Verdict) {
 	return v
 }
 
-// Undo tells all.
+// Undo calls Undo of every policy.
 func (c *Chain) Undo(r *Request) { c.undo(r, 0, len(c.policies)) }
 
 // undo tells policies i to n. It goes on behind one that panics, which the
@@ -79,7 +78,7 @@ func (c *Chain) undoOne(r *Request, i, n int) {
 	fine = true
 }
 
-// Done tells all, as Undo does.
+// Done calls Done of every policy.
 func (c *Chain) Done(d *Done) { c.done(d, 0) }
 
 func (c *Chain) done(d *Done, i int) {
@@ -121,8 +120,8 @@ func (c *Chain) least(bound func(Policy) int) int {
 	return least
 }
 
-// Inspect asks all; of a field that several fill in the first counts, and of
-// Bound the smallest.
+// Inspect calls Inspect of every policy. If several fill in a field, the first one wins, except
+// that Bound is the smallest.
 func (c *Chain) Inspect(now time.Duration, st *State) {
 	var policies []string
 	for _, p := range slices.Backward(c.policies) {

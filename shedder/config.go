@@ -21,19 +21,20 @@ type Config struct {
 	// Name is shown in errors: empty, or a name of ASCII letters, digits, '_',
 	// '-' and '.'.
 	Name string
-	// Policy is the admission law; nil is a new [Adaptive]. It must not be shared
-	// between shedders, and nobody else may call it.
+	// Policy is the admission policy; nil is a new [Adaptive]. It must not be shared between
+	// shedders, or called by anything else.
 	Policy Policy
-	// Adaptive are the settings of that Adaptive; not used with another Policy.
+	// Adaptive configures that default policy; it is not used with another Policy.
 	Adaptive AdaptiveConfig
-	// Mode says whether refusals are real; the default is On.
+	// Mode says whether refusals are enforced; the default is On.
 	Mode Mode
-	// Guards are rails around the policy's decisions; the default is none.
+	// Guards limit the policy's decisions; the default is none.
 	Guards Guards
-	// Concurrency is how many units are in service at once, for use without the
-	// bus, which knows it: the number of workers or connections, or GOMAXPROCS
-	// for work that only computes. 0 to 1048576; with 0, [Shedder.Allow] and
-	// [Shedder.Acquire] fail with [ErrConcurrency], and who waits there already goes on waiting.
+	// Concurrency is how many units are in service at once: the number of workers or
+	// connections, or GOMAXPROCS for work that only computes. It is needed only without the
+	// bus, which knows the number itself. 0 to 1048576. With 0, [Shedder.Allow] and
+	// [Shedder.Acquire] fail with [ErrConcurrency], and callers that are already waiting keep
+	// waiting.
 	Concurrency int
 }
 
@@ -86,15 +87,17 @@ func (s *Shedder) Config() Config {
 	return s.mu.cfg.clone()
 }
 
-// Tune changes settings while the shedder works: change gets a copy of those in
-// force. Either all of the change takes effect or, if it returns an error, none:
-// all faults come at once. change may call the shedder, except for Tune itself.
-// It must not block: other calls of Tune wait for it, and behind one that package tune
-// makes, so do all requests for settings there, the kill switch included.
+// Tune changes settings while the shedder is in use. change gets a copy of the current settings
+// and modifies it. Either the whole change takes effect, or none of it does and the error lists
+// every problem.
 //
-// A higher Concurrency starts those who wait in [Shedder.Acquire] at once; a
-// lower one takes effect as promises are settled. Changed settings of the
-// Adaptive keep what it has measured; another Policy starts without knowledge.
+// change may call any method of the shedder except Tune. It must not block, because other calls
+// of Tune wait for it. If one of those comes from package tune, all requests for settings there
+// wait too, including the kill switch.
+//
+// A higher Concurrency starts callers that wait in [Shedder.Acquire] at once; a lower one takes
+// effect as promises are settled. Changing the Adaptive settings keeps the measurements; a new
+// Policy starts without any.
 func (s *Shedder) Tune(change func(*Config)) error {
 	if change == nil {
 		return fmt.Errorf("%w: Tune without a function", ErrInvalid)

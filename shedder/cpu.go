@@ -12,32 +12,31 @@ import (
 
 // CPUConfig configures [CPU]. The zero value is valid.
 type CPUConfig struct {
-	// Threshold is the part of the quota above which the brake acts: above 0 and
+	// Threshold is the fraction of the quota above which the policy limits work: above 0 and
 	// below 1; 0 is the default, 0.9.
 	Threshold float64
-	// Files is where the system's files are, /proc and /sys below its root; nil
-	// is the root of this system. Where they are missing, as on systems other
-	// than Linux, the use is unknown.
+	// Files is the file system that has /proc and /sys at its root; nil is the real one. If the
+	// files are missing, as on systems other than Linux, the usage is unknown.
 	Files fs.FS
 	// Source is asked instead of the files, if it is not nil.
 	Source CPUSource
 }
 
-// CPUSource tells of processor use.
+// CPUSource reports processor usage.
 type CPUSource interface {
-	// CPU returns the processor time used since some moment in the past, how
-	// many processors may be used at once, and a word for where this is from.
-	// It is called by one goroutine at a time and must not block.
+	// CPU returns the processor time used since some fixed moment in the past, how many
+	// processors may be used at once, and a short name for the source of these figures. It is
+	// called by one goroutine at a time and must not block.
 	CPU() (used time.Duration, quota float64, source string, err error)
 }
 
-// CPUState is what [CPU] knows. Usage, Quota and Threshold are in processors:
-// of a quota of 4 processors, 3.6 is the threshold 0.9.
+// CPUState holds the measurements of [CPU]. Usage, Quota and Threshold are in processors: with
+// a quota of 4, the threshold 0.9 is shown as 3.6.
 type CPUState struct {
 	Known                   bool
 	Usage, Quota, Threshold float64
 	Source                  string // "cgroup v2", "cgroup v1", "cpuset", "machine", or that of a CPUSource
-	Fault                   string // why it is not known
+	Fault                   string // why the usage is unknown
 }
 
 const (
@@ -46,21 +45,22 @@ const (
 	cpuLeast  = 0.05                   // part of the limit that is left at full use
 )
 
-// CPU is a second brake, to be used in a [Chain] after another policy: where the
-// processors that the control group allows are nearly used up, it limits how
-// much is in service and waits. At the threshold the limit is twice the
-// concurrency, and it falls with the part that is left of the quota. At least
-// one unit is always let in.
+// CPU is an additional policy, for use in a [Chain] after another one. When the processors that
+// the control group allows are nearly used up, it limits the number of units that are in
+// service or waiting. At the threshold the limit is twice the concurrency, and it falls with
+// the unused part of the quota. At least one unit is always admitted.
 //
-// Use that is not known never sheds: no control groups, no files, files that
-// make no sense, the first sample. With no quota the processors of the group's cpuset,
-// or else of the machine, are the quota, and their use by all processes the use. A quota
-// ends at the cpuset of its group. An affinity, as taskset gives it, is not seen. Nor is a quota
-// of cgroup v1 unless the process is in a group of that path in cpuacct too.
+// It never sheds while the usage is unknown: without control groups or files, with files that
+// cannot be understood, or at the first sample.
 //
-// It takes a sample with a decision, at most every 100 ms, and averages over
-// 300 ms. The sample reads two small files, or /proc/stat where there is no
-// quota: some tens of microseconds during which the shedder's other callers wait.
+// Without a quota, the processors of the group's cpuset, or else of the machine, count as the
+// quota, and the usage is that of all processes on them. A quota is capped by its group's
+// cpuset. An affinity, as set by taskset, is not detected. A cgroup v1 quota is detected only
+// if the process is also in a cpuacct group of the same path.
+//
+// It takes a sample during a decision, at most every 100 ms, and averages over 300 ms. A sample
+// reads two small files, or /proc/stat if there is no quota. That takes some tens of
+// microseconds, during which the shedder's other callers wait.
 type CPU struct {
 	Passive
 
@@ -74,7 +74,7 @@ type CPU struct {
 	st      CPUState
 }
 
-// NewCPU returns a CPU, or all faults of c at once.
+// NewCPU returns a CPU, or an error that lists every problem with c.
 func NewCPU(c CPUConfig) (*CPU, error) {
 	if c.Threshold == 0 {
 		c.Threshold = 0.9
@@ -91,7 +91,7 @@ func NewCPU(c CPUConfig) (*CPU, error) {
 	return &CPU{source: c.Source, threshold: c.Threshold}, nil
 }
 
-// Admit refuses what is over the limit that the processors leave.
+// Admit refuses work above the limit that follows from the processor usage.
 func (c *CPU) Admit(r *Request) Verdict {
 	// One who was overtaken takes no sample: that would be the first again, and the use unknown.
 	if since := r.Now - c.sampled; !c.taken || since >= cpuEvery || since < -overtaken {

@@ -1,15 +1,14 @@
-// Package shedder decides at the door of a stage whether new work is let in,
-// so that a service stays useful at any overload.
+// Package shedder decides whether a stage admits new work, so that a service stays useful under
+// any overload. It decides "at the door": when the work is offered, before it is accepted.
 //
-// An admission law is a [Policy]: a sequential core that takes the time as an
-// argument and has no goroutine, clock or lock. [Adaptive] is the default and
-// needs no number to be set. A [Shedder] is the thin concurrent shell around a
-// policy: it adds the mode, guard rails, the kill switch, counters, and
-// containment of a policy that panics.
+// A [Policy] makes the decisions. It is sequential, takes the time as an argument, and has no
+// goroutine, clock or lock. [Adaptive] is the default and needs no configuration. A [Shedder]
+// wraps a policy for concurrent use. It adds the mode, guard rails, the kill switch and
+// counters, and recovers if the policy panics.
 //
-// The bus gives each stage a Shedder and asks it for every new itinerary.
-// Without the bus, [Shedder.Allow] gives a [Promise] for each unit of work,
-// which is passed, failed or dropped at its end, or refuses:
+// The bus gives each stage a Shedder and asks it about every new itinerary. Without the bus,
+// call [Shedder.Allow] for each unit of work. It either refuses, or returns a [Promise] that
+// you settle when the work ends:
 //
 //	s, err := shedder.New(shedder.Config{Concurrency: 16})
 //	...
@@ -20,6 +19,5 @@
 //	err = work()
 //	p.Done(err)
 //
-// [Shedder.Acquire] also holds the caller back until one of Config.Concurrency
-// places is free.
+// [Shedder.Acquire] also makes the caller wait until one of Config.Concurrency places is free.
 package shedder

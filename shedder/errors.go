@@ -22,33 +22,32 @@ var (
 	// match ErrShed.
 	ErrConcurrency = errors.New("shedder: Config.Concurrency is 0, which leaves open how many units are in service at once: " +
 		"set it, or call Tune, with the number of workers or connections that do the work, or GOMAXPROCS for work that only computes")
-	// ErrAttached: the shedder serves a stage of a bus already.
+	// ErrAttached: the shedder already serves a stage of a bus.
 	ErrAttached = errors.New("shedder: attached to a stage already")
 )
 
-// RefusedError says why Allow or Acquire refused. Values are immutable and
-// shared: the figures in one are at most 10 ms old while refusals keep coming.
-// They may be those of another request that the same rule has refused, also of
-// another key or sender; [Shedder.Decide] gives each its own.
-// It matches [ErrShed] unless the deadline or the context just ended, and
-// [ErrDeadline] where a deadline is the reason; one that has passed matches
-// context.DeadlineExceeded as well.
+// RefusedError says why Allow or Acquire refused. It matches [ErrShed], unless the only cause
+// is that the deadline passed or the context ended. It matches [ErrDeadline] if a deadline is
+// the reason, and also context.DeadlineExceeded if that deadline has passed.
+//
+// Values are immutable and shared between refusals. Their figures are at most 10 ms old while
+// refusals keep coming, and may be those of another request that the same rule refused, even
+// one with another key or sender. [Shedder.Decide] returns each request's own figures.
 type RefusedError struct {
 	Name         string        // of the shedder
 	Rule         Rule          // what decided
-	Reason       reason.Reason // the kind, in the words that all of seda uses
-	Limit, Value float64       // the limit that decided and what stood against it
+	Reason       reason.Reason // the kind of refusal, as named throughout seda
+	Limit, Value float64       // the deciding limit, and the value compared with it
 	RetryAfter   time.Duration // a hint: when to try again; 0 is unknown
 	Cause        error         // the context's cause, if that ended; else nil
 
-	// Stuck is for how long the oldest work has been in hand, where that is a
-	// minute and a hundred units of time, see [Shedder.Unit], or more; else 0. Its
-	// promise may never have been settled, and takes its place for ever: see
-	// [Shedder.Leaks].
+	// Stuck is the age of the oldest unfinished work, if that is at least a minute and at least
+	// a hundred times [Shedder.Unit]; otherwise 0. Its promise may have been forgotten, and
+	// would then hold its place forever; see [Shedder.Leaks].
 	Stuck time.Duration
 }
 
-// Error names the rule, the bound, what stood against it, and the remedy.
+// Error names the rule, the bound, the value compared with it, and the remedy.
 func (e *RefusedError) Error() string {
 	var b strings.Builder
 	b.WriteString("shedder")

@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// Fixed is a [Policy] with a limit that somebody chose: how many units may be in
-// service, wait, or be on their way by a hop. It learns nothing.
+// Fixed is a [Policy] with a fixed limit on the units that are in service, waiting, or on their
+// way by a hop. It learns nothing.
 type Fixed struct {
 	Passive
 
@@ -24,8 +24,8 @@ func NewFixed(limit int) (*Fixed, error) {
 	return f, nil
 }
 
-// SetLimit changes the limit, from the next decision on. It is safe for
-// concurrent use with all else.
+// SetLimit changes the limit, from the next decision on. It may be called concurrently with any
+// other method.
 func (f *Fixed) SetLimit(limit int) error {
 	if limit < 1 {
 		return fmt.Errorf("%w: limit of Fixed is %d: 1 or more", ErrInvalid, limit)
@@ -37,8 +37,8 @@ func (f *Fixed) SetLimit(limit int) error {
 // Limit returns the limit in force.
 func (f *Fixed) Limit() int { return int(f.limit.Load()) }
 
-// Admit refuses at the limit. A higher class takes the place of a lower one that
-// waits.
+// Admit refuses work at the limit, except that a higher class takes the place of a waiting unit
+// of a lower one.
 //
 // hot: 0 allocs, no locks, no clock
 func (f *Fixed) Admit(r *Request) Verdict {
@@ -54,11 +54,11 @@ func (f *Fixed) Admit(r *Request) Verdict {
 	return Verdict{Action: Refuse, Rule: RuleFixed, Limit: float64(limit), Value: float64(n)}
 }
 
-// Done takes the load over for Bound.
+// Done notes the current load, for Bound.
 func (f *Fixed) Done(d *Done) { f.bound = max(1, f.Limit()-max(0, d.Busy)) }
 
-// Bound is what the limit leaves to those who wait; at least 1. It is the limit
-// until something is known of the load.
+// Bound is the part of the limit that is left for waiting units, at least 1. Until the load is
+// known, it is the whole limit.
 func (f *Fixed) Bound() int {
 	if f.bound == 0 {
 		return f.Limit()

@@ -67,16 +67,20 @@ func (f *flood) refuses(r *Request, v *Verdict) bool {
 	return true
 }
 
-// Floods says whether refusals come so often at now that the latest speaks for those that follow:
-// four or more in 0.1 ms, of the default policy without guard rails.
+// Floods reports whether refusals are so frequent at now that the latest one can stand for
+// those that follow. That takes four or more in 0.1 ms, by the default policy without guard
+// rails.
 //
 // hot: 0 allocs, no locks, no clock
 func (s *Shedder) Floods(now time.Duration) bool { return s.flood.on(now) && s.Sheds() }
 
-// RefuseAgain is [Shedder.Decide] for a caller who has been refused in a flood, and knows without
-// looking that so many still wait. It is for a request without class and sender that has to wait
-// behind these; deadline is as in [Request]. If it is false, as for a deadline that may be missed,
-// nothing was counted and Decide has to be asked.
+// RefuseAgain is a shortcut for [Shedder.Decide] during a flood (see [Shedder.Floods]). It is
+// for a caller that was refused, and knows without looking that the given number of units is
+// still waiting. The request must have no class or sender, and be one that would wait behind
+// those units; deadline is as in [Request].
+//
+// It reports whether the request is refused. If it returns false, as for a deadline that may be
+// missed, nothing was counted and the caller must ask Decide.
 //
 // hot: 0 allocs, no locks, no clock
 func (s *Shedder) RefuseAgain(now, deadline time.Duration, waiting int) bool {

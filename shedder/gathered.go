@@ -14,8 +14,9 @@ func mostWaiting(p Policy) int {
 	return p.Bound()
 }
 
-// BoundWith is [Shedder.Bound] where so many of those that wait are no queue, as with [Request.Gathered]. [Adaptive], also
-// in a [Chain], has room for them as far as its Budget and Guards.MaxTarget allow; other policies have none.
+// BoundWith is [Shedder.Bound] for a stage in which some waiting units do not count as a queue.
+// gathered is their number; see [Request.Gathered]. [Adaptive], alone or in a [Chain], adds
+// room for them as far as its Budget and Guards.MaxTarget allow. Other policies add none.
 //
 // hot: 0 allocs, no locks, no clock
 func (s *Shedder) BoundWith(gathered int) int {

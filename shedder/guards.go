@@ -2,35 +2,34 @@ package shedder
 
 import "time"
 
-// Guards are rails around a policy's decisions. The zero value is none; all can
-// be changed live with [Shedder.Tune]. A rail that admits what the policy
-// refused is named by [Verdict].Rule and counted in [State].Rails. They are
-// asked in the order Exempt, FloorInFlight, FloorRate, MaxShare. Work that is
-// pushed out is shed as well: where one of the last three admits, nobody is.
+// Guards are guard rails: limits on a policy's decisions. The zero value sets none, and all can
+// be changed live with [Shedder.Tune]. If a guard admits work that the policy refused,
+// [Verdict].Rule names it and [State].Rails counts it. Guards are checked in the order Exempt,
+// FloorInFlight, FloorRate, MaxShare. Pushing work out is also shedding, so if one of the last
+// three admits, nothing is pushed out.
 //
-// Those three act at the door alone. Work that is [Shedder.Doomed] at its turn is
-// dropped whatever they say, also if one of them let it in, and does not count as
-// shed for them: it would take a worker and be late all the same.
+// Those three act only at the door. Work that is [Shedder.Doomed] when its turn comes is
+// dropped regardless, even if one of them admitted it, because it would take a worker and still
+// be late. They do not count it as shed.
 type Guards struct {
-	// FloorInFlight admits whatever the policy says while fewer are in service
-	// or wait. 0 or more; 0 is none.
+	// FloorInFlight admits work, whatever the policy says, while fewer than this many units are
+	// in service or waiting. 0 or more; 0 is none.
 	FloorInFlight int
-	// FloorRate admits whatever the policy says while fewer a second are
-	// admitted, judged over a tenth of a second, or over the time of one
-	// admission where that is longer. 0 or more and finite; 0 is none.
+	// FloorRate admits work, whatever the policy says, while fewer than this many units per
+	// second are admitted. The rate is measured over a tenth of a second, or over the interval
+	// between two admissions at this rate if that is longer. 0 or more and finite; 0 is none.
 	FloorRate float64
-	// MaxTarget caps the wait that the bound is made for. The policy applies it.
+	// MaxTarget caps the queueing time from which the bound is computed. The policy applies it.
 	// 0 or more; 0 is none.
 	MaxTarget time.Duration
-	// MaxShare is the largest part of requests that is refused or pushed out: of
-	// any n that follow each other at most MaxShare·(n + 100), and one more. 0 to
-	// 1; 0 is no limit.
+	// MaxShare is the largest fraction of requests that is refused or pushed out: of any n
+	// consecutive requests, at most MaxShare·(n + 100) + 1. 0 to 1; 0 is no limit.
 	MaxShare float64
 	// Baseline is a service time to be used in place of the measured one. The
 	// policy applies it. 0 or more; 0 is none.
 	Baseline time.Duration
-	// Exempt lists classes, 0 the highest to 7, that are never shed, nor pushed
-	// out, nor dropped as doomed. A deadline that has passed counts for them, too.
+	// Exempt lists classes, from 0 (the highest) to 7, that are never shed, pushed out or
+	// dropped as doomed. A deadline that has passed still applies to them.
 	Exempt []int
 }
 

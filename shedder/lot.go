@@ -2,12 +2,13 @@ package shedder
 
 import "time"
 
-// Lot says how many units, up to most, may be let in without a question for each
-// of them, and what way a unit like the one that r describes has before it. It is
-// 0 unless every one of them would be admitted, whatever its class, key and sender: in Off and
-// killed, and where the policy is [Adaptive] and far less waits than it lets wait.
-// A lot is no admission: tell of those that came with [Shedder.Came], and do not
-// use it for longer than about a millisecond.
+// Lot returns how many units, up to most, may be admitted without asking about each one, and
+// the predicted times for a unit like r. n is 0 unless every one of them would be admitted
+// whatever its class, key and sender. That is so in mode Off, while the shedder is killed, and
+// if the policy is [Adaptive] and the queue is far below its bound.
+//
+// A lot is not yet an admission: report the units that arrived with [Shedder.Came]. Do not use
+// a lot for longer than about a millisecond.
 //
 // hot: 0 allocs, one lock, no clock
 func (s *Shedder) Lot(r *Request, most int) (n int, way Verdict) {
@@ -27,8 +28,8 @@ func (s *Shedder) Lot(r *Request, most int) (n int, way Verdict) {
 	return a.unasked(r, most, &way), way
 }
 
-// Came tells of n units that were let in by [Shedder.Lot], of the class of r, which
-// need not be the same request. They count as asked about and admitted.
+// Came reports n units that were admitted under a [Shedder.Lot]. They have the class of r,
+// which need not be the request given to Lot. They count as asked and admitted.
 //
 // hot: 0 allocs, one lock, no clock
 func (s *Shedder) Came(r *Request, n int) {

@@ -7,7 +7,7 @@ type Mode uint8
 const (
 	On      Mode = iota // sheds
 	Observe             // admits all and counts what it would shed
-	Off                 // admits all without asking the policy, which goes on learning
+	Off                 // admits all without asking the policy, which keeps learning
 )
 
 // String returns the mode's name.

@@ -9,11 +9,10 @@ import (
 	"github.com/sedabus/seda/reason"
 )
 
-// Promise stands for one unit of work that was let in. Whoever got it calls
-// exactly one of Pass, Fail, Drop and Done when the work is over, from any
-// goroutine. A second call is ignored and counted in [Promises].Twice. A promise
-// that is never settled counts as in hand for ever, see [Shedder.Leaks]. The
-// zero Promise does nothing.
+// Promise stands for one admitted unit of work. When the work is over, call exactly one of
+// Pass, Fail, Drop and Done, from any goroutine. A second call is ignored and counted in
+// [Promises].Twice. A promise that is never settled counts as in progress forever; see
+// [Shedder.Leaks]. The zero Promise does nothing.
 type Promise struct {
 	s    *Shedder
 	slot uint32
@@ -25,20 +24,21 @@ type Promise struct {
 // hot: 0 allocs, one lock, one clock reading
 func (p Promise) Pass() { p.settle(endPassed) }
 
-// Fail says that the work was tried and failed. Its time in service counts as
-// that of work that was done.
+// Fail says that the work was tried and failed. Its service time counts like that of successful
+// work.
 func (p Promise) Fail() { p.settle(endFailed) }
 
-// Drop gives the place back and teaches nothing: the work was not tried, or goes on
-// elsewhere. For a caller that went away use [Promise.Done].
+// Drop gives the place back without the shedder learning anything from it. Use it if the work
+// was not tried, or continues elsewhere. For a caller that went away, use [Promise.Done].
 func (p Promise) Drop() { p.settle(endDropped) }
 
-// Done settles by the work's error: nil passes; one that matches
-// [ErrShed] drops, because the work was not worked off; any other fails.
+// Done settles the promise according to the work's error. nil is Pass. An error that matches
+// [ErrShed] is Drop, because the work was not carried out. Any other error is Fail.
 //
-// But context.Canceled says that the caller went away. In the last eighth of the time to its
-// deadline, or later, that is the caller's own timer, and fails. Else no service time is
-// learnt, though [Adaptive] lets little wait while most callers leave after a wait.
+// The exception is context.Canceled, which means that the caller went away. In the last eighth
+// of the time to the deadline, or later, it is taken for the caller's own timeout and counts as
+// Fail. Before that no service time is learnt, but [Adaptive] shortens the queue while most
+// callers leave after having waited.
 func (p Promise) Done(err error) {
 	switch {
 	case err == nil:
@@ -210,17 +210,15 @@ func (s *Shedder) departLocked(i uint32, now time.Duration) (service, wait time.
 	return service, wait, known
 }
 
-// Allow lets one unit of work in, or refuses with a [*RefusedError] that
-// matches [ErrShed]. It never waits: whoever is let in is expected to be worked
-// off first come, first served by Config.Concurrency workers; use
-// [Shedder.Acquire] to be held back until one of them is free.
+// Allow admits one unit of work, or refuses it with a [*RefusedError] that matches [ErrShed].
+// It never waits, and assumes that admitted work is served first come, first served by
+// Config.Concurrency workers. Use [Shedder.Acquire] to wait until one of them is free.
 //
-// The shedder sees when work is let in and when it ends, but not when it
-// starts. It takes the n-th unit to start when it arrives or when the one ends
-// that frees its place, whichever is later, as it is in a queue served by
-// Concurrency workers. So service time is measured apart from wait, as long as
-// Concurrency is right: with too high a number waits count as service, with too
-// low a one the work looks quicker than it is.
+// The shedder sees when work is admitted and when it ends, but not when it starts. It assumes
+// that a unit starts when it arrives or when the unit that frees its place ends, whichever is
+// later, as in a queue served by Concurrency workers. That separates service time from wait,
+// provided that Concurrency is right. If it is too high, waits count as service; if it is too
+// low, the work looks faster than it is.
 //
 // hot: 0 allocs, one lock, one clock reading
 func (s *Shedder) Allow() (Promise, error) {
@@ -260,10 +258,10 @@ func (s *Shedder) allowSpareLocked(now time.Duration) uint32 {
 	return i
 }
 
-// AllowRequest is [Shedder.Allow] for work with a class, deadline, sender or
-// key: Class, Classes, Share, Deadline (on the clock of [Shedder.Now]), Sender
-// and Key of r are used; the rest is filled in. Classes is at most 8. A deadline
-// that has passed is refused with an error that matches [ErrDeadline].
+// AllowRequest is [Shedder.Allow] for work with a class, deadline, sender or key. It uses these
+// fields of r and fills in the rest: Class, Classes (at most 8), Share, Deadline (on the clock
+// of [Shedder.Now]), Sender and Key. If the deadline has passed, the error matches
+// [ErrDeadline].
 //
 // hot: 0 allocs, one lock, one clock reading
 func (s *Shedder) AllowRequest(r Request) (Promise, error) {

@@ -12,13 +12,13 @@ import (
 	"github.com/sedabus/seda/reason"
 )
 
-// Shedder is the concurrent shell of a [Policy]: it serialises the calls, keeps
-// the account, puts the guard rails around the answers, and contains a policy
-// that panics. All methods are safe for concurrent use. It has no goroutine of
-// its own and needs no end. [New] and [Default] make one; the zero value is of no use.
+// Shedder wraps a [Policy] for concurrent use: it serialises the calls, keeps the account,
+// applies the guard rails, and recovers if the policy panics. All methods are safe for
+// concurrent use. It has no goroutine and need not be closed. Create one with [New] or
+// [Default]; the zero value is not usable.
 //
-// It serves either one stage of a bus, which calls Attach, Decide, Undo and
-// Done, or callers that use Allow and Acquire.
+// It serves either one stage of a bus, which calls Attach, Decide, Undo and Done, or callers of
+// Allow and Acquire.
 type Shedder struct {
 	clock    *clock.Clock
 	attached atomic.Bool
@@ -73,8 +73,7 @@ type Shedder struct {
 // never is the time of what did not happen.
 const never = -1 << 63
 
-// New returns a Shedder. An error names all faults of c at once and matches
-// [ErrInvalid].
+// New returns a Shedder. An error lists every problem with c and matches [ErrInvalid].
 func New(c Config) (*Shedder, error) {
 	c = c.clone()
 	if err := c.validate(); err != nil {
@@ -90,8 +89,8 @@ func New(c Config) (*Shedder, error) {
 	return s, s.apply(&c)
 }
 
-// Attach claims the shedder for one stage. A second call returns [ErrAttached];
-// for one that [New] has not made the error matches [ErrInvalid].
+// Attach claims the shedder for one stage. A second call returns [ErrAttached]. If the shedder
+// was not created by [New], the error matches [ErrInvalid].
 func (s *Shedder) Attach() error {
 	if s.clock == nil {
 		return fmt.Errorf("%w: a Shedder is made by New or Default", ErrInvalid)
@@ -102,21 +101,22 @@ func (s *Shedder) Attach() error {
 	return nil
 }
 
-// Attached says whether it serves a stage, and so no callers of Allow and Acquire.
+// Attached says whether the shedder serves a stage, in which case Allow and Acquire cannot be
+// used.
 func (s *Shedder) Attached() bool { return s.attached.Load() }
 
-// Now is the time on the shedder's own clock, which Allow and Acquire use: for
-// the Deadline of a request, and to read [Shedder.State] by.
+// Now returns the time on the shedder's own clock, which Allow and Acquire use. Use it for a
+// request's Deadline, and as the argument of [Shedder.State].
 func (s *Shedder) Now() time.Duration { return time.Duration(s.clock.Now()) }
 
-// Decide says whether the unit of work that r describes is let in. It sets
-// r.Guards if the policy is asked. A refusal is a verdict with the action Refuse and a Reason; all
-// others admit, with the Rule that did if it was a guard rail. In Observe the
-// verdict admits and keeps the Rule and Reason for which it would be refused.
-// An admission that comes to nothing is taken back with [Shedder.Undo].
+// Decide says whether the unit of work that r describes is admitted. It sets r.Guards if it
+// asks the policy. A refusal is a verdict with the action Refuse and a Reason. Every other
+// verdict admits, and names the Rule if a guard rail admitted the work. In mode Observe the
+// verdict admits, but keeps the Rule and Reason for which the work would have been refused. If
+// admitted work is not taken after all, call [Shedder.Undo].
 //
-// A policy that panics admits, and is counted. Without a policy to be asked (Off
-// or killed) everything is admitted.
+// If the policy panics, the work is admitted and the panic is counted. In mode Off or while
+// killed, the policy is not asked and everything is admitted.
 //
 // hot: 0 allocs, one lock or, to refuse in a flood, none, no clock
 func (s *Shedder) Decide(r *Request) (v Verdict) {
@@ -272,8 +272,8 @@ func textOf(x any) string {
 	return fmt.Sprintf("%T", x)
 }
 
-// Undo takes back the admission of r, the same that Decide was given: something
-// else refused it.
+// Undo takes back an admission because something else refused the work. r must be the request
+// that was given to Decide.
 //
 // hot: 0 allocs, one lock, no clock
 func (s *Shedder) Undo(r *Request) {
@@ -296,8 +296,7 @@ func (s *Shedder) undo(r *Request) {
 	s.mu.asking = false
 }
 
-// Done tells of ended work, whatever the mode. It sets d.Guards. A d of no units
-// is ignored.
+// Done reports finished work, in any mode. It sets d.Guards. A d with no units is ignored.
 //
 // hot: 0 allocs, one lock, no clock
 func (s *Shedder) Done(d *Done) {
@@ -347,8 +346,8 @@ func (s *Shedder) renewBound() {
 	s.mu.asking = false
 }
 
-// Bound returns how many may wait for those who do not ask, such as hops; 0 is
-// no bound, as while nothing is shed: in Observe, Off, or killed.
+// Bound returns how many units may wait, for work that is admitted without asking, such as
+// hops. 0 is no bound, as while nothing is shed: in mode Observe or Off, or while killed.
 //
 // hot: 0 allocs, no locks, no clock
 func (s *Shedder) Bound() int {
@@ -358,12 +357,14 @@ func (s *Shedder) Bound() int {
 	return max(0, int(s.bound.Load()))
 }
 
-// Doomed says whether work that starts now cannot meet its deadline, judged by
-// the shortest service time of late (the last eight units of time, see
-// [Shedder.Unit]). While nothing is shed only a deadline that has passed is
-// missed. So it is when nothing has ended for a unit, or 5 s: work that is dropped
-// cannot show that services are quick again. Nor is work doomed that has the deadline
-// of the latest admission by [RuleTrial]. A deadline of 0 is none.
+// Doomed reports whether work that starts now cannot meet its deadline, judged by the shortest
+// service time of the last eight units of time (see [Shedder.Unit]). A deadline of 0 is none.
+// In these cases work is doomed only if its deadline has already passed:
+//
+//   - Shedding is not in effect; see [Shedder.Sheds].
+//   - No work has ended for one unit of time or 5 s, whichever is shorter. Dropped work could
+//     not show that the service is fast again.
+//   - The deadline is that of the latest admission by [RuleTrial].
 //
 // hot: 0 allocs, no locks, no clock
 func (s *Shedder) Doomed(now, deadline time.Duration) bool {
@@ -378,9 +379,10 @@ func (s *Shedder) Doomed(now, deadline time.Duration) bool {
 		int64(deadline) != s.trial.Load()
 }
 
-// Overloaded says whether something was shed within the last unit of time, see
-// [Shedder.Unit]. These refusals are no sign of overload: for a rate, for the line of one key
-// ([RuleKey]), and for a deadline that could not be met although nothing waited, unless by [RuleCongested].
+// Overloaded reports whether work was shed within the last unit of time; see [Shedder.Unit].
+// These refusals do not count: those by a rate limit, those for the line of one key
+// ([RuleKey]), and those for a deadline that could not be met although nothing was waiting,
+// unless by [RuleCongested].
 //
 // hot: 0 allocs, no locks, no clock
 func (s *Shedder) Overloaded(now time.Duration) bool {
@@ -394,22 +396,21 @@ func (s *Shedder) Overloaded(now time.Duration) bool {
 	return -unit < since && since < unit
 }
 
-// Sheds says whether refusals are real: the mode is On, and the shedder is not
-// killed.
+// Sheds says whether refusals are enforced: the mode is On, and the shedder is not killed.
 func (s *Shedder) Sheds() bool { return gate(s.gate.Load()).sheds() }
 
-// Exempts says whether [Guards] keep the class from being shed: it is not pushed
-// out either, and starts whatever [Shedder.Doomed] predicts.
+// Exempts says whether [Guards] exempt the class from shedding. Its work is then not pushed out
+// either, and starts regardless of what [Shedder.Doomed] predicts.
 func (s *Shedder) Exempts(class int) bool {
 	return class >= 0 && class < maxClasses && s.exempt.Load()&(1<<class) != 0
 }
 
-// Unit is the unit of time in which the shedder judges: ten mean service times,
-// and at least 10 ms.
+// Unit is the unit of time for the shedder's judgements: ten mean service times, and at least
+// 10 ms.
 func (s *Shedder) Unit() time.Duration { return time.Duration(s.unit.Load()) }
 
-// Kill stops all shedding at once, or lets it go on as the mode says. While
-// killed, the policy is not asked, but goes on learning.
+// Kill is the kill switch. Kill(true) stops all shedding at once, and Kill(false) lets the mode
+// apply again. While killed, the policy is not asked, but keeps learning.
 func (s *Shedder) Kill(on bool) {
 	if on {
 		s.gate.Or(uint32(killed))

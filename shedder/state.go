@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// State returns what the shedder knows, and why it refuses. now is on the clock
-// of the caller of Decide: without a bus that of [Shedder.Now].
+// State returns the shedder's measurements, and why it refuses work. now is on the clock that
+// the caller of Decide uses; without a bus, that of [Shedder.Now].
 func (s *Shedder) State(now time.Duration) State {
 	var st State
 	s.mu.Lock()
@@ -65,7 +65,7 @@ func (sl *slots) state(now time.Duration) Promises {
 // out says that a slot's unit of work is in hand.
 func out(p phase) bool { return p != free && !p.over() }
 
-// Leak is a promise that was not settled for long, or a call that waits for one.
+// Leak is a promise that has been unsettled for a long time, or a call that waits for one.
 type Leak struct {
 	Age         time.Duration
 	Class       int
@@ -76,10 +76,9 @@ type Leak struct {
 // maxLeaks bounds what Leaks returns.
 const maxLeaks = 100
 
-// Leaks returns the promises that have been out for longer than olderThan, the
-// oldest first, at most 100. Each takes a place for ever if its owner forgot it:
-// set Sender or Key of the request to find out who that was. It looks at all
-// that is out with the shedder's lock held.
+// Leaks returns the promises that have been unsettled for longer than olderThan, oldest first,
+// at most 100. A forgotten promise holds its place forever; set the request's Sender or Key to
+// find out whose it was. Leaks scans all unsettled promises with the shedder's lock held.
 func (s *Shedder) Leaks(olderThan time.Duration) []Leak {
 	now := s.Now()
 	var found []Leak

@@ -10,25 +10,25 @@ import (
 	"github.com/sedabus/seda/reason"
 )
 
-// Acquire is [Shedder.AllowRequest] that holds the caller back until one of
-// Config.Concurrency places is free: the highest class first, unless another
-// is owed its [Request.Share], and first come first
-// served within a class. So the limit is enforced, and wait and service are
-// measured exactly.
+// Acquire is like [Shedder.AllowRequest], but waits until one of Config.Concurrency places is
+// free. So the limit is enforced, and wait and service time are measured exactly. The highest
+// class goes first, unless another is owed its [Request.Share]; within a class it is first come
+// first served.
 //
-// It returns without a place, and leaves nothing to settle, when
-//   - the work is refused at the door, or pushed out by a higher class while it
-//     waits: the error matches [ErrShed];
-//   - ctx ends or r.Deadline passes: the error matches the context's cause, and
-//     [ErrDeadline] if it was a deadline;
-//   - its turn comes too late to meet the deadline: the error matches
-//     [ErrDeadline] and [ErrShed].
+// It returns an error, and no promise to settle, when
 //
-// The policy is told to Undo the admission of one who gives up. One who is pushed out
-// or whose turn comes too late stays admitted, as in a bus: it has counted against a rate.
+//   - the work is refused at the door, or pushed out by a higher class while it waits: the
+//     error matches [ErrShed];
+//   - ctx ends or r.Deadline passes: the error matches the context's cause, and [ErrDeadline]
+//     if it was a deadline;
+//   - its turn comes too late to meet the deadline: the error matches [ErrDeadline] and
+//     [ErrShed].
 //
-// The deadline of ctx counts if it is before r.Deadline. Promises of Allow count
-// as taking places too, but are not held back.
+// If the caller gives up, the policy's Undo is called. Work that is pushed out or whose turn
+// comes too late stays admitted, as in a bus, so it has counted against a rate limit.
+//
+// ctx's deadline applies if it is before r.Deadline. Promises from Allow also take places, but
+// never wait for one.
 func (s *Shedder) Acquire(ctx context.Context, r Request) (Promise, error) {
 	if ctx == nil {
 		return Promise{}, fmt.Errorf("%w: Acquire without a context", ErrInvalid)
