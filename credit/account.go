@@ -2,12 +2,12 @@ package credit
 
 import "sync"
 
-// Account is what one producer has in a [Ledger], and is guarded like it.
-// Pass on the pointer: the ledger passes over a copy.
+// Account is one producer's entry in a [Ledger], and needs the same synchronisation as the
+// ledger. Pass it by pointer: the ledger ignores a copy.
 type Account struct {
 	_ [0]sync.Mutex // so that go vet tells of copies
 
-	// Tag is the owner's; the ledger does not look at it.
+	// Tag is for the owner's use; the ledger ignores it.
 	Tag any
 
 	ledger *Ledger
@@ -32,8 +32,8 @@ type Account struct {
 type Counts struct {
 	Granted     uint64 // in all
 	Spent       uint64 // used for work
-	Returned    uint64 // handed back, or called back for others
-	Expired     uint64 // lapsed with their lease
+	Returned    uint64 // handed back, or recalled for others
+	Expired     uint64 // unspent when their lease ended
 	Outstanding int    // unspent, in hand
 }
 
@@ -57,7 +57,7 @@ func (a *Account) Wanted() int { return a.want }
 // Unspent returns how many credits a holds.
 func (a *Account) Unspent() int { return a.unspent }
 
-// Held returns how many of these are on hold, see [Ledger.Hold].
+// Held returns how many of a's unspent credits are on hold; see [Ledger.Hold].
 func (a *Account) Held() int { return a.held }
 
 func (a *Account) closed() bool { return a.self == nil }

@@ -6,11 +6,12 @@ import (
 	"github.com/sedabus/seda/internal/invariant"
 )
 
-// Check returns what is wrong with the books, or nil: for each account and in
-// all, granted = spent + returned + expired + outstanding; nothing is negative;
-// and what is out exceeds the window by no more than what was out when it
-// shrank, or what came in without a credit. It is for tests and costs a walk
-// over all accounts; the assertion build calls it by itself.
+// Check returns an error if the ledger is inconsistent. It checks that granted = spent +
+// returned + expired + outstanding, for each account and in total, and that nothing is
+// negative. It also checks that the credits that are out exceed the window by no more than were
+// out when it shrank, or came in as work without a credit.
+//
+// It is meant for tests and visits every account. The assertion build calls it automatically.
 func (l *Ledger) Check() error {
 	if err := l.checkSums(); err != nil {
 		return err

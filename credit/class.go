@@ -49,10 +49,12 @@ func (l *Ledger) serve(c *classBook, n int) {
 	}
 }
 
-// Forgive says that an overload is over: in the next one no account or class waits for
-// others to get as many credits as it once got at a time. It does nothing while an account
-// wants any. A grant to an account that did not want does the same if no credit is in use,
-// or once a whole window has been granted without a wait.
+// Forgive says that an overload is over, and clears the fairness history: in the next overload
+// no account or class has to wait while others catch up with a large grant that it once got. It
+// does nothing while any account wants credits.
+//
+// A grant to an account that was not waiting has the same effect if no credit is in use, or
+// once a whole window has been granted without a wait.
 //
 // hot: 0 allocs
 func (l *Ledger) Forgive() {

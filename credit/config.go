@@ -22,42 +22,42 @@ const (
 
 // Config holds the settings of a [Ledger]. The zero value is valid.
 type Config struct {
-	// Window is how many credits there are in all, spent ones whose work has not
-	// ended included: 0 to 1073741824. With 0 there is none.
+	// Window is the total number of credits, including spent ones whose work has not ended: 0
+	// to 1073741824. With 0 there are no credits.
 	Window int
-	// Exclusive is how many unspent credits each live account may keep although
-	// others want them, see [Ledger.Keep]: up to 1048576; 0 is 2, -1 is none.
+	// Exclusive is how many unspent credits each open account may keep even while others want
+	// them, see [Ledger.Keep]: up to 1048576; 0 is 2, -1 is none.
 	Exclusive int
-	// Batch is how many credits a grant holds at most beyond what was wanted, see
+	// Batch is the most credits that a grant may include beyond those wanted, see
 	// [Ledger.Ahead]: up to 65536; 0 is 16, -1 is none.
 	Batch int
 	// Lease is for how long credits may stay unspent after the latest grant to
 	// their account: up to 24 h; 0 is 1 s.
 	Lease time.Duration
-	// Classes are the priority classes, highest first; none is one class. At most
-	// 16. The sum of the minimum shares is at most 100.
+	// Classes are the priority classes, highest first; default is a single class. At most 16,
+	// and their minimum shares must add up to at most 100.
 	Classes []Class
 }
 
 // Class is a priority class of accounts.
 type Class struct {
-	// MinShare is the percentage of the granted credits that the class gets while
-	// it wants some, though a higher class wants them too: 0 to 100. With 0 it is
-	// served only when no higher class wants any.
+	// MinShare is the percentage of granted credits that the class gets while it wants some,
+	// even if a higher class wants them too: 0 to 100. With 0 it is served only when no higher
+	// class wants any.
 	MinShare int
 }
 
 // AccountConfig holds the settings of an [Account]. The zero value is valid.
 type AccountConfig struct {
-	// Weight is the share of the account against others of its class that want
-	// credits too: 1 to 1000; 0 is 1.
+	// Weight is the account's share relative to the other accounts of its class that want
+	// credits: 1 to 1000; 0 is 1.
 	Weight int
 	// Class is the index of its class in Config.Classes; 0 is the highest.
 	Class int
 }
 
-// Validate returns all faults of c at once, each with field, value and bound.
-// They match [ErrInvalid].
+// Validate returns an error that lists every invalid field of c, with its value and bound. It
+// matches [ErrInvalid].
 func (c *Config) Validate() error {
 	var faults []error
 	fault := func(bad bool, field string, value any, bound string) {

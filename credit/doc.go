@@ -1,8 +1,8 @@
-// Package credit gives producers their admissions in advance: a stage grants
-// each of them a bounded number of credits, a producer spends one with each
-// unit of work, and so it knows before it makes any whether there is room.
+// Package credit admits work in advance. A stage grants each producer a limited number of
+// credits, and the producer spends one for each unit of work. So it knows whether there is room
+// before it creates the work.
 //
-// [Gate] is what producers wait at, with or without the bus:
+// Producers wait at a [Gate], with or without the bus:
 //
 //	g, err := credit.NewGate(credit.GateConfig{Size: credit.Sizing{Workers: 16}})
 //	...
@@ -15,24 +15,24 @@
 //	...
 //	g.Done(1, took) // by the worker, also of a job that failed or panicked
 //
-// What it promises:
+// Guarantees:
 //
-//   - Every credit that was granted is in one place: spent, returned, expired,
-//     or outstanding in a producer's hand.
-//   - No more credits are out than the window, spent ones whose work has not
-//     ended included; after it was lowered, no more than were out then. That
-//     takes nothing back: nothing is granted until enough have come back.
-//   - A call gets all that it asks for or nothing, so two that ask for the whole
-//     window cannot wait for each other.
-//   - Producers get credits by their weight and no more than they ask for, the
-//     highest class first but for the minimum shares; the calls of one producer
-//     in order.
-//   - A producer that keeps credits and stops costs the others a lease at most,
-//     and one that is closed nothing. The collection of one that was forgotten wakes
+//   - Every granted credit is in exactly one state: spent, returned, expired, or outstanding
+//     (held by a producer).
+//   - The credits that are out, including spent ones whose work has not ended, do not exceed
+//     the window. After the window is lowered, they do not exceed the number that was out then:
+//     none are taken back, but nothing is granted until enough have come back.
+//   - A call gets all the credits that it asks for or none, so two calls that ask for the whole
+//     window cannot deadlock.
+//   - Producers get credits in proportion to their weight, and no more than they ask for. The
+//     highest class goes first, except for the minimum shares. The calls of one producer are
+//     served in order.
+//   - A producer that stops while holding credits delays the others by at most one lease, and
+//     one that is closed not at all. The garbage collection of a forgotten producer wakes
 //     nobody: its credits go back when the gate next looks for some.
 //
-// [Ledger] is the sequential core: who holds how many credits, who is next,
-// and when unused ones lapse. [Sizer] says how large the window should be. Both
-// have no goroutine, clock or lock and take the time as an argument; they are
-// what a stage of the bus keeps under its lock.
+// [Ledger] is the sequential core: it tracks who holds how many credits, who is next, and when
+// unused credits expire. [Sizer] computes the size of the window. Neither has a goroutine,
+// clock or lock, and both take the time as an argument. A stage of the bus keeps them under its
+// own lock.
 package credit

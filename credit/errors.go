@@ -9,18 +9,18 @@ import (
 var (
 	// ErrInvalid is matched by errors about settings and arguments.
 	ErrInvalid = errors.New("credit: invalid")
-	// ErrNoCredit is matched where there was no credit: now, or before the context
-	// ended, whose cause matches as well.
+	// ErrNoCredit is matched if no credit was available, either at once or before the context
+	// ended. In the latter case the error also matches the context's cause.
 	ErrNoCredit = errors.New("credit: no credit")
 	// ErrClosed: the producer or the gate is closed.
 	ErrClosed = errors.New("credit: closed")
 )
 
-// LimitError says that more credits were asked for at once than there can be in
-// all. It matches [ErrNoCredit].
+// LimitError says that one call asked for more credits than there can be in total. It matches
+// [ErrNoCredit].
 type LimitError struct {
 	Want  int // what was asked for
-	Limit int // the window, or the capacity of one that adapts
+	Limit int // the window, or the capacity if the window is adaptive
 }
 
 // Error names what was asked for and the bound.

@@ -12,16 +12,17 @@ import (
 	"github.com/sedabus/seda/reason"
 )
 
-// Gate is a [Ledger] that producers wait at: it grants credits to those who are
-// next, wakes them, lets leases lapse, calls credits back that others need
-// more, and sizes its window. It is safe for concurrent use, starts no goroutine
-// and is made by [NewGate].
+// Gate is a [Ledger] at which producers can wait. It grants credits to the producers that are
+// next and wakes them, expires leases, recalls credits that others need more, and sizes its
+// window. It is safe for concurrent use and starts no goroutine. Create one with [NewGate].
 //
-// Credits that were granted ahead, beyond what a producer asked for, are called
-// back when somebody waits, but for its exclusive ones. Those of
-// [Producer.Acquire] are not before their lease is over; and that ends nothing
-// as long as nobody waits for credits. An adaptive window makes room for them while
-// workers are idle. None is exclusive against an Acquire of over half of the window.
+// Credits that were granted ahead, beyond what a producer asked for, are recalled when another
+// producer waits, except for the exclusive ones (Config.Exclusive). No credit is exclusive
+// against an Acquire of more than half of the window.
+//
+// Credits from [Producer.Acquire] are not recalled before their lease is over, and even then
+// only if somebody is waiting for credits. An adaptive window makes room for them while workers
+// are idle.
 type Gate struct {
 	now     func() time.Duration
 	size    Sizing
@@ -68,8 +69,8 @@ type waiter struct {
 	link  list.Link[waiter]
 }
 
-// NewGate returns a Gate without producers. The error lists all faults of c and
-// matches [ErrInvalid].
+// NewGate returns a Gate without producers. The error lists every problem with c and matches
+// [ErrInvalid].
 func NewGate(c GateConfig) (*Gate, error) {
 	if err := c.Validate(); err != nil {
 		return nil, err
@@ -93,9 +94,8 @@ func NewGate(c GateConfig) (*Gate, error) {
 	return g, nil
 }
 
-// Done says that the work of n spent credits has ended and took that long in
-// service, added up: so n credits come free, and an adaptive window learns from
-// it.
+// Done reports that the work of n spent credits has ended; took is the sum of its service
+// times. The n credits become free, and an adaptive window learns from the time.
 //
 // hot: 0 allocs, no time while the window is set and nobody waits
 func (g *Gate) Done(n int, took time.Duration) {
@@ -322,8 +322,8 @@ func (g *Gate) closeLocked(b *member) {
 	g.mu.surplus = true
 }
 
-// Pause stops granting: what is unspent goes back, and who asks for credits
-// waits, until [Gate.Resume]. Work of spent credits goes on.
+// Pause stops granting until [Gate.Resume]. Unspent credits go back, and callers that ask for
+// credits wait. Work whose credits were already spent continues.
 func (g *Gate) Pause() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -348,13 +348,12 @@ func (g *Gate) Resume() {
 	g.pumpLocked()
 }
 
-// SetWindow sets how many credits there are in all and ends adaptation, until
-// [Gate.Adapt]. The error matches [ErrInvalid] for a number that is negative or
-// above 1073741824; one above Sizing.Capacity is taken as that, which
-// [GateState.Note] says. With 0 everybody waits.
+// SetWindow sets the total number of credits, and turns adaptation off until [Gate.Adapt]. With
+// 0 every caller waits. The error matches [ErrInvalid] if n is negative or above 1073741824. An
+// n above Sizing.Capacity is reduced to that, which [GateState.Note] reports.
 //
-// A smaller window takes nothing back: there are no grants until enough credits
-// came back. Who waits for more than there are now in all gets a [LimitError].
+// A smaller window takes no credits back: nothing is granted until enough have come back. A
+// caller that is waiting for more than the new total gets a [LimitError].
 func (g *Gate) SetWindow(n int) error {
 	if n < 0 || n > maxWindow {
 		return fmt.Errorf("%w: a window of %d: 0 to %d", ErrInvalid, n, maxWindow)
@@ -366,7 +365,7 @@ func (g *Gate) SetWindow(n int) error {
 	return nil
 }
 
-// Adapt lets the window follow what the stage gets done.
+// Adapt makes the window follow the stage's throughput.
 func (g *Gate) Adapt() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -395,8 +394,8 @@ func (g *Gate) rewindLocked() {
 	g.pumpLocked()
 }
 
-// Close ends the gate: who waits gets [ErrClosed], and so does who comes.
-// Unspent credits go back. Closing it again does nothing.
+// Close closes the gate. Waiting and future calls get [ErrClosed], and unspent credits go back.
+// Closing it again does nothing.
 func (g *Gate) Close() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -407,25 +406,25 @@ func (g *Gate) Close() {
 	}
 }
 
-// GateState is a reading of a [Gate]. All of it is of one instant:
-// Granted = Spent + Returned + Expired + Outstanding.
+// GateState is a snapshot of a [Gate], taken at one instant: Granted = Spent + Returned +
+// Expired + Outstanding.
 type GateState struct {
 	Counts // of all producers, closed ones included
 
-	Window  int    // credits in all
+	Window  int    // total number of credits
 	Asked   int    // the window that was set, if it does not adapt
 	Adapts  bool   // the window adapts
 	Note    string // why Window is not what was set, else ""
 	Used    int    // spent, and the work has not ended
-	Free    int    // to be granted
-	Live    int    // producers
+	Free    int    // available to be granted
+	Live    int    // open producers
 	Waiting int    // calls that wait
 	Paused  bool
 	Closed  bool
 	Size    SizerState
 }
 
-// State returns a reading.
+// State returns a snapshot of the gate.
 func (g *Gate) State() GateState {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -451,9 +450,9 @@ func (g *Gate) State() GateState {
 type Blocked struct {
 	// Reason is reason.NoCredit, reason.Paused or reason.Closed.
 	Reason reason.Reason
-	// Since is by GateConfig.Now: when its longest wait began, or the pause; 0 if
-	// neither is so.
+	// Since is when the producer's longest current wait, or the pause, began, on the clock of
+	// GateConfig.Now. It is 0 if there is neither.
 	Since time.Duration
-	// Want is how many credits its longest wait is for, 0 if none waits.
+	// Want is how many credits the longest-waiting call asks for, or 0 if no call waits.
 	Want int
 }

@@ -12,15 +12,15 @@ const (
 	maxWorkers      = 1 << 20
 )
 
-// GateConfig holds the settings of a [Gate]. The zero value is valid: its window
-// adapts to what GOMAXPROCS workers get done.
+// GateConfig holds the settings of a [Gate]. The zero value is valid: its window adapts to the
+// throughput of GOMAXPROCS workers.
 type GateConfig struct {
-	// Config are the settings of the books. A Window of 0 adapts by itself, see
-	// [Gate.SetWindow] for one that is 0.
+	// Config configures the ledger. Here a Window of 0 is adaptive; use [Gate.SetWindow] for a
+	// window of no credits.
 	Config
-	// Size says how.
+	// Size says how the window adapts.
 	Size Sizing
-	// Now returns the time since any instant; nil is the monotonic clock. It is
+	// Now returns the time since an arbitrary fixed instant; nil is the monotonic clock. It is
 	// called with the gate locked and must not call the gate.
 	Now func() time.Duration
 }
@@ -31,13 +31,13 @@ type Sizing struct {
 	// Workers is how many units of work are in service at once: up to 1048576;
 	// 0 is GOMAXPROCS.
 	Workers int
-	// Capacity is the largest window, set or adapted: up to 1073741824; 0 is
-	// 65536. What is set above it is taken as it, and [GateState.Note] says so.
+	// Capacity is the largest window, fixed or adaptive: up to 1073741824; 0 is 65536. A larger
+	// window is reduced to it, which [GateState.Note] reports.
 	Capacity int
 }
 
-// Validate returns all faults of c at once, each with field, value and bound.
-// They match [ErrInvalid].
+// Validate returns an error that lists every invalid field of c, with its value and bound. It
+// matches [ErrInvalid].
 func (c *GateConfig) Validate() error {
 	var faults []error
 	if c.Size.Workers < 0 || c.Size.Workers > maxWorkers {

@@ -10,14 +10,14 @@ import (
 	faults "github.com/sedabus/seda/internal/fault"
 )
 
-// Ledger keeps the credits of one stage: which account holds how many, which
-// waits for more, and in which order they are served. It decides nothing by
-// itself: the owner asks [Ledger.Next] and grants.
+// Ledger tracks the credits of one stage: how many each account holds, which accounts wait for
+// more, and in which order they are served. It grants nothing by itself: its owner asks
+// [Ledger.Next] and makes the grants.
 //
-// A Ledger is for one goroutine at a time. It never waits, and allocates only in
-// [Ledger.Open] and when more accounts of a class want credits than ever before.
-// Accounts of another ledger, nil, copies and closed ones are passed over by all
-// methods; numbers out of range are taken as the nearest that make sense.
+// A Ledger is for one goroutine at a time. It never waits, and allocates only in [Ledger.Open]
+// and when more accounts of a class want credits than ever before. All methods ignore an
+// account that is nil, closed, a copy, or from another ledger. Numbers out of range are clamped
+// to the nearest sensible value.
 type Ledger struct {
 	_       [0]sync.Mutex // so that go vet tells of copies
 	cfg     Config
@@ -37,8 +37,8 @@ type Ledger struct {
 	calls  uint // of the assertion build
 }
 
-// NewLedger returns a ledger without accounts. The error lists all faults of c
-// and matches [ErrInvalid].
+// NewLedger returns a ledger without accounts. The error lists every problem with c and matches
+// [ErrInvalid].
 func NewLedger(c Config) (*Ledger, error) {
 	if err := c.Validate(); err != nil {
 		return nil, err
@@ -51,8 +51,8 @@ func NewLedger(c Config) (*Ledger, error) {
 	return l, nil
 }
 
-// Open adds an account. If others of its class want credits, it begins as if it had
-// just been granted one. The error lists all faults of c and matches [ErrInvalid].
+// Open adds an account. If others of its class want credits, it starts as if it had just been
+// granted one. The error lists every problem with c and matches [ErrInvalid].
 func (l *Ledger) Open(c AccountConfig) (*Account, error) {
 	if err := c.validate(len(l.classes)); err != nil {
 		return nil, err
@@ -67,8 +67,8 @@ func (l *Ledger) Open(c AccountConfig) (*Account, error) {
 	return a, nil
 }
 
-// Close ends an account: its unspent credits count as returned, and it wants
-// none any more. Closing it again does nothing.
+// Close closes an account: its unspent credits count as returned, and it stops waiting. Closing
+// it again does nothing.
 func (l *Ledger) Close(a *Account) {
 	if !l.owns(a) {
 		return
@@ -91,10 +91,10 @@ func (l *Ledger) Close(a *Account) {
 // owns says whether a is a live account of l.
 func (l *Ledger) owns(a *Account) bool { return a != nil && a.ledger == l && a.self == a }
 
-// Want says that a waits for n credits at once, all or nothing; 0 ends it. An
-// account has one want: a new number replaces the old one and keeps the place.
-// A want above the window is never met and holds up those behind it: the owner
-// ends it, see [Ledger.All].
+// Want records that a is waiting for n credits, all or nothing; 0 ends the wait. An account has
+// one want at a time: a new number replaces the old one and keeps its place in line. A want
+// above the window is never met and holds up those behind it, so the owner must end it; see
+// [Ledger.All].
 //
 // hot: 0 allocs once every account has waited at a time
 func (l *Ledger) Want(a *Account, n int) {
@@ -118,15 +118,15 @@ func (l *Ledger) Want(a *Account, n int) {
 	l.checked()
 }
 
-// Next returns the account whose want is to be met next, or nil if none wants
-// any. It is of the highest class that wants credits, unless a lower one is
-// owed its minimum share; in a class it is the one that was granted the least
-// for its weight since it began to want (start-time fair queuing, Goyal, Vin
-// and Cheng 1996), and of equals the one that waits the longest.
+// Next returns the account to serve next, or nil if none wants credits. It belongs to the
+// highest class that wants credits, unless a lower class is owed its minimum share. Within a
+// class it is the account that was granted the least for its weight since it began to wait
+// (start-time fair queuing; Goyal, Vin and Cheng 1996). Ties go to the one that has waited
+// longest.
 //
-// Next does not look at [Ledger.Free]. If there is less than [Account.Wanted],
-// everybody waits: nobody holds a part of what it needs while it waits for the
-// rest, and a large want is not overtaken for ever by small ones.
+// Next does not look at [Ledger.Free]. If fewer credits are free than [Account.Wanted],
+// everybody waits. So no account holds part of what it needs while it waits for the rest, and
+// small wants cannot starve a large one.
 //
 // hot: 0 allocs
 func (l *Ledger) Next() *Account {
@@ -155,10 +155,9 @@ func (l *Ledger) Next() *Account {
 	return best.wanting[0]
 }
 
-// Grant books n credits for a, or as many as are free, and returns how many.
-// They have to cover its want, which is over then: with fewer it books nothing.
-// The grant renews the lease: all unspent credits of a are good until
-// now + Config.Lease.
+// Grant gives n credits to a, or as many as are free, and returns how many. If that does not
+// cover the account's want, it grants nothing; otherwise the want ends. A grant renews the
+// lease: all unspent credits of the account are valid until now + Config.Lease.
 //
 // hot: 0 allocs
 func (l *Ledger) Grant(a *Account, n int, now time.Duration) int {
@@ -183,10 +182,10 @@ func (l *Ledger) Grant(a *Account, n int, now time.Duration) int {
 	return n
 }
 
-// Ahead returns how many credits to grant a beyond its want, so that it need
-// not ask for each: at most Config.Batch, at most half its part of free, which
-// is what is left once the want is met, and none while it holds more than half
-// a batch.
+// Ahead returns how many credits to grant to a beyond its want, so that it need not ask for
+// each one. free is the number left once the want is met. The result is at most Config.Batch,
+// and at most half of the account's equal share of free. It is 0 while the account holds more
+// than half a batch.
 //
 // hot: 0 allocs
 func (l *Ledger) Ahead(a *Account, free int) int {
@@ -214,11 +213,11 @@ func (l *Ledger) Spend(a *Account, n int) int {
 	return n
 }
 
-// Return takes n unspent credits of a back, or as many as it has, and returns
-// how many: the producer handed them back, or they were called back for
-// others. They do not count against it among the accounts of its class. They do
-// count against the minimum share of the class: one that only takes credits and
-// hands them back would else keep higher classes waiting again and again.
+// Return takes back up to n unspent credits of a, and returns how many. Use it when the
+// producer hands them back or they are recalled for others. They no longer count against the
+// account within its class. They do count against the minimum share of the class; otherwise a
+// class that only takes credits and hands them back would keep higher classes waiting again and
+// again.
 //
 // hot: 0 allocs
 func (l *Ledger) Return(a *Account, n int) int {
@@ -241,8 +240,8 @@ func (l *Ledger) Return(a *Account, n int) int {
 	return n
 }
 
-// Hold marks n unspent credits of a, besides those it has marked before, as
-// acquired on purpose: [Ledger.Keep] counts them.
+// Hold marks n more of a's unspent credits as explicitly acquired, so that [Ledger.Keep]
+// protects them.
 //
 // hot: 0 allocs
 func (l *Ledger) Hold(a *Account, n int) {
@@ -252,17 +251,17 @@ func (l *Ledger) Hold(a *Account, n int) {
 	}
 }
 
-// Unhold takes the mark off n of them, or as many as have it: the producer is about to hand them back.
+// Unhold removes the mark of Hold from up to n of a's credits. Call it when the producer is
+// about to hand them back.
 func (l *Ledger) Unhold(a *Account, n int) {
 	if l.owns(a) {
 		a.held -= min(max(n, 0), a.held)
 	}
 }
 
-// Keep returns how many of a's unspent credits must not be called back for
-// others at now: those on hold and its exclusive ones, which are
-// Config.Exclusive but no more than its part of half the window. It is 0 once
-// its lease is over.
+// Keep returns how many of a's unspent credits must not be recalled for others at now: those on
+// hold, and its exclusive ones. An account has Config.Exclusive exclusive credits, but no more
+// than its equal share of half the window. The result is 0 once its lease is over.
 //
 // hot: 0 allocs
 func (l *Ledger) Keep(a *Account, now time.Duration) int {
@@ -272,14 +271,14 @@ func (l *Ledger) Keep(a *Account, now time.Duration) int {
 	return min(a.unspent, a.held+l.Exclusive())
 }
 
-// Exclusive returns how many unspent credits an account may keep although others
-// wait, beside those on hold.
+// Exclusive returns how many unspent credits an account may keep while others wait, in addition
+// to those on hold.
 func (l *Ledger) Exclusive() int {
 	return max(min(l.cfg.Exclusive, l.window/(2*max(1, len(l.all)))), 0)
 }
 
-// Release says that the work of n spent credits has ended. There are never
-// fewer than 0 used.
+// Release reports that the work of n spent credits has ended. The number of used credits never
+// falls below 0.
 //
 // hot: 0 allocs
 func (l *Ledger) Release(n int) {
@@ -288,8 +287,8 @@ func (l *Ledger) Release(n int) {
 	l.checked()
 }
 
-// Use says that n units of work came in without a credit: they take up the
-// window like spent ones, and beyond it where it has no room.
+// Use reports that n units of work came in without a credit. They occupy the window like spent
+// credits, and exceed it if there is no room.
 //
 // hot: 0 allocs
 func (l *Ledger) Use(n int) { l.SetUsed(l.used + min(max(n, 0), max(maxUsed-l.used, 0))) }
@@ -308,10 +307,10 @@ func (l *Ledger) SetUsed(n int) {
 // maxUsed bounds what an owner says is under way.
 const maxUsed = 1 << 30
 
-// Expire takes back the unspent credits of accounts whose lease is over at
-// now, calling f, unless it is nil, for each with how many it loses; f must not
-// call the ledger. It returns how many there were in all, and when the next
-// lease ends, 0 if no account holds any credits.
+// Expire takes back the unspent credits of accounts whose lease is over at now. If f is not
+// nil, it is called for each such account with the number that it loses; f must not call the
+// ledger. Expire returns the total taken back, and when the next lease ends, which is 0 if no
+// account holds credits.
 //
 // hot: 0 allocs
 func (l *Ledger) Expire(now time.Duration, f func(a *Account, n int)) (n int, next time.Duration) {
@@ -343,8 +342,8 @@ func (l *Ledger) Expire(now time.Duration, f func(a *Account, n int)) (n int, ne
 	}
 }
 
-// SetWindow sets how many credits there are in all, 0 to 1073741824. A smaller
-// window takes none back: [Ledger.Free] is 0 until enough have come back.
+// SetWindow sets the total number of credits, 0 to 1073741824. A smaller window takes none
+// back: [Ledger.Free] is 0 until enough have come back.
 func (l *Ledger) SetWindow(n int) {
 	if faults.On(faults.CreditBeyond) {
 		n = max(n, l.window)
@@ -360,13 +359,13 @@ func (l *Ledger) lower() { l.ceiling = max(l.window, min(l.ceiling, l.used+l.uns
 // Free returns how many credits can be granted now.
 func (l *Ledger) Free() int { return max(l.window-l.unspent-l.used, 0) }
 
-// Window returns how many credits there are in all.
+// Window returns the total number of credits.
 func (l *Ledger) Window() int { return l.window }
 
 // Used returns how many units of work are under way.
 func (l *Ledger) Used() int { return l.used }
 
-// Unspent returns how many credits are in the hands of accounts.
+// Unspent returns how many unspent credits the accounts hold.
 func (l *Ledger) Unspent() int { return l.unspent }
 
 // Live returns how many accounts are open.
@@ -375,8 +374,8 @@ func (l *Ledger) Live() int { return len(l.all) }
 // Waiting returns how many accounts want credits.
 func (l *Ledger) Waiting() int { return l.waiting }
 
-// All goes through the open accounts in no particular order. The loop may close
-// the account it is at, and no other.
+// All iterates over the open accounts in no particular order. The loop body may close the
+// current account, but no other.
 func (l *Ledger) All() iter.Seq[*Account] {
 	return func(yield func(*Account) bool) {
 		for _, a := range slices.Backward(l.all) { // a closed one is replaced by one seen before

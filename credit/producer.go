@@ -11,13 +11,13 @@ import (
 	"github.com/sedabus/seda/reason"
 )
 
-// Producer is one producer's hand at a [Gate]. Each has its own share of the
-// credits, so those that work independently have one each. It is safe for
-// concurrent use. Its calls are served in the order in which they began to wait.
+// Producer is one producer's handle on a [Gate]. Each Producer has its own share of the
+// credits, so give one to each independent source of work. It is safe for concurrent use, and
+// its calls are served in the order in which they began to wait.
 //
-// A producer that is not needed any more is closed; one that is collected
-// without that is closed when the gate next looks for credits. Those who wait
-// already may do so until its lease is over. Pass on the pointer: a copy does not keep it from being collected.
+// Close a producer that is no longer needed. If it is garbage collected without that, the gate
+// closes it when it next looks for credits; callers that are already waiting may have to wait
+// until its lease is over. Pass it by pointer: a copy does not keep it from being collected.
 type Producer struct {
 	_ [0]sync.Mutex // so that go vet tells of copies
 	m *member
@@ -53,14 +53,14 @@ func forget(of weak.Pointer[member]) {
 	}
 }
 
-// Acquire returns nil once n more credits are in hand, all or none. It waits for
-// them until ctx ends: the error then matches [ErrNoCredit] and the cause. It is
-// a [LimitError] if there are fewer in all, also when that comes about later,
-// and [ErrClosed] once the producer or the gate is closed.
+// Acquire waits until the producer is granted n more credits, all or none. If ctx ends first,
+// the error matches [ErrNoCredit] and the context's cause. The error is a [LimitError] if the
+// total number of credits is below n, or falls below it during the wait. It is [ErrClosed] once
+// the producer or the gate is closed.
 func (p *Producer) Acquire(ctx context.Context, n int) error { return p.get(ctx, n, false) }
 
-// Use spends one credit: one in hand, else the next that the producer is
-// granted, together with a batch ahead. It waits and fails like Acquire.
+// Use spends one credit. If the producer holds none, Use spends the next one granted, which
+// comes with a batch of credits in advance. It waits and fails like Acquire.
 //
 // hot: 0 allocs, time once in half a batch with credits in hand
 func (p *Producer) Use(ctx context.Context) error {
@@ -133,15 +133,15 @@ func (p *Producer) get(ctx context.Context, n int, spend bool) error {
 	return fmt.Errorf("%w: %w", ErrNoCredit, context.Cause(ctx))
 }
 
-// TryAcquire is Acquire that never waits: the error is [ErrNoCredit], also when
-// others wait.
+// TryAcquire is like Acquire but returns [ErrNoCredit] instead of waiting. It also does so if
+// others are waiting.
 func (p *Producer) TryAcquire(n int) error {
 	_, err := p.enter(n, false, false)
 	return err
 }
 
-// TryUse is Use that never waits: the error is [ErrNoCredit], also when others
-// wait and it has none in hand.
+// TryUse is like Use but returns [ErrNoCredit] instead of waiting. It also does so if the
+// producer holds no credit and others are waiting.
 //
 // hot: 0 allocs, time once in half a batch with credits in hand
 func (p *Producer) TryUse() error {
@@ -208,7 +208,7 @@ func (g *Gate) atOnceLocked(a *Account, n int, spend bool) bool {
 	return true
 }
 
-// Return hands n unspent credits back, or as many as are in hand, those of Acquire first.
+// Return gives back up to n unspent credits, starting with those from Acquire.
 func (p *Producer) Return(n int) {
 	if p == nil || p.m == nil {
 		return
@@ -227,7 +227,7 @@ func (p *Producer) Return(n int) {
 	runtime.KeepAlive(p)
 }
 
-// Credits returns how many unspent credits are in hand.
+// Credits returns how many unspent credits the producer holds.
 func (p *Producer) Credits() int {
 	if p == nil || p.m == nil {
 		return 0
@@ -249,9 +249,8 @@ func (p *Producer) Counts() Counts {
 	return p.m.acct.Counts()
 }
 
-// Blocked says whether [Producer.TryUse] would fail now, and why: so a producer
-// knows before it makes work. To be told when there is credit again, call
-// [Producer.Acquire].
+// Blocked reports whether [Producer.TryUse] would fail now, and why, so that a producer can
+// check before it creates work. To wait until there is a credit again, call [Producer.Acquire].
 func (p *Producer) Blocked() (Blocked, bool) {
 	if p == nil || p.m == nil {
 		return Blocked{Reason: reason.Closed}, true
@@ -299,8 +298,8 @@ func (g *Gate) withinReachLocked() bool {
 	return free > 0
 }
 
-// Close ends the producer: its unspent credits go back, and who waits gets
-// [ErrClosed]. Closing it again does nothing.
+// Close closes the producer: its unspent credits go back, and waiting calls get [ErrClosed].
+// Closing it again does nothing.
 func (p *Producer) Close() {
 	if p == nil || p.m == nil {
 		return

@@ -12,10 +12,10 @@ import (
 
 // SizerConfig holds the settings of a [Sizer]. The zero value is valid.
 type SizerConfig struct {
-	// TargetFactor is how long work waits in a stage whose producers always have
-	// more, in mean service times: 0.1 to 1000; 0 is 2.
+	// TargetFactor is the target queueing time of a stage whose producers always have more
+	// work, in mean service times: 0.1 to 1000; 0 is 2.
 	TargetFactor float64
-	// MinTarget is the least such wait, for service times of microseconds: 1 ns to
+	// MinTarget is the minimum target, which matters for service times of microseconds: 1 ns to
 	// an hour; 0 is 1 ms.
 	MinTarget time.Duration
 }
@@ -43,23 +43,21 @@ func (c *SizerConfig) withDefaults() SizerConfig {
 	return d
 }
 
-// Sizer says how large the window of a stage should be: as many credits as keep
-// its workers busy, and a queue that is worked off in the target,
+// Sizer computes the size of a stage's window: enough credits to keep its W workers busy, plus
+// a queue that can be worked off in the target time.
 //
 //	window = W + ceil(rate * target) + ceil(rate * tau)
 //
-// for W workers. The drain rate and the service time are estimated as the
-// shedder does it, and the target is the shedder's for standing overload, so
-// that the two agree. tau is how long a credit is on its way from the end of
-// one unit of work to the next: it grows while workers starve and falls while
+// The drain rate and the service time are estimated as in the shedder, and the target is the
+// shedder's for standing overload, so that the two agree. tau is how long a credit takes from
+// the end of one unit of work to the next unit. It grows while workers starve, and falls while
 // they do not.
 //
-// What waits is counted in the long-term service time where that is shorter: a
-// stage whose dependency got slow has no longer a queue in time than before.
-// Units that take far longer than the others count if they keep coming, one in
-// some thousands at least.
+// The target is based on the long-term service time if that is shorter than the recent one, so
+// the queueing time does not grow when a dependency gets slow. Units that take far longer than
+// the others are taken into account if they keep coming, at least one in a few thousand.
 //
-// A Sizer is for one goroutine at a time. It takes any number and any clock.
+// A Sizer is for one goroutine at a time. It accepts any number and any clock.
 type Sizer struct {
 	cfg     SizerConfig
 	service drain.Service
@@ -79,36 +77,39 @@ type Sizer struct {
 	due    bool          // it is to be found anew
 }
 
-// Sample is what a Sizer is told of work that ended.
+// Sample describes finished work to a Sizer.
 type Sample struct {
 	Now     time.Duration
 	N       int           // units that ended
-	Failed  int           // of them; what fails at once is not taken for the usual
+	Failed  int           // of N; immediate failures do not count as the usual service time
 	Service time.Duration // their service times, the sum
 	Squares float64       // and the sum of their squares, in ns²
-	Waiting int           // what waits to be started
-	Workers int           // how many work at once at most
-	// Behind is how many units wait although workers are free, as behind a busy key. The
-	// window leaves them no faster than half of what one worker gets done: else there
-	// would be no credit for the free workers until that one has worked them off.
+	Waiting int           // units waiting to be started
+	Workers int           // the most that work at once
+	// Behind is how many units wait although workers are free, as behind a busy key. The room
+	// that the window has for them shrinks at no more than half the rate of one worker.
+	// Otherwise the free workers would get no credits until that one worker had worked them
+	// off.
 	Behind int
-	// Keys is how many workers work these off, if more than one: the window falls so many times as fast.
+	// Keys is how many workers work these units off, if more than one. The window shrinks that
+	// many times as fast.
 	Keys int
-	// Extra is for how many more units the window is to have room, as while workers are lent to others, or take units in batches that share a cost.
+	// Extra is additional room that the window needs, in units: for example while workers are
+	// lent to others, or take units in batches that share a cost.
 	Extra int
-	// Apart says that the workers have one of several queues that draw on the same credits.
-	// Rare slow units do not shrink the window then: what comes to this queue
-	// during one would soon hold all credits, and the others would run empty.
+	// Apart says that the workers serve one of several queues that share the same credits. Rare
+	// slow units then do not shrink the window. Otherwise the work that arrives at this queue
+	// during a slow unit would soon hold all credits, and the other queues would run empty.
 	Apart bool
 }
 
-// SizerState is a reading of a Sizer.
+// SizerState is a snapshot of a Sizer.
 type SizerState struct {
 	Warm    bool          // enough has ended to know the service time
 	Service time.Duration // mean service time
-	Rate    float64       // units a second that the stage gets done; 0 until warm
+	Rate    float64       // units per second that the stage completes; 0 until warm
 	Target  time.Duration // wait that the window allows for; 0 until warm
-	Tau     time.Duration // how long a credit is taken to be on its way
+	Tau     time.Duration // estimated time that a credit is in transit
 }
 
 const (
@@ -121,8 +122,8 @@ const (
 	targets = 5
 )
 
-// NewSizer returns a Sizer that knows nothing yet. The error lists all faults
-// of c and matches [ErrInvalid].
+// NewSizer returns a Sizer without measurements. The error lists every problem with c and
+// matches [ErrInvalid].
 func NewSizer(c SizerConfig) (*Sizer, error) {
 	if err := c.validate(); err != nil {
 		return nil, err
@@ -141,7 +142,7 @@ func (s *Sizer) Tune(c SizerConfig) error {
 	return nil
 }
 
-// Ended tells of work that has ended.
+// Ended reports work that has ended.
 //
 // hot: 0 allocs
 func (s *Sizer) Ended(d Sample) {
@@ -214,8 +215,8 @@ func (s *Sizer) drain() float64 {
 	return s.leaving.Drain(float64(s.workers), s.mean(), n, s.service.Noise(drain.Chance, n))
 }
 
-// Starved tells that a worker found nothing to do while producers waited for
-// credits: those were on their way for longer than the window allows for.
+// Starved reports that a worker found nothing to do while producers were waiting for credits.
+// That means credits were in transit for longer than the window allows for.
 func (s *Sizer) Starved(now time.Duration) {
 	s.turn(now)
 	if s.behind <= 0 {
@@ -255,14 +256,13 @@ func (s *Sizer) target() float64 {
 	return max(s.cfg.TargetFactor*(usual+s.rare.each), float64(s.cfg.MinTarget))
 }
 
-// Window returns how many credits there should be with that many workers and
-// room for capacity units of work: one more than workers at least, and capacity
-// at most. While too little has ended to know, it is four times the workers and
-// at least 64 more than those.
+// Window returns how many credits there should be for that many workers and room for capacity
+// units of work: at least workers + 1, and at most capacity. Until enough work has ended to
+// measure, it is four times the workers, and at least workers + 64.
 //
-// It is found anew once in five targets, when workers starve, and when something
-// was set; and it stays what it was while it would change by an eighth or less.
-// So the noise of the estimates does not move it with every unit of work.
+// It is recomputed once every five target times, when workers starve, and when a setting has
+// changed. A change of an eighth or less is ignored, so that noise in the estimates does not
+// move the window with every unit of work.
 //
 // hot: 0 allocs
 func (s *Sizer) Window(workers, capacity int) int {
@@ -307,7 +307,7 @@ func (s *Sizer) stepBelow(window int) int {
 	return int(max(0, float64(window)-step))
 }
 
-// State returns a reading.
+// State returns a snapshot of the Sizer.
 func (s *Sizer) State() SizerState {
 	st := SizerState{Service: time.Duration(s.mean()), Tau: time.Duration(s.tau)}
 	if s.rate > 0 {

@@ -2,10 +2,8 @@ package credit
 
 import "time"
 
-// Tune changes how many credits an account may keep although others want them,
-// and for how long unspent ones are good. A shorter lease counts from now for
-// those that run; numbers out of the bounds of [Config] are taken as the
-// nearest.
+// Tune changes Config.Exclusive and Config.Lease. For leases that are already running, a
+// shorter lease counts from now. Values outside the bounds of [Config] are clamped.
 func (l *Ledger) Tune(exclusive int, lease time.Duration) {
 	c := Config{Exclusive: min(max(exclusive, -1), maxExclusive), Lease: min(max(lease, 0), maxLease)}
 	c = c.withDefaults()
@@ -16,11 +14,12 @@ func (l *Ledger) Tune(exclusive int, lease time.Duration) {
 	l.checked()
 }
 
-// Pass books n credits as granted to a and spent at once, whatever is free: an
-// owner that hands out places by itself while nobody waits tells of them later.
-// It does not change what is used, which such an owner counts with
-// [Ledger.SetUsed]. If nobody of its class wants any they count as granted one by
-// one, so that a does not have to wait for others to get as many.
+// Pass records n credits as granted to a and spent at once, however many are free. It is for an
+// owner that hands out places by itself while nobody waits, and reports them later. It does not
+// change the number of used credits, which such an owner sets with [Ledger.SetUsed].
+//
+// If no account of a's class wants credits, they count as granted one by one, so that a does
+// not have to wait for others to catch up.
 //
 // hot: 0 allocs
 func (l *Ledger) Pass(a *Account, n int) {
