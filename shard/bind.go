@@ -5,14 +5,15 @@ import (
 	"slices"
 )
 
-// BindTo returns a function that binds the calling thread to the processor of a shard:
-// shard after shard gets one of cpus, over and over. It is for Config.Pin of package bus;
-// any other caller must have locked its goroutine to the thread, and leave it so. The
-// function is safe for concurrent use, and returns [ErrAffinity] if the processor has been
-// taken from the process since.
+// BindTo returns a function that binds the calling thread to a shard's processor. The shards
+// are assigned to cpus round robin. It is meant for Config.Pin of package bus; any other caller
+// must have locked its goroutine to the thread, and must leave it locked. The function is safe
+// for concurrent use, and returns [ErrAffinity] if the process is no longer allowed to use the
+// processor.
 //
-// No processor at all, or one outside 0 to 1023, is [ErrInvalid]. It is [ErrAffinity] on
-// other systems than Linux, and where the process may not use one of them.
+// BindTo returns [ErrInvalid] if cpus is empty or has a number outside 0 to 1023. It returns
+// [ErrAffinity] on systems other than Linux, and if the process may not use one of the
+// processors.
 func BindTo(cpus ...int) (func(shard int) error, error) {
 	if len(cpus) == 0 || slices.Min(cpus) < 0 || slices.Max(cpus) > maxCPU {
 		return nil, fmt.Errorf("%w: the processors to bind to are %v: one or more, each 0 to %d", ErrInvalid, cpus, maxCPU)

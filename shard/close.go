@@ -14,26 +14,28 @@ import (
 // to the end of their items, to say which did not.
 const lastPatience = 100 * time.Millisecond
 
-// Report is what [Runtime.Close] left.
+// Report describes what [Runtime.Close] left unfinished.
 type Report struct {
-	// Left is how many accepted items were not handled, those of [Shard.After] that
-	// were due included. If shards were stuck, what
-	// they handled since their last turn, at most, counts too, and what the
-	// run of calls in which they are stuck has sent may be missing.
+	// Left is how many accepted items were not handled, including items of [Shard.After] that
+	// were due. It is inexact for stuck shards: it may include what they handled since their
+	// last turn, and may miss what was sent by the run of calls in which they are stuck.
 	Left int
-	// Delayed is how many items of [Shard.After] were not due; of stuck shards
-	// none are counted.
+	// Delayed is how many items of [Shard.After] were not due yet. Those of stuck shards are
+	// not counted.
 	Delayed int
-	// Stuck are the shards whose handler did not return. They end when it does.
+	// Stuck lists the shards whose handler did not return. Each ends when its handler returns.
 	Stuck []int
 }
 
-// Close refuses what comes from outside, waits until all is handled, what
-// handlers send included, and ends the loops. What is delayed and not due is
-// dropped. If ctx ends first, each loop ends after the item in hand; if anything is
-// left or stuck then, the error matches [ErrCut] and the cause. With a handler that does not
-// return that takes up to 0.2 s more. Close may be called often and from many goroutines; all get
-// the same report. Called by a handler it begins to close and returns [ErrInside].
+// Close refuses further pushes from outside, waits until all items are handled, including those
+// that handlers send, and ends the loops. Delayed items that are not due are dropped.
+//
+// If ctx ends first, each loop ends after its current item. If any item is then left or any
+// shard stuck, the error matches [ErrCut] and the context's cause. With a handler that does not
+// return, this takes up to 0.2 s longer.
+//
+// Close may be called repeatedly and concurrently; all calls get the same report. Called from a
+// handler, it starts closing and returns [ErrInside].
 func (rt *Runtime[T]) Close(ctx context.Context) (Report, error) {
 	if ctx == nil {
 		return Report{}, errNoContext

@@ -27,41 +27,39 @@ const (
 	defaultStall   = 100 * time.Millisecond
 )
 
-// Config holds the settings of a [Runtime]. All but Handle may be zero.
+// Config holds the settings of a [Runtime]. Only Handle is required.
 //
-// Handle, Turn and OnPanic are called by the loops, each shard's calls one
-// after the other. A panic in any function of Config is contained.
+// Handle, Turn and OnPanic are called by the shards' loops, one call at a time per shard. A
+// panic in any function of Config is recovered.
 type Config[T any] struct {
-	// Shards is the number of shards to start with: 1 to [MaxShards]. 0 is four
-	// for each of GOMAXPROCS at that moment, so that a shard with a hot key leaves
-	// the others to the remaining processors; a later change of GOMAXPROCS is not
-	// followed, see [Runtime.Resize].
+	// Shards is the initial number of shards: 1 to [MaxShards]. 0 is four times the current
+	// GOMAXPROCS, so that while a hot key keeps one shard busy, the other shards can use the
+	// remaining processors. Later changes of GOMAXPROCS are not followed; see [Runtime.Resize].
 	Shards int
-	// Handle is called for every item; it must be set. The item is valid during
-	// the call. A handler that blocks stops its shard; what others send there uses up
-	// Transit, and then stops all that send.
+	// Handle is called for every item; it is required. The item is valid only during the call.
+	// A handler that blocks stops its shard. Items that other shards send to it then use up
+	// Transit, which eventually stops all shards that send.
 	Handle func(s *Shard[T], item *T)
-	// Turn, if set, is called once in every turn of a shard's loop for work that
-	// comes from nowhere else. While it returns true the shard does not go idle,
-	// and Close waits. After false it is not called again before something else wakes
-	// the loop, such as a push or an item of [Shard.After]. The first call may come
-	// before [New] has returned.
+	// Turn, if set, is called once in every turn of a shard's loop, for work that does not
+	// arrive as items. While it returns true the shard does not go idle, and Close waits. After
+	// it returns false, it is not called again until something else wakes the loop, such as a
+	// push or an item of [Shard.After]. The first call may come before [New] has returned.
 	Turn func(s *Shard[T]) (more bool)
 
-	// Mailbox is how many items pushed without a [Producer] wait in one shard: up
+	// Mailbox is how many items that were pushed without a [Producer] can wait in one shard: up
 	// to 1048576; 0 is 1024.
 	Mailbox int
-	// Lane is how many items of one [Producer] wait in one shard: a power of two up
-	// to 65536; 0 is 256. Their memory is taken at the first push to that shard.
+	// Lane is how many items of one [Producer] can wait in one shard: a power of two up to
+	// 65536; 0 is 256. The memory is allocated at the producer's first push to that shard.
 	Lane int
-	// Transit bounds what handlers have sent and nobody has handled, over all
-	// shards: up to 16777216; 0 is 16384. From there on a shard takes no more items
-	// from outside once those of a turn have sent something, and from twice that on
+	// Transit limits the items that handlers have sent and that are not handled yet, over all
+	// shards: up to 16777216; 0 is 16384. At that limit, a shard stops taking items from
+	// outside as soon as those of the current turn have sent something. At twice the limit,
 	// [Shard.Send] refuses.
 	Transit int
-	// Spread is how many items without a key go to one shard before the next one
-	// has its turn: up to 1048576; 0 is 16. It is for a [Producer] and for [Shard.Send];
-	// [Runtime.Push] draws a shard for each item.
+	// Spread is how many items without a key go to one shard before it is the next shard's
+	// turn: up to 1048576; 0 is 16. It applies to a [Producer] and to [Shard.Send];
+	// [Runtime.Push] picks a random shard for each item.
 	Spread int
 
 	// Idle is what a loop without work does.
@@ -69,51 +67,55 @@ type Config[T any] struct {
 	// Pin binds shards to threads and processors.
 	Pin Pin
 
-	// Stall is how long a shard may be in handlers without coming up for air: 1ms
-	// or more. 0 is 100ms if OnStall is set, else nobody looks.
+	// Stall is how long a shard may stay in handlers without returning to its loop before it
+	// counts as stalled: 1ms or more. 0 is 100ms if OnStall is set, and otherwise turns the
+	// check off.
 	Stall time.Duration
-	// OnStall is called, on a goroutine of its own and one call at a time, when a
-	// shard stalls, and again whenever the time has doubled since.
+	// OnStall is called when a shard stalls, and again each time the duration of the stall has
+	// doubled. The calls are made one at a time, on a separate goroutine.
 	OnStall func(Stall)
-	// OnPanic is called for each call of Handle or Turn that panicked or ended its
-	// goroutine. The item counts as handled; the shard goes on with the next.
-	// Without it only [Counters] tell of such calls: nothing is logged, and Close returns no error.
+	// OnPanic is called for each call of Handle or Turn that panicked or ended its goroutine.
+	// The item counts as handled, and the shard continues with the next one. Without OnPanic
+	// such calls show only in [Counters]: nothing is logged, and Close returns no error.
 	OnPanic func(Panic)
-	// OnResize is called by [Runtime.Resize] while no shard runs anything, before
-	// the first item is handled under the new layout: the place to move what is
-	// kept by shard. An error, or a panic, refuses the change. It must not push.
+	// OnResize is called by [Runtime.Resize] while all shards are stopped, before the first
+	// item is handled under the new layout. Use it to move per-shard state. An error or a panic
+	// refuses the change. It must not push.
 	OnResize func(from, to *Layout) error
 }
 
-// Idle is how long a loop without work looks for some before it parks. The zero
-// value parks at once, which is best in most programs: a loop that keeps looking
-// takes a processor, and the line of memory that a producer is about to write,
-// away from whoever has work. A parked shard costs no CPU, whatever is set here.
-// In a testing/synctest bubble time stands while a loop spins.
+// Idle says how long a loop without work keeps polling before it parks. The zero value parks at
+// once, which is best in most programs: a polling loop takes a processor from goroutines that
+// have work, and takes away the cache line that a producer is about to write. A parked shard
+// uses no CPU, whatever is set here. In a testing/synctest bubble, time does not advance while
+// a loop spins.
 type Idle struct {
-	Spin  int // looks without giving the processor away: up to 1048576
-	Yield int // looks after that, each after runtime.Gosched: up to 4096
+	Spin  int // polls without yielding the processor: up to 1048576
+	Yield int // further polls, each after runtime.Gosched: up to 4096
 }
 
-// Pin binds loops to threads and processors. It is off by default, because it
-// costs more than it brings. Measured on two processors (BenchmarkRoundTrip,
-// BenchmarkPinned, medians of five): a push that wakes a parked loop, and the answer, take
-// 10 to 15 µs with a thread for each loop and 1 µs without; with a hop to a second parked
-// shard 40 µs and 1.3. A loaded pipeline loses nothing on 1 shard, keeps 0.8 of its
-// throughput across 2, and on 8 keeps 0.4 within shards and 0.25 across them.
-// It pays for loops that never park, on processors that nothing else uses.
+// Pin binds loops to threads and processors. It is off by default, because it usually costs
+// more than it gains. It pays off for loops that never park, on processors that nothing else
+// uses.
+//
+// Measured on two processors (BenchmarkRoundTrip, BenchmarkPinned, medians of five):
+//
+//   - A push that wakes a parked loop, plus the answer, takes 10 to 15 µs with a thread per
+//     loop and 1 µs without. With a hop to a second parked shard it takes 40 µs and 1.3 µs.
+//   - A loaded pipeline loses nothing on 1 shard, and keeps 0.8 of its throughput across 2. On
+//     8 shards it keeps 0.4 if items stay within their shard, and 0.25 if they cross shards.
 type Pin struct {
 	// Thread gives each loop a thread of its own (runtime.LockOSThread).
 	Thread bool
-	// CPUs, if not empty, are the processors that shard after shard is bound to,
-	// over and over; it implies Thread. Linux only: elsewhere, and where the process
-	// may not use one of them, [New] returns [ErrAffinity].
+	// CPUs, if not empty, lists the processors to which the shards are bound, round robin; it
+	// implies Thread. [New] returns [ErrAffinity] on systems other than Linux, and if the
+	// process may not use one of the processors.
 	CPUs []int
 }
 
 // Stall is what OnStall gets.
 type Stall struct {
-	Shard int           // the shard that does not come up
+	Shard int           // the stalled shard
 	For   time.Duration // so far
 	Note  int64         // what its handler last passed to [Shard.Note]
 }
@@ -126,8 +128,8 @@ type Panic struct {
 	Goexit bool   // the handler ended its goroutine
 }
 
-// Validate returns all faults of c at once, each with field, value and bound.
-// They match [ErrInvalid].
+// Validate returns an error that lists every invalid field of c, with its value and bound. It
+// matches [ErrInvalid].
 func (c *Config[T]) Validate() error {
 	var faults []error
 	fault := func(format string, args ...any) {

@@ -13,16 +13,16 @@ var (
 	ErrInvalid = errors.New("shard: invalid")
 	// ErrClosed: the runtime or the producer was closed.
 	ErrClosed = errors.New("shard: closed")
-	// ErrFull: there is no room, or, for a call that never waits, a change of
-	// the number of shards is just going on.
+	// ErrFull: there is no room, or a call that never waits came while the number of shards was
+	// being changed.
 	ErrFull = errors.New("shard: full")
-	// ErrInside: a handler asked for what only ends when the handler has.
+	// ErrInside: a handler made a call that cannot finish until that handler has returned.
 	ErrInside = errors.New("shard: called from inside a handler")
-	// ErrStalled: a shard did not come to the end of an item in time.
+	// ErrStalled: a shard did not finish an item in time.
 	ErrStalled = errors.New("shard: stalled")
 	// ErrAffinity: a shard cannot be bound to the processors asked for.
 	ErrAffinity = errors.New("shard: no affinity")
-	// ErrCut: Close ended before all was handled.
+	// ErrCut: Close ended before all items were handled.
 	ErrCut = errors.New("shard: cut")
 )
 
@@ -39,12 +39,12 @@ func refusedBy(ctx context.Context) error {
 	return context.Cause(ctx)
 }
 
-// StalledError says which shard kept a [Runtime.Resize] from happening. It
-// matches [ErrStalled] and the cause for which the caller's context ended.
+// StalledError says which shard prevented a [Runtime.Resize]. It matches [ErrStalled] and the
+// cause of the caller's context.
 type StalledError struct {
 	Shard int           // the shard
 	For   time.Duration // how long its handler had been running
-	Cause error         // why no more time was given
+	Cause error         // why the caller's context ended
 }
 
 // Error implements error.

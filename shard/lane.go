@@ -76,10 +76,10 @@ func (l *lane[T]) tell() {
 	}
 }
 
-// Producer pushes items through lanes of its own, one for each shard it pushes
-// to: without a lock, and many times faster than [Runtime.Push] when several
-// push. It is used by one goroutine at a time. Items of one producer and key are
-// handled in the order of the pushes. It comes from [Runtime.Producer], and must not be copied.
+// Producer pushes items through its own lanes, one for each shard that it pushes to. It takes
+// no lock, and is many times faster than [Runtime.Push] when several goroutines push. Its items
+// with the same key are handled in the order of the pushes. Create one with [Runtime.Producer].
+// It belongs to one goroutine at a time, and must not be copied.
 type Producer[T any] struct {
 	_        [0]sync.Mutex // so that go vet tells of copies
 	rt       *Runtime[T]
@@ -90,8 +90,8 @@ type Producer[T any] struct {
 	closed   bool
 }
 
-// Producer returns a new producer. The memory of its lanes is free once what it has
-// pushed is handled, and it is closed or nobody has it any more.
+// Producer returns a new producer. The memory of its lanes is freed once its items are handled
+// and it is closed or no longer referenced.
 func (rt *Runtime[T]) Producer() *Producer[T] {
 	p := &Producer[T]{rt: rt}
 	p.renew()
@@ -144,8 +144,8 @@ func (p *Producer[T]) open(i int) *lane[T] {
 	return l
 }
 
-// TryPush gives v to the shard of the key with that hash, or spreads it if the
-// hash is 0, and never waits. It returns [ErrFull] or [ErrClosed].
+// TryPush gives v to the shard of the key with that hash; items with hash 0 are spread over the
+// shards. It never waits, and fails with [ErrFull] or [ErrClosed].
 //
 // hot: 0 allocs, no locks, no time.
 func (p *Producer[T]) TryPush(hash uint64, v T) error {
@@ -191,10 +191,9 @@ func (p *Producer[T]) tryAgain(hash uint64, v T) error {
 	return p.TryPush(hash, v)
 }
 
-// Push is [Producer.TryPush] that waits for room until ctx ends. It then returns
-// an error that matches [ErrFull] and the cause; if ctx was over at once, the
-// cause alone. In a handler it waits a millisecond at most, then returns
-// [ErrInside].
+// Push is like [Producer.TryPush], but waits for room. If ctx ends during the wait, the error
+// matches [ErrFull] and the context's cause; if ctx had already ended, only the cause. In a
+// handler it waits at most a millisecond, then returns [ErrInside].
 //
 // hot: 0 allocs, no locks, no time where there is room.
 func (p *Producer[T]) Push(ctx context.Context, hash uint64, v T) error {
@@ -212,12 +211,14 @@ func (p *Producer[T]) Push(ctx context.Context, hash uint64, v T) error {
 	}
 }
 
-// PushBatch pushes items of one key, or without, and waits for room until ctx
-// ends. It returns how many were accepted, from the first on, and why not more,
-// as [Producer.Push] does. What is accepted is published in as few steps as there
-// are free stretches of the lane. Without a key each step, and each wait, counts as one item for
-// [Config.Spread], so that a long batch may go to several shards. In a handler the millisecond
-// bounds each wait, not their sum.
+// PushBatch pushes items that all have the same key, or no key, and waits for room until ctx
+// ends. The first n items were accepted, and err says why the rest were not, as for
+// [Producer.Push]. In a handler the limit of a millisecond applies to each wait, not to their
+// sum.
+//
+// Items are published in steps, one for each free stretch of the lane. Without a key, each step
+// and each wait counts as one item for [Config.Spread], so a long batch may go to several
+// shards.
 func (p *Producer[T]) PushBatch(ctx context.Context, hash uint64, items []T) (n int, err error) {
 	if ctx == nil || ctx.Err() != nil {
 		return 0, refusedBy(ctx)
@@ -319,7 +320,7 @@ func (p *Producer[T]) wait(ctx context.Context, hash uint64) error {
 	}
 }
 
-// Close ends the producer. What it pushed is handled.
+// Close closes the producer. Items that it has pushed are still handled.
 func (p *Producer[T]) Close() {
 	if p.closed {
 		return

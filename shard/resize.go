@@ -81,20 +81,23 @@ func (rt *Runtime[T]) stop(w *world[T], patience time.Duration, done, closing <-
 	return nil
 }
 
-// Resize changes the number of shards to n, 1 to [MaxShards]. All shards stop at
-// the end of the item in hand, what waits moves to the shards of its keys, and they
-// go on: nothing is lost, doubled, or handled out of its key's order. That takes
-// about as long as the slowest handler, and several times that while shards go
-// from one slow call to the next; while the items move pushes wait, and those that never
-// wait return [ErrFull]. What was moved holds no places of mailboxes and lanes any
-// more, and counts in [Stats.Inside]; the next Resize begins when it is handled.
+// Resize changes the number of shards to n, 1 to [MaxShards]. All shards stop after their
+// current item, waiting items move to the shards of their keys, and the shards continue. No
+// item is lost, duplicated or handled out of its key's order.
 //
-// If a handler does not return until ctx ends, the answer is a [StalledError] with
-// the shard, and everything stays as it was. The other shards hardly stand for a call that
-// was under way before; for a later one up to twice as long as the slowest since took, or until ctx ends.
-// If ctx ends while no handler runs, the error wraps only the context's cause.
-// An error of OnResize is returned as it is. Called by a handler, Resize returns
-// [ErrInside]; while or after the runtime is closed, [ErrClosed].
+// That takes about as long as the slowest handler, or several times as long if shards go from
+// one slow call to the next. While items are being moved, pushes wait, and those that never
+// wait return [ErrFull]. Moved items no longer take places in mailboxes and lanes, and count in
+// [Stats.Inside]. The next Resize begins only when they have been handled.
+//
+// If a handler has not returned when ctx ends, Resize returns a [StalledError] that names the
+// shard, and changes nothing. The other shards pause only briefly for a call that began before
+// Resize. For a call that began later, they pause for up to twice as long as the slowest such
+// call has taken, or until ctx ends.
+//
+// If ctx ends while no handler is running, the error wraps only the context's cause. An error
+// from OnResize is returned unchanged. Resize returns [ErrInside] if called from a handler, and
+// [ErrClosed] if the runtime is closing or closed.
 func (rt *Runtime[T]) Resize(ctx context.Context, n int) error {
 	switch {
 	case n < 1 || n > MaxShards:

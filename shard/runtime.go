@@ -25,9 +25,9 @@ type entry[T any] struct {
 	v    T
 }
 
-// Runtime is a number of shards, each with one loop that handles items one after
-// the other. A key's items are handled by one shard, in the order in which one
-// producer or one handler gave them. Its methods are safe for concurrent use.
+// Runtime is a set of shards, each with one loop that handles items one at a time. A key's
+// items are handled by one shard, in the order in which one producer or one handler submitted
+// them. Its methods are safe for concurrent use.
 type Runtime[T any] struct {
 	cfg    Config[T] // with defaults; immutable
 	scrub  bool      // handled slots are cleared, so that they keep nothing alive
@@ -72,8 +72,8 @@ type world[T any] struct {
 	unsettled atomic.Int32
 }
 
-// New returns a runtime whose shards run. It must be ended with [Runtime.Close].
-// The errors match [ErrInvalid] or [ErrAffinity].
+// New returns a runtime whose shards are running. End it with [Runtime.Close]. An error matches
+// [ErrInvalid] or [ErrAffinity].
 func New[T any](cfg Config[T]) (*Runtime[T], error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
@@ -118,12 +118,12 @@ func (rt *Runtime[T]) start(w *world[T]) {
 	rt.keepWatch()
 }
 
-// Layout returns the layout of this moment.
+// Layout returns the current layout.
 func (rt *Runtime[T]) Layout() *Layout { return rt.cur.Load().layout }
 
-// TryPush gives v to the shard of the key with that hash, or spreads it if the
-// hash is 0, and never waits. It returns [ErrFull] or [ErrClosed]. Items that one
-// goroutine pushes with one key are handled in that order.
+// TryPush gives v to the shard of the key with that hash; items with hash 0 are spread over the
+// shards. It never waits, and fails with [ErrFull] or [ErrClosed]. Items that one goroutine
+// pushes with the same key are handled in that order.
 //
 // hot: 0 allocs, no time.
 func (rt *Runtime[T]) TryPush(hash uint64, v T) error {
@@ -142,11 +142,13 @@ func (rt *Runtime[T]) TryPush(hash uint64, v T) error {
 	return ErrFull
 }
 
-// Push is [Runtime.TryPush] that waits for room until ctx ends, behind those that
-// wait already. It then returns an error that matches [ErrFull] and the cause; if
-// ctx was over at once, the cause alone. In a handler it waits a millisecond at
-// most, then returns [ErrInside]. An item without a key waits for the shard that it
-// was spread to, also while others have room. It allocates where it waits.
+// Push is like [Runtime.TryPush], but waits for room, behind the pushes that are already
+// waiting. If ctx ends during the wait, the error matches [ErrFull] and the context's cause; if
+// ctx had already ended, only the cause. In a handler it waits at most a millisecond, then
+// returns [ErrInside].
+//
+// An item without a key waits for the shard that was picked for it, even if others have room.
+// Push allocates when it waits.
 func (rt *Runtime[T]) Push(ctx context.Context, hash uint64, v T) error {
 	if ctx == nil || ctx.Err() != nil {
 		return refusedBy(ctx)

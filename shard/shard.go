@@ -26,9 +26,9 @@ const (
 	parked
 )
 
-// Shard is one of the shards of a [Runtime], as its handlers see it. It is valid
-// during the call and must only be used by the goroutine of the call; a change
-// of the number of shards replaces all of them.
+// Shard is one shard of a [Runtime], as its handlers see it. It is valid only during the call,
+// and only on the calling goroutine. A change of the number of shards replaces all Shard
+// values.
 type Shard[T any] struct {
 	rt    *Runtime[T]
 	world *world[T]
@@ -138,23 +138,23 @@ func newShard[T any](rt *Runtime[T], w *world[T], index int) *Shard[T] {
 	return s
 }
 
-// Index returns the shard's number, from 0 on.
+// Index returns the shard's number, counted from 0.
 func (s *Shard[T]) Index() int { return s.index }
 
 // Layout returns the layout that the shard is part of.
 func (s *Shard[T]) Layout() *Layout { return s.world.layout }
 
-// Key returns the hash with which the item in hand came, 0 if it has no key.
+// Key returns the hash of the current item, or 0 if it has no key.
 func (s *Shard[T]) Key() uint64 { return s.key }
 
-// Note says what the handler is at, in numbers of the caller's choice, for
-// [Stall] and [Snapshot].
+// Note records what the handler is working on, as a number of the caller's choice. It is shown
+// in [Stall] and [Snapshot].
 func (s *Shard[T]) Note(n int64) { s.note.Store(n) }
 
-// Send gives v to the shard of the key with that hash, or to one after the other
-// if the hash is 0; it never waits. The first Send of each item passes the item's
-// place on and is never refused, so that a pipeline always ends; from twice
-// [Config.Transit] on, further ones return [ErrFull].
+// Send gives v to the shard of the key with that hash; items with hash 0 go to the shards in
+// turn. It never waits. The first Send for each handled item takes over that item's place and
+// is never refused, so a pipeline can always finish. Further ones return [ErrFull] once twice
+// [Config.Transit] is reached.
 //
 // hot: 0 allocs, no time; a lock for each chunk of 128 that goes to another shard.
 func (s *Shard[T]) Send(hash uint64, v T) error {
@@ -165,7 +165,7 @@ func (s *Shard[T]) Send(hash uint64, v T) error {
 	return nil
 }
 
-// Keep is [Shard.Send] of an item without a key that stays on this shard.
+// Keep is like [Shard.Send] for an item without a key, but keeps it on this shard.
 func (s *Shard[T]) Keep(v T) error {
 	if !s.room() {
 		return ErrFull
@@ -186,8 +186,8 @@ func (s *Shard[T]) room() bool {
 	return s.rt.inside.Load()+s.delta < 2*int64(s.rt.cfg.Transit)
 }
 
-// Forward is [Shard.Send] that is never refused: the caller keeps the number of
-// items bounded.
+// Forward is like [Shard.Send] but is never refused. The caller must keep the number of items
+// bounded.
 //
 // hot: 0 allocs, no time; a lock for each chunk of 128 that goes to another shard.
 func (s *Shard[T]) Forward(hash uint64, v T) {
@@ -213,10 +213,10 @@ func (s *Shard[T]) Forward(hash uint64, v T) {
 	}
 }
 
-// After gives v to the shard of its key once d is over. It allocates. What is
-// not due when the runtime is closed is dropped and stands in the report; a
-// change of the number of shards takes it along with the key of the item in hand. The caller keeps
-// the number of such items bounded.
+// After gives v to the shard of its key once d has passed. It allocates, and the caller must
+// keep the number of such items bounded. Items that are not due when the runtime is closed are
+// dropped and counted in the report. If the number of shards changes, a delayed item moves with
+// the key of the item whose handler called After.
 func (s *Shard[T]) After(d time.Duration, hash uint64, v T) {
 	now := s.rt.clk.Now()
 	when := int64(math.MaxInt64)

@@ -13,19 +13,19 @@ type Counters struct {
 	Kept    uint64        // items sent to the shard itself
 	Sent    uint64        // items sent to other shards
 	Fired   uint64        // items of After that fell due
-	Turns   uint64        // of the loop, in which something was done
+	Turns   uint64        // turns of the loop in which work was done
 	Parks   uint64        // times that the loop went to sleep
 	Brakes  uint64        // turns in which items from outside were left waiting, see Config.Transit
 	Stalls  uint64        // runs longer than Config.Stall that have ended
-	Longest time.Duration // the longest run: 1 item, or up to 64 fast ones
+	Longest time.Duration // the longest run; a run is 1 item, or up to 64 fast ones
 }
 
 // Snapshot is the state of one shard.
 type Snapshot struct {
 	Counters
-	// Outside is how many items from outside wait in it, as of its last turn.
+	// Outside is how many items from outside were waiting in the shard at its last turn.
 	Outside int
-	// Busy is how long it has been in the run of handlers of this moment.
+	// Busy is how long the current run of handler calls has lasted.
 	Busy time.Duration
 	// Note is what a handler last passed to [Shard.Note]; a Resize sets it back to 0.
 	Note int64
@@ -35,18 +35,18 @@ type Snapshot struct {
 
 // Stats is what [Runtime.ReadStats] fills in.
 type Stats struct {
-	Shards  []Snapshot // those of this moment; a number keeps its counters for as long as it is in use
-	Total   Counters   // of all, those that are no more included; Longest is the largest
+	Shards  []Snapshot // the current shards; an index keeps its counters while it stays in use
+	Total   Counters   // of all shards, including removed ones; Longest is the maximum
 	Pending int        // accepted and not handled; exact when nothing moves
-	Inside  int        // of these, sent by handlers, or taken along by a resize
+	Inside  int        // of Pending: sent by handlers, or moved by a resize
 	Resizes uint64     // changes of the number of shards
 	Hottest int        // the shard that has handled most
 	Share   float64    // its share of what the present shards have handled, 0 to 1
 
-	// HotKey is the hash of the key that makes most of the work of late, 0 for none, and
-	// HotKeyShare its share of the items of all shards, 0 to 1. They are estimated from
-	// samples, which count half every ten seconds and begin anew with a Resize; a key
-	// below a tenth may be missed.
+	// HotKey is the hash of the key that causes most of the recent work, or 0 for none, and
+	// HotKeyShare is its share of the items of all shards, 0 to 1. Both are estimated from
+	// samples, whose weight halves every ten seconds and which are reset by a Resize. A key
+	// with less than a tenth may be missed.
 	HotKey      uint64
 	HotKeyShare float64
 }
@@ -65,8 +65,8 @@ func (c *Counters) add(o *Counters) {
 	c.Longest = max(c.Longest, o.Longest)
 }
 
-// ReadStats fills dst and reuses its memory. A shard's figures are those of the
-// end of its last turn. With a nil dst it does nothing.
+// ReadStats fills dst, reusing its memory. Each shard's figures are from the end of its last
+// turn. With a nil dst it does nothing.
 func (rt *Runtime[T]) ReadStats(dst *Stats) {
 	if dst == nil {
 		return
