@@ -1,9 +1,9 @@
-// Package tune serves a bus's readings and live settings over HTTP, so that
-// operators and controllers see every limit and change it safely while the bus
-// runs. The wire types are in package api.
+// Package tune serves a bus's statistics and live settings over HTTP, so that operators and
+// controllers can see every limit and change it safely while the bus runs. The wire types are
+// in package api.
 //
-// Without tokens or client certificates everybody who reaches the handler may
-// read, and nobody may write unless [Options].Open says so.
+// Without tokens or client certificates, anyone who can reach the handler may read, and nobody
+// may write unless [Options].Open is set.
 package tune
 
 import (
@@ -41,66 +41,72 @@ const (
 	Write      // changes settings, redrives, purges and cancels
 )
 
-// Token is a bearer token that is read from a file. The file is read again when
-// it changes; one that is gone, empty, below 16 bytes or a pipe lets nobody in.
+// Token is a bearer token that is read from a file. The file is read again when it changes. If
+// it is missing, empty, shorter than 16 bytes or a pipe, the token admits nobody.
 type Token struct {
 	Name string // shown in the history and to the audit hook; required
 	Path string
 	Role Role
 }
 
-// Bound is what the embedder allows for one setting. Durations count in
-// seconds. A zero field is no bound. Where a setting of 0 means no limit, or a value that the
-// bus finds by itself, a write of 0 is above every Max and MaxStep; only the program's own value may be 0.
-// So it is with a concurrency of 0 that follows the shards, and with shards of -1. From no limit to a limit
-// is no step, so that Min and Max alone bound it, also after null has brought the program's "no limit" back.
-// From a value that the bus finds, the step counts from 0.
+// Bound limits the values that the API may write to one setting. Durations are in seconds. A
+// zero field is no bound.
+//
+// For some settings 0 means "no limit" or "chosen by the bus". A write of 0 then exceeds every
+// Max and MaxStep; only the program's own value may be 0. The same applies to a concurrency of
+// 0 that follows the shards, and to shards of -1.
+//
+// A change from "no limit" to a limit is not a step, so only Min and Max apply to it, even
+// after a write of null has restored the program's "no limit". A step from a value that the bus
+// chose is measured from 0.
 type Bound struct {
 	Min, Max float64
 	MaxStep  float64       // largest change in one write
 	Interval time.Duration // shortest time between two changes
 }
 
-// Options configures the API. The zero value lets everybody read who reaches it
-// as localhost or by its address, and nobody write.
+// Options configures the API. With the zero value, anyone who addresses the server as localhost
+// or by its IP address may read, and nobody may write.
 type Options struct {
-	// Tokens are the bearer tokens. With any, every request needs one but those for
-	// /healthz, /readyz, /openapi.json and the files of the page.
+	// Tokens are the bearer tokens. If there are any, every request needs one, except those for
+	// /healthz, /readyz, /openapi.json and the files of the web page.
 	Tokens []Token
-	// Certs gives roles to verified client certificates by their common name;
-	// it needs a server with mutual TLS. With any, requests need one, or a token.
+	// Certs assigns roles to verified client certificates by their common name; it needs a
+	// server with mutual TLS. If there are any, requests need such a certificate or a token.
 	Certs map[string]Role
-	// Users and Groups give roles to those who come over a unix socket, by the
-	// numbers of their user and of its primary group; the higher role counts. They
-	// need Linux. With any, requests need one, or a token. Their name is "uid:1000".
+	// Users and Groups assign roles to clients on a unix socket, by their user id and primary
+	// group id; the higher role applies. They need Linux. If there are any, requests need such
+	// an identity or a token. These clients have names like "uid:1000".
 	Users, Groups map[uint32]Role
-	// Payloads are the names of tokens, certificates and users whose holders may see what
-	// dead letters hold, as far as Reveal shows it. It is a right apart from the role.
+	// Payloads names the tokens, certificates and users that may see the contents of dead
+	// letters, as far as Reveal shows them. This right is separate from the role.
 	Payloads []string
-	// Reveal returns what may be shown of a dead letter: something that can be JSON,
-	// nil for nothing, and headers. Without it, or if it panics, the type and size of
-	// the payload are all that is shown. It may be called concurrently.
+	// Reveal returns what may be shown of a dead letter: a payload that can be encoded as JSON
+	// (nil for none), and headers. If Reveal is nil or panics, only the payload's type and size
+	// are shown. It may be called concurrently.
 	Reveal func(bus.Letter) (payload any, headers map[string]string)
-	// Open lets everybody write and see what Reveal shows; for a unix socket or a
-	// machine of one user. It excludes all credentials.
+	// Open lets everybody write, and see what Reveal shows. It is meant for a unix socket or a
+	// single-user machine, and cannot be combined with any credentials.
 	Open bool
-	// Hosts are the host names, without port, that requests may be addressed to
-	// besides localhost. Those to an IP address are always answered.
+	// Hosts lists the host names, without port, that requests may be addressed to in addition
+	// to localhost. Requests to an IP address are always answered.
 	Hosts []string
-	// Bounds restricts settings: by name, such as "concurrency" for all stages, or
-	// by resource and name, such as "stages/parse:concurrency", which goes first.
+	// Bounds restricts settings. A key is either a setting's name, such as "concurrency" for
+	// all stages, or a resource and a name, such as "stages/parse:concurrency", which takes
+	// precedence.
 	Bounds map[string]Bound
 	// History is the number of changes remembered; default 1,000, at most 100,000.
 	History int
-	// WritesPerSecond limits the writes of each credential, so that none keeps others
-	// from theirs; default 100, with bursts of twice as many.
+	// WritesPerSecond limits the writes of each credential, so that one client cannot crowd out
+	// the others; default 100, with bursts of twice as many.
 	WritesPerSecond float64
-	// Audit is called with each entry of the history, after what it tells of, one at a time and in
-	// their order, on a goroutine of its own. A write is answered when it has returned, unless it is
-	// a second behind. While 1,000 entries wait for it, all writes are refused but those of the kill switch,
-	// renewals that change nothing, and resumptions. Its panics are contained.
+	// Audit is called with each entry of the history, after the change that it describes. The
+	// calls are made one at a time and in order, on a separate goroutine, and panics are
+	// recovered. A write is answered after Audit has returned, unless Audit is a second behind.
+	// While 1,000 entries are waiting for it, all writes are refused except those of the kill
+	// switch, renewals that change nothing, and resumptions.
 	Audit func(api.Entry)
-	// NoUI leaves the page out that is served at ui/ and shows the bus to people.
+	// NoUI turns off the web page that shows the bus at ui/.
 	NoUI bool
 }
 
@@ -155,12 +161,12 @@ type API struct {
 	}
 }
 
-// New returns the handler for b, which can be mounted below a prefix with
-// [http.StripPrefix]. All faults of o come at once and match [ErrInvalid].
-// The maps and slices of o are copied.
+// New returns the HTTP handler for b. It can be mounted below a prefix with [http.StripPrefix].
+// The maps and slices of o are copied. An error lists every problem with o and matches
+// [ErrInvalid].
 //
-// Make one for each bus, and serve it wherever it is wanted: another one would not know
-// who owns which setting here.
+// Create only one API per bus, and serve it wherever it is needed. A second one would not know
+// who owns which setting in the first.
 func New(b *bus.Bus, o Options) (*API, error) {
 	a := &API{bus: b, clock: clock.New()}
 	a.readings.bus, a.readings.clock = b, a.clock
@@ -200,10 +206,12 @@ func New(b *bus.Bus, o Options) (*API, error) {
 
 func (a *API) now() time.Time { return a.clock.Date(a.clock.Now()) }
 
-// Close ends all streams of events. No lease changes anything by running out from then on: settings
-// stay. A program that mounts the API in a server of its own calls it before that
-// server's Shutdown, which would wait for the streams. It waits up to five seconds for [Options].Audit to catch up,
-// and so does the answer to each later write.
+// Close ends all event streams. From then on, an expiring lease no longer changes any setting.
+// If you mount the API in your own server, call Close before that server's Shutdown, which
+// would otherwise wait for the streams.
+//
+// Close waits up to five seconds for [Options].Audit to catch up, and so does the answer to
+// each later write.
 func (a *API) Close() {
 	a.hub.close()
 	a.recent.close()
@@ -220,8 +228,9 @@ func (a *API) Close() {
 // Expiries is how many leases and holds of settings have run out.
 func (a *API) Expiries() uint64 { return a.expiries.Load() }
 
-// Conflicts is how many writes were refused because a controller owns the setting by
-// a lease. A person's hold is not counted: it is meant to keep controllers off.
+// Conflicts is how many writes were refused because a controller owns the setting through a
+// lease. Refusals because of a person's hold are not counted, since a hold is meant to keep
+// controllers out.
 func (a *API) Conflicts() uint64 { return a.conflicts.Load() }
 
 func (a *API) prepare(o Options) error {

@@ -11,9 +11,9 @@ type peer struct{ uid, gid uint32 }
 
 type peerKey struct{}
 
-// PeerContext keeps with ctx which user has opened c, if that is a unix socket.
-// [Serve] does it; a program that gives Options.Users or Options.Groups and has a
-// server of its own sets http.Server.ConnContext to it.
+// PeerContext returns a context that records which user opened c, if c is a unix socket.
+// [Serve] does this itself. If you set Options.Users or Options.Groups and run your own server,
+// set http.Server.ConnContext to PeerContext.
 func PeerContext(ctx context.Context, c net.Conn) context.Context {
 	if secure, ok := c.(interface{ NetConn() net.Conn }); ok {
 		c = secure.NetConn()

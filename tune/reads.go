@@ -26,8 +26,8 @@ func (a *API) readyz(*call) (any, *api.Problem) {
 	}
 }
 
-// Health returns a handler of /healthz and /readyz alone, for probes on another
-// port. It needs no credentials and changes nothing.
+// Health returns a handler that serves only /healthz and /readyz, for probes on another port.
+// It needs no credentials and changes nothing.
 func Health(b *bus.Bus) http.Handler {
 	a := &API{bus: b}
 	mux := http.NewServeMux()

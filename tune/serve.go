@@ -17,14 +17,14 @@ import (
 
 // Listen says where [Serve] listens. The zero value is 127.0.0.1:7030.
 type Listen struct {
-	// Network is "tcp" (default) or "unix". Guard a socket by the permissions of
-	// its directory, or by Options.Users and Options.Groups.
+	// Network is "tcp" (default) or "unix". Protect a socket with the permissions of its
+	// directory, or with Options.Users and Options.Groups.
 	Network string
-	// Address is host:port, or the path of the socket. Any address but a loopback
-	// one needs Options.Tokens or Options.Certs. A socket that a killed program has left is replaced.
+	// Address is host:port, or the path of the socket. An address that is not loopback needs
+	// Options.Tokens or Options.Certs. A socket left behind by a killed program is replaced.
 	Address string
-	// TLS is for https; with ClientAuth tls.RequireAndVerifyClientCert it is
-	// mutual. It is copied.
+	// TLS turns on https; with ClientAuth set to tls.RequireAndVerifyClientCert it is mutual
+	// TLS. It is copied.
 	TLS *tls.Config
 }
 
@@ -47,12 +47,16 @@ func Serve(ctx context.Context, b *bus.Bus, l Listen, o Options, ready func(net.
 	return a.Serve(ctx, l, ready)
 }
 
-// Serve serves the API until ctx ends; ready, if not nil, is called with
-// the address once it listens, and nothing is answered before it has returned. At the end requests under way have five seconds to end, and all
-// streams of events of the API end; after that [Options].Audit has five seconds to catch up.
-// It returns nil after an orderly end, and an error that
-// matches [ErrInvalid] for an address that is malformed or not safe to serve. An API can be served at
-// several addresses at once, such as a unix socket and a port, until the first of them ends.
+// Serve serves the API until ctx ends. If ready is not nil, it is called with the address once
+// the server listens, and no request is answered until it has returned. Serve returns nil after
+// an orderly end, and an error that matches [ErrInvalid] if the address is malformed or not
+// safe to serve on.
+//
+// When ctx ends, all event streams of the API end, and requests in progress get five seconds to
+// finish. After that [Options].Audit gets five seconds to catch up.
+//
+// An API can be served at several addresses at once, such as a unix socket and a port, until
+// the first of these calls ends.
 func (a *API) Serve(ctx context.Context, l Listen, ready func(net.Addr)) error {
 	if ctx == nil {
 		return fmt.Errorf("%w: the context is nil", ErrInvalid)
