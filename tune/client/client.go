@@ -1,10 +1,9 @@
-// Package client talks to the tuning API that package tune serves, over TCP, TLS
-// or a unix socket.
+// Package client talks to the tuning API that package tune serves, over TCP, TLS or a unix
+// socket.
 //
-// A server of another release is no obstacle within version 1 of the API: fields
-// that package api does not know are kept, see [Keep], and an operation that an
-// older server lacks fails with an error that names it and matches
-// [errors.ErrUnsupported].
+// It works with servers of other releases within version 1 of the API. Fields that package api
+// does not know can be kept, see [Keep]. An operation that an older server lacks fails with an
+// error that names it and matches [errors.ErrUnsupported].
 package client
 
 import (
@@ -22,39 +21,39 @@ import (
 	"time"
 )
 
-// Errors that are matched besides [errors.ErrUnsupported]. What the server itself
-// refuses is a [*api.Problem].
+// Sentinels for errors.Is, in addition to [errors.ErrUnsupported]. If the server itself refuses
+// a request, the error is a [*api.Problem].
 var (
-	// ErrInvalid is about the arguments of [New] and of operations.
+	// ErrInvalid means that an argument of [New] or of an operation is invalid.
 	ErrInvalid = errors.New("client: invalid")
-	// ErrUnreachable means that no answer came. A write may have been done.
+	// ErrUnreachable means that no answer came. A write may still have been applied.
 	ErrUnreachable = errors.New("client: no answer")
-	// ErrNotAPI means that something answered that is no tuning API.
+	// ErrNotAPI means that the server that answered is not a tuning API.
 	ErrNotAPI = errors.New("client: not a tuning API")
 )
 
 // Config says how to reach a server. The zero value is http://127.0.0.1:7030,
 // where tune.Serve listens by default, without a token.
 type Config struct {
-	// Server is http://host:port or https://host:port, with the prefix that the
-	// API is mounted below, if any; or unix:/path/of/socket, or with a prefix
+	// Server is http://host:port or https://host:port, followed by the prefix below which the
+	// API is mounted, if any. For a unix socket it is unix:/path/of/socket, or
 	// unix:/path/of/socket:/prefix. The path of a socket may be relative.
 	Server string
-	// TokenFile holds the bearer token. It is read for each request, so that the
-	// token can be replaced while the client is in use; a pipe only once, and the wait
-	// for its writer counts against Timeout and Attempts. "" sends none.
+	// TokenFile is the file that holds the bearer token; "" sends none. It is read for each
+	// request, so the token can be replaced while the client is in use. A pipe is read only
+	// once, and the wait for its writer counts against Timeout and Attempts.
 	TokenFile string
 	// TLS is for https; nil trusts the roots of the system. New copies it.
 	TLS *tls.Config
 	// Timeout bounds each attempt of a request; default 10 s.
 	Timeout time.Duration
-	// Dial, if not nil, makes the connections in place of one to the address in
-	// Server, through a tunnel for example. It may outlast its request, for a later one;
-	// its context ends if it has not returned 30 s after Timeout.
+	// Dial, if not nil, makes the connections instead of dialling the address in Server, for
+	// example through a tunnel. A call may outlast its request, for use by a later one. Its
+	// context ends if it has not returned 30 s after Timeout.
 	Dial func(context.Context) (net.Conn, error)
-	// Attempts is how often a request is sent at most when no answer comes or the
-	// server asks to come again; default 3, 1 never repeats. The pauses double from 100 ms to 5 s. Writes carry an
-	// Idempotency-Key: what is repeated is done once.
+	// Attempts is the most times that a request is sent if no answer comes or the server asks
+	// for a retry; default 3, and 1 never repeats. The pauses double from 100 ms up to 5 s.
+	// Writes carry an Idempotency-Key, so a repeated write is applied only once.
 	Attempts int
 }
 
@@ -78,8 +77,8 @@ type Client struct {
 	}
 }
 
-// New returns a client. It sends nothing. All faults of cfg come at once and
-// match [ErrInvalid].
+// New returns a client, without contacting the server. An error lists every problem with cfg
+// and matches [ErrInvalid].
 func New(cfg Config) (*Client, error) {
 	base, socket, err := parseServer(cmp.Or(cfg.Server, defaultServer))
 	errs := []error{err}

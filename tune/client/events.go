@@ -16,11 +16,11 @@ import (
 	"github.com/sedabus/seda/tune/api"
 )
 
-// Event is one event of the stream. Of the pointers the one that belongs to Kind
-// is set; events of a kind that this release does not know have Data alone.
+// Event is one event of the stream. Only the pointer that matches Kind is set. An event of a
+// kind that this release does not know has only Data.
 type Event struct {
 	Kind   string // api.EventStats, api.EventChange, api.EventState, api.EventLost
-	ID     string // of a change: where to go on from
+	ID     string // of a change: the position from which to resume
 	Data   json.RawMessage
 	Stats  *api.Stages
 	Change *api.Entry
@@ -35,14 +35,13 @@ const (
 	maxPause      = 10 * time.Second
 )
 
-// Events streams statistics, each second, and changes, at once. after is the ID
-// of the last change that the caller knows: "" begins now, "0" with the whole
-// history.
+// Events streams statistics once per second, and changes as they happen. after is the ID of the
+// last change that the caller knows: "" starts now, and "0" starts with the whole history.
 //
-// When the stream breaks, the loop gets the error and, if it goes on, a new
-// stream that repeats no change and misses none that the server remembers, also if
-// the program was started anew; so it goes on after [api.Closed], too. An error that
-// a new stream cannot mend ends the loop, as does the end of ctx, of which nothing is told.
+// If the stream breaks, the loop gets the error. If the loop continues, Events reconnects
+// without repeating a change or missing one that the server remembers. That works even if the
+// server's program was restarted, so it also continues after [api.Closed]. An error that
+// reconnecting cannot fix ends the loop. So does the end of ctx, for which no error is yielded.
 func (c *Client) Events(ctx context.Context, after string) iter.Seq2[Event, error] {
 	return func(yield func(Event, error) bool) {
 		at := place{after: after}

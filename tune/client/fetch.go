@@ -8,10 +8,10 @@ import (
 	"net/url"
 )
 
-// Fetch writes what the same server has at another path to w: profiles or
-// metrics that a program serves beside the API. path begins with a slash and may
-// have a query; the API's prefix is not added. It sends the request once, with
-// the token, and ctx alone bounds the time once there is a connection.
+// Fetch writes the response for another path of the same server to w, such as profiles or
+// metrics that a program serves next to the API. path begins with a slash and may have a query;
+// the API's prefix is not added. The request is sent once, with the token. Once there is a
+// connection, only ctx limits the time.
 func (c *Client) Fetch(ctx context.Context, path string, w io.Writer) error {
 	at, err := url.Parse(path)
 	if err != nil || at.IsAbs() || at.Host != "" || at.Path == "" || at.Path[0] != '/' {

@@ -17,9 +17,9 @@ type Answer struct {
 
 type keepKey struct{}
 
-// Keep returns a context with which operations also leave the whole answer in a:
-// a newer server may have sent fields that package api does not know. Calls that
-// run at the same time need an Answer each.
+// Keep returns a context that makes operations also store the server's whole answer in a. Use
+// it to see fields from a newer server that package api does not know. Concurrent calls each
+// need their own Answer.
 func Keep(ctx context.Context, a *Answer) context.Context {
 	return context.WithValue(ctx, keepKey{}, a)
 }

@@ -33,8 +33,8 @@ func (c *Client) Alive(ctx context.Context) (*api.Health, error) {
 	return get[api.Health](ctx, c, "ok", &request{name: "health", path: []string{"healthz"}, plain: true})
 }
 
-// Ready says whether the bus takes work, and if not, why; that is no error. It
-// needs no token.
+// Ready says whether the bus accepts work, and if not, why. A bus that is not ready is not an
+// error. It needs no token.
 func (c *Client) Ready(ctx context.Context) (*api.Health, error) {
 	// With 503 older servers say that the bus is not ready. So does any JSON without "ok", such as a gateway's.
 	h, err := get[api.Health](ctx, c, "", &request{name: "readiness", path: []string{"readyz"}, plain: true, also: http.StatusServiceUnavailable})
@@ -44,7 +44,7 @@ func (c *Client) Ready(ctx context.Context) (*api.Health, error) {
 	return h, err
 }
 
-// Me says who the server takes the holder of the token for.
+// Me returns the identity that the server assigns to the client's token.
 func (c *Client) Me(ctx context.Context) (*api.Me, error) {
 	return get[api.Me](ctx, c, "payloads", &request{name: "identity check", path: []string{"v1", "me"}, plain: true})
 }
@@ -58,7 +58,7 @@ func (c *Client) OpenAPI(ctx context.Context) (json.RawMessage, error) {
 	return *doc, nil
 }
 
-// Graph reads which ways envelopes take between stages, as observed.
+// Graph reads the observed routes of envelopes between stages.
 func (c *Client) Graph(ctx context.Context) (*api.Graph, error) {
 	return get[api.Graph](ctx, c, "edges", &request{name: "graph", path: []string{"v1", "graph"}, plain: true})
 }
@@ -82,8 +82,7 @@ func (c *Client) Stage(ctx context.Context, stage string) (*api.StageDetail, err
 	return get[api.StageDetail](ctx, c, "settings", r)
 }
 
-// Recent reads how the bus, or a stage unless it is "", did in the last fifteen
-// minutes.
+// Recent reads the last fifteen minutes' statistics of a stage, or of the bus if stage is "".
 func (c *Client) Recent(ctx context.Context, stage string) (*api.Recent, error) {
 	r := &request{name: "recent figures", path: []string{"v1", "recent"}, plain: true}
 	if stage != "" {
@@ -117,7 +116,7 @@ func (c *Client) Write(ctx context.Context, resource string, version uint64, w *
 	return ask[api.Written](ctx, c, r)
 }
 
-// Pause stops the admission to the bus, and returns all holds on it.
+// Pause stops the bus from accepting publishes, and returns all holds on it.
 func (c *Client) Pause(ctx context.Context, h *api.HoldRequest) ([]api.Hold, error) {
 	return c.hold(ctx, &request{name: "pause", path: []string{"v1", "bus", "pause"}, plain: true}, h)
 }
@@ -154,7 +153,7 @@ func (c *Client) hold(ctx context.Context, r *request, h *api.HoldRequest) ([]ap
 	return *holds, nil
 }
 
-// Advice says what the readings of a stage mean for its concurrency.
+// Advice says what the statistics of a stage suggest for its concurrency.
 func (c *Client) Advice(ctx context.Context, stage string) (*api.Advice, error) {
 	r, err := ofStage("advice", stage, "advice")
 	if err != nil {
@@ -172,8 +171,9 @@ func (c *Client) InFlight(ctx context.Context, stage string) (*api.Flights, erro
 	return get[api.Flights](ctx, c, "in_flight", r)
 }
 
-// Cancel ends the context of the handler that has envelope id. The answer holds nothing
-// by which that of another program could be told from it; that of [Client.InFlight], which gives the id, does.
+// Cancel cancels the context of the handler that has the envelope with that id. The server's
+// answer cannot be told from that of some other program; the answer of [Client.InFlight], which
+// supplies the id, can.
 func (c *Client) Cancel(ctx context.Context, stage, id, actor, reason string) error {
 	if err := segment("delivery", id); err != nil {
 		return err
@@ -193,7 +193,7 @@ type LettersFilter struct {
 	Stage  string
 	Reason string // as in api.Letter
 	Text   string // is part of the error
-	After  string // api.Letters.Next of the page before
+	After  string // api.Letters.Next of the previous page
 	Limit  int    // of a page: 1 to 1000; 0 is 100
 }
 
@@ -216,7 +216,7 @@ func (c *Client) Letter(ctx context.Context, id string) (*api.Letter, error) {
 	return get[api.Letter](ctx, c, "attempts", &request{name: "dead letter", path: []string{"v1", "letters", id}})
 }
 
-// Content reads what a dead letter holds, as far as the embedder shows it. It
+// Content reads the contents of a dead letter, as far as the server's program reveals them. It
 // needs the right to see payloads.
 func (c *Client) Content(ctx context.Context, id string) (*api.Content, error) {
 	if err := segment("letter", id); err != nil {
@@ -235,8 +235,8 @@ func (c *Client) Purge(ctx context.Context, q *api.LettersRequest) (*api.Letters
 	return ask[api.LettersDone](ctx, c, &request{name: "purge", method: http.MethodPost, path: []string{"v1", "letters", "purge"}, body: q, plain: true, tells: "purged"})
 }
 
-// History reads up to limit entries (1 to 1000; 0 is 100) behind the one with
-// sequence number after, oldest first.
+// History reads up to limit entries (1 to 1000; 0 is 100) that follow the one with the sequence
+// number after, oldest first.
 func (c *Client) History(ctx context.Context, after uint64, limit int) (*api.History, error) {
 	q := url.Values{"after": {strconv.FormatUint(after, 10)}}
 	if limit != 0 {
