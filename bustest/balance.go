@@ -12,9 +12,9 @@ import (
 // mostReadings ends the check of a bus that does not come to rest.
 const mostReadings = 100
 
-// RequireBalanced fails the test unless every account of b balances. Nothing
-// may be moving: in a bubble, call synctest.Wait first. Where the reading itself sets
-// work going (see [bus.Stats]) and does not balance, it calls synctest.Wait and reads again.
+// RequireBalanced fails the test unless every account of b balances. Nothing may be moving: in
+// a bubble, call synctest.Wait first. If the reading itself sets work in motion (see
+// [bus.Stats]) and does not balance, it calls synctest.Wait and reads again.
 func RequireBalanced(t testing.TB, b *bus.Bus) bus.Stats {
 	t.Helper()
 	var st bus.Stats

@@ -1,8 +1,7 @@
-// Package bustest helps to test programs that use package bus: buses in
-// virtual time, gates for handlers, refusals on demand, and the check that
-// nothing was lost.
+// Package bustest helps to test programs that use package bus. It has buses in virtual time,
+// gates for handlers, refusals on demand, and a check that nothing was lost.
 //
-// Most tests need no more than [Run] and a [Gate]. This one fills a stage and looks at the refusal:
+// Most tests need only [Run] and a [Gate]. This one fills a stage and checks the refusal:
 //
 //	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
 //		gate := bustest.NewGate()
@@ -20,9 +19,9 @@
 //		}
 //	})
 //
-// [Run] needs a *testing.T, which an example has not; those of [Gate], [Refuse], [Drain] and
-// [RequireBalanced] show these without it.
-// The package imports testing and is for tests only.
+// [Run] needs a *testing.T, which examples do not have. So the examples of [Gate], [Refuse],
+// [Drain] and [RequireBalanced] work without Run. The package imports testing and is for tests
+// only.
 package bustest
 
 import (
@@ -36,11 +35,14 @@ import (
 	"github.com/sedabus/seda/bus"
 )
 
-// Run runs f in a synctest bubble, where time is virtual, with a new bus that
-// is not started. When f has returned, the bus is drained unless f has shut it
-// down, and its account must balance; what is left after an hour is abandoned and logged, but
-// no failure: end f with [Drain] for that. When f fails or skips the test, the bus is closed, so that gated handlers end.
-// Handlers, callbacks and hooks for ends that outlive the bus get an hour to return; after that package synctest panics.
+// Run runs f in a synctest bubble, where time is virtual, with a new bus that is not started.
+// After f returns, Run drains the bus unless f has shut it down, and checks that the account
+// balances. Work that is left after an hour is abandoned and logged, but does not fail the
+// test; end f with [Drain] if it should.
+//
+// If f fails or skips the test, the bus is closed, so that handlers at a gate end. Handlers,
+// callbacks and hooks that report ends get an hour to return if they outlive the bus; after
+// that package synctest panics.
 func Run(t *testing.T, c bus.Config, f func(t *testing.T, b *bus.Bus)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -127,13 +129,17 @@ func Start(t testing.TB, b *bus.Bus) {
 	}
 }
 
-// Drain shuts b down without a deadline and fails the test unless everything
-// was drained and the account balances. It gives up after a day, in a bubble a
-// virtual one, in which nothing has moved or waited for its time, as behind a closed [Gate].
-// It waits for the end of a suspension with a time, but not for renewals of it while nothing moves.
-// On shards it gives up after a week without a move in any case if a handler call is under way: there each
+// Drain shuts b down without a deadline, and fails the test unless everything was drained and
+// the account balances.
+//
+// It gives up after a day (a virtual one in a bubble) in which nothing has moved and no
+// envelope was waiting to become due, as behind a closed [Gate]. It waits for a timed
+// suspension to end, but not for renewals of it while nothing moves. In sharded mode, if a
+// handler call is in progress, it always gives up after a week without movement, because each
 // virtual day of such a call takes real time.
-// It never gives up on work that goes on, as that of a handler which always publishes anew: stop that first, or leave the end to [Run].
+//
+// It never gives up on work that keeps going, such as a handler that always publishes again.
+// Stop such work first, or let [Run] end the bus.
 func Drain(t testing.TB, b *bus.Bus) bus.Report {
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())

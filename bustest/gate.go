@@ -10,11 +10,12 @@ import (
 	"github.com/sedabus/seda/shedder"
 )
 
-// Gate holds handlers until the test lets them go. It is safe for concurrent
-// use. Make one with NewGate, inside the bubble.
+// Gate holds handlers until the test lets them go. It is safe for concurrent use. Make one with
+// NewGate, inside the bubble.
 //
-// On shards a handler at the gate holds up its shard, unless its stage is Blocking. The bus keeps looking at that
-// one, so virtual time goes on: a test that waits for room behind it never ends, where without shards it is a deadlock.
+// In sharded mode a handler at the gate holds up its shard, unless its stage is Blocking. The
+// bus keeps checking that shard, so virtual time keeps advancing. A test that waits for room
+// behind that handler therefore never ends, whereas without shards it fails as a deadlock.
 type Gate struct {
 	open chan struct{}
 	pass chan struct{}
@@ -44,8 +45,8 @@ func (g *Gate) Handler(h bus.Handler) bus.Handler {
 	}
 }
 
-// Wait waits at the gate. It returns the cause of ctx's end if that comes first, or has
-// come already: then also at an open gate.
+// Wait waits at the gate. If ctx ends first, it returns the context's cause. It also does so at
+// an open gate if ctx has already ended.
 func (g *Gate) Wait(ctx context.Context) error {
 	g.add(1, 0)
 	defer g.add(-1, 1)
@@ -76,16 +77,16 @@ func (g *Gate) Waiting() int {
 	return g.waiting
 }
 
-// Passed is the number of handlers that have left the gate, also without leave
-// because their context ended.
+// Passed is the number of handlers that have left the gate, including those that left because
+// their context ended.
 func (g *Gate) Passed() int {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.passed
 }
 
-// Pass lets n handlers through, one after the other, waiting for each to come. At an open
-// gate it does nothing.
+// Pass lets n handlers through, one at a time, and waits for each to arrive. At an open gate it
+// does nothing.
 func (g *Gate) Pass(n int) {
 	for range n {
 		select {
@@ -112,7 +113,7 @@ type Refuse struct {
 	asked   int
 }
 
-// Shedder returns the shedder that asks r, always the same.
+// Shedder returns a shedder with r as its policy; every call returns the same one.
 func (r *Refuse) Shedder() *shedder.Shedder {
 	r.once.Do(func() {
 		s, err := shedder.New(shedder.Config{Policy: r})
@@ -122,8 +123,8 @@ func (r *Refuse) Shedder() *shedder.Shedder {
 	return r.shedder
 }
 
-// With makes it refuse with v from now on if that has a reason; the zero
-// Verdict admits again.
+// With makes r refuse with v from now on, if v has a Reason. The zero Verdict makes it admit
+// again.
 func (r *Refuse) With(v shedder.Verdict) {
 	if v.Reason != reason.None {
 		v.Action = shedder.Refuse
@@ -136,7 +137,7 @@ func (r *Refuse) With(v shedder.Verdict) {
 // Shed makes it refuse with reason shed.
 func (r *Refuse) Shed() { r.With(shedder.Verdict{Reason: reason.Shed}) }
 
-// Asked is how often it was asked.
+// Asked is how often r was asked.
 func (r *Refuse) Asked() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
