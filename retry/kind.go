@@ -5,7 +5,7 @@ import (
 	"strconv"
 )
 
-// Kind is how the waits of a Policy develop.
+// Kind is how the waits of a Policy change from one failure to the next.
 type Kind uint8
 
 // The kinds of waits.

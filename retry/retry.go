@@ -42,11 +42,11 @@ const (
 // Policy says how often and after which waits to try again. The zero Policy
 // means one attempt. A Policy is a plain value: copy it, compare it, share it.
 type Policy struct {
-	// MaxAttempts is the number of attempts including the first: 4 means one
-	// call and at most 3 retries. 0 means 1. There is no upper bound, but a
-	// bus counts to 65,535 only: to it more is without end.
+	// MaxAttempts is the number of attempts including the first: 4 means one call and at most 3
+	// retries. 0 means 1. There is no upper bound, but a bus counts only to 65,535, and treats
+	// a higher value as unlimited.
 	MaxAttempts int
-	// Kind is how waits develop. The default, Immediate, does not wait.
+	// Kind is how the waits change. The default, Immediate, does not wait.
 	Kind Kind
 	// Base is the wait after the first failure. 0 means DefaultBase, or Cap
 	// where that is smaller. With Immediate it must be 0.
@@ -59,9 +59,9 @@ type Policy struct {
 	Factor float64
 	// Jitter spreads the waits. The default, NoJitter, makes them exact.
 	Jitter Jitter
-	// MaxElapsed bounds the total time for retries, counted from when the work
-	// entered the stage: no retry falls due later, though one may then wait for a
-	// handler; a deadline bounds that, too. 0 means no bound.
+	// MaxElapsed limits the total time for retries, counted from when the work entered the
+	// stage. No retry becomes due after that, though one that is due may still wait for a
+	// handler; a deadline limits that wait too. 0 means no limit.
 	MaxElapsed time.Duration
 	// Budget limits retries while a stage is overloaded, so that they do not keep it so. It
 	// applies only in a stage whose shedder is on. It is the number of retries allowed per
@@ -79,9 +79,8 @@ type Policy struct {
 	Seed uint64
 }
 
-// WithDefaults returns p with the defaults in place of zeros. Base, Cap and
-// Factor stay as they are where the Kind has no use for them. It does not mend
-// what Validate refuses.
+// WithDefaults returns p with zero fields replaced by their defaults. Base, Cap and Factor are
+// left alone if the Kind does not use them. It does not correct values that Validate refuses.
 func (p Policy) WithDefaults() Policy {
 	if p.MaxAttempts == 0 {
 		p.MaxAttempts = 1
@@ -107,9 +106,9 @@ func (p Policy) WithDefaults() Policy {
 	return p
 }
 
-// Validate returns nil if p can be used, else all its faults joined, each as
-// "retry: <field> <value>: <bound>". Zeros stand for the defaults and are no
-// fault.
+// Validate returns nil if p is valid. Otherwise it returns one joined error per invalid field,
+// each of the form "retry: <field> <value>: <bound>". Zeros stand for the defaults and are
+// valid.
 func (p Policy) Validate() error {
 	var faults []error
 	refuse := func(bad bool, field string, value any, bound string) {
@@ -134,17 +133,15 @@ func (p Policy) Validate() error {
 	return errors.Join(faults...)
 }
 
-// Delay returns how long to wait before the next attempt when failures attempts
-// in a row have failed: 1 after the first failure, for which the wait is Base;
-// with fewer there is nothing to wait for, and the wait is 0. prev is the
-// previous wait, and rnd are 64 uniformly random bits; jitter alone uses them.
+// Delay returns how long to wait before the next attempt. failures is the number of attempts in
+// a row that have failed: for 1 the wait is Base, and for less it is 0. prev is the previous
+// wait and rnd is 64 uniformly random bits; only jitter uses them.
 //
-// The wait is in [0, Cap] whatever the arguments. Before jitter it never
-// shrinks from one failure to the next, and with a Factor of 1.000001 or more
-// it is Cap from some failure on. Zeros in p stand for the defaults. Values
-// that Validate refuses do no harm: a negative duration counts as 0, a Base
-// above Cap as Cap, a Factor that is no number of 1 or more as 1, an unknown
-// Kind as Exponential, an unknown or unfit Jitter as NoJitter.
+// The wait is in [0, Cap] whatever the arguments. Before jitter it never shrinks from one
+// failure to the next, and with a Factor of 1.000001 or more it eventually reaches Cap. Zeros
+// in p stand for the defaults. Values that Validate refuses do no harm: a negative duration
+// counts as 0, a Base above Cap as Cap, a Factor that is not a number of 1 or more as 1, an
+// unknown Kind as Exponential, and an unknown or unsuitable Jitter as NoJitter.
 func (p Policy) Delay(failures int, prev time.Duration, rnd uint64) time.Duration {
 	if failures < 1 || p.Kind == Immediate {
 		return 0
