@@ -1,25 +1,23 @@
-// Package reason holds the one vocabulary in which seda says why: why a
-// publish was refused, why accepted work was dropped, dead-lettered or
-// abandoned. Errors, counters, metric labels, hooks, HTTP bodies and the
-// command line all use these words.
+// Package reason defines the reasons why a publish is refused, and why accepted work is
+// dropped, dead-lettered or abandoned. Errors, counters, metric labels, hooks, HTTP bodies and
+// the command line all use the same names.
 //
-// Values are stable: a Reason keeps its name, and names are never reused. The
-// numeric values are an index into arrays of size [Count] and may change
-// between releases; store and send the name.
+// The names are stable: a Reason keeps its name, and names are never reused. The numeric values
+// index arrays of size [Count] and may change between releases, so store and send the name.
 package reason
 
-// Reason says why. The zero value, None, means that there was none.
+// Reason says why work was refused or did not complete. The zero value, None, means no reason.
 type Reason uint8
 
-// Reasons for which a publish is refused: the bus owes nothing. Some of them
-// also end work that was accepted, such as Expired, Canceled, NoStage and Type.
+// Reasons for refusing a publish; the bus has then not accepted the work. Some of them, such as
+// Expired, Canceled, NoStage and Type, can also end accepted work.
 const (
 	None         Reason = iota
 	Invalid             // a nil or malformed argument
-	Closed              // the bus shuts down or is closed
+	Closed              // the bus is shutting down or closed
 	NoStage             // no stage of that name
 	Type                // the stage does not take this payload type
-	Canceled            // the context was over, or the envelope was cancelled by id
+	Canceled            // the context had ended, or the envelope was cancelled by id
 	NotStarted          // the bus was not started
 	Paused              // admission is paused
 	Expired             // the deadline has passed
@@ -37,21 +35,21 @@ const (
 	Evicted   // dropped: it was the oldest in a full stage
 	PushedOut // dropped: a higher class took its place
 	Discarded // dropped: its handler discarded it
-	Doomed    // dropped: it could not meet its deadline any more when it was to start
+	Doomed    // dropped: when its turn came, it could no longer meet its deadline
 	Lag       // dropped: the subscriber lagged behind
 
 	// Reasons for which work is dead-lettered.
 
 	Attempts    // every allowed attempt failed
 	RetryTime   // the time for retries is over
-	RetryBudget // an overloaded stage has used up what it may retry
+	RetryBudget // an overloaded stage has used up its retry budget
 	Handler     // the handler asked for it
 	NoHandler   // the stage has no handler
 	HopTimeout  // the next stage had no room in time
 
 	// Reason for which work is abandoned.
 
-	Shutdown // the bus ended first
+	Shutdown // unfinished when the bus stopped
 
 	// Count is the number of reasons, for arrays indexed by Reason.
 	Count = int(iota)
