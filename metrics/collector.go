@@ -26,17 +26,19 @@ var (
 type Options struct {
 	// NoHistograms leaves out the histograms of wait, service and total time.
 	NoHistograms bool
-	// NoClassic leaves out the buckets of the classic histograms, 12 series for
-	// each of the three and each stage: for servers that read native histograms.
-	// What is left for others is the sum and the count.
+	// NoClassic leaves out the buckets of the classic histograms, which are 12 series for each
+	// of the three histograms of each stage. Use it with servers that read native histograms;
+	// other servers then get only the sum and the count.
 	NoClassic bool
-	// Tuning is the tuning API of a bus, for seda_bus_setting_expiries_total and
-	// seda_bus_setting_conflicts_total. A bus that is not in it when its collector is made has 0.
+	// Tuning maps a bus to its tuning API, for seda_bus_setting_expiries_total and
+	// seda_bus_setting_conflicts_total. Both are 0 for a bus that is not in the map when its
+	// collector is created.
 	Tuning map[*bus.Bus]Tuning
 }
 
-// Tuning is what a tuning API counts: a *tune.API is one. It is asked with each scrape,
-// also concurrently. One that panics, as a nil *tune.API does, has counted 0.
+// Tuning supplies the counters of a tuning API; *tune.API implements it. Its methods are called
+// at each scrape, possibly concurrently. If one panics, as with a nil *tune.API, both counts
+// are 0.
 type Tuning interface {
 	Expiries() uint64  // leases and holds of settings that have run out
 	Conflicts() uint64 // writes that were refused because a controller owns the setting
@@ -46,8 +48,8 @@ type Tuning interface {
 // what was abandoned at the end is seen.
 const lingers = 5 * time.Minute
 
-// Collector exports one bus; see [prometheus.Collector]. Its methods may be
-// called from any goroutine, also at once.
+// Collector exports one bus; see [prometheus.Collector]. Its methods are safe for concurrent
+// use.
 type Collector struct {
 	opts  Options
 	name  string
@@ -73,10 +75,10 @@ type Collector struct {
 	}
 }
 
-// New returns a collector of b, with the label bus set to its name. It returns
-// ErrNoBus for nil. The bus need not be started; stages added later appear with
-// the next scrape. Once the bus is closed, its last figures are shown for five
-// minutes from the first scrape that finds it so, and then none.
+// New returns a collector for b, with the label bus set to b's name. It returns ErrNoBus if b
+// is nil. The bus need not be started; stages added later appear with the next scrape. After
+// the bus is closed, its last figures are exported for five minutes from the first scrape that
+// finds it closed, and then no longer.
 func New(b *bus.Bus, opts Options) (*Collector, error) {
 	if b == nil {
 		return nil, ErrNoBus
@@ -121,8 +123,8 @@ func (c *Collector) describe() {
 	c.total = desc("stage_total_seconds", "Time from entry to the end of the handler call.", "stage")
 }
 
-// Describe sends the same descriptors whatever the options are, so that a
-// registry knows a second collector of the same bus for what it is.
+// Describe sends the same descriptors whatever the options are, so that a registry detects a
+// second collector for the same bus as a duplicate.
 func (c *Collector) Describe(ch chan<- *prometheus.Desc) {
 	for _, list := range [][]*prometheus.Desc{
 		c.ofBus, c.ofStage, c.ofShard, c.ofShedder, c.ofCredit,

@@ -1,21 +1,18 @@
 // Package metrics exports the statistics of a bus to Prometheus.
 //
-// A [Collector] reads a bus when it is scraped ([bus.Bus.ReadStats], into memory
-// that is used again) and not otherwise: it costs nothing where envelopes flow.
-// Counters are those of the bus's account, so that a scrape balances as
-// [bus.Stats.Check] says when nothing is moving.
+// A [Collector] reads a bus only when it is scraped ([bus.Bus.ReadStats], into reused memory),
+// so it adds no cost to the handling of envelopes. The counters are those of the bus's account,
+// so when nothing is moving a scrape balances as [bus.Stats.Check] describes.
 //
-// Names begin with seda_bus_ or seda_stage_, durations are in seconds. Labels are
-// bus, stage, class and reason, and nothing else: their values come from the
-// configuration and from package reason, never from envelopes. A series of each
-// reason for which the bus refuses or drops is there, with 0, from registration
-// on, and so is every other series of a stage once the stage is added. What only
-// a shedder or credits can say is there for stages that have them.
+// Names begin with seda_bus_ or seda_stage_, and durations are in seconds. The only labels are
+// bus, stage, class and reason. Their values come from the configuration and from package
+// reason, never from envelopes. Every reason for which the bus refuses or drops work has a
+// series from registration on, starting at 0, and every other series of a stage exists as soon
+// as the stage is added. Series about a shedder or credits exist for the stages that have them.
 //
-// Histograms are native and classic at once: a server that scrapes native ones
-// gets buckets 9 % wide, any other twelve classic buckets. Every series is
-// listed in docs/metrics.md.
+// Histograms are both native and classic: a server that scrapes native ones gets buckets 9 %
+// wide, and any other gets twelve classic buckets. Every series is listed in docs/metrics.md.
 //
-// The label bus is part of the descriptors, so that buses of different names
-// share one registry, each with a collector of its own; [Register] does that.
+// The label bus is part of the descriptors, so buses with different names can share one
+// registry, each with its own collector; [Register] sets that up.
 package metrics

@@ -9,10 +9,9 @@ import (
 	"github.com/sedabus/seda/bus"
 )
 
-// Handler serves the figures of buses, and nothing else of the process, from a
-// registry of its own. It changes nothing: any method but GET and HEAD is
-// answered with 405. It is meant for a port that scrapers reach without a
-// token. Errors are those of [Register].
+// Handler serves the metrics of the buses, and no others of the process, from its own registry.
+// It changes nothing: any method but GET and HEAD is answered with 405. It is meant for a port
+// that scrapers reach without a token. The errors are those of [Register].
 func Handler(buses ...*bus.Bus) (http.Handler, error) { return HandlerFor(Options{}, buses...) }
 
 // HandlerFor is [Handler] with options.

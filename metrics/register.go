@@ -10,10 +10,10 @@ import (
 	"github.com/sedabus/seda/bus"
 )
 
-// Register makes a collector for each bus and registers it: all of them or none.
-// Two buses of one name on a registry are ErrRegistered, unless the first is
-// closed: then its place is taken. A nil bus is ErrNoBus, and a nil reg is
-// ErrNoRegisterer: the global one is not used unless it is passed.
+// Register creates and registers a collector for each bus: either all of them or none. If the
+// registry already has a bus of the same name, it returns ErrRegistered, unless that bus is
+// closed, in which case it is replaced. A nil bus returns ErrNoBus, and a nil reg
+// ErrNoRegisterer: the global registry is used only if you pass it.
 func Register(reg prometheus.Registerer, opts Options, buses ...*bus.Bus) error {
 	if reg == nil {
 		return ErrNoRegisterer
