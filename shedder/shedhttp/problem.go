@@ -11,21 +11,21 @@ import (
 	"github.com/sedabus/seda/shedder"
 )
 
-// Problem says why a request was refused, as RFC 9457 has it. It is also the
-// handler that answers so.
+// Problem says why a request was refused, in the format of RFC 9457. It is also an http.Handler
+// that sends itself as the response.
 type Problem struct {
 	Title  string `json:"title"`  // of the status
 	Status int    `json:"status"` // the HTTP status
 	Detail string `json:"detail"` // a sentence for people
-	// Reason and Rule are the kind of refusal, in the words of package reason,
-	// and the rule that decided, in those of package shedder.
+	// Reason is the kind of refusal, as named by package reason. Rule is the rule that decided,
+	// as named by package shedder.
 	Reason string `json:"reason"`
 	Rule   string `json:"rule,omitempty"`
-	// Limit is the limit that decided and Value what stood against it.
+	// Limit is the deciding limit, and Value the value compared with it.
 	Limit float64 `json:"limit,omitempty"`
 	Value float64 `json:"value,omitempty"`
-	// RetryAfter is after how many whole seconds another try may do better, as
-	// in the header: 1 or more; 0 where it would not.
+	// RetryAfter is the number of whole seconds after which another try may succeed, as in the
+	// header: 1 or more, or 0 if retrying would not help.
 	RetryAfter int64 `json:"retry_after,omitempty"`
 }
 

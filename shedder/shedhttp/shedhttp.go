@@ -1,5 +1,5 @@
-// Package shedhttp puts a shedder.Shedder in front of an http.Handler, so that
-// an HTTP server stays useful at any overload.
+// Package shedhttp puts a shedder.Shedder in front of an http.Handler, so that an HTTP server
+// stays useful under any overload.
 //
 //	s, err := shedder.New(shedder.Config{Concurrency: 32})
 //	...
@@ -7,48 +7,49 @@
 //	...
 //	http.ListenAndServe(addr, m.Wrap(mux))
 //
-// Concurrency is how many requests are served at once: the number of database
-// connections, or of whatever else the handlers share; GOMAXPROCS for handlers
-// that only compute. A request that is let in waits for one of these places, so
-// the number is enforced; see [Config.NoWait] for handlers that have a limit of
-// their own. Refused requests are answered at once:
+// Concurrency is how many requests are served at once. Set it to the number of database
+// connections, or of whatever else the handlers share, or to GOMAXPROCS for handlers that only
+// compute. An admitted request waits for one of these places, so the number is enforced; see
+// [Config.NoWait] for handlers that have their own limit. Refused requests are answered at
+// once:
 //
 //	| what happened                                | reason        | answer                |
 //	|----------------------------------------------|---------------|-----------------------|
-//	| shed: too much work in hand                  | shed          | Config.Status, or 503 |
+//	| shed: too much work in progress              | shed          | Config.Status, or 503 |
 //	| shed: its deadline cannot be met             | shed_deadline | Config.Status, or 503 |
 //	| pushed out by a request of a higher class    | pushed_out    | Config.Status, or 503 |
 //	| above a rate limit                           | shed_rate     | 429                   |
 //	| its deadline passed while it waited          | expired       | 504                   |
 //	| the client went away, or the server ends     | canceled      | 503, if anybody reads |
 //
-// Answers 429 and 503 carry Retry-After in whole seconds, rounded up and at
-// least 1. All have a body of the type application/problem+json (RFC 9457) with
-// the members of [Problem]: what decided, its limit, and what stood against it.
+// Answers 429 and 503 carry Retry-After in whole seconds, rounded up and at least 1. All have a
+// body of the type application/problem+json (RFC 9457) with the members of [Problem]: the
+// deciding rule, its limit, and the value compared with it.
 //
-// A place is given back, and nothing is learnt from the request, when the handler
-// panics (the panic goes on), and when the connection is hijacked: then at that
-// moment, because from then on the server does not serve it any more.
+// If the handler panics or hijacks the connection, the request's place is given back and the
+// shedder learns nothing from it. The panic is not recovered. A hijack frees the place at once,
+// because the server no longer serves that connection.
 //
-// A client that goes away at its deadline counts as a failure. From one that does
-// earlier no service time is learnt, but the queue is cut while most do; see
-// [shedder.Promise.Done]. It is noticed as net/http does: not before the body of
-// its request was read.
+// A client that goes away at its deadline counts as a failure. If it goes away earlier, no
+// service time is learnt, but the queue is shortened while most clients do that; see
+// [shedder.Promise.Done]. As always in net/http, a client's departure is noticed only after the
+// request body has been read.
 //
-// Put an http.TimeoutHandler around the Middleware, not inside it: it returns while
-// its handler goes on, and the place would be given back too early.
+// Put an http.TimeoutHandler around the Middleware, not inside it. It returns while its handler
+// is still running, so the place would be given back too early.
 //
-// A client that sends its body or reads its answer slowly holds a place for as long
-// as it likes, also beyond [Config.Timeout], and Concurrency of them shut all others out.
-// Set ReadTimeout and WriteTimeout of the http.Server, or put a proxy in front that buffers.
+// A client that sends its body or reads its answer slowly holds a place for as long as it
+// likes, even beyond [Config.Timeout], and Concurrency such clients shut out all others. Set
+// ReadTimeout and WriteTimeout of the http.Server, or put a buffering proxy in front.
 //
-// Let no request pass the same Shedder twice, as by a Wrap inside a Wrap. It takes two
-// places, and when all are held by requests that wait for their second, none goes on.
+// Do not let a request pass the same Shedder twice, as with a Wrap inside a Wrap. It would take
+// two places, and once all places are held by requests that wait for their second, the server
+// is deadlocked.
 //
-// Leave long polls and streams out with [Config.Skip], or give them a Middleware
-// with a Shedder of their own. Each holds a place, and the time that it waits
-// counts as service. Beside them, requests with a short deadline are refused for
-// up to about 10 s after an outage has ended, instead of about one.
+// Exclude long polls and streams with [Config.Skip], or give them a Middleware with its own
+// Shedder. Each one holds a place, and the time that it waits counts as service time. If they
+// share a Shedder with other requests, those with a short deadline are refused for up to about
+// 10 s after an outage has ended, instead of about 1 s.
 //
 // This is the only package of the shedder that imports net/http.
 package shedhttp
@@ -68,50 +69,49 @@ import (
 // maxClasses is that of a shedder.Request.
 const maxClasses = 8
 
-// Config configures a Middleware. Shedder is required; every other zero field
-// means its documented default. The functions are called for each request, by
-// the goroutine that serves it, before it is let in: they must be quick.
+// Config configures a Middleware. Shedder is required; every other zero field means its
+// documented default. The functions are called for each request before it is admitted, on the
+// goroutine that serves it, so they must be fast.
 type Config struct {
-	// Shedder decides. Its Concurrency must be set. It may serve several
-	// Middlewares, which then share its places, but no stage of a bus.
+	// Shedder decides which requests are admitted. Its Concurrency must be set. It may serve
+	// several Middlewares, which then share its places, but must not also serve a stage of a
+	// bus.
 	Shedder *shedder.Shedder
-	// NoWait lets requests in without holding them back until one of
-	// Concurrency places is free: for handlers that wait themselves, for a
-	// connection of a pool for example. Concurrency must be that number then,
-	// and classes push nothing out.
+	// NoWait passes admitted requests on at once, instead of waiting until one of Concurrency
+	// places is free. Use it for handlers that do their own waiting, for example for a
+	// connection from a pool. Concurrency must then equal that limit, and higher classes push
+	// nothing out.
 	NoWait bool
-	// Status answers what is shed: from 400 to 599; 0 is 503. Many clients take
-	// 503 for a server that is down and try another one, and 429 for something
-	// that is their own doing.
+	// Status is the HTTP status for shed requests: from 400 to 599; 0 is 503. Many clients take
+	// 503 to mean that the server is down and try another one, and 429 to mean that they are at
+	// fault themselves.
 	Status int
-	// Skip says which requests are served without asking, such as those for
-	// health and metrics, which an overloaded server should not refuse, and long
-	// polls, which mostly wait. Default none.
+	// Skip selects requests that bypass the shedder, such as those for health and metrics,
+	// which an overloaded server should not refuse, and long polls, which mostly wait. Default
+	// none.
 	Skip func(*http.Request) bool
-	// Class returns the priority class of a request, 0 the highest; what lies
-	// outside 0 to Classes-1 counts as the nearest. Default 0.
+	// Class returns the priority class of a request, with 0 the highest. The result is clamped
+	// to the range 0 to Classes-1. Default 0.
 	Class func(*http.Request) int
-	// Classes is the number of classes, 0 or 1 to 8. With Class at least 1.
+	// Classes is the number of classes, 0 to 8. If Class is set, it must be at least 1.
 	Classes int
-	// Sender and Key return whose request it is and what it is about, for
-	// policies that are fair to, or limit, each of them. Default none. Do not
-	// trust what the client can choose freely.
+	// Sender and Key return who sent the request and what it is about, for policies that are
+	// fair to each sender or key, or limit each. Default none. Do not trust values that the
+	// client can choose freely.
 	Sender func(*http.Request) string
 	Key    func(*http.Request) string
-	// Timeout returns how long the client will wait from now; 0 or less is not
-	// known. A request that cannot be done by then is refused. A deadline of
-	// the request's context counts as well. The context that the handler gets
-	// is not changed. See [HeaderTimeout].
+	// Timeout returns how much longer the client will wait; 0 or less means unknown. A request
+	// that cannot be finished by then is refused. A deadline of the request's context also
+	// applies. The context that the handler gets is not changed. See [HeaderTimeout].
 	Timeout func(*http.Request) time.Duration
-	// ServerErrorsPass counts answers of 500 and above as work that was done.
-	// By default it failed.
+	// ServerErrorsPass counts answers with status 500 and above as successful work. By default
+	// they count as failed.
 	ServerErrorsPass bool
-	// Refuse answers what is refused, in place of [Problem.ServeHTTP]. p must
-	// not be changed.
+	// Refuse answers refused requests, instead of [Problem.ServeHTTP]. It must not change p.
 	Refuse func(w http.ResponseWriter, r *http.Request, p *Problem)
-	// OnError is told when the shedder cannot decide, which is no refusal: its
-	// Concurrency was set to 0 or it was attached to a stage. The request is
-	// served without it. Default: nobody is told.
+	// OnError is called when the shedder cannot decide, because its Concurrency was set to 0 or
+	// it was attached to a stage. That is not a refusal: the request is served without the
+	// shedder. By default this is not reported.
 	OnError func(r *http.Request, err error)
 }
 
@@ -141,7 +141,7 @@ type Middleware struct {
 	cache problemCache
 }
 
-// New returns a Middleware. All faults of the Config are returned at once.
+// New returns a Middleware. An error lists every problem with the Config.
 func New(c Config) (*Middleware, error) {
 	if err := c.validate(); err != nil {
 		return nil, err

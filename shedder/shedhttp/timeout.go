@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-// HeaderTimeout is a Config.Timeout that reads a header such as
-// "X-Request-Timeout": a Go duration ("1.5s", "250ms") or a number of seconds,
-// above 0 and at most a year. Anything else counts as not known.
+// HeaderTimeout returns a Config.Timeout that reads a header such as "X-Request-Timeout". The
+// value is a Go duration ("1.5s", "250ms") or a number of seconds, above 0 and at most a year.
+// Anything else counts as unknown.
 func HeaderTimeout(name string) func(*http.Request) time.Duration {
 	return func(r *http.Request) time.Duration { return parseTimeout(r.Header.Get(name)) }
 }
