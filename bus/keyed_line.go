@@ -24,9 +24,17 @@ func (slot *keySlot) resumedOf(key string) int {
 	return 0
 }
 
+// paused is how many follow a retry that waits for its time, or a stuck handler. k may be nil.
+func (k *keyed) paused() int {
+	if k == nil {
+		return 0
+	}
+	return k.aside
+}
+
 // pauses says that key is held by a retry that waits for its time, or by a stuck handler. k may be nil.
 func (k *keyed) pauses(key string) bool {
-	if k == nil {
+	if k.paused() == 0 {
 		return false
 	}
 	side := k.slotOf(key).held[key]

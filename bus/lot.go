@@ -274,6 +274,9 @@ func (a *allowance) stopAt(q *asking, st *Stage, e *Envelope, n int, counts bool
 
 // askForLot asks s's shedder for a lot.
 func (s *Stage) askForLot(a *asking, e *Envelope, most int) (n int, way shedder.Verdict) {
+	if s.muchPauses() {
+		return 0, way
+	}
 	q := &a.asked[0]
 	s.describeLoad(a, e, 0, &q.req)
 	n, way = s.shed.Lot(&q.req, most)
@@ -283,6 +286,17 @@ func (s *Stage) askForLot(a *asking, e *Envelope, most int) (n int, way shedder.
 	}
 	*q = question{}
 	return n, way
+}
+
+// muchPauses says that a quarter of the places wait behind retries. Their keys will soon have to be refused,
+// and a lot is for any key.
+func (s *Stage) muchPauses() bool {
+	if s.mu.delayedNow.Load() == 0 {
+		return false
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return 4*s.mu.keyed.paused() > s.mu.cfg.Capacity
 }
 
 // tellCame tells the shedders of what has come.

@@ -31,10 +31,7 @@ func (s *Stage) hasRichSibling() bool {
 // for a next stage that stands, or for one that a waiting publisher does not need; and the credits that pull consumers hold.
 func (s *Stage) tiedLocked() int {
 	m := &s.mu
-	n := m.delayed - m.postponed
-	if m.keyed != nil {
-		n += m.keyed.aside
-	}
+	n := m.delayed - m.postponed + m.keyed.paused()
 	if m.desk != nil {
 		n += s.outLocked()
 	}

@@ -349,13 +349,14 @@ func (s *Stage) describeLoad(a *asking, e *Envelope, own int32, r *shedder.Reque
 }
 
 // followsKeyLocked says whether what waits for the key of e matters. A retry comes before that. And while all workers
-// are busy it changes no answer but for a deadline or the last places, and would keep a flood from the short way.
+// are busy it changes no answer but for a deadline, the last places or a key that pauses, and would keep a flood from the short way.
 func (a *asking) followsKeyLocked(s *Stage, e *Envelope, r *shedder.Request, stuck int) bool {
 	if a.inside && !a.hop {
 		return false
 	}
 	left := r.Capacity - r.Waiting
-	return e.deadline != 0 || r.Busy < r.Concurrency || stuck > 0 || (r.Waiting >= left && s.followersLocked(r) >= left)
+	return e.deadline != 0 || r.Busy < r.Concurrency || stuck > 0 || s.mu.keyed.pauses(r.Key) ||
+		(r.Waiting >= left && s.followersLocked(r) >= left)
 }
 
 // keyOf is the key that e has in the stage that is asked, as far as that is known.
@@ -412,10 +413,7 @@ func (b *Bus) handlersAtMost(n int) int {
 
 // startableLocked is how many envelopes wait for nothing but an executor.
 func (s *Stage) startableLocked() int {
-	n := s.queuedLocked() + s.mu.due.Len() + s.heldLocked()
-	if s.mu.keyed != nil {
-		n -= s.mu.keyed.aside
-	}
+	n := s.queuedLocked() + s.mu.due.Len() + s.heldLocked() - s.mu.keyed.paused()
 	if s.mu.claimed == 0 {
 		return n
 	}

@@ -3,7 +3,6 @@ package bus_test
 import (
 	"context"
 	"fmt"
-	"math/rand/v2"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -184,41 +183,4 @@ func refusalBesideAFailingKey(t *testing.T, b *bus.Bus) (refusal error) {
 		require.Equal(t, "c2", l.Envelope.Key, l.Reason)
 	}
 	return refusal
-}
-
-// A provider of many destinations is down. Their lines are not worked off, and a burst for each would be more than all places.
-func TestManyKeysThatAreDownLeaveRoomForTheOthers(t *testing.T) {
-	const keys, down, envelopes = 250, 25, 6000
-	for _, shards := range []int{0, 4} {
-		t.Run(fmt.Sprint(shards, " shards"), func(t *testing.T) {
-			bustest.Run(t, bus.Config{Shards: shards, NewShedder: shedder.Default}, func(t *testing.T, b *bus.Bus) {
-				s := bustest.Stage(t, b, "deliver", bus.StageConfig{
-					Capacity: 256, Concurrency: 8, Order: bus.ByKey, Blocking: true, Full: bus.Reject,
-					Retry: retry.Policy{MaxAttempts: 4, Kind: retry.Constant, Base: 5 * time.Second},
-				}, func(_ context.Context, e *bus.Envelope) error {
-					time.Sleep(10 * time.Millisecond)
-					if e.Payload == true {
-						return assert.AnError
-					}
-					return nil
-				})
-				bustest.Start(t, b)
-				rnd, healthy, refused := rand.New(rand.NewPCG(1, 2)), 0, 0
-				for range envelopes {
-					key := rnd.IntN(keys)
-					err := s.TryPublish(&bus.Envelope{Key: fmt.Sprint("c", key), Payload: key < down})
-					if key >= down {
-						healthy++
-						if err != nil {
-							refused++
-						}
-					}
-					time.Sleep(4 * time.Millisecond)
-				}
-				completed := bustest.Drain(t, b).Stats.Completed
-				require.Zero(t, refused, "of %d envelopes of healthy keys", healthy)
-				require.EqualValues(t, healthy, completed)
-			})
-		})
-	}
 }

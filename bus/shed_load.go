@@ -184,8 +184,8 @@ const mostBound = math.MaxInt / 8
 func (s *Stage) roomBeyondBound(n int) int { return max(0, min(n, s.shed.BoundWith(n)-s.shed.Bound())) }
 
 // boundHopsLocked takes the shedder's bound over for hops, unless nothing starts
-// because somebody wants it so, or each is asked about. What is delayed or
-// parked here is not in the queue that the bound is for.
+// because somebody wants it so, or each is asked about. What is delayed, behind
+// a key that pauses, or parked here is not in the queue that the bound is for.
 func (s *Stage) boundHopsLocked() {
 	m := &s.mu
 	var slack int64
@@ -206,7 +206,7 @@ func (s *Stage) boundHopsLocked() {
 			capacity = s.capacityNow()
 			bound = s.boundOfPart(bound) + s.turnRoomLocked()
 		}
-		slack = int64(max(0, capacity-bound-m.delayed-max(0, m.parked)))
+		slack = int64(max(0, capacity-bound-m.delayed-m.keyed.paused()-max(0, m.parked)))
 		if m.desk != nil {
 			slack = max(0, slack-int64(m.executed)) // these hold their places, and do not wait
 		}

@@ -64,12 +64,13 @@ import (
 //   - While workers are idle, the line for one key ([Request.Behind]) or one worker may be no
 //     longer than the number of places left or a burst for a single worker, whichever is more.
 //     For a key this also applies while all workers are busy. A line that has filled the queue
-//     ([Request.Full]) is limited to half of what the queue held, or
-//     [AdaptiveConfig.BurstJobs], until it empties. The line of a [Request.Key] that does not
+//     ([Request.Full]) is limited to half of what the queue held, but no less than three for
+//     a key and [AdaptiveConfig.BurstJobs] for a worker, until it empties. The line of a [Request.Key] that does not
 //     empty is brought down to such a burst. Budget and [Guards.MaxTarget] apply to these lines
-//     too.
-//   - Once half of the places are [Request.Aside], a line that is [Request.Paused] gets no
-//     burst, and its share of the places left falls to zero as the rest are set aside.
+//     too. None of this applies to a stage with only one worker.
+//   - Once more than half of the places are [Request.Aside], a line that is [Request.Paused]
+//     may be no longer than the places left, and its share of these falls to zero as the rest
+//     are set aside. That applies with any number of workers, idle or not.
 //
 // A stage with a free worker and nothing waiting refuses work only because of a deadline or
 // such a line. The same is true of a stage that has finished too little work to be measured,
@@ -278,6 +279,10 @@ func (a *Adaptive) judge(r *Request, l *Load, c *class, v *Verdict) {
 func (a *Adaptive) byLengths(r *Request, l *Load, c *class, v *Verdict, queue, ahead float64, idle bool) {
 	if r.Full {
 		a.foundFilled(r)
+	}
+	if limit, long := longPausedLine(r); long && !a.coming.here {
+		a.refuse(v, RuleKey, limit, float64(r.Behind))
+		return
 	}
 	if limit, long := a.longLine(r); long && !a.coming.here {
 		a.refuse(v, RuleKey, limit, float64(max(lineOf(r), a.fillingLine(r))))

@@ -30,12 +30,16 @@ func placesLeft(r *Request) float64 {
 	return float64(r.Capacity) - float64(r.Waiting) - float64(r.Aside)
 }
 
-// pausedLimit is the limit of a line that is not being worked off, once more than half of the places
-// are set aside. A burst for each of many keys that are down would take them all. The plain threshold
-// would leave one part in n+1 to the other keys, which is too little: this one falls with the square
-// of what is left, and so leaves about one part in the root of 2n.
-func pausedLimit(r *Request) float64 {
-	return placesLeft(r) * max(0, 2-2*float64(r.Aside)/float64(r.Capacity))
+// longPausedLine is longLine for one that is not being worked off, however many workers there are and
+// whatever they do. It has a limit once more than half of the places are set aside. A burst for each of
+// many keys that are down would take them all, and the plain threshold would leave too little to the other
+// keys. This one falls with the square of what is left, and so leaves about one part in the root of 2n.
+func longPausedLine(r *Request) (limit float64, long bool) {
+	if !r.Paused || r.Capacity <= 0 || r.Aside <= r.Capacity/2 {
+		return 0, false
+	}
+	limit = max(1, placesLeft(r)*max(0, 2-2*float64(r.Aside)/float64(r.Capacity)))
+	return limit, float64(r.Behind) >= limit
 }
 
 // filled is how many waited when the queue itself refused work for a line while workers idled. A line may have a burst for one
@@ -108,9 +112,6 @@ func (a *Adaptive) longLine(r *Request) (limit float64, long bool) {
 	}
 	if left := placesLeft(r); r.Capacity > 0 && line >= left {
 		limit = min(limit, max(left, a.burstOfOne()))
-	}
-	if r.Paused && 2*r.Aside > r.Capacity && r.Capacity > 0 {
-		limit = min(limit, pausedLimit(r))
 	}
 	if filling > 0 {
 		a.filled.until = max(a.filled.until, a.dryAt(filling))

@@ -95,7 +95,7 @@ type Request struct {
 	// Behind is how many units with the same key are served before this one, one at a time,
 	// however many workers are free. They are part of Waiting, or of Aside if they are behind a
 	// retry. It is 0 if unknown. The bus sets it for work with a Deadline, and for all work
-	// while a worker is free, the key is stuck, or few places are left.
+	// while a worker is free, the key is Paused, or few places are left.
 	Behind int
 	// Aside is how many places of Capacity are taken by work that is not in Waiting, such as
 	// work behind stuck keys. The bus sets it together with Behind.
