@@ -353,11 +353,11 @@ func (k *keyed) finish(ex *executor) {
 }
 
 // keepOnlyKey turns ex's claim of a slot into one of the key that it is
-// handling, so that others can go on with the slot.
+// handling, so that others can go on with the slot. If the handler has written to its envelope's key, that may be
+// of a slot which ex never had. It is held there all the same: reslotLocked needs each key in one slot only.
 func (k *keyed) keepOnlyKey(ex *executor, key string) {
-	slot := k.ownedFor(ex, key)
 	k.disown(ex)
-	k.take(ex, slot, key)
+	k.take(ex, k.slotOf(key), key)
 }
 
 // isClaimedBy says whether ex's claim has that key. It may not, if a handler has written to its envelope's.

@@ -76,14 +76,6 @@ func (k *keyed) claimPreview(p *queue.Pool[Envelope], ex *executor, slot *keySlo
 	}
 }
 
-// ownedFor is the slot of key if ex has that, else its first: a handler may have written to its envelope's key.
-func (k *keyed) ownedFor(ex *executor, key string) *keySlot {
-	if slot := k.slotOf(key); ex.owns(slot) {
-		return slot
-	}
-	return ex.slot
-}
-
 // owns says whether ex has slot, or a key of it.
 func (ex *executor) owns(slot *keySlot) bool {
 	own := ex.slot

@@ -135,3 +135,14 @@ func TestAJournalThatWasSlowOnceLeavesClaimsOfKeysNoSmaller(t *testing.T) {
 	}
 	require.Less(t, takes(20), takes(0)*3/2)
 }
+
+// journalOfPace takes from a half to one and a half of that many nanoseconds for a claim.
+func journalOfPace(takes *atomic.Int64) bus.Journal {
+	disk := journalFunc(func(entries []bus.Entry) error {
+		if d := takes.Load(); d > 0 && entries[0].Op != bus.OpAccept {
+			time.Sleep(time.Duration(d/2 + rand.Int64N(d)))
+		}
+		return nil
+	})
+	return &disk
+}

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"runtime"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -98,4 +100,41 @@ func TestRetryOfOneWhoseKeyWasWrittenAfterAReshardLeavesNoKeyHeld(t *testing.T) 
 		time.Sleep(time.Minute)
 		require.EqualValues(t, 3, bustest.RequireBalanced(t, b).Completed)
 	})
+}
+
+// The key was held in two slots. When the stage got more of these, what followed it was lost, in half of the runs.
+func TestNothingIsLostBehindAKeyThatAHandlerHasWritten(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(2)) // so that there are slots to add
+	const lives, n = 16, 300
+	handle := func(_ context.Context, e *bus.Envelope) error {
+		switch time.Sleep(time.Microsecond); {
+		case e.Payload == "write":
+			e.Key = "held"
+			time.Sleep(time.Minute)
+		case e.Payload == "pause" && e.Attempt() == 1:
+			return bus.RetryAfter(time.Minute)
+		}
+		return nil
+	}
+	for range lives {
+		var takes atomic.Int64
+		bustest.Run(t, bus.Config{Journal: journalOfPace(&takes)}, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "s", bus.StageConfig{Order: bus.ByKey, Concurrency: 3}, handle)
+			bustest.Start(t, b)
+			beforeOthers := func(key, payload string) {
+				require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Key: key, Payload: payload}))
+				for i := range n {
+					require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Key: fmt.Sprint(i)}))
+				}
+			}
+			beforeOthers("held", "pause")
+			beforeOthers("held", "follow")
+			beforeOthers("writer", "write")
+			time.Sleep(time.Second)
+			takes.Store(int64(time.Millisecond))
+			beforeOthers("last", "")
+			time.Sleep(time.Hour)
+			require.EqualValues(t, 4*(n+1), bustest.RequireBalanced(t, b).Completed)
+		})
+	}
 }
