@@ -146,3 +146,75 @@ func journalOfPace(takes *atomic.Int64) bus.Journal {
 	})
 	return &disk
 }
+
+// Slots are added while claims are out. In an unordered part some have no key, and some are set aside for the next stage.
+func TestEachIsHandledOnceAndInOrderWhenAJournalGetsSlow(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(2)) // so that there are slots to add
+	const n, keys = 1500, 40
+	lives := 12
+	if underRace {
+		lives = 2
+	}
+	for _, c := range []struct {
+		shards int
+		order  bus.Order
+		takes  time.Duration
+	}{{0, bus.ByKey, time.Millisecond}, {1, bus.Unordered, time.Millisecond}, {1, bus.Unordered, 30 * time.Microsecond}} {
+		t.Run(fmt.Sprint(c), func(t *testing.T) {
+			for range lives {
+				var takes atomic.Int64
+				var calls [n]atomic.Int32
+				bustest.Run(t, bus.Config{Shards: c.shards, Journal: journalOfPace(&takes)}, func(t *testing.T, b *bus.Bus) {
+					cfg, check := bus.StageConfig{Order: c.order, Concurrency: 4, Capacity: 256, Blocking: c.shards > 0}, risingByKey(t)
+					first := bustest.Stage(t, b, "first", cfg, bus.Typed(func(ctx context.Context, i int, e *bus.Envelope) error {
+						if time.Sleep(200); rand.IntN(100) == 0 {
+							time.Sleep(3 * time.Millisecond) // its claim is taken back
+						}
+						calls[i].Add(1)
+						return check(ctx, e)
+					}))
+					cfg.Capacity /= 2
+					bustest.Stage(t, b, "next", cfg, risingByKey(t))
+					bustest.Start(t, b)
+					for i := range n {
+						if i == n/2 {
+							takes.Store(int64(c.takes))
+						}
+						e := bus.Envelope{Payload: i, Slip: bus.Via("next")}
+						if rand.IntN(3) > 0 {
+							e.Key = strconv.Itoa(rand.IntN(keys))
+						}
+						require.NoError(t, first.Publish(t.Context(), &e))
+					}
+					require.EqualValues(t, n, bustest.Drain(t, b).Stats.Completed)
+				})
+				for i := range calls {
+					require.EqualValues(t, 1, calls[i].Load(), "calls of %d", i)
+				}
+			}
+		})
+	}
+}
+
+func TestAClaimOfManyKeysLeavesNobodyBehindAKeyThatIsHeld(t *testing.T) {
+	const n, rounds = 500, 8
+	bustest.Run(t, bus.Config{Journal: claimsTake1ms()}, func(t *testing.T, b *bus.Bus) {
+		s := newSleeper(t, b, "s", bus.StageConfig{Order: bus.ByKey, Concurrency: 2}, time.Microsecond)
+		bustest.Start(t, b)
+		publish := func(from, to int) {
+			for k := from; k < to; k++ {
+				require.NoError(t, s.TryPublish(&bus.Envelope{Key: strconv.Itoa(k)}))
+			}
+		}
+		require.NoError(t, s.TryPublish(&bus.Envelope{Key: "1", Payload: nap{d: time.Hour}}))
+		publish(2, n) // claims grow
+		time.Sleep(time.Second)
+		for round := 1; round <= rounds; round++ {
+			s.Suspend(bus.Hold{For: time.Millisecond})
+			publish(0, n) // the second slot begins with the key that is held
+			time.Sleep(time.Second)
+			require.EqualValues(t, 1+round, bustest.RequireBalanced(t, b).Pending)
+		}
+		require.EqualValues(t, n-1+rounds*n, bustest.Drain(t, b).Stats.Completed)
+	})
+}
