@@ -98,7 +98,7 @@ func (k *keyed) disown(ex *executor) {
 // putBack returns c.Items[a:b] of ex's claim to the front of their slots.
 func (k *keyed) putBack(p *queue.Pool[Envelope], ex *executor, a, b int) {
 	k.n += b - a
-	if ex.holding || ex.passed || ex.slot.also == nil {
+	if ex.slot.also == nil {
 		ex.slot.q.PushFrontRange(p, ex.c, a, b)
 		k.offer(ex.slot) // unless it is ex's own
 		return
