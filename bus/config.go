@@ -74,8 +74,8 @@ type Config struct {
 	// shard.
 	//
 	// Live, but not from or to 0. A change keeps the order of each key, loses nothing, and
-	// waits only for the handlers of stages with a [Local]. After a change, a stage starts no
-	// work until its pending calls to a [Cloner], or to the [Journal] for a hop, have
+	// waits for no handlers except those of stages with a [Local]. After a change, a stage
+	// starts no work until its pending calls to a [Cloner], or to the [Journal] for a hop, have
 	// returned.
 	Shards     int
 	autoShards bool // it follows GOMAXPROCS

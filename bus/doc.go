@@ -16,7 +16,8 @@
 //     that stage is full, the envelope is parked: it waits in the stage that it is leaving,
 //     without occupying a handler.
 //   - A dead letter is an envelope that was given up, usually after its last attempt
-//     failed. The bus keeps it in [Letters]; to redrive it is to publish it again.
+//     failed. By default the bus keeps it in [Letters]; to redrive it is to publish it
+//     again.
 //   - A delivery is one attempt to handle an envelope. It is settled when the handler
 //     returns, or when a pull consumer acks or nacks it.
 //   - An executor, or worker, is a goroutine that calls a stage's handler. A claim, or
@@ -32,10 +33,11 @@
 //
 // # Defaults
 //
-// A stage with the zero [StageConfig] runs one handler at a time, queues 1024 envelopes,
-// and makes publishers wait when it is full. It does not retry: the first error makes a
-// dead letter. So does a hop that finds no room for 5 s (HopTimeout). Dead letters are not
-// logged: watch them with [Hooks].DeadLetter, [Bus.Letters] or package metrics.
+// A stage with the zero [StageConfig] runs one handler at a time (one per shard in sharded
+// mode), queues 1024 envelopes, and makes publishers wait when it is full. It does not retry:
+// the first error makes a dead letter. So does a hop that finds no room for 5 s (HopTimeout).
+// Dead letters are not logged: watch them with [Hooks].DeadLetter, [Bus.Letters] or package
+// metrics.
 //
 // # The account
 //

@@ -32,9 +32,9 @@ type Hooks struct {
 	//
 	// The hook should not wait without a time limit for either of these stages:
 	//
-	//   - The stage of the dead letter. Once the hook or the Journal holds up 1,024 of its
-	//     envelopes whose lease, hop or delay has run out, each further one takes a place in
-	//     that stage until the call returns.
+	//   - The stage in which the envelope's lease, hop or delay has run out; for a hop, the
+	//     stage that it was leaving. Once the hook or the Journal holds up 1,024 such envelopes
+	//     of a stage, each further one takes a place there until the call returns.
 	//   - The stage that a failed hop comes from. A change of its shards or Concurrency stops
 	//     it until the hook returns.
 	DeadLetter func(LetterInfo)

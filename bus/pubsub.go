@@ -69,7 +69,7 @@ func (t *topic) setSubs(subs []*subscription) {
 // subscriber's queue is full.
 //
 // h is the subscriber's handler, wrapped in mw as by Handle. h must be nil and mw empty if c is
-// itself a topic, or if c has Pull; the subscriber's own Receive then hands out the copies.
+// itself a topic or has Pull. With Pull, the subscriber's own Receive hands out the copies.
 //
 // A copy ends at its subscriber: if the handler pushes hops, the copy is dead-lettered. The
 // published envelope travels on when all its copies have completed. With several subscribers

@@ -38,8 +38,7 @@ import (
 // before the journal is called, so an envelope that it evicted or pushed out stays dropped even
 // if the journal refuses the publish.
 //
-// The ends of a claim are also recorded in one call. The bus makes these batches larger in two
-// ways:
+// The ends of a claim are also recorded in one call. The bus saves further calls in two ways:
 //
 //   - Under a backlog, claims grow until their handlers take as long as the journal, or a
 //     millisecond; with keys, only for up to 64 handlers. Shedders and adaptive credit windows
@@ -56,12 +55,13 @@ import (
 // # Overload
 //
 // Shedders and adaptive windows allow for the time that recording an accept takes, up to twice
-// what it takes when it is the only call. If accepts stay slower than that for dozens of times
+// what it takes when it is the only call. A shedder sets aside at most half of the Capacity for
+// that time. If accepts take longer than twice the time of a single call for dozens of times
 // their duration while work is being kept out, the bus holds them back for about two such
 // durations, six at most, to time a single one.
 //
 // Both also limit the wait for a journal that is itself the bottleneck, and a shedder counts
-// that wait against deadlines. A shedder sets aside at most half of the Capacity for that time.
+// that wait against deadlines.
 //
 // # Topics
 //

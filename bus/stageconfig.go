@@ -81,9 +81,10 @@ type StageConfig struct {
 	// Credit is how the stage grants credits to its producers while Full is
 	// Credit. Live.
 	Credit CreditConfig
-	// Order is Unordered (default), ByKey or InOrder. With ByKey, the envelopes behind one
-	// that is being retried keep their places, so one failing key can fill the stage and lock
-	// out all others. A Shedder prevents that by refusing only that key.
+	// Order is Unordered (default), ByKey or InOrder. With ByKey, the envelopes behind one that
+	// is being retried keep their places, so one failing key can fill the stage and lock out
+	// all others. The default shedder prevents that by refusing only that key, provided that
+	// the Concurrency is above 1.
 	Order Order
 	// Classes are the priority classes, highest first; an envelope names its own in
 	// Meta.Class. At most 16, and not together with Order. Default is a single class. In
@@ -174,9 +175,9 @@ type StageConfig struct {
 	//
 	// Stages that a handler adds to a slip are not known at the publish. They are predicted
 	// from where the recent work of the handler's stage went, if that stage has a shedder too
-	// and three quarters of its work meets a backlog. A smaller branch that handlers choose is
-	// not shed at the publish: give it ShedInside. To judge a deadline, later stages without a
-	// shedder are estimated from their queues and recent service times.
+	// and at least three quarters of that work goes on to a backlog. A smaller branch that
+	// handlers choose is not shed at the publish: give it ShedInside. To judge a deadline,
+	// later stages without a shedder are estimated from their queues and recent service times.
 	Shedder *shedder.Shedder
 	// ShedInside also asks the Shedder about arriving hops and about retries. Those that it
 	// refuses become dead letters with its reason, such as shed or shed_deadline; hops no

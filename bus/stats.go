@@ -90,7 +90,7 @@ type StageStats struct {
 	Nacked  uint64
 	Retried uint64
 	// Late counts settlements that came after the delivery had ended, for example because its
-	// lease had expired or the bus had stopped.
+	// lease had expired or the bus had stopped. Settling a lease a second time does not count.
 	Late     uint64
 	Panics   uint64
 	Lapsed   uint64 // leases that expired

@@ -27,14 +27,16 @@ type AdaptiveConfig struct {
 	// times. Two workers get five or six.
 	FloorJobs int
 	// BurstFactor is the queueing time in a burst, in mean service times: the recent mean or
-	// the long-term one, whichever is shorter. 1 to 1000, default 16. A burst may always have
-	// twice the bound of standing overload. If work keeps arriving in batches and service times
-	// are microseconds, a batch may wait for 10 times MinTarget.
+	// the long-term one, whichever is shorter. 1 to 1000, default 16. A burst may wait for
+	// twice the target of standing overload in any case, if Budget allows it. If work keeps
+	// arriving in batches and service times are microseconds, a batch may wait for 10 times
+	// MinTarget.
 	BurstFactor float64
 	// BurstJobs is the minimum number of units that may wait in a burst that arrives within
-	// half a service time while a worker is idle, or that chance explains. A burst that lasts
-	// longer and is an overload gets only the part of BurstFactor that is left after allowing
-	// for chance. 1 to 1,000,000, default 20.
+	// half a service time after a worker was idle, or that chance explains. It is less while
+	// the burst budget is partly spent, and Budget takes precedence. If a burst lasts longer
+	// and is an overload, the bound falls towards a queue that rarely waits for more than
+	// BurstFactor by chance. 1 to 1,000,000, default 20.
 	BurstJobs int
 	// MinTarget is the minimum queueing time in standing overload. It matters for service times
 	// of microseconds, since a worker may lose its processor for this long. 1 ns to an hour,

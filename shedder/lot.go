@@ -4,8 +4,9 @@ import "time"
 
 // Lot returns how many units, up to most, may be admitted without asking about each one, and
 // the predicted times for a unit like r. n is 0 unless every one of them would be admitted
-// whatever its class, key and sender. That is so in mode Off, while the shedder is killed, and
-// if the policy is [Adaptive] and the queue is far below its bound.
+// whatever its class, key and sender. That is always so in mode Off and while the shedder is
+// killed. Otherwise it can only be so if the policy is [Adaptive] and the queue is far below
+// its bound.
 //
 // A lot is not yet an admission: report the units that arrived with [Shedder.Came]. Do not use
 // a lot for longer than about a millisecond.
