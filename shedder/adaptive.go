@@ -65,9 +65,9 @@ import (
 //     longer than the number of places left or a burst for a single worker, whichever is more.
 //     For a key this also applies while all workers are busy. A line that has filled the queue
 //     ([Request.Full]) is limited to half of what the queue held, but no less than three for
-//     a key and [AdaptiveConfig.BurstJobs] for a worker, until it empties. The line of a [Request.Key] that does not
-//     empty is brought down to such a burst. Budget and [Guards.MaxTarget] apply to these lines
-//     too. None of this applies to a stage with only one worker.
+//     a key and [AdaptiveConfig.BurstJobs] for a worker, until it empties. The line of a
+//     [Request.Key] that does not empty is brought down to such a burst. Budget and
+//     [Guards.MaxTarget] apply to these lines too. None of this applies with only one worker.
 //   - Once more than half of the places are [Request.Aside], a line that is [Request.Paused]
 //     may be no longer than the places left, and its share of these falls to zero as the rest
 //     are set aside. That applies with any number of workers, idle or not.
