@@ -241,7 +241,7 @@ func (e *Envelope) SetHeader(name, value string) {
 // remain if the envelope is retried, and the retry would push them again. So push only when
 // nothing can fail any more.
 //
-// hot: 0 allocs for a slip that others have got of late, as a rule
+// hot: 0 allocs for a slip that others have had recently, as a rule
 func (e *Envelope) Push(stages ...string) {
 	e.checkValid()
 	e.Slip = e.Slip.push(stages)
@@ -260,7 +260,7 @@ func (e *Envelope) Reply(v any) {
 // stored in a new Meta. So if you replace e.Meta or give it to other envelopes, do that before
 // calling Rekey, not after.
 //
-// hot: 0 allocs for a key that others have got of late, unless the envelope has a Meta
+// hot: 0 allocs for a key that others have had recently, unless the envelope has a Meta
 func (e *Envelope) Rekey(key string) {
 	e.checkValid()
 	if faults.On(faults.RekeyIgnored) {

@@ -112,7 +112,7 @@ func (c *Collector) describe() {
 		return out
 	}
 	c.ofStage, c.ofShard, c.ofShedder, c.ofCredit = ofStages(stageFigures), ofStages(shardFigures), ofStages(shedFigures), ofStages(creditFigures)
-	c.busRefused = desc("bus_refused_total", "Publishes not accepted, with those to unknown stages.", "reason")
+	c.busRefused = desc("bus_refused_total", "Publishes not accepted, including those to unknown stages.", "reason")
 	c.busDropped = desc("bus_dropped_total", "Accepted envelopes dropped; copies are not counted.", "reason")
 	c.stageRefused = desc("stage_refused_total", "Publishes not accepted.", "stage", "reason")
 	c.stageDropped = desc("stage_dropped_total", "Envelopes dropped after they had entered.", "stage", "reason")

@@ -72,7 +72,7 @@ func (a *API) getAdvice(c *call) (any, *api.Problem) {
 	out.Why += a.heldUp(&st)
 	addCredits(&out, &st, s.Config().Credit.Window)
 	if homes := min(a.bus.Shards(), st.Concurrency); homes > 1 && !st.Pull && st.Delivered >= fewCalls && st.HotKeyShare*float64(homes) >= 1 {
-		out.Why += fmt.Sprintf("; one key makes %.0f%% of the work, and more handlers do not speed that up", 100*st.HotKeyShare)
+		out.Why += fmt.Sprintf("; one key causes %.0f%% of the work, and more handlers do not speed that up", 100*st.HotKeyShare)
 	}
 	out.WaitP99 = max(wait.Quantile(.99), st.OldestWaiting).String()
 	out.Refused = byReason(&refused)

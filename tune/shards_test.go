@@ -89,7 +89,7 @@ func TestAdviceKnowsAHotKey(t *testing.T) {
 			return advice.Why
 		}
 		require.NotContains(t, why(1000), "one key")
-		require.Contains(t, why(1), "one key makes ")
+		require.Contains(t, why(1), "one key causes ")
 		bustest.Drain(t, b)
 	})
 }

@@ -16,7 +16,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: 'Stage {{ $labels.stage }} of bus {{ $labels.bus }} refuses {{ $value | humanizePercentage }} of its publishes for want of room'
+          summary: 'Stage {{ $labels.stage }} of bus {{ $labels.bus }} refuses {{ $value | humanizePercentage }} of its publishes for lack of room'
           runbook: https://github.com/sedabus/seda/blob/main/docs/runbook.md#sedastagerefuses
       - alert: SedaStageStandsStill
         expr: |
@@ -43,7 +43,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: 'Work waits for {{ $value | humanizeDuration }} in stage {{ $labels.stage }} of bus {{ $labels.bus }}, and nothing has got on for 5 minutes'
+          summary: 'Work waits for {{ $value | humanizeDuration }} in stage {{ $labels.stage }} of bus {{ $labels.bus }}, and there has been no progress for 5 minutes'
           runbook: https://github.com/sedabus/seda/blob/main/docs/runbook.md#sedastagestandsstill
       - alert: SedaHandlersStuck
         expr: seda_stage_stuck > 0
@@ -67,7 +67,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: 'Handlers of stage {{ $labels.stage }} of bus {{ $labels.bus }} hold up {{ $value | printf "%.1f" }} shards on average, and all that has its keys there'
+          summary: 'Handlers of stage {{ $labels.stage }} of bus {{ $labels.bus }} hold up {{ $value | printf "%.1f" }} shards on average, and all work whose keys are on them'
           runbook: https://github.com/sedabus/seda/blob/main/docs/runbook.md#sedashardheldup
   - name: 'seda: accepted work that was not completed'
     # None of these has a `for`: what was lost all at once would leave the window before the alert fires.
@@ -122,7 +122,7 @@ groups:
         labels:
           severity: info
         annotations:
-          summary: 'Stage {{ $labels.stage }} of bus {{ $labels.bus }} needs {{ $value | printf "%.1f" }} workers, which is nearly or more than it has'
+          summary: 'Stage {{ $labels.stage }} of bus {{ $labels.bus }} needs {{ $value | printf "%.1f" }} workers, which is close to its limit or above it'
           runbook: https://github.com/sedabus/seda/blob/main/docs/runbook.md#sedastagetoosmall
       - alert: SedaHandlersPanic
         expr: sum by (bus, stage) (increase(seda_stage_panics_total[10m])) > 0

@@ -20,7 +20,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, bus: shop, stage: parse}
             exp_annotations:
-              summary: 'Stage parse of bus shop refuses 10% of its publishes for want of room'
+              summary: 'Stage parse of bus shop refuses 10% of its publishes for lack of room'
               runbook: https://github.com/sedabus/seda/blob/main/docs/runbook.md#sedastagerefuses
   - name: 'SedaStageStandsStill: work waits and no handler starts; not in a suspended stage, nor where handlers get on'
     interval: 1m
@@ -42,7 +42,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, bus: shop, stage: parse}
             exp_annotations:
-              summary: 'Work waits for 10m 0s in stage parse of bus shop, and nothing has got on for 5 minutes'
+              summary: 'Work waits for 10m 0s in stage parse of bus shop, and there has been no progress for 5 minutes'
               runbook: https://github.com/sedabus/seda/blob/main/docs/runbook.md#sedastagestandsstill
   - name: 'SedaStageStandsStill: work waits behind what is retried without end; not where some of it gets through'
     interval: 1m
@@ -67,7 +67,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, bus: shop, stage: ledger}
             exp_annotations:
-              summary: 'Work waits for 10m 0s in stage ledger of bus shop, and nothing has got on for 5 minutes'
+              summary: 'Work waits for 10m 0s in stage ledger of bus shop, and there has been no progress for 5 minutes'
               runbook: https://github.com/sedabus/seda/blob/main/docs/runbook.md#sedastagestandsstill
   - name: 'SedaStageStandsStill: not while calls take about as long as they usually do'
     interval: 1m
@@ -90,14 +90,14 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, bus: shop, stage: parked}
             exp_annotations:
-              summary: 'Work waits for 15m 0s in stage parked of bus shop, and nothing has got on for 5 minutes'
+              summary: 'Work waits for 15m 0s in stage parked of bus shop, and there has been no progress for 5 minutes'
               runbook: https://github.com/sedabus/seda/blob/main/docs/runbook.md#sedastagestandsstill
       - eval_time: 70m
         alertname: SedaStageStandsStill
         exp_alerts:
           - exp_labels: {severity: critical, bus: shop, stage: encode}
             exp_annotations:
-              summary: 'Work waits for 1h 10m 0s in stage encode of bus shop, and nothing has got on for 5 minutes'
+              summary: 'Work waits for 1h 10m 0s in stage encode of bus shop, and there has been no progress for 5 minutes'
               runbook: https://github.com/sedabus/seda/blob/main/docs/runbook.md#sedastagestandsstill
   - name: 'SedaStageStandsStill: also if one call has lifted the mean, or none has ended; not if half are long'
     interval: 1m
@@ -135,11 +135,11 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, bus: shop, stage: lifted}
             exp_annotations:
-              summary: 'Work waits for 15m 0s in stage lifted of bus shop, and nothing has got on for 5 minutes'
+              summary: 'Work waits for 15m 0s in stage lifted of bus shop, and there has been no progress for 5 minutes'
               runbook: https://github.com/sedabus/seda/blob/main/docs/runbook.md#sedastagestandsstill
           - exp_labels: {severity: critical, bus: shop, stage: first}
             exp_annotations:
-              summary: 'Work waits for 15m 0s in stage first of bus shop, and nothing has got on for 5 minutes'
+              summary: 'Work waits for 15m 0s in stage first of bus shop, and there has been no progress for 5 minutes'
               runbook: https://github.com/sedabus/seda/blob/main/docs/runbook.md#sedastagestandsstill
   - name: 'SedaHandlersStuck'
     interval: 1m
@@ -184,7 +184,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, bus: shop, stage: parse}
             exp_annotations:
-              summary: 'Handlers of stage parse of bus shop hold up 1.0 shards on average, and all that has its keys there'
+              summary: 'Handlers of stage parse of bus shop hold up 1.0 shards on average, and all work whose keys are on them'
               runbook: https://github.com/sedabus/seda/blob/main/docs/runbook.md#sedashardheldup
   - name: 'SedaDeadLetters: one a minute fires, one in ten minutes does not'
     interval: 1m
@@ -316,11 +316,11 @@ tests:
         exp_alerts:
           - exp_labels: {severity: info, bus: shop, stage: parse}
             exp_annotations:
-              summary: 'Stage parse of bus shop needs 9.5 workers, which is nearly or more than it has'
+              summary: 'Stage parse of bus shop needs 9.5 workers, which is close to its limit or above it'
               runbook: https://github.com/sedabus/seda/blob/main/docs/runbook.md#sedastagetoosmall
           - exp_labels: {severity: info, bus: shop, stage: ledger}
             exp_annotations:
-              summary: 'Stage ledger of bus shop needs 1.0 workers, which is nearly or more than it has'
+              summary: 'Stage ledger of bus shop needs 1.0 workers, which is close to its limit or above it'
               runbook: https://github.com/sedabus/seda/blob/main/docs/runbook.md#sedastagetoosmall
   - name: 'SedaHandlersPanic'
     interval: 1m

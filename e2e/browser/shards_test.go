@@ -27,7 +27,7 @@ func TestAHotShardIsABottleneck(t *testing.T) {
 		{4, .45, .35, .5, "The bottleneck: shard 3 has 45 % of its work, and the handler there is busy 90 % of the time."},
 		{4, .45, .35, .3, ""},
 		{4, .26, 0, .95, "The bottleneck: 4 handlers, busy 95 % of the time."},
-		{16, .6, .5, .12, "The bottleneck: one key makes 50 % of its work, and keeps a handler busy 96 % of the time."},
+		{16, .6, .5, .12, "The bottleneck: one key causes 50 % of its work, and keeps a handler busy 96 % of the time."},
 		{16, .6, 0, .5, ""},
 		{16, .25, .25, .5, ""}, // spread
 	} {

@@ -67,7 +67,7 @@ const (
 )
 
 // Heat says how unevenly the work of a stage is spread over the shards of the bus.
-// Shares are of the work of late, 0 to 1.
+// Shares are of recent work, 0 to 1.
 type Heat struct {
 	Shards     int     `json:"shards"`      // of the bus
 	Shard      int     `json:"shard"`       // the busiest
@@ -202,7 +202,7 @@ type Advice struct {
 	Stage       string  `json:"stage"`
 	Why         string  `json:"why"`          // what the figures rest on, or why there are none
 	Service     string  `json:"service"`      // mean time of a handler call
-	Offered     float64 `json:"offered"`      // arrivals a second: entered, retried, or refused for want of room
+	Offered     float64 `json:"offered"`      // arrivals a second: entered, retried, or refused for lack of room
 	Load        float64 `json:"offered_load"` // workers that would be busy if all were served; Offered times Service where calls are short and none hangs
 	Drain       float64 `json:"drain"`        // handler calls a second
 	Utilisation float64 `json:"utilisation"`  // of the concurrency, 0 to 1, in the last seconds however long a call is
@@ -254,7 +254,7 @@ type Edge struct {
 	From      string  `json:"from"` // "" is publishers
 	To        string  `json:"to"`
 	Hops      uint64  `json:"hops"`       // since the start
-	PerSecond float64 `json:"per_second"` // of late
+	PerSecond float64 `json:"per_second"` // the recent rate
 	Kind      string  `json:"kind"`       // "hop", "copy" to a subscriber, or "letter" to a dead-letter stage
 
 	Unsubscribed bool `json:"unsubscribed,omitempty"` // the subscriber has left: the edge stays for its count

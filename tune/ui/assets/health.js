@@ -98,7 +98,7 @@ function loadOf(s, busy) {
   const { shards, shard, shard_share: ofShard, key_share: ofKey } = s.heat;
   const one = (part) => Math.min(1, busy * s.concurrency * part);
   if (s.concurrency <= shards) return { busy: one(ofShard), workers: `shard ${shard} has ${share(ofShard)} of its work, and the handler there is busy ${share(one(ofShard))} of the time` };
-  return uneven(s, shards) ? { busy: one(ofKey), workers: `one key makes ${share(ofKey)} of its work, and keeps a handler busy ${share(one(ofKey))} of the time` } : all;
+  return uneven(s, shards) ? { busy: one(ofKey), workers: `one key causes ${share(ofKey)} of its work, and keeps a handler busy ${share(one(ofKey))} of the time` } : all;
 }
 
 const enough = 1000; // calls, for shares of shards and keys to mean something

@@ -87,7 +87,7 @@ const same = (a, b) => a === b || (typeof a === 'string' && seconds(a) === secon
 
 const changesOf = (kind, r, draft) => Object.entries(draft).filter(([n]) => r.settings[n]).map(([n, wanted]) => {
   const from = r.settings[n].value, to = wanted ?? r.settings[n].baseline;
-  return { name: n, label: words[kind][n]?.[0] ?? n, from, to, warning: evicts(n, from, to) && 'Dead letters beyond that are deleted at once, and for good.' };
+  return { name: n, label: words[kind][n]?.[0] ?? n, from, to, warning: evicts(n, from, to) && 'Dead letters beyond that are deleted at once, and permanently.' };
 });
 
 // evicts says that a change tightens a bound of the dead letters, where 0 is none. No undo brings them back.

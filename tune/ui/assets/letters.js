@@ -103,7 +103,7 @@ function redrive(title, which, after, error = '') {
 function purge(title, which, after, error = '') {
   ask({
     title, verb: 'Purge', danger: true, method: 'POST', path: 'v1/letters/purge', body: which, ids: true, after,
-    text: error && html`<code>${gist(error)}</code>`, more: 'They are gone for good.', done: (d) => `${plural(d.purged, 'letter')} purged.`,
+    text: error && html`<code>${gist(error)}</code>`, more: 'They cannot be recovered.', done: (d) => `${plural(d.purged, 'letter')} purged.`,
   });
 }
 

@@ -190,9 +190,9 @@ func heatLines(h *api.Heat) []table.Line {
 	if h == nil || h.ShardShare == 0 {
 		return nil
 	}
-	text := fmt.Sprintf("of the work of late shard %d does %.0f%%, the busiest", h.Shard, 100*h.ShardShare)
+	text := fmt.Sprintf("shard %d is the busiest, with %.0f%% of recent work", h.Shard, 100*h.ShardShare)
 	if h.KeyShare > 0 {
-		text += fmt.Sprintf("; one key makes %.0f%%", 100*h.KeyShare)
+		text += fmt.Sprintf("; one key causes %.0f%%", 100*h.KeyShare)
 	}
 	return []table.Line{table.Text(text)}
 }

@@ -24,7 +24,7 @@ func newGraph(env *Env) *cobra.Command {
 	return remote(env, &cobra.Command{
 		Use:   "graph",
 		Short: "Shows which ways work takes between stages",
-		Long: `Shows which ways work takes between stages, as observed, with rates of late. Beside
+		Long: `Shows which ways work takes between stages, as observed, with recent rates. Beside
 table, json and yaml there are the forms dot, for Graphviz, and mermaid, for pages.`,
 		Example: "  sedactl graph\n  sedactl graph -o dot | dot -Tsvg > bus.svg",
 		Args:    atMost(0),

@@ -166,8 +166,8 @@ func newRedrive(env *Env) *cobra.Command {
 
 func newPurge(env *Env) *cobra.Command {
 	cmd, run := lettersWrite("purge", "Deletes dead letters",
-		"Deletes dead letters for good.",
-		`  sedactl dlq purge --stage store --text "no such user" -m "cannot be mended"`,
+		"Deletes dead letters permanently.",
+		`  sedactl dlq purge --stage store --text "no such user" -m "cannot be fixed"`,
 		func(ctx context.Context, c *client.Client, q *api.LettersRequest) (*api.LettersDone, error) {
 			return c.Purge(ctx, q)
 		})
