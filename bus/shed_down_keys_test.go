@@ -23,6 +23,7 @@ type keysDown struct {
 	call, gap      time.Duration
 	later          bool // a quicker stage comes before it
 	producer       bool
+	cold           bool // they are down from the start, and at first there is no other work
 }
 
 // The line behind a retry that pauses is not worked off, so it must be held short whatever the handlers do.
@@ -35,6 +36,7 @@ func TestKeysThatAreDownLeaveRoomForTheOthers(t *testing.T) {
 		"later and quick":         {down: 5, handlers: 8, call: 5 * us, gap: 4 * ms, later: true},
 		"later with one handler":  {down: 1, handlers: 1, call: ms, gap: 4 * ms, later: true},
 		"admitted in lots":        {down: 5, handlers: 8, call: 300 * time.Nanosecond, gap: us, producer: true},
+		"nothing measured yet":    {down: 1, handlers: 8, call: 10 * ms, gap: 2 * ms, cold: true},
 	} {
 		for _, shards := range []int{0, 4} {
 			t.Run(fmt.Sprint(name, ", ", shards, " shards"), func(t *testing.T) {
@@ -78,9 +80,9 @@ func (k keysDown) run(t *testing.T, b *bus.Bus) {
 	}
 	rnd, healthy := rand.New(rand.NewPCG(1, 2)), 0
 	for i := range envelopes {
-		down.Store(i >= warm)
+		down.Store(i >= warm || k.cold)
 		e := &bus.Envelope{Key: fmt.Sprint("d", rnd.IntN(k.down)), Slip: slip}
-		if rnd.IntN(10) > 0 {
+		if rnd.IntN(10) > 0 && (i >= warm || !k.cold) {
 			e.Key, e.OnDone = fmt.Sprint("h", rnd.IntN(healthyKeys)), count
 			healthy++
 		}

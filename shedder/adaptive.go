@@ -70,7 +70,7 @@ import (
 //     [Guards.MaxTarget] apply to these lines too. None of this applies with only one worker.
 //   - Once more than half of the places are [Request.Aside], a line that is [Request.Paused]
 //     may be no longer than the places left, and its share of these falls to zero as the rest
-//     are set aside. That applies with any number of workers, idle or not.
+//     are set aside. That applies with any number of workers, idle or not, measured or not.
 //
 // A stage with a free worker and nothing waiting refuses work only because of a deadline or
 // such a line. The same is true of a stage that has finished too little work to be measured,
@@ -280,8 +280,7 @@ func (a *Adaptive) byLengths(r *Request, l *Load, c *class, v *Verdict, queue, a
 	if r.Full {
 		a.foundFilled(r)
 	}
-	if limit, long := longPausedLine(r); long && !a.coming.here {
-		a.refuse(v, RuleKey, limit, float64(r.Behind))
+	if a.cutsPausedLine(r, v) {
 		return
 	}
 	if limit, long := a.longLine(r); long && !a.coming.here {

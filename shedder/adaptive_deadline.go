@@ -82,10 +82,13 @@ func (a *Adaptive) enough() (atOnce, each float64) {
 }
 
 // cold decides while too little is known: only work that is late already is
-// refused, or would wait where callers leave for that.
+// refused, or would wait where callers leave for that, or behind a key that is down.
 func (a *Adaptive) cold(r *Request, v *Verdict) {
 	if ahead := float64(a.load.Ahead); a.desertion.on && ahead >= a.cap {
 		a.refuse(v, RuleDeserted, a.cap, ahead)
+		return
+	}
+	if a.cutsPausedLine(r, v) {
 		return
 	}
 	start := max(r.Now, 0) + min(max(r.Transit, 0), math.MaxInt64/2)

@@ -42,6 +42,16 @@ func longPausedLine(r *Request) (limit float64, long bool) {
 	return limit, float64(r.Behind) >= limit
 }
 
+// cutsPausedLine refuses r if it would join such a line at its limit. That needs no measurement.
+func (a *Adaptive) cutsPausedLine(r *Request, v *Verdict) bool {
+	limit, long := longPausedLine(r)
+	if !long || a.coming.here {
+		return false
+	}
+	a.refuse(v, RuleKey, limit, float64(r.Behind))
+	return true
+}
+
 // filled is how many waited when the queue itself refused work for a line while workers idled. A line may have a burst for one
 // worker whatever is left, and with quick ones that is all places; a window of credits has fewer than Capacity. So once
 // a line has taken them it goes by those that there were, until it runs dry.
