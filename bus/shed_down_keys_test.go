@@ -23,6 +23,7 @@ type keysDown struct {
 	call, gap      time.Duration
 	later          bool // a quicker stage comes before it
 	producer       bool
+	hang           bool // their calls do not return, instead of failing
 	cold           bool // they are down from the start, and at first there is no other work
 }
 
@@ -37,6 +38,8 @@ func TestKeysThatAreDownLeaveRoomForTheOthers(t *testing.T) {
 		"later with one handler":  {down: 1, handlers: 1, call: ms, gap: 4 * ms, later: true},
 		"admitted in lots":        {down: 5, handlers: 8, call: 300 * time.Nanosecond, gap: us, producer: true},
 		"nothing measured yet":    {down: 1, handlers: 8, call: 10 * ms, gap: 2 * ms, cold: true},
+		"a quick handler hangs":   {down: 1, handlers: 8, call: 5 * us, gap: 4 * ms, hang: true},
+		"two quick handlers hang": {down: 2, handlers: 8, call: 5 * us, gap: 4 * ms, hang: true},
 	} {
 		for _, shards := range []int{0, 4} {
 			t.Run(fmt.Sprint(name, ", ", shards, " shards"), func(t *testing.T) {
@@ -49,15 +52,19 @@ func TestKeysThatAreDownLeaveRoomForTheOthers(t *testing.T) {
 func (k keysDown) run(t *testing.T, b *bus.Bus) {
 	const envelopes, warm, healthyKeys = 5000, 500, 200
 	var down atomic.Bool
+	gate := bustest.NewGate()
 	door := bustest.Stage(t, b, "deliver", bus.StageConfig{
 		Capacity: 256, Concurrency: k.handlers, Order: bus.ByKey, Blocking: true, Full: bus.Reject,
 		Retry: retry.Policy{MaxAttempts: 4, Kind: retry.Constant, Base: 5 * time.Second},
-	}, func(_ context.Context, e *bus.Envelope) error {
+	}, func(ctx context.Context, e *bus.Envelope) error {
 		time.Sleep(k.call)
-		if e.Key[0] == 'd' && down.Load() {
-			return assert.AnError
+		switch {
+		case e.Key[0] != 'd' || !down.Load():
+			return nil
+		case k.hang:
+			return gate.Wait(ctx)
 		}
-		return nil
+		return assert.AnError
 	})
 	var slip bus.Slip
 	if k.later {
@@ -89,6 +96,7 @@ func (k keysDown) run(t *testing.T, b *bus.Bus) {
 		_ = publish(e) // a refusal is missing from those completed
 		time.Sleep(time.Duration(rnd.ExpFloat64() * float64(k.gap)))
 	}
+	gate.Open()
 	bustest.Drain(t, b)
 	require.Greater(t, float64(completed.Load())/float64(healthy), 0.99, "the part of the work of healthy keys that is done")
 }

@@ -402,7 +402,7 @@ func (s *Stage) describeKeyLocked(r *shedder.Request, stuck int) {
 	if s.whole != nil {
 		taken = s.whole.placesTaken()
 	}
-	r.Aside, r.Paused = max(0, taken-r.Waiting-stuck), s.mu.keyed.pauses(r.Key)
+	r.Aside, r.Paused, r.Stuck = max(0, taken-r.Waiting-stuck), s.mu.keyed.pauses(r.Key), stuck > 0
 }
 
 func (d *door) noteShed(now int64) {

@@ -71,6 +71,7 @@ import (
 //   - Once more than half of the places are [Request.Aside], a line that is [Request.Paused]
 //     may be no longer than the places left, and its share of these falls to zero as the rest
 //     are set aside. That applies with any number of workers, idle or not, measured or not.
+//     A line that is [Request.Stuck] counts towards that half itself.
 //
 // A stage with a free worker and nothing waiting refuses work only because of a deadline or
 // such a line. The same is true of a stage that has finished too little work to be measured,

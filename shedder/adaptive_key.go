@@ -35,10 +35,14 @@ func placesLeft(r *Request) float64 {
 // many keys that are down would take them all, and the plain threshold would leave too little to the other
 // keys. This one falls with the square of what is left, and so leaves about one part in the root of 2n.
 func longPausedLine(r *Request) (limit float64, long bool) {
-	if !r.Paused || r.Capacity <= 0 || r.Aside <= r.Capacity/2 {
+	aside := float64(r.Aside)
+	if r.Stuck {
+		aside += float64(r.Behind)
+	}
+	if !r.Paused || r.Capacity <= 0 || 2*aside <= float64(r.Capacity) {
 		return 0, false
 	}
-	limit = max(1, placesLeft(r)*max(0, 2-2*float64(r.Aside)/float64(r.Capacity)))
+	limit = max(1, placesLeft(r)*max(0, 2-2*aside/float64(r.Capacity)))
 	return limit, float64(r.Behind) >= limit
 }
 

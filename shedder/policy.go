@@ -79,6 +79,9 @@ type Request struct {
 	// Paused says that those in Behind are not being worked off: their key is held by a retry
 	// that waits for its time, or by a handler that is stuck. The bus sets it with Aside.
 	Paused bool
+	// Stuck says that the key is Paused by a stuck handler. The units in Behind are then part
+	// of Waiting, not of Aside.
+	Stuck bool
 	// Starting is how many of Waiting have woken a worker that has not taken them yet, as in a
 	// burst that arrives faster than goroutines start. The bus sets it if handlers take 20 µs
 	// or more.
