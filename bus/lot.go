@@ -288,10 +288,10 @@ func (s *Stage) askForLot(a *asking, e *Envelope, most int) (n int, way shedder.
 	return n, way
 }
 
-// muchPauses says that a quarter of the places wait behind retries. Their keys will soon have to be refused,
-// and a lot is for any key.
+// muchPauses says that a quarter of the places wait behind retries or stuck handlers. Their keys will soon
+// have to be refused, and a lot is for any key.
 func (s *Stage) muchPauses() bool {
-	if s.mu.delayedNow.Load() == 0 {
+	if s.info.Load().Order != ByKey {
 		return false
 	}
 	s.mu.Lock()

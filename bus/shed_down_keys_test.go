@@ -23,6 +23,7 @@ type keysDown struct {
 	call, gap      time.Duration
 	later          bool // a quicker stage comes before it
 	producer       bool
+	lump           int  // how many come at once
 	hang           bool // their calls do not return, instead of failing
 	cold           bool // they are down from the start, and at first there is no other work
 }
@@ -40,6 +41,7 @@ func TestKeysThatAreDownLeaveRoomForTheOthers(t *testing.T) {
 		"nothing measured yet":    {down: 1, handlers: 8, call: 10 * ms, gap: 2 * ms, cold: true},
 		"a quick handler hangs":   {down: 1, handlers: 8, call: 5 * us, gap: 4 * ms, hang: true},
 		"two quick handlers hang": {down: 2, handlers: 8, call: 5 * us, gap: 4 * ms, hang: true},
+		"hangs, admitted in lots": {down: 1, handlers: 8, call: 300 * time.Nanosecond, gap: 4 * ms, hang: true, producer: true, lump: 32},
 	} {
 		for _, shards := range []int{0, 4} {
 			t.Run(fmt.Sprint(name, ", ", shards, " shards"), func(t *testing.T) {
@@ -94,7 +96,11 @@ func (k keysDown) run(t *testing.T, b *bus.Bus) {
 			healthy++
 		}
 		_ = publish(e) // a refusal is missing from those completed
-		time.Sleep(time.Duration(rnd.ExpFloat64() * float64(k.gap)))
+		if k.lump == 0 {
+			time.Sleep(time.Duration(rnd.ExpFloat64() * float64(k.gap)))
+		} else if i%k.lump == 0 {
+			time.Sleep(time.Duration(k.lump) * k.gap)
+		}
 	}
 	gate.Open()
 	bustest.Drain(t, b)
