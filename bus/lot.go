@@ -237,6 +237,7 @@ func (a *allowance) visit(s *Stage, e *Envelope, now int64) int {
 	q.reset()
 	n := queue.Len
 	for st, slip := s, e.Slip; st != nil; q.later = true {
+		q.on = slip.wayOn(st.bus)
 		if n = a.stopAt(q, st, e, n, slip.Len() > 0 || len(a.stops) > 0); n < leastLot {
 			return 0
 		}

@@ -56,6 +56,7 @@ type asking struct {
 	beyond    map[*door]int32 // how often each is in asked after the first askedStages
 	late      bool            // a stage before waits for the loop of its shard, which no forecast knows
 	on        wayOn           // after the stage that is asked
+	obstructs *door           // of the next stage, see Request.Obstructs
 	inside    bool            // the work was accepted before: fairness by sender is over
 	hop       bool            // and it comes from another stage
 	nested    bool            // see Bus.nested
@@ -136,6 +137,7 @@ func (a *asking) reset() {
 	a.transit, a.before, a.later, a.late, a.n, a.pushOut = 0, 0, false, false, 0, -1
 	a.on, a.inside, a.hop, a.tail, a.gathering, a.guessed, a.inFront = wayOn{}, false, false, 0, 0, 0, 0
 	a.turn, a.doubt, a.tails, a.nested, a.postponed, a.delayed = turnAhead{}, 0, false, false, 0, false
+	a.obstructs = nil
 }
 
 // lookAhead notes what the shedders of st have to know of slip, e's way after it. The queues
@@ -307,8 +309,10 @@ func (s *Stage) describeLoad(a *asking, e *Envelope, own int32, r *shedder.Reque
 	if r.Place = s.placeLocked(key, &r.Load); r.Place == 0 { // else only those in its own queue count
 		r.Ahead -= s.belowInSiblings(r.Class)
 	}
+	r.Obstructs, a.obstructs = a.obstructs == s.door, nil
 	if r.Waiting > 0 {
 		s.weighBranchesLocked(&r.Load, r.Class, a.on)
+		a.obstructs = s.obstructedLocked(a, r.Class)
 		r.Starting = s.startingOfAllLocked()
 		s.describeGatheredLocked(e, r)
 		r.Place = max(r.Place, s.placeInSlotLocked(key, &r.Load, a.before))

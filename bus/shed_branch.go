@@ -23,6 +23,26 @@ func (s *Stage) weighBranchesLocked(l *shedder.Load, class int, on wayOn) {
 	}
 }
 
+// obstructedLocked returns the door of the next stage if what is set aside here has as many places as are left, else nil.
+// To count it twice helps only where the bound is below the capacity. Credit has its clogged edges for that.
+func (s *Stage) obstructedLocked(a *asking, class int) *door {
+	if a.on.clear || a.delayed || !s.door.forks.Load() || s.mu.desk != nil {
+		return nil
+	}
+	if n := s.asideOfAllLocked() - s.asideBelowLocked(class); n == 0 || n < s.mu.cfg.Capacity-s.takenOfAllLocked() {
+		return nil
+	}
+	return a.on.next.door
+}
+
+// takenOfAllLocked is how many places of s and its siblings are not free.
+func (s *Stage) takenOfAllLocked() int {
+	if s.whole != nil {
+		return s.whole.placesTaken()
+	}
+	return s.mu.cfg.Capacity - int(s.free.Load())
+}
+
 // asideLocked is how many are set aside behind parked hops.
 func (s *Stage) asideLocked() (n int) {
 	for _, e := range s.mu.edges {

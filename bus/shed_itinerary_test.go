@@ -273,3 +273,66 @@ func TestWhatWouldExpireBehindItsKeyIsShed(t *testing.T) {
 		})
 	}
 }
+
+// brokenFork sends on to two stages, one of which is down.
+type brokenFork struct {
+	capacity, handlers int
+	route, service     time.Duration
+	calm               int  // publishes before the branch goes down
+	fails, producer    bool // its calls fail instead of hanging; publishes go through a Producer
+}
+
+// refused returns how many publishes for the healthy branch are, and the last refusal of one for the other.
+func (c brokenFork) refused(t *testing.T, b *bus.Bus) (healthy int, down error) {
+	t.Helper()
+	gate := bustest.NewGate()
+	sc := bus.StageConfig{Capacity: c.capacity, Concurrency: c.handlers, Blocking: true, Retry: retry.Policy{MaxAttempts: 2, Kind: retry.Constant, Base: 10 * time.Second}}
+	in := bustest.Stage(t, b, "in", bus.StageConfig{Capacity: c.capacity, Concurrency: 4}, pause(c.route))
+	bustest.Stage(t, b, "up", sc, pause(c.service))
+	bustest.Stage(t, b, "down", sc, func(ctx context.Context, e *bus.Envelope) error {
+		switch {
+		case e.Payload == false:
+			return pause(c.service)(ctx, e)
+		case c.fails:
+			return errFails
+		}
+		return gate.Handler(nil)(ctx, e)
+	})
+	bustest.Start(t, b)
+	p, publish := in.Producer(), in.TryPublish
+	if c.producer {
+		publish = p.TryPublish
+	}
+	for i := range 2400 { // a quarter of what each branch can do
+		if publish(&bus.Envelope{Slip: bus.Via("up")}) != nil {
+			healthy++
+		}
+		down = cmp.Or(publish(&bus.Envelope{Slip: bus.Via("down"), Payload: i >= c.calm}), down)
+		time.Sleep(4 * c.service / time.Duration(c.handlers))
+	}
+	p.Close()
+	gate.Open()
+	bustest.Drain(t, b)
+	return healthy, down
+}
+
+// No bound is reached before all places of the first stage would be taken.
+func TestABranchThatIsDownLeavesPlacesForOthers(t *testing.T) {
+	const quick, ms = time.Microsecond, time.Millisecond
+	for name, c := range map[string]brokenFork{
+		"from the start":    {handlers: 8, route: quick, service: 10 * ms},
+		"small queues":      {capacity: 100, handlers: 32, route: quick, service: 10 * ms, calm: 600},
+		"behind retries":    {capacity: 100, handlers: 32, route: quick, service: 10 * ms, calm: 600, fails: true},
+		"a producer's lots": {capacity: 100, handlers: 256, route: quick, service: ms, calm: 1000, producer: true},
+	} {
+		for _, shards := range []int{0, 4} {
+			t.Run(fmt.Sprint(name, "/", shards), func(t *testing.T) {
+				bustest.Run(t, bus.Config{Shards: shards, NewShedder: shedder.Default}, func(t *testing.T, b *bus.Bus) {
+					healthy, down := c.refused(t, b)
+					require.Zero(t, healthy)
+					requireRefused(t, down, "in", reason.Shed, bus.ErrShed)
+				})
+			})
+		}
+	}
+}

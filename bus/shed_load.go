@@ -398,11 +398,8 @@ func (s *Stage) describeKeyLocked(r *shedder.Request, stuck int) {
 	if r.Behind == 0 || s.mu.desk != nil { // credits in hand are no work
 		return
 	}
-	taken := r.Capacity - int(s.free.Load())
-	if s.whole != nil {
-		taken = s.whole.placesTaken()
-	}
-	r.Aside, r.Paused, r.Stuck = max(0, taken-r.Waiting-stuck), s.mu.keyed.pauses(r.Key), stuck > 0
+	r.Aside = max(0, s.takenOfAllLocked()-r.Waiting-stuck)
+	r.Paused, r.Stuck = s.mu.keyed.pauses(r.Key), stuck > 0
 }
 
 func (d *door) noteShed(now int64) {

@@ -73,10 +73,10 @@ import (
 //     are set aside. That applies with any number of workers, idle or not, measured or not.
 //     A line that is [Request.Stuck] counts towards that half itself.
 //
-// A stage with a free worker and nothing waiting refuses work only because of a deadline or
-// such a line. The same is true of a stage that has finished too little work to be measured,
-// unless its callers leave. A stage that is held ([Load.Held]) refuses nothing: its queue
-// enforces its own capacity.
+// A stage with a free worker and nothing waiting refuses work only because of a deadline, such
+// a line, or [Request.Obstructs]. The same is true of a stage that has finished too little work
+// to be measured, unless its callers leave. A stage that is held ([Load.Held]) refuses nothing:
+// its queue enforces its own capacity.
 //
 // Failed work counts like any other, since it occupied a worker. Only the long-term service
 // time is not learnt from calls that fail at once.
@@ -223,6 +223,8 @@ func (a *Adaptive) admit(r *Request, v *Verdict) {
 	c := a.ask(r, l)
 	switch {
 	case a.congestion.window > 0 && a.congested(r, l, c, v):
+	case r.Obstructs:
+		a.obstructs(r, l, v)
 	case !a.warm:
 		a.cold(r, v)
 	default:

@@ -41,3 +41,11 @@ func (a *Adaptive) belowCeiling(bound float64) float64 {
 	}
 	return min(bound, c.waiting, max(c.waiting/modestRoom, a.leastQueue()))
 }
+
+// obstructs refuses r for the sake of other branches: the queue has run out of places before its bound.
+func (a *Adaptive) obstructs(r *Request, l *Load, v *Verdict) {
+	a.foundFull(r)
+	queue := float64(l.Waiting + l.Inbound)
+	v.Wait = toDuration((queue + 1) * a.each)
+	a.refuse(v, RuleBound, queue, queue)
+}

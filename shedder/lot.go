@@ -57,7 +57,7 @@ const lotsBelow = 8
 // unasked is how many units, up to most, admit would let in one after the other. It
 // does not count them.
 func (a *Adaptive) unasked(r *Request, most int, v *Verdict) int {
-	if !a.warm || a.guarded || r.Guards.measured() || r.Held {
+	if !a.warm || a.guarded || r.Guards.measured() || r.Held || r.Obstructs {
 		return 0
 	}
 	l := a.advance(r.Now, &r.Load)
