@@ -3,6 +3,7 @@ package bus_test
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"math/rand/v2"
 	"strconv"
 	"testing"
@@ -184,4 +185,35 @@ func TestALowMaxTargetKeepsQuickHandlersAtWork(t *testing.T) {
 		}
 		require.Greater(t, bustest.Drain(t, b).Stats.Completed, uint64(0.8*handlers*rounds))
 	})
+}
+
+// The flood fills the room of a burst, and then the bound falls far below that queue.
+func TestModestSendersPassWhileAFloodBegins(t *testing.T) {
+	const service = 10 * time.Millisecond
+	for _, handlers := range []int{8, 64} {
+		for _, shards := range []int{0, 4} {
+			t.Run(fmt.Sprint(handlers, "/", shards), func(t *testing.T) {
+				bustest.Run(t, bus.Config{Shards: shards, NewShedder: shedder.Default}, func(t *testing.T, b *bus.Bus) {
+					s := bustest.Stage(t, b, "s", bus.StageConfig{Concurrency: handlers, Capacity: 2048, Blocking: true}, pause(service))
+					bustest.Start(t, b)
+					flood, asked, refused := &bus.Meta{Sender: "flood"}, 0, 0
+					for i := range 100 * handlers { // a fifth of the capacity, and from half of the time on three times all of it
+						time.Sleep(service / time.Duration(handlers))
+						for range 3 * (i / (50 * handlers)) {
+							_ = s.TryPublish(&bus.Envelope{Meta: flood}) // most are refused
+						}
+						if i%5 > 0 {
+							continue
+						}
+						if asked++; s.TryPublish(&bus.Envelope{Meta: &bus.Meta{Sender: strconv.Itoa(asked % 4)}}) != nil {
+							refused++
+						}
+					}
+					bustest.Drain(t, b)
+					t.Logf("refused %d of %d", refused, asked)
+					require.Less(t, refused, asked/40)
+				})
+			})
+		}
+	}
 }

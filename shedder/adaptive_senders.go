@@ -13,11 +13,12 @@ func (a *Adaptive) share(r *Request, v *Verdict, bound, queue float64, served bo
 		return bound, true
 	}
 	ok, modest := a.fair.admit(a, r.Sender, queue)
+	room = a.fair.followBound(a, bound*modestRoom)
 	switch {
 	case !ok:
 		a.refuse(v, RuleFair, a.fair.level*1e9, a.fair.asked*1e9)
 	case modest: // what is over falls on those who ask for more than the others
-		return min(bound*modestRoom+a.coming.doubt, a.cap), true // these may come by a longer way, and overshoot
+		return min(room+a.coming.doubt, a.cap), true // these may come by a longer way, and overshoot
 	case a.fair.tight && queue < bound && len(a.fair.index) > 1:
 		if queue >= a.low {
 			a.spend(1) // as a refusal for the deadline would

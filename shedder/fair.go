@@ -3,6 +3,7 @@ package shedder
 import (
 	"math"
 	"strings"
+	"time"
 )
 
 // fair shares admissions among the senders of a class by their demand, max-min: nobody gets
@@ -27,6 +28,8 @@ type fair struct {
 	total  float64
 	from   float64 // ns
 	calm   float64 // ns up to from in which all together have asked for less than is done for them
+	room   float64 // see followBound, as of roomAt
+	roomAt time.Duration
 	on     bool
 	tight  bool    // the request under way is nearlyLate
 	latest *sender // of senders: that of the request under way, if admit was asked about it
@@ -56,12 +59,27 @@ func (f *fair) admit(a *Adaptive, name string, queue float64) (ok, modest bool) 
 	if ok {
 		s.credit--
 		s.got.add(a.epoch)
+	}
+	if queue >= modestRoom*a.bound() { // the bound gives each credit back: counted again and again, these would bring the levels to nothing
+		f.passed += f.weight(f.level)
+	} else if ok {
 		f.passed++
 	}
 	// Who is not thinned would fall below its share if the bound refused it like those who ask for far more.
 	modest = f.isBehind(a, s) || f.asked <= max(f.share, min(f.level, f.usual/(1+a.k.fairOver)))
 	f.adjust(a)
 	return ok, modest
+}
+
+// followBound returns how many may wait for a modest sender. When a flood has spent the burst, the bound falls faster than
+// the queue can, and all would be refused until that is worked off. So for one that asks for far less than others do, the
+// room falls at half of the drain rate at most.
+func (f *fair) followBound(a *Adaptive, room float64) float64 {
+	f.room, f.roomAt = max(room, f.room-a.drain*float64((a.now-f.roomAt).Abs())/2), a.now
+	if f.asked <= f.share && f.asked*(1+a.k.fairOver) < f.usual {
+		return f.room
+	}
+	return room
 }
 
 // isBehind says that s, the latest sender, gets clearly less than those who ask for more. The levels do not see that of one
@@ -131,7 +149,7 @@ func (f *fair) start(a *Adaptive) {
 	f.on = true
 	clear(f.index)
 	f.senders, f.latest = f.senders[:0], nil
-	f.level, f.share, f.usual, f.got, f.calm = a.drain, a.drain, 0, 0, 0
+	f.level, f.share, f.usual, f.got, f.calm, f.room = a.drain, a.drain, 0, 0, 0, 0
 	f.passed, f.due, f.total, f.from = 0, 0, 0, float64(a.now)
 }
 
