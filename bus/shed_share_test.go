@@ -136,3 +136,33 @@ func TestAMinimumShareDoesNotPayForEarlierTimes(t *testing.T) {
 		})
 	}
 }
+
+// Quick handlers change classes only from one claim to the next.
+func TestWhatIsAdmittedOnAShareOutlastsTheClaimsOfAFlood(t *testing.T) {
+	const service, calls = 5 * time.Microsecond, 12_000
+	for _, c := range []struct{ shards, handlers int }{{0, 1}, {0, 8}, {4, 1}, {4, 8}} {
+		bustest.Run(t, bus.Config{Shards: c.shards, NewShedder: shedder.Default}, func(t *testing.T, b *bus.Bus) {
+			var low atomic.Int64
+			serve := aboutAsLong(service)
+			sc := bus.StageConfig{Concurrency: c.handlers, Blocking: true, Classes: highAndLow(20)}
+			s := bustest.Stage(t, b, "s", sc, func(ctx context.Context, e *bus.Envelope) error {
+				if e.Meta.Class == "low" {
+					low.Add(1)
+				}
+				return serve(ctx, e)
+			})
+			bustest.Start(t, b)
+			for i := range calls {
+				if i == calls/2 { // the low class has had more at first
+					low.Store(0)
+				}
+				for _, class := range []string{"high", "high", "high", "low"} {
+					_ = s.TryPublish(ofClass(class)) // most are shed
+				}
+				time.Sleep(service / time.Duration(c.handlers))
+			}
+			require.InDelta(t, 17, 100*float64(low.Load())/(calls/2), 6, "%+v", c)
+			bustest.Drain(t, b)
+		})
+	}
+}

@@ -326,7 +326,7 @@ func (a *Adaptive) decide(r *Request, l *Load, c *class, v *Verdict, queue, ahea
 	if c == nil || queue < room && !a.shed { // there is room for every class
 		own = room
 	} else if own = a.leave(c, own+room-bound, ahead); ahead >= own {
-		if !c.onShare(room > bound) {
+		if !c.onShare(room > bound, a.turnTakes()) {
 			a.classFull(r, l, c, v, own, ahead)
 		}
 		return

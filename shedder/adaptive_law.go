@@ -285,15 +285,19 @@ func (a *Adaptive) leave(c *class, own, ahead float64) float64 {
 }
 
 // onShare lets one in on the minimum share, if that has any left. A modest sender may
-// borrow, since the others take each token as it comes.
-func (c *class) onShare(modest bool) bool {
+// borrow, since the others take each token as it comes. Its turn may come so many starts late.
+func (c *class) onShare(modest bool, starts float64) bool {
 	ok := c.tokens >= 1 || modest && c.share > 0 && c.tokens >= 1-mostTokens
 	if ok {
 		c.held++
-		c.late = c.held + 1
+		c.late = c.held + max(1, starts*c.share)
 	}
 	return ok
 }
+
+// turnTakes is for how many starts a class may wait for its turn where workers take a lot at a time: it
+// earns that by the next lot of another class, and all workers may have just taken one.
+func (a *Adaptive) turnTakes() float64 { return (a.workers + 1) * (a.lot - 1) }
 
 // classFull decides about work of a class for which there is neither room nor share.
 func (a *Adaptive) classFull(r *Request, l *Load, c *class, v *Verdict, own, ahead float64) {
