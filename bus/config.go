@@ -28,7 +28,9 @@ type Config struct {
 	// Each stage has a reserved share of one handler, so that none is starved. When a handler
 	// returns, the waiting stage with the fewest running handlers goes next. So a stage that
 	// has become slow keeps only an equal part, or what the others do not use. With more busy
-	// stages than handlers, each gets an equal part of the time (see Stall).
+	// stages than handlers, each gets an equal part of the time (see Stall). Calls that never
+	// return give nothing back, and may leave other stages only their one handler: set a
+	// HandlerTimeout, or a Concurrency well below the limit.
 	//
 	// A handler that waits in Publish or Call still counts. If handlers do that, allow at
 	// least one per stage, or they may starve the stage that they wait for until its
