@@ -312,7 +312,7 @@ func (s *Stage) describeLoad(a *asking, e *Envelope, own int32, r *shedder.Reque
 	r.Obstructs, a.obstructs = a.obstructs == s.door, nil
 	if r.Waiting > 0 {
 		s.weighBranchesLocked(&r.Load, r.Class, a.on)
-		a.obstructs = s.obstructedLocked(a, r.Class)
+		a.obstructs = s.obstructedLocked(a, r)
 		r.Starting = s.startingOfAllLocked()
 		s.describeGatheredLocked(e, r)
 		r.Place = max(r.Place, s.placeInSlotLocked(key, &r.Load, a.before))

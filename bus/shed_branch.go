@@ -25,11 +25,11 @@ func (s *Stage) weighBranchesLocked(l *shedder.Load, class int, on wayOn) {
 
 // obstructedLocked returns the door of the next stage if what is set aside here has as many places as are left, else nil.
 // To count it twice helps only where the bound is below the capacity. Credit has its clogged edges for that.
-func (s *Stage) obstructedLocked(a *asking, class int) *door {
-	if a.on.clear || a.delayed || !s.door.forks.Load() || s.mu.desk != nil {
+func (s *Stage) obstructedLocked(a *asking, r *shedder.Request) *door {
+	if a.on.next == nil || a.on.clear || a.delayed || !s.door.forks.Load() || s.mu.desk != nil {
 		return nil
 	}
-	if n := s.asideOfAllLocked() - s.asideBelowLocked(class); n == 0 || n < s.mu.cfg.Capacity-s.takenOfAllLocked() {
+	if n := s.asideOfAllLocked() - s.asideBelowLocked(r.Class); n == 0 || n < r.Capacity-s.takenOfAllLocked() {
 		return nil
 	}
 	return a.on.next.door
