@@ -29,7 +29,8 @@ func (s *Stage) obstructedLocked(a *asking, r *shedder.Request) *door {
 	if a.on.next == nil || a.on.clear || a.delayed || !s.door.forks.Load() || s.mu.desk != nil {
 		return nil
 	}
-	if n := s.asideOfAllLocked() - s.asideBelowLocked(r.Class); n == 0 || n < r.Capacity-s.takenOfAllLocked() {
+	n := s.asideOfAllLocked() - s.asideBelowLocked(r.Class) - s.belowInSiblings(r.Class)
+	if n <= 0 || n < r.Capacity-s.takenOfAllLocked() {
 		return nil
 	}
 	return a.on.next.door
