@@ -102,6 +102,9 @@ func (l *leases) remove(a *Account) {
 }
 
 func (l *leases) check() error {
+	if !l.all.Intact() {
+		return errors.New("credit: the list of leases is broken")
+	}
 	for a := l.all.Front(); a != nil; a = a.link.Next() {
 		if next := a.link.Next(); next != nil && a.until > next.until {
 			return errors.New("credit: the order of the leases is broken")

@@ -1,6 +1,6 @@
 // Package list is an intrusive doubly linked list: each member holds its own [Link], so
 // that to join allocates nothing, which it would with container/list. All operations
-// take constant time.
+// but [List.Intact] take constant time.
 //
 // Nothing here is safe for concurrent use: whatever guards a list guards the links of
 // its members, too.
@@ -43,6 +43,19 @@ func (l *List[T]) Front() *T { return l.head.member() }
 
 // Back returns the last member, or nil.
 func (l *List[T]) Back() *T { return l.tail.member() }
+
+// Intact reports whether the links agree with each other, and with the ends and the length of l.
+// It takes linear time, and is for checks.
+func (l *List[T]) Intact() bool {
+	var prev *Link[T]
+	n := 0
+	for k := l.head; k != nil; prev, k = k, k.next {
+		if n++; k.prev != prev || !k.Listed() {
+			return false
+		}
+	}
+	return prev == l.tail && n == l.n
+}
 
 // Push appends v by its link k, which must be in no list.
 func (l *List[T]) Push(v *T, k *Link[T]) {

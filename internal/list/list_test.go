@@ -33,6 +33,7 @@ func TestListIsLikeASlice(t *testing.T) {
 			require.Nil(t, m.link.Next())
 		}
 
+		require.True(t, l.Intact())
 		require.Equal(t, len(model), l.Len())
 		at, last := l.Front(), (*member)(nil)
 		for _, want := range model {
@@ -41,6 +42,18 @@ func TestListIsLikeASlice(t *testing.T) {
 		}
 		require.Nil(t, at)
 		require.Same(t, last, l.Back())
+	}
+}
+
+func TestAListWithAnOverwrittenLinkIsNotIntact(t *testing.T) {
+	for broken := range 3 {
+		var members [3]member
+		var l list.List[member]
+		for i := range members {
+			l.Push(&members[i], &members[i].link)
+		}
+		members[broken] = member{}
+		require.False(t, l.Intact(), "member %d", broken)
 	}
 }
 
