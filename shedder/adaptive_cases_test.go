@@ -310,6 +310,7 @@ func FuzzAdaptive(f *testing.F) {
 			if r.Passes = n&4 != 0; n&8 != 0 {
 				r.Key, r.Starting, r.Behind, r.Aside, r.Place = string(rune(num())), int(num()), int(num()), int(num()), int(num())
 			}
+			r.Paused, r.Stuck, r.Obstructs = n&16 != 0, n&32 != 0, r.Later && n&64 != 0
 			if num()&1 == 1 {
 				r.Guards = &shedder.Guards{MaxTarget: time.Duration(num()), Baseline: time.Duration(num())}
 			}
