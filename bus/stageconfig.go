@@ -53,7 +53,8 @@ type StageConfig struct {
 	// [Stage.ReceiveBatch]. Default 0 adapts to the handler's speed and to near deadlines:
 	// from 1 (above 20 µs) to 64, or 128 below 2 µs. Slow handlers may get more where they
 	// share a wait for the [Journal]. Another value, at most 64, is fixed, except that with
-	// Classes it is the limit up to which the size adapts. Live.
+	// Classes it is the limit up to which the size adapts. Behind a rare slow call, the rest of
+	// its claim waits until the bus notices the delay; a Batch of 1 rules that out. Live.
 	Batch int
 	// EgressCap passes backpressure upstream: once this many envelopes are parked for one next
 	// stage, this stage starts no more envelopes that are bound for it. Default 0 means the
