@@ -1,26 +1,30 @@
-// Package otel traces a bus with OpenTelemetry: a trace that begins at the
-// publisher goes on through every stage, retry and redrive.
+// Package otel traces a bus with OpenTelemetry. A trace that begins at the
+// publisher continues through every stage, retry and redrive.
 //
 //	b, err := bus.New(bus.Config{Tracer: otel.New(otel.Options{})})
 //
-// Each delivery is a span of its own. It is a child of the publisher's span, or
-// after a hop of the delivery in the stage before; a retry or a redrive is a
-// sibling of the one that failed. Where there is no trace yet the first delivery
-// begins one, and its retries and redrives are its children. The handler's context
-// has the span, so that what it calls and publishes belongs to the trace.
+// Each delivery gets its own span. The handler's context carries that span, so
+// whatever the handler calls or publishes joins the trace. Spans are related as
+// follows:
 //
-// The event "waited" at the start of a span says how long ago the envelope
-// entered the stage, or was due if it was published for later. On a retry that
-// is still the time since it entered: the attempts before it and the delays
-// between them are part of it. A redrive enters anew.
+//   - The delivery in the first stage is a child of the publisher's span.
+//   - A delivery after a hop is a child of the delivery in the previous stage.
+//   - A retry or a redrive is a sibling of the delivery that failed.
+//   - If there is no trace yet, the first delivery starts one, and its retries
+//     and redrives are its children.
 //
-// For a pull consumer the span lasts from Receive to the settlement, and
-// [bus.Lease.Context] has it. For work on several deliveries at once begin one more,
-// with [Tracer.Links].
+// Each span starts with the event "waited": the time since the envelope entered
+// the stage, or since it became due if it was published for later. For a retry
+// this includes the earlier attempts and the delays between them. A redrive
+// starts the count again.
 //
-// The trace travels in the envelope's headers, as the W3C describes it. What is
-// not sampled costs a look at these headers; without a tracer a bus does nothing
-// of all this.
+// For a pull consumer, the span lasts from Receive until the lease is settled,
+// and [bus.Lease.Context] carries it. To trace work on several deliveries at
+// once, start another span with [Tracer.Links].
+//
+// The trace travels in the envelope's headers, by default in the W3C format. A
+// delivery that is not sampled still costs a look at these headers. A bus
+// without a tracer does none of this work.
 package otel
 
 import (
@@ -40,21 +44,21 @@ import (
 	"github.com/sedabus/seda/bus"
 )
 
-// Keys of attributes beside those of OpenTelemetry's conventions for messaging.
+// Attribute keys that are set in addition to OpenTelemetry's messaging conventions.
 const (
-	KeyAttempt = attribute.Key("seda.attempt")      // which delivery at this stage it is, from 1
-	KeyWaited  = attribute.Key("seda.wait_seconds") // of the event "waited"
+	KeyAttempt = attribute.Key("seda.attempt")      // the number of the attempt at this stage, from 1
+	KeyWaited  = attribute.Key("seda.wait_seconds") // the wait, on the event "waited"
 	KeyBus     = attribute.Key("seda.bus")          // Options.Bus
 )
 
 // Options configures a Tracer. The zero value is valid.
 type Options struct {
-	// Provider makes the spans; nil is the global one at the time of New.
+	// Provider creates the spans. The default is the global provider at the time of New.
 	Provider trace.TracerProvider
-	// Propagator writes the trace to headers and reads it; nil is W3C trace
-	// context and baggage.
+	// Propagator writes the trace to an envelope's headers and reads it back. The
+	// default is W3C trace context and baggage.
 	Propagator propagation.TextMapPropagator
-	// Bus becomes an attribute of each span, if it is set.
+	// Bus, if it is set, is added to each span as the attribute [KeyBus].
 	Bus string
 }
 
@@ -83,15 +87,15 @@ func New(o Options) *Tracer {
 	return t
 }
 
-// Publish writes the trace of the publisher's context to e's headers. Without
-// one they stay as they are: the publisher may have set them.
+// Publish writes the trace of the publisher's context to e's headers. If the context
+// has no trace, it leaves the headers alone, since the publisher may have set them.
 func (t *Tracer) Publish(ctx context.Context, _ string, e *bus.Envelope) {
 	if trace.SpanContextFromContext(ctx).IsValid() {
 		t.propagator.Inject(ctx, carrier{e})
 	}
 }
 
-// Handle begins the span of a delivery; done ends it.
+// Handle starts the span of a delivery; done ends it.
 func (t *Tracer) Handle(ctx context.Context, stage string, e *bus.Envelope, waited time.Duration) (_ context.Context, done func(error)) {
 	from := t.Context(ctx, e)
 	inner, span := t.tracer.Start(from, stage, trace.WithSpanKind(trace.SpanKindConsumer))
@@ -134,11 +138,11 @@ func fail(span trace.Span, err error) {
 		attribute.String("exception.type", fmt.Sprintf("%T", err)), attribute.String("exception.message", valid(text))))
 }
 
-// valid makes text UTF-8: OTLP cannot code any other, and loses all spans that are exported with it.
+// valid makes text UTF-8: OTLP cannot encode anything else, and would lose the whole batch of spans.
 func valid(text string) string { return strings.ToValidUTF8(text, "\ufffd") }
 
-// Context returns ctx with the trace that e carries, for who has e but not its
-// context.
+// Context returns ctx with the trace that e carries. Use it where you have the
+// envelope but not the context of its delivery.
 func (t *Tracer) Context(ctx context.Context, e *bus.Envelope) context.Context {
 	if len(e.Headers) == 0 {
 		return ctx
@@ -146,8 +150,8 @@ func (t *Tracer) Context(ctx context.Context, e *bus.Envelope) context.Context {
 	return t.propagator.Extract(ctx, carrier{e})
 }
 
-// Links returns a link to the trace of each envelope that has one, for the span
-// of a consumer that works on several at once.
+// Links returns a link to the trace of each envelope that has one. Use them for
+// the span of a consumer that processes several envelopes at once.
 func (t *Tracer) Links(es ...*bus.Envelope) []trace.Link {
 	links := make([]trace.Link, 0, len(es))
 	for _, e := range es {

@@ -4,8 +4,8 @@
 //
 // Names are in snake_case. Durations are Go duration strings such as "1m30s";
 // rates are per second; times are RFC 3339 in UTC. No number is ever NaN or
-// infinite: what is not known is 0. Readers must ignore fields that they do not
-// know; the server refuses such fields in a write.
+// infinite: an unknown value is 0. Clients must ignore unknown fields in a
+// response; the server refuses unknown fields in a write.
 package api
 
 import (
@@ -21,45 +21,45 @@ const (
 	TypeEvents  = "text/event-stream"
 )
 
-// Headers by which a reader of events goes on after a break.
+// Headers with which a client resumes an interrupted event stream.
 const (
-	// HeaderStart names the start of the program, of which each counts its changes from 1. A reader
-	// sends it back beside Last-Event-ID, and gets the whole history of another start.
+	// HeaderStart identifies one run of the program; each run numbers its changes from 1. A client
+	// sends it back with Last-Event-ID, and gets the whole history if the program has restarted.
 	HeaderStart = "Seda-Start"
-	// HeaderAfter is the id of the change behind which a stream begins.
+	// HeaderAfter is the id of the change after which the stream begins.
 	HeaderAfter = "Seda-After"
 )
 
 // Reason says why a request was refused. Values are stable.
 type Reason string
 
-// Reasons of problems.
+// Values of [Problem].Reason, with their HTTP status codes.
 const (
 	Invalid      Reason = "invalid"       // 400, 422: malformed, or a value out of the bus's bounds
 	Unauthorized Reason = "unauthorized"  // 401: no valid token
 	Forbidden    Reason = "forbidden"     // 403: the role, the Host or the Origin does not allow it
 	NotFound     Reason = "not_found"     // 404: no such stage, letter or route
 	Method       Reason = "method"        // 405
-	Conflict     Reason = "conflict"      // 409: the bus does not take the change in its state
-	Owned        Reason = "owned"         // 409: somebody else owns the setting; see Problem.Owner
+	Conflict     Reason = "conflict"      // 409: the change is not possible in the current state
+	Owned        Reason = "owned"         // 409: another actor owns the setting; see Problem.Owner
 	Stale        Reason = "stale"         // 412: If-Match names another version
 	TooLarge     Reason = "too_large"     // 413
 	MediaType    Reason = "media_type"    // 415
-	OutOfBounds  Reason = "out_of_bounds" // 422: outside the embedder's bounds
-	TooSoon      Reason = "too_soon"      // 429: within the shortest interval between changes
-	TooMany      Reason = "too_many"      // 429: above the rate limit of writes
-	NotStarted   Reason = "not_started"   // 503: the bus takes no work yet
-	Closed       Reason = "closed"        // 503: the bus shuts down or is closed
+	OutOfBounds  Reason = "out_of_bounds" // 422: outside the bounds set by the embedding program
+	TooSoon      Reason = "too_soon"      // 429: within the minimum interval between changes
+	TooMany      Reason = "too_many"      // 429: over the rate limit for writes, or too many event streams
+	NotStarted   Reason = "not_started"   // 503: the bus has not been started
+	Closed       Reason = "closed"        // 503: the bus is shutting down or is closed
 )
 
-// Fault names one field that was refused.
+// Fault describes one invalid field of a request: its value, and the bound that it violates.
 type Fault struct {
 	Field string `json:"field"`
 	Value string `json:"value,omitempty"`
 	Bound string `json:"bound"`
 }
 
-// Problem is the body of every error, after RFC 9457.
+// Problem is the body of every error response, as defined by RFC 9457.
 type Problem struct { //nolint:errname // the name of RFC 9457
 	Type      string  `json:"type"` // "about:blank"
 	Title     string  `json:"title"`
@@ -67,75 +67,79 @@ type Problem struct { //nolint:errname // the name of RFC 9457
 	Detail    string  `json:"detail"`
 	Reason    Reason  `json:"reason"`
 	Faults    []Fault `json:"faults,omitempty"`
-	Owner     *Owner  `json:"owner,omitempty"`      // with Owned
-	RetryWait string  `json:"retry_wait,omitempty"` // a duration; also in Retry-After, whole seconds
+	Owner     *Owner  `json:"owner,omitempty"`      // set if the reason is "owned"
+	RetryWait string  `json:"retry_wait,omitempty"` // a duration; the Retry-After header has it in whole seconds
 }
 
-// Error returns the detail.
+// Error returns the reason and the detail.
 func (p *Problem) Error() string { return string(p.Reason) + ": " + p.Detail }
 
-// Owner is who holds a setting, and for how long.
+// Owner says which actor owns a setting, and for how long.
 type Owner struct {
 	Actor    string `json:"actor"`
 	Kind     string `json:"kind"`      // "lease" or "hold"
-	Left     string `json:"left"`      // duration
+	Left     string `json:"left"`      // the remaining duration
 	OnExpiry string `json:"on_expiry"` // "keep" or "revert"
 }
 
-// Setting is one tunable value with all that is known of it.
+// Setting is one tunable value, with its bounds and its owner.
 type Setting struct {
 	Value    json.RawMessage `json:"value"`
-	Baseline json.RawMessage `json:"baseline"` // the embedder's value, to which null and "revert" go back
+	Baseline json.RawMessage `json:"baseline"` // the value set by the embedding program, which null and "revert" restore
 	Unit     string          `json:"unit,omitempty"`
-	Zero     string          `json:"zero,omitempty"`         // what a value of 0 stands for, such as "no limit", unless it is meant as a number
-	Options  []string        `json:"options,omitempty"`      // all values that it may have, if they are names
-	Min      *float64        `json:"min,omitempty"`          // seconds for durations
-	Max      *float64        `json:"max,omitempty"`          // seconds for durations
-	MaxStep  *float64        `json:"max_step,omitempty"`     // seconds for durations
-	Interval string          `json:"min_interval,omitempty"` // duration between two changes
-	Note     string          `json:"note,omitempty"`         // what the value alone does not tell, as why another one is in force
+	Zero     string          `json:"zero,omitempty"`         // the special meaning of 0, such as "no limit", if it has one
+	Options  []string        `json:"options,omitempty"`      // the allowed values, if they are names
+	Min      *float64        `json:"min,omitempty"`          // in seconds for a duration
+	Max      *float64        `json:"max,omitempty"`          // in seconds for a duration
+	MaxStep  *float64        `json:"max_step,omitempty"`     // the largest change by one write; in seconds for a duration
+	Interval string          `json:"min_interval,omitempty"` // the minimum duration between two changes
+	Note     string          `json:"note,omitempty"`         // an explanation, for example of why another value is in effect
 	Owner    *Owner          `json:"owner,omitempty"`
 }
 
-// Resource is the settings of a bus, a stage, a stage's credit or its shedder.
-// Version is also the ETag, in quotes.
+// Resource holds the settings of a bus, a stage, or a stage's credit or shedder. Version, in
+// quotes, is also the ETag.
 type Resource struct {
 	Resource string             `json:"resource"` // such as "bus", "stages/parse", "stages/parse/credit"
 	Version  uint64             `json:"version"`
 	Settings map[string]Setting `json:"settings"`
 }
 
-// Write is the body of PATCH. Settings is a merge patch: settings that are not
-// named stay, and null goes back to the embedder's value. All or nothing.
+// Write is the body of a PATCH request, which is applied completely or not at all. Settings is
+// a merge patch: settings that are not named keep their values, and null restores the
+// baseline.
 type Write struct {
 	Actor    string                     `json:"actor"`  // required, 1 to 128 bytes
 	Reason   string                     `json:"reason"` // required, 1 to 512 bytes
 	Settings map[string]json.RawMessage `json:"settings"`
-	// Lease makes Actor the owner for that duration, from 1s to 24h; it renews
-	// by writing again.
+	// Lease makes Actor the owner of the settings for that duration, from 1s to 24h. Writing again
+	// renews it.
 	Lease string `json:"lease,omitempty"`
-	// Hold is the lease of a person: it takes the setting over from a
-	// controller, and a controller cannot take it over.
-	Hold     string `json:"hold,omitempty"`
-	OnExpiry string `json:"on_expiry,omitempty"` // "keep" (default) or "revert"; the shedder's mode: "revert" by default
-	DryRun   bool   `json:"dry_run,omitempty"`   // checks all and changes nothing
+	// Hold is a lease for a person. It takes a setting over from a controller's lease, and no
+	// other actor can take it over.
+	Hold string `json:"hold,omitempty"`
+	// OnExpiry is "keep" or "revert". The default is "revert" for a shedder's mode and the kill
+	// switch, and "keep" for all other settings.
+	OnExpiry string `json:"on_expiry,omitempty"`
+	DryRun   bool   `json:"dry_run,omitempty"` // validate the write, but change nothing
 }
 
-// Written is the answer to a Write. Changes are in force when it is sent.
+// Written is the response to a Write. The changes are in effect when it is sent.
 type Written struct {
 	Resource string   `json:"resource"`
 	Version  uint64   `json:"version"`
 	DryRun   bool     `json:"dry_run"`
 	Changes  []Change `json:"changes"`
 
-	Owners []OwnerChange `json:"owners,omitempty"` // of the settings written that had an owner or have one now, also if no value changes
+	// Owners lists the written settings that had or now have an owner, even if no value changed.
+	Owners []OwnerChange `json:"owners,omitempty"`
 }
 
-// OwnerChange is a lease or hold of one setting that a write took, renewed or ended.
+// OwnerChange is a lease or hold on one setting that a write took, renewed or ended.
 type OwnerChange struct {
 	Setting string `json:"setting"`
-	From    *Owner `json:"from,omitempty"` // left out if it had none
-	To      *Owner `json:"to,omitempty"`   // left out if it is free now
+	From    *Owner `json:"from,omitempty"` // omitted if the setting had no owner
+	To      *Owner `json:"to,omitempty"`   // omitted if the setting has no owner now
 }
 
 // Change is one setting that a write changed.
@@ -143,40 +147,44 @@ type Change struct {
 	Setting string          `json:"setting"`
 	From    json.RawMessage `json:"from"`
 	To      json.RawMessage `json:"to"`
-	Note    string          `json:"note,omitempty"` // what the value alone does not tell, as why another one is in force
+	Note    string          `json:"note,omitempty"` // an explanation, for example of why another value is in effect
 }
 
-// Entry is a line of the history.
+// Entry is one entry in the history of changes.
 type Entry struct {
-	Seq      uint64    `json:"seq"` // rises by 1
+	Seq      uint64    `json:"seq"` // increases by 1 with each entry
 	At       time.Time `json:"at"`
 	Actor    string    `json:"actor"`
 	Identity string    `json:"identity,omitempty"` // the name of the credential
-	Action   string    `json:"action"`             // "set", "refused" for a lease, "expired", "pause", "suspend", "resume", "redrive", "purge", "cancel"
-	Resource string    `json:"resource"`
-	Reason   string    `json:"reason"`
-	Changes  []Change  `json:"changes,omitempty"`
-	Detail   string    `json:"detail,omitempty"` // for people: how many letters a redrive or a purge took, and which; the leases and holds that were taken or have ended
+	// Action is "set", "refused" (because of another actor's lease), "expired", "pause",
+	// "suspend", "resume", "redrive", "purge" or "cancel".
+	Action   string   `json:"action"`
+	Resource string   `json:"resource"`
+	Reason   string   `json:"reason"`
+	Changes  []Change `json:"changes,omitempty"`
+	// Detail is text for people: which dead letters a redrive or purge affected and how many, or
+	// which leases and holds began or ended.
+	Detail string `json:"detail,omitempty"`
 }
 
 // History is a page of the history, oldest first.
 type History struct {
 	Entries []Entry `json:"entries"`
-	Latest  uint64  `json:"latest"` // Seq of the newest entry, of this page or not
-	Lost    uint64  `json:"lost"`   // entries that the ring has overwritten
+	Latest  uint64  `json:"latest"` // the seq of the newest entry, even if it is not on this page
+	Lost    uint64  `json:"lost"`   // how many old entries have been overwritten
 }
 
-// HoldRequest is the body of pause, suspend and resume.
+// HoldRequest is the body of a pause, suspend or resume request.
 type HoldRequest struct {
 	Actor  string `json:"actor"`
 	Reason string `json:"reason"`
-	// For ends the hold by itself after that duration; "" is until resume.
+	// For ends the hold after that duration. If it is empty, the hold lasts until a resume.
 	For string `json:"for,omitempty"`
-	// Lease is For as controllers have it, from 1s to 24h: they renew it by asking
-	// again, and OnExpiry says what happens if they do not.
+	// Lease replaces For for controllers, and is from 1s to 24h. A controller renews it by
+	// repeating the request; OnExpiry says what happens if it does not.
 	Lease    string `json:"lease,omitempty"`
-	OnExpiry string `json:"on_expiry,omitempty"` // "revert" (default) ends the hold, "keep" leaves it until resume
-	// Holder is whose hold resume lifts; "" is Actor's own.
+	OnExpiry string `json:"on_expiry,omitempty"` // "revert" (default) ends the hold; "keep" leaves it until a resume
+	// Holder is the actor whose hold a resume lifts. The default is Actor.
 	Holder string `json:"holder,omitempty"`
 }
 

@@ -5,84 +5,88 @@ import (
 	"time"
 )
 
-// Timing sums up a histogram of durations.
+// Timing summarises a histogram of durations.
 type Timing struct {
 	Count   uint64  `json:"count"`
-	Sum     string  `json:"sum"`     // of all; it stays at 292 years, which a long queue reaches in weeks
-	Seconds float64 `json:"seconds"` // the sum without that end: two readings give the mean of the time between them
+	Sum     string  `json:"sum"`     // saturates at 292 years, which the waits in a long queue reach in weeks
+	Seconds float64 `json:"seconds"` // the sum, without that limit; use it for the mean between two snapshots
 	Mean    string  `json:"mean"`
 	P50     string  `json:"p50"`
 	P99     string  `json:"p99"`
 	Max     string  `json:"max"`
 }
 
-// Stage is a reading of one stage. Counters never go down.
+// Stage is a snapshot of one stage's statistics. Counters never decrease.
 type Stage struct {
-	Name        string            `json:"name"`
-	Suspended   bool              `json:"suspended"`
-	Holds       []Hold            `json:"holds,omitempty"`
-	Capacity    int               `json:"capacity"`
-	Concurrency int               `json:"concurrency"`         // 1 if it is in order, else of a pull stage the setting max_outstanding
-	Pull        bool              `json:"pull,omitempty"`      // consumers take its work; it has no handlers
-	InOrder     bool              `json:"in_order,omitempty"`  // it does one at a time, whatever the setting concurrency
-	Topic       bool              `json:"topic,omitempty"`     // it makes copies for subscribers and has no handlers
-	WaitsFor    string            `json:"waits_for,omitempty"` // what holds its work up now, if no want of handlers: resume, subscribers, next_stage, max_handlers, consumers, keys, credits or dependency
-	Full        string            `json:"full"`
-	Depth       int               `json:"depth"`
-	InFlight    int               `json:"in_flight"`
-	Delayed     int               `json:"delayed"`
-	Postponed   int               `json:"postponed,omitempty"` // of delayed: published or redriven for later; the others are retries
-	Parked      int               `json:"parked"`
-	Waiters     int               `json:"waiters"`
-	Stuck       int               `json:"stuck"`
-	Accepted    uint64            `json:"accepted"`
-	Entered     uint64            `json:"entered"`
-	Hopped      uint64            `json:"hopped"`
-	Completed   uint64            `json:"completed"`
-	Lettered    uint64            `json:"dead_lettered"`
-	Abandoned   uint64            `json:"abandoned"`
-	Dropped     map[string]uint64 `json:"dropped,omitempty"` // by reason
-	Refused     map[string]uint64 `json:"refused,omitempty"` // by reason
-	Delivered   uint64            `json:"delivered"`
-	Nacked      uint64            `json:"nacked"`
-	Retried     uint64            `json:"retried"`
-	OldestWait  string            `json:"oldest_waiting"`
-	Running     float64           `json:"in_flight_seconds,omitempty"` // sum of the ages of the calls under way, which service does not have yet
-	OldestCall  string            `json:"oldest_in_flight,omitempty"`  // the age of the oldest call or delivery under way
-	Wait        Timing            `json:"wait"`
-	Service     Timing            `json:"service"`
-	Heat        *Heat             `json:"heat,omitempty"` // only if the bus has shards
+	Name      string `json:"name"`
+	Suspended bool   `json:"suspended"`
+	Holds     []Hold `json:"holds,omitempty"`
+	Capacity  int    `json:"capacity"`
+	// Concurrency is 1 for a stage with in_order, and otherwise the setting max_outstanding for a
+	// pull stage.
+	Concurrency int  `json:"concurrency"`
+	Pull        bool `json:"pull,omitempty"`     // consumers fetch the work; the stage has no handlers
+	InOrder     bool `json:"in_order,omitempty"` // handles one envelope at a time, whatever the concurrency setting
+	Topic       bool `json:"topic,omitempty"`    // copies envelopes to subscribers, and has no handlers
+	// WaitsFor names what delays the stage's work, if that is not a lack of handlers: resume,
+	// subscribers, next_stage, max_handlers, consumers, keys, credits or dependency.
+	WaitsFor   string            `json:"waits_for,omitempty"`
+	Full       string            `json:"full"`
+	Depth      int               `json:"depth"`
+	InFlight   int               `json:"in_flight"`
+	Delayed    int               `json:"delayed"`
+	Postponed  int               `json:"postponed,omitempty"` // the part of delayed that was published or redriven for later; the rest are retries
+	Parked     int               `json:"parked"`
+	Waiters    int               `json:"waiters"`
+	Stuck      int               `json:"stuck"`
+	Accepted   uint64            `json:"accepted"`
+	Entered    uint64            `json:"entered"`
+	Hopped     uint64            `json:"hopped"`
+	Completed  uint64            `json:"completed"`
+	Lettered   uint64            `json:"dead_lettered"`
+	Abandoned  uint64            `json:"abandoned"`
+	Dropped    map[string]uint64 `json:"dropped,omitempty"` // by reason
+	Refused    map[string]uint64 `json:"refused,omitempty"` // by reason
+	Delivered  uint64            `json:"delivered"`
+	Nacked     uint64            `json:"nacked"`
+	Retried    uint64            `json:"retried"`
+	OldestWait string            `json:"oldest_waiting"`
+	Running    float64           `json:"in_flight_seconds,omitempty"` // the total age of the calls in progress, which service does not include yet
+	OldestCall string            `json:"oldest_in_flight,omitempty"`  // the age of the oldest call or delivery in progress
+	Wait       Timing            `json:"wait"`
+	Service    Timing            `json:"service"`
+	Heat       *Heat             `json:"heat,omitempty"` // only if the bus has shards
 }
 
-// Values of [Stage].WaitsFor; later releases may know more.
+// Values of [Stage].WaitsFor; later releases may add more.
 const (
-	WaitsForResume      = "resume"       // it is suspended
-	WaitsForSubscribers = "subscribers"  // one of a topic's is full
-	WaitsForNextStage   = "next_stage"   // what it has done is parked
-	WaitsForMaxHandlers = "max_handlers" // the limit of the bus is reached
-	WaitsForConsumers   = "consumers"    // of a pull stage: they ask for less than they may hold
-	WaitsForKeys        = "keys"         // those of what waits are being handled, or retried
-	WaitsForCredits     = "credits"      // each call holds one, and its capacity or fixed window has none for a further call
-	WaitsForDependency  = "dependency"   // handlers miss deadlines, and the shedder lets fewer run: the rule congested
+	WaitsForResume      = "resume"       // the stage is suspended
+	WaitsForSubscribers = "subscribers"  // a subscriber of the topic is full
+	WaitsForNextStage   = "next_stage"   // handled envelopes are parked, waiting for room in the next stage
+	WaitsForMaxHandlers = "max_handlers" // the bus's limit on handlers is reached
+	WaitsForConsumers   = "consumers"    // pull consumers fetch fewer envelopes than they may hold
+	WaitsForKeys        = "keys"         // the keys of the queued envelopes are being handled or retried
+	WaitsForCredits     = "credits"      // running calls hold all credits of the capacity or the fixed window
+	WaitsForDependency  = "dependency"   // handlers miss deadlines, so the shedder lets fewer run (the rule "congested")
 )
 
-// Heat says how unevenly the work of a stage is spread over the shards of the bus.
-// Shares are of recent work, 0 to 1.
+// Heat says how unevenly a stage's work is spread over the shards. Shares are fractions of the
+// recent work, from 0 to 1.
 type Heat struct {
-	Shards     int     `json:"shards"`      // of the bus
-	Shard      int     `json:"shard"`       // the busiest
-	ShardShare float64 `json:"shard_share"` // what it does
-	KeyShare   float64 `json:"key_share"`   // what the hottest key makes; one below 0.1 may be missed, and 0 is none
+	Shards     int     `json:"shards"`      // the number of shards of the bus
+	Shard      int     `json:"shard"`       // the index of the busiest shard
+	ShardShare float64 `json:"shard_share"` // the busiest shard's share
+	KeyShare   float64 `json:"key_share"`   // the hottest key's share, or 0; a key below 0.1 may be missed
 }
 
-// Stall is a shard that one handler holds up.
+// Stall is a shard that is blocked by one handler.
 type Stall struct {
 	Shard int       `json:"shard"`
-	Stage string    `json:"stage"` // whose handler it is
+	Stage string    `json:"stage"` // the handler's stage
 	Since time.Time `json:"since"`
 }
 
-// Bus is a reading of the bus's account.
+// Bus is a snapshot of the statistics of the whole bus.
 type Bus struct {
 	Name        string            `json:"name"`
 	Phase       string            `json:"phase"` // "new", "running", "draining" or "closed"
@@ -95,39 +99,40 @@ type Bus struct {
 	Dropped     map[string]uint64 `json:"dropped,omitempty"`
 	Refused     map[string]uint64 `json:"refused,omitempty"`
 	Handlers    int               `json:"handlers"`
-	MaxHandlers int               `json:"max_handlers"` // 0 is no bound
+	MaxHandlers int               `json:"max_handlers"` // 0 means no limit
 	Letters     int               `json:"letters"`
-	// LatestLetter is the seq of the letter that was stored last, also if it is gone; 0 is none.
+	// LatestLetter is the seq of the last dead letter that was stored, even if it has since been
+	// removed. It is 0 if there has been none.
 	LatestLetter uint64 `json:"latest_letter"`
-	// CallbacksBehind is how many completion callbacks wait for a slow one, if so many do
-	// that handlers wait for it, too, or are about to.
+	// CallbacksBehind is the number of completion callbacks queued behind a slow one. It is 0
+	// unless there are so many that handlers are being slowed down, or soon will be.
 	CallbacksBehind int     `json:"callbacks_behind,omitempty"`
-	SheddingOff     bool    `json:"shedding_off,omitempty"` // the kill switch is thrown: no stage sheds, whatever its shedder's mode
-	Shards          int     `json:"shards,omitempty"`       // 0 is none
-	Stalled         []Stall `json:"stalled,omitempty"`      // shards that a handler holds up for longer than Config.Stall
+	SheddingOff     bool    `json:"shedding_off,omitempty"` // the kill switch has turned off all shedding, whatever each shedder's mode
+	Shards          int     `json:"shards,omitempty"`       // 0 if the bus is not sharded
+	Stalled         []Stall `json:"stalled,omitempty"`      // shards that a handler has blocked for longer than Config.Stall
 }
 
-// Stages is the answer to GET /v1/stages.
+// Stages is the response to GET /v1/stages.
 type Stages struct {
 	At     time.Time `json:"at"`
 	Bus    Bus       `json:"bus"`
 	Stages []Stage   `json:"stages"`
 }
 
-// StageDetail is the answer to GET /v1/stages/{name}.
+// StageDetail is the response to GET /v1/stages/{name}.
 type StageDetail struct {
 	Resource
 	Stage Stage    `json:"stage"`
-	Parts []string `json:"parts"` // resources below this one: "credit", "shedder"
+	Parts []string `json:"parts"` // the stage's sub-resources: "credit", "shedder"
 }
 
-// BusDetail is the answer to GET /v1/bus.
+// BusDetail is the response to GET /v1/bus.
 type BusDetail struct {
 	Resource
 	Bus Bus `json:"bus"`
 }
 
-// InFlight is an envelope inside a handler or with a pull consumer.
+// InFlight is an envelope that is in a handler or held by a pull consumer.
 type InFlight struct {
 	ID      string `json:"id"` // decimal
 	Age     string `json:"age"`
@@ -135,7 +140,7 @@ type InFlight struct {
 	Overdue bool   `json:"overdue"`
 }
 
-// Flights is the answer to GET /v1/stages/{name}/inflight, oldest first.
+// Flights is the response to GET /v1/stages/{name}/inflight, oldest first.
 type Flights struct {
 	InFlight []InFlight `json:"in_flight"`
 }
@@ -143,7 +148,7 @@ type Flights struct {
 // Letter is a dead letter without its payload and headers.
 type Letter struct {
 	ID       string    `json:"id"`  // decimal
-	Seq      uint64    `json:"seq"` // higher than that of every earlier letter
+	Seq      uint64    `json:"seq"` // higher than the seq of every earlier letter
 	Stage    string    `json:"stage"`
 	From     string    `json:"from,omitempty"`
 	Reason   string    `json:"reason"`
@@ -163,77 +168,83 @@ type Letters struct {
 	Next    string   `json:"next,omitempty"`
 }
 
-// LettersRequest is the body of redrive and purge. A filter that is left out matches all; one that
-// is sent empty is refused.
+// LettersRequest is the body of a redrive or purge request. An omitted filter matches every
+// letter; a filter that is sent empty is refused.
 type LettersRequest struct {
 	Actor  string `json:"actor"`
 	Reason string `json:"reason"`
-	ID     string `json:"id,omitempty"` // one letter
+	ID     string `json:"id,omitempty"` // selects one letter
 	Stage  string `json:"stage,omitempty"`
 	Why    string `json:"letter_reason,omitempty"`
-	Text   string `json:"text,omitempty"`  // is part of the error
-	Exact  bool   `json:"exact,omitempty"` // text is the whole error, also if it is empty
-	Limit  int    `json:"limit,omitempty"` // 0 is all
-	// Through spares the letters with a higher seq, which came since one has looked; 0 spares none.
+	Text   string `json:"text,omitempty"`  // selects letters whose error contains this text
+	Exact  bool   `json:"exact,omitempty"` // the error must equal text, even if that is empty
+	Limit  int    `json:"limit,omitempty"` // 0 means no limit
+	// Through excludes letters with a higher seq, such as those that arrived after the caller
+	// listed them. 0 excludes none.
 	Through uint64 `json:"through,omitempty"`
-	// For redrive alone: Delay is how long each waits before it is started, Rate
-	// spreads them over time (0 is no bound), and letters that were redriven
-	// MaxRedrives times stay (0 is no bound; more than 255 counts as 255).
-	Delay       string  `json:"delay,omitempty"`
-	Rate        float64 `json:"per_second,omitempty"`
-	MaxRedrives int     `json:"max_redrives,omitempty"`
-	// For redrive alone: who they are then. It is keep-id (the default), new-id with
-	// the same idempotency key, or all-new without one.
+	// Delay is how long each redriven letter waits before it starts. Redrive only.
+	Delay string `json:"delay,omitempty"`
+	// Rate spreads the letters over time; 0 means no limit. Redrive only.
+	Rate float64 `json:"per_second,omitempty"`
+	// MaxRedrives skips letters that have been redriven this many times. 0 means no limit, and
+	// more than 255 counts as 255. Redrive only.
+	MaxRedrives int `json:"max_redrives,omitempty"`
+	// As is the identity of the redriven envelopes: keep-id (the default), new-id with the same
+	// idempotency key, or all-new without one. Redrive only.
 	As string `json:"as,omitempty"`
 }
 
-// LettersDone says what redrive or purge did.
+// LettersDone is the result of a redrive or purge.
 type LettersDone struct {
 	Redriven int    `json:"redriven"`
-	Refused  int    `json:"refused"`           // by their stage; still in the store
-	Skipped  int    `json:"skipped,omitempty"` // redriven max_redrives times before
+	Refused  int    `json:"refused"`           // refused by their stage, and still in the store
+	Skipped  int    `json:"skipped,omitempty"` // already redriven max_redrives times
 	Purged   int    `json:"purged"`
 	Error    string `json:"error,omitempty"` // the first refusal
 }
 
-// Advice is what the readings of the last ten to twenty seconds say about a
-// stage's concurrency, or those of one to two usual calls if that is longer.
+// Advice says what concurrency a stage needs. It is based on the last ten to twenty seconds,
+// or on the duration of one to two typical calls if that is longer.
 type Advice struct {
-	Stage       string  `json:"stage"`
-	Why         string  `json:"why"`          // what the figures rest on, or why there are none
-	Service     string  `json:"service"`      // mean time of a handler call
-	Offered     float64 `json:"offered"`      // arrivals a second: entered, retried, or refused for lack of room
-	Load        float64 `json:"offered_load"` // workers that would be busy if all were served; Offered times Service where calls are short and none hangs
-	Drain       float64 `json:"drain"`        // handler calls a second
-	Utilisation float64 `json:"utilisation"`  // of the concurrency, 0 to 1, in the last seconds however long a call is
-	WaitP99     string  `json:"wait_p99"`     // of what was started, or what the oldest has waited if that is longer
-	Concurrency int     `json:"concurrency"`  // in force, as in Stage
-	For80       int     `json:"for_80"`       // that would give a utilisation of 80 %; 0 is unknown
+	Stage   string  `json:"stage"`
+	Why     string  `json:"why"`     // what the figures are based on, or why there are none
+	Service string  `json:"service"` // mean time of a handler call
+	Offered float64 `json:"offered"` // arrivals per second: entered, retried, or refused for lack of room
+	// Load is how many workers would be busy if all arrivals were served. It is Offered times
+	// Service if calls are short and none hangs.
+	Load        float64 `json:"offered_load"`
+	Drain       float64 `json:"drain"`       // handler calls per second
+	Utilisation float64 `json:"utilisation"` // the busy fraction of the concurrency; always of the last seconds, even with long calls
+	WaitP99     string  `json:"wait_p99"`    // of the envelopes started, or the wait of the oldest queued one if that is longer
+	Concurrency int     `json:"concurrency"` // the current concurrency, as in Stage
+	For80       int     `json:"for_80"`      // the concurrency that would give 80 % utilisation; 0 if unknown
 
-	Credits int `json:"credits,omitempty"` // with credits, the most handlers that its capacity or fixed window lets run; for_80 may be more
+	// Credits is, with the full policy Credit, the most handlers that the stage's capacity or
+	// fixed window lets run. for_80 may be higher.
+	Credits int `json:"credits,omitempty"`
 
-	Refused      map[string]uint64 `json:"refused,omitempty"`       // publishes, by reason
-	LastRefused  string            `json:"last_refused"`            // rule of the shedder's latest refusal, at any time
-	RefusedLimit float64           `json:"refused_limit,omitempty"` // its limit
-	RefusedValue float64           `json:"refused_value,omitempty"` // and what stood against it
+	Refused      map[string]uint64 `json:"refused,omitempty"`       // refused publishes, by reason
+	LastRefused  string            `json:"last_refused"`            // the rule behind the shedder's latest refusal, however old
+	RefusedLimit float64           `json:"refused_limit,omitempty"` // that rule's limit
+	RefusedValue float64           `json:"refused_value,omitempty"` // the value that was compared with the limit
 }
 
-// Health is the answer to /healthz and /readyz. A bus that is not ready answers with
+// Health is the response to /healthz and /readyz. A bus that is not ready answers with
 // a [Problem].
 type Health struct {
 	OK     bool   `json:"ok"`
-	Reason string `json:"reason,omitempty"` // why not; package client takes it from the problem
+	Reason string `json:"reason,omitempty"` // why OK is false; package client copies it from the problem
 }
 
-// Me says who the server takes the asker for.
+// Me is the caller's identity, as the server sees it.
 type Me struct {
-	Name     string `json:"name"`     // of the credential; "" without one
+	Name     string `json:"name"`     // the name of the credential; "" without one
 	Role     string `json:"role"`     // "read" or "write"
-	Payloads bool   `json:"payloads"` // whether it may see what dead letters hold
+	Payloads bool   `json:"payloads"` // whether the caller may see the content of dead letters
 	Bus      string `json:"bus"`
 }
 
-// Graph is the topology as it was observed.
+// Graph shows the stages, and the routes that work has taken between them.
 type Graph struct {
 	At     time.Time    `json:"at"`
 	Stages []GraphStage `json:"stages"`
@@ -248,26 +259,27 @@ type GraphStage struct {
 	InFlight int    `json:"in_flight"`
 }
 
-// Edge is a way on which envelopes came into a stage. What comes in on all edges
-// is the Entered of the stage.
+// Edge is a route by which envelopes entered a stage. The edges into a stage add up to its
+// Entered.
 type Edge struct {
-	From      string  `json:"from"` // "" is publishers
+	From      string  `json:"from"` // "" stands for publishers
 	To        string  `json:"to"`
-	Hops      uint64  `json:"hops"`       // since the start
+	Hops      uint64  `json:"hops"`       // the total since the start
 	PerSecond float64 `json:"per_second"` // the recent rate
 	Kind      string  `json:"kind"`       // "hop", "copy" to a subscriber, or "letter" to a dead-letter stage
 
-	Unsubscribed bool `json:"unsubscribed,omitempty"` // the subscriber has left: the edge stays for its count
+	Unsubscribed bool `json:"unsubscribed,omitempty"` // the subscriber has left; the edge is kept for its count
 }
 
-// Content is what a dead letter holds, as far as the embedder shows it.
+// Content is the payload and headers of a dead letter, as far as the embedding program reveals
+// them.
 type Content struct {
 	ID       string            `json:"id"`
 	Type     string            `json:"type"` // the Go type of the payload
-	Size     int               `json:"size"` // in bytes; -1 is unknown
+	Size     int               `json:"size"` // in bytes; -1 if unknown
 	Payload  json.RawMessage   `json:"payload,omitempty"`
 	Headers  map[string]string `json:"headers,omitempty"`
-	Redacted bool              `json:"redacted"` // more is there than is shown
+	Redacted bool              `json:"redacted"` // the payload or some headers are withheld
 }
 
 // State is the data of the event "state".
@@ -279,41 +291,46 @@ type State struct {
 	By       string    `json:"by,omitempty"`
 }
 
-// Lost is the data of the event "lost": so many changes were overwritten before
-// this reader got them.
+// Lost is the data of the event "lost": the number of changes that were overwritten before
+// this client received them.
 type Lost struct {
 	Lost uint64 `json:"lost"`
 }
 
 // Names of the events of GET /v1/events.
 const (
-	EventStats  = "stats"  // Stages, at once and then each second
+	EventStats  = "stats"  // Stages, at once and then every second
 	EventChange = "change" // Entry; the id is its Seq
 	EventState  = "state"  // State
 	EventLost   = "lost"   // Lost
 )
 
-// Point is what happened in the time that ends at At. Rates are per second.
+// Point summarises the interval that ends at At, for a stage or for the bus. Rates are per
+// second.
 type Point struct {
-	Seq         uint64    `json:"seq"` // rises by 1
+	Seq         uint64    `json:"seq"` // increases by 1 with each point
 	At          time.Time `json:"at"`
-	In          float64   `json:"in"`          // entered; of the bus: accepted
-	Out         float64   `json:"out"`         // completed or gone to the next stage
-	Refused     float64   `json:"refused"`     // publishes
+	In          float64   `json:"in"`          // entered; for the bus, accepted
+	Out         float64   `json:"out"`         // completed or passed to the next stage; for the bus, completed
+	Refused     float64   `json:"refused"`     // refused publishes
 	Failed      float64   `json:"failed"`      // dead-lettered, dropped or abandoned
-	Depth       int       `json:"depth"`       // at the end; of the bus: pending
-	InFlight    int       `json:"in_flight"`   // at the end; of the bus: the sum of its stages that are no topics
-	Concurrency int       `json:"concurrency"` // of the bus: the sum of its stages
-	Utilisation float64   `json:"utilisation"` // of the concurrency, 0 to 1, with calls of several seconds at the end; of the bus: the highest of its stages
-	WaitP99     string    `json:"wait_p99"`    // of what was started; if nothing was, what the oldest has waited; of the bus: the longest of its stages
-	Service     string    `json:"service"`     // mean time of a handler call; of the bus: the longest of its stages
+	Depth       int       `json:"depth"`       // at the end of the interval; for the bus, pending
+	InFlight    int       `json:"in_flight"`   // at the end of the interval; for the bus, the sum over all stages except topics
+	Concurrency int       `json:"concurrency"` // for the bus, the sum over all stages
+	// Utilisation is the busy fraction of the concurrency, from 0 to 1, including calls still in
+	// progress. For the bus it is the highest of any stage.
+	Utilisation float64 `json:"utilisation"`
+	// WaitP99 covers the envelopes started; if there were none, it is the wait of the oldest
+	// queued one. For the bus it is the longest of any stage.
+	WaitP99 string `json:"wait_p99"`
+	Service string `json:"service"` // mean time of a handler call; for the bus, the longest of any stage
 }
 
-// Recent is the answer to GET /v1/recent and /v1/stages/{name}/recent: the last
-// fifteen minutes, oldest first. The query parameter "after" is the Seq of a
-// point that is known already.
+// Recent is the response to GET /v1/recent and /v1/stages/{name}/recent: the last fifteen
+// minutes, oldest first. To get only newer points, pass the Seq of the last known one as the
+// query parameter "after".
 type Recent struct {
 	Every  string           `json:"every"`
 	Points []Point          `json:"points"`
-	Latest map[string]Point `json:"latest,omitempty"` // of the bus: the last point of each stage
+	Latest map[string]Point `json:"latest,omitempty"` // for the bus only: the last point of each stage
 }
