@@ -26,6 +26,7 @@ type desk struct {
 	aside     int               // of an adaptive one: so much is for what waits at clogged edges
 	onTop     int               // of an adaptive one: for so many publishes for later and unspent credits it was made
 	overdue   overdue           // among those publishes
+	paused    pausedRoom        // and for the lines of paused keys
 	lumps     int               // and for so much of the lumps at clogged edges
 	turn      int               // and for a turnSize of so many
 	shared    int               // of it: what the edges have their shares of

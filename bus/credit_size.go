@@ -111,10 +111,11 @@ func (s *Stage) shrinkWithLumpsLocked() {
 	}
 }
 
-// roomOnTop is for how many publishes for later, and credits that stay in hand, an adaptive window has room, over all parts.
+// roomOnTop is for how many publishes for later, credits that stay in hand and envelopes behind paused keys an
+// adaptive window has room, over all parts.
 func (s *Stage) roomOnTop() int {
 	all := cmp.Or(s.whole, s)
-	return int(all.postponed.Load()) + int(all.unspent.size.Load())
+	return int(all.postponed.Load()) + int(all.unspent.size.Load()) + int(all.forPaused.Load())
 }
 
 // shareOfRoomOnTop is how much of that the window of s has. Parts share it evenly,
@@ -288,6 +289,7 @@ func (s *Stage) tellSizerLocked(t *credit.Sample) {
 	z.mu.Lock()
 	z.mu.Ended(*t)
 	z.mu.Unlock()
+	s.fitToPausedLocked()
 	if m.cfg.Credit.Window == 0 || m.desk.edgesMade != s.bus.edgesMade.Load() {
 		s.followSizerLocked()
 	}

@@ -395,11 +395,21 @@ func (s *Stage) followersLocked(r *shedder.Request) int {
 func (s *Stage) describeKeyLocked(r *shedder.Request, stuck int) {
 	r.Behind = s.followersLocked(r)
 	r.Full = r.Later && r.Behind > 0 && s.crowded()
-	if r.Behind == 0 || s.mu.desk != nil { // credits in hand are no work
+	if r.Behind == 0 {
 		return
 	}
-	r.Aside = max(0, s.takenOfAllLocked()-r.Waiting-stuck)
 	r.Paused, r.Stuck = s.mu.keyed.pauses(r.Key), stuck > 0
+	aside := s.takenOfAllLocked() - r.Waiting - stuck
+	if d := s.mu.desk; d != nil {
+		if !r.Paused { // other lines have no room beyond the window
+			return
+		}
+		aside -= r.Busy + d.ledger.Unspent() // these have places too
+		if window := cmp.Or(s.whole, s).info.Load().Credit.Window; window > 0 {
+			r.Capacity = min(r.Capacity, window)
+		}
+	}
+	r.Aside = max(0, aside)
 }
 
 func (d *door) noteShed(now int64) {

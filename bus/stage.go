@@ -217,6 +217,8 @@ type Stage struct {
 	handBacks atomic.Uint64 // not of a part: how often any of its desks has taken all credits back
 
 	sharing sharing // with a journal; guarded by mu
+
+	forPaused atomic.Int32 // not of a part: the pausedRoom of all its desks
 }
 
 // stageMu is what Stage.mu guards. Lock order: Bus.mu, Stage.mu, then the

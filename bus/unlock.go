@@ -75,6 +75,7 @@ func (m *stageMu) clearOfRings() bool {
 // stage that waits for it comes before this one. With inline it may return an
 // executor that the caller has to run.
 func (s *Stage) unlockAndStartAfter(permit permitSet, inline bool) (then *executor) {
+	s.fitToPausedLocked()
 	if s.shed != nil {
 		s.door.standing.end()
 		s.boundHopsLocked()

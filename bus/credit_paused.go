@@ -1,0 +1,60 @@
+package bus
+
+import (
+	"cmp"
+	"time"
+)
+
+// pausedRoom is what an adaptive window has on top for the lines of keys that are paused by a retry or a stuck handler.
+// Those lines are no work for the handlers, and one key that is down would else collect all credits and stop the others.
+// A retry that nothing follows gets no room: that is how a failing dependency slows producers down.
+type pausedRoom struct {
+	size    int
+	falling int64 // bus clock, since when less is paused than size; 0 if not
+}
+
+// pausedFall is in how many service times the room falls by one when a line is no longer paused. One handler works
+// the line off, while its key gets new work. If the room fell faster than the line, all keys would wait for it.
+const pausedFall = 4
+
+// pausedStep is the part of the usual window by which the room changes at least: each change renews the windows of all parts.
+const pausedStep = 4
+
+// fitToPausedLocked lets an adaptive window follow the lines of paused keys.
+func (s *Stage) fitToPausedLocked() {
+	d := s.mu.desk
+	if d == nil || (d.paused.size == 0 && s.mu.keyed.paused() == 0) {
+		return
+	}
+	size := s.roomForPausedLocked()
+	if change := size - d.paused.size; change == 0 || (size > 0 && max(change, -change) <= d.shared/pausedStep) {
+		return
+	}
+	d.setPausedRoomLocked(size)
+	s.setWindowLocked()
+	if s.whole != nil {
+		s.fitLaterLocked()
+	}
+}
+
+// roomForPausedLocked is how large that room should be now.
+func (s *Stage) roomForPausedLocked() int {
+	m, k := &s.mu, s.mu.keyed
+	if k == nil || m.cfg.Credit.Window != 0 {
+		return 0
+	}
+	r, paused := &m.desk.paused, k.aside+min(k.aside, len(k.sides), m.delayed) // and the retries that they follow
+	if paused >= r.size {
+		r.falling = 0
+		return paused
+	}
+	now := s.bus.clock.Coarse()
+	r.falling = cmp.Or(r.falling, now)
+	fallen := time.Duration(now-r.falling) / pausedFall / max(1, m.pace.mean)
+	return max(paused, min(r.size-int(min(fallen, maxCapacity)), k.n))
+}
+
+func (d *desk) setPausedRoomLocked(size int) {
+	cmp.Or(d.stage.whole, d.stage).forPaused.Add(int32(size - d.paused.size))
+	d.paused = pausedRoom{size: size}
+}
