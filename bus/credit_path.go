@@ -78,8 +78,9 @@ func (s *Stage) branchesLocked() bool {
 	return s.waysOfAll().fork.Load()
 }
 
-// ways is where the work of a stage goes; without Credit, where it was parked. The parts of a stage have one together: each may see
-// only one way, but they lend each other their credits.
+// ways is where the work of a stage goes. Without Credit it is where work was parked, and in an ordered stage where the
+// slips lead that its shedder was asked about. The parts of a stage have one together: each may see only one way, but
+// they lend each other their credits.
 type ways struct {
 	next   atomic.Pointer[Stage] // where it went first
 	fork   atomic.Bool           // some has gone elsewhere, or has ended here

@@ -2,7 +2,6 @@ package bus
 
 import (
 	"sync"
-	"sync/atomic"
 	"time"
 
 	faults "github.com/sedabus/seda/internal/fault"
@@ -12,26 +11,6 @@ import (
 
 // askedStages is how many shedders on an itinerary are provided for; more take memory, and have no lots.
 const askedStages = 16
-
-// door is what a stage with a shedder keeps for its questions.
-type door struct {
-	asking atomic.Int32 // publishes at the door
-	coming forecast
-	forks  atomic.Bool  // work has come that passes what is set aside
-	shedAt atomic.Int64 // bus clock, about when its shedder has refused last
-	pace   atomic.Int64 // with a journal: the service time of all parts, for one that is refused all would never learn
-
-	_ [64]byte // publishers of lots read this one only
-
-	strict    atomic.Bool // each is asked about: no lots
-	standing  standing
-	backlog   atomic.Bool  // work had to wait, as of the last that has ended
-	extended  atomic.Bool  // publishes are asked about along the stage's extensions
-	tailed    atomic.Bool  // deadlines are held against the queues of extensions without a shedder
-	toBacklog atomic.Int32 // while they are: see Stage.toBacklog
-
-	_ [64]byte
-}
 
 // asking is one publish at the door: what the shedders of the stages that it
 // is to visit were asked, in visiting order.
@@ -57,6 +36,7 @@ type asking struct {
 	late      bool            // a stage before waits for the loop of its shard, which no forecast knows
 	on        wayOn           // after the stage that is asked
 	obstructs *door           // of the next stage, see Request.Obstructs
+	inOrder   *door           // likewise, see forksInOrderLocked
 	inside    bool            // the work was accepted before: fairness by sender is over
 	hop       bool            // and it comes from another stage
 	nested    bool            // see Bus.nested
@@ -137,7 +117,7 @@ func (a *asking) reset() {
 	a.transit, a.before, a.later, a.late, a.n, a.pushOut = 0, 0, false, false, 0, -1
 	a.on, a.inside, a.hop, a.tail, a.gathering, a.guessed, a.inFront = wayOn{}, false, false, 0, 0, 0, 0
 	a.turn, a.doubt, a.tails, a.nested, a.postponed, a.delayed = turnAhead{}, 0, false, false, 0, false
-	a.obstructs = nil
+	a.obstructs, a.inOrder = nil, nil
 }
 
 // lookAhead notes what the shedders of st have to know of slip, e's way after it. The queues
@@ -309,7 +289,8 @@ func (s *Stage) describeLoad(a *asking, e *Envelope, own int32, r *shedder.Reque
 	if r.Place = s.placeLocked(key, &r.Load); r.Place == 0 { // else only those in its own queue count
 		r.Ahead -= s.belowInSiblings(r.Class)
 	}
-	r.Obstructs, a.obstructs = a.obstructs == s.door, nil
+	r.Obstructs = a.obstructs == s.door || (a.inOrder == s.door && s.isDownLocked(r))
+	a.obstructs, a.inOrder = nil, s.forksInOrderLocked(a)
 	if r.Waiting > 0 {
 		s.weighBranchesLocked(&r.Load, r.Class, a.on)
 		a.obstructs = s.obstructedLocked(a, r)

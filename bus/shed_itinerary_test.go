@@ -278,7 +278,8 @@ func TestWhatWouldExpireBehindItsKeyIsShed(t *testing.T) {
 type brokenFork struct {
 	capacity, handlers int
 	route, service     time.Duration
-	calm               int  // publishes before the branch goes down
+	calm               int // publishes before the branch goes down
+	order, inBranch    bus.Order
 	fails, producer    bool // its calls fail instead of hanging; publishes go through a Producer
 }
 
@@ -287,7 +288,8 @@ func (c brokenFork) refused(t *testing.T, b *bus.Bus) (healthy int, down error) 
 	t.Helper()
 	gate := bustest.NewGate()
 	sc := bus.StageConfig{Capacity: c.capacity, Concurrency: c.handlers, Blocking: true, Retry: retry.Policy{MaxAttempts: 2, Kind: retry.Constant, Base: 10 * time.Second}}
-	in := bustest.Stage(t, b, "in", bus.StageConfig{Capacity: c.capacity, Concurrency: 4}, pause(c.route))
+	sc.Order = c.inBranch
+	in := bustest.Stage(t, b, "in", bus.StageConfig{Capacity: c.capacity, Concurrency: 4, Order: c.order}, pause(c.route))
 	bustest.Stage(t, b, "up", sc, pause(c.service))
 	bustest.Stage(t, b, "down", sc, func(ctx context.Context, e *bus.Envelope) error {
 		switch {
@@ -304,10 +306,14 @@ func (c brokenFork) refused(t *testing.T, b *bus.Bus) (healthy int, down error) 
 		publish = p.TryPublish
 	}
 	for i := range 2400 { // a quarter of what each branch can do
-		if publish(&bus.Envelope{Slip: bus.Via("up")}) != nil {
+		var key string
+		if c.order != bus.Unordered {
+			key = fmt.Sprint(i % 600)
+		}
+		if publish(&bus.Envelope{Key: key, Slip: bus.Via("up")}) != nil {
 			healthy++
 		}
-		down = cmp.Or(publish(&bus.Envelope{Slip: bus.Via("down"), Payload: i >= c.calm}), down)
+		down = cmp.Or(publish(&bus.Envelope{Key: key, Slip: bus.Via("down"), Payload: i >= c.calm}), down)
 		time.Sleep(4 * c.service / time.Duration(c.handlers))
 	}
 	p.Close()
@@ -320,10 +326,14 @@ func (c brokenFork) refused(t *testing.T, b *bus.Bus) (healthy int, down error) 
 func TestABranchThatIsDownLeavesPlacesForOthers(t *testing.T) {
 	const quick, ms = time.Microsecond, time.Millisecond
 	for name, c := range map[string]brokenFork{
-		"from the start":    {handlers: 8, route: quick, service: 10 * ms},
-		"small queues":      {capacity: 100, handlers: 32, route: quick, service: 10 * ms, calm: 600},
-		"behind retries":    {capacity: 100, handlers: 32, route: quick, service: 10 * ms, calm: 600, fails: true},
-		"a producer's lots": {capacity: 100, handlers: 256, route: quick, service: ms, calm: 1000, producer: true},
+		"from the start":       {handlers: 8, route: quick, service: 10 * ms},
+		"small queues":         {capacity: 100, handlers: 32, route: quick, service: 10 * ms, calm: 600},
+		"behind retries":       {capacity: 100, handlers: 32, route: quick, service: 10 * ms, calm: 600, fails: true},
+		"a producer's lots":    {capacity: 100, handlers: 256, route: quick, service: ms, calm: 1000, producer: true},
+		"ordered, short bound": {order: bus.ByKey, handlers: 1, route: quick, service: ms / 5, calm: 200},
+		"ordered, long bound":  {order: bus.ByKey, handlers: 4, route: quick, service: ms / 20, calm: 200},
+		"ordered throughout":   {order: bus.ByKey, inBranch: bus.ByKey, handlers: 4, route: quick, service: ms / 20, calm: 200, fails: true},
+		"ordered, in lots":     {order: bus.ByKey, handlers: 1, route: quick, service: ms / 100, calm: 200, producer: true},
 	} {
 		for _, shards := range []int{0, 4} {
 			t.Run(fmt.Sprint(name, "/", shards), func(t *testing.T) {

@@ -69,6 +69,7 @@ func (s *Stage) leaseDoneLocked(l *Lease, e *Envelope, now int64, err error) *sh
 
 // tellLeaseDone hands that over. No lock is held.
 func (s *Stage) tellLeaseDone(d *shedder.Done) {
+	s.door.noteEnds(d)
 	s.shed.Done(d)
 	donePool.Put(d)
 }
@@ -167,6 +168,7 @@ func (ex *executor) tellShedderLocked() {
 	ex.extension = extension{}
 	s.mu.Unlock()
 	defer func() { ex.fed.N = 0 }() // also if the policy calls runtime.Goexit
+	s.door.noteEnds(&ex.fed)
 	s.shed.Done(&ex.fed)
 	s.mu.Lock()
 	s.strictLocked(ex.fed.Waiting)
@@ -189,7 +191,7 @@ func (s *Stage) roomBeyondBound(n int) int { return max(0, min(n, s.shed.BoundWi
 func (s *Stage) boundHopsLocked() {
 	m := &s.mu
 	var slack int64
-	if bound := min(s.shed.Bound(), mostBound); bound > 0 && s.runnableLocked() && !m.cfg.ShedInside {
+	if bound := min(s.shed.Bound(), mostBound); bound > 0 && s.runnableLocked() && !m.cfg.ShedInside && !s.door.unbounded.Load() {
 		if s.door.forks.Load() {
 			bound += min(bound, s.asideOfAllLocked()) // room for those that go to other branches
 		}
@@ -410,12 +412,6 @@ func (s *Stage) describeKeyLocked(r *shedder.Request, stuck int) {
 		}
 	}
 	r.Aside = max(0, aside)
-}
-
-func (d *door) noteShed(now int64) {
-	if now-d.shedAt.Load() > int64(watchAfter)/2 { // else the line need not change hands
-		d.shedAt.Store(now)
-	}
 }
 
 // shedsNow says that work is being refused, so that a short queue is no sign of enough executors.

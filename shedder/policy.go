@@ -84,7 +84,8 @@ type Request struct {
 	Stuck bool
 	// Obstructs says, with Later, that the work would take a place from other branches. The
 	// previous stage has work for those too, and what waits there for room in a next stage,
-	// such as this one, has as many places as are left.
+	// such as this one, has as many places as are left. Or that stage keeps an order, and this
+	// one is down and nearly full.
 	Obstructs bool
 	// Starting is how many of Waiting have woken a worker that has not taken them yet, as in a
 	// burst that arrives faster than goroutines start. The bus sets it if handlers take 20 µs
