@@ -281,6 +281,9 @@ func (s *Stage) tellSizerLocked(t *credit.Sample) {
 	t.Waiting, t.Workers = s.startableLocked(), s.workersLocked()
 	t.Behind, t.Keys = s.behindKeysLocked(t)
 	t.Waiting = max(t.Waiting, t.Behind)
+	if t.Waiting == 0 && s.heldByNextLocked() {
+		t.Waiting = 1
+	}
 	t.Apart = s.whole != nil && !s.pooledLocked() && s.whole.place.Load().homes > 1
 	if t.Extra, _ = s.shortfallLocked(); t.Apart {
 		t.Extra /= s.whole.place.Load().homes
@@ -329,6 +332,9 @@ func (s *Stage) behindKeysLocked(t *credit.Sample) (waiting, keys int) {
 func (s *Stage) starvedLocked(now int64) {
 	m := &s.mu
 	if m.waiters.Len() == 0 || m.cfg.Credit.Window != 0 || s.startableLocked() > 0 || (s.pooledLocked() && s.whole.limits.wanted()) {
+		return
+	}
+	if s.heldByNextLocked() {
 		return
 	}
 	z := s.sizerLocked()

@@ -5,10 +5,12 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/sedabus/seda/bus"
@@ -301,6 +303,56 @@ func TestDeadLettersFillAStageBeyondItsAdaptiveWindow(t *testing.T) {
 			dead.ReadStats(&st)
 			require.EqualValues(t, 200, st.Completed)
 			require.Zero(t, checkCredit(t, dead).Used)
+		})
+	}
+}
+
+// Fast handlers want room for full claims. Where a slow stage sets the pace, that room is only a queue.
+func TestWindowOfFastHandlersFollowsASlowNextStage(t *testing.T) {
+	for shards, route := range map[int][]string{0: {"store"}, 4: {"enrich", "store"}} {
+		t.Run(fmt.Sprint(shards, route), func(t *testing.T) {
+			bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+				var service, done atomic.Int64
+				fast := func(context.Context, *bus.Envelope) error { time.Sleep(2 * time.Microsecond); return nil }
+				c := bus.StageConfig{Full: bus.Credit, Capacity: 128, Concurrency: 4, Blocking: true}
+				parse := bustest.Stage(t, b, "parse", c, fast)
+				bustest.Stage(t, b, "enrich", c, fast)
+				bustest.Stage(t, b, "store", c, func(context.Context, *bus.Envelope) error {
+					time.Sleep(time.Duration(service.Load()))
+					done.Add(1)
+					return nil
+				})
+				service.Store(int64(10 * time.Millisecond))
+				bustest.Start(t, b)
+				ctx, stop := context.WithCancel(t.Context())
+				var sent atomic.Int64
+				var source sync.WaitGroup
+				source.Go(func() {
+					for slip := bus.Via(route...); parse.Publish(ctx, &bus.Envelope{Slip: slip}) == nil; {
+						sent.Add(1)
+					}
+				})
+				doneIn := func(d time.Duration) int64 {
+					before := done.Load()
+					time.Sleep(d)
+					return done.Load() - before
+				}
+				time.Sleep(time.Second) // what got in before the pace was known has left
+				var total, most int64
+				for range 25 {
+					total += doneIn(100 * time.Millisecond)
+					most = max(most, sent.Load()-done.Load())
+				}
+				assert.GreaterOrEqual(t, total, int64(950), "of 1,000")
+				assert.Less(t, most, int64(80), "under way")
+
+				service.Store(int64(100 * time.Microsecond))
+				time.Sleep(20 * time.Millisecond)
+				assert.GreaterOrEqual(t, doneIn(5*time.Millisecond), int64(190), "of 200, once the next stage is fast")
+				stop()
+				source.Wait()
+				bustest.Drain(t, b)
+			})
 		})
 	}
 }

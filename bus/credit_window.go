@@ -1,7 +1,10 @@
 package bus
 
 import (
+	"cmp"
 	"fmt"
+	"math"
+	"slices"
 	"time"
 
 	"github.com/sedabus/seda/credit"
@@ -289,7 +292,37 @@ func (s *Stage) claimsRoomLocked(st *credit.SizerState) int {
 		lot = min(c.Batch, lot)
 	}
 	wait := int(st.Target / (max(1, st.Service) * time.Duration(lot)))
-	return (min(s.workersLocked(), mostClaims) + min(max(wait, 2), mostClaims)) * lot
+	room := (min(s.workersLocked(), mostClaims) + min(max(wait, 2), mostClaims)) * lot
+	if !s.pacedByNextLocked() {
+		return room
+	}
+	drained := math.Ceil(st.Rate * claimsTargets * st.Target.Seconds())
+	return min(room, s.shareOfLocked(int(min(drained, maxCapacity))))
+}
+
+// claimsTargets is the longest wait, in targets, that room for full claims may cause in a stage whose next
+// stage sets the pace: there they gain nothing. At its own pace a stage works that room off in less.
+const claimsTargets = 10
+
+// pacedByNextLocked says whether all work goes to one next stage, outside a ring, and has had to wait for it.
+// A part without work goes by its siblings, to which it would lend its window. Branches are left to their
+// clogged edges: with a small window they would hold each other up.
+func (s *Stage) pacedByNextLocked() bool {
+	w := s.waysOfAll()
+	next := w.next.Load()
+	return w.allLeadTo(next) && len(s.mu.desk.ring) == 0 && next.upstream.from(cmp.Or(s.whole, s)) != nil
+}
+
+// heldByNextLocked says whether hops of fast handlers wait for that next stage now, in any part. An empty queue is then
+// no lack of work: a sizer that took it for one would forget the pace, and size the window for that of the handlers.
+func (s *Stage) heldByNextLocked() bool {
+	if s.slow.Load() || !s.pacedByNextLocked() {
+		return false
+	}
+	if s.whole == nil {
+		return s.mu.parked > 0
+	}
+	return slices.ContainsFunc(s.whole.parts(), func(p *Stage) bool { return p.mu.parkedNow.Load() > 0 })
 }
 
 // mostClaims bounds how many claims of fast handlers, and how many that wait, a window
