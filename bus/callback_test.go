@@ -402,7 +402,11 @@ func TestShutdownTellsOfWhatItAbandons(t *testing.T) {
 				r, err := b.Shutdown(ctx)
 				defer time.Sleep(time.Second) // for those that were not waited for
 				require.EqualValues(t, 10, told.Load())
-				require.EqualError(t, err, `bus: not drained: bus "bus": 10 abandoned`)
+				want := `bus: not drained: bus "bus": 10 abandoned`
+				if grace == 0 {
+					want += "; the context had already ended when Shutdown was called"
+				}
+				require.EqualError(t, err, want)
 				require.Equal(t, grace+10*time.Millisecond, r.Took)
 			})
 		}

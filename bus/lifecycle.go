@@ -2,6 +2,7 @@ package bus
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"runtime"
 	"time"
@@ -76,6 +77,9 @@ func (b *Bus) Run(ctx context.Context) error {
 // envelopes are then abandoned and get that Result; Shutdown waits for their callbacks for up
 // to a second after ctx has ended.
 //
+// With a ctx that has already ended, Shutdown drains nothing, like Close. So do not pass the
+// context that a signal has just cancelled: make a new one with a timeout.
+//
 // It returns a report. The error matches ErrNotDrained if work was abandoned, or if an
 // envelope's end could not be reported in time. Later and concurrent calls return the same
 // report.
@@ -118,8 +122,11 @@ func (b *Bus) shutdown(ctx context.Context, started <-chan struct{}) (Report, er
 	began, cuts := b.clock.Now(), ctx.Err() != nil
 	b.refuseWaiters()
 	told := b.tellDraining(ctx, started)
-	b.drain(ctx)
-	r := b.conclude(ctx, began, cuts)
+	why := b.drain(ctx)
+	if cuts && !errors.Is(context.Cause(ctx), errClosing) {
+		why = whyNoTime
+	}
+	r := b.conclude(ctx, began, cuts, why)
 	b.tellClosed(ctx, told, r.left())
 	return b.lastReport()
 }
@@ -192,11 +199,14 @@ func (b *Bus) tellClosed(ctx context.Context, draining <-chan struct{}, left str
 // report ends, then up to a second for the callbacks, and then up to a second for the State
 // hook. So one that hangs takes no time from the others.
 func (b *Bus) Close() error {
-	over, cancel := context.WithCancel(context.Background())
-	cancel()
+	over, cancel := context.WithCancelCause(context.Background())
+	cancel(errClosing)
 	_, err := b.Shutdown(over)
 	return err
 }
+
+// errClosing tells the context of Close from one that a caller of Shutdown has let end.
+var errClosing = errors.New("bus: Close was called")
 
 // beginShutdown moves to draining; first is true for the caller that does it.
 func (b *Bus) beginShutdown() (first bool) {
@@ -217,7 +227,7 @@ func (b *Bus) lastReport() (Report, error) {
 	defer b.mu.Unlock()
 	r := *b.mu.report
 	if !r.Drained {
-		return r, fmt.Errorf("%w: bus %q: %s", errNotDrained, b.cfg.Name, r.sum())
+		return r, fmt.Errorf("%w: bus %q: %s%s", errNotDrained, b.cfg.Name, r.sum(), r.early())
 	}
 	return r, nil
 }
@@ -242,21 +252,25 @@ func (b *Bus) cut() {
 	b.cutOnce.Do(func() { close(b.cutNow) })
 }
 
-// drain waits until nothing is pending, or until ctx or hope ends.
-func (b *Bus) drain(ctx context.Context) {
+// drain waits until nothing is pending, or until ctx or hope ends. In the last case it says why it gave up.
+func (b *Bus) drain(ctx context.Context) (why string) {
 	for !faults.On(faults.DrainGivesUp) {
 		pending, hopeless := b.pendingNow()
 		if (hopeless || pending == 0) && b.toldAll() {
-			return
+			if hopeless {
+				return whyDueLater
+			}
+			return ""
 		}
 		select {
 		case <-b.wake:
 		case <-ctx.Done():
-			return
+			return ""
 		case <-b.cutNow:
-			return
+			return ""
 		}
 	}
+	return ""
 }
 
 // toldAll says whether the journal, the hooks and the callbacks have been told
@@ -302,8 +316,8 @@ func (b *Bus) pendingNow() (pending int, hopeless bool) {
 }
 
 // conclude abandons what is left and writes the report. cuts says that there was no time to drain.
-func (b *Bus) conclude(ctx context.Context, began int64, cuts bool) *Report {
-	r := &Report{}
+func (b *Bus) conclude(ctx context.Context, began int64, cuts bool, why string) *Report {
+	r := &Report{why: why}
 	b.phase.Store(stateClosed)
 	b.wakeKeyWaiters()
 	for _, s := range b.stagesNow() {

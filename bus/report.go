@@ -37,6 +37,22 @@ type Report struct {
 
 	calling bool // a callback had not returned
 	writing int  // publishes that waited for the journal; they are refused
+
+	why string // the shutdown did not wait for what it abandoned
+}
+
+// Why a shutdown has abandoned work without waiting for it.
+const (
+	whyNoTime   = "the context had already ended when Shutdown was called"
+	whyDueLater = "Shutdown does not wait for retries and publishes for later that are due after its deadline"
+)
+
+// early is that reason as the end of a sentence, or "".
+func (r Report) early() string {
+	if r.why == "" {
+		return ""
+	}
+	return "; " + r.why
 }
 
 // AbandonedInfo describes an abandoned envelope.
@@ -63,7 +79,7 @@ func (r Report) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "drained: %v in %v; %s", r.Drained, r.Took.Round(time.Millisecond), r.Stats.Account())
 	if left := r.left(); left != "" {
-		b.WriteString("\nleft: " + left)
+		b.WriteString("\nleft: " + left + r.early())
 	}
 	for _, s := range r.Stuck {
 		fmt.Fprintf(&b, "\nstuck: stage %q envelope %d for %v", s.Stage, s.ID, s.Age.Round(time.Millisecond))
