@@ -81,6 +81,11 @@ func (t *topic) setSubs(subs []*subscription) {
 // current settings. With LagWait, copies that are still parked for it take places in s again.
 // If there are too few, s makes no copies until it is within its capacity.
 //
+// So h may first get copies that were made for the previous subscriber of that name. If
+// subscribers come and go, such as the clients of a server, take names from a pool, use Pull,
+// and empty the queue with TryReceive after Unsubscribe. Subscribing and unsubscribing take
+// time in proportion to the number of subscribers times the number of shards.
+//
 // Subscribe returns ErrConflict and changes nothing if the name is already subscribed, if a
 // stage of that name was registered another way, if the settings differ, or if a DeadLetterTo
 // leads back to s.
@@ -240,7 +245,8 @@ func (s *Stage) subscribe(sub *subscription) error {
 }
 
 // Unsubscribe removes a subscriber. name is looked up first as a stage's name, then as a name
-// given to Subscribe. An unknown name returns ErrNoStage.
+// given to Subscribe. An unknown name returns ErrNoStage, and so does that of a subscriber
+// which [LagDetach] has already removed.
 //
 // The subscriber gets no new copies, but still handles those that are queued or parked for it.
 // These no longer hold publishers back, and later publishes may travel on before theirs do.

@@ -243,6 +243,10 @@ const (
 	// retried holds up its key, but not other keys. Envelopes without a key share the empty
 	// key.
 	//
+	// A dead letter releases its key, and later envelopes go on without it. That includes a
+	// hop that found no room within the next stage's HopTimeout, 5 s by default: raise it to
+	// cover the longest outage that the order has to survive.
+	//
 	// While an envelope cannot start because its next stage is full (see EgressCap), other keys
 	// may have to wait with it, even if they go elsewhere. So give a branch that may stall its
 	// own ordered stage.
@@ -256,6 +260,9 @@ const (
 func (o Order) String() string { return enumName(o, "unordered", "by-key", "in-order") }
 
 // NoHandler is what happens to envelopes of a stage without handler.
+//
+// It also applies to a topic without subscribers. So if nobody may be listening, choose
+// NoHandlerReject and ignore ErrNoHandler, or each publish leaves a dead letter.
 type NoHandler uint8
 
 // No-handler policies.
@@ -293,6 +300,10 @@ type Class struct {
 // Lag is what a topic does when a subscriber is full. If a copy is dropped, the published
 // envelope does not travel on. Once its other copies have ended, it ends Dropped with the
 // reason lag, or DeadLettered or Abandoned if one of those copies did.
+//
+// A subscriber that was detached gets no error: its handler is no longer called once its queue
+// is empty, and its Receive keeps waiting. To close a client's connection then, watch for the
+// state "detached" with [Hooks].State or [Bus.WatchStates].
 type Lag uint8
 
 // Lag policies.
