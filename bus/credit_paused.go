@@ -7,7 +7,7 @@ import (
 
 // pausedRoom is what an adaptive window has on top for the lines of keys that are paused by a retry or a stuck handler.
 // Those lines are no work for the handlers, and one key that is down would else collect all credits and stop the others.
-// A retry that nothing follows gets no room: that is how a failing dependency slows producers down.
+// A retry that nothing follows gets no room: that is how a failure of many keys slows producers down.
 type pausedRoom struct {
 	size    int
 	falling int64 // bus clock, since when less is paused than size; 0 if not
@@ -27,7 +27,7 @@ func (s *Stage) fitToPausedLocked() {
 		return
 	}
 	size := s.roomForPausedLocked()
-	if change := size - d.paused.size; change == 0 || (size > 0 && max(change, -change) <= d.shared/pausedStep) {
+	if !s.worthPausedRoomLocked(size) {
 		return
 	}
 	d.setPausedRoomLocked(size)
@@ -35,6 +35,23 @@ func (s *Stage) fitToPausedLocked() {
 	if s.whole != nil {
 		s.fitLaterLocked()
 	}
+}
+
+// worthPausedRoomLocked says whether the room should change to size. A large Acquire may lack just a few credits.
+func (s *Stage) worthPausedRoomLocked(size int) bool {
+	d := s.mu.desk
+	change := size - d.paused.size
+	switch {
+	case change == 0:
+		return false
+	case size == 0 || max(change, -change) > d.shared/pausedStep:
+		return true
+	case change < 0:
+		return false
+	case s.whole != nil:
+		return s.needsExclusiveLocked(s.whole.largestAcquire())
+	}
+	return s.needsExclusiveLocked(int(s.acquires.Load()))
 }
 
 // roomForPausedLocked is how large that room should be now.
@@ -56,5 +73,12 @@ func (s *Stage) roomForPausedLocked() int {
 
 func (d *desk) setPausedRoomLocked(size int) {
 	cmp.Or(d.stage.whole, d.stage).forPaused.Add(int32(size - d.paused.size))
-	d.paused = pausedRoom{size: size}
+	d.paused.size, d.paused.falling = size, 0
+}
+
+// resetPausedRoomLocked gives the room up when the lines leave: a part may never get work again. d may be nil.
+func (d *desk) resetPausedRoomLocked() {
+	if d != nil {
+		d.setPausedRoomLocked(0)
+	}
 }

@@ -148,3 +148,83 @@ func TestRetriesOfManyKeysKeepTheirCredits(t *testing.T) {
 		assert.Less(t, accepted, 100)
 	})
 }
+
+// A part that loses its home handles nothing more, and would never renew its room.
+func TestTheRoomForAPausedKeyDoesNotStayBehindInAMove(t *testing.T) {
+	for key := range 8 {
+		bustest.Run(t, bus.Config{Shards: 4}, func(t *testing.T, b *bus.Bus) {
+			var down atomic.Bool
+			down.Store(true)
+			s := failingKeys(t, b, &down, bus.StageConfig{Concurrency: 4})
+			for range 100 {
+				require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Key: fmt.Sprint("d", key)}))
+				time.Sleep(time.Millisecond)
+			}
+			for _, shards := range []int{8, 4, 2, 1} {
+				require.NoError(t, b.Tune(func(c *bus.Config) { c.Shards = shards }))
+				time.Sleep(time.Millisecond)
+			}
+			down.Store(false)
+			time.Sleep(time.Minute)
+			assert.Less(t, windowNowOf(s), 50)
+			bustest.Drain(t, b)
+		})
+	}
+}
+
+func windowNowOf(s *bus.Stage) int {
+	var st bus.CreditState
+	s.ReadCredit(&st)
+	return st.Window
+}
+
+// The line is shorter than a step of the room, and the Acquire needs every other credit.
+func TestALargeAcquireDoesNotWaitForAShortPausedLine(t *testing.T) {
+	for _, shards := range []int{0, 4} {
+		bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+			var down atomic.Bool
+			down.Store(true)
+			s := failingKeys(t, b, &down, bus.StageConfig{Concurrency: 8})
+			p := s.Producer()
+			defer p.Close()
+			for range 2 {
+				require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Key: "d"}))
+			}
+			time.Sleep(100 * time.Millisecond)
+			start := time.Now()
+			require.NoError(t, p.Acquire(t.Context(), 200))
+			assert.Less(t, time.Since(start), 100*time.Millisecond)
+			p.Return(200)
+			down.Store(false)
+			bustest.Drain(t, b)
+		})
+	}
+}
+
+// No delivery ends and no publish waits: only the consumer that finds nothing sees the line grow.
+func TestAPullStageMakesRoomForAPausedKey(t *testing.T) {
+	for _, shards := range []int{0, 4} {
+		bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+			c := bus.StageConfig{Full: bus.Credit, Order: bus.ByKey, Pull: true, Retry: retry.Policy{MaxAttempts: 2}}
+			s := bustest.Stage(t, b, "deliver", c, nil)
+			bustest.Start(t, b)
+			require.NoError(t, s.TryPublish(&bus.Envelope{Key: "d"}))
+			l, err := s.Receive(t.Context())
+			require.NoError(t, err)
+			require.NoError(t, l.RetryAfter(time.Second))
+			go func() {
+				for l, err := s.Receive(t.Context()); err == nil; l, err = s.Receive(t.Context()) {
+					assert.NoError(t, l.Ack())
+				}
+			}()
+			refused := 0
+			for range 500 {
+				if time.Sleep(time.Millisecond); s.TryPublish(&bus.Envelope{Key: "d"}) != nil {
+					refused++
+				}
+			}
+			bustest.Drain(t, b)
+			assert.Zero(t, refused)
+		})
+	}
+}

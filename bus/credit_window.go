@@ -197,7 +197,7 @@ func (s *Stage) closeDeskLocked() {
 		d.drop(d.accounts[len(d.accounts)-1])
 	}
 	d.cutOverdueLocked(maxCapacity)
-	d.setPausedRoomLocked(0)
+	d.resetPausedRoomLocked()
 	s.bus.timers.remove(d.lapsing) // which would keep the desk for as long as a lease
 	m.desk, m.shut = nil, 0
 	for _, e := range m.edges {

@@ -359,9 +359,8 @@ func (s *Stage) handOut(ctx context.Context, dst []*Lease) (n, behind int, err e
 		}
 		s.noteLookLocked(dst[:n], now)
 	}
-	if n == 0 && len(expired) > 0 && s.bus.cfg.Journal != nil {
-		s.gatherLanesLocked()
-		behind = s.inLineLocked()
+	if n == 0 {
+		behind = s.foundNothingLocked(len(expired) > 0)
 	}
 	s.unlockAndStart()
 	if len(expired) > 0 {
@@ -369,6 +368,16 @@ func (s *Stage) handOut(ctx context.Context, dst []*Lease) (n, behind int, err e
 	}
 	s.beginLeases(dst[:n]) //nolint:contextcheck // each has it
 	return n, behind, err
+}
+
+// foundNothingLocked ends a look that has brought no delivery, and returns the behind of handOut.
+func (s *Stage) foundNothingLocked(expired bool) (behind int) {
+	s.fitToPausedLocked() // all that was queued may have joined the line of a paused key
+	if !expired || s.bus.cfg.Journal == nil {
+		return 0
+	}
+	s.gatherLanesLocked()
+	return s.inLineLocked()
 }
 
 // leaseLocked claims one envelope. It returns nil when there is none, and an

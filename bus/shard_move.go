@@ -179,6 +179,7 @@ func (mv *move) takeQueues(p *Stage) {
 		l.spillLocked()
 	}
 	m.desk.cutOverdueLocked(maxCapacity)
+	m.desk.resetPausedRoomLocked()
 	m.locks.recall(p)
 	p.recallRetriesLocked()
 	drainFIFO(&m.due, &m.pool, func(e *Envelope) { mv.bagOf(e, p).due.Push(&mv.pool, e) })

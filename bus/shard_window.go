@@ -233,6 +233,7 @@ func (s *Stage) fitOnce() {
 		p.mu.Lock()
 		if p.mu.desk != nil {
 			p.setWindowLocked()
+			p.fitToPausedLocked()
 			stretched = stretched || p.mu.desk.stretched
 		}
 		p.unlockAndStart()
