@@ -60,6 +60,7 @@ func newDesk(s *Stage) *desk {
 	c := &s.mu.cfg
 	d := &desk{stage: s, window: -1, edgesMade: s.bus.edgesMade.Load() - 1}
 	s.mu.passed = 0
+	d.unboundPausedRoom()
 	classes := ledgerClasses(c.Classes)
 	d.ledger = made(credit.NewLedger(credit.Config{
 		Exclusive: c.Credit.Exclusive, Lease: c.Credit.Lease, Classes: classes,

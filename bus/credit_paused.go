@@ -10,6 +10,7 @@ import (
 // A retry that nothing follows gets no room: that is how a failure of many keys slows producers down.
 type pausedRoom struct {
 	size    int
+	most    int   // it does not grow beyond that, see pauseKeyLocked
 	falling int64 // bus clock, since when less is paused than size; 0 if not
 }
 
@@ -19,6 +20,37 @@ const pausedFall = 4
 
 // pausedStep is the part of the usual window by which the room changes at least: each change renews the windows of all parts.
 const pausedStep = 4
+
+// pauseKeyLocked pauses the key of a retry that is about to wait for so long. A brief pause may add as much room as a
+// handler would have worked off meanwhile. Else, with few keys, a producer that never rests would fill the capacity
+// whenever all of them are paused for a moment.
+func (s *Stage) pauseKeyLocked(key string, pause time.Duration) {
+	m := &s.mu
+	if m.keyed == nil {
+		return
+	}
+	first := m.keyed.aside == 0 && m.delayed == m.postponed
+	m.keyed.delay(key, true)
+	if m.desk == nil {
+		return
+	}
+	r := &m.desk.paused
+	if first {
+		r.most = 0
+	}
+	if pause >= stuckAfter {
+		r.most = maxCapacity
+		return
+	}
+	r.most = min(max(r.most, r.size)+int(pause/max(1, m.pace.mean)), maxCapacity-1) + 1
+}
+
+// unboundPausedRoom lets the room grow for lines whose pause is of unknown length. d may be nil.
+func (d *desk) unboundPausedRoom() {
+	if d != nil {
+		d.paused.most = maxCapacity
+	}
+}
 
 // fitToPausedLocked lets an adaptive window follow the lines of paused keys.
 func (s *Stage) fitToPausedLocked() {
@@ -63,7 +95,7 @@ func (s *Stage) roomForPausedLocked() int {
 	r, paused := &m.desk.paused, k.aside+min(k.aside, len(k.sides), m.delayed) // and the retries that they follow
 	if paused >= r.size {
 		r.falling = 0
-		return paused
+		return max(r.size, min(paused, r.most))
 	}
 	now := s.bus.clock.Coarse()
 	r.falling = cmp.Or(r.falling, now)
@@ -80,5 +112,6 @@ func (d *desk) setPausedRoomLocked(size int) {
 func (d *desk) resetPausedRoomLocked() {
 	if d != nil {
 		d.setPausedRoomLocked(0)
+		d.unboundPausedRoom()
 	}
 }

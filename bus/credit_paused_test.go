@@ -228,3 +228,30 @@ func TestAPullStageMakesRoomForAPausedKey(t *testing.T) {
 		})
 	}
 }
+
+// All keys are paused at once, and the producer has no end of work for them.
+func TestABriefOutageOfFewKeysLeavesTheQueueShort(t *testing.T) {
+	for _, shards := range []int{0, 4} {
+		bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+			start := time.Now()
+			s := bustest.Stage(t, b, "deliver", bus.StageConfig{
+				Full: bus.Credit, Order: bus.ByKey, Blocking: true, Concurrency: 8,
+				Retry: retry.Policy{MaxAttempts: 4, Kind: retry.Constant, Base: 100 * time.Millisecond},
+			}, func(context.Context, *bus.Envelope) error {
+				time.Sleep(10 * time.Millisecond)
+				if at := time.Since(start); at > time.Second && at < time.Second+50*time.Millisecond {
+					return assert.AnError
+				}
+				return nil
+			})
+			bustest.Start(t, b)
+			largest := 0
+			for i := range 1000 {
+				require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Key: fmt.Sprint(i % 4)}))
+				largest = max(largest, windowNowOf(s))
+			}
+			bustest.Drain(t, b)
+			assert.Less(t, largest, 100)
+		})
+	}
+}

@@ -241,9 +241,7 @@ func (s *Stage) refuseLeaseLocked(l *Lease, e *Envelope, err error, o outcome, n
 			s.unlockAndStart()
 			return
 		}
-		if m.keyed != nil {
-			m.keyed.delay(e.Key, true)
-		}
+		s.pauseKeyLocked(e.Key, v.delay)
 		m.addDelayed(1)
 		s.bus.timers.delay(now+int64(v.delay), &delayedEnvelope{stage: s, env: *e, retry: true})
 		s.unlockAndStart()

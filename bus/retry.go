@@ -316,9 +316,7 @@ func (s *Stage) postponeRetryLocked(ex *executor, e *Envelope, delay time.Durati
 	r.flags |= flagRequeued
 	r.disp = dispAck
 	s.holdKeyLocked(ex, e)
-	if s.mu.keyed != nil {
-		s.mu.keyed.delay(e.Key, true)
-	}
+	s.pauseKeyLocked(e.Key, delay)
 	s.keepPlaceLocked(ex)
 	s.mu.addDelayed(1)
 	d := &delayedEnvelope{stage: s, env: r, retry: true}

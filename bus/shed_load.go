@@ -304,6 +304,7 @@ func (s *Stage) behindStuckLocked(key string, now int64) int {
 			case !ex.working:
 			case ex.holding && now-ex.start > limit:
 				k.stick(ex.slot.held[ex.key])
+				m.desk.unboundPausedRoom()
 				s.noteLoadLocked()
 			default:
 				k.began = min(k.began, ex.start)
