@@ -34,6 +34,8 @@ type Lease struct {
 	keeps   bool  // its place is given back when it is settled
 	inTime  bool  // it has ended, and did so before its deadline
 	state   leaseState
+	leads   bool                    // it is the first of a batch; only an ack may read this and the next
+	batch   int32                   // of the last of a batch: how many there are
 	expires timer.Item[task]        // in the timers, under their lock, while there is a limit
 	ctx     context.Context         //nolint:containedctx // of this delivery, as a request has one
 	cancel  context.CancelCauseFunc // ends ctx; nil until somebody asks for it
@@ -196,6 +198,9 @@ func (s *Stage) settleLeaseLocked(l *Lease, e Envelope, err error, o outcome) bo
 	m.svc.Add(now-l.start, 1)
 	s.notePaceLocked(time.Duration(now-l.start), now)
 	m.total.Add(now-l.given.entered, 1)
+	if err == nil && (l.leads || l.batch > 0) && (s.shed != nil || m.desk != nil) {
+		s.noteBatchLocked(l, now)
+	}
 	if m.desk != nil {
 		s.sizeByLeaseLocked(l, now, err)
 	}

@@ -52,10 +52,10 @@ func (s *Stage) noteShortfallLocked(now int64) {
 
 // shortfallLocked is how many envelopes the whole stage would have handled in that time, and who has had it.
 // None count while some wait for a next stage: more would only do the same. Nor beside the room for a turn, which is for the same call.
-// For a pull stage it is the room for pauses and unfilled batches, see pull_pauses.go.
+// For a pull stage it is the room for pauses and unfilled batches, see pull_pauses.go and batchRoom.
 func (s *Stage) shortfallLocked() (n int, by string) {
 	if s.mu.pull != nil && s.sentLocked()+s.heldLocked() == 0 { // consumers need no permits, but may stay away
-		return max(s.pauseRoomLocked(), int(cmp.Or(s.whole, s).mu.pull.unfilled.Load())), ""
+		return max(s.pauseRoomLocked(), int(cmp.Or(s.whole, s).mu.pull.unfilled.Load())) + int(s.consumers().room.Load()), ""
 	}
 	f, call := &cmp.Or(s.whole, s).shortfall, s.mu.pace.mean
 	if until := f.until.Load(); until == 0 || call <= 0 || s.bus.clock.Coarse() >= until || s.sentLocked()+s.heldLocked()+s.turnRoomLocked() > 0 {

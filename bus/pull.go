@@ -159,6 +159,9 @@ func (s *Stage) ReceiveBatch(ctx context.Context, dst []*Lease) (int, error) {
 	if n > 0 && s.ordered {
 		s.noteUnfilled(n, len(dst))
 	}
+	if n > 0 && len(dst) > 1 {
+		s.markBatch(dst[:n], len(dst))
+	}
 	return n, err
 }
 

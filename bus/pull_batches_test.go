@@ -1,0 +1,123 @@
+package bus_test
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/shedder"
+)
+
+// sink is a consumer that takes batches of up to sinkBatch.
+type sink struct {
+	stage *bus.Stage
+
+	mu          sync.Mutex
+	fixed, each time.Duration // what a batch takes, give or take a half, and each envelope in it
+	acksEach    bool          // instead of all at the end
+	done        int
+	batches     int
+}
+
+const sinkBatch = 50
+
+// withSinks runs f with each of these policies, and with a shedder unless that is Credit.
+func withSinks(t *testing.T, order bus.Order, policies []bus.FullPolicy, f func(*testing.T, *sink)) {
+	t.Helper()
+	for _, full := range policies {
+		for _, shards := range []int{0, 4} {
+			t.Run(fmt.Sprint(full, ", ", order, ", ", shards, " shards"), func(t *testing.T) {
+				bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+					c := bus.StageConfig{Pull: true, Full: full, Order: order}
+					if full != bus.Credit {
+						c.Shedder = shedder.Default("s")
+					}
+					k, rnd := &sink{stage: bustest.Stage(t, b, "s", c, nil)}, rand.New(rand.NewPCG(1, 2))
+					defer pullInRounds(t, b, func(ctx context.Context) { k.write(ctx, 0.5+rnd.Float64()) })()
+					f(t, k)
+					bustest.Drain(t, b)
+				})
+			})
+		}
+	}
+}
+
+func (k *sink) write(ctx context.Context, factor float64) {
+	var batch [sinkBatch]*bus.Lease
+	n, err := k.stage.ReceiveBatch(ctx, batch[:])
+	if err != nil {
+		<-ctx.Done()
+		return
+	}
+	k.mu.Lock()
+	fixed, each, acksEach := time.Duration(factor*float64(k.fixed)), k.each, k.acksEach
+	k.done, k.batches = k.done+n, k.batches+1
+	k.mu.Unlock()
+	if !acksEach {
+		fixed, each = fixed+time.Duration(n)*each, 0
+	}
+	time.Sleep(fixed)
+	for _, l := range batch[:n] {
+		time.Sleep(each)
+		_ = l.Ack()
+	}
+}
+
+func (k *sink) takes(fixed, each time.Duration, acksEach bool) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.fixed, k.each, k.acksEach = fixed, each, acksEach
+}
+
+// offer tries n envelopes, and returns how many the consumer has got meanwhile, and its mean batch.
+func (k *sink) offer(n int, every time.Duration) (done, batch int) {
+	k.mu.Lock()
+	k.done, k.batches = 0, 0
+	k.mu.Unlock()
+	for i := range n {
+		_ = k.stage.TryPublish(&bus.Envelope{Key: fmt.Sprint(i)})
+		time.Sleep(every)
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.done, k.done / max(1, k.batches)
+}
+
+// A queue that is cut short because calls have become slow makes batches small, and the rate of these bears it out.
+func TestBatchesStayLargeWhenTheirSinkGetsSlow(t *testing.T) {
+	const quick, slow = 5 * time.Millisecond, 100 * time.Millisecond
+	for _, order := range []bus.Order{bus.Unordered, bus.ByKey} {
+		withSinks(t, order, []bus.FullPolicy{bus.Block, bus.Credit}, func(t *testing.T, k *sink) {
+			const gap = slow / sinkBatch * 10 / 7
+			k.takes(quick, 0, false)
+			k.offer(1000, gap)
+			k.takes(slow, 0, false)
+			k.offer(1500, gap)
+			done, _ := k.offer(1000, gap)
+			require.Greater(t, done, 930, "at 0.7 of the capacity")
+			k.offer(2000, gap/3)
+			_, batch := k.offer(2000, gap/3)
+			require.Greater(t, batch, sinkBatch*3/4, "in an overload")
+		})
+	}
+}
+
+func TestBatchesThatGainNothingStaySmallInAnOverload(t *testing.T) {
+	const each = time.Millisecond
+	for _, acksEach := range []bool{true, false} {
+		withSinks(t, bus.Unordered, []bus.FullPolicy{bus.Block}, func(t *testing.T, k *sink) {
+			k.takes(0, each, acksEach)
+			k.offer(4000, 2*each)
+			k.offer(1000, each/2)
+			_, batch := k.offer(2000, each/2)
+			require.Less(t, batch, sinkBatch/2)
+		})
+	}
+}
