@@ -9,11 +9,11 @@ import (
 
 // An ordered stage sets nothing aside: the first hop that finds no room holds up other keys, wherever they go. So the
 // branches of an ordered fork must not run out of room. Hops to them pass the shedder's bound, and publishes are
-// refused before a branch that is down has no places left.
+// refused before a branch that is down has no places left. A topic keeps its order, too.
 
 // forksInOrderLocked returns the door of the next stage if s is such a fork, else nil.
 func (s *Stage) forksInOrderLocked(a *asking) *door {
-	if !s.ordered || a.delayed || s.mu.desk != nil { // Credit has its clogged edges for that
+	if (!s.ordered && s.mu.topic == nil) || a.delayed || s.mu.desk != nil { // Credit has its clogged edges for that
 		return nil
 	}
 	w, next := s.waysOfAll(), a.on.next
@@ -30,6 +30,14 @@ func (s *Stage) forksInOrderLocked(a *asking) *door {
 		next.door.unbounded.Store(true)
 	}
 	return next.door
+}
+
+// noteEndsOfTopicLocked takes a topic for a fork once publishes have ended in it. These are not noted at the door, where
+// that would take its lock.
+func (s *Stage) noteEndsOfTopicLocked() {
+	if w := s.waysOfAll(); s.mu.count.end[0].completed > 0 && !w.fork.Load() {
+		w.fork.Store(true)
+	}
 }
 
 // downAfter is how long a stage has backed up without a success, at least, when it is taken to be down.

@@ -38,6 +38,8 @@ func (a *asking) throughTopic(s *Stage, e *Envelope, goesOn bool, visit func(*St
 		s.mu.Lock()
 		l := s.loadLocked()
 		a.leaveLocked(s, e, &l)
+		s.noteEndsOfTopicLocked()
+		a.inOrder = s.forksInOrderLocked(a)
 		s.mu.Unlock()
 	}
 }
