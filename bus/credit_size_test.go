@@ -356,3 +356,29 @@ func TestWindowOfFastHandlersFollowsASlowNextStage(t *testing.T) {
 		})
 	}
 }
+
+// The rate of a source that pauses is low, and a window that followed it would keep it low.
+func TestWindowOfFastHandlersHoldsBurstsAgainAfterAnOverload(t *testing.T) {
+	for _, shards := range []int{0, 4} {
+		t.Run(fmt.Sprint(shards), func(t *testing.T) {
+			bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+				c := bus.StageConfig{Full: bus.Credit, Concurrency: 4, Blocking: true}
+				parse := bustest.Stage(t, b, "parse", c, pause(2*time.Microsecond))
+				bustest.Stage(t, b, "store", c, pause(time.Millisecond))
+				bustest.Start(t, b)
+				e := &bus.Envelope{Slip: bus.Via("store")}
+				for range 1500 {
+					require.NoError(t, parse.Publish(t.Context(), e))
+				}
+				time.Sleep(time.Second)
+				for burst := range 5 { // an eighth of what the store can do
+					for i := range 100 {
+						require.NoError(t, parse.TryPublish(e), "number %d of burst %d", i, burst)
+					}
+					time.Sleep(200 * time.Millisecond)
+				}
+				bustest.Drain(t, b)
+			})
+		})
+	}
+}

@@ -304,25 +304,64 @@ func (s *Stage) claimsRoomLocked(st *credit.SizerState) int {
 // stage sets the pace: there they gain nothing. At its own pace a stage works that room off in less.
 const claimsTargets = 10
 
-// pacedByNextLocked says whether all work goes to one next stage, outside a ring, and has had to wait for it.
-// A part without work goes by its siblings, to which it would lend its window. Branches are left to their
-// clogged edges: with a small window they would hold each other up.
+// paceKept is how long a next stage is taken to set the pace after the last hop has had to wait for it.
+const paceKept = int64(10 * time.Millisecond)
+
+// pacedByNextLocked says whether all work goes to one next stage, and has waited for it within paceKept.
+// Later the rate says little: it is that of a source which pauses, and a window that followed it would hold no burst.
 func (s *Stage) pacedByNextLocked() bool {
-	w := s.waysOfAll()
-	next := w.next.Load()
-	return w.allLeadTo(next) && len(s.mu.desk.ring) == 0 && next.upstream.from(cmp.Or(s.whole, s)) != nil
+	until := s.waysOfAll().pacedUntil.Load()
+	return s.hasOneWayLocked() && (s.parksAnywhereLocked() || (until != 0 && s.bus.clock.Now() < until))
 }
 
-// heldByNextLocked says whether hops of fast handlers wait for that next stage now, in any part. An empty queue is then
-// no lack of work: a sizer that took it for one would forget the pace, and size the window for that of the handlers.
-func (s *Stage) heldByNextLocked() bool {
-	if s.slow.Load() || !s.pacedByNextLocked() {
-		return false
-	}
+// hasOneWayLocked says whether all work goes to one next stage, outside a ring. Branches are left to their
+// clogged edges: with a small window they would hold each other up.
+func (s *Stage) hasOneWayLocked() bool {
+	w := s.waysOfAll()
+	return w.allLeadTo(w.next.Load()) && len(s.mu.desk.ring) == 0
+}
+
+// parksAnywhereLocked says whether hops of any part are parked. A part without work goes by its siblings,
+// to which it would lend its window.
+func (s *Stage) parksAnywhereLocked() bool {
 	if s.whole == nil {
 		return s.mu.parked > 0
 	}
 	return slices.ContainsFunc(s.whole.parts(), func(p *Stage) bool { return p.mu.parkedNow.Load() > 0 })
+}
+
+// heldByNextLocked says whether hops of fast handlers wait for that next stage now. An empty queue is then
+// no lack of work: a sizer that took it for one would forget the pace, and size the window for that of the handlers.
+func (s *Stage) heldByNextLocked() bool {
+	return !s.slow.Load() && s.hasOneWayLocked() && s.parksAnywhereLocked()
+}
+
+// noteUnparkedLocked has the window renewed paceKept after the last parked hop has left: there may be no claim to do that.
+func (s *Stage) noteUnparkedLocked() {
+	m := &s.mu
+	if m.desk == nil || m.parked > 0 || m.cfg.Credit.Window != 0 || s.slowOnAverage.Load() || !s.hasOneWayLocked() {
+		return
+	}
+	until := s.bus.clock.Now() + paceKept
+	if s.waysOfAll().pacedUntil.Swap(until) == 0 {
+		s.bus.timers.push(until, (*paceLapse)(cmp.Or(s.whole, s)))
+	}
+}
+
+// paceLapse is the timer for that, of a stage that is no part.
+type paceLapse Stage
+
+func (t *paceLapse) fire(now int64) {
+	s := (*Stage)(t)
+	if until := s.ways.pacedUntil.Load(); until > now || !s.ways.pacedUntil.CompareAndSwap(until, 0) {
+		s.bus.timers.push(s.ways.pacedUntil.Load(), t)
+		return
+	}
+	if s.parts() == nil {
+		s.fitOnce()
+	} else {
+		s.refuseTooMany()
+	}
 }
 
 // mostClaims bounds how many claims of fast handlers, and how many that wait, a window

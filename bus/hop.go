@@ -470,6 +470,7 @@ func (s *Stage) leaveParkedLocked(to *Stage, n int) {
 	}
 	e.feelLocked()
 	e.clog.left(n, to)
+	s.noteUnparkedLocked()
 	s.shrinkWithLumpsLocked()
 	s.roomAheadLocked()
 	s.releaseBesideLocked(before - max(0, e.parked))
