@@ -346,3 +346,28 @@ func TestABranchThatIsDownLeavesPlacesForOthers(t *testing.T) {
 		}
 	}
 }
+
+// Its publishes are refused for the sake of the other branches. That must not turn on the retry budget.
+func TestABranchFullOfRetriesIsNotOverloaded(t *testing.T) {
+	const capacity, gap = 256, 200 * time.Microsecond
+	bustest.Run(t, bus.Config{NewShedder: shedder.Default}, func(t *testing.T, b *bus.Bus) {
+		in := bustest.Stage(t, b, "in", bus.StageConfig{Concurrency: 4, Order: bus.ByKey}, pause(time.Microsecond))
+		c := bus.StageConfig{Concurrency: 4, Capacity: capacity, Retry: retry.Policy{MaxAttempts: 2, Kind: retry.Constant, Base: capacity * gap * 9 / 10}}
+		bustest.Stage(t, b, "flaky", c, func(_ context.Context, e *bus.Envelope) error {
+			if time.Sleep(gap); e.Attempt() == 1 && e.Payload == true {
+				return errFails
+			}
+			return nil
+		})
+		bustest.Start(t, b)
+		require.NoError(t, in.TryPublish(&bus.Envelope{}))
+		for i := range 2000 {
+			_ = in.TryPublish(&bus.Envelope{Key: fmt.Sprint(i), Slip: bus.Via("flaky"), Payload: i > 200})
+			time.Sleep(gap)
+		}
+		bustest.Drain(t, b)
+		var st bus.Stats
+		b.ReadStats(&st)
+		require.Zero(t, st.DeadLettered)
+	})
+}

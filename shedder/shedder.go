@@ -218,7 +218,7 @@ func (s *Shedder) refuseLocked(r *Request, v *Verdict) {
 		v.Action = Admit
 		return
 	}
-	if v.Reason == reason.Shed && v.Rule != RuleKey || v.Reason == reason.ShedDeadline && (r.Waiting > 0 || v.Rule == RuleCongested) {
+	if v.Reason == reason.Shed && v.Rule != RuleKey && !r.Obstructs || v.Reason == reason.ShedDeadline && (r.Waiting > 0 || v.Rule == RuleCongested) {
 		s.overloadedAt(r.Now)
 	}
 }
@@ -381,8 +381,8 @@ func (s *Shedder) Doomed(now, deadline time.Duration) bool {
 
 // Overloaded reports whether work was shed within the last unit of time; see [Shedder.Unit].
 // These refusals do not count: those by a rate limit, those for the line of one key
-// ([RuleKey]), and those for a deadline that could not be met although nothing was waiting,
-// unless by [RuleCongested].
+// ([RuleKey]), those for the sake of other branches ([Request.Obstructs]), and those for a
+// deadline that could not be met although nothing was waiting, unless by [RuleCongested].
 //
 // hot: 0 allocs, no locks, no clock
 func (s *Shedder) Overloaded(now time.Duration) bool {
