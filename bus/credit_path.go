@@ -86,8 +86,6 @@ type ways struct {
 	fork   atomic.Bool           // some has gone elsewhere, or has ended here
 	lumps  atomic.Int32          // see clog.setLumpLocked, of all edges
 	window atomic.Int64          // the sum of desk.shared
-
-	pacedUntil atomic.Int64 // bus clock, see pacedByNextLocked; not 0 while its timer is set
 }
 
 func (s *Stage) waysOfAll() *ways { return &cmp.Or(s.whole, s).ways }

@@ -310,7 +310,7 @@ const paceKept = int64(10 * time.Millisecond)
 // pacedByNextLocked says whether all work goes to one next stage, and has waited for it within paceKept.
 // Later the rate says little: it is that of a source which pauses, and a window that followed it would hold no burst.
 func (s *Stage) pacedByNextLocked() bool {
-	until := s.waysOfAll().pacedUntil.Load()
+	until := cmp.Or(s.whole, s).pacedUntil.Load()
 	return s.hasOneWayLocked() && (s.parksAnywhereLocked() || (until != 0 && s.bus.clock.Now() < until))
 }
 
@@ -343,7 +343,7 @@ func (s *Stage) noteUnparkedLocked() {
 		return
 	}
 	until := s.bus.clock.Now() + paceKept
-	if s.waysOfAll().pacedUntil.Swap(until) == 0 {
+	if cmp.Or(s.whole, s).pacedUntil.Swap(until) == 0 {
 		s.bus.timers.push(until, (*paceLapse)(cmp.Or(s.whole, s)))
 	}
 }
@@ -353,8 +353,8 @@ type paceLapse Stage
 
 func (t *paceLapse) fire(now int64) {
 	s := (*Stage)(t)
-	if until := s.ways.pacedUntil.Load(); until > now || !s.ways.pacedUntil.CompareAndSwap(until, 0) {
-		s.bus.timers.push(s.ways.pacedUntil.Load(), t)
+	if until := s.pacedUntil.Load(); until > now || !s.pacedUntil.CompareAndSwap(until, 0) {
+		s.bus.timers.push(s.pacedUntil.Load(), t)
 		return
 	}
 	if s.parts() == nil {

@@ -218,7 +218,8 @@ type Stage struct {
 
 	sharing sharing // with a journal; guarded by mu
 
-	forPaused atomic.Int32 // not of a part: the pausedRoom of all its desks
+	forPaused  atomic.Int32 // not of a part: the pausedRoom of all its desks
+	pacedUntil atomic.Int64 // not of a part: bus clock, see pacedByNextLocked; not 0 while its timer is set
 }
 
 // stageMu is what Stage.mu guards. Lock order: Bus.mu, Stage.mu, then the
