@@ -289,7 +289,7 @@ func (s *Stage) describeLoad(a *asking, e *Envelope, own int32, r *shedder.Reque
 	if r.Place = s.placeLocked(key, &r.Load); r.Place == 0 { // else only those in its own queue count
 		r.Ahead -= s.belowInSiblings(r.Class)
 	}
-	r.Obstructs = a.obstructs == s.door || (a.inOrder == s.door && s.isDownLocked(r))
+	r.Obstructs = s.obstructsLocked(a, r)
 	a.obstructs, a.inOrder = nil, s.forksInOrderLocked(a)
 	if r.Waiting > 0 {
 		s.weighBranchesLocked(&r.Load, r.Class, a.on)

@@ -23,6 +23,11 @@ func (s *Stage) weighBranchesLocked(l *shedder.Load, class int, on wayOn) {
 	}
 }
 
+// obstructsLocked says whether the work would be in the way of other branches of the stage before s.
+func (s *Stage) obstructsLocked(a *asking, r *shedder.Request) bool {
+	return a.obstructs == s.door || (a.inOrder == s.door && s.isDownLocked(r))
+}
+
 // obstructedLocked returns the door of the next stage if what is set aside here has as many places as are left, else nil.
 // To count it twice helps only where the bound is below the capacity. Credit has its clogged edges for that.
 func (s *Stage) obstructedLocked(a *asking, r *shedder.Request) *door {
