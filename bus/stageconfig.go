@@ -249,7 +249,8 @@ const (
 	//
 	// While an envelope cannot start because its next stage is full (see EgressCap), other keys
 	// may have to wait with it, even if they go elsewhere. So give a branch that may stall its
-	// own ordered stage.
+	// own ordered stage. With shedders in both stages, a branch that the slip names and that is
+	// down usually refuses publishes before it is full; see docs/overload.md.
 	ByKey
 	// InOrder handles all envelopes one at a time and in order, whatever the concurrency and
 	// across all Producers. An envelope that is retried holds up all others.
