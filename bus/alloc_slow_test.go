@@ -178,7 +178,7 @@ func burstsTakeNothing(t *testing.T, s *bus.Stage, es []bus.Envelope, burst int)
 	if invariant.Enabled {
 		t.Skip("the race detector and the assertions allocate")
 	}
-	const n, within = 2000, 0.02
+	const n, within = 2000, 0.01
 	bursts := func() {
 		for i := range n {
 			require.NoError(t, s.Publish(t.Context(), &es[i%len(es)]))
@@ -187,8 +187,10 @@ func burstsTakeNothing(t *testing.T, s *bus.Stage, es []bus.Envelope, burst int)
 			}
 		}
 	}
-	bursts() // executors are made once, but some only late
-	require.Less(t, testing.AllocsPerRun(1, bursts)/n, within)
+	for range 6 { // executors are made once, but some only late
+		bursts()
+	}
+	require.Less(t, testing.AllocsPerRun(4, bursts)/n, within)
 }
 
 // A thief that comes to a key ends at once, and the next burst has another one started.
@@ -213,8 +215,9 @@ func TestAllocsOfThievesThatComeToAKey(t *testing.T) {
 }
 
 // Room that comes free at the end of a jam is told from stage to stage, back to its beginning.
+// On many shards more parts have to be told at once than a list on the stack holds.
 func TestAllocsOfAJamOverSeveralStages(t *testing.T) {
-	for _, shards := range []int{0, 4} {
+	for _, shards := range []int{0, 4, 8} {
 		t.Run(fmt.Sprint(shards), func(t *testing.T) {
 			bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
 				s := bustest.Stage(t, b, "s", bus.StageConfig{Concurrency: 16}, sleepsFor(slowService))

@@ -24,21 +24,6 @@ func (a *arrival) limit(timeout time.Duration) int64 { return max(a.until, a.sin
 // forever is no limit.
 const forever = math.MaxInt64
 
-// note tells a stage that envelopes of its own that were parked have entered
-// the next stage.
-type note struct {
-	up, to *Stage
-	n      int
-	places int      // to sends up so many: as its sibling, or those that up has saved for it
-	acct   *account // for this one, whose turn it is; nil is for anybody
-	copies bool     // they are copies of a pub/sub stage, not its own hops
-	rivals bool     // publishers take room in to, too
-	lend   bool     // up is a sibling of to, which has places to lend
-	fit    bool     // no up: the windows of to and its siblings are to be fitted, see fitWindows
-	recall bool     // no up: the siblings of to are to give back what they hold and do not use
-	ring   bool     // no up: a ring has been closed that to is part of
-}
-
 // takesAll says whether none of these hops or copies can be refused.
 func (s *Stage) takesAll(items []Envelope) bool {
 	g := gates(s.gates.Load())
@@ -324,7 +309,7 @@ func (s *Stage) armParkedLocked(until int64) {
 	m := &s.mu
 	if until != forever && (m.parkTimer == 0 || until < m.parkTimer) { // the timeout may have been lowered
 		m.parkTimer = until
-		s.bus.timers.push(until, &parkTimeout{s})
+		s.bus.timers.push(until, parkTimeout{s})
 	}
 }
 
@@ -392,69 +377,6 @@ func (s *Stage) admitArrivalLocked(a *arrival, place int32) {
 	s.noteLocked(a.from, 1, kind == EdgeCopy)
 }
 
-// noteLocked notes that n of up's parked envelopes, or copies, have entered,
-// or, with 0, that there is room for more.
-func (s *Stage) noteLocked(up *Stage, n int, copies bool) {
-	for i := range s.mu.notes {
-		if o := &s.mu.notes[i]; o.up == up && o.copies == copies && o.places == 0 && !o.lend {
-			o.n += n
-			return
-		}
-	}
-	s.mu.notes = append(s.mu.notes, note{up: up, to: s, n: n, copies: copies, rivals: s.mu.count.accepted > 0})
-}
-
-// tell delivers notes. It is a loop because an upstream that gets room may in
-// turn let its own parked hops in.
-func tell(notes []note) {
-	for next := 0; next < len(notes); {
-		n := notes[next]
-		if next++; 2*next >= len(notes) { // those that follow get the room of those that were told
-			notes, next = notes[:copy(notes, notes[next:])], 0
-		}
-		switch {
-		case n.fit:
-			n.to.whole.refuseTooMany()
-		case n.recall:
-			n.to.callBack()
-		case n.ring:
-			n.to.fitToRing()
-		default:
-			m := &n.up.mu // here, and not in a call that is given notes: that would move them to the heap
-			m.Lock()
-			n.up.unparkedLocked(n)
-			notes, m.notes = append(notes, m.notes...), m.notes[:0] // the stage keeps its own list for the next ones
-			if n.rivals {
-				n.up.unlockAndHandOff()
-			} else {
-				n.up.unlockAndStart()
-			}
-			if n.n > 0 { // else the end of the bus, which looks again then, would cause the next note
-				n.up.bus.settled()
-			}
-		}
-	}
-}
-
-// unparkedLocked books envelopes as gone to the stage they were parked for.
-func (s *Stage) unparkedLocked(n note) {
-	switch {
-	case n.acct != nil:
-		s.receiveForLocked(n.acct)
-	case n.places > 0:
-		s.receiveLocked(n.places)
-	case n.lend:
-		s.mu.told = true
-	case n.n == 0:
-		s.roomAheadLocked()
-	case n.copies:
-		s.addLaggingLocked(n.to, -n.n)
-	default:
-		s.leaveParkedLocked(n.to, n.n)
-		s.mu.count.hopped += uint64(n.n)
-	}
-}
-
 // leaveParkedLocked takes n envelopes off the books of those parked for to.
 func (s *Stage) leaveParkedLocked(to *Stage, n int) {
 	e := s.edgeLocked(to)
@@ -491,7 +413,7 @@ func (s *Stage) roomAheadLocked() {
 // parkTimeout gives up the hops that have waited for room too long.
 type parkTimeout struct{ s *Stage }
 
-func (t *parkTimeout) fire(now int64) {
+func (t parkTimeout) fire(now int64) {
 	s := t.s
 	var late []arrival
 	next := int64(forever)

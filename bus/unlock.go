@@ -99,7 +99,8 @@ func (s *Stage) unlockAndStartAfter(permit permitSet, inline bool) (then *execut
 	strays := s.mu.strays
 	s.mu.strays = nil
 	var few [4]note // the stage keeps its own list for the next ones
-	notes := append(few[:0], s.mu.notes...)
+	var many spill
+	notes := many.add(few[:0], s.mu.notes)
 	s.mu.notes = s.mu.notes[:0]
 	grants = s.takeGrantsLocked(grants)
 	odd := (s.mayStandLocked() || s.mu.handler == nil) && s.oddLocked(ex)
@@ -118,6 +119,7 @@ func (s *Stage) unlockAndStartAfter(permit permitSet, inline bool) (then *execut
 		ex = nil
 	}
 	tell(notes)
+	many.release()
 	return settleGrants(grants, ex, inline)
 }
 
