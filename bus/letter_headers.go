@@ -25,6 +25,7 @@ const (
 	headerLetterLast     = "seda-letter-last"
 	headerLetterSlip     = "seda-letter-slip" // the names, each in quotes
 	headerLetterRedrives = "seda-letter-redrives"
+	headerLetterNextKey  = "seda-letter-next-key" // only if a Rekey has yet to take effect
 )
 
 // writeTo puts what l records into e's headers, which nobody shares, in place of an earlier letter's.
@@ -45,6 +46,9 @@ func (l *Letter) writeTo(e *Envelope) {
 		{headerLetterSlip, string(slip)},
 		{headerLetterRedrives, strconv.Itoa(l.Redrives)},
 	}
+	if l.Envelope.rekeyed() {
+		record = append(record, Header{headerLetterNextKey, l.Envelope.nextKey()})
+	}
 	e.Headers = slices.Clip(append(withoutLetter(e.Headers), record...))
 }
 
@@ -55,7 +59,7 @@ func withoutLetter(hs []Header) []Header {
 // Letter reports whether e has arrived in a dead-letter stage as a dead letter, and if so
 // returns the record that the store would have kept. That information travels in headers whose
 // names begin with "seda-letter-". In the result Seq is 0, and Envelope is a Clone without
-// these headers.
+// these headers. As in the store, it keeps a Rekey that had yet to take effect.
 //
 // To resume the envelope, set its slip to Via(l.Slip...) and publish it to l.Stage. It still
 // has its idempotency key, which a DedupWindow in that stage may remember.
@@ -84,5 +88,8 @@ func (e *Envelope) Letter() (l Letter, ok bool) {
 	}
 	l.Envelope = e.Clone()
 	l.Envelope.Headers = withoutLetter(l.Envelope.Headers)
+	if key, rekeyed := e.Header(headerLetterNextKey); rekeyed {
+		l.Envelope.Rekey(key)
+	}
 	return l, true
 }

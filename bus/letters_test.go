@@ -506,3 +506,40 @@ func TestADeadLetterStageLearnsAllThatTheStoreWould(t *testing.T) {
 		require.Empty(t, got.Slip)
 	})
 }
+
+// The publisher may set the key for the next hop, and then no handler sets it again.
+func TestALetterKeepsItsNextKeyInADeadLetterStage(t *testing.T) {
+	for _, next := range []string{"new", ""} {
+		inBothModes(t, func(t *testing.T, b *bus.Bus) {
+			dead := bustest.Stage(t, b, "dead", bus.StageConfig{Pull: true}, nil)
+			out := bustest.Stage(t, b, "out", bus.StageConfig{Pull: true}, nil)
+			var failed bool
+			s := bustest.Stage(t, b, "s", bus.StageConfig{DeadLetterTo: "dead", Concurrency: 1}, func(context.Context, *bus.Envelope) error {
+				if failed {
+					return nil
+				}
+				failed = true
+				return errFails
+			})
+			e := bus.Envelope{Key: "old", Slip: bus.Via("out"), Meta: &bus.Meta{ID: "mine"}}
+			e.Rekey(next)
+			require.NoError(t, s.TryPublish(&e))
+
+			lease := must(dead.Receive(t.Context()))
+			l, ok := lease.Envelope().Letter()
+			require.True(t, ok)
+			require.NoError(t, lease.Ack())
+			require.Equal(t, "old", l.Envelope.Key)
+			l.Envelope.Slip = bus.Via(l.Slip...)
+			require.NoError(t, b.Publish(t.Context(), l.Stage, &l.Envelope))
+
+			lease = must(out.Receive(t.Context()))
+			got := lease.Envelope().Clone()
+			require.NoError(t, lease.Ack())
+			require.Equal(t, next, got.Key)
+			require.Equal(t, "mine", got.TextID())
+			require.Empty(t, got.Headers)
+			bustest.Drain(t, b)
+		})
+	}
+}
