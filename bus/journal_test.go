@@ -352,6 +352,7 @@ func TestLaterJournalErrorsAreCounted(t *testing.T) {
 				}
 				r := bustest.Drain(t, b)
 				require.EqualValues(t, 4, r.Stats.JournalErrors)
+				require.Contains(t, r.String(), "\njournal: 4 entries were not recorded")
 				require.EqualValues(t, 3, r.Stats.Completed)
 				require.Len(t, got.results, 4, "the work itself goes on")
 			})

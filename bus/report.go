@@ -8,7 +8,8 @@ import (
 
 // Report describes the outcome of a shutdown.
 type Report struct {
-	// Drained says that nothing was abandoned and every end was reported.
+	// Drained says that nothing was abandoned and every end was reported. An end that the
+	// journal refused counts as reported: see Stats.JournalErrors.
 	Drained bool
 	// Stats is the final account. Pending is zero, except for envelopes held up by a journal, a
 	// hook, or a method of a payload or error that did not return within a further second. The
@@ -74,7 +75,7 @@ type StuckInfo struct {
 const maxListed = 1000
 
 // String is a summary of a few lines: the account, what was abandoned in which
-// stages, and which handler calls did not return.
+// stages, which handler calls did not return, and how many entries the journal refused.
 func (r Report) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "drained: %v in %v; %s", r.Drained, r.Took.Round(time.Millisecond), r.Stats.Account())
@@ -83,6 +84,9 @@ func (r Report) String() string {
 	}
 	for _, s := range r.Stuck {
 		fmt.Fprintf(&b, "\nstuck: stage %q envelope %d for %v", s.Stage, s.ID, s.Age.Round(time.Millisecond))
+	}
+	if n := r.Stats.JournalErrors; n > 0 {
+		fmt.Fprintf(&b, "\njournal: %d entries were not recorded, so a restore may repeat finished work", n)
 	}
 	return b.String()
 }
@@ -95,6 +99,9 @@ func (r Report) left() string {
 			part := fmt.Sprintf("%d abandoned in stage %q", s.Abandoned, s.Name)
 			if n := s.Copies.Abandoned; n > 0 { // the account has their publishes only
 				part += fmt.Sprintf(" (copies among them: %d)", n)
+			}
+			if s.Suspended {
+				part += " (suspended)"
 			}
 			parts = append(parts, part)
 		}

@@ -38,3 +38,17 @@ func TestShutdownSaysWhyItDidNotWait(t *testing.T) {
 		})
 	}
 }
+
+func TestAReportSaysThatAStageWasSuspended(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{}, ack)
+		s.Suspend(bus.Hold{})
+		require.NoError(t, s.TryPublish(&bus.Envelope{}))
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		r, err := b.Shutdown(ctx)
+		require.ErrorIs(t, err, bus.ErrNotDrained)
+		require.Contains(t, r.String(), `left: 1 abandoned in stage "s" (suspended)`)
+		require.NoError(t, r.Stats.Check())
+	})
+}
