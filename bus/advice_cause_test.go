@@ -171,3 +171,45 @@ func TestAStageThatGrantsNoCreditsAdvisesAWindowWhateverItsKind(t *testing.T) {
 		})
 	}
 }
+
+// A source that is faster than a stage fills any capacity. So a handler that publishes to its own
+// stage, as for the end of a window, needs other advice than more of it, and that advice has to work.
+func TestAHandlerBehindAFastSourceIsToldToComeBackByAHop(t *testing.T) {
+	for _, policy := range []bus.FullPolicy{bus.Block, bus.Credit} {
+		inBothModes(t, func(t *testing.T, b *bus.Bus) {
+			timer := bustest.Stage(t, b, "timer", bus.StageConfig{}, ack)
+			var count *bus.Stage
+			var direct, byHop error
+			closed := make(chan struct{})
+			c := bus.StageConfig{Full: policy, Capacity: 32, Concurrency: 1, Blocking: true}
+			count = bustest.Stage(t, b, "count", c, func(ctx context.Context, e *bus.Envelope) error {
+				time.Sleep(time.Millisecond)
+				switch e.Payload {
+				case "open":
+					_, direct = count.PublishAfter(ctx, 10*time.Millisecond, &bus.Envelope{})
+					_, byHop = timer.PublishAfter(ctx, 10*time.Millisecond, &bus.Envelope{Payload: "close", Slip: bus.Via("count")})
+				case "close":
+					close(closed)
+				}
+				return nil
+			})
+			ctx, stop := context.WithCancel(t.Context())
+			defer stop()
+			require.NoError(t, count.Publish(ctx, &bus.Envelope{Payload: "open"}))
+			go func() {
+				for ctx.Err() == nil {
+					_ = count.Publish(ctx, &bus.Envelope{})
+				}
+			}()
+			select {
+			case <-closed:
+			case <-time.After(7 * time.Second):
+				t.Fatal("the hop did not arrive")
+			}
+			stop()
+			require.NoError(t, byHop)
+			require.ErrorContains(t, direct, "if other publishers keep it full, publish to another stage with a slip that leads back")
+			require.Zero(t, bustest.Drain(t, b).Stats.DeadLettered)
+		})
+	}
+}

@@ -128,6 +128,11 @@ type DelayedInfo struct {
 //
 // Such envelopes join the queue in the order of their times, even if those times have already
 // passed. So a later Publish may overtake them, whatever the Order.
+//
+// A handler that schedules work for its own stage, such as the end of a window, competes for
+// room with all other publishers. Behind a fast source it may wait for the HopTimeout and then
+// be refused. Publish such work to a stage that only keeps timers, with a handler that returns
+// nil and a slip that leads back: a hop waits for room without holding up a handler.
 func (s *Stage) PublishAt(ctx context.Context, t time.Time, e *Envelope) (id uint64, err error) {
 	if ctx == nil || e == nil {
 		return 0, s.refuse(reason.Invalid, nilArgument(ctx, e))

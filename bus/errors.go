@@ -203,6 +203,9 @@ func (e *RejectedError) describeFull(b *strings.Builder) {
 	}
 }
 
+// orByHop is for a handler that lacks room behind a fast source. That fills any capacity, but hops come before it.
+const orByHop = ", or, if other publishers keep it full, publish to another stage with a slip that leads back"
+
 // describeStoppage says why more handlers would not help, and reports whether there is such a cause.
 func (e *RejectedError) describeStoppage(b *strings.Builder) bool {
 	delays := e.delayed > 0 && e.places() > 0 // without any place, none comes of their end
@@ -216,9 +219,9 @@ func (e *RejectedError) describeStoppage(b *strings.Builder) bool {
 	case e.remedy == anySubscriber:
 		b.WriteString("; it has no subscriber, see Subscribe")
 	case e.ownRoom && e.Policy == Credit:
-		b.WriteString("; the handler waits for room that its own stage has to make: set Credit.Window and Capacity to all that may have to wait")
+		b.WriteString("; the handler waits for room that its own stage has to make: set Credit.Window and Capacity to all that may have to wait" + orByHop)
 	case e.ownRoom:
-		b.WriteString("; the handler waits for room that its own stage has to make: raise Capacity to all that may have to wait")
+		b.WriteString("; the handler waits for room that its own stage has to make: raise Capacity to all that may have to wait" + orByHop)
 	case e.jam.next != "" && e.places() > 0:
 		e.describeJam(b)
 	case delays && e.delayed > e.Depth/2:

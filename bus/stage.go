@@ -30,7 +30,8 @@ import (
 // A publish with this context counts as coming from inside the bus: it waits for room no longer
 // than the hop timeout, and is accepted during a shutdown. Other publishes, such as a
 // TryPublish, are refused during a shutdown. If the handler then returns an error that matches
-// ErrClosed, this is not a failed attempt: the envelope is abandoned.
+// ErrClosed, this is not a failed attempt: the envelope is abandoned. A shedder may refuse a
+// handler's publish like any other; to pass work on regardless, use the slip.
 type Handler func(ctx context.Context, e *Envelope) error
 
 // Middleware wraps a handler.
