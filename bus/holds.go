@@ -179,6 +179,10 @@ func (b *Bus) Holds() []Hold {
 // Suspend stops the stage from starting handlers. Running handlers continue, the queue is kept,
 // and publishes are accepted as long as there is room. A stage with Credit takes back its
 // producers' unspent credits, and grants none until Resume.
+//
+// The HopTimeout keeps running. Once the stage is full, hops to it become dead letters after that
+// time, and so do hops to the stages that fill up before it. To keep that work through a longer
+// suspension, raise the HopTimeout of all these stages.
 func (s *Stage) Suspend(h Hold) {
 	_ = s.together(func(p *Stage) (func(), error) {
 		then := p.suspend(h)

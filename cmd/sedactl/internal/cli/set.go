@@ -196,7 +196,9 @@ func newHolds(env *Env) []*cobra.Command {
 			},
 		},
 		{
-			"suspend STAGE", "Keeps a stage from starting handlers", "Keeps a stage from starting handlers. What it holds stays, and more may come in\nuntil it is full.",
+			"suspend STAGE", "Keeps a stage from starting handlers",
+			"Keeps a stage from starting handlers. What it holds stays, and more may come in\n" +
+				"until it is full. Work that then waits in earlier stages becomes dead letters\nafter the hop_timeout of the stage it waits for: raise those to keep it.",
 			`  sedactl suspend store -m "disk is full" --for 10m`, needs(1, 1, needsStage), true,
 			func(ctx context.Context, c *client.Client, stage string, h *api.HoldRequest) ([]api.Hold, error) {
 				return c.Suspend(ctx, stage, h)
