@@ -46,7 +46,7 @@ func (u *unfinished) Append(entries []bus.Entry) error {
 			r.stage, r.env = e.Next, e.Envelope.Clone()
 			r.env.Key, r.env.Slip = e.NextKey, bus.Via(r.env.Slip.Stages()[1:]...)
 		case e.Op == bus.OpRefuse, e.Op == bus.OpDeadLetter, e.Op == bus.OpSettle && e.End != bus.Abandoned:
-			delete(u.work, id)
+			delete(u.work, id) // dead letters, too: those in the bus's store end with the process
 		}
 	}
 	return nil

@@ -78,7 +78,15 @@ import (
 // Also note:
 //
 //   - A restored envelope is published like any other. It may be refused, or evict one that was
-//     restored before it, and its attempts are counted from the start.
+//     restored before it, and its attempts are counted from the start. A shedder takes a
+//     backlog for overload, so restore with [Bus.SetShedding] off. Publishes for later need a
+//     place each: with too small a Capacity, Block makes the restore wait until they are due.
+//   - Dead letters are kept in memory only, and OpDeadLetter is an end. For them to outlast the
+//     process, keep these entries. Healthy work whose hop has timed out is among them, even in
+//     a shutdown that drains. A DeadLetterTo stage accepts them anew, before that end is
+//     recorded, but those that it cannot take go to the store.
+//   - Entries and slips name stages. If you rename one, translate the name in both, or an
+//     envelope is refused with ErrNoStage, or becomes a dead letter that cannot be redriven.
 //   - A DedupWindow starts empty and then remembers the restored keys. So remove the
 //     idempotency key from envelopes that had arrived by a hop, as a dead letter or by a
 //     redrive.
