@@ -242,7 +242,7 @@ func newHolds(env *Env) []*cobra.Command {
 			}
 			return s.show(&a, func() []table.Line {
 				if len(holds) == 0 {
-					return []table.Line{table.Text(free + ": nobody holds it")}
+					return []table.Line{table.Text(free + " now: no hold is left")}
 				}
 				return holdLines(what, holds)
 			})
