@@ -211,7 +211,7 @@ func (s *Stage) judgeNackLocked(e *Envelope, o outcome) judgement {
 	if o.shed {
 		return judgement{do: judgeLetter, why: reason.Shed}
 	}
-	if !s.mayRetryLocked(s.bus.clock.Coarse()) {
+	if !s.mayRetryLocked(e, s.bus.clock.Coarse()) {
 		return judgement{do: judgeLetter, why: reason.RetryBudget}
 	}
 	delay := p.Delay(int(e.failures), s.lastDelay(e), s.randomFor(e))

@@ -118,7 +118,7 @@ func (m *stageMu) earnRetries(n float64) {
 // come back when it is over, would keep the stage at its limit. But it never is
 // full while more fails than it allows for, so retries are free while most handlers are,
 // or while the stage has slack. Nor does a queue count for which it has the leisure.
-func (s *Stage) mayRetryLocked(now int64) bool {
+func (s *Stage) mayRetryLocked(e *Envelope, now int64) bool {
 	m := &s.mu
 	if s.shed == nil || !s.shed.Sheds() {
 		return true
@@ -129,18 +129,14 @@ func (s *Stage) mayRetryLocked(now int64) bool {
 	batch := s.atLeisureLocked(&l, now) && (!m.sparing || m.again >= retriesAtMost)
 	over := (l.Waiting > 2*l.Concurrency && !batch) || s.shed.Overloaded(time.Duration(now))
 	if !over && (!m.sparing || m.again >= retriesAtMost) {
-		m.sparing = false
+		m.sparing, s.failing = false, nil
 		return true
 	}
 	if !over && (m.slack.affords() || 2*(l.Busy+l.Waiting) < l.Concurrency) {
 		return true
 	}
 	m.sparing = true
-	if m.again < 1 {
-		return false
-	}
-	m.again--
-	return true
+	return s.spendRetryLocked(e)
 }
 
 // tellSheddersLocked tells the stage's own of the claim, or without one those further on of what has come of

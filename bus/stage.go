@@ -221,6 +221,7 @@ type Stage struct {
 
 	forPaused  atomic.Int32 // not of a part: the pausedRoom of all its desks
 	pacedUntil atomic.Int64 // not of a part: bus clock, see pacedByNextLocked; not 0 while its timer is set
+	failing    *failingKeys // nil unless the retry budget is in force; guarded by mu
 }
 
 // stageMu is what Stage.mu guards. Lock order: Bus.mu, Stage.mu, then the

@@ -68,7 +68,8 @@ type Policy struct {
 	// delivery: 0.1 is ten per cent of extra load. A failed envelope beyond it is
 	// dead-lettered with the reason retry_budget. 0 means 0.1; a large value, up to 1,000,
 	// turns the budget off. Many keys that fail at once, each with envelopes waiting behind
-	// its retry, can count as an overload although handlers are idle.
+	// its retry, can count as an overload although handlers are idle. Keys whose retries have
+	// recently failed or been refused leave the last of the budget to the other keys.
 	//
 	// After an overload it stays in force until fewer calls fail than it allows for. It is
 	// waived meanwhile if most handlers are idle, or if recently they were busy for less than
