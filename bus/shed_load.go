@@ -44,7 +44,7 @@ func (b *Bus) allowed(e *Envelope) time.Duration {
 // of the claim with that: there may be more in it than are saved up.
 func (ex *executor) earnLocked() {
 	t := &ex.tally
-	ex.stage.mu.earnRetries(float64(t.delivered - t.earned))
+	ex.stage.mu.earnRetries(float64(t.delivered-t.earned), retriesAtMost)
 	t.earned = t.delivered
 }
 
@@ -63,7 +63,7 @@ func (s *Stage) leaseDoneLocked(l *Lease, e *Envelope, now int64, err error) *sh
 	s.noteBacklogLocked(d)
 	s.sampleLocked(extensionOf(l.given.Slip, e.Slip))
 	s.leisure.work(took, now)
-	s.mu.earnRetries(1)
+	s.mu.earnRetries(1, max(retriesAtMost, d.Concurrency)) // the leases of consumers that die run out together
 	return d
 }
 
@@ -76,7 +76,7 @@ func (s *Stage) tellLeaseDone(d *shedder.Done) {
 
 var donePool = sync.Pool{New: func() any { return new(shedder.Done) }} //nolint:gochecknoglobals // they carry no state between uses
 
-// retriesAtMost bounds the retries that are saved up.
+// retriesAtMost bounds the retries that are saved up, unless pull consumers hold more deliveries at once.
 const retriesAtMost = 16
 
 // slack says whether a stage can afford retries beyond its budget: its handlers have time to spare, and most calls
@@ -104,9 +104,9 @@ func (k *slack) failed(l *shedder.Load) {
 
 func (k *slack) affords() bool { return k.used < usedAtMost && k.well > 0 }
 
-// earnRetries books n calls.
-func (m *stageMu) earnRetries(n float64) {
-	m.again = min(m.again+n*m.cfg.Retry.Budget, retriesAtMost)
+// earnRetries books n calls, and saves up to most retries.
+func (m *stageMu) earnRetries(n float64, most int) {
+	m.again = min(m.again+n*m.cfg.Retry.Budget, float64(most))
 	m.slack.called(n)
 }
 
