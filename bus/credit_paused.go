@@ -12,6 +12,7 @@ type pausedRoom struct {
 	size    int
 	most    int   // it does not grow beyond that, see pauseKeyLocked
 	falling int64 // bus clock, since when less is paused than size; 0 if not
+	watched bool  // a look for stuck keys is due
 }
 
 // pausedFall is in how many service times the room falls by one when a line is no longer paused. One handler works
@@ -50,6 +51,34 @@ func (d *desk) unboundPausedRoom() {
 	if d != nil {
 		d.paused.most = maxCapacity
 	}
+}
+
+// stuckLooks is how many looks are made in the time after which a key is stuck.
+const stuckLooks = 8
+
+// watchForStuckLocked has somebody look for stuck keys while all that waits follows a call. Publishes cannot be relied on
+// for that: once such a line has all credits, none may come. Until a call has ended, nobody knows how long is too long.
+func (s *Stage) watchForStuckLocked(now int64) {
+	m, d := &s.mu, s.mu.desk
+	if m.keyed.onlyFollowers() && !m.keyed.stuck && !d.paused.watched && m.executed > 0 && m.pace.borne != 0 && m.cfg.Credit.Window == 0 {
+		d.paused.watched = true
+		s.bus.timers.push(now+s.stuckLimitLocked()/stuckLooks, (*stuckTimer)(d))
+	}
+}
+
+// stuckTimer makes these looks.
+type stuckTimer desk
+
+func (t *stuckTimer) fire(now int64) {
+	d := (*desk)(t)
+	s := d.stage
+	s.mu.Lock()
+	if d.paused.watched = false; s.mu.desk == d {
+		s.findStuckLocked(now)
+		s.fitToPausedLocked()
+		s.watchForStuckLocked(now)
+	}
+	s.unlockAndStart()
 }
 
 // fitToPausedLocked lets an adaptive window follow the lines of paused keys.

@@ -199,6 +199,7 @@ func (ex *executor) next() (then *executor, ok bool) {
 		if s.mu.desk != nil {
 			s.starvedLocked(now)
 			s.fitToCloggedLocked()
+			s.watchForStuckLocked(now)
 		}
 	}
 	if ok {

@@ -48,3 +48,8 @@ func (k *keyed) lineOf(key string) int {
 	}
 	return k.followersOf(key) + k.slotOf(key).resumedOf(key)
 }
+
+// onlyFollowers says that some wait beside the paused lines, and none of them can start. k may be nil.
+func (k *keyed) onlyFollowers() bool {
+	return k != nil && !k.serial && k.n > k.aside && k.ready.n == 0
+}

@@ -288,29 +288,40 @@ const stuckAfter = time.Second
 // behindStuckLocked takes what waits behind stuck handlers out of the queue's length, and
 // returns how many do behind key: they are in the way of no other.
 func (s *Stage) behindStuckLocked(key string, now int64) int {
-	m, k := &s.mu, s.mu.keyed
+	k := s.mu.keyed
 	if k == nil || k.serial || k.n == 0 {
 		return 0
 	}
-	limit := int64(max(stuckAfter, drain.StaleMeans*m.pace.mean))
-	if k.n > k.aside && k.ready.n == 0 && now-k.began > limit { // all wait for their keys
-		k.began = now
-		for _, ex := range m.execs {
-			switch {
-			case !ex.working:
-			case ex.holding && now-ex.start > limit:
-				k.stick(ex.slot.held[ex.key])
-				m.desk.unboundPausedRoom()
-				s.noteLoadLocked()
-			default:
-				k.began = min(k.began, ex.start)
-			}
-		}
-	}
+	s.findStuckLocked(now)
 	if side := k.slotOf(key).held[key]; side != nil && side.stuck && side.delayed {
 		return side.Len()
 	}
 	return 0
+}
+
+// stuckLimitLocked is how long a handler of s may have its key before that is taken for stuck.
+func (s *Stage) stuckLimitLocked() int64 {
+	return int64(max(stuckAfter, drain.StaleMeans*s.mu.pace.mean))
+}
+
+// findStuckLocked pauses the lines of the keys that are stuck, if all that waits does so for its key.
+func (s *Stage) findStuckLocked(now int64) {
+	m, k, limit := &s.mu, s.mu.keyed, s.stuckLimitLocked()
+	if !k.onlyFollowers() || now-k.began <= limit {
+		return
+	}
+	k.began = now
+	for _, ex := range m.execs {
+		switch {
+		case !ex.working:
+		case ex.holding && now-ex.start > limit:
+			k.stick(ex.slot.held[ex.key])
+			m.desk.unboundPausedRoom()
+			s.noteLoadLocked()
+		default:
+			k.began = min(k.began, ex.start)
+		}
+	}
 }
 
 // freeForLocked is how many handlers could start an envelope with that key at once, although
