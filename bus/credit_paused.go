@@ -10,7 +10,7 @@ import (
 // A retry that nothing follows gets no room: that is how a failure of many keys slows producers down.
 type pausedRoom struct {
 	size    int
-	most    int   // it does not grow beyond that, see pauseKeyLocked
+	most    int   // it does not grow beyond that, see allowPausedRoomLocked
 	falling int64 // bus clock, since when less is paused than size; 0 if not
 	watched bool  // a look for stuck keys is due
 }
@@ -22,31 +22,35 @@ const pausedFall = 4
 // pausedStep is the part of the usual window by which the room changes at least: each change renews the windows of all parts.
 const pausedStep = 4
 
-// pauseKeyLocked pauses the key of a retry that is about to wait for so long. A brief pause may add as much room as a
-// handler would have worked off meanwhile. Else, with few keys, a producer that never rests would fill the capacity
-// whenever all of them are paused for a moment.
+// pauseKeyLocked pauses the key of a retry that is about to wait for so long.
 func (s *Stage) pauseKeyLocked(key string, pause time.Duration) {
 	m := &s.mu
 	if m.keyed == nil {
 		return
 	}
-	first := m.keyed.aside == 0 && m.delayed == m.postponed
+	s.allowPausedRoomLocked(pause)
+	if pause >= stuckAfter { // the key may be hot as well, and its line has to reach the length at which a shedder cuts it
+		m.desk.unboundPausedRoom()
+	}
 	m.keyed.delay(key, true)
+}
+
+// allowPausedRoomLocked lets the room grow by what a handler works off in that time, which a key is about to lose.
+// A key that gets more would slow its producer down if it were healthy, too. Without this limit a producer that never
+// rests would fill the capacity whenever all its keys are paused for a moment.
+func (s *Stage) allowPausedRoomLocked(lost time.Duration) {
+	m := &s.mu
 	if m.desk == nil {
 		return
 	}
 	r := &m.desk.paused
-	if first {
+	if m.keyed.aside == 0 && m.delayed == m.postponed { // nothing else is paused
 		r.most = 0
 	}
-	if pause >= stuckAfter {
-		r.most = maxCapacity
-		return
-	}
-	r.most = min(max(r.most, r.size)+int(pause/max(1, m.pace.mean)), maxCapacity-1) + 1
+	r.most = min(max(r.most, r.size)+int(min(lost/max(1, m.pace.mean), maxCapacity)), maxCapacity-1) + 1
 }
 
-// unboundPausedRoom lets the room grow for lines whose pause is of unknown length. d may be nil.
+// unboundPausedRoom lets the room grow for lines whose pause is long, or of unknown length. d may be nil.
 func (d *desk) unboundPausedRoom() {
 	if d != nil {
 		d.paused.most = maxCapacity
@@ -56,14 +60,30 @@ func (d *desk) unboundPausedRoom() {
 // stuckLooks is how many looks are made in the time after which a key is stuck.
 const stuckLooks = 8
 
-// watchForStuckLocked has somebody look for stuck keys while all that waits follows a call. Publishes cannot be relied on
-// for that: once such a line has all credits, none may come. Until a call has ended, nobody knows how long is too long.
-func (s *Stage) watchForStuckLocked(now int64) {
-	m, d := &s.mu, s.mu.desk
-	if m.keyed.onlyFollowers() && !m.keyed.stuck && !d.paused.watched && m.executed > 0 && m.pace.borne != 0 && m.cfg.Credit.Window == 0 {
-		d.paused.watched = true
-		s.bus.timers.push(now+s.stuckLimitLocked()/stuckLooks, (*stuckTimer)(d))
+// watchForStuckLocked has somebody look for stuck keys while all that waits follows a call, or a stuck key has used up
+// its room. Publishes cannot be relied on for that: once such a line has all credits, none may come. Until a call has
+// ended, nobody knows how long is too long.
+func (s *Stage) watchForStuckLocked() {
+	m, k, d := &s.mu, s.mu.keyed, s.mu.desk
+	if d.paused.watched || m.executed == 0 || m.pace.borne == 0 || m.cfg.Credit.Window != 0 {
+		return
 	}
+	if (k.onlyFollowers() && !k.stuck) || (k.aside > d.paused.most && s.stuckKeysLocked() > 0) {
+		d.paused.watched = true
+		s.bus.timers.push(s.bus.clock.Coarse()+s.stuckLimitLocked()/stuckLooks, (*stuckTimer)(d))
+	}
+}
+
+// stuckKeysLocked is how many calls have been found stuck and have a line.
+func (s *Stage) stuckKeysLocked() (n int) {
+	for _, ex := range s.mu.execs {
+		if ex.working && ex.holding {
+			if side := ex.slot.held[ex.key]; side != nil && side.stuck && side.delayed {
+				n++
+			}
+		}
+	}
+	return n
 }
 
 // stuckTimer makes these looks.
@@ -74,17 +94,24 @@ func (t *stuckTimer) fire(now int64) {
 	s := d.stage
 	s.mu.Lock()
 	if d.paused.watched = false; s.mu.desk == d {
+		if n := s.stuckKeysLocked(); n > 0 {
+			s.allowPausedRoomLocked(time.Duration(int64(n) * s.stuckLimitLocked() / stuckLooks))
+		}
 		s.findStuckLocked(now)
-		s.fitToPausedLocked()
-		s.watchForStuckLocked(now)
 	}
-	s.unlockAndStart()
+	s.unlockAndStartAfter(permitSet{}, false) // that fits the room, and asks for the next look
 }
 
 // fitToPausedLocked lets an adaptive window follow the lines of paused keys.
 func (s *Stage) fitToPausedLocked() {
 	d := s.mu.desk
-	if d == nil || (d.paused.size == 0 && s.mu.keyed.paused() == 0) {
+	if d == nil {
+		return
+	}
+	if s.mu.keyed != nil {
+		s.watchForStuckLocked()
+	}
+	if d.paused.size == 0 && s.mu.keyed.paused() == 0 {
 		return
 	}
 	size := s.roomForPausedLocked()

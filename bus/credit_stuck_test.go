@@ -88,3 +88,52 @@ func TestAFirstCallOfSecondsGetsNoRoomForItsLine(t *testing.T) {
 		bustest.Drain(t, b)
 	})
 }
+
+// A producer that never rests takes all the room that it gets, and the queue is that much longer afterwards.
+func TestASlowCallGetsRoomForNoMoreThanItsKeyHasLost(t *testing.T) {
+	const service, slow = 10 * time.Millisecond, 1500 * time.Millisecond
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		c := bus.StageConfig{Full: bus.Credit, Order: bus.ByKey, Blocking: true, Concurrency: 8}
+		s := bustest.Stage(t, b, "deliver", c, func(_ context.Context, e *bus.Envelope) error {
+			if time.Sleep(service); e.Payload == 200 {
+				time.Sleep(slow)
+			}
+			return nil
+		})
+		most := 0
+		for i := range 600 {
+			require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Key: "k", Payload: i}))
+			most = max(most, readStage(s).Depth)
+		}
+		assert.Less(t, most, int(2*slow/service), "the longest queue")
+		bustest.Drain(t, b)
+	})
+}
+
+// The line is longer than the room that the key gets when it is found stuck, and no call ends meanwhile.
+func TestARunOfAKeyThatHangsDoesNotStopTheProducer(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		gate := bustest.NewGate()
+		c := bus.StageConfig{Full: bus.Credit, Order: bus.ByKey, Blocking: true, Concurrency: 8}
+		s := bustest.Stage(t, b, "deliver", c, func(ctx context.Context, e *bus.Envelope) error {
+			if time.Sleep(10 * time.Millisecond); e.Key == "hangs" {
+				return gate.Wait(ctx)
+			}
+			return nil
+		})
+		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+		defer cancel()
+		for i := range 500 {
+			require.NoError(t, s.Publish(ctx, &bus.Envelope{Key: fmt.Sprint(i)}))
+		}
+		time.Sleep(time.Second)
+		for range 400 {
+			require.NoError(t, s.Publish(ctx, &bus.Envelope{Key: "hangs"}))
+			time.Sleep(time.Millisecond)
+		}
+		_, err := s.Call(ctx, &bus.Envelope{Key: "healthy"})
+		require.NoError(t, err)
+		gate.Open()
+		bustest.Drain(t, b)
+	})
+}

@@ -199,7 +199,6 @@ func (ex *executor) next() (then *executor, ok bool) {
 		if s.mu.desk != nil {
 			s.starvedLocked(now)
 			s.fitToCloggedLocked()
-			s.watchForStuckLocked(now)
 		}
 	}
 	if ok {

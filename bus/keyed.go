@@ -415,10 +415,8 @@ func (k *keyed) followers() int {
 
 // stick counts the followers of a handler that is stuck like those of a delayed retry.
 func (k *keyed) stick(side *followers) {
-	if side != nil && !side.delayed {
-		side.delayed, side.stuck = true, true
-		k.aside += side.Len()
-	}
+	side.delayed, side.stuck = true, true
+	k.aside += side.Len()
 }
 
 // before says whether e entered before o: the clock is coarse, so that ids

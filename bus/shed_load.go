@@ -315,8 +315,10 @@ func (s *Stage) findStuckLocked(now int64) {
 		switch {
 		case !ex.working:
 		case ex.holding && now-ex.start > limit:
-			k.stick(ex.slot.held[ex.key])
-			m.desk.unboundPausedRoom()
+			if side := ex.slot.held[ex.key]; side != nil && !side.delayed {
+				s.allowPausedRoomLocked(time.Duration(now - ex.start))
+				k.stick(side)
+			}
 			s.noteLoadLocked()
 		default:
 			k.began = min(k.began, ex.start)
