@@ -84,8 +84,7 @@ type StageConfig struct {
 	Credit CreditConfig
 	// Order is Unordered (default), ByKey or InOrder. With ByKey, the envelopes behind one that
 	// is being retried keep their places, so one failing key can fill the stage and lock out
-	// all others. The default shedder prevents that by refusing only that key, except with the
-	// full policy Credit.
+	// all others. The default shedder prevents that by refusing only that key.
 	Order Order
 	// Classes are the priority classes, highest first; an envelope names its own in
 	// Meta.Class. At most 16, and not together with Order. Default is a single class. In
