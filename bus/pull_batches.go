@@ -93,8 +93,8 @@ func (s *Stage) noteBatchLocked(l *Lease, now int64) {
 	if l.start < b.since {
 		return
 	}
+	b.seen.tight = b.seen.tight || s.keepsOut(l.start) // either may be acked first
 	if l.leads {
-		b.seen.tight = b.seen.tight || s.keepsOut(l.start)
 		b.seen.first += time.Duration(now - l.start)
 		if l.given.deadline != 0 && !l.inTime {
 			b.seen.late++

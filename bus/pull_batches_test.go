@@ -1,9 +1,11 @@
 package bus_test
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -22,6 +24,8 @@ type sink struct {
 	mu          sync.Mutex
 	fixed, each time.Duration // what a batch takes, give or take a half, and each envelope in it
 	acksEach    bool          // instead of all at the end
+	size        int           // of the batches that it asks for; 0 is sinkBatch
+	backwards   bool          // the order of its acks
 	done        int
 	batches     int
 }
@@ -51,7 +55,10 @@ func withSinks(t *testing.T, order bus.Order, policies []bus.FullPolicy, f func(
 
 func (k *sink) write(ctx context.Context, factor float64) {
 	var batch [sinkBatch]*bus.Lease
-	n, err := k.stage.ReceiveBatch(ctx, batch[:])
+	k.mu.Lock()
+	size, backwards := cmp.Or(k.size, sinkBatch), k.backwards
+	k.mu.Unlock()
+	n, err := k.stage.ReceiveBatch(ctx, batch[:size])
 	if err != nil {
 		<-ctx.Done()
 		return
@@ -62,6 +69,9 @@ func (k *sink) write(ctx context.Context, factor float64) {
 	k.mu.Unlock()
 	if !acksEach {
 		fixed, each = fixed+time.Duration(n)*each, 0
+	}
+	if backwards {
+		slices.Reverse(batch[:n])
 	}
 	time.Sleep(fixed)
 	for _, l := range batch[:n] {
@@ -74,6 +84,24 @@ func (k *sink) takes(fixed, each time.Duration, acksEach bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.fixed, k.each, k.acksEach = fixed, each, acksEach
+}
+
+func (k *sink) asksFor(size int, backwards bool) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.size, k.backwards = size, backwards
+}
+
+// slowDown overloads a sink that has become slow, and requires that its batches fill.
+func (k *sink) slowDown(t *testing.T) {
+	t.Helper()
+	const quick, slow, gap = 5 * time.Millisecond, 100 * time.Millisecond, time.Millisecond
+	k.takes(quick, 0, false)
+	k.offer(500, gap)
+	k.takes(slow, 0, false)
+	k.offer(4000, gap)
+	_, batch := k.offer(1000, gap)
+	require.Greater(t, batch, sinkBatch*3/4)
 }
 
 // offer tries n envelopes, and returns how many the consumer has got meanwhile, and its mean batch.
@@ -120,4 +148,12 @@ func TestBatchesThatGainNothingStaySmallInAnOverload(t *testing.T) {
 			require.Less(t, batch, sinkBatch/2)
 		})
 	}
+}
+
+// Deferred acks come in that order. By the last one, the window has room again.
+func TestBatchesFillThatAreAckedBackwards(t *testing.T) {
+	withSinks(t, bus.Unordered, []bus.FullPolicy{bus.Credit}, func(t *testing.T, k *sink) {
+		k.asksFor(sinkBatch, true)
+		k.slowDown(t)
+	})
 }
