@@ -17,6 +17,9 @@ type batchRoom struct {
 	since        int64         // bus clock; batches that began earlier say nothing about this room
 	rest, rested int           // rounds until the next trial, and how many they were at first
 	each         time.Duration // what an envelope took in the trial that caused that rest
+	unacked      int           // deliveries since the last of a batch was acked
+	held         int           // what consumers could hold before the latest trial
+	undo         int           // deliveries for which that is believed again, after the trial has failed
 }
 
 // batchSamples sums up the batches of one round.
@@ -37,8 +40,8 @@ const (
 // each is the time that they took for an envelope.
 func (s *batchSamples) each() time.Duration { return s.took / time.Duration(s.envelopes) }
 
-// endRound judges the trial and begins the next one. Consumers ask for batches of that size.
-func (b *batchRoom) endRound(size int) {
+// endRound judges the trial and begins the next one. Consumers ask for batches of that size, and can hold so many.
+func (b *batchRoom) endRound(size, held int) {
 	seen := b.seen
 	b.seen, b.rest = batchSamples{}, max(0, b.rest-1)
 	if seen.each() > 2*b.each { // that was another time
@@ -49,7 +52,7 @@ func (b *batchRoom) endRound(size int) {
 	}
 	mean, together := seen.envelopes/batchRound, seen.first > seen.took/2
 	if seen.tight && together && b.rest == 0 && mean < size-size/5 {
-		b.base, b.before, b.room = seen, b.room, size
+		b.base, b.before, b.room, b.held, b.undo = seen, b.room, size, held, 0
 	}
 	b.room = min(b.room, size, batchGrowth*mean)
 }
@@ -65,10 +68,44 @@ func (b *batchRoom) judge(seen *batchSamples) {
 		b.rested = 0
 		return
 	default:
-		b.rested = min(max(1, batchRest*b.rested), batchMostRest)
-		b.rest, b.each = b.rested, seen.each()
+		b.backOff(seen.each())
 	}
 	b.room = min(b.room, b.before)
+}
+
+// backOff puts the next trial off after one that has failed.
+func (b *batchRoom) backOff(each time.Duration) {
+	b.rested = min(max(1, batchRest*b.rested), batchMostRest)
+	b.rest, b.each, b.undo = b.rested, each, 2*batchRound*b.held
+}
+
+// mostHeld is told of each delivery, and limits the estimate of what consumers can hold. The queue is sized by that
+// estimate, which follows the batches. Without a limit a trial would feed on itself, and outlast its failure.
+func (b *batchRoom) mostHeld() int {
+	switch {
+	case b.base.batches > 0:
+		return b.held + b.room
+	case b.undo > 0:
+		b.undo--
+		return b.held
+	}
+	return math.MaxInt
+}
+
+// lapses is told of each delivery, of which consumers can hold so many. It gives the room up, and says so, after a
+// round without an acked batch: consumers no longer take batches, or those of this size fail or outlast their lease.
+func (b *batchRoom) lapses(held int) bool {
+	if b.room == 0 {
+		return false
+	}
+	if b.unacked++; (b.unacked-held)/batchRound < b.room {
+		return false
+	}
+	if b.base.batches > 0 {
+		b.backOff(b.base.each())
+	}
+	b.room, b.unacked, b.seen, b.base = 0, 0, batchSamples{}, batchSamples{}
+	return true
 }
 
 // keepsOut says that s has no room in any part, or that its shedder has refused work since then.
@@ -90,6 +127,9 @@ func (s *Stage) noteBatchLocked(l *Lease, now int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	b := &c.mu.batches
+	if l.batch > 0 {
+		b.unacked = 0
+	}
 	if l.start < b.since {
 		return
 	}
@@ -108,7 +148,7 @@ func (s *Stage) noteBatchLocked(l *Lease, now int64) {
 		return
 	}
 	was := b.room
-	if b.endRound(int(c.size.Load())); b.room != was {
+	if b.endRound(int(c.size.Load()), int(c.n.Load())); b.room != was {
 		b.since = now + 1
 		c.room.Store(int32(b.room))
 	}

@@ -150,6 +150,30 @@ func TestBatchesThatGainNothingStaySmallInAnOverload(t *testing.T) {
 	}
 }
 
+// The queue is sized by what the consumer has held, so it would stay as long as a trial has made it.
+func TestATrialThatFailsLeavesBatchesSmall(t *testing.T) {
+	const each = time.Millisecond
+	withSinks(t, bus.Unordered, []bus.FullPolicy{bus.Block, bus.Credit}, func(t *testing.T, k *sink) {
+		k.takes(0, each, false)
+		k.offer(1000, 2*each)
+		k.offer(5000, each/2)
+		_, batch := k.offer(2000, each/2)
+		require.Less(t, batch, sinkBatch/2)
+	})
+}
+
+func TestTheRoomForBatchesEndsWithThem(t *testing.T) {
+	withSinks(t, bus.Unordered, []bus.FullPolicy{bus.Block, bus.Credit}, func(t *testing.T, k *sink) {
+		k.slowDown(t)
+		k.asksFor(1, false)
+		k.takes(10*time.Millisecond, 0, false)
+		k.offer(2000, 5*time.Millisecond)
+		var st bus.StageStats
+		k.stage.ReadStats(&st)
+		require.Less(t, st.Depth, sinkBatch/2)
+	})
+}
+
 // Deferred acks come in that order. By the last one, the window has room again.
 func TestBatchesFillThatAreAckedBackwards(t *testing.T) {
 	withSinks(t, bus.Unordered, []bus.FullPolicy{bus.Credit}, func(t *testing.T, k *sink) {

@@ -32,11 +32,17 @@ func (c *consumers) see(n int, backlog bool) {
 	defer m.Unlock()
 	m.run, m.peak = m.run+1, max(m.peak, n)
 	sure := m.run >= consumerRounds*m.peak+consumerRun
+	if most := m.batches.mostHeld(); m.peak > most {
+		m.peak, sure = most, true
+	}
 	if was := int(c.n.Load()); m.peak > was || (sure && m.peak < was-was/8) {
 		c.n.Store(int32(m.peak))
 	}
 	if sure || !backlog {
 		m.run, m.peak = 0, 0
+	}
+	if m.batches.lapses(n) {
+		c.room.Store(0)
 	}
 }
 
