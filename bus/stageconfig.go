@@ -84,7 +84,8 @@ type StageConfig struct {
 	Credit CreditConfig
 	// Order is Unordered (default), ByKey or InOrder. With ByKey, the envelopes behind one that
 	// is being retried keep their places, so one failing key can fill the stage and lock out
-	// all others. The default shedder prevents that by refusing only that key.
+	// all others. The default shedder prevents that by refusing only that key. It may do so
+	// from about twenty envelopes behind a retry, so keep the first pause of Retry short.
 	Order Order
 	// Classes are the priority classes, highest first; an envelope names its own in
 	// Meta.Class. At most 16, and not together with Order. Default is a single class. In
