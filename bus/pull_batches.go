@@ -84,7 +84,7 @@ func (b *batchRoom) backOff(each time.Duration) {
 func (b *batchRoom) mostHeld() int {
 	switch {
 	case b.base.batches > 0:
-		return b.held + b.room
+		return b.held + max(b.room, b.held) // the room alone would be far too little for consumers that are added
 	case b.undo > 0:
 		b.undo--
 		return b.held

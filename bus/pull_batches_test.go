@@ -181,3 +181,29 @@ func TestBatchesFillThatAreAckedBackwards(t *testing.T) {
 		k.slowDown(t)
 	})
 }
+
+// The load has fallen before the last trial could be judged. Its limit must not keep the new consumers idle.
+func TestConsumersThatAreAddedDuringATrialSoonGetWork(t *testing.T) {
+	const added, gap = 49, 200 * time.Microsecond
+	withSinks(t, bus.Unordered, []bus.FullPolicy{bus.Credit}, func(t *testing.T, k *sink) {
+		k.takes(5*time.Millisecond, 0, false)
+		k.offer(500, 2*time.Millisecond)
+		k.takes(100*time.Millisecond, 0, false)
+		k.offer(1500, time.Millisecond)
+		k.offer(150, 20*time.Millisecond)
+		ctx, cancel := context.WithCancel(t.Context())
+		var wg sync.WaitGroup
+		defer wg.Wait()
+		defer cancel()
+		for i := range added {
+			wg.Go(func() {
+				for ctx.Err() == nil {
+					k.write(ctx, 0.5+float64(i)/added)
+				}
+			})
+		}
+		k.offer(3000, gap)
+		done, _ := k.offer(2000, gap)
+		require.Greater(t, done, 1600)
+	})
+}
