@@ -3,6 +3,8 @@ package bus
 import (
 	"cmp"
 	"time"
+
+	"github.com/sedabus/seda/internal/timer"
 )
 
 // pausedRoom is what an adaptive window has on top for the lines of keys that are paused by a retry or a stuck handler.
@@ -12,7 +14,8 @@ type pausedRoom struct {
 	size    int
 	most    int   // it does not grow beyond that, see allowPausedRoomLocked
 	falling int64 // bus clock, since when less is paused than size; 0 if not
-	watched bool  // a look for stuck keys is due
+	lookAt  int64 // bus clock, when the next look for stuck keys is due; 0 if none is
+	look    timer.Item[task]
 }
 
 // pausedFall is in how many service times the room falls by one when a line is no longer paused. One handler works
@@ -60,21 +63,25 @@ func (d *desk) unboundPausedRoom() {
 // stuckLooks is how many looks are made in the time after which a key is stuck.
 const stuckLooks = 8
 
-// watchForStuckLocked has somebody look for stuck keys while all that waits follows a call, or a stuck key has used up
-// its room. Publishes cannot be relied on for that: once such a line has all credits, none may come. Until a call has
+// watchForStuckLocked has somebody look for stuck keys while all that waits follows a call, or paused lines have used up
+// their room. Publishes cannot be relied on for that: once such a line has all credits, none may come. Until a call has
 // ended, nobody knows how long is too long.
 func (s *Stage) watchForStuckLocked() {
-	m, k, d := &s.mu, s.mu.keyed, s.mu.desk
-	if d.paused.watched || m.executed == 0 || m.pace.borne == 0 || m.cfg.Credit.Window != 0 {
+	m, k, r := &s.mu, s.mu.keyed, &s.mu.desk.paused
+	if k == nil || m.executed == 0 || m.pace.borne == 0 || m.cfg.Credit.Window != 0 {
 		return
 	}
-	if (k.onlyFollowers() && !k.stuck) || (k.aside > d.paused.most && s.stuckKeysLocked() > 0) {
-		d.paused.watched = true
-		s.bus.timers.push(s.bus.clock.Coarse()+s.stuckLimitLocked()/stuckLooks, (*stuckTimer)(d))
+	if (!k.onlyFollowers() || k.stuck) && k.aside <= r.most {
+		return
+	}
+	if at := s.bus.clock.Coarse() + s.stuckLimitLocked()/stuckLooks; r.lookAt == 0 || at < r.lookAt { // calls may have become quicker
+		r.lookAt = at
+		s.bus.timers.remove(&r.look)
+		s.bus.timers.pushAs(&r.look, at, (*stuckTimer)(m.desk))
 	}
 }
 
-// stuckKeysLocked is how many calls have been found stuck and have a line.
+// stuckKeysLocked is how many calls have been found stuck.
 func (s *Stage) stuckKeysLocked() (n int) {
 	for _, ex := range s.mu.execs {
 		if ex.working && ex.holding {
@@ -93,7 +100,7 @@ func (t *stuckTimer) fire(now int64) {
 	d := (*desk)(t)
 	s := d.stage
 	s.mu.Lock()
-	if d.paused.watched = false; s.mu.desk == d {
+	if d.paused.lookAt = 0; s.mu.desk == d {
 		if n := s.stuckKeysLocked(); n > 0 {
 			s.allowPausedRoomLocked(time.Duration(int64(n) * s.stuckLimitLocked() / stuckLooks))
 		}
@@ -108,9 +115,7 @@ func (s *Stage) fitToPausedLocked() {
 	if d == nil {
 		return
 	}
-	if s.mu.keyed != nil {
-		s.watchForStuckLocked()
-	}
+	s.watchForStuckLocked()
 	if d.paused.size == 0 && s.mu.keyed.paused() == 0 {
 		return
 	}

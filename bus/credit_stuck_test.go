@@ -137,3 +137,67 @@ func TestARunOfAKeyThatHangsDoesNotStopTheProducer(t *testing.T) {
 		bustest.Drain(t, b)
 	})
 }
+
+// hanging is a stage whose calls take as long as their payloads say, or hang without one.
+type hanging struct {
+	*bus.Stage
+	gate *bustest.Gate
+}
+
+func newHanging(t *testing.T, b *bus.Bus, window int) hanging {
+	t.Helper()
+	gate := bustest.NewGate()
+	c := bus.StageConfig{Full: bus.Credit, Order: bus.ByKey, Blocking: true, Concurrency: 8, Credit: bus.CreditConfig{Window: window}}
+	return hanging{bustest.Stage(t, b, "deliver", c, func(ctx context.Context, e *bus.Envelope) error {
+		d, ok := e.Payload.(time.Duration)
+		if time.Sleep(d); ok {
+			return nil
+		}
+		return gate.Wait(ctx)
+	}), gate}
+}
+
+// fill does some healthy work, and then gives all credits to a key that hangs.
+func (h hanging) fill(t *testing.T) {
+	t.Helper()
+	for i := range 1000 {
+		require.NoError(t, h.Publish(t.Context(), &bus.Envelope{Key: fmt.Sprint(i), Payload: 10 * time.Millisecond}))
+	}
+	time.Sleep(time.Second)
+	for h.TryPublish(&bus.Envelope{Key: "hangs"}) == nil {
+		time.Sleep(time.Millisecond)
+	}
+}
+
+// requireRoomSoon ends the test. Nobody waits for a credit meanwhile.
+func (h hanging) requireRoomSoon(t *testing.T, b *bus.Bus) {
+	t.Helper()
+	time.Sleep(2 * time.Second)
+	require.NoError(t, h.TryPublish(&bus.Envelope{Key: "healthy", Payload: time.Millisecond}))
+	h.gate.Open()
+	bustest.Drain(t, b)
+}
+
+// The look that was asked for while calls took minutes is still far off.
+func TestAKeyIsFoundStuckSoonAfterCallsHaveBecomeQuick(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		h := newHanging(t, b, 0)
+		bustest.Start(t, b)
+		for _, d := range []time.Duration{time.Minute, time.Millisecond, time.Millisecond} {
+			require.NoError(t, h.Publish(t.Context(), &bus.Envelope{Key: "k", Payload: d}))
+		}
+		time.Sleep(time.Minute + time.Second)
+		h.fill(t)
+		h.requireRoomSoon(t, b)
+	})
+}
+
+func TestAStuckKeyGetsRoomWhenTheWindowBecomesAdaptive(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		h := newHanging(t, b, 200)
+		h.fill(t)
+		time.Sleep(time.Minute)
+		require.NoError(t, h.Tune(func(c *bus.StageConfig) { c.Credit.Window = 0 }))
+		h.requireRoomSoon(t, b)
+	})
+}

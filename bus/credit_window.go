@@ -122,6 +122,7 @@ func (s *Stage) tuneCreditLocked() {
 		s.whole.sizer.tune(&m.cfg.Credit)
 	}
 	s.setWindowLocked()
+	s.watchForStuckLocked()
 }
 
 // keepPlacesLocked has what is in handlers, or with consumers, take back the place that it gave up under
