@@ -68,7 +68,7 @@ const stuckLooks = 8
 // ended, nobody knows how long is too long.
 func (s *Stage) watchForStuckLocked() {
 	m, k, r := &s.mu, s.mu.keyed, &s.mu.desk.paused
-	if k == nil || m.executed == 0 || m.pace.borne == 0 || m.cfg.Credit.Window != 0 {
+	if k == nil || m.executed+k.guests == 0 || m.pace.borne == 0 || m.cfg.Credit.Window != 0 {
 		return
 	}
 	if (!k.onlyFollowers() || k.stuck) && k.aside <= r.most {
@@ -81,13 +81,14 @@ func (s *Stage) watchForStuckLocked() {
 	}
 }
 
-// stuckKeysLocked is how many calls have been found stuck.
+// stuckKeysLocked is how many calls have been found stuck and have a line.
 func (s *Stage) stuckKeysLocked() (n int) {
-	for _, ex := range s.mu.execs {
-		if ex.working && ex.holding {
-			if side := ex.slot.held[ex.key]; side != nil && side.stuck && side.delayed {
-				n++
-			}
+	if s.mu.keyed == nil {
+		return 0
+	}
+	for _, side := range s.mu.keyed.sides {
+		if side.stuck && side.delayed {
+			n++
 		}
 	}
 	return n

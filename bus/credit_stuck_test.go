@@ -201,3 +201,25 @@ func TestAStuckKeyGetsRoomWhenTheWindowBecomesAdaptive(t *testing.T) {
 		h.requireRoomSoon(t, b)
 	})
 }
+
+// After a move no executor has the key any more. More handlers are the usual answer to calls that hang.
+func TestAStuckKeyGetsRoomAfterItsStageHasMoved(t *testing.T) {
+	for name, move := range map[string]func(*bus.Bus, hanging) error{
+		"shards":   func(b *bus.Bus, _ hanging) error { return b.Tune(func(c *bus.Config) { c.Shards = 3 }) },
+		"handlers": func(_ *bus.Bus, h hanging) error { return h.Tune(func(c *bus.StageConfig) { c.Concurrency = 16 }) },
+	} {
+		for _, after := range []time.Duration{0, time.Minute} {
+			onShards(t, fmt.Sprint(name, " after ", after), 4, func(t *testing.T, b *bus.Bus) {
+				h := newHanging(t, b, 0)
+				h.fill(t)
+				time.Sleep(after)
+				require.NoError(t, move(b, h))
+				for range 400 {
+					_ = h.TryPublish(&bus.Envelope{Key: "hangs"})
+				}
+				time.Sleep(5 * time.Second)
+				h.requireRoomSoon(t, b)
+			})
+		}
+	}
+}

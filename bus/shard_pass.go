@@ -14,7 +14,8 @@ type passage struct {
 	whole *Stage
 	from  *Stage
 	key   string
-	kept  bool // a retry holds the key from now on; the executor's own
+	start int64 // of the executor's claim
+	kept  bool  // a retry holds the key from now on; the executor's own
 	mu    struct {
 		sync.Mutex
 		over  bool
@@ -31,7 +32,7 @@ func (mv *move) noteHandlers(p *Stage) {
 			continue
 		}
 		if ex.pass == nil {
-			ex.pass = &passage{whole: mv.whole, from: p}
+			ex.pass = &passage{whole: mv.whole, from: p, start: ex.start}
 			mv.whole.limits.beginPassage()
 		}
 		ex.slot, ex.locked, ex.holding, ex.passed, ex.retries = nil, nil, false, false, false

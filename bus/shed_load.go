@@ -315,15 +315,29 @@ func (s *Stage) findStuckLocked(now int64) {
 		switch {
 		case !ex.working:
 		case ex.holding && now-ex.start > limit:
-			if side := ex.slot.held[ex.key]; side != nil && !side.delayed {
-				s.allowPausedRoomLocked(time.Duration(now - ex.start))
-				k.stick(side)
-			}
-			s.noteLoadLocked()
+			s.stickLocked(ex.slot.held[ex.key], now-ex.start)
 		default:
 			k.began = min(k.began, ex.start)
 		}
 	}
+	for i := 0; k.guests > 0 && i < len(k.sides); i++ { // calls that began before the stage moved
+		switch side := k.sides[i]; {
+		case side.guest == nil:
+		case now-side.guest.start > limit:
+			s.stickLocked(side, now-side.guest.start)
+		default:
+			k.began = min(k.began, side.guest.start)
+		}
+	}
+}
+
+// stickLocked pauses the line behind a call that has taken so long. side may be nil.
+func (s *Stage) stickLocked(side *followers, took int64) {
+	if side != nil && !side.delayed {
+		s.allowPausedRoomLocked(time.Duration(took))
+		s.mu.keyed.stick(side)
+	}
+	s.noteLoadLocked()
 }
 
 // freeForLocked is how many handlers could start an envelope with that key at once, although
