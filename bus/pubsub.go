@@ -5,7 +5,9 @@ import (
 	"fmt"
 	"slices"
 	"sync/atomic"
+	"time"
 
+	"github.com/sedabus/seda/internal/clock"
 	faults "github.com/sedabus/seda/internal/fault"
 	"github.com/sedabus/seda/reason"
 )
@@ -251,7 +253,9 @@ func (s *Stage) subscribe(sub *subscription) error {
 // The subscriber gets no new copies, but still handles those that are queued or parked for it.
 // These no longer hold publishers back, and later publishes may travel on before theirs do.
 // With Pull, receive and settle the remaining copies. Otherwise they stay for the next
-// subscriber of that name, and hold up a shutdown.
+// subscriber of that name, and hold up a shutdown. So that none arrives later, Unsubscribe of a
+// Pull subscriber waits for the copies that are being made, even if it was detached. It waits
+// at most a second, in case a [Cloner] or a hook holds them up.
 //
 // The subscriber's stage remains, so that Subscribe can reuse it. It takes about 32 KiB, plus
 // 22 KiB per shard, so reuse names. It gives up its share of [Config].MaxHandlers within a
@@ -262,10 +266,66 @@ func (s *Stage) Unsubscribe(name string) error {
 	}
 	gone := s.removeSubscription(func(sub *subscription) bool { return sub.to.name == name }) ||
 		s.removeSubscription(func(sub *subscription) bool { return sub.own && sub.to.name == s.name+"."+name })
+	if s.bus.pulledFrom(name) || s.bus.pulledFrom(s.name+"."+name) {
+		if !gone {
+			s.aimParts() // the part that has detached it may not have told the others yet
+		}
+		s.awaitCopies()
+	}
 	if !gone {
 		return fmt.Errorf("%w: %s has no subscriber %q, see Stage.Subscribers", ErrNoStage, s.where(), name)
 	}
 	return nil
+}
+
+// pulledFrom says whether there is a stage of that name with Pull.
+func (b *Bus) pulledFrom(name string) bool {
+	s := b.lookup(name)
+	return s != nil && s.info.Load().Pull
+}
+
+const (
+	copiesLook     = 20 * time.Microsecond // the shortest pause between two looks of awaitCopies
+	copiesPatience = time.Second           // how long it waits at most
+)
+
+// awaitCopies waits until the topic has ended the claims that it has now: they may be for subscribers that have left.
+// It polls, so that a topic pays nothing while nobody leaves.
+func (s *Stage) awaitCopies() {
+	parts := s.parts()
+	if parts == nil {
+		parts = []*Stage{s}
+	}
+	type claim struct {
+		ex  *executor
+		at  *Stage
+		seq uint64
+	}
+	var open []claim
+	held := s.bus.heldByCaller()
+	for _, p := range parts {
+		p.mu.Lock()
+		for _, ex := range p.mu.execs {
+			if ex.working && ex != held {
+				open = append(open, claim{ex, p, ex.seq})
+			}
+		}
+		p.mu.Unlock()
+	}
+	if len(open) == 0 {
+		return
+	}
+	ended := func(c claim) bool {
+		c.at.mu.Lock()
+		defer c.at.mu.Unlock()
+		return !slices.Contains(c.at.mu.execs, c.ex) || !c.ex.working || c.ex.seq != c.seq
+	}
+	defer held.lendLoop().resume()
+	began := s.bus.clock.Now()
+	for waited := time.Duration(0); len(open) > 0 && waited < copiesPatience; waited = time.Duration(s.bus.clock.Now() - began) {
+		<-clock.NewTimer(max(copiesLook, min(waited/4, copiesPatience-waited))).C
+		open = slices.DeleteFunc(open, ended)
+	}
 }
 
 // removeSubscription removes the first subscription for which f holds.

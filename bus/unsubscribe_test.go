@@ -1,0 +1,86 @@
+package bus_test
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+)
+
+// onClone is a payload that calls itself whenever the topic makes a copy of it.
+type onClone func()
+
+func (f onClone) ClonePayload() any { f(); return f }
+
+// discardRest empties a pull stage as the documentation of Subscribe advises, and returns how many it had.
+func discardRest(t *testing.T, s *bus.Stage) (n int) {
+	t.Helper()
+	for ; ; n++ {
+		l, err := s.TryReceive()
+		if err != nil {
+			require.ErrorIs(t, err, bus.ErrEmpty)
+			return n
+		}
+		require.NoError(t, l.Ack())
+	}
+}
+
+// A copy that came after the queue was emptied would keep its publish from ending, and hold up the shutdown.
+func TestNoCopyComesAfterUnsubscribe(t *testing.T) {
+	for _, lag := range []bus.Lag{bus.LagWait, bus.LagDrop, bus.LagDetach} {
+		inBothModes(t, func(t *testing.T, b *bus.Bus) {
+			topic := topicOf(t, b, bus.StageConfig{})
+			client := subscribe(t, topic, "client", bus.StageConfig{Pull: true}, lag, nil)
+			slow := onClone(func() { time.Sleep(time.Millisecond) })
+			require.NoError(t, topic.TryPublish(&bus.Envelope{Payload: slow}))
+			synctest.Wait()
+			require.NoError(t, topic.Unsubscribe("client"))
+			require.Equal(t, 1, discardRest(t, client))
+			bustest.Drain(t, b)
+		})
+	}
+}
+
+// One shard detaches the subscriber while another is still making a copy for it.
+func TestNoCopyComesAfterUnsubscribeOfADetachedSubscriber(t *testing.T) {
+	bustest.Run(t, bus.Config{Shards: 2}, func(t *testing.T, b *bus.Bus) {
+		topic := topicOf(t, b, bus.StageConfig{})
+		client := subscribe(t, topic, "client", bus.StageConfig{Pull: true, Capacity: 1}, bus.LagDetach, nil)
+		bustest.Start(t, b)
+		slow := onClone(func() { time.Sleep(time.Millisecond) })
+		require.NoError(t, topic.TryPublish(&bus.Envelope{Key: "slow", Payload: slow}))
+		synctest.Wait()
+		for key := 'a'; len(topic.Subscribers()) > 0; key++ {
+			require.NoError(t, topic.TryPublish(&bus.Envelope{Key: string(key)}))
+			synctest.Wait()
+		}
+		require.ErrorIs(t, topic.Unsubscribe("client"), bus.ErrNoStage)
+		discardRest(t, client)
+		bustest.Drain(t, b)
+	})
+}
+
+// The copy may itself be waiting for Unsubscribe to return.
+func TestUnsubscribeWaitsOnlyASecondForACopy(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		topic := topicOf(t, b, bus.StageConfig{})
+		client := subscribe(t, topic, "client", bus.StageConfig{Pull: true}, bus.LagWait, nil)
+		subscribe(t, topic, "pushed", bus.StageConfig{}, bus.LagWait, ack)
+		returned := make(chan struct{})
+		require.NoError(t, topic.TryPublish(&bus.Envelope{Payload: onClone(func() { <-returned })}))
+		synctest.Wait()
+		began := time.Now()
+		require.NoError(t, topic.Unsubscribe("pushed"))
+		require.Zero(t, time.Since(began), "a handler takes late copies by itself")
+		require.NoError(t, topic.Unsubscribe("client"))
+		require.InDelta(t, 1, time.Since(began).Seconds(), 0.01)
+		close(returned)
+		synctest.Wait()
+		require.Equal(t, 1, discardRest(t, client))
+		bustest.Drain(t, b)
+	})
+}
