@@ -125,12 +125,26 @@ func (p *Producer) get(ctx context.Context, n int, spend bool) error {
 		return err
 	default:
 	}
+	err = g.noCreditLocked(context.Cause(ctx))
 	g.leaveLocked(p.m, w)
 	g.resizeLocked() // others are not to get what the window was stretched by for it
 	if !faults.On(faults.CreditAsleep) {
 		g.pumpLocked() // it may have held up others
 	}
-	return fmt.Errorf("%w: %w", ErrNoCredit, context.Cause(ctx))
+	return err
+}
+
+// noCreditLocked is the error of a wait that cause has ended. It says where the credits are.
+func (g *Gate) noCreditLocked(cause error) error {
+	switch l := g.mu.ledger; {
+	case g.mu.paused:
+		return fmt.Errorf("%w: the gate is paused, see Gate.Resume: %w", ErrNoCredit, cause)
+	case l.Window() == 0:
+		return fmt.Errorf("%w: the window is 0, see Gate.SetWindow: %w", ErrNoCredit, cause)
+	default:
+		return fmt.Errorf("%w: the window is %d, with %d spent and not yet reported to Gate.Done, and %d held by producers: %w",
+			ErrNoCredit, l.Window(), l.Used(), l.Unspent(), cause)
+	}
 }
 
 // TryAcquire is like Acquire but returns [ErrNoCredit] instead of waiting. It also does so if

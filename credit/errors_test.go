@@ -1,0 +1,38 @@
+package credit_test
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/credit"
+)
+
+func TestAWaitThatTimesOutSaysWhereTheCreditsAre(t *testing.T) {
+	for want, prepare := range map[string]func(t *testing.T, g *credit.Gate){
+		"the gate is paused, see Gate.Resume": func(_ *testing.T, g *credit.Gate) { g.Pause() },
+		"the window is 0, see Gate.SetWindow": func(t *testing.T, g *credit.Gate) { require.NoError(t, g.SetWindow(0)) },
+		"the window is 3, with 2 spent and not yet reported to Gate.Done, and 1 held by producers": func(t *testing.T, g *credit.Gate) {
+			other := producer(t, g)
+			t.Cleanup(other.Close)
+			require.NoError(t, other.TryAcquire(3))
+			require.NoError(t, other.TryUse())
+			require.NoError(t, other.TryUse())
+		},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			g := newGate(t, fixed(3))
+			defer g.Close()
+			prepare(t, g)
+			ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
+			defer cancel()
+			err := producer(t, g).Use(ctx)
+			require.ErrorIs(t, err, credit.ErrNoCredit)
+			require.ErrorIs(t, err, context.DeadlineExceeded)
+			require.ErrorContains(t, err, want)
+		})
+	}
+}
