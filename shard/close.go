@@ -46,7 +46,7 @@ func (rt *Runtime[T]) Close(ctx context.Context) (Report, error) {
 		go rt.drain() // ends when all is handled, or no Close has time left and no OnResize runs
 	})
 	if rt.onLoop() {
-		return Report{}, ErrInside
+		return Report{}, errCloseInside
 	}
 	select {
 	case <-rt.done:
@@ -70,10 +70,14 @@ func (rt *Runtime[T]) Close(ctx context.Context) (Report, error) {
 func (rt *Runtime[T]) closedReport() (Report, error) {
 	r := rt.report
 	r.Stuck = slices.Clone(r.Stuck)
-	if r.Left > 0 || len(r.Stuck) > 0 {
-		return r, fmt.Errorf("%w: %d items left, %d shards stuck: %w", ErrCut, r.Left, len(r.Stuck), rt.why)
+	switch {
+	case len(r.Stuck) > 0:
+		return r, fmt.Errorf("%w: items left: %d, shards stuck in a handler: %v: %w", ErrCut, r.Left, r.Stuck, rt.why)
+	case r.Left > 0:
+		return r, fmt.Errorf("%w: items left: %d: %w", ErrCut, r.Left, rt.why)
+	default:
+		return r, nil
 	}
-	return r, nil
 }
 
 // drain waits until everything is handled, then ends the loops.

@@ -29,6 +29,9 @@ var (
 var (
 	errNoContext  = fmt.Errorf("%w: ctx is nil: a context, such as context.Background()", ErrInvalid)
 	errPushInside = fmt.Errorf("%w: a push found no room and must not wait there; use Shard.Send", ErrInside)
+
+	errResizeInside = fmt.Errorf("%w: Resize waits for all handlers; call it on another goroutine", ErrInside)
+	errCloseInside  = fmt.Errorf("%w: closing has begun; call Close on another goroutine to wait for it", ErrInside)
 )
 
 // refusedBy says why ctx lets nothing begin; nil is that it does.

@@ -74,3 +74,36 @@ func TestReadStatsWithoutADestination(t *testing.T) {
 		require.NotPanics(t, func() { rt.ReadStats(nil) })
 	})
 }
+
+func TestAHandlerThatResizesOrClosesIsToldWhatToDo(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var rt *shard.Runtime[int]
+		errs := make(chan error, 2)
+		rt = start(t, shard.Config[int]{Shards: 1, Handle: func(*shard.Shard[int], *int) {
+			errs <- rt.Resize(t.Context(), 2)
+			_, err := rt.Close(t.Context())
+			errs <- err
+		}})
+		defer closeAll(t, rt)
+		require.NoError(t, rt.TryPush(1, 0))
+		for _, want := range []string{"Resize waits for all handlers", "closing has begun"} {
+			err := <-errs
+			require.ErrorIs(t, err, shard.ErrInside)
+			require.ErrorContains(t, err, want)
+			require.ErrorContains(t, err, "another goroutine")
+		}
+	})
+}
+
+func TestACloseThatIsCutNamesTheStuckShards(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		release := make(chan struct{})
+		defer close(release)
+		rt := start(t, shard.Config[int]{Shards: 1, Handle: func(*shard.Shard[int], *int) { <-release }})
+		require.NoError(t, rt.TryPush(1, 0))
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		_, err := rt.Close(ctx)
+		require.EqualError(t, err, "shard: cut: items left: 1, shards stuck in a handler: [0]: context deadline exceeded")
+	})
+}

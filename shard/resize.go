@@ -105,7 +105,7 @@ func (rt *Runtime[T]) Resize(ctx context.Context, n int) error {
 	case rt.closed.Load():
 		return ErrClosed
 	case rt.onLoop():
-		return ErrInside
+		return errResizeInside
 	case refusedBy(ctx) != nil:
 		return refusedBy(ctx)
 	}
