@@ -68,7 +68,8 @@ func (t *topic) setSubs(subs []*subscription) {
 // Subscribe adds a subscriber to a topic. The subscriber is a stage named "<stage>.<name>" with
 // the settings c. It gets a copy of every envelope published from then on. The copy has its own
 // headers, and shares the payload unless that is a [Cloner]. lag says what happens when the
-// subscriber's queue is full.
+// subscriber's queue is full. While a topic has no subscriber, each publish becomes a dead
+// letter by default; see [NoHandler].
 //
 // h is the subscriber's handler, wrapped in mw as by Handle. h must be nil and mw empty if c is
 // itself a topic or has Pull. With Pull, the subscriber's own Receive hands out the copies.

@@ -263,7 +263,9 @@ func (o Order) String() string { return enumName(o, "unordered", "by-key", "in-o
 // NoHandler is what happens to envelopes of a stage without handler.
 //
 // It also applies to a topic without subscribers. So if nobody may be listening, choose
-// NoHandlerReject and ignore ErrNoHandler, or each publish leaves a dead letter.
+// NoHandlerReject and ignore ErrNoHandler, or each publish leaves a dead letter. What is queued
+// when the last subscriber leaves then waits for the next one, and holds up a shutdown. To
+// avoid both, keep one subscriber whose handler only returns nil.
 type NoHandler uint8
 
 // No-handler policies.
