@@ -28,7 +28,9 @@ type Report struct {
 }
 
 // Close refuses further pushes from outside, waits until all items are handled, including those
-// that handlers send, and ends the loops. Delayed items that are not due are dropped.
+// that handlers send, and ends the loops. Delayed items that are not due are dropped. Work
+// that renews itself can keep it waiting until ctx ends: a handler that always sends again, or
+// repeating items of [Shard.After] that fall due faster than they are handled.
 //
 // If ctx ends first, each loop ends after its current item. If any item is then left or any
 // shard stuck, the error matches [ErrCut] and the context's cause. With a handler that does not

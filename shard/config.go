@@ -47,7 +47,7 @@ type Config[T any] struct {
 	Turn func(s *Shard[T]) (more bool)
 
 	// Mailbox is how many items that were pushed without a [Producer] can wait in one shard: up
-	// to 1048576; 0 is 1024.
+	// to 1048576; 0 is 1024. An item keeps its place while it is being handled.
 	Mailbox int
 	// Lane is how many items of one [Producer] can wait in one shard: a power of two up to
 	// 65536; 0 is 256. The memory is allocated at the producer's first push to that shard.

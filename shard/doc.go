@@ -3,6 +3,7 @@
 // locks. It can be used without the bus.
 //
 //	rt, err := shard.New(shard.Config[Order]{
+//		Shards: len(books),
 //		Handle: func(s *shard.Shard[Order], o *Order) { books[s.Index()].Enter(o) },
 //	})
 //	...
@@ -26,6 +27,9 @@
 //   - A handler that blocks stops only its own shard, until the items sent to that shard have
 //     used up [Config].Transit. [Config].OnStall names the shard, Resize returns an error when
 //     its context ends, and Close reports it.
+//
+// Make every hash with [Hash] or [HashUint64]. Plain numbers, such as ids, are not mixed, so
+// all small ones go to the same shard, and 0 means no key.
 //
 // Items are values, copied once when they are pushed and once at each Send, so pass a large one
 // as a pointer. Run slow or blocking work on separate goroutines.

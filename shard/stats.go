@@ -37,7 +37,7 @@ type Snapshot struct {
 type Stats struct {
 	Shards  []Snapshot // the current shards; an index keeps its counters while it stays in use
 	Total   Counters   // of all shards, including removed ones; Longest is the maximum
-	Pending int        // accepted and not handled; exact when nothing moves
+	Pending int        // accepted and not handled, without items of After that have not fired; exact when nothing moves
 	Inside  int        // of Pending: sent by handlers, or moved by a resize
 	Resizes uint64     // changes of the number of shards
 	Hottest int        // the shard that has handled most
