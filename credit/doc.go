@@ -4,7 +4,7 @@
 //
 // Producers wait at a [Gate], with or without the bus:
 //
-//	g, err := credit.NewGate(credit.GateConfig{Size: credit.Sizing{Workers: 16}})
+//	g, err := credit.NewGate(credit.GateConfig{Size: credit.Sizing{Workers: 16, Capacity: cap(queue)}})
 //	...
 //	p, err := g.Producer(credit.AccountConfig{})
 //	...
@@ -26,7 +26,8 @@
 //     window cannot deadlock.
 //   - Producers get credits in proportion to their weight, and no more than they ask for. The
 //     highest class goes first, except for the minimum shares. The calls of one producer are
-//     served in order.
+//     served in order. Weights and classes apply to calls that wait: producers that only poll
+//     with [Producer.TryUse] or [Producer.TryAcquire] are served as they come.
 //   - A producer that stops while holding credits delays the others by at most one lease, and
 //     one that is closed not at all. The garbage collection of a forgotten producer wakes
 //     nobody: its credits go back when the gate next looks for some.

@@ -32,7 +32,8 @@ type Sizing struct {
 	// 0 is GOMAXPROCS.
 	Workers int
 	// Capacity is the largest window, fixed or adaptive: up to 1073741824; 0 is 65536. A larger
-	// window is reduced to it, which [GateState.Note] reports.
+	// window is reduced to it, which [GateState.Note] reports. Set it to the size of the queue
+	// that the credits stand for; otherwise a credit does not guarantee room there.
 	Capacity int
 }
 
