@@ -25,7 +25,7 @@ func RequireBalanced(t testing.TB, b *bus.Bus) bus.Stats {
 			return st
 		}
 		if readings == mostReadings || !overtaken(b, &st) {
-			failImbalanced(t, &st, err)
+			failImbalanced(t, &st, fmt.Errorf("%w\nif work was still moving, call synctest.Wait first, or use Drain outside a bubble", err))
 			return st
 		}
 	}

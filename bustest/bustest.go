@@ -88,7 +88,7 @@ func end(t testing.TB, b *bus.Bus) {
 	defer cancel()
 	r, err := b.Shutdown(ctx)
 	if err != nil {
-		t.Log(r.String())
+		t.Logf("work was left when the test ended; to make that a failure, end it with bustest.Drain\n%s", r.String())
 	}
 	if err := r.Stats.Check(); err != nil {
 		t.Fatal(err)
@@ -130,7 +130,9 @@ func Start(t testing.TB, b *bus.Bus) {
 }
 
 // Drain shuts b down without a deadline, and fails the test unless everything was drained and
-// the account balances.
+// the account balances. A dead letter counts as drained, so a handler that fails or panics, or
+// a slip with an unknown stage, does not fail the test: check Stats.DeadLettered and
+// Stats.Completed of the report.
 //
 // It gives up after a day (a virtual one in a bubble) in which nothing has moved and no
 // envelope was waiting to become due, as behind a closed [Gate]. It waits for a timed

@@ -11,7 +11,7 @@ import (
 )
 
 // Gate holds handlers until the test lets them go. It is safe for concurrent use. Make one with
-// NewGate, inside the bubble.
+// NewGate, inside the bubble: with one from outside, synctest.Wait hangs while a handler waits.
 //
 // In sharded mode a handler at the gate holds up its shard, unless its stage is Blocking. The
 // bus keeps checking that shard, so virtual time keeps advancing. A test that waits for room
@@ -86,7 +86,7 @@ func (g *Gate) Passed() int {
 }
 
 // Pass lets n handlers through, one at a time, and waits for each to arrive. At an open gate it
-// does nothing.
+// does nothing. If fewer arrive, it waits for ever, which package synctest reports as a deadlock.
 func (g *Gate) Pass(n int) {
 	for range n {
 		select {
