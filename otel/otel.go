@@ -30,6 +30,7 @@ package otel
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -110,8 +111,10 @@ func (t *Tracer) Handle(ctx context.Context, stage string, e *bus.Envelope, wait
 	}
 	parent := trace.SpanContextFromContext(from)
 	carried := parent.IsValid() && !parent.Equal(trace.SpanContextFromContext(ctx)) // else it is a consumer's, or none
+	headers := e.Headers
 	return inner, func(err error) {
-		defer span.End() // also if the error's Error method panics
+		defer span.End()                                                               // also if the error's Error method panics
+		carried := carried && (slices.Equal(headers, e.Headers) || t.hasTrace(ctx, e)) // the handler may have replaced them
 		switch {
 		case err == nil && e.Slip.Len() > 0 && (span.IsRecording() || !carried):
 			t.propagator.Inject(inner, carrier{e}) // the next stage goes on from here
@@ -124,6 +127,12 @@ func (t *Tracer) Handle(ctx context.Context, stage string, e *bus.Envelope, wait
 			fail(span, err)
 		}
 	}
+}
+
+// hasTrace reports whether e's headers carry a trace, whether or not ctx has one.
+func (t *Tracer) hasTrace(ctx context.Context, e *bus.Envelope) bool {
+	ctx = trace.ContextWithSpanContext(ctx, trace.SpanContext{})
+	return trace.SpanContextFromContext(t.Context(ctx, e)).IsValid()
 }
 
 // fail notes err in span.

@@ -347,3 +347,33 @@ func BenchmarkPublish(b *testing.B) {
 		})
 	}
 }
+
+// A handler may replace the headers, for example with those for the next stage.
+func TestTraceGoesOnAlthoughAHandlerReplacesTheHeaders(t *testing.T) {
+	for name, sampler := range map[string]sdk.Sampler{"sampled": sdk.AlwaysSample(), "not sampled": sdk.NeverSample()} {
+		t.Run(name, func(t *testing.T) {
+			provider, _ := traced(sampler)
+			bustest.Run(t, bus.Config{Tracer: otel.New(otel.Options{Provider: provider})}, func(t *testing.T, b *bus.Bus) {
+				var traces []trace.TraceID
+				replace := func(ctx context.Context, e *bus.Envelope) error {
+					traces = append(traces, trace.SpanContextFromContext(ctx).TraceID())
+					e.Headers = []bus.Header{{Name: "format", Value: "json"}}
+					if e.Attempt() == 1 {
+						return errFails
+					}
+					return nil
+				}
+				twice := bus.StageConfig{Retry: retry.Policy{MaxAttempts: 2}}
+				parse := bustest.Stage(t, b, "parse", twice, replace)
+				bustest.Stage(t, b, "store", twice, replace)
+				bustest.Start(t, b)
+				ctx, caller := provider.Tracer("test").Start(t.Context(), "caller")
+				defer caller.End()
+				require.NoError(t, parse.Publish(ctx, &bus.Envelope{Slip: bus.Via("store")}))
+				bustest.Drain(t, b)
+				id := caller.SpanContext().TraceID()
+				require.Equal(t, []trace.TraceID{id, id, id, id}, traces)
+			})
+		})
+	}
+}
