@@ -69,9 +69,11 @@ type wish struct {
 func certain(want float64) wish { return wish{least: want, want: want, most: want} }
 
 type raise struct {
-	at   time.Time
-	from int
-	done float64 // calls that ended, a second
+	at    time.Time
+	from  int
+	done  float64 // calls that ended, a second
+	best  float64 // the most of them in a reading since
+	again bool    // it is being judged for the second time
 }
 
 type ceiling struct {
@@ -339,7 +341,7 @@ func (c *Core) up(now time.Time, r *Reading, to int) Decision {
 	}
 	if c.raised == nil {
 		share := min(1, float64(r.Concurrency)/max(r.Load.Busy, 1)) // more were at work if somebody has just taken some away
-		c.raised = &raise{now, r.Concurrency, share * r.done()}
+		c.raised = &raise{at: now, from: r.Concurrency, done: share * r.done()}
 	}
 	return Decision{to, "more are needed"}
 }
@@ -348,7 +350,11 @@ func (c *Core) up(now time.Time, r *Reading, to int) Decision {
 // that are all busy and get no more done have to wait for something else, and
 // more of them make it worse.
 func (c *Core) futile(now time.Time, r *Reading) bool {
-	if c.raised == nil || now.Sub(c.raised.at) <= span+span/2 {
+	if c.raised == nil {
+		return false
+	}
+	c.raised.best = max(c.raised.best, r.done())
+	if now.Sub(c.raised.at) <= span+span/2 {
 		return false
 	}
 	was, have := *c.raised, r.had()
@@ -359,7 +365,12 @@ func (c *Core) futile(now time.Time, r *Reading) bool {
 		return false // too few more to tell from chance; perhaps others follow, however slowly
 	}
 	c.raised = nil
-	if !short || hoped < surely*r.chance() || r.done() >= was.done*(1+worthIt*hoped) {
+	enough := was.done * (1 + worthIt*hoped)
+	if !short || hoped < surely*r.chance() || r.done() >= enough {
+		return false
+	}
+	if was.best >= enough && !was.again { // the readings disagree: this one may include a stall
+		c.raised = &raise{at: now, from: was.from, done: was.done, again: true}
 		return false
 	}
 	c.most = ceiling{

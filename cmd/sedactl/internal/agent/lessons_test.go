@@ -120,3 +120,23 @@ func TestAnOverloadWithLullsOutlastsUpAfter(t *testing.T) {
 		})
 	}
 }
+
+// What the handlers call stands still for a few seconds, just in the reading by which the raise is judged.
+func TestAShortStallDoesNotUndoARaiseThatHasHelped(t *testing.T) {
+	t.Parallel()
+	inBothModes(t, "7 s", func(t *testing.T, shards int) {
+		const from, to = 16 * time.Second, 23 * time.Second
+		begin := time.Now()
+		p := newPlantOn(t, shards, 4, func(context.Context) error {
+			time.Sleep(service)
+			if d := time.Since(begin); d > from {
+				time.Sleep(to - d)
+			}
+			return nil
+		})
+		require.NoError(t, p.stage.Tune(func(c *bus.StageConfig) { c.Capacity = 100 }))
+		p.run(p.agent("agent", targets["offered load"]), 90*time.Second, constant(30))
+		assert.NotContains(t, p.changes(), 4)
+		assert.Greater(t, p.stage.Config().Concurrency, 24, "for the work of 24: %v", p.changes())
+	})
+}
