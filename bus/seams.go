@@ -437,4 +437,4 @@ func (s *Stage) endSpan(done func(error), err error) {
 
 // errNotReturned is what a tracer is told of a handler that panicked or called
 // Goexit.
-var errNotReturned = errors.New("bus: the handler did not return")
+var errNotReturned = errors.New("bus: the handler panicked or called runtime.Goexit")

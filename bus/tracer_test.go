@@ -96,6 +96,7 @@ func TestTracerSeesPublishesAndCalls(t *testing.T) {
 		require.ErrorIs(t, tr.errs[0], errFails)
 		require.NoError(t, tr.errs[1])
 		require.Error(t, tr.errs[2], "a panic is no success")
+		require.ErrorContains(t, tr.errs[2], "panicked")
 	})
 }
 
