@@ -355,7 +355,7 @@ func TestWithoutCredentialsNobodyWrites(t *testing.T) {
 	a, err := tune.New(newBus(t), tune.Options{})
 	require.NoError(t, err)
 	require.Equal(t, 200, do(a, "GET", "/v1/stages", "").Code)
-	problemOf(t, do(a, "PATCH", "/v1/stages/parse", write("a", `{"batch":5}`, "")), 403, api.Forbidden)
+	require.Contains(t, problemOf(t, do(a, "PATCH", "/v1/stages/parse", write("a", `{"batch":5}`, "")), 403, api.Forbidden).Detail, "Options.Tokens")
 }
 
 func TestWhatIsMissingIsNamed(t *testing.T) {

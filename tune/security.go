@@ -100,8 +100,10 @@ func (a *API) who(r *http.Request, need Role) (identity, *api.Problem) {
 		return id, nil
 	case id.role == None:
 		return id, problem(http.StatusUnauthorized, api.Unauthorized, "this needs a valid bearer token, a client certificate or a user of the socket who has a role")
+	case a.opt.credentials() == 0:
+		return id, problem(http.StatusForbidden, api.Forbidden, "this needs the role write, which nobody has: the program must set Options.Tokens, other credentials, or Options.Open")
 	}
-	return id, problem(http.StatusForbidden, api.Forbidden, "this needs the role write; a server without credentials grants it to nobody unless it was opened")
+	return id, problem(http.StatusForbidden, api.Forbidden, fmt.Sprintf("this needs the role write, and %q may only read", id.name))
 }
 
 // known looks at the user of a unix socket, certificates and tokens; the highest
