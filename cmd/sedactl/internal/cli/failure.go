@@ -150,10 +150,7 @@ func advise(p *api.Problem) string {
 	case api.Unauthorized:
 		return "give a token with --token-file, or a certificate with --cert-file and --key-file"
 	case api.Owned:
-		if p.Owner != nil && p.Owner.Kind == "lease" {
-			return "that is a controller; a person takes the setting over for a while with --hold 30m"
-		}
-		return "a person holds it: ask them, or wait; who acts for them says so with --actor, and ends the hold by a write without --lease"
+		return ownedHint(p.Owner)
 	case api.TooSoon, api.TooMany:
 		if p.RetryWait != "" {
 			return "try again in " + p.RetryWait
@@ -220,3 +217,14 @@ type wordedError struct {
 
 func (e *wordedError) Error() string { return e.text }
 func (e *wordedError) Unwrap() error { return e.err }
+
+// ownedHint says how to get at a setting that somebody else owns.
+func ownedHint(o *api.Owner) string {
+	switch {
+	case o == nil:
+		return "sedactl get RESOURCE shows who owns it"
+	case o.Kind == "lease":
+		return "that is a controller; a person takes the setting over for a while with --hold 30m"
+	}
+	return fmt.Sprintf("a person holds it: ask them, or wait; to end the hold for them, set it with --actor %q and neither --hold nor --lease", o.Actor)
+}
