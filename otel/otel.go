@@ -3,13 +3,18 @@
 //
 //	b, err := bus.New(bus.Config{Tracer: otel.New(otel.Options{})})
 //
-// Each delivery gets its own span. The handler's context carries that span, so
-// whatever the handler calls or publishes joins the trace. Spans are related as
-// follows:
+// Each delivery gets its own span, named after its stage. The handler's context
+// carries that span, so whatever the handler calls or publishes with that context
+// joins the trace. TryPublish has no context: call [Tracer.Publish] on the envelope
+// first, or it starts a new trace. Spans are related as follows:
 //
 //   - The delivery in the first stage is a child of the publisher's span.
 //   - A delivery after a hop is a child of the delivery in the previous stage.
-//   - A retry or a redrive is a sibling of the delivery that failed.
+//   - A retry or a redrive is a sibling of the delivery that failed, and so is the
+//     delivery in a DeadLetterTo stage.
+//   - A topic has no span. The deliveries to its subscribers, and the one in the
+//     stage after it, are children of the span before it. If there is none, each
+//     starts its own trace.
 //   - If there is no trace yet, the first delivery starts one, and its retries
 //     and redrives are its children.
 //
@@ -17,6 +22,16 @@
 // the stage, or since it became due if it was published for later. For a retry
 // this includes the earlier attempts and the delays between them. A redrive
 // starts the count again.
+//
+// A span has the status Error if its handler panics or returns any error, including
+// those of [bus.RetryAfter] and [bus.Discard]. What happens outside a delivery
+// leaves no mark in the trace: a refused publish, a drop from a queue, a hop that
+// times out, or queued work that is abandoned. Record the error of the publish, or
+// the [bus.Result], in your own span.
+//
+// Shut the bus down before the provider. A handler that is still running when
+// Shutdown gives up ends its span only when it returns, which may be too late for
+// the exporter.
 //
 // For a pull consumer, the span lasts from Receive until the lease is settled,
 // and [bus.Lease.Context] carries it. To trace work on several deliveries at
@@ -57,7 +72,8 @@ type Options struct {
 	// Provider creates the spans. The default is the global provider at the time of New.
 	Provider trace.TracerProvider
 	// Propagator writes the trace to an envelope's headers and reads it back. The
-	// default is W3C trace context and baggage.
+	// default is W3C trace context and baggage, not the global propagator. Baggage
+	// travels only if the publisher's context also has a trace.
 	Propagator propagation.TextMapPropagator
 	// Bus, if it is set, is added to each span as the attribute [KeyBus].
 	Bus string
