@@ -205,6 +205,7 @@ func (ex *executor) awaitCallbacks() {
 	s.mu.Lock()
 	s.mu.count.take(&ex.tally) // it may be a while
 	s.mu.locks.unlockAll(ex)
+	ex.noteDealtLocked() // a callback may be who unsubscribes
 	s.unlockAndStart()
 	defer ex.lendLoop().resume()
 	s.bus.callbacks.throttle(nil)

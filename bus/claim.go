@@ -173,6 +173,9 @@ func (s *Stage) finishLocked(ex *executor, now int64) {
 		return
 	}
 	ex.working, ex.awaited = false, nil
+	if ex.copied != nil {
+		ex.noteDealtLocked()
+	}
 	if ex.watched {
 		ex.watched = false
 		m.watched--

@@ -119,6 +119,9 @@ type executor struct {
 
 	booked  bookings // guarded by stage.mu
 	younger []int64  // with a journal: how much later than the first each of a claim has entered; guarded by stage.mu
+
+	copied chan struct{} // closed when a topic's claim is copied; nil while nobody waits; guarded by stage.mu
+	dealt  uint64        // the latest claim that is known to be copied; guarded by stage.mu
 }
 
 // tally is what an executor has done since it last held the lock.

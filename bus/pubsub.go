@@ -285,47 +285,48 @@ func (b *Bus) pulledFrom(name string) bool {
 	return s != nil && s.info.Load().Pull
 }
 
-const (
-	copiesLook     = 20 * time.Microsecond // the shortest pause between two looks of awaitCopies
-	copiesPatience = time.Second           // how long it waits at most
-)
+// copiesPatience is how long awaitCopies waits at most.
+const copiesPatience = time.Second
 
-// awaitCopies waits until the topic has ended the claims that it has now: they may be for subscribers that have left.
-// It polls, so that a topic pays nothing while nobody leaves.
+// awaitCopies waits until the topic has copied the claims that it has now: they may be for subscribers that have left.
+// It does not poll, since the time of a testing/synctest bubble stands still while a publisher is busy.
 func (s *Stage) awaitCopies() {
-	parts := s.parts()
-	if parts == nil {
-		parts = []*Stage{s}
-	}
-	type claim struct {
-		ex  *executor
-		at  *Stage
-		seq uint64
-	}
-	var open []claim
+	var open []chan struct{}
 	held := s.bus.heldByCaller()
-	for _, p := range parts {
+	for _, p := range s.workers() {
 		p.mu.Lock()
 		for _, ex := range p.mu.execs {
-			if ex.working && ex != held {
-				open = append(open, claim{ex, p, ex.seq})
+			if !ex.working || ex == held || ex.dealt == ex.seq {
+				continue
 			}
+			if ex.copied == nil {
+				ex.copied = make(chan struct{})
+			}
+			open = append(open, ex.copied)
 		}
 		p.mu.Unlock()
 	}
 	if len(open) == 0 {
 		return
 	}
-	ended := func(c claim) bool {
-		c.at.mu.Lock()
-		defer c.at.mu.Unlock()
-		return !slices.Contains(c.at.mu.execs, c.ex) || !c.ex.working || c.ex.seq != c.seq
-	}
 	defer held.lendLoop().resume()
-	began := s.bus.clock.Now()
-	for waited := time.Duration(0); len(open) > 0 && waited < copiesPatience; waited = time.Duration(s.bus.clock.Now() - began) {
-		<-clock.NewTimer(max(copiesLook, min(waited/4, copiesPatience-waited))).C
-		open = slices.DeleteFunc(open, ended)
+	limit := clock.NewTimer(copiesPatience)
+	defer limit.Stop()
+	for _, copied := range open {
+		select {
+		case <-copied:
+		case <-limit.C:
+			return
+		}
+	}
+}
+
+// noteDealtLocked tells awaitCopies that ex has made all copies of its claim.
+func (ex *executor) noteDealtLocked() {
+	ex.dealt = ex.seq
+	if ex.copied != nil {
+		close(ex.copied)
+		ex.copied = nil
 	}
 }
 

@@ -84,3 +84,50 @@ func TestUnsubscribeWaitsOnlyASecondForACopy(t *testing.T) {
 		bustest.Drain(t, b)
 	})
 }
+
+// The time of a bubble stands still while a publisher is busy, so Unsubscribe must not need it.
+func TestUnsubscribeEndsWithTheCopyNotWithATimer(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		topic := topicOf(t, b, bus.StageConfig{})
+		client := subscribe(t, topic, "client", bus.StageConfig{Pull: true}, bus.LagWait, nil)
+		copied := make(chan struct{})
+		require.NoError(t, topic.TryPublish(&bus.Envelope{Payload: onClone(func() { <-copied })}))
+		synctest.Wait()
+		left := make(chan error, 1)
+		go func() { left <- topic.Unsubscribe("client") }()
+		synctest.Wait()
+		require.Empty(t, left)
+		close(copied)
+		synctest.Wait()
+		require.Len(t, left, 1)
+		require.NoError(t, <-left)
+		require.Equal(t, 1, discardRest(t, client))
+		bustest.Drain(t, b)
+	})
+}
+
+// A topic that has made its copies waits for callbacks that lag, and one of these may be who unsubscribes.
+func TestUnsubscribeDoesNotWaitForCallbacks(t *testing.T) {
+	for _, slowCopy := range []time.Duration{0, time.Millisecond} {
+		inBothModes(t, func(t *testing.T, b *bus.Bus) {
+			topic := topicOf(t, b, bus.StageConfig{})
+			client := subscribe(t, topic, "client", bus.StageConfig{Pull: true}, bus.LagWait, nil)
+			other := bustest.Stage(t, b, "other", bus.StageConfig{Capacity: 1 << 14}, ack)
+			goOn := make(chan struct{})
+			done := func(bus.Result) { <-goOn }
+			for range 9000 {
+				require.NoError(t, other.TryPublish(&bus.Envelope{OnDone: done}))
+			}
+			time.Sleep(time.Second)
+			require.NoError(t, topic.TryPublish(&bus.Envelope{Payload: onClone(func() { time.Sleep(slowCopy) }), OnDone: done}))
+			synctest.Wait()
+			began := time.Now()
+			require.NoError(t, topic.Unsubscribe("client"))
+			took := time.Since(began)
+			close(goOn)
+			require.Equal(t, slowCopy, took)
+			require.Equal(t, 1, discardRest(t, client))
+			bustest.Drain(t, b)
+		})
+	}
+}
