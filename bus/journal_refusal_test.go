@@ -97,8 +97,9 @@ func TestJournalIsToldOfWorkThatFailsForTheShutdown(t *testing.T) {
 // The journal has not failed: it has answered after the end, and its entry is taken back.
 func TestUnhandledPublishThatTheJournalKeepsBeyondTheEndIsClosedOut(t *testing.T) {
 	eachMode(t, func(t *testing.T, shards int) {
-		l := &tardyJournal{op: bus.OpAccept}
-		bustest.Run(t, bus.Config{Shards: shards, Journal: l}, func(t *testing.T, b *bus.Bus) {
+		l := &logbook{}
+		slow := journalFunc(func(entries []bus.Entry) error { time.Sleep(time.Minute); return l.Append(entries) })
+		bustest.Run(t, bus.Config{Shards: shards, Journal: &slow}, func(t *testing.T, b *bus.Bus) {
 			s := bustest.Stage(t, b, "s", bus.StageConfig{}, nil)
 			bustest.Start(t, b)
 			done := make(chan error, 1)

@@ -372,12 +372,9 @@ func TestJournalThatTakesLong(t *testing.T) {
 		go func() { first <- s.Publish(context.Background(), &bus.Envelope{Payload: 1}) }()
 		synctest.Wait()
 		require.ErrorIs(t, s.TryPublish(&bus.Envelope{}), bus.ErrFull)
-		closed := make(chan error, 1)
-		go func() { closed <- b.Close() }()
-		synctest.Wait()
+		err := b.Close()
 		close(writing)
 		require.ErrorIs(t, <-first, bus.ErrClosed, "the bus was closed meanwhile")
-		err := <-closed
 		require.ErrorIs(t, err, bus.ErrNotDrained)
 		require.ErrorContains(t, err, "1 publishes in a journal that has not returned")
 		require.Equal(t, []string{"accept s 1", "refuse s 1"}, l.said())

@@ -369,7 +369,7 @@ const settleTime = time.Second
 
 // abandonAll gives up everything that is left. What moves at that moment, such
 // as an envelope between two stages, is waited for and given up as well, so
-// that the account balances.
+// that the account balances. So is a publish in the journal, until its refusal is recorded.
 func (b *Bus) abandonAll(r *Report) {
 	var limit *time.Timer
 	for {
@@ -377,7 +377,8 @@ func (b *Bus) abandonAll(r *Report) {
 			s.abandon(r)
 		}
 		b.ReadStats(&r.Stats)
-		if r.Stats.Pending == 0 && r.Stats.Copies.Pending == 0 && r.Stats.Check() == nil && b.untold.Load() <= 0 && b.drops.idle() {
+		balanced := r.Stats.Pending == 0 && r.Stats.Copies.Pending == 0 && r.Stats.Check() == nil
+		if balanced && b.untold.Load() <= 0 && b.drops.idle() && b.inJournal() == 0 {
 			return
 		}
 		if limit == nil {

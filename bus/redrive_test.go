@@ -347,6 +347,7 @@ func TestARedriveThatTheJournalAnswersAfterTheEndIsRefusedAsClosed(t *testing.T)
 		bustest.Start(t, b)
 		letter(t, s, bus.Envelope{Payload: 1})
 		l.said()
+		l.failWith(func(bus.Op) error { time.Sleep(time.Second); return nil }) // longer than Close waits
 		said := make(chan error, 1)
 		go func() {
 			rep, _ := b.Letters().Redrive(t.Context(), bus.RedriveOptions{})
