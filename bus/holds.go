@@ -178,7 +178,8 @@ func (b *Bus) Holds() []Hold {
 
 // Suspend stops the stage from starting handlers. Running handlers continue, the queue is kept,
 // and publishes are accepted as long as there is room. A stage with Credit takes back its
-// producers' unspent credits, and grants none until Resume.
+// producers' unspent credits, and grants none until Resume. To know that no handler is running
+// any more, wait until [Stage.InFlight] is empty.
 //
 // The HopTimeout keeps running. Once the stage is full, hops to it become dead letters after that
 // time, and so do hops to the stages that fill up before it. To keep that work through a longer

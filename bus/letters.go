@@ -407,7 +407,8 @@ func (ls *Letters) Get(id uint64) (Letter, bool) {
 	return st.copy(), true
 }
 
-// Purge removes the letters that match and returns how many.
+// Purge removes the letters that match and returns how many. Like List, it passes over a letter
+// that a Redrive is publishing at that moment, which stays in the store if its stage refuses it.
 func (ls *Letters) Purge(f LetterFilter) int {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()

@@ -86,8 +86,10 @@ func (t *topic) setSubs(subs []*subscription) {
 //
 // So h may first get copies that were made for the previous subscriber of that name. If
 // subscribers come and go, such as the clients of a server, take names from a pool, use Pull,
-// and empty the queue with TryReceive after Unsubscribe. Subscribing and unsubscribing take
-// time in proportion to the number of subscribers times the number of shards.
+// and empty the queue with TryReceive after Unsubscribe. Ack the client's open leases first:
+// TryReceive does not find the copies that they hold back, nor a retry that is not due yet.
+// Subscribing and unsubscribing take time in proportion to the number of subscribers times the
+// number of shards.
 //
 // Subscribe returns ErrConflict and changes nothing if the name is already subscribed, if a
 // stage of that name was registered another way, if the settings differ, or if a DeadLetterTo
@@ -256,7 +258,8 @@ func (s *Stage) subscribe(sub *subscription) error {
 // With Pull, receive and settle the remaining copies. Otherwise they stay for the next
 // subscriber of that name, and hold up a shutdown. So that none arrives later, Unsubscribe of a
 // Pull subscriber waits for the copies that are being made, even if it was detached. It waits
-// at most a second, in case a [Cloner] or a hook holds them up.
+// at most a second, in case a [Cloner] or a hook holds them up. Copies can still arrive after
+// such a wait, and if that Cloner or hook is itself the caller.
 //
 // The subscriber's stage remains, so that Subscribe can reuse it. It takes about 32 KiB, plus
 // 22 KiB per shard, so reuse names. It gives up its share of [Config].MaxHandlers within a

@@ -467,6 +467,9 @@ func (s *Stage) checkHandleLocked() error {
 // starts after it has returned. The NoHandler policy then applies, also to queued envelopes.
 // With a Journal or a DeadLetter hook, these become dead letters only as they are reported
 // there; RemoveHandler does not wait for that.
+//
+// A call is running from just before the [Tracer] and the handler are entered. So wait until
+// [Stage.InFlight] is empty before you release what the handler uses.
 func (s *Stage) RemoveHandler() error {
 	return s.together(func(p *Stage) (func(), error) { return p.unsetHandler(), nil })
 }

@@ -53,7 +53,8 @@ func (b *Bus) changing() bool { return b.tuning.held.Load() || b.joining.held.Lo
 //
 // Raising the concurrency starts waiting work at once. Lowering the concurrency or the capacity
 // cancels and discards nothing. A change of the full policy gives an answer to the publishers
-// that are waiting under the old one.
+// that are waiting under the old one. A publish that overlaps with Tune may go by the old
+// settings, and so evict an envelope after Tune has returned.
 //
 // change must not call the bus. Every other Tune of the bus and its stages waits for it.
 func (s *Stage) Tune(change func(*StageConfig)) error {
@@ -205,7 +206,8 @@ func (s *Stage) answerPolicyLocked(p FullPolicy) {
 }
 
 // Tune changes the bus's live settings: MaxHandlers, DeadLetters and Shards. It works like
-// Stage.Tune.
+// Stage.Tune. After MaxHandlers is lowered, an executor that is just starting may still work
+// through one claim.
 func (b *Bus) Tune(change func(*Config)) error {
 	if change == nil {
 		return fault("config", "change", "nil", "must not be nil")
