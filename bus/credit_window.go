@@ -311,8 +311,14 @@ const paceKept = int64(10 * time.Millisecond)
 // pacedByNextLocked says whether all work goes to one next stage, and has waited for it within paceKept.
 // Later the rate says little: it is that of a source which pauses, and a window that followed it would hold no burst.
 func (s *Stage) pacedByNextLocked() bool {
-	until := cmp.Or(s.whole, s).pacedUntil.Load()
-	return s.hasOneWayLocked() && (s.parksAnywhereLocked() || (until != 0 && s.bus.clock.Now() < until))
+	if !s.hasOneWayLocked() {
+		return false
+	}
+	if s.parksAnywhereLocked() {
+		return true
+	}
+	until := cmp.Or(s.whole, s).pacedUntil.Load() // only now: a sibling's last hop may have left during that look
+	return until != 0 && s.bus.clock.Now() < until
 }
 
 // hasOneWayLocked says whether all work goes to one next stage, outside a ring. Branches are left to their

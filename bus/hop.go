@@ -383,6 +383,7 @@ func (s *Stage) leaveParkedLocked(to *Stage, n int) {
 	before := max(0, e.parked)
 	e.parked -= n // below zero if they were quicker than their own booking
 	s.mu.parked -= n
+	s.noteUnparkedLocked() // before siblings can see that nothing is parked, see pacedByNextLocked
 	e.noteParkedLocked()
 	if e.held.Len()+e.due.Len() > 0 || (s.mu.keyed != nil && s.mu.keyed.stuck) {
 		if e.gone == 0 {
@@ -392,7 +393,6 @@ func (s *Stage) leaveParkedLocked(to *Stage, n int) {
 	}
 	e.feelLocked()
 	e.clog.left(n, to)
-	s.noteUnparkedLocked()
 	s.shrinkWithLumpsLocked()
 	s.roomAheadLocked()
 	s.releaseBesideLocked(before - max(0, e.parked))
