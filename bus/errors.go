@@ -91,8 +91,8 @@ type RejectedError struct {
 	At string
 	// Rule is the shedder's rule that decided, for the reason shed.
 	Rule shedder.Rule
-	// Limit and Value are, for shed, the deciding limit and the value compared with it. For
-	// no_credit they are the window and the credits that are out.
+	// Limit and Value are, for shed, the deciding limit and the value compared with it, in the units
+	// of [shedder.Verdict]. For no_credit they are the window and the credits that are out.
 	Limit, Value float64
 	// RetryAfter is a hint for when to try again; 0 is unknown.
 	RetryAfter time.Duration
@@ -303,11 +303,8 @@ func (e *RejectedError) describeShed(b *strings.Builder) {
 	if e.At != e.Stage && e.At != "" {
 		fmt.Fprintf(b, " of stage %q on its way", e.At)
 	}
-	switch {
-	case e.Rule == shedder.RuleDeadline && e.Value > e.Limit: // two readings of a clock say nothing to people
-		fmt.Fprintf(b, ": it would be %v late", time.Duration(min(e.Value-e.Limit, float64(maxDuration))))
-	case e.Limit != 0 || e.Value != 0:
-		fmt.Fprintf(b, ": %.4g against the limit %.4g", e.Value, e.Limit)
+	if f := (shedder.Verdict{Rule: e.Rule, Reason: e.Reason, Limit: e.Limit, Value: e.Value}).Figures(); f != "" {
+		b.WriteString(": " + f)
 	}
 	if e.RetryAfter > 0 {
 		fmt.Fprintf(b, ", retry after %v", e.RetryAfter)

@@ -215,7 +215,7 @@ func TestCPUBadInput(t *testing.T) {
 // More at once would only lift the brake.
 func TestARefusalForTheProcessorsAsksForNoMoreConcurrency(t *testing.T) {
 	err := &shedder.RefusedError{Rule: shedder.RuleCPU, Reason: reason.Shed, Limit: 6, Value: 7, RetryAfter: 100 * milli}
-	require.EqualError(t, err, "shedder: refused (shed, rule cpu): 7 against the limit 6; retry after 100ms, send less or give it more processors")
+	require.EqualError(t, err, "shedder: refused (shed, rule cpu): 7 waiting or in service against the limit 6; retry after 100ms, send less or give it more processors")
 }
 
 func TestCPUInAChain(t *testing.T) {

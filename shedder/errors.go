@@ -37,7 +37,7 @@ type RefusedError struct {
 	Name         string        // of the shedder
 	Rule         Rule          // what decided
 	Reason       reason.Reason // the kind of refusal, as named throughout seda
-	Limit, Value float64       // the deciding limit, and the value compared with it
+	Limit, Value float64       // the deciding limit, and the value compared with it; units as in [Verdict]
 	RetryAfter   time.Duration // a hint: when to try again; 0 is unknown
 	Cause        error         // the context's cause, if that ended; else nil
 
@@ -107,11 +107,8 @@ func (e *RefusedError) remedy() string {
 }
 
 func (e *RefusedError) figures(b *strings.Builder) {
-	switch {
-	case e.Rule == RuleDeadline && e.Value > e.Limit: // two readings of a clock say nothing to people
-		fmt.Fprintf(b, ": it would be %v late", toDuration(e.Value-e.Limit))
-	case e.Limit != 0 || e.Value != 0:
-		fmt.Fprintf(b, ": %.4g against the limit %.4g", e.Value, e.Limit)
+	if f := (Verdict{Rule: e.Rule, Reason: e.Reason, Limit: e.Limit, Value: e.Value}).Figures(); f != "" {
+		b.WriteString(": " + f)
 	}
 }
 

@@ -186,7 +186,10 @@ type Verdict struct {
 	Rule Rule
 	// Reason says why it was refused; None with Refuse counts as Shed.
 	Reason reason.Reason
-	// Limit and Value are the deciding limit and the value compared with it.
+	// Limit and Value are the deciding limit and the value compared with it. The rules of this package
+	// count units of work, with two exceptions. With RuleFair they are units a second: the sender's share
+	// and what it asks for. With RuleDeadline they are nanoseconds on the clock of Request.Now: the deadline
+	// and when the work is expected to end, so that only their difference has a meaning.
 	Limit, Value float64
 	// Wait is how long the work is expected to wait here if admitted, and
 	// Service how long its service takes; 0 where the policy does not know.

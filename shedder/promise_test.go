@@ -219,7 +219,7 @@ func TestAllowRefusalsAreSharedAndTellAll(t *testing.T) {
 		require.Equal(t, &shedder.RefusedError{
 			Name: "api", Rule: shedder.RuleBound, Reason: reason.Shed, Limit: 10, Value: 11, RetryAfter: 3 * milli,
 		}, refused)
-		require.Equal(t, `shedder "api": refused (shed, rule bound): 11 against the limit 10; retry after 3ms, send less or raise Concurrency`, err.Error())
+		require.Equal(t, `shedder "api": refused (shed, rule bound): 11 waiting against the limit 10; retry after 3ms, send less or raise Concurrency`, err.Error())
 
 		p.admit = func(r *shedder.Request) shedder.Verdict {
 			v := refuse(r)
@@ -231,7 +231,7 @@ func TestAllowRefusalsAreSharedAndTellAll(t *testing.T) {
 		require.Same(t, err, same)
 		time.Sleep(milli)
 		_, fresh := s.Allow()
-		require.ErrorContains(t, fresh, "99 against")
+		require.ErrorContains(t, fresh, "99 waiting against")
 		require.Equal(t, 11.0, refused.Value, "what was handed out does not change")
 		st := s.State(s.Now())
 		require.Equal(t, 99.0, st.Last.Value)

@@ -21,7 +21,7 @@ type Problem struct {
 	// as named by package shedder.
 	Reason string `json:"reason"`
 	Rule   string `json:"rule,omitempty"`
-	// Limit is the deciding limit, and Value the value compared with it.
+	// Limit is the deciding limit, and Value the value compared with it, in the units of [shedder.Verdict].
 	Limit float64 `json:"limit,omitempty"`
 	Value float64 `json:"value,omitempty"`
 	// RetryAfter is the number of whole seconds after which another try may succeed, as in the

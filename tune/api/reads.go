@@ -223,10 +223,12 @@ type Advice struct {
 	// fixed window lets run. for_80 may be higher.
 	Credits int `json:"credits,omitempty"`
 
-	Refused      map[string]uint64 `json:"refused,omitempty"`       // refused publishes, by reason
-	LastRefused  string            `json:"last_refused"`            // the rule behind the shedder's latest refusal, however old
-	RefusedLimit float64           `json:"refused_limit,omitempty"` // that rule's limit
-	RefusedValue float64           `json:"refused_value,omitempty"` // the value that was compared with the limit
+	Refused     map[string]uint64 `json:"refused,omitempty"` // refused publishes, by reason
+	LastRefused string            `json:"last_refused"`      // the rule behind the shedder's latest refusal, however old
+	// RefusedLimit is that rule's limit: a number of envelopes, or envelopes a second for fair_share and the rate
+	// rules. For deadline it is a time in nanoseconds, and refused_value minus it is how late the work would be.
+	RefusedLimit float64 `json:"refused_limit,omitempty"`
+	RefusedValue float64 `json:"refused_value,omitempty"` // the value that was compared with the limit
 }
 
 // Health is the response to /healthz and /readyz. A bus that is not ready answers with
