@@ -42,6 +42,18 @@
 // likes, even beyond [Config.Timeout], and Concurrency such clients shut out all others. Set
 // ReadTimeout and WriteTimeout of the http.Server, or put a buffering proxy in front.
 //
+// With HTTP/2, the unread bodies of requests that wait use up their connection's flow control
+// window, by default 1 MiB. Requests that have a place then cannot read the rest of theirs, and
+// the server stands still, for other connections too, until somebody times out. If one
+// connection may carry that much, as from a proxy, read the bodies before the Middleware, or
+// give the http.Server a window with room for all streams:
+//
+//	HTTP2: &http.HTTP2Config{
+//		MaxConcurrentStreams:          50,
+//		MaxReceiveBufferPerStream:     64 << 10,
+//		MaxReceiveBufferPerConnection: 50 * 64 << 10,
+//	}
+//
 // Do not let a request pass the same Shedder twice, as with a Wrap inside a Wrap. It would take
 // two places, and once all places are held by requests that wait for their second, the server
 // is deadlocked.
