@@ -26,6 +26,14 @@
 // At a deadline the client's own timer is often first: it gets no ErrorInfo, and the
 // server's log has CANCELED.
 //
+// The pushback replaces the backoff of a client's retry policy. It does not grow from one try to the
+// next, and with fast handlers it is a few milliseconds, so all tries may be spent within one short
+// spike. Callers that should outlast a spike need to retry with a backoff of their own.
+//
+// All methods share the places. An overload of a slow method takes them all, and fast methods with
+// short deadlines are then refused; a higher class helps only in part. Give such methods a Shedder
+// each, with one Interceptors per Shedder whose [Config.Skip] passes over the other methods.
+//
 // A place is given back, and nothing is learnt from the call, when the handler
 // panics; the panic goes on. If an interceptor behind these recovers, its error counts
 // as the handler's. A client that goes away counts as
