@@ -2,6 +2,7 @@ package shedgrpc
 
 import (
 	"context"
+	"math/rand/v2"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -25,11 +26,21 @@ const Domain = "sedabus.github.com"
 // pushbackHeader is what clients with a retry policy obey (gRFC A6).
 const pushbackHeader = "grpc-retry-pushback-ms"
 
+const (
+	// leastPushback is the usual first pause of a retry policy. A pushback takes the place of the client's
+	// backoff, and with shorter ones all its tries would fall into the same spike.
+	leastPushback = 100 * time.Millisecond
+	// attemptsHeader is how many tries a client with a retry policy has made before this one.
+	attemptsHeader = "grpc-previous-rpc-attempts"
+	// maxDoublings is enough for the five tries that gRPC allows by default.
+	maxDoublings = 4
+)
+
 // refusal is a refusal in gRPC's words. It is immutable.
 type refusal struct {
 	of       *shedder.RefusedError
 	err      error
-	pushback metadata.MD // nil is none
+	pushback int64 // ms after a first try; 0 is none
 }
 
 func newRefusal(e *shedder.RefusedError) *refusal {
@@ -49,7 +60,9 @@ func newRefusal(e *shedder.RefusedError) *refusal {
 	default:
 		if e.RetryAfter > 0 {
 			details = append(details, &errdetails.RetryInfo{RetryDelay: durationpb.New(e.RetryAfter)})
-			r.pushback = metadata.Pairs(pushbackHeader, strconv.FormatInt(milliseconds(e.RetryAfter), 10))
+		}
+		if e.RetryAfter >= leastPushback {
+			r.pushback = milliseconds(e.RetryAfter)
 		}
 	}
 	st := status.New(code, e.Error())
@@ -83,8 +96,21 @@ func (c *refusalCache) refuse(ctx context.Context, e *shedder.RefusedError) erro
 		r = newRefusal(e)
 		c.latest.Store(r)
 	}
-	if r.pushback != nil {
-		_ = grpc.SetTrailer(ctx, r.pushback) // without a stream, in a test, there is no trailer
+	if r.pushback > 0 {
+		ms := r.pushback << doublings(ctx)
+		// Clients add no jitter to a pushback: those refused together would come back together.
+		ms += rand.Int64N(ms)                                                               //nolint:gosec // no secret
+		_ = grpc.SetTrailer(ctx, metadata.Pairs(pushbackHeader, strconv.FormatInt(ms, 10))) // without a stream, in a test, there is no trailer
 	}
 	return r.err
+}
+
+// doublings is how often the pushback is doubled: once for each earlier try of the call.
+func doublings(ctx context.Context) int {
+	v := metadata.ValueFromIncomingContext(ctx, attemptsHeader)
+	if len(v) == 0 {
+		return 0
+	}
+	n, _ := strconv.Atoi(v[0]) // 0 for what is no number
+	return min(max(0, n), maxDoublings)
 }

@@ -26,9 +26,9 @@
 // At a deadline the client's own timer is often first: it gets no ErrorInfo, and the
 // server's log has CANCELED.
 //
-// The pushback replaces the backoff of a client's retry policy. It does not grow from one try to the
-// next, and with fast handlers it is a few milliseconds, so all tries may be spent within one short
-// spike. Callers that should outlast a spike need to retry with a backoff of their own.
+// A pushback takes the place of the backoff in a client's retry policy. So that a client does not
+// spend all its tries within one short spike, it is sent only if RetryInfo is 100 ms or more. It is then
+// doubled for each earlier try of the call, up to four times, and lengthened at random by up to as much again.
 //
 // All methods share the places. An overload of a slow method takes them all, and fast methods with
 // short deadlines are then refused; a higher class helps only in part. Give such methods a Shedder

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net"
 	"runtime"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -203,12 +204,13 @@ func TestAnswers(t *testing.T) {
 	for name, c := range map[string]struct {
 		verdict  shedder.Verdict
 		reason   string
-		pushback string
+		pushback int // ms at least; 0 is none
 	}{
-		"shed":     {refuse(reason.Shed, 1200*time.Millisecond), "SHED", "1200"},
-		"soon":     {refuse(reason.Rate, time.Microsecond), "SHED_RATE", "1"},
-		"unknown":  {refuse(reason.Shed, 0), "SHED", ""},
-		"deadline": {refuse(reason.ShedDeadline, time.Second), "SHED_DEADLINE", ""},
+		"shed":     {refuse(reason.Shed, 1200*time.Millisecond), "SHED", 1200},
+		"soon":     {refuse(reason.Rate, time.Microsecond), "SHED_RATE", 0},
+		"rounded":  {refuse(reason.Rate, 100*time.Millisecond+1), "SHED_RATE", 101},
+		"unknown":  {refuse(reason.Shed, 0), "SHED", 0},
+		"deadline": {refuse(reason.ShedDeadline, time.Second), "SHED_DEADLINE", 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			require.NoError(t, b.s.Tune(func(*shedder.Config) {})) // forgets the error of the case before
@@ -220,13 +222,54 @@ func TestAnswers(t *testing.T) {
 				info, retry := details(t, err)
 				require.Equal(t, c.reason, info.Reason)
 				require.Equal(t, map[string]string{"rule": "bound", "limit": "52", "value": "60.5"}, info.Metadata)
-				require.Equal(t, c.pushback, strings.Join(trailer.Get("grpc-retry-pushback-ms"), " "))
-				require.Equal(t, c.pushback != "", retry != nil)
+				requirePushback(t, trailer, c.pushback)
+				require.Equal(t, c.verdict.RetryAfter > 0 && c.verdict.Reason != reason.ShedDeadline, retry != nil)
 				if retry != nil {
 					require.Equal(t, c.verdict.RetryAfter, retry.RetryDelay.AsDuration())
 				}
 			}
 		})
+	}
+}
+
+// requirePushback wants from least to below twice as many ms, or no pushback for 0. It returns them.
+func requirePushback(t *testing.T, trailer metadata.MD, least int) int {
+	t.Helper()
+	got := trailer.Get("grpc-retry-pushback-ms")
+	if least == 0 {
+		require.Empty(t, got)
+		return 0
+	}
+	require.Len(t, got, 1)
+	ms, err := strconv.Atoi(got[0])
+	require.NoError(t, err)
+	require.GreaterOrEqual(t, ms, least)
+	require.Less(t, ms, 2*least)
+	return ms
+}
+
+func TestCallsRefusedTogetherComeBackApart(t *testing.T) {
+	b := newBed(t, shedgrpc.Config{}, 1, &service{})
+	b.policy.answer(shedder.Verdict{Action: shedder.Refuse, RetryAfter: time.Second})
+	pauses := make(map[int]bool)
+	for range 50 {
+		var trailer metadata.MD
+		require.Error(t, b.check(t.Context(), grpc.Trailer(&trailer)))
+		pauses[requirePushback(t, trailer, 1000)] = true
+	}
+	require.Greater(t, len(pauses), 25)
+}
+
+func TestPushbackDoublesWithEachTry(t *testing.T) {
+	b := newBed(t, shedgrpc.Config{}, 1, &service{})
+	b.policy.answer(shedder.Verdict{Action: shedder.Refuse, RetryAfter: time.Second})
+	for tries, want := range map[string]int{
+		"1": 2000, "3": 8000, "64": 16000, "99999999999999999999": 16000, "-1": 1000, "some": 1000,
+	} {
+		var trailer metadata.MD
+		err := b.check(metadata.AppendToOutgoingContext(t.Context(), "grpc-previous-rpc-attempts", tries), grpc.Trailer(&trailer))
+		require.Equal(t, codes.ResourceExhausted, status.Code(err))
+		requirePushback(t, trailer, want)
 	}
 }
 
@@ -242,7 +285,7 @@ func TestStreamIsRefused(t *testing.T) {
 	require.Equal(t, codes.ResourceExhausted, status.Code(err))
 	_, retry := details(t, err)
 	require.Equal(t, time.Second, retry.RetryDelay.AsDuration())
-	require.Equal(t, []string{"1000"}, stream.Trailer().Get("grpc-retry-pushback-ms"))
+	requirePushback(t, stream.Trailer(), 1000)
 }
 
 // TestStream: a place is taken to the end of the stream.

@@ -101,7 +101,7 @@ func TestAClientThatStreamsIsRefused(t *testing.T) {
 		require.Equal(t, codes.ResourceExhausted, status.Code(err))
 		_, retry := details(t, err)
 		assert.Equal(t, time.Second, retry.GetRetryDelay().AsDuration())
-		assert.Equal(t, []string{"1000"}, s.Trailer().Get("grpc-retry-pushback-ms"))
+		requirePushback(t, s.Trailer(), 1000)
 		b.hasLearnt(0, 0)
 	})
 }
@@ -112,7 +112,7 @@ func TestARefusedStreamIsTriedAgainWithItsMessages(t *testing.T) {
 		"backoffMultiplier":1,"retryableStatusCodes":["RESOURCE_EXHAUSTED"]}}]}`
 	forStreams(t, func(t *testing.T, kind *grpc.StreamDesc) {
 		verdicts := make(chan shedder.Verdict, 1)
-		verdicts <- shedder.Verdict{Action: shedder.Refuse, RetryAfter: time.Millisecond}
+		verdicts <- shedder.Verdict{Action: shedder.Refuse, RetryAfter: 100 * time.Millisecond}
 		close(verdicts)
 		beds := make(chan *bed, 2)
 		next := func(context.Context, string) bool { (<-beds).policy.answer(<-verdicts); return false }
