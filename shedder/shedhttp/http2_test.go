@@ -3,11 +3,14 @@ package shedhttp_test
 import (
 	"bytes"
 	"context"
+	"encoding/json"
+	"fmt"
 	"io"
+	"math/rand/v2"
 	"net"
 	"net/http"
+	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -20,62 +23,245 @@ import (
 	"github.com/sedabus/seda/shedder/shedhttp"
 )
 
-const uploads = 40
+// h2bed is a server with one place, and a client that has one HTTP/2 connection to it.
+type h2bed struct {
+	t      *testing.T
+	client *http.Client
+}
 
-// The warning about HTTP/2 in the package's documentation is true, and its settings help.
-func TestBodiesThatWaitOnOneHTTP2Connection(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		assert.Less(t, uploaded(t, nil), uploads, "the default window has room now: revise the warning")
+// newH2Bed serves h behind a Middleware, and that behind outer unless it is nil.
+// A request for /busy holds the place for a second.
+func newH2Bed(t *testing.T, c shedhttp.Config, h http.HandlerFunc, outer func(http.Handler) http.Handler) *h2bed {
+	t.Helper()
+	s, err := shedder.New(shedder.Config{Policy: &script{}, Concurrency: 1})
+	require.NoError(t, err)
+	c.Shedder = s
+	m, err := shedhttp.New(c)
+	require.NoError(t, err)
+	mux := http.NewServeMux()
+	mux.Handle("/", h)
+	mux.HandleFunc("/busy", func(http.ResponseWriter, *http.Request) { time.Sleep(time.Second) })
+	var h2 http.Protocols
+	h2.SetUnencryptedHTTP2(true)
+	srv := &http.Server{Protocols: &h2, Handler: m.Wrap(mux), ReadHeaderTimeout: time.Hour}
+	if outer != nil {
+		srv.Handler = outer(srv.Handler)
+	}
+	l := pipes.Listen()
+	var serving sync.WaitGroup
+	serving.Go(func() { _ = srv.Serve(l) })
+	t.Cleanup(func() {
+		assert.NoError(t, srv.Close())
+		serving.Wait()
+		time.Sleep(time.Minute)
+		assert.Zero(t, s.State(s.Now()).Promises.Outstanding)
 	})
+	return &h2bed{t, &http.Client{Timeout: time.Minute, Transport: &http.Transport{
+		Protocols:   &h2,
+		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) { return l.Dial(ctx) },
+	}}}
+}
+
+// occupy has the place taken for the next second.
+func (b *h2bed) occupy() {
+	go b.do(b.request("/busy", http.NoBody))
+	synctest.Wait()
+}
+
+func (b *h2bed) request(path string, body io.Reader) *http.Request {
+	r, err := http.NewRequestWithContext(b.t.Context(), http.MethodPost, "http://pipe"+path, body)
+	assert.NoError(b.t, err)
+	return r
+}
+
+func (b *h2bed) do(r *http.Request) answer {
+	res, err := b.client.Do(r)
+	if err != nil {
+		return answer{err: err}
+	}
+	body, err := io.ReadAll(res.Body)
+	_ = res.Body.Close()
+	return answer{res.StatusCode, res.Header, string(body), err}
+}
+
+// endless returns a body that begins with first, and goes on with what is written until the test ends.
+func (b *h2bed) endless(first string) (io.Reader, *io.PipeWriter) {
+	r, w := io.Pipe()
+	b.t.Cleanup(func() { _ = w.Close() })
+	go func() { _, _ = io.WriteString(w, first) }()
+	return r, w
+}
+
+func noise(n int) []byte {
+	p := make([]byte, n)
+	_, _ = rand.NewChaCha8([32]byte{}).Read(p)
+	return p
+}
+
+// expects answers 400 unless the body is a beginning of want.
+func expects(want []byte) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		got, err := io.ReadAll(r.Body)
+		if err != nil || !bytes.Equal(got, want[:r.ContentLength]) {
+			w.WriteHeader(http.StatusBadRequest)
+		}
+		time.Sleep(50 * time.Millisecond)
+	}
+}
+
+// Together the bodies are several times the connection's window.
+func TestWaitingBodiesDoNotStallAnHTTP2Connection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		assert.Equal(t, uploads, uploaded(t, &http.HTTP2Config{
-			MaxConcurrentStreams:          50,
-			MaxReceiveBufferPerStream:     64 << 10,
-			MaxReceiveBufferPerConnection: 50 * 64 << 10,
-		}))
+		body := noise(256 << 10)
+		b := newH2Bed(t, shedhttp.Config{}, expects(body), nil)
+		b.occupy()
+		var all sync.WaitGroup
+		for range 20 {
+			all.Go(func() { assert.Equal(t, http.StatusOK, b.do(b.request("/", bytes.NewReader(body))).status) })
+		}
+		all.Wait()
 	})
 }
 
-// uploaded sends half a second's work over one connection, and returns how much is done in a minute.
-func uploaded(t *testing.T, c *http.HTTP2Config) int {
-	t.Helper()
-	s, err := shedder.New(shedder.Config{Concurrency: 4})
-	require.NoError(t, err)
-	m, err := shedhttp.New(shedhttp.Config{Shedder: s})
-	require.NoError(t, err)
-	var h2 http.Protocols
-	h2.SetUnencryptedHTTP2(true)
-	var done atomic.Int64
-	srv := &http.Server{Protocols: &h2, HTTP2: c, ReadHeaderTimeout: time.Hour}
-	srv.Handler = m.Wrap(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-		if _, err := io.Copy(io.Discard, r.Body); err == nil {
-			time.Sleep(50 * time.Millisecond)
-			done.Add(1)
-		}
-	}))
-	l := pipes.Listen()
-	var all sync.WaitGroup
-	all.Go(func() { _ = srv.Serve(l) })
-	client := &http.Client{Transport: &http.Transport{
-		Protocols:   &h2,
-		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) { return l.Dial(ctx) },
-	}}
-	body := make([]byte, 256<<10)
-	for range uploads {
-		r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://pipe/", bytes.NewReader(body))
-		require.NoError(t, err)
-		all.Go(func() {
-			if res, err := client.Do(r); err == nil {
-				_ = res.Body.Close()
+func TestABodyWithoutRoomIsRefusedAndLeavesItsRoom(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const limit = 100 << 10
+		body := noise(4 << 20)
+		b := newH2Bed(t, shedhttp.Config{MaxWaitingBytes: limit}, expects(body), nil)
+		post := func(n int) answer { return b.do(b.request("/", bytes.NewReader(body[:n]))) }
+		for range 3 {
+			assert.Equal(t, http.StatusOK, post(len(body)).status, "it does not wait, and so has no limit")
+			b.occupy()
+			a := post(len(body))
+			require.Equal(t, http.StatusServiceUnavailable, a.status)
+			var p shedhttp.Problem
+			require.NoError(t, json.Unmarshal([]byte(a.body), &p))
+			assert.Equal(t, []any{"shed", "waiting_bytes", float64(limit)}, []any{p.Reason, p.Rule, p.Limit})
+			assert.Equal(t, "1", a.header.Get("Retry-After"))
+
+			synctest.Wait()
+			var all sync.WaitGroup
+			for _, n := range []int{limit, 16 << 10} { // the first takes all the room, and the second is small
+				all.Go(func() { assert.Equal(t, http.StatusOK, post(n).status, "%d bytes", n) })
+				time.Sleep(10 * time.Millisecond)
 			}
+			all.Wait()
+		}
+	})
+}
+
+func TestABodyThatItsHandlerIgnoresLeavesItsRoom(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newH2Bed(t, shedhttp.Config{MaxWaitingBytes: 100 << 10}, func(http.ResponseWriter, *http.Request) {}, nil)
+		for range 3 {
+			b.occupy()
+			assert.Equal(t, http.StatusOK, b.do(b.request("/", bytes.NewReader(noise(100<<10)))).status)
+		}
+	})
+}
+
+func TestADialogueGoesOnAfterAWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newH2Bed(t, shedhttp.Config{}, func(w http.ResponseWriter, r *http.Request) {
+			assert.Equal(t, http.Header{"Sum": nil}, r.Trailer)
+			for word := make([]byte, 3); ; {
+				if _, err := io.ReadFull(r.Body, word); err != nil {
+					assert.ErrorIs(t, err, io.EOF)
+					break
+				}
+				_, _ = w.Write(word)
+				assert.NoError(t, http.NewResponseController(w).Flush())
+			}
+			_, _ = io.WriteString(w, r.Trailer.Get("Sum"))
+		}, nil)
+		b.occupy()
+		body, more := b.endless("one")
+		r := b.request("/", body)
+		r.Trailer = http.Header{"Sum": {"three"}}
+		res, err := b.client.Do(r)
+		require.NoError(t, err)
+		defer res.Body.Close()
+		for _, next := range []string{"two", "six"} { // each is sent only after the answer to the last
+			_, err = io.ReadFull(res.Body, make([]byte, 3))
+			require.NoError(t, err)
+			_, err = io.WriteString(more, next)
+			require.NoError(t, err)
+		}
+		require.NoError(t, more.Close())
+		rest, err := io.ReadAll(res.Body)
+		require.NoError(t, err)
+		assert.Equal(t, "sixthree", string(rest))
+	})
+}
+
+func TestAnErrorThatWasReadAheadReachesTheHandler(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newH2Bed(t, shedhttp.Config{}, func(w http.ResponseWriter, r *http.Request) {
+			got, err := io.ReadAll(r.Body)
+			assert.Equal(t, "four", string(got))
+			assert.ErrorAs(t, err, new(*http.MaxBytesError))
+			w.WriteHeader(http.StatusRequestEntityTooLarge)
+		}, func(h http.Handler) http.Handler { return http.MaxBytesHandler(h, 4) })
+		b.occupy()
+		assert.Equal(t, http.StatusRequestEntityTooLarge, b.do(b.request("/", strings.NewReader("fourteen"))).status)
+	})
+}
+
+type panicking struct{ io.Closer }
+
+func (panicking) Read([]byte) (int, error) { panic("broken") }
+
+func TestAPanicWhileReadingAheadBecomesTheBodysError(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newH2Bed(t, shedhttp.Config{}, func(w http.ResponseWriter, r *http.Request) {
+			_, err := io.ReadAll(r.Body)
+			_, _ = fmt.Fprint(w, err)
+		}, func(h http.Handler) http.Handler {
+			return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				r.Body = panicking{r.Body}
+				h.ServeHTTP(w, r)
+			})
 		})
-		time.Sleep(time.Millisecond)
+		b.occupy()
+		assert.Contains(t, b.do(b.request("/", strings.NewReader("one"))).body, "panicked: broken")
+	})
+}
+
+// watchedBody says whether a Read is in progress. Unless it closes, Close does not end that.
+type watchedBody struct {
+	io.ReadCloser
+
+	closes  bool
+	reading sync.Mutex
+}
+
+func (b *watchedBody) Read(p []byte) (int, error) {
+	b.reading.Lock()
+	defer b.reading.Unlock()
+	return b.ReadCloser.Read(p)
+}
+
+func (b *watchedBody) Close() error {
+	if !b.closes {
+		return nil
 	}
-	time.Sleep(time.Minute)
-	n := int(done.Load())
-	require.NoError(t, srv.Close())
-	all.Wait()
-	time.Sleep(time.Minute)
-	assert.Zero(t, s.State(s.Now()).Promises.Outstanding)
-	return n
+	return b.ReadCloser.Close()
+}
+
+func TestNoReadOutlastsTheMiddlewareUnlessItCannotBeEnded(t *testing.T) {
+	for _, closes := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			b := newH2Bed(t, shedhttp.Config{}, func(http.ResponseWriter, *http.Request) {}, func(h http.Handler) http.Handler {
+				return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+					body := &watchedBody{ReadCloser: r.Body, closes: closes}
+					r.Body = body
+					h.ServeHTTP(w, r)
+					assert.True(t, body.reading.TryLock() || !closes, "the body is still being read")
+				})
+			})
+			b.occupy()
+			body, _ := b.endless("one")
+			assert.Equal(t, http.StatusOK, b.do(b.request("/", body)).status)
+		})
+	}
 }

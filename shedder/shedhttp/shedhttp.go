@@ -18,6 +18,7 @@
 //	| shed: too much work in progress              | shed          | Config.Status, or 503 |
 //	| shed: its deadline cannot be met             | shed_deadline | Config.Status, or 503 |
 //	| pushed out by a request of a higher class    | pushed_out    | Config.Status, or 503 |
+//	| no room for its body while it waits (HTTP/2) | shed          | Config.Status, or 503 |
 //	| above a rate limit                           | shed_rate     | 429                   |
 //	| its deadline passed while it waited          | expired       | 504                   |
 //	| the client went away, or the server ends     | canceled      | 503, if anybody reads |
@@ -42,17 +43,10 @@
 // likes, even beyond [Config.Timeout], and Concurrency such clients shut out all others. Set
 // ReadTimeout and WriteTimeout of the http.Server, or put a buffering proxy in front.
 //
-// With HTTP/2, the unread bodies of requests that wait use up their connection's flow control
-// window, by default 1 MiB. Requests that have a place then cannot read the rest of theirs, and
-// the server stands still, for other connections too, until somebody times out. If one
-// connection may carry that much, as from a proxy, read the bodies before the Middleware, or
-// give the http.Server a window with room for all streams:
-//
-//	HTTP2: &http.HTTP2Config{
-//		MaxConcurrentStreams:          50,
-//		MaxReceiveBufferPerStream:     64 << 10,
-//		MaxReceiveBufferPerConnection: 50 * 64 << 10,
-//	}
+// The body of an HTTP/2 request is read into memory while the request waits for a place; see
+// [Config.MaxWaitingBytes]. Unread bodies would use up their connection's flow control window,
+// and requests that have a place would never get the rest of theirs. Handlers that wait by
+// themselves, as with [Config.NoWait], should read their body first for the same reason.
 //
 // Do not let a request pass the same Shedder twice, as with a Wrap inside a Wrap. It would take
 // two places, and once all places are held by requests that wait for their second, the server
@@ -67,6 +61,7 @@
 package shedhttp
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -94,6 +89,12 @@ type Config struct {
 	// connection from a pool. Concurrency must then equal that limit, and higher classes push
 	// nothing out.
 	NoWait bool
+	// MaxWaitingBytes limits how much of the bodies of waiting HTTP/2 requests is kept in memory,
+	// all together: 0 or more; 0 is 64 MiB. The buffers take up to twice that. A waiting request
+	// whose body goes beyond the limit is refused with [RuleWaitingBytes], unless it holds 16 KiB
+	// or less. The shedder counts it as canceled. A client that asked for "100 Continue" gets that
+	// as soon as its request waits.
+	MaxWaitingBytes int64
 	// Status is the HTTP status for shed requests: from 400 to 599; 0 is 503. Many clients take
 	// 503 to mean that the server is down and try another one, and 429 to mean that they are at
 	// fault themselves.
@@ -140,17 +141,18 @@ func (c *Config) validate() error {
 	fault(c.Shedder != nil && !attached && c.Shedder.Config().Concurrency == 0,
 		"Shedder has a Concurrency of 0: set it to the number of requests to be served at once")
 	fault(c.Status != 0 && (c.Status < 400 || c.Status > 599), "Status %d: must be from 400 to 599, or 0 (503)", c.Status)
+	fault(c.MaxWaitingBytes < 0, "MaxWaitingBytes %d: must be 1 or more, or 0 (64 MiB)", c.MaxWaitingBytes)
 	fault(c.Classes < 0 || c.Classes > maxClasses, "Classes %d: must be from 0 to %d", c.Classes, maxClasses)
 	fault(c.Class != nil && c.Classes == 0, "Classes 0: must be 1 or more where Class is set")
 	return errors.Join(errs...)
 }
 
-// Middleware puts a shedder in front of handlers. It is immutable and safe for
-// concurrent use.
+// Middleware puts a shedder in front of handlers. It is safe for concurrent use.
 type Middleware struct {
 	cfg   Config
 	clock *clock.Clock
 	cache problemCache
+	room  bodyRoom
 }
 
 // New returns a Middleware. An error lists every problem with the Config.
@@ -161,7 +163,7 @@ func New(c Config) (*Middleware, error) {
 	if c.Status == 0 {
 		c.Status = http.StatusServiceUnavailable
 	}
-	return &Middleware{cfg: c, clock: clock.New()}, nil
+	return &Middleware{cfg: c, clock: clock.New(), room: bodyRoom{limit: cmp.Or(c.MaxWaitingBytes, defaultWaitingBytes)}}, nil
 }
 
 // Wrap returns a handler that asks the shedder and then calls h. A nil h
@@ -175,7 +177,10 @@ func (m *Middleware) Wrap(h http.Handler) http.Handler {
 			h.ServeHTTP(w, r)
 			return
 		}
-		p, err := m.ask(r)
+		p, body, err := m.ask(r)
+		if body != nil {
+			defer body.finish()
+		}
 		if err == nil {
 			m.serve(h, w, r, p)
 			return
@@ -191,9 +196,22 @@ func (m *Middleware) Wrap(h http.Handler) http.Handler {
 	})
 }
 
-// ask describes the request to the shedder.
-func (m *Middleware) ask(r *http.Request) (shedder.Promise, error) {
-	c := &m.cfg
+// ask gets a place for the request. It also returns the body, if that was read during the wait.
+func (m *Middleware) ask(r *http.Request) (p shedder.Promise, body *readAhead, err error) {
+	q := m.cfg.describe(r)
+	switch {
+	case m.cfg.NoWait && r.Context().Err() == nil: // else it is refused at once, and for what has ended it
+		p, err = m.allow(r, q)
+	case r.ProtoMajor == 2 && r.ContentLength != 0 && r.Body != nil:
+		return m.acquireReading(r, q)
+	default:
+		p, err = m.cfg.Shedder.Acquire(r.Context(), q)
+	}
+	return p, nil, err
+}
+
+// describe puts the request in the shedder's terms.
+func (c *Config) describe(r *http.Request) shedder.Request {
 	q := shedder.Request{Classes: c.Classes}
 	if c.Class != nil {
 		q.Class = min(max(0, c.Class(r)), c.Classes-1)
@@ -207,9 +225,12 @@ func (m *Middleware) ask(r *http.Request) (shedder.Promise, error) {
 	if c.Timeout != nil {
 		q.Deadline = c.deadline(c.Timeout(r))
 	}
-	if !c.NoWait || r.Context().Err() != nil { // that is refused at once, and for what has ended it
-		return c.Shedder.Acquire(r.Context(), q)
-	}
+	return q
+}
+
+// allow asks without waiting for a place.
+func (m *Middleware) allow(r *http.Request, q shedder.Request) (shedder.Promise, error) {
+	c := &m.cfg
 	if t, ok := r.Context().Deadline(); ok {
 		left := time.Duration(m.clock.FromWall(t) - m.clock.Now())
 		if d := c.deadline(max(1, left)); q.Deadline == 0 || d < q.Deadline {

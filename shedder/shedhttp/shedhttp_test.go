@@ -401,8 +401,8 @@ func TestTheShedderOfAStageIsAFault(t *testing.T) {
 }
 
 func TestConfigFaults(t *testing.T) {
-	_, err := shedhttp.New(shedhttp.Config{Status: 200, Classes: 9})
-	for _, want := range []string{"Shedder is nil", "Status 200", "Classes 9"} {
+	_, err := shedhttp.New(shedhttp.Config{Status: 200, Classes: 9, MaxWaitingBytes: -1})
+	for _, want := range []string{"Shedder is nil", "Status 200", "Classes 9", "MaxWaitingBytes -1"} {
 		require.ErrorContains(t, err, want)
 	}
 	s, err := shedder.New(shedder.Config{})

@@ -1,0 +1,191 @@
+package shedhttp
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/sedabus/seda/internal/clock"
+	"github.com/sedabus/seda/reason"
+	"github.com/sedabus/seda/shedder"
+)
+
+// RuleWaitingBytes is the rule of a refusal because of [Config.MaxWaitingBytes]. Its limit and value are bytes.
+const RuleWaitingBytes shedder.Rule = "waiting_bytes"
+
+const (
+	defaultWaitingBytes = 64 << 20
+	// readAheadAfter spares the goroutine for a request that has a place at once, or nearly.
+	readAheadAfter = time.Millisecond
+	// smallBody is the size of one read. Such a body may always wait, so that large ones cannot shut it out.
+	smallBody = 16 << 10
+	// closeWait bounds the wait for a read that Close fails to end, as behind io.NopCloser.
+	closeWait = 100 * time.Millisecond
+)
+
+// bodyRoom counts the bytes that were read ahead and that no handler has taken yet.
+type bodyRoom struct {
+	limit int64
+	used  atomic.Int64
+}
+
+// readAhead is the body of an HTTP/2 request, which a goroutine reads while the request waits for a place.
+//
+// The streams of a connection share a flow control window, and the server opens it only as bodies are read.
+// Left alone, those of waiting requests would fill it, and requests that have a place would wait forever for the
+// rest of theirs. For the same reason a request whose body finds no room has to leave: merely to stop reading
+// would fill the window again.
+type readAhead struct {
+	body io.ReadCloser
+	room *bodyRoom
+	// The server fills the first at the end of the body, on whichever goroutine reads that.
+	// The handler may look at any time, so it has the second.
+	received, trailer http.Header
+
+	over atomic.Bool   // the request waits no longer
+	done chan struct{} // closed when the goroutine has ended
+
+	mu struct {
+		sync.Mutex
+
+		buf    bytes.Buffer
+		err    error // what follows buf
+		closed bool
+	}
+}
+
+// acquireReading is Acquire for a request that has a body on a connection with a shared window. It returns a
+// readAhead if the request has waited, and has then made that its body; the caller has to call finish.
+func (m *Middleware) acquireReading(r *http.Request, q shedder.Request) (shedder.Promise, *readAhead, error) {
+	ctx, leave := context.WithCancelCause(r.Context())
+	defer leave(nil)
+	a := &readAhead{body: r.Body, room: &m.room, received: r.Trailer, trailer: r.Trailer.Clone(), done: make(chan struct{})}
+	start := clock.AfterFunc(readAheadAfter, func() { a.fill(leave) })
+	p, err := m.cfg.Shedder.Acquire(ctx, q)
+	if start.Stop() {
+		return p, nil, err
+	}
+	a.over.Store(true)
+	// In place: the server and the handlers around this one read what a handler leaves in the request.
+	r.Body, r.Trailer = a, a.trailer
+	if full, ok := errors.AsType[*noRoomError](err); ok {
+		err = &shedder.RefusedError{
+			Name: m.cfg.Shedder.Config().Name, Rule: RuleWaitingBytes, Reason: reason.Shed,
+			Limit: float64(m.room.limit), Value: float64(full.used),
+		}
+	}
+	return p, a, err
+}
+
+// noRoomError is why a request leaves the queue if its body finds no room.
+type noRoomError struct{ used int64 }
+
+func (*noRoomError) Error() string { return "shedhttp: no room for the body" }
+
+// fill reads until the wait is over, the body ends or the room is used up.
+func (a *readAhead) fill(leave context.CancelCauseFunc) {
+	defer close(a.done)
+	defer func() {
+		if v := recover(); v != nil { // of a wrapper around the body; the server would have recovered it
+			a.keep(nil, fmt.Errorf("shedhttp: reading the request's body panicked: %v", v))
+		}
+	}()
+	part := make([]byte, smallBody)
+	for !a.over.Load() {
+		n, err := a.body.Read(part)
+		held, used := a.keep(part[:n], err)
+		if held > smallBody && used > a.room.limit {
+			leave(&noRoomError{used})
+			return
+		}
+		if err != nil {
+			return
+		}
+	}
+}
+
+// keep stores the result of a read. It returns the bytes held for this request, and for all.
+func (a *readAhead) keep(p []byte, err error) (held int, used int64) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.mu.closed {
+		return 0, 0
+	}
+	a.mu.buf.Write(p)
+	a.mu.err = err
+	return a.mu.buf.Len(), a.room.used.Add(int64(len(p)))
+}
+
+// Read returns what was read ahead, and then goes on with the rest of the body.
+func (a *readAhead) Read(p []byte) (int, error) {
+	// What is there comes first: the client may send no more until it has had an answer.
+	n, _ := a.take(p)
+	if n > 0 || len(p) == 0 {
+		return n, nil
+	}
+	<-a.done
+	n, err := a.take(p)
+	if n == 0 && err == nil {
+		n, err = a.body.Read(p)
+	}
+	if errors.Is(err, io.EOF) {
+		maps.Copy(a.trailer, a.received)
+	}
+	return n, err
+}
+
+// take returns bytes that were read ahead or, if none are left, the error that followed them.
+func (a *readAhead) take(p []byte) (int, error) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.mu.closed {
+		return 0, http.ErrBodyReadAfterClose
+	}
+	if a.mu.buf.Len() == 0 {
+		return 0, a.mu.err
+	}
+	n, _ := a.mu.buf.Read(p)
+	a.room.used.Add(-int64(n))
+	if a.mu.buf.Len() == 0 {
+		a.mu.buf = bytes.Buffer{}
+	}
+	return n, nil
+}
+
+// Close discards what was read ahead, and closes the body.
+func (a *readAhead) Close() error {
+	a.discard()
+	return a.body.Close()
+}
+
+func (a *readAhead) discard() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.room.used.Add(-int64(a.mu.buf.Len()))
+	a.mu.buf, a.mu.closed = bytes.Buffer{}, true
+}
+
+// finish frees the room and ends a read in progress, since handlers around this one may have
+// wrapped the body in something that they look at afterwards.
+func (a *readAhead) finish() {
+	a.discard()
+	select {
+	case <-a.done:
+		return
+	default:
+	}
+	_ = a.body.Close() // only to end the read
+	t := clock.NewTimer(closeWait)
+	defer t.Stop()
+	select {
+	case <-a.done:
+	case <-t.C:
+	}
+}
