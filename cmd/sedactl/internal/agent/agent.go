@@ -291,6 +291,9 @@ func (k *keeper) troubled(agent context.Context, told *string, err error) bool {
 			kind = ownedBy(p.Owner)
 			text += "; standing by"
 		}
+		if p.Reason == api.Unauthorized || p.Reason == api.Forbidden {
+			text += "; the agent changes nothing until it is let in, and keeps trying"
+		}
 	}
 	if kind != *told {
 		*told = kind

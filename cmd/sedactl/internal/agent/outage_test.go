@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -19,6 +21,7 @@ import (
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/bustest"
 	"github.com/sedabus/seda/retry"
+	"github.com/sedabus/seda/tune"
 	"github.com/sedabus/seda/tune/api"
 )
 
@@ -409,4 +412,28 @@ func TestAFewParkedHopsDoNotKeepHandlersFromLumps(t *testing.T) {
 		require.NoError(t, a.Run(ctx))
 		assert.Greater(t, s.Config().Concurrency, 4, "%+v", p.events)
 	})
+}
+
+// The agent says it once and does not exit, so that one line must tell that it is of no use meanwhile.
+func TestRefusedCredentialsAreToldWithWhatFollows(t *testing.T) {
+	t.Parallel()
+	token := filepath.Join(t.TempDir(), "token")
+	require.NoError(t, os.WriteFile(token, []byte("one-that-the-agent-does-not-have"), 0o600))
+	for name, options := range map[string]tune.Options{
+		"it may not read":  {Tokens: []tune.Token{{Name: "ops", Path: token, Role: tune.Write}}},
+		"it may not write": {},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				p := newPlant(t, 4, busyFor(service))
+				guarded, err := tune.New(p.bus, options)
+				require.NoError(t, err)
+				defer guarded.Close()
+				p.handler = guarded
+				p.run(p.agent("agent", targets["offered load"]), time.Minute, constant(10))
+				require.Len(t, p.events, 1)
+				assert.Contains(t, p.events[0].Text, "; the agent changes nothing until it is let in, and keeps trying")
+			})
+		})
+	}
 }
