@@ -12,7 +12,8 @@ spec:
   minReplicas: 2
   maxReplicas: 10
   metrics:
-    # How many workers the arrivals of a pod need, refused ones too. The target is 70 % of the 8 that a pod has.
+    # How many workers the arrivals of a pod need, also those that it has no room for.
+    # The target is 70 % of the 8 that a pod has.
     - type: Pods
       pods:
         metric:
