@@ -180,7 +180,7 @@ func TestADialogueGoesOnAfterAWait(t *testing.T) {
 		r.Trailer = http.Header{"Sum": {"three"}}
 		res, err := b.client.Do(r)
 		require.NoError(t, err)
-		defer res.Body.Close()
+		defer func() { _ = res.Body.Close() }()
 		for _, next := range []string{"two", "six"} { // each is sent only after the answer to the last
 			_, err = io.ReadFull(res.Body, make([]byte, 3))
 			require.NoError(t, err)
