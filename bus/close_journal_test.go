@@ -49,3 +49,33 @@ func TestCloseWaitsForTheRefusalOfAPublishInTheJournal(t *testing.T) {
 		}
 	}
 }
+
+// One call for each refusal would take longer than Close waits, although the journal is healthy.
+func TestCloseWaitsForAllRefusalsOfALargeBatch(t *testing.T) {
+	const n, flush = 64, 50 * time.Millisecond
+	for _, shards := range []int{0, 2} {
+		var refusals atomic.Int64
+		disk := journalFunc(func(entries []bus.Entry) error {
+			if time.Sleep(flush); entries[0].Op == bus.OpRefuse {
+				refusals.Add(int64(len(entries)))
+			}
+			return nil
+		})
+		bustest.Run(t, bus.Config{Shards: shards, Journal: &disk}, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "s", bus.StageConfig{}, ack)
+			bustest.Start(t, b)
+			late := make(chan error, 1)
+			go func() {
+				_, err := s.PublishBatch(t.Context(), make([]bus.Envelope, n), nil)
+				late <- err
+			}()
+			synctest.Wait()
+			err := b.Close()
+			recorded := refusals.Load()
+			require.ErrorIs(t, <-late, bus.ErrClosed)
+			require.EqualValues(t, n, recorded)
+			require.NoError(t, err)
+			bustest.RequireBalanced(t, b)
+		})
+	}
+}

@@ -1,6 +1,10 @@
 package bus
 
-import "context"
+import (
+	"context"
+
+	"github.com/sedabus/seda/reason"
+)
 
 // A journal takes as long for many entries as for one, as a rule. So the envelopes of a batch take
 // their places first, as many as there are at once, and are recorded in one call.
@@ -57,9 +61,30 @@ func (s *Stage) publishRecorded(ctx context.Context, es []Envelope, by *Producer
 	}
 	err := s.recordAccepts(entries)
 	for i := range all {
+		if err == nil && s.bus.state() == stateClosed {
+			s.refuseRecorded(all[i:], verdicts[i:])
+			break
+		}
 		verdicts[i] = all[i].at.enterRecorded(&all[i].env, all[i].par, err)
 	}
 	return verdicts
+}
+
+// refuseRecorded takes back accepts that are too late for the bus. It does so in one call: the end waits only a second.
+func (s *Stage) refuseRecorded(late []entrant, verdicts []error) {
+	entries := make([]Entry, len(late))
+	for i := range late {
+		entries[i] = Entry{Op: OpRefuse, Stage: s.name, Envelope: &late[i].env}
+	}
+	s.record(entries)
+	for i := range late {
+		at := late[i].at
+		at.mu.Lock()
+		at.mu.journaled--
+		at.releaseAsideLocked(1)
+		at.unlockAndStart()
+		verdicts[i] = at.refuse(reason.Closed, nil)
+	}
 }
 
 func (s *Stage) entrantFor(e *Envelope, by *Producer) entrant {
