@@ -223,3 +223,22 @@ func TestAStuckKeyGetsRoomAfterItsStageHasMoved(t *testing.T) {
 		}
 	}
 }
+
+// No call has ended on a new shard, and none will while the key's line has all credits.
+func TestAStuckKeyGetsRoomOnANewShard(t *testing.T) {
+	for _, shards := range []int{2, 4, 8} {
+		for _, after := range []time.Duration{0, time.Minute} {
+			onShards(t, fmt.Sprint(shards, " shards after ", after), 1, func(t *testing.T, b *bus.Bus) {
+				h := newHanging(t, b, 0)
+				h.fill(t)
+				time.Sleep(after)
+				require.NoError(t, b.Tune(func(c *bus.Config) { c.Shards = shards }))
+				for range 400 {
+					_ = h.TryPublish(&bus.Envelope{Key: "hangs"})
+				}
+				time.Sleep(5 * time.Second)
+				h.requireRoomSoon(t, b)
+			})
+		}
+	}
+}

@@ -15,6 +15,7 @@ type passage struct {
 	from  *Stage
 	key   string
 	start int64 // of the executor's claim
+	pace  pace  // of from, for a part that has none yet
 	kept  bool  // a retry holds the key from now on; the executor's own
 	mu    struct {
 		sync.Mutex
@@ -32,7 +33,7 @@ func (mv *move) noteHandlers(p *Stage) {
 			continue
 		}
 		if ex.pass == nil {
-			ex.pass = &passage{whole: mv.whole, from: p, start: ex.start}
+			ex.pass = &passage{whole: mv.whole, from: p, start: ex.start, pace: p.mu.pace}
 			mv.whole.limits.beginPassage()
 		}
 		ex.slot, ex.locked, ex.holding, ex.passed, ex.retries = nil, nil, false, false, false
@@ -120,6 +121,9 @@ func (s *Stage) hostKeyLocked(p *passage) {
 		m.keyed.pushAll(&m.pool, &m.q)
 	}
 	m.keyed.holdFor(p)
+	if m.desk != nil && m.pace.borne == 0 { // no call may ever end here if the key's line has all credits
+		m.pace = p.pace
+	}
 }
 
 // end is called when the executor is done. No lock is held.
