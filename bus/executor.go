@@ -122,6 +122,7 @@ type executor struct {
 
 	copied chan struct{} // closed when a topic's claim is copied; nil while nobody waits; guarded by stage.mu
 	dealt  uint64        // the latest claim that is known to be copied; guarded by stage.mu
+	awaits atomic.Int32  // hooks that hold a topic's claim up, and are in awaitCopies themselves
 }
 
 // tally is what an executor has done since it last held the lock.

@@ -296,10 +296,15 @@ const copiesPatience = time.Second
 func (s *Stage) awaitCopies() {
 	var open []chan struct{}
 	held := s.bus.heldByCaller()
+	copying := held != nil && held.stage.mu.topic != nil
+	if copying { // a hook waits neither for itself nor for another that may be waiting for it
+		held.awaits.Add(1)
+		defer held.awaits.Add(-1)
+	}
 	for _, p := range s.workers() {
 		p.mu.Lock()
 		for _, ex := range p.mu.execs {
-			if !ex.working || ex == held || ex.dealt == ex.seq {
+			if !ex.working || ex.dealt == ex.seq || (copying && ex.awaits.Load() > 0) {
 				continue
 			}
 			if ex.copied == nil {

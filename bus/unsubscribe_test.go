@@ -1,6 +1,7 @@
 package bus_test
 
 import (
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -130,4 +131,34 @@ func TestUnsubscribeDoesNotWaitForCallbacks(t *testing.T) {
 			bustest.Drain(t, b)
 		})
 	}
+}
+
+// Each of these hooks holds up the copies of its shard, so they must not wait for each other.
+func TestHooksThatUnsubscribeDoNotWaitForEachOther(t *testing.T) {
+	var hook func()
+	c := bus.Config{Shards: 4, Hooks: bus.Hooks{DeadLetter: func(bus.LetterInfo) { hook() }}}
+	bustest.Run(t, c, func(t *testing.T, b *bus.Bus) {
+		topic := topicOf(t, b, bus.StageConfig{})
+		client := subscribe(t, topic, "client", bus.StageConfig{Pull: true}, bus.LagWait, nil)
+		require.NoError(t, topic.SubscribeStage(bustest.Stage(t, b, "unhandled", bus.StageConfig{}, nil), bus.LagWait))
+		goOn := make(chan struct{})
+		var returned atomic.Int32
+		hook = func() {
+			<-goOn
+			_ = topic.Unsubscribe("client")
+			returned.Add(1)
+		}
+		bustest.Start(t, b)
+		for key := 'a'; key <= 'z'; key++ {
+			require.NoError(t, topic.TryPublish(&bus.Envelope{Key: string(key)}))
+		}
+		synctest.Wait()
+		close(goOn)
+		time.Sleep(100 * time.Millisecond)
+		early := returned.Load()
+		time.Sleep(time.Minute)
+		discardRest(t, client)
+		require.EqualValues(t, 26, early)
+		bustest.Drain(t, b)
+	})
 }
