@@ -366,16 +366,33 @@ func (c *Core) futile(now time.Time, r *Reading) bool {
 	}
 	c.raised = nil
 	enough := was.done * (1 + worthIt*hoped)
-	if !short || hoped < surely*r.chance() || r.done() >= enough {
+	if !short || hoped < surely*r.chance() || was.helped(r, enough) {
 		return false
 	}
-	if was.best >= enough && !was.again { // the readings disagree: this one may include a stall
+	if was.best >= enough && !was.again { // the figures disagree: this reading may be too early, or include a stall
 		c.raised = &raise{at: now, from: was.from, done: was.done, again: true}
 		return false
 	}
 	c.most = ceiling{
-		bound: was.from, service: r.serviceWith(was.from) * 3 / 4, until: now.Add(keptFor * c.policy.DownAfter.Duration),
+		bound: was.from, service: c.recovered(now, r, &was), until: now.Add(keptFor * c.policy.DownAfter.Duration),
 		owed: true, loss: r.done() / (1 + hoped/2),
 	}
 	return true
+}
+
+// helped says whether enough calls end a second. While calls are getting slower done is too high, since more are
+// busy and the slower calls have not ended yet. So the count of calls has to agree, except at the second look.
+func (was *raise) helped(r *Reading, enough float64) bool {
+	return r.done() >= enough && (was.again || r.Load.Calls >= enough)
+}
+
+// recovered is the service time that would show, with the handlers from before a futile raise, that the bottleneck is gone.
+func (c *Core) recovered(now time.Time, r *Reading, was *raise) time.Duration {
+	service := float64(r.serviceWith(was.from))
+	// If less got done than before, calls have become slower by themselves, or the handlers have made them so.
+	// The second time it is taken to be the handlers: that calls get faster without them is no news then.
+	if now.Before(c.most.until) && r.done() < was.done {
+		service *= r.done() / was.done
+	}
+	return time.Duration(service * 3 / 4)
 }

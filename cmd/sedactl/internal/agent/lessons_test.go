@@ -2,7 +2,9 @@ package agent
 
 import (
 	"context"
+	"math"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -139,4 +141,53 @@ func TestAShortStallDoesNotUndoARaiseThatHasHelped(t *testing.T) {
 		assert.NotContains(t, p.changes(), 4)
 		assert.Greater(t, p.stage.Config().Concurrency, 24, "for the work of 24: %v", p.changes())
 	})
+}
+
+// With four times the handlers a call takes 16 s. The first reading after the raise still has the faster ones.
+func TestSlowCallsDoNotHideAPool(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const size = 60
+		pool := make(chan struct{}, size)
+		p := newPlant(t, size, func(context.Context) error {
+			pool <- struct{}{}
+			defer func() { <-pool }()
+			time.Sleep(4 * time.Second)
+			return nil
+		})
+		require.NoError(t, p.stage.Tune(func(c *bus.StageConfig) { c.Capacity = 200 }))
+		p.run(p.agent("agent", Stage{OfferedLoad: .8, Max: 2000}), 2*time.Minute, threeTimesAfterAWhile(15))
+		assert.Equal(t, unjudged*size, slices.Max(p.changes()), "%v", p.changes())
+		assert.Equal(t, size, p.stage.Config().Concurrency, "%v", p.changes())
+		time.Sleep(5 * time.Minute) // for the queue
+	})
+}
+
+// Without the added handlers calls are faster than a bottleneck explains, as if the database had recovered.
+func TestADatabaseThatThrashesIsNotTriedAgainAndAgain(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const best = 6
+		var callers atomic.Int64
+		p := newPlant(t, best, func(context.Context) error {
+			crowding := max(1, float64(callers.Add(1))/best)
+			defer callers.Add(-1)
+			time.Sleep(time.Duration(math.Pow(crowding, 1.5) * float64(200*time.Millisecond)))
+			return nil
+		})
+		require.NoError(t, p.stage.Tune(func(c *bus.StageConfig) { c.Capacity = 200 }))
+		p.run(p.agent("agent", Stage{OfferedLoad: .8, Max: 100}), 4*time.Minute, threeTimesAfterAWhile(30))
+		assert.Equal(t, 3, turns(best, p.changes()), "up and down twice: %v", p.changes())
+		assert.Equal(t, best, p.stage.Config().Concurrency, "%v", p.changes())
+	})
+}
+
+// threeTimesAfterAWhile is half of the capacity for half a minute, and then three times it.
+func threeTimesAfterAWhile(capacity float64) func(time.Duration) float64 {
+	return func(d time.Duration) float64 {
+		if d < 30*time.Second {
+			return capacity / 2
+		}
+		return 3 * capacity
+	}
 }
