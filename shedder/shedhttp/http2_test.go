@@ -255,8 +255,51 @@ func TestNoReadOutlastsTheMiddlewareUnlessItCannotBeEnded(t *testing.T) {
 				return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 					body := &watchedBody{ReadCloser: r.Body, closes: closes}
 					r.Body = body
-					h.ServeHTTP(w, r)
+					h.ServeHTTP(struct{ http.ResponseWriter }{w}, r) // which has no read deadline
 					assert.True(t, body.reading.TryLock() || !closes, "the body is still being read")
+				})
+			})
+			b.occupy()
+			body, _ := b.endless("one")
+			assert.Equal(t, http.StatusOK, b.do(b.request("/", body)).status)
+		})
+	}
+}
+
+// unsharedBody is like a gzip.Reader: its Close ends no Read, and must not be called during one.
+type unsharedBody struct {
+	io.Reader
+
+	t     *testing.T
+	inUse sync.Mutex
+}
+
+func (b *unsharedBody) Read(p []byte) (int, error) {
+	b.inUse.Lock()
+	defer b.inUse.Unlock()
+	return b.Reader.Read(p)
+}
+
+func (b *unsharedBody) Close() error {
+	if assert.True(b.t, b.inUse.TryLock(), "the body is still being read") {
+		b.inUse.Unlock()
+	}
+	return nil
+}
+
+// The handler around may give its wrapper to the next request, as from a pool.
+func TestAWrappedBodyIsNotClosedOrLeftDuringARead(t *testing.T) {
+	for _, h := range []http.HandlerFunc{
+		func(http.ResponseWriter, *http.Request) {},
+		func(_ http.ResponseWriter, r *http.Request) { _ = r.Body.Close() },
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			b := newH2Bed(t, shedhttp.Config{}, h, func(h http.Handler) http.Handler {
+				return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+					body := &unsharedBody{Reader: r.Body, t: t}
+					defer body.Close()
+					r.Body = body
+					h.ServeHTTP(w, r)
 				})
 			})
 			b.occupy()

@@ -26,7 +26,7 @@ const (
 	readAheadAfter = time.Millisecond
 	// smallBody is the size of one read. Such a body may always wait, so that large ones cannot shut it out.
 	smallBody = 16 << 10
-	// closeWait bounds the wait for a read that Close fails to end, as behind io.NopCloser.
+	// closeWait bounds the wait for a read that neither a deadline nor Close has ended.
 	closeWait = 100 * time.Millisecond
 )
 
@@ -44,6 +44,7 @@ type bodyRoom struct {
 // would fill the window again.
 type readAhead struct {
 	body io.ReadCloser
+	w    http.ResponseWriter
 	room *bodyRoom
 	// The server fills the first at the end of the body, on whichever goroutine reads that.
 	// The handler may look at any time, so it has the second.
@@ -51,6 +52,7 @@ type readAhead struct {
 
 	over atomic.Bool   // the request waits no longer
 	done chan struct{} // closed when the goroutine has ended
+	stop sync.Once     // of endRead: w must not be used after finish, and Close may come later
 
 	mu struct {
 		sync.Mutex
@@ -63,10 +65,14 @@ type readAhead struct {
 
 // acquireReading is Acquire for a request that has a body on a connection with a shared window. It returns a
 // readAhead if the request has waited, and has then made that its body; the caller has to call finish.
-func (m *Middleware) acquireReading(r *http.Request, q shedder.Request) (shedder.Promise, *readAhead, error) {
+func (m *Middleware) acquireReading(
+	w http.ResponseWriter, r *http.Request, q shedder.Request,
+) (shedder.Promise, *readAhead, error) {
 	ctx, leave := context.WithCancelCause(r.Context())
 	defer leave(nil)
-	a := &readAhead{body: r.Body, room: &m.room, received: r.Trailer, trailer: r.Trailer.Clone(), done: make(chan struct{})}
+	a := &readAhead{
+		body: r.Body, w: w, room: &m.room, received: r.Trailer, trailer: r.Trailer.Clone(), done: make(chan struct{}),
+	}
 	start := clock.AfterFunc(readAheadAfter, func() { a.fill(leave) })
 	p, err := m.cfg.Shedder.Acquire(ctx, q)
 	if start.Stop() {
@@ -161,7 +167,7 @@ func (a *readAhead) take(p []byte) (int, error) {
 
 // Close discards what was read ahead, and closes the body.
 func (a *readAhead) Close() error {
-	a.discard()
+	a.finish()
 	return a.body.Close()
 }
 
@@ -176,12 +182,20 @@ func (a *readAhead) discard() {
 // wrapped the body in something that they look at afterwards.
 func (a *readAhead) finish() {
 	a.discard()
+	a.stop.Do(a.endRead)
+}
+
+func (a *readAhead) endRead() {
 	select {
 	case <-a.done:
 		return
 	default:
 	}
-	_ = a.body.Close() // only to end the read
+	// A deadline gets through any wrapper of the body. The Close of one, such as a gzip.Reader, may
+	// end no read, or not be safe during one.
+	if http.NewResponseController(a.w).SetReadDeadline(time.Unix(1, 0)) != nil {
+		_ = a.body.Close() // only to end the read
+	}
 	t := clock.NewTimer(closeWait)
 	defer t.Stop()
 	select {

@@ -48,6 +48,11 @@
 // and requests that have a place would never get the rest of theirs. Handlers that wait by
 // themselves, as with [Config.NoWait], should read their body first for the same reason.
 //
+// Handlers around the Middleware cannot read such a body afterwards: it may seem empty. If they wrap
+// it, as to decompress it, they have to pass on a ResponseWriter on which
+// [http.ResponseController.SetReadDeadline] works; that of an http.TimeoutHandler is not one. Otherwise
+// their wrapper may be closed during a Read, and that Read may outlast the Middleware.
+//
 // Do not let a request pass the same Shedder twice, as with a Wrap inside a Wrap. It would take
 // two places, and once all places are held by requests that wait for their second, the server
 // is deadlocked.
@@ -177,7 +182,7 @@ func (m *Middleware) Wrap(h http.Handler) http.Handler {
 			h.ServeHTTP(w, r)
 			return
 		}
-		p, body, err := m.ask(r)
+		p, body, err := m.ask(w, r)
 		if body != nil {
 			defer body.finish()
 		}
@@ -197,13 +202,13 @@ func (m *Middleware) Wrap(h http.Handler) http.Handler {
 }
 
 // ask gets a place for the request. It also returns the body, if that was read during the wait.
-func (m *Middleware) ask(r *http.Request) (p shedder.Promise, body *readAhead, err error) {
+func (m *Middleware) ask(w http.ResponseWriter, r *http.Request) (p shedder.Promise, body *readAhead, err error) {
 	q := m.cfg.describe(r)
 	switch {
 	case m.cfg.NoWait && r.Context().Err() == nil: // else it is refused at once, and for what has ended it
 		p, err = m.allow(r, q)
 	case r.ProtoMajor == 2 && r.ContentLength != 0 && r.Body != nil:
-		return m.acquireReading(r, q)
+		return m.acquireReading(w, r, q)
 	default:
 		p, err = m.cfg.Shedder.Acquire(r.Context(), q)
 	}
