@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"net/http"
+	"runtime"
 	"strings"
 	"sync"
 	"testing"
@@ -307,4 +308,26 @@ func TestAWrappedBodyIsNotClosedOrLeftDuringARead(t *testing.T) {
 			assert.Equal(t, http.StatusOK, b.do(b.request("/", body)).status)
 		})
 	}
+}
+
+// Bytes that a handler has taken count no longer, so they must not be kept either.
+func TestWhatAHandlerHasReadIsNotKept(t *testing.T) {
+	heap := func() int64 {
+		var m runtime.MemStats
+		runtime.GC()
+		runtime.ReadMemStats(&m)
+		return int64(m.HeapAlloc)
+	}
+	synctest.Test(t, func(t *testing.T) {
+		const size = 16 << 20
+		b := newH2Bed(t, shedhttp.Config{}, func(_ http.ResponseWriter, r *http.Request) {
+			before := heap()
+			_, err := io.CopyN(io.Discard, r.Body, size-1)
+			assert.NoError(t, err)
+			assert.Greater(t, before-heap(), int64(size/2))
+		}, nil)
+		b.occupy()
+		body := io.LimitReader(rand.NewChaCha8([32]byte{}), size)
+		assert.Equal(t, http.StatusOK, b.do(b.request("/", body)).status)
+	})
 }

@@ -36,6 +36,34 @@ type bodyRoom struct {
 	used  atomic.Int64
 }
 
+// pieces is a queue of bytes that lets go of what was read, unlike a bytes.Buffer.
+type pieces struct {
+	list [][]byte
+	size int
+}
+
+func (q *pieces) write(p []byte) {
+	q.size += len(p)
+	if last := len(q.list) - 1; last >= 0 && len(q.list[last])+len(p) <= smallBody {
+		q.list[last] = append(q.list[last], p...)
+	} else if len(p) > 0 {
+		q.list = append(q.list, bytes.Clone(p))
+	}
+}
+
+func (q *pieces) read(p []byte) (n int) {
+	for n < len(p) && len(q.list) > 0 {
+		took := copy(p[n:], q.list[0])
+		n += took
+		if q.list[0] = q.list[0][took:]; len(q.list[0]) == 0 {
+			q.list[0] = nil
+			q.list = q.list[1:]
+		}
+	}
+	q.size -= n
+	return n
+}
+
 // readAhead is the body of an HTTP/2 request, which a goroutine reads while the request waits for a place.
 //
 // The streams of a connection share a flow control window, and the server opens it only as bodies are read.
@@ -57,7 +85,7 @@ type readAhead struct {
 	mu struct {
 		sync.Mutex
 
-		buf    bytes.Buffer
+		buf    pieces
 		err    error // what follows buf
 		closed bool
 	}
@@ -124,9 +152,9 @@ func (a *readAhead) keep(p []byte, err error) (held int, used int64) {
 	if a.mu.closed {
 		return 0, 0
 	}
-	a.mu.buf.Write(p)
+	a.mu.buf.write(p)
 	a.mu.err = err
-	return a.mu.buf.Len(), a.room.used.Add(int64(len(p)))
+	return a.mu.buf.size, a.room.used.Add(int64(len(p)))
 }
 
 // Read returns what was read ahead, and then goes on with the rest of the body.
@@ -154,14 +182,11 @@ func (a *readAhead) take(p []byte) (int, error) {
 	if a.mu.closed {
 		return 0, http.ErrBodyReadAfterClose
 	}
-	if a.mu.buf.Len() == 0 {
+	if a.mu.buf.size == 0 {
 		return 0, a.mu.err
 	}
-	n, _ := a.mu.buf.Read(p)
+	n := a.mu.buf.read(p)
 	a.room.used.Add(-int64(n))
-	if a.mu.buf.Len() == 0 {
-		a.mu.buf = bytes.Buffer{}
-	}
 	return n, nil
 }
 
@@ -174,8 +199,8 @@ func (a *readAhead) Close() error {
 func (a *readAhead) discard() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.room.used.Add(-int64(a.mu.buf.Len()))
-	a.mu.buf, a.mu.closed = bytes.Buffer{}, true
+	a.room.used.Add(-int64(a.mu.buf.size))
+	a.mu.buf, a.mu.closed = pieces{}, true
 }
 
 // finish frees the room and ends a read in progress, since handlers around this one may have
