@@ -99,6 +99,10 @@ type Config struct {
 	// whose body goes beyond the limit is refused with [RuleWaitingBytes], unless it holds 16 KiB
 	// or less. The shedder counts it as canceled. A client that asked for "100 Continue" gets that
 	// as soon as its request waits.
+	//
+	// The limit guards memory, and is not the shedder's: it also holds in the modes Observe and Off,
+	// while the shedder is killed, and for exempt classes. The room goes to whoever comes first, so
+	// one large body of a low class can have those of higher classes refused for as long as it waits.
 	MaxWaitingBytes int64
 	// Status is the HTTP status for shed requests: from 400 to 599; 0 is 503. Many clients take
 	// 503 to mean that the server is down and try another one, and 429 to mean that they are at
