@@ -97,12 +97,24 @@ func (c *refusalCache) refuse(ctx context.Context, e *shedder.RefusedError) erro
 		c.latest.Store(r)
 	}
 	if r.pushback > 0 {
-		ms := r.pushback << doublings(ctx)
-		// Clients add no jitter to a pushback: those refused together would come back together.
-		ms += rand.Int64N(ms)                                                               //nolint:gosec // no secret
+		ms := pause(ctx, r.pushback)
 		_ = grpc.SetTrailer(ctx, metadata.Pairs(pushbackHeader, strconv.FormatInt(ms, 10))) // without a stream, in a test, there is no trailer
 	}
 	return r.err
+}
+
+// pause makes a backoff of a pushback of first ms.
+func pause(ctx context.Context, first int64) int64 {
+	most := 2 * first << doublings(ctx)
+	if t, ok := ctx.Deadline(); ok {
+		// A try that could be in time is not put off until it cannot.
+		if spare := time.Until(t).Milliseconds() - first; spare > 0 { //nolint:forbidigo // a module of its own has no internal/clock
+			most = min(most, first+1+spare/2)
+		}
+	}
+	least := max(first, most/2)
+	// Clients add no jitter to a pushback: those refused together would come back together.
+	return least + rand.Int64N(most-least) //nolint:gosec // no secret
 }
 
 // doublings is how often the pushback is doubled: once for each earlier try of the call.

@@ -273,6 +273,20 @@ func TestPushbackDoublesWithEachTry(t *testing.T) {
 	}
 }
 
+// Without the jitter and the doubling these calls could be tried again in time.
+func TestAPushbackLeavesTimeBeforeTheDeadline(t *testing.T) {
+	b := newBed(t, shedgrpc.Config{}, 1, &service{})
+	b.policy.answer(shedder.Verdict{Action: shedder.Refuse, RetryAfter: time.Hour})
+	ctx, cancel := context.WithTimeout(t.Context(), 80*time.Minute)
+	defer cancel()
+	for tries := range 20 {
+		var trailer metadata.MD
+		ctx := metadata.AppendToOutgoingContext(ctx, "grpc-previous-rpc-attempts", strconv.Itoa(tries%5))
+		require.Error(t, b.check(ctx, grpc.Trailer(&trailer)))
+		require.Less(t, requirePushback(t, trailer, 60*60_000), 71*60_000)
+	}
+}
+
 func TestStreamIsRefused(t *testing.T) {
 	b := newBed(t, shedgrpc.Config{}, 1, &service{watch: func(grpc.ServerStreamingServer[health.HealthCheckResponse]) error {
 		t.Error("served")
