@@ -137,23 +137,38 @@ func TestABodyWithoutRoomIsRefusedAndLeavesItsRoom(t *testing.T) {
 			require.Equal(t, http.StatusServiceUnavailable, a.status)
 			var p shedhttp.Problem
 			require.NoError(t, json.Unmarshal([]byte(a.body), &p))
-			assert.Equal(t, []any{"shed", "waiting_bytes", float64(limit)}, []any{p.Reason, p.Rule, p.Limit})
+			assert.Equal(t, []string{"shed", "waiting_bytes"}, []string{p.Reason, p.Rule})
+			assert.EqualValues(t, limit, p.Limit+p.Value, "what is free, and what it holds")
 			assert.Equal(t, "1", a.header.Get("Retry-After"))
 
 			synctest.Wait()
-			var all sync.WaitGroup
-			for _, n := range []int{limit, 16 << 10} { // the first takes all the room, and the second is small
-				all.Go(func() { assert.Equal(t, http.StatusOK, post(n).status, "%d bytes", n) })
-				time.Sleep(10 * time.Millisecond)
-			}
-			all.Wait()
+			assert.Equal(t, http.StatusOK, post(limit/2).status)
 		}
+	})
+}
+
+func TestLargeBodiesLeaveRoomForSmallerOnes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const limit = 256 << 10
+		body := noise(limit)
+		b := newH2Bed(t, shedhttp.Config{MaxWaitingBytes: limit}, expects(body), nil)
+		b.occupy()
+		var all sync.WaitGroup
+		for _, c := range []struct{ kib, status int }{
+			{256, 503}, {128, 200}, {128, 503}, {64, 200}, {32, 200}, {17, 503}, {16, 200}, {16, 200}, {16, 200},
+		} {
+			all.Go(func() {
+				assert.Equal(t, c.status, b.do(b.request("/", bytes.NewReader(body[:c.kib<<10]))).status, "%d KiB", c.kib)
+			})
+			time.Sleep(10 * time.Millisecond)
+		}
+		all.Wait()
 	})
 }
 
 func TestABodyThatItsHandlerIgnoresLeavesItsRoom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newH2Bed(t, shedhttp.Config{MaxWaitingBytes: 100 << 10}, func(http.ResponseWriter, *http.Request) {}, nil)
+		b := newH2Bed(t, shedhttp.Config{MaxWaitingBytes: 200 << 10}, func(http.ResponseWriter, *http.Request) {}, nil)
 		for range 3 {
 			b.occupy()
 			assert.Equal(t, http.StatusOK, b.do(b.request("/", bytes.NewReader(noise(100<<10)))).status)

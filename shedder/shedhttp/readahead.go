@@ -17,7 +17,8 @@ import (
 	"github.com/sedabus/seda/shedder"
 )
 
-// RuleWaitingBytes is the rule of a refusal because of [Config.MaxWaitingBytes]. Its limit and value are bytes.
+// RuleWaitingBytes is the rule of a refusal because of [Config.MaxWaitingBytes]. Its value is the bytes
+// that the request held, and its limit those that were still free.
 const RuleWaitingBytes shedder.Rule = "waiting_bytes"
 
 const (
@@ -112,14 +113,14 @@ func (m *Middleware) acquireReading(
 	if full, ok := errors.AsType[*noRoomError](err); ok {
 		err = &shedder.RefusedError{
 			Name: m.cfg.Shedder.Config().Name, Rule: RuleWaitingBytes, Reason: reason.Shed,
-			Limit: float64(m.room.limit), Value: float64(full.used),
+			Limit: float64(full.free), Value: float64(full.held),
 		}
 	}
 	return p, a, err
 }
 
 // noRoomError is why a request leaves the queue if its body finds no room.
-type noRoomError struct{ used int64 }
+type noRoomError struct{ held, free int64 }
 
 func (*noRoomError) Error() string { return "shedhttp: no room for the body" }
 
@@ -134,9 +135,9 @@ func (a *readAhead) fill(leave context.CancelCauseFunc) {
 	part := make([]byte, smallBody)
 	for !a.over.Load() {
 		n, err := a.body.Read(part)
-		held, used := a.keep(part[:n], err)
-		if held > smallBody && used > a.room.limit {
-			leave(&noRoomError{used})
+		// As for the queues of a switch that share a buffer: Choudhury and Hahne, Dynamic Queue Length Thresholds, 1998.
+		if held, free := a.keep(part[:n], err); held > max(smallBody, free) {
+			leave(&noRoomError{held, free})
 			return
 		}
 		if err != nil {
@@ -145,8 +146,8 @@ func (a *readAhead) fill(leave context.CancelCauseFunc) {
 	}
 }
 
-// keep stores the result of a read. It returns the bytes held for this request, and for all.
-func (a *readAhead) keep(p []byte, err error) (held int, used int64) {
+// keep stores the result of a read. It returns the bytes held for this request, and those still free.
+func (a *readAhead) keep(p []byte, err error) (held, free int64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.mu.closed {
@@ -154,7 +155,7 @@ func (a *readAhead) keep(p []byte, err error) (held int, used int64) {
 	}
 	a.mu.buf.write(p)
 	a.mu.err = err
-	return a.mu.buf.size, a.room.used.Add(int64(len(p)))
+	return int64(a.mu.buf.size), max(0, a.room.limit-a.room.used.Add(int64(len(p))))
 }
 
 // Read returns what was read ahead, and then goes on with the rest of the body.

@@ -95,14 +95,13 @@ type Config struct {
 	// nothing out.
 	NoWait bool
 	// MaxWaitingBytes limits how much of the bodies of waiting HTTP/2 requests is kept in memory,
-	// all together: 0 or more; 0 is 64 MiB. The buffers take up to twice that. A waiting request
-	// whose body goes beyond the limit is refused with [RuleWaitingBytes], unless it holds 16 KiB
-	// or less. The shedder counts it as canceled. A client that asked for "100 Continue" gets that
-	// as soon as its request waits.
+	// all together: 0 or more; 0 is 64 MiB. The buffers take up to twice that. A waiting request is
+	// refused with [RuleWaitingBytes] once it holds more than 16 KiB, and more than is still free. So
+	// one body gets at most half, and large ones leave room for smaller ones. The shedder counts the
+	// request as canceled. A client that asked for "100 Continue" gets that as soon as its request waits.
 	//
-	// The limit guards memory, and is not the shedder's: it also holds in the modes Observe and Off,
-	// while the shedder is killed, and for exempt classes. The room goes to whoever comes first, so
-	// one large body of a low class can have those of higher classes refused for as long as it waits.
+	// Like the capacity of a queue, the limit guards memory and is not the shedder's. It is the same
+	// for all classes, exempt ones too, and also holds in the modes Observe and Off, and after Kill.
 	MaxWaitingBytes int64
 	// Status is the HTTP status for shed requests: from 400 to 599; 0 is 503. Many clients take
 	// 503 to mean that the server is down and try another one, and 429 to mean that they are at
