@@ -38,6 +38,12 @@ func (s *service) routes() http.Handler {
 		_, _ = io.WriteString(w, "ok\n")
 	})
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		// Clients on a connection that stays open would never meet another endpoint: make them
+		// dial again. SetKeepAlivesEnabled(false) would also close the idle connections at once,
+		// and lose the requests that are on their way on them.
+		if !s.ready.Load() {
+			w.Header().Set("Connection", "close")
+		}
 		awaitBody(w, r, time.Now().Add(unwantedBody))
 		if fields(r.Header) > maxFields {
 			problem{

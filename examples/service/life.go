@@ -110,9 +110,6 @@ func (s *service) untilDown(signals <-chan os.Signal, complain func(error)) int 
 	case first = <-signals:
 		firstAt = time.Now()
 		s.ready.Store(false)
-		// Clients on a connection that stays open would never meet another
-		// endpoint: make them dial again.
-		s.server.SetKeepAlivesEnabled(false)
 		s.say("%v: not ready, serving for %v more", first, wait)
 	case err := <-s.served: // the listener broke
 		complain(err)

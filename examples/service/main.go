@@ -19,7 +19,7 @@
 //
 // SIGTERM or SIGINT begins a drain:
 //
-//  1. /readyz says 503 and connections are closed after their answer, while
+//  1. /readyz says 503 and connections are closed after their next request, while
 //     requests are still served for --endpoints-wait: load balancers learn of
 //     the change only after a while.
 //  2. The listener is closed. Requests that have arrived are answered and the

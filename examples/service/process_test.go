@@ -288,6 +288,32 @@ func TestEndpointsWait(t *testing.T) {
 	assert.Equal(t, exitCut, p.exit(), "%s", &p.stderr)
 }
 
+// A request may be on its way on an idle connection, and a client does not repeat a POST.
+func TestAnIdleConnectionIsServedOnceMoreAfterTheSignal(t *testing.T) {
+	p := launch(t, "--endpoints-wait", "1h")
+	conn, err := new(net.Dialer).DialContext(t.Context(), "tcp", strings.TrimPrefix(p.url, "http://"))
+	require.NoError(t, err)
+	defer func() { _ = conn.Close() }()
+	answers := bufio.NewReader(conn)
+	post := func() (closes bool) {
+		_, err := io.WriteString(conn, "POST /work HTTP/1.1\r\nHost: x\r\nContent-Length: 1\r\n\r\na")
+		require.NoError(t, err)
+		res, err := http.ReadResponse(answers, nil)
+		require.NoError(t, err)
+		require.NoError(t, res.Body.Close())
+		require.Equal(t, http.StatusOK, res.StatusCode)
+		return res.Close
+	}
+	require.False(t, post())
+	p.signal(syscall.SIGTERM)
+	p.expect("not ready, serving for 1h")
+	require.True(t, post(), "the client is told to dial again")
+	p.until(func(a account) bool { return a.Completed == 2 })
+	p.signal(os.Interrupt)
+	assert.Contains(t, p.expect("cut: "), "balanced=true")
+	assert.Equal(t, exitCut, p.exit(), "%s", &p.stderr)
+}
+
 func TestStuckHandler(t *testing.T) {
 	p := launch(t, "--concurrency", "1", "--endpoints-wait", "0s", "--grace", "500ms")
 	answers := p.send(2, "/work?stuck=true")
