@@ -181,6 +181,12 @@ func (p *parent) patience(since int64) time.Duration {
 // the queue. As in [Stage.Publish], ctx does not end the publish's wait for the [Journal] or
 // the [Tracer].
 //
+// So the payload may outlive the Call, and must not refer to what ends with the caller. In an
+// HTTP handler, read the request's body before the Call and write the answer after it. A late
+// write to the ResponseWriter can end up in another client's answer. And with HTTP/2, unread
+// bodies of queued requests use up their connection's window, so that the handlers wait for
+// ever for the bodies that they read.
+//
 // A handler that waits in Call keeps what it holds, such as its place and its key, which the
 // envelope may need. To break such deadlocks, a Call on a handler's goroutine or with its
 // context is checked once per HopTimeout of s. It fails with an error that matches
@@ -266,6 +272,10 @@ func (s *Stage) awaitResult(ctx context.Context, c *call, from caller) (Result, 
 //   - an [EndError], with the Result, if the envelope did not complete;
 //   - one that matches [ErrType], with the Result, if the reply is missing, nil or not a T;
 //   - the error of Call, with a zero Result.
+//
+// An EndError matches the Result's Err, but not the sentinel of its Reason as such. Accepted
+// work that is evicted, pushed out by a shedder or abandoned does not match ErrFull, ErrShed or
+// ErrClosed: look at the Result's End and Reason.
 func CallAs[T any](ctx context.Context, s *Stage, e *Envelope) (T, Result, error) {
 	var zero T
 	if s == nil {
