@@ -74,12 +74,14 @@ type raise struct {
 	done  float64 // calls that ended, a second
 	best  float64 // the most of them in a reading since
 	again bool    // it is being judged for the second time
+	retry bool    // it began as soon as a futile one was undone
 }
 
 type ceiling struct {
 	bound   int
 	service time.Duration // below it, what the handlers call has recovered
 	until   time.Time
+	fresh   time.Time // a raise before this may be due to the way back alone
 	owed    bool      // the way back to bound is not gone yet
 	aboveAt time.Time // when more than bound were at work last
 	loss    float64   // calls a second: so few with bound handlers show that the others did help; 0 once that was looked at
@@ -341,7 +343,7 @@ func (c *Core) up(now time.Time, r *Reading, to int) Decision {
 	}
 	if c.raised == nil {
 		share := min(1, float64(r.Concurrency)/max(r.Load.Busy, 1)) // more were at work if somebody has just taken some away
-		c.raised = &raise{at: now, from: r.Concurrency, done: share * r.done()}
+		c.raised = &raise{at: now, from: r.Concurrency, done: share * r.done(), retry: now.Before(c.most.fresh)}
 	}
 	return Decision{to, "more are needed"}
 }
@@ -370,12 +372,12 @@ func (c *Core) futile(now time.Time, r *Reading) bool {
 		return false
 	}
 	if was.best >= enough && !was.again { // the figures disagree: this reading may be too early, or include a stall
-		c.raised = &raise{at: now, from: was.from, done: was.done, again: true}
+		c.raised = &raise{at: now, from: was.from, done: was.done, again: true, retry: was.retry}
 		return false
 	}
 	c.most = ceiling{
-		bound: was.from, service: c.recovered(now, r, &was), until: now.Add(keptFor * c.policy.DownAfter.Duration),
-		owed: true, loss: r.done() / (1 + hoped/2),
+		bound: was.from, service: was.recovered(r), until: now.Add(keptFor * c.policy.DownAfter.Duration),
+		owed: true, loss: r.done() / (1 + hoped/2), fresh: now.Add(2*(span+r.Load.Service) + c.policy.UpAfter.Duration),
 	}
 	return true
 }
@@ -387,11 +389,11 @@ func (was *raise) helped(r *Reading, enough float64) bool {
 }
 
 // recovered is the service time that would show, with the handlers from before a futile raise, that the bottleneck is gone.
-func (c *Core) recovered(now time.Time, r *Reading, was *raise) time.Duration {
+func (was *raise) recovered(r *Reading) time.Duration {
 	service := float64(r.serviceWith(was.from))
 	// If less got done than before, calls have become slower by themselves, or the handlers have made them so.
-	// The second time it is taken to be the handlers: that calls get faster without them is no news then.
-	if now.Before(c.most.until) && r.done() < was.done {
+	// The second time in a row it is taken to be the handlers: that calls get faster without them is no news then.
+	if was.retry && r.done() < was.done {
 		service *= r.done() / was.done
 	}
 	return time.Duration(service * 3 / 4)

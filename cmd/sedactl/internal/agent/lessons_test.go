@@ -182,6 +182,32 @@ func TestADatabaseThatThrashesIsNotTriedAgainAndAgain(t *testing.T) {
 	})
 }
 
+// Both brownouts make a raise get less done, as thrashing does. But the database has been well in between.
+func TestASecondBrownoutIsNotTakenForThrashing(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		begin := time.Now()
+		var callers atomic.Int64
+		p := newPlant(t, 4, func(context.Context) error {
+			crowding := max(1, float64(callers.Add(1))/2)
+			defer callers.Add(-1)
+			if s := time.Since(begin).Seconds(); s < 30 || s > 60 && s < 125 || s > 185 {
+				crowding = 1
+			}
+			time.Sleep(time.Duration(crowding * float64(200*time.Millisecond)))
+			return nil
+		})
+		require.NoError(t, p.stage.Tune(func(c *bus.StageConfig) { c.Capacity = 100 }))
+		p.run(p.agent("agent", Stage{OfferedLoad: .8, Max: 100}), 4*time.Minute, func(d time.Duration) float64 {
+			if d < 2*time.Minute {
+				return 15
+			}
+			return 60
+		})
+		assert.Greater(t, p.stage.Config().Concurrency, 12, "for the work of 12: %v", p.changes())
+	})
+}
+
 // threeTimesAfterAWhile is half of the capacity for half a minute, and then three times it.
 func threeTimesAfterAWhile(capacity float64) func(time.Duration) float64 {
 	return func(d time.Duration) float64 {
