@@ -73,7 +73,8 @@ type Config struct {
 	// MaxRate; it may be a fraction. 0 is no limit of the stage.
 	Rate float64
 	// Burst is how many may come at once after a pause, at most MaxBurst. 0 is
-	// what one second brings, and at least 1.
+	// what one second brings, and at least 1. With less, clients that come back
+	// together after whole seconds, as Retry-After tells them, get only Burst a second.
 	Burst int
 	// By says who has a limit of their own, of EachRate and EachBurst.
 	// Events without a key, or a sender, only count for the stage.

@@ -27,6 +27,12 @@
 // body of the type application/problem+json (RFC 9457) with the members of [Problem]: the
 // deciding rule, its limit, and the value compared with it.
 //
+// Clients should add a random time of up to a second or more to Retry-After. Otherwise those that
+// are refused together come back together, and each time only a queue or a burst of them gets in.
+// With a rate of 100 a second and a burst of 10, 200 workers that started together got 10 a second
+// done, and about 100 with the random time (virtual time). Where clients cannot be changed, leave the
+// burst at what one second brings.
+//
 // If the handler panics or hijacks the connection, the request's place is given back and the
 // shedder learns nothing from it. The panic is not recovered. A hijack frees the place at once,
 // because the server no longer serves that connection.
