@@ -401,6 +401,9 @@ func (o *outcome) Is(target error) bool { return o.kind == outWrongType && targe
 // MaxElapsed. A negative d counts as 0, and a d of more than 73 years makes a dead letter with
 // the reason retry_time. If the retry would be due after the envelope's deadline, the envelope
 // is dropped as expired at once.
+//
+// The bus adds no jitter to d. Add a random time to a hint that another service gave, or all
+// envelopes that it refused together come back together.
 func RetryAfter(d time.Duration) error { return &outcome{kind: outRetry, delay: max(0, d)} }
 
 // RetryNow is RetryAfter(0): the envelope comes back before anything else.
