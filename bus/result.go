@@ -184,8 +184,8 @@ func (p *parent) patience(since int64) time.Duration {
 // So the payload may outlive the Call, and must not refer to what ends with the caller. In an
 // HTTP handler, read the request's body before the Call and write the answer after it. A late
 // write to the ResponseWriter can end up in another client's answer. And with HTTP/2, unread
-// bodies of queued requests use up their connection's window, so that the handlers wait for
-// ever for the bodies that they read.
+// bodies of queued requests use up their connection's window, so that the handlers wait
+// forever for the bodies that they read.
 //
 // A handler that waits in Call keeps what it holds, such as its place and its key, which the
 // envelope may need. To break such deadlocks, a Call on a handler's goroutine or with its
