@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"runtime"
 	"strings"
 	"sync"
@@ -346,3 +347,47 @@ func TestWhatAHandlerHasReadIsNotKept(t *testing.T) {
 		assert.Equal(t, http.StatusOK, b.do(b.request("/", body)).status)
 	})
 }
+
+// lingering is a body whose Read takes a while to return an error.
+type lingering struct{ io.ReadCloser }
+
+func (b lingering) Read(p []byte) (int, error) {
+	n, err := b.ReadCloser.Read(p)
+	if err != nil {
+		time.Sleep(10 * time.Millisecond)
+	}
+	return n, err
+}
+
+// A timeout handler of one's own may pass on SetReadDeadline, which panics once the server has its answer.
+func TestAHandlerAroundMayReturnFirst(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		afterServer := func(http.ResponseWriter, *http.Request) { synctest.Wait() } // for the race detector
+		b := newH2Bed(t, shedhttp.Config{}, afterServer, func(h http.Handler) http.Handler {
+			return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				if r.URL.Path == "/busy" {
+					h.ServeHTTP(w, r)
+					return
+				}
+				late := r.WithContext(context.WithoutCancel(r.Context()))
+				late.Body = lingering{r.Body}
+				go assert.NotPanics(t, func() { h.ServeHTTP(unwrapping{httptest.NewRecorder(), w}, late) })
+				time.Sleep(995 * time.Millisecond)
+				w.WriteHeader(http.StatusGatewayTimeout)
+			})
+		})
+		b.occupy()
+		body, _ := b.endless("one")
+		assert.Equal(t, http.StatusGatewayTimeout, b.do(b.request("/", body)).status)
+		time.Sleep(time.Second)
+	})
+}
+
+// unwrapping keeps writes from the server's ResponseWriter, but not what a ResponseController does.
+type unwrapping struct {
+	http.ResponseWriter
+
+	servers http.ResponseWriter
+}
+
+func (w unwrapping) Unwrap() http.ResponseWriter { return w.servers }

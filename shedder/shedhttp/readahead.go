@@ -219,7 +219,7 @@ func (a *readAhead) endRead() {
 	}
 	// A deadline gets through any wrapper of the body. The Close of one, such as a gzip.Reader, may
 	// end no read, or not be safe during one.
-	if http.NewResponseController(a.w).SetReadDeadline(time.Unix(1, 0)) != nil {
+	if a.expire() != nil {
 		_ = a.body.Close() // only to end the read
 	}
 	t := clock.NewTimer(closeWait)
@@ -228,4 +228,11 @@ func (a *readAhead) endRead() {
 	case <-a.done:
 	case <-t.C:
 	}
+}
+
+// expire puts the read deadline in the past.
+func (a *readAhead) expire() error {
+	// The server panics if a handler around this one has returned already. It then ends the read by itself.
+	defer func() { _ = recover() }()
+	return http.NewResponseController(a.w).SetReadDeadline(time.Unix(1, 0))
 }

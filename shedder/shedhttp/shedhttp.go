@@ -57,7 +57,9 @@
 // Handlers around the Middleware cannot read such a body afterwards: it may seem empty. If they wrap
 // it, as to decompress it, they have to pass on a ResponseWriter on which
 // [http.ResponseController.SetReadDeadline] works; that of an http.TimeoutHandler is not one. Otherwise
-// their wrapper may be closed during a Read, and that Read may outlast the Middleware.
+// their wrapper may be closed during a Read, and that Read may outlast the Middleware. A handler that can
+// return before the Middleware does, as at a timeout, must guard SetReadDeadline as it guards Write, and
+// have no Unwrap that leads past the guard: a late call races with the server.
 //
 // Do not let a request pass the same Shedder twice, as with a Wrap inside a Wrap. It would take
 // two places, and once all places are held by requests that wait for their second, the server
