@@ -102,11 +102,12 @@ type Config struct {
 	// connection from a pool. Concurrency must then equal that limit, and higher classes push
 	// nothing out.
 	NoWait bool
-	// MaxWaitingBytes limits how much of the bodies of waiting HTTP/2 requests is kept in memory,
-	// all together: 0 or more; 0 is 64 MiB. The buffers take up to twice that. A waiting request is
-	// refused with [RuleWaitingBytes] once it holds more than 16 KiB, and more than is still free. So
-	// one body gets at most half, and large ones leave room for smaller ones. The shedder counts the
-	// request as canceled. A client that asked for "100 Continue" gets that as soon as its request waits.
+	// MaxWaitingBytes limits how much of the bodies of this Middleware's waiting HTTP/2 requests is kept
+	// in memory: 0 or more; 0 is 64 MiB. The buffers take up to twice that, plus 32 KiB for each waiting
+	// request. A waiting request is refused with [RuleWaitingBytes] once it holds more than 16 KiB, and more
+	// than is still free. So one body gets at most half, and large ones leave room for smaller ones.
+	// The shedder counts the request as canceled, not as shed, and does not take it for a sign of overload.
+	// A client that asked for "100 Continue" gets that as soon as its request waits.
 	//
 	// Like the capacity of a queue, the limit guards memory and is not the shedder's. It is the same
 	// for all classes, exempt ones too, and also holds in the modes Observe and Off, and after Kill.
