@@ -314,7 +314,7 @@ func TestAWrappedBodyIsNotClosedOrLeftDuringARead(t *testing.T) {
 			b := newH2Bed(t, shedhttp.Config{}, h, func(h http.Handler) http.Handler {
 				return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 					body := &unsharedBody{Reader: r.Body, t: t}
-					defer body.Close()
+					defer func() { _ = body.Close() }()
 					r.Body = body
 					h.ServeHTTP(w, r)
 				})

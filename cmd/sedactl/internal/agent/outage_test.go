@@ -424,6 +424,7 @@ func TestRefusedCredentialsAreToldWithWhatFollows(t *testing.T) {
 		"it may not write": {},
 	} {
 		t.Run(name, func(t *testing.T) {
+			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				p := newPlant(t, 4, busyFor(service))
 				guarded, err := tune.New(p.bus, options)
