@@ -140,11 +140,21 @@ func TestABodyWithoutRoomIsRefusedAndLeavesItsRoom(t *testing.T) {
 			require.NoError(t, json.Unmarshal([]byte(a.body), &p))
 			assert.Equal(t, []string{"shed", "waiting_bytes"}, []string{p.Reason, p.Rule})
 			assert.EqualValues(t, limit, p.Limit+p.Value, "what is free, and what it holds")
+			assert.Contains(t, p.Detail, "more bytes than are left of MaxWaitingBytes")
 			assert.Equal(t, "1", a.header.Get("Retry-After"))
 
 			synctest.Wait()
 			assert.Equal(t, http.StatusOK, post(limit/2).status)
 		}
+	})
+}
+
+func TestWithoutReadingAheadALargeBodyWaits(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		body := noise(2 << 20)
+		b := newH2Bed(t, shedhttp.Config{MaxWaitingBytes: 1, NoReadAhead: true}, expects(body), nil)
+		b.occupy()
+		assert.Equal(t, http.StatusOK, b.do(b.request("/", bytes.NewReader(body))).status)
 	})
 }
 

@@ -113,7 +113,7 @@ func (m *Middleware) acquireReading(
 	if full, ok := errors.AsType[*noRoomError](err); ok {
 		err = &shedder.RefusedError{
 			Name: m.cfg.Shedder.Config().Name, Rule: RuleWaitingBytes, Reason: reason.Shed,
-			Limit: float64(full.free), Value: float64(full.held),
+			Limit: float64(full.free), Value: float64(full.held), Cause: full,
 		}
 	}
 	return p, a, err
@@ -122,7 +122,9 @@ func (m *Middleware) acquireReading(
 // noRoomError is why a request leaves the queue if its body finds no room.
 type noRoomError struct{ held, free int64 }
 
-func (*noRoomError) Error() string { return "shedhttp: no room for the body" }
+func (*noRoomError) Error() string {
+	return "while it waits, its body takes more bytes than are left of MaxWaitingBytes"
+}
 
 // fill reads until the wait is over, the body ends or the room is used up.
 func (a *readAhead) fill(leave context.CancelCauseFunc) {

@@ -50,9 +50,9 @@
 // ReadTimeout and WriteTimeout of the http.Server, or put a buffering proxy in front.
 //
 // The body of an HTTP/2 request is read into memory while the request waits for a place; see
-// [Config.MaxWaitingBytes]. Unread bodies would use up their connection's flow control window,
-// and requests that have a place would never get the rest of theirs. Handlers that wait by
-// themselves, as with [Config.NoWait], should read their body first for the same reason.
+// [Config.MaxWaitingBytes] and [Config.NoReadAhead]. Unread bodies would use up their connection's
+// flow control window, and requests that have a place would never get the rest of theirs. Handlers that
+// wait by themselves, as with [Config.NoWait], should read their body first for the same reason.
 //
 // Handlers around the Middleware cannot read such a body afterwards: it may seem empty. If they wrap
 // it, as to decompress it, they have to pass on a ResponseWriter on which
@@ -112,6 +112,11 @@ type Config struct {
 	// Like the capacity of a queue, the limit guards memory and is not the shedder's. It is the same
 	// for all classes, exempt ones too, and also holds in the modes Observe and Off, and after Kill.
 	MaxWaitingBytes int64
+	// NoReadAhead leaves the bodies of waiting HTTP/2 requests unread. Set it for large uploads that each
+	// come on a connection of their own: those that wait would take bandwidth from those that are served,
+	// and be refused if they outgrow MaxWaitingBytes. If uploads share a connection, as behind a proxy, the
+	// server can then deadlock, unless [http.HTTP2Config] gives a connection room for all of its streams.
+	NoReadAhead bool
 	// Status is the HTTP status for shed requests: from 400 to 599; 0 is 503. Many clients take
 	// 503 to mean that the server is down and try another one, and 429 to mean that they are at
 	// fault themselves.
@@ -219,7 +224,7 @@ func (m *Middleware) ask(w http.ResponseWriter, r *http.Request) (p shedder.Prom
 	switch {
 	case m.cfg.NoWait && r.Context().Err() == nil: // else it is refused at once, and for what has ended it
 		p, err = m.allow(r, q)
-	case r.ProtoMajor == 2 && r.ContentLength != 0 && r.Body != nil:
+	case r.ProtoMajor == 2 && r.ContentLength != 0 && r.Body != nil && !m.cfg.NoReadAhead:
 		return m.acquireReading(w, r, q)
 	default:
 		p, err = m.cfg.Shedder.Acquire(r.Context(), q)
