@@ -2,6 +2,7 @@ package tune
 
 import (
 	"context"
+	"crypto/tls"
 	"net"
 
 	"github.com/sedabus/seda/tune/api"
@@ -12,6 +13,11 @@ func (a *API) Routes() int { return len(a.table()) }
 
 // ServeOn is what Serve does once it listens.
 func (a *API) ServeOn(ctx context.Context, ln net.Listener) error { return a.serve(ctx, ln, nil) }
+
+// ServeTLSOn is ServeOn with TLS.
+func (a *API) ServeTLSOn(ctx context.Context, ln net.Listener, secure *tls.Config) error {
+	return a.serve(ctx, ln, secure)
+}
 
 // Gathers says whether statistics are read for streams of events.
 func (a *API) Gathers() bool {

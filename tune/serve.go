@@ -77,6 +77,8 @@ func (a *API) serve(ctx context.Context, ln net.Listener, secure *tls.Config) er
 	srv := &http.Server{
 		Handler: a, TLSConfig: secure, MaxHeaderBytes: maxHeader, ConnContext: PeerContext,
 		ReadHeaderTimeout: headerTimeout, ReadTimeout: requestTimeout, WriteTimeout: requestTimeout, IdleTimeout: idleTimeout,
+		// The deadline of a stream only sends a reset, which waits behind what the reader does not take.
+		HTTP2: &http.HTTP2Config{WriteByteTimeout: stallTimeout},
 	}
 	defer a.auditor.flush() // the program may end next
 	srv.RegisterOnShutdown(a.hub.close)

@@ -13,11 +13,14 @@ import (
 	"net/http"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/sedabus/seda/internal/pipes"
 	"github.com/sedabus/seda/tune"
 	"github.com/sedabus/seda/tune/api"
 )
@@ -127,4 +130,52 @@ func TestServeWithoutACertificateDoesNotGoOnListening(t *testing.T) {
 	require.NoFileExists(t, listen.Address)
 	require.ErrorIs(t, err, tune.ErrInvalid)
 	require.ErrorContains(t, err, "Listen.TLS")
+}
+
+// freezing is the connection of a process that can be stopped: it then reads nothing until ctx ends.
+type freezing struct {
+	net.Conn
+	frozen *atomic.Bool
+	ended  <-chan struct{}
+}
+
+func (c freezing) Read(b []byte) (int, error) {
+	if c.frozen.Load() {
+		<-c.ended
+	}
+	return c.Conn.Read(b)
+}
+
+// The deadline of a stream of HTTP/2 sends a reset, which waits behind what is not read.
+func TestAStoppedReaderOfHTTP2IsCut(t *testing.T) {
+	ours, issue := authority(t)
+	secure := &tls.Config{MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{issue("server")}}
+	synctest.Test(t, func(t *testing.T) {
+		a, ln := newAPI(t, newBus(t), tune.Options{}), pipes.Listen()
+		ctx, stop := context.WithCancel(t.Context())
+		defer stop()
+		done := make(chan error, 1)
+		go func() { done <- a.ServeTLSOn(ctx, ln, secure) }()
+		var frozen atomic.Bool
+		web := &http.Transport{
+			ForceAttemptHTTP2: true, TLSClientConfig: &tls.Config{MinVersion: tls.VersionTLS13, RootCAs: ours},
+			DialContext: func(dial context.Context, _, _ string) (net.Conn, error) {
+				c, err := ln.Dial(dial)
+				return freezing{c, &frozen, ctx.Done()}, err
+			},
+		}
+		q, err := http.NewRequestWithContext(ctx, http.MethodGet, "https://127.0.0.1/v1/events", http.NoBody)
+		require.NoError(t, err)
+		res, err := web.RoundTrip(q)
+		require.NoError(t, err)
+		require.Equal(t, 2, res.ProtoMajor)
+		time.Sleep(time.Minute)
+		require.True(t, a.Gathers(), "a connection that is read stays")
+		frozen.Store(true)
+		time.Sleep(30 * time.Second)
+		require.False(t, a.Gathers(), "the reader still has one of the places")
+		stop()
+		_ = res.Body.Close()
+		require.NoError(t, <-done)
+	})
 }
