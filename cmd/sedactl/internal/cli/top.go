@@ -25,6 +25,7 @@ const (
 
 	resizeEvery = 250 * time.Millisecond // how soon another size of the terminal is seen
 	followAgain = 2 * time.Second
+	maxBehind   = 4 * time.Second // by which readings may get older on their way than the quickest did
 	maxOrders   = 64
 	topReason   = "changed in sedactl top"
 )
@@ -235,9 +236,15 @@ func (l *live) readKeys(ctx context.Context) {
 // follow ends with ctx. Whether an error is the end, the loop decides: the client gives up at more of them.
 func (l *live) follow(ctx context.Context) {
 	for {
+		var way transit
 		for e, err := range l.s.client.Events(ctx, "") {
 			if e.Stats == nil && err == nil {
 				continue
+			}
+			if err != nil {
+				way = transit{}
+			} else if way.behind(e.Stats.At) > maxBehind {
+				break // a new stream begins with the present
 			}
 			select {
 			case l.news <- news{e.Stats, err}:
@@ -247,10 +254,24 @@ func (l *live) follow(ctx context.Context) {
 		}
 		select {
 		case <-time.After(followAgain):
+			l.s.client.Close() // with HTTP/2 the new stream would wait behind the rest of the old one
 		case <-ctx.Done():
 			return
 		}
 	}
+}
+
+// transit is the reading of a stream that was quickest on its way. The two machines' clocks need not agree.
+type transit struct{ made, came time.Time }
+
+// behind returns how much longer a reading has been on its way that comes now. The buffers of a slow line hold minutes of them.
+func (t *transit) behind(made time.Time) time.Duration {
+	d := time.Since(t.came) - made.Sub(t.made)
+	if t.came.IsZero() || d < 0 {
+		*t = transit{made, time.Now()}
+		return 0
+	}
+	return d
 }
 
 func (l *live) order(o top.Order) {

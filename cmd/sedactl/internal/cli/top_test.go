@@ -1,7 +1,9 @@
 package cli
 
 import (
+	"context"
 	"encoding/json"
+	"fmt"
 	"io"
 	"net/http"
 	"strings"
@@ -145,4 +147,36 @@ func TestTopSaysThatItHasEndedAHold(t *testing.T) {
 			assert.Equal(t, want, text)
 		}
 	})
+}
+
+// The buffers of a line that carries fewer readings than are made hold minutes of them.
+func TestTopDoesNotFallBehindOnASlowLine(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		takes, clock time.Duration // the way of one reading; by how much the server's clock is ahead
+		once         bool
+	}{
+		"slow":                 {takes: 2 * time.Second},
+		"slow, a clock ahead":  {takes: 2 * time.Second, clock: time.Hour},
+		"fast, a clock behind": {takes: time.Second, clock: -time.Hour, once: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var asked, oldest atomic.Int64
+			_, err := topOf(t, func(w http.ResponseWriter, r *http.Request, _ *tune.API) {
+				asked.Add(1)
+				w.Header().Set("Content-Type", "text/event-stream")
+				for at := time.Now(); r.Context().Err() == nil; at = at.Add(time.Second) {
+					oldest.Store(max(oldest.Load(), int64(time.Since(at))))
+					_, _ = fmt.Fprintf(w, "event: stats\ndata: {\"at\":%q}\n\n", at.Add(c.clock).Format(time.RFC3339Nano))
+					_ = http.NewResponseController(w).Flush()
+					way, arrived := context.WithTimeout(r.Context(), c.takes)
+					<-way.Done()
+					arrived()
+				}
+			}, "j", "j", "j", "j", "j", "q")
+			require.NoError(t, err)
+			assert.LessOrEqual(t, time.Duration(oldest.Load()), 5*time.Second)
+			assert.Equal(t, c.once, asked.Load() == 1)
+		})
+	}
 }
