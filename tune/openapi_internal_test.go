@@ -208,6 +208,8 @@ func headersOf(r *route, o *operation) object {
 	switch o.out.(type) {
 	case api.BusDetail, api.StageDetail, api.Resource, api.Written:
 		return object{"ETag": required(header("string", "The version of the settings, in quotes; for If-Match."))}
+	case api.Me:
+		return object{api.HeaderStart: required(header("string", "Tells this start of the program from others, which know none of its Idempotency-Keys."))}
 	}
 	if r.stream == nil {
 		return nil

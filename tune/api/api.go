@@ -23,8 +23,8 @@ const (
 
 // Headers with which a client resumes an interrupted event stream.
 const (
-	// HeaderStart identifies one run of the program; each run numbers its changes from 1. A client
-	// sends it back with Last-Event-ID, and gets the whole history if the program has restarted.
+	// HeaderStart identifies one run of the program, also in the answer to /v1/me. Each run numbers its changes
+	// from 1. A client sends it back with Last-Event-ID, and gets the whole history if the program has restarted.
 	HeaderStart = "Seda-Start"
 	// HeaderAfter is the id of the change after which the stream begins.
 	HeaderAfter = "Seda-After"

@@ -80,7 +80,7 @@ func TestWhatIsAskedAgainAndWhatTheErrorSaysThen(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				server := &inTurn{answers: c.answers}
-				cl, _ := serve(t, server, client.Config{})
+				cl, _ := serveAwake(t, server, client.Config{})
 				ctx, cancel := context.WithTimeout(t.Context(), cmp.Or(c.within, time.Hour))
 				defer cancel()
 				var err error

@@ -44,7 +44,7 @@ func TestJSONThatTellsOfNoWriteIsNoSuccess(t *testing.T) {
 func TestForeignJSONAtTheRepetitionLeavesAWriteInDoubt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var asked atomic.Int32
-		c, _ := serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		c, _ := serveAwake(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if asked.Add(1) == 1 {
 				panic(http.ErrAbortHandler)
 			}

@@ -26,8 +26,11 @@ import (
 var (
 	// ErrInvalid means that an argument of [New] or of an operation is invalid.
 	ErrInvalid = errors.New("client: invalid")
-	// ErrUnreachable means that no answer came. A write may still have been applied.
+	// ErrUnreachable means that no answer came. A write may still have been applied, unless
+	// the error also matches ErrNotSent.
 	ErrUnreachable = errors.New("client: no answer")
+	// ErrNotSent means that a write was never sent, because the server had not answered before it.
+	ErrNotSent = errors.New("client: the write was not sent")
 	// ErrNotAPI means that the server that answered is not a tuning API.
 	ErrNotAPI = errors.New("client: not a tuning API")
 )
@@ -53,7 +56,9 @@ type Config struct {
 	Dial func(context.Context) (net.Conn, error)
 	// Attempts is the most times that a request is sent if no answer comes or the server asks
 	// for a retry; default 3, and 1 never repeats. The pauses double from 100 ms up to 5 s.
-	// Writes carry an Idempotency-Key, so a repeated write is applied only once.
+	// Writes carry an Idempotency-Key, so a repeated write is applied only once. Each attempt of a
+	// write begins with a read. The write is held back if that gets no answer, or if an earlier
+	// attempt may have reached another run of the program: one before a restart, or another replica.
 	Attempts int
 }
 

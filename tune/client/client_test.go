@@ -172,7 +172,7 @@ func TestWhatIsRepeatedIsDoneOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBus(t)
 		h, seen := lossy(newAPI(t, b, tune.Options{}), 2)
-		c, _ := serve(t, h, client.Config{})
+		c, _ := serveAwake(t, h, client.Config{})
 		begin := time.Now()
 		got, err := c.Write(t.Context(), "stages/parse", 0, person(`{"concurrency":8}`))
 		require.NoError(t, err)
@@ -229,7 +229,7 @@ func TestComesAgainWhenAsked(t *testing.T) {
 func TestProblemsThatWaitingDoesNotMendAreNotRepeated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h, seen := lossy(newAPI(t, newBus(t), tune.Options{}), 0)
-		c, _ := serve(t, h, client.Config{})
+		c, _ := serveAwake(t, h, client.Config{})
 		for name, call := range map[api.Reason]func() error{
 			api.NotFound: func() error { _, err := c.Stage(t.Context(), "nowhere"); return err },
 			api.Invalid:  func() error { _, err := c.Write(t.Context(), "bus", 0, person(`{"x":1}`)); return err },
@@ -405,7 +405,7 @@ func TestARefusalOfTheRepetitionDoesNotSayThatNothingWasDone(t *testing.T) {
 		b := newBus(t)
 		a := newAPI(t, b, tune.Options{WritesPerSecond: .1})
 		var asked atomic.Int32
-		c, _ := serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		c, _ := serveAwake(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if asked.Add(1) > 1 {
 				a.ServeHTTP(w, r)
 				return
@@ -470,7 +470,7 @@ func TestATokenThatIsGoneAtTheRepetitionDoesNotSayThatNothingWasDone(t *testing.
 	synctest.Test(t, func(t *testing.T) {
 		token := filepath.Join(t.TempDir(), "token")
 		require.NoError(t, os.WriteFile(token, []byte("first-0123456789"), 0o600))
-		c, _ := serve(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		c, _ := serveAwake(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			assert.NoError(t, os.Truncate(token, 0)) // as who writes another one begins
 			w.WriteHeader(http.StatusBadGateway)
 		}), client.Config{TokenFile: token})
@@ -485,7 +485,7 @@ func TestAPageOfAProxyAtTheRepetitionLeavesAWriteInDoubt(t *testing.T) {
 	for _, status := range []int{http.StatusTooManyRequests, http.StatusNotFound} {
 		synctest.Test(t, func(t *testing.T) {
 			var asked atomic.Int32
-			c, _ := serve(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			c, _ := serveAwake(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 				if asked.Add(1) > 1 {
 					http.Error(w, "no", status)
 					return

@@ -36,6 +36,8 @@ type request struct {
 	plain   bool   // 404 can only mean that the server has no such operation
 	also    int    // a status besides 200 with which the answer may come
 	tells   string // a field without which the answer is not of this operation
+
+	sentTo string // the run of the program that the latest attempt of a write went to; "" if unknown
 }
 
 // call sends r, again if need be, and decodes the answer into out.
@@ -60,7 +62,7 @@ func (c *Client) call(ctx context.Context, r *request, out any) error {
 	wait := firstWait
 	var unanswered error // of an attempt that may have been done
 	for attempt := 1; ; attempt++ {
-		answer, err := c.once(ctx, r, header, body)
+		answer, err := c.once(ctx, r, header, body, unanswered != nil)
 		if err == nil {
 			return lastWord(unanswered, accept(ctx, r, answer, out))
 		}
@@ -77,7 +79,7 @@ func (c *Client) call(ctx context.Context, r *request, out any) error {
 
 func neverLeft(err error) bool {
 	op, ok := errors.AsType[*net.OpError](err)
-	return ok && (op.Op == "dial" || op.Op == "proxyconnect")
+	return errors.Is(err, ErrNotSent) || ok && (op.Op == "dial" || op.Op == "proxyconnect")
 }
 
 // lastWord is err, unless that is of a repetition which never left or was turned away at the door, and so does not say what
@@ -85,6 +87,9 @@ func neverLeft(err error) bool {
 func lastWord(unanswered, err error) error {
 	if unanswered != nil && (neverLeft(err) || errors.Is(err, ErrInvalid)) { // the latter is of the token's file
 		return unanswered
+	}
+	if errors.Is(err, errOtherRun) {
+		return fmt.Errorf("%w; %s", unanswered, err.Error())
 	}
 	if unanswered != nil && errors.Is(err, ErrNotAPI) { // a proxy's page
 		return fmt.Errorf("%w; asked again: %s", unanswered, err.Error())
@@ -117,11 +122,16 @@ func sleep(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// once sends r a single time and returns the body of the answer.
-func (c *Client) once(ctx context.Context, r *request, header http.Header, body []byte) ([]byte, error) {
+// once sends r a single time and returns the body of the answer. maybeDone says that an earlier attempt may have been applied.
+func (c *Client) once(ctx context.Context, r *request, header http.Header, body []byte, maybeDone bool) ([]byte, error) {
 	late := fmt.Errorf("%w within %v", ErrUnreachable, c.cfg.Timeout)
 	ctx, cancel := context.WithTimeoutCause(ctx, c.cfg.Timeout, late)
 	defer cancel()
+	if r.method != http.MethodGet {
+		if err := c.knock(ctx, r, maybeDone); err != nil {
+			return nil, err
+		}
+	}
 	res, err := c.send(ctx, r, header, body)
 	if err != nil {
 		return nil, err

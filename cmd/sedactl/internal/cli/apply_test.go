@@ -224,7 +224,10 @@ func TestAChangeWithoutAnAnswerIsInDoubt(t *testing.T) {
 func TestAChangeIsInDoubtAlthoughItsLastAttemptNeverLeft(t *testing.T) {
 	t.Parallel()
 	srv := httptest.NewUnstartedServer(nil)
-	srv.Config.Handler = http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
+	srv.Config.Handler = http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		if r.Method == http.MethodGet {
+			return
+		}
 		assert.NoError(t, srv.Listener.Close())
 		panic(http.ErrAbortHandler)
 	})
@@ -232,5 +235,17 @@ func TestAChangeIsInDoubtAlthoughItsLastAttemptNeverLeft(t *testing.T) {
 	defer srv.Close()
 	got := world{}.call("dlq", "purge", "--all", "-m", "test", "--server", srv.URL)
 	require.Equal(t, ExitUnreachable, got.code)
-	require.Contains(t, got.errors, "may have been done")
+	require.Contains(t, got.errors, "it may have been done all the same; sedactl history tells")
+}
+
+func TestAChangeThatWasHeldBackIsNotInDoubt(t *testing.T) {
+	t.Parallel()
+	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		assert.Equal(t, http.MethodGet, r.Method)
+		w.WriteHeader(http.StatusGatewayTimeout)
+	}))
+	defer srv.Close()
+	got := world{}.call("dlq", "purge", "--all", "-m", "test", "--server", srv.URL)
+	require.Equal(t, ExitUnreachable, got.code)
+	require.NotContains(t, got.errors, "may have been done")
 }

@@ -200,6 +200,9 @@ func unanswered(err error) bool {
 	if op, ok := errors.AsType[*net.OpError](err); ok && (op.Op == "dial" || op.Op == "proxyconnect") {
 		return false
 	}
+	if errors.Is(err, client.ErrNotSent) {
+		return false
+	}
 	return codeOf(err) == ExitUnreachable && !shutsDown(err) || codeOf(err) == ExitCut
 }
 

@@ -1,0 +1,47 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net/http"
+
+	"github.com/sedabus/seda/tune/api"
+)
+
+// maxKnockBody is how much of the answer to a knock is read, so that its connection can be used again.
+const maxKnockBody = 64 << 10
+
+var errOtherRun = errors.New("it is not sent again, since the program has restarted or another replica answers")
+
+// unsentError is why a write was held back.
+type unsentError struct{ error }
+
+func (e unsentError) Unwrap() []error { return []error{e.error, ErrNotSent} }
+
+// knock makes sure that the program answers before a write is sent. A write to one that is frozen would lie in
+// its socket, and be applied when it goes on: long after its sender has given up, and perhaps after a later write.
+//
+// It also keeps a write that may have been done from another run, which does not know its Idempotency-Key.
+func (c *Client) knock(ctx context.Context, r *request, maybeDone bool) error {
+	// Not /healthz, which a proxy or the program may answer by itself, and with 503 just when a write is needed.
+	me := &request{method: http.MethodGet, path: []string{"v1", "me"}}
+	res, err := c.send(ctx, me, http.Header{}, nil)
+	if err != nil {
+		return unsentError{err}
+	}
+	defer res.Body.Close() //nolint:errcheck // it was only read
+	_, _ = io.CopyN(io.Discard, res.Body, maxKnockBody)
+	// Any other answer will do: the write gets its own.
+	if err := c.verdict(me, res, nil); errors.Is(err, ErrUnreachable) {
+		return unsentError{err}
+	}
+	run := res.Header.Get(api.HeaderStart) // older servers send none
+	if maybeDone && r.sentTo != "" && run != "" && run != r.sentTo {
+		return errOtherRun
+	}
+	if !maybeDone {
+		r.sentTo = run
+	}
+	return nil
+}

@@ -1,0 +1,76 @@
+package client_test
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/tune"
+	"github.com/sedabus/seda/tune/client"
+)
+
+// serveAwake is serve for a handler that is not to see the read before each write.
+func serveAwake(t *testing.T, h http.Handler, cfg client.Config) (*client.Client, *http.Server) {
+	t.Helper()
+	return serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path != "/v1/me" {
+			h.ServeHTTP(w, r)
+		}
+	}), cfg)
+}
+
+func TestAFrozenProgramFindsNoWriteThatWasGivenUp(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBus(t)
+		a, thaw := newAPI(t, b, tune.Options{}), make(chan struct{})
+		c, _ := serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			<-thaw
+			a.ServeHTTP(w, r)
+		}), client.Config{})
+		_, err := c.Write(t.Context(), "stages/parse", 0, person(`{"concurrency":4}`))
+		close(thaw)
+		synctest.Wait()
+		s, _ := b.Lookup("parse")
+		require.Equal(t, 1, s.Config().Concurrency)
+		require.ErrorIs(t, err, client.ErrUnreachable)
+		require.ErrorIs(t, err, client.ErrNotSent)
+	})
+}
+
+// The first request of the method is done, but its answer is lost, and the program restarts.
+func TestAWriteGoesToOneRunOfTheProgram(t *testing.T) {
+	for _, lost := range []string{http.MethodPatch, http.MethodGet} {
+		synctest.Test(t, func(t *testing.T) {
+			b := newBus(t)
+			before, after := newAPI(t, newBus(t), tune.Options{}), newAPI(t, b, tune.Options{})
+			var restarted atomic.Bool
+			c, _ := serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				switch {
+				case restarted.Load():
+					after.ServeHTTP(w, r)
+				case r.Method == lost:
+					before.ServeHTTP(httptest.NewRecorder(), r)
+					restarted.Store(true)
+					w.WriteHeader(http.StatusBadGateway)
+				default:
+					before.ServeHTTP(w, r)
+				}
+			}), client.Config{})
+			_, err := c.Write(t.Context(), "stages/parse", 0, person(`{"concurrency":4}`))
+			s, _ := b.Lookup("parse")
+			if lost == http.MethodGet {
+				require.NoError(t, err)
+				require.Equal(t, 4, s.Config().Concurrency, "the run before has not had it")
+				return
+			}
+			require.Equal(t, 1, s.Config().Concurrency)
+			require.ErrorIs(t, err, client.ErrUnreachable)
+			require.NotErrorIs(t, err, client.ErrNotSent)
+			require.ErrorContains(t, err, "has restarted")
+		})
+	}
+}
