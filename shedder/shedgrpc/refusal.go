@@ -114,7 +114,7 @@ func pause(ctx context.Context, first int64) int64 {
 	}
 	least := max(first, most/2)
 	// Clients add no jitter to a pushback: those refused together would come back together.
-	return least + rand.Int64N(most-least) //nolint:gosec // no secret
+	return least + rand.Int64N(most-least)
 }
 
 // doublings is how often the pushback is doubled: once for each earlier try of the call.

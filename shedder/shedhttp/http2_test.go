@@ -86,11 +86,11 @@ func (b *h2bed) do(r *http.Request) answer {
 	return answer{res.StatusCode, res.Header, string(body), err}
 }
 
-// endless returns a body that begins with first, and goes on with what is written until the test ends.
-func (b *h2bed) endless(first string) (io.Reader, *io.PipeWriter) {
+// endless returns a body that begins with "one", and goes on with what is written until the test ends.
+func (b *h2bed) endless() (io.Reader, *io.PipeWriter) {
 	r, w := io.Pipe()
 	b.t.Cleanup(func() { _ = w.Close() })
-	go func() { _, _ = io.WriteString(w, first) }()
+	go func() { _, _ = io.WriteString(w, "one") }()
 	return r, w
 }
 
@@ -202,7 +202,7 @@ func TestADialogueGoesOnAfterAWait(t *testing.T) {
 			_, _ = io.WriteString(w, r.Trailer.Get("Sum"))
 		}, nil)
 		b.occupy()
-		body, more := b.endless("one")
+		body, more := b.endless()
 		r := b.request("/", body)
 		r.Trailer = http.Header{"Sum": {"three"}}
 		res, err := b.client.Do(r)
@@ -287,7 +287,7 @@ func TestNoReadOutlastsTheMiddlewareUnlessItCannotBeEnded(t *testing.T) {
 				})
 			})
 			b.occupy()
-			body, _ := b.endless("one")
+			body, _ := b.endless()
 			assert.Equal(t, http.StatusOK, b.do(b.request("/", body)).status)
 		})
 	}
@@ -330,7 +330,7 @@ func TestAWrappedBodyIsNotClosedOrLeftDuringARead(t *testing.T) {
 				})
 			})
 			b.occupy()
-			body, _ := b.endless("one")
+			body, _ := b.endless()
 			assert.Equal(t, http.StatusOK, b.do(b.request("/", body)).status)
 		})
 	}
@@ -387,7 +387,7 @@ func TestAHandlerAroundMayReturnFirst(t *testing.T) {
 			})
 		})
 		b.occupy()
-		body, _ := b.endless("one")
+		body, _ := b.endless()
 		assert.Equal(t, http.StatusGatewayTimeout, b.do(b.request("/", body)).status)
 		time.Sleep(time.Second)
 	})

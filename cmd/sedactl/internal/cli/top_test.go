@@ -161,6 +161,7 @@ func TestTopDoesNotFallBehindOnASlowLine(t *testing.T) {
 		"fast, a clock behind": {takes: time.Second, clock: -time.Hour, once: true},
 	} {
 		t.Run(name, func(t *testing.T) {
+			t.Parallel()
 			var asked, oldest atomic.Int64
 			_, err := topOf(t, func(w http.ResponseWriter, r *http.Request, _ *tune.API) {
 				asked.Add(1)
