@@ -48,7 +48,7 @@ type Config struct {
 	TokenFile string
 	// TLS is for https; nil trusts the roots of the system. New copies it.
 	TLS *tls.Config
-	// Timeout bounds each attempt of a request; default 10 s.
+	// Timeout bounds each attempt of a request; default 10 s. The read before a write has as long again.
 	Timeout time.Duration
 	// Dial, if not nil, makes the connections instead of dialling the address in Server, for
 	// example through a tunnel. A call may outlast its request, for use by a later one. Its
@@ -58,7 +58,8 @@ type Config struct {
 	// for a retry; default 3, and 1 never repeats. The pauses double from 100 ms up to 5 s.
 	// Writes carry an Idempotency-Key, so a repeated write is applied only once. Each attempt of a
 	// write begins with a read. The write is held back if that gets no answer, or if an earlier
-	// attempt may have reached another run of the program: one before a restart, or another replica.
+	// attempt may have reached the program before a restart. Behind one address for several replicas,
+	// a repeated write can still be applied by two of them.
 	Attempts int
 }
 

@@ -122,16 +122,20 @@ func sleep(ctx context.Context, d time.Duration) bool {
 	}
 }
 
+// timed bounds the wait for one answer.
+func (c *Client) timed(ctx context.Context) (context.Context, context.CancelFunc) {
+	return context.WithTimeoutCause(ctx, c.cfg.Timeout, fmt.Errorf("%w within %v", ErrUnreachable, c.cfg.Timeout))
+}
+
 // once sends r a single time and returns the body of the answer. maybeDone says that an earlier attempt may have been applied.
 func (c *Client) once(ctx context.Context, r *request, header http.Header, body []byte, maybeDone bool) ([]byte, error) {
-	late := fmt.Errorf("%w within %v", ErrUnreachable, c.cfg.Timeout)
-	ctx, cancel := context.WithTimeoutCause(ctx, c.cfg.Timeout, late)
-	defer cancel()
 	if r.method != http.MethodGet {
 		if err := c.knock(ctx, r, maybeDone); err != nil {
 			return nil, err
 		}
 	}
+	ctx, cancel := c.timed(ctx)
+	defer cancel()
 	res, err := c.send(ctx, r, header, body)
 	if err != nil {
 		return nil, err

@@ -24,10 +24,15 @@ func (e unsentError) Unwrap() []error { return []error{e.error, ErrNotSent} }
 //
 // It also keeps a write that may have been done from another run, which does not know its Idempotency-Key.
 func (c *Client) knock(ctx context.Context, r *request, maybeDone bool) error {
+	ctx, cancel := c.timed(ctx)
+	defer cancel()
 	// Not /healthz, which a proxy or the program may answer by itself, and with 503 just when a write is needed.
 	me := &request{method: http.MethodGet, path: []string{"v1", "me"}}
 	res, err := c.send(ctx, me, http.Header{}, nil)
 	if err != nil {
+		if maybeDone && !errors.Is(err, ErrUnreachable) {
+			return err // such as the caller's own cause, which says nothing of what was sent
+		}
 		return unsentError{err}
 	}
 	defer res.Body.Close() //nolint:errcheck // it was only read

@@ -1,11 +1,13 @@
 package client_test
 
 import (
+	"context"
 	"net/http"
 	"net/http/httptest"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -73,4 +75,37 @@ func TestAWriteGoesToOneRunOfTheProgram(t *testing.T) {
 			require.ErrorContains(t, err, "has restarted")
 		})
 	}
+}
+
+func TestTheReadBeforeAWriteTakesNoneOfItsTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a := newAPI(t, newBus(t), tune.Options{})
+		c, _ := serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			time.Sleep(9 * time.Second)
+			a.ServeHTTP(w, r)
+		}), client.Config{Timeout: 10 * time.Second})
+		defer time.Sleep(time.Minute) // for handlers that were given up
+		_, err := c.Write(t.Context(), "stages/parse", 0, person(`{"concurrency":4}`))
+		require.NoError(t, err)
+	})
+}
+
+func TestAWriteThatIsCalledOffBeforeItsRepetitionSaysSo(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		var sent atomic.Bool
+		c, _ := serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if r.Method == http.MethodPatch {
+				sent.Store(true)
+				w.WriteHeader(http.StatusBadGateway)
+			} else if sent.Load() {
+				cancel()
+				<-r.Context().Done()
+			}
+		}), client.Config{})
+		_, err := c.Write(ctx, "stages/parse", 0, person(`{"concurrency":4}`))
+		require.ErrorIs(t, err, context.Canceled)
+		require.NotErrorIs(t, err, client.ErrNotSent)
+	})
 }
