@@ -110,8 +110,7 @@ func (m *mark) below(old *mark) bool {
 // mended is an error. A reading that is missing says nothing about the load, so
 // the concurrency stays as it is.
 func (k *keeper) look(agent context.Context) error {
-	every := k.agent.Policy.Every.Duration
-	ctx, cancel := context.WithTimeoutCause(agent, every, fmt.Errorf("%w within %v", client.ErrUnreachable, every))
+	ctx, cancel := k.timed(agent)
 	defer cancel()
 	d, err := k.agent.Client.Stage(ctx, k.stage)
 	if k.troubled(agent, &k.unread, err) {
@@ -135,9 +134,15 @@ func (k *keeper) look(agent context.Context) error {
 		return nil // another attempt would look like a fight
 	}
 	if due := !mine || time.Since(k.renewed) >= k.agent.Policy.Lease.Duration/3; due || decision.Concurrency != r.Concurrency {
-		k.carryOut(agent, ctx, d.Resource.Resource, r.Concurrency, decision, due)
+		k.carryOut(agent, d.Resource.Resource, r.Concurrency, decision, due)
 	}
 	return nil
+}
+
+// timed bounds the reads of a look, or its writes, by the time between two looks.
+func (k *keeper) timed(agent context.Context) (context.Context, context.CancelFunc) {
+	every := k.agent.Policy.Every.Duration
+	return context.WithTimeoutCause(agent, every, fmt.Errorf("%w within %v", client.ErrUnreachable, every))
 }
 
 // holding is the reason of a write that changes nothing.
@@ -145,7 +150,7 @@ const holding = "holds it to a policy"
 
 // carryOut puts a decision into force, and renews the lease. If that is due it does so also when
 // the change is refused: else the program's own value would come back while more is needed.
-func (k *keeper) carryOut(agent, ctx context.Context, resource string, from int, d Decision, due bool) {
+func (k *keeper) carryOut(agent context.Context, resource string, from int, d Decision, due bool) {
 	changes := d.Concurrency != from
 	if k.agent.DryRun {
 		if changes && d.Concurrency != k.written {
@@ -158,6 +163,8 @@ func (k *keeper) carryOut(agent, ctx context.Context, resource string, from int,
 	if !changes {
 		why = holding
 	}
+	ctx, cancel := k.timed(agent) // anew: a write takes two round trips, which the reads may not have left
+	defer cancel()
 	if err := k.write(ctx, resource, d.Concurrency, why); k.troubled(agent, &k.unwritten, err) {
 		k.written = 0 // whoever has it may change it
 		p, refused := errors.AsType[*api.Problem](err)

@@ -438,3 +438,20 @@ func TestRefusedCredentialsAreToldWithWhatFollows(t *testing.T) {
 		})
 	}
 }
+
+// A check reads the stage and the history, and its write begins with another read.
+func TestAProgramThatAnswersSlowlyGetsItsPolicy(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		p := newPlant(t, 1, busyFor(time.Millisecond))
+		p.handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			time.Sleep(time.Second)
+			p.api.ServeHTTP(w, r)
+			time.Sleep(time.Second)
+		})
+		p.run(p.agent("agent", Stage{OfferedLoad: .8, Min: 8, Max: 64}), 2*time.Minute, constant(1))
+		time.Sleep(2 * time.Second) // for a request that was given up
+		assert.Equal(t, 8, p.stage.Config().Concurrency)
+		assert.Len(t, p.events, 1, "one change, and no trouble")
+	})
+}
