@@ -68,7 +68,8 @@ func (c *Client) Events(ctx context.Context, after string) iter.Seq2[Event, erro
 type place struct{ start, after string }
 
 func (p *place) header() http.Header {
-	h := http.Header{"Accept": {api.TypeEvents}}
+	// Nothing may follow on this connection of HTTP/2: on a slow line it would wait behind the readings on their way.
+	h := http.Header{"Accept": {api.TypeEvents}, "Connection": {"close"}}
 	if p.after != "" {
 		h.Set("Last-Event-ID", p.after)
 	}

@@ -254,7 +254,6 @@ func (l *live) follow(ctx context.Context) {
 		}
 		select {
 		case <-time.After(followAgain):
-			l.s.client.Close() // with HTTP/2 the new stream would wait behind the rest of the old one
 		case <-ctx.Done():
 			return
 		}
