@@ -37,8 +37,9 @@ func (c *Client) knock(ctx context.Context, r *request, maybeDone bool) error {
 	}
 	defer res.Body.Close() //nolint:errcheck // it was only read
 	_, _ = io.CopyN(io.Discard, res.Body, maxKnockBody)
-	// Any other answer will do: the write gets its own.
-	if err := c.verdict(me, res, nil); errors.Is(err, ErrUnreachable) {
+	// A refusal shows that nothing is frozen, and the write may get through. But a repetition has to know who answers.
+	holds := res.StatusCode == http.StatusGatewayTimeout || maybeDone && r.sentTo != ""
+	if err := c.verdict(me, res, nil); holds && errors.Is(err, ErrUnreachable) {
 		return unsentError{err}
 	}
 	run := res.Header.Get(api.HeaderStart) // older servers send none

@@ -43,6 +43,22 @@ func TestAFrozenProgramFindsNoWriteThatWasGivenUp(t *testing.T) {
 	})
 }
 
+// A shedder in front of the API may refuse the read and admit the write. A gateway's timeout tells of a frozen program.
+func TestARefusalOfTheReadIsAnAnswer(t *testing.T) {
+	for code, sent := range map[int]bool{
+		http.StatusForbidden: true, http.StatusBadGateway: true, http.StatusServiceUnavailable: true, http.StatusGatewayTimeout: false,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			mux := http.NewServeMux()
+			mux.Handle("/", newAPI(t, newBus(t), tune.Options{}))
+			mux.Handle("/v1/me", status(code))
+			c, _ := serve(t, mux, client.Config{})
+			_, err := c.Write(t.Context(), "stages/parse", 0, person(`{"concurrency":4}`))
+			require.Equal(t, sent, err == nil, "%d: %v", code, err)
+		})
+	}
+}
+
 // The first request of the method is done, but its answer is lost, and the program restarts.
 func TestAWriteGoesToOneRunOfTheProgram(t *testing.T) {
 	for _, lost := range []string{http.MethodPatch, http.MethodGet} {
@@ -57,7 +73,7 @@ func TestAWriteGoesToOneRunOfTheProgram(t *testing.T) {
 				case r.Method == lost:
 					before.ServeHTTP(httptest.NewRecorder(), r)
 					restarted.Store(true)
-					w.WriteHeader(http.StatusBadGateway)
+					w.WriteHeader(http.StatusGatewayTimeout)
 				default:
 					before.ServeHTTP(w, r)
 				}
