@@ -275,6 +275,28 @@ func (b *watchedBody) Close() error {
 	return b.ReadCloser.Close()
 }
 
+// Neither a deadline nor Close ends the read ahead here, and the client sends no more.
+func TestAReadAfterCloseDoesNotWait(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newH2Bed(t, shedhttp.Config{}, func(_ http.ResponseWriter, r *http.Request) {
+			assert.NoError(t, r.Body.Close())
+			_, err := r.Body.Read(make([]byte, 1))
+			assert.ErrorIs(t, err, http.ErrBodyReadAfterClose)
+		}, func(h http.Handler) http.Handler {
+			return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				r.Body = io.NopCloser(r.Body)
+				h.ServeHTTP(struct{ http.ResponseWriter }{w}, r)
+			})
+		})
+		b.occupy()
+		body, more := b.endless()
+		began := time.Now()
+		time.AfterFunc(30*time.Second, func() { _ = more.Close() })
+		assert.Equal(t, http.StatusOK, b.do(b.request("/", body)).status)
+		assert.Less(t, time.Since(began), 2*time.Second)
+	})
+}
+
 func TestNoReadOutlastsTheMiddlewareUnlessItCannotBeEnded(t *testing.T) {
 	for _, closes := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {

@@ -163,14 +163,12 @@ func (a *readAhead) keep(p []byte, err error) (held, free int64) {
 // Read returns what was read ahead, and then goes on with the rest of the body.
 func (a *readAhead) Read(p []byte) (int, error) {
 	// What is there comes first: the client may send no more until it has had an answer.
-	n, _ := a.take(p)
-	if n > 0 || len(p) == 0 {
-		return n, nil
-	}
-	<-a.done
 	n, err := a.take(p)
-	if n == 0 && err == nil {
-		n, err = a.body.Read(p)
+	if n == 0 && err == nil && len(p) > 0 {
+		<-a.done
+		if n, err = a.take(p); n == 0 && err == nil {
+			n, err = a.body.Read(p)
+		}
 	}
 	if errors.Is(err, io.EOF) {
 		maps.Copy(a.trailer, a.received)
