@@ -37,7 +37,7 @@ type request struct {
 	also    int    // a status besides 200 with which the answer may come
 	tells   string // a field without which the answer is not of this operation
 
-	sentTo string // the run of the program that the latest attempt of a write went to; "" if unknown
+	sentTo string // the run of the program that the first attempt in doubt went to; "" if unknown
 }
 
 // call sends r, again if need be, and decodes the answer into out.
