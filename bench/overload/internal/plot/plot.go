@@ -137,7 +137,7 @@ func (c *Chart) axes(b *strings.Builder) {
 	}
 	fmt.Fprintf(b, `<path d="M%d %dV%dH%d" fill="none" stroke="#333333"/>`+"\n", left, top, top+plotH, left+plotW)
 	text(b, left+plotW/2, height-14, "middle", `fill="#1a1a1a"`, c.X.Title)
-	fmt.Fprintf(b, `<text transform="translate(20 %d) rotate(-90)" text-anchor="middle" fill="#1a1a1a">%s</text>`+"\n", top+plotH/2, escape(c.Y.Title))
+	fmt.Fprintf(b, `<text transform="translate(14 %d) rotate(-90)" text-anchor="middle" fill="#1a1a1a">%s</text>`+"\n", top+plotH/2, escape(c.Y.Title))
 }
 
 func (c *Chart) stroke(i int) string {
