@@ -31,6 +31,10 @@
 // second counts once. In a pod, the grace period for termination must be longer
 // than --endpoints-wait and --grace together; deploy/kubernetes has manifests.
 //
+// Output that nobody reads holds up none of this. At the end standard output and
+// standard error get a second each; if lines of the first are lost, the second
+// says so. Other signals have their usual effect: SIGHUP ends it without a drain.
+//
 // The exit status is 0 when everything was drained, 1 when work or an answer
 // had to be abandoned at the deadline or the service could not start, 2 for
 // wrong usage and 130 after a second signal.
@@ -128,7 +132,18 @@ func parsePolicy(name string) (bus.FullPolicy, bool) {
 
 // run is the program without the process: it returns the exit status.
 func run(args []string, signals <-chan os.Signal, stdout, stderr io.Writer) int {
-	complain := func(err error) { _, _ = fmt.Fprintln(stderr, "service:", err) }
+	out, errs := newOutput(stdout), newOutput(stderr)
+	complain := func(err error) { _, _ = fmt.Fprintln(errs, "service:", err) }
+	code := live(args, signals, out, complain)
+	if err := out.flush(); err != nil {
+		complain(fmt.Errorf("standard output is incomplete: %w", err))
+	}
+	_ = errs.flush() // nowhere to tell that it failed
+	return code
+}
+
+// live takes the service from its flags to its end, and returns the exit status.
+func live(args []string, signals <-chan os.Signal, stdout io.Writer, complain func(error)) int {
 	o, err := parseFlags(args, stdout)
 	if errors.Is(err, flag.ErrHelp) {
 		return exitDrained
