@@ -12,9 +12,9 @@
 // A file named "-", or no file and no --dir, is standard input. The exit status
 // is 0 when everything was read and the account balances, 1 when a file could
 // not be read, work was abandoned or the account does not balance, 2 for wrong
-// usage, and 130 when the run was interrupted: what was read by then is
-// reported. A second interrupt, a quarter of a second later or more, ends the
-// program at once.
+// usage, and 130 when the run was interrupted: every whole line that was read
+// by then is reported. A second interrupt, a quarter of a second later or more,
+// ends the program at once.
 package main
 
 import (

@@ -3,12 +3,14 @@ package main
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"path/filepath"
+	"time"
 )
 
 // source is one file, or standard input. The read stage writes its results;
@@ -41,6 +43,12 @@ func (l *line) Size() int { return len(l.text) }
 // excerptMax bounds what is kept of a line that is too long to be parsed, and
 // what the report shows of a malformed one, in bytes.
 const excerptMax = 80
+
+const (
+	readSize  = 64 << 10               // bounds what is left to do after an interrupt
+	lastRead  = 100 * time.Millisecond // for a read that is under way at an interrupt
+	signalLag = 20 * time.Millisecond  // for an interrupt at the end of a pipe
+)
 
 const byteOrderMark = "\ufeff" // of UTF-8
 
@@ -123,18 +131,19 @@ func trimEnding(chunk []byte) []byte {
 }
 
 // each calls yield with every line of the source and counts those that it took,
-// until the source or the context ends.
+// until the source or the context ends. Whole lines that were read by then are
+// still passed on.
 func (s *source) each(ctx context.Context, stdin io.Reader, maxLine int, yield func(*line) error) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	in, err := s.open(ctx, stdin)
+	in, piped, err := s.open(ctx, stdin)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = in.Close() }() // it is only read
-	lines := newLineReader(in, maxLine)
-	for ctx.Err() == nil {
+	lines := newLineReader(interruptible(ctx, in, piped), maxLine)
+	for {
 		l, err := lines.next(ctx)
 		if errors.Is(err, io.EOF) {
 			return nil
@@ -150,45 +159,75 @@ func (s *source) each(ctx context.Context, stdin io.Reader, maxLine int, yield f
 			return fmt.Errorf("%s, after line %d: %w", s.path, s.lines, err)
 		}
 	}
-	return ctx.Err()
 }
 
-// open returns the source's bytes. Reads of anything but a regular file end
-// with the context's error when it ends: a pipe or a terminal may stay silent
-// for ever, and so may the opening of a named pipe.
-func (s *source) open(ctx context.Context, stdin io.Reader) (io.ReadCloser, error) {
+// open returns the source's bytes, or the context's error when that ends: the
+// opening of a named pipe may wait for ever. It also says whether they may come
+// through a pipe.
+func (s *source) open(ctx context.Context, stdin io.Reader) (in io.ReadCloser, piped bool, _ error) {
 	if s.path == "-" {
-		return interruptible(ctx, func() (io.ReadCloser, error) { return io.NopCloser(stdin), nil }), nil
+		return io.NopCloser(stdin), true, nil
 	}
 	info, err := os.Stat(s.path)
 	if err != nil {
-		return nil, err
+		return nil, false, err
 	}
 	if info.IsDir() {
-		return nil, fmt.Errorf("%s is a folder: use --dir", s.path)
+		return nil, false, fmt.Errorf("%s is a folder: use --dir", s.path)
 	}
-	if info.Mode().IsRegular() {
-		return os.Open(s.path)
-	}
-	return interruptible(ctx, func() (io.ReadCloser, error) { return os.Open(s.path) }), nil
+	in, err = await(ctx, func() (io.ReadCloser, error) { return os.Open(s.path) })
+	return in, !info.Mode().IsRegular(), err
 }
 
-// interruptible copies from what open returns until the context ends. The
-// copying goroutine ends with the stream, or with its first read after the
-// context's end; one that is stuck in a read ends with the process.
-func interruptible(ctx context.Context, open func() (io.ReadCloser, error)) io.ReadCloser {
-	pr, pw := io.Pipe()
-	stop := context.AfterFunc(ctx, func() { pw.CloseWithError(context.Cause(ctx)) })
-	go func() {
-		defer stop()
-		in, err := open()
-		if err == nil {
-			_, err = io.Copy(pw, in)
-			err = errors.Join(err, in.Close())
+// readerFunc makes a reader of a function.
+type readerFunc func([]byte) (int, error)
+
+func (f readerFunc) Read(p []byte) (int, error) { return f(p) }
+
+// interruptible reads from in until the context ends: a pipe or a terminal may
+// stay silent for ever. It does not read ahead, since what is taken from a pipe
+// and not passed on is lost.
+func interruptible(ctx context.Context, in io.Reader, piped bool) io.Reader {
+	buf := make([]byte, readSize) // a read that was given up may still write to it
+	var end error                 // is kept, because a terminal tells its end only once
+	return readerFunc(func(p []byte) (n int, _ error) {
+		if end == nil && ctx.Err() == nil {
+			part := buf[:min(len(p), len(buf))]
+			n, end = await(ctx, func() (int, error) { return in.Read(part) })
+			if piped && errors.Is(end, io.EOF) {
+				// Ctrl-C also ends the writer, and that may be noticed before the signal is.
+				select {
+				case <-ctx.Done():
+				case <-time.After(signalLag):
+				}
+			}
 		}
-		pw.CloseWithError(err)
+		// The interrupt comes first: it may have ended the writer in the middle of a line.
+		return copy(p, buf[:n]), cmp.Or(ctx.Err(), end)
+	})
+}
+
+// await returns what call does, or the context's error if the call is still
+// under way a moment after the context's end.
+func await[T any](ctx context.Context, call func() (T, error)) (none T, _ error) {
+	var got T
+	done := make(chan error, 1)
+	go func() { // ends with the call, at the latest with the process
+		var err error
+		got, err = call()
+		done <- err
 	}()
-	return pr
+	select {
+	case err := <-done:
+		return got, err
+	case <-ctx.Done():
+	}
+	select {
+	case err := <-done:
+		return got, err
+	case <-time.After(lastRead):
+		return none, ctx.Err()
+	}
 }
 
 // sources lists the paths, then the regular files directly inside dir in the

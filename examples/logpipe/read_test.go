@@ -132,10 +132,6 @@ func TestLineReaderEndlessLine(t *testing.T) {
 	require.ErrorIs(t, err, context.Canceled)
 }
 
-type readerFunc func([]byte) (int, error)
-
-func (f readerFunc) Read(p []byte) (int, error) { return f(p) }
-
 func TestSources(t *testing.T) {
 	if runtime.GOOS == "windows" {
 		t.Skip("needs symbolic links")
