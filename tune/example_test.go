@@ -21,7 +21,7 @@ func ExampleNew() {
 	if err != nil {
 		panic(err)
 	}
-	defer a.Close()
+	defer a.Close() // and before the server's Shutdown, which would wait for open event streams
 	mux := http.NewServeMux()
 	mux.Handle("/seda/", http.StripPrefix("/seda", a))
 	fmt.Println(do(mux, "GET", "/seda/v1/bus", "").Code)

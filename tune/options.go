@@ -208,7 +208,8 @@ func (a *API) now() time.Time { return a.clock.Date(a.clock.Now()) }
 
 // Close ends all event streams. From then on, an expiring lease no longer changes any setting.
 // If you mount the API in your own server, call Close before that server's Shutdown, which
-// would otherwise wait for the streams.
+// would otherwise wait for the streams. A stream that is stuck in a write, because its reader
+// has stopped reading, takes up to ten seconds to end; the server's Close ends it at once.
 //
 // Close waits up to five seconds for [Options].Audit to catch up, and so does the answer to
 // each later write.
