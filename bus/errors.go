@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/sedabus/seda/internal/invalid"
+	"github.com/sedabus/seda/internal/panics"
 	"github.com/sedabus/seda/reason"
 	"github.com/sedabus/seda/shedder"
 )
@@ -339,7 +340,8 @@ func (e *RejectedError) Is(target error) bool {
 func (e *RejectedError) Unwrap() error { return e.Cause }
 
 // PanicError is the error of a handler that panicked or called
-// runtime.Goexit.
+// runtime.Goexit. If Value is large or contains a map, and has no Error or String method, the
+// text names only its type: printing it could end the program.
 type PanicError struct {
 	Value any    // what was passed to panic; nil for Goexit
 	Stack []byte // of the panicking goroutine
@@ -350,7 +352,7 @@ func (e *PanicError) Error() string {
 	if e.Value == nil {
 		return "bus: handler called runtime.Goexit"
 	}
-	return fmt.Sprintf("bus: handler panicked: %v", e.Value)
+	return "bus: handler panicked: " + panics.Text(e.Value)
 }
 
 // Unwrap returns the value if it is an error.

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/sedabus/seda/internal/clock"
+	"github.com/sedabus/seda/internal/panics"
 	"github.com/sedabus/seda/internal/queue"
 )
 
@@ -243,7 +244,7 @@ func (rt *Runtime[T]) askResize(from, to *Layout) (err error) {
 	defer rt.caller.Store(0)
 	defer func() {
 		if r := recover(); r != nil {
-			err = fmt.Errorf("shard: OnResize panicked: %v", r)
+			err = fmt.Errorf("shard: OnResize panicked: %s", panics.Text(r))
 		}
 	}()
 	return rt.cfg.OnResize(from, to)

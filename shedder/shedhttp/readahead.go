@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/sedabus/seda/internal/clock"
+	"github.com/sedabus/seda/internal/panics"
 	"github.com/sedabus/seda/reason"
 	"github.com/sedabus/seda/shedder"
 )
@@ -131,7 +132,7 @@ func (a *readAhead) fill(leave context.CancelCauseFunc) {
 	defer close(a.done)
 	defer func() {
 		if v := recover(); v != nil { // of a wrapper around the body; the server would have recovered it
-			a.keep(nil, fmt.Errorf("shedhttp: reading the request's body panicked: %v", v))
+			a.keep(nil, fmt.Errorf("shedhttp: reading the request's body panicked: %s", panics.Text(v)))
 		}
 	}()
 	part := make([]byte, smallBody)

@@ -1,0 +1,68 @@
+package bus_test
+
+import (
+	"context"
+	"errors"
+	"io"
+	"io/fs"
+	"log/slog"
+	"testing"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+)
+
+// lastWords fails an envelope by fail, and returns the error of its Call and its dead letter.
+func lastWords(t *testing.T, shards int, fail func(*bus.Bus) error) (l bus.Letter, err error) {
+	t.Helper()
+	log := slog.New(slog.NewTextHandler(io.Discard, nil)) //nolint:sloglint // it has to format
+	bustest.Run(t, bus.Config{Shards: shards, Logger: log}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "work", bus.StageConfig{}, func(context.Context, *bus.Envelope) error { return fail(b) })
+		bustest.Start(t, b)
+		r, refused := s.Call(t.Context(), &bus.Envelope{})
+		require.NoError(t, refused)
+		err = r.Error()
+		bustest.Drain(t, b)
+		all := b.Letters().List(bus.LetterFilter{})
+		require.Len(t, all, 1)
+		l = all[0]
+	})
+	require.Error(t, err)
+	return l, err
+}
+
+type panicTrouble struct {
+	Code int
+	With any
+}
+
+// To print the first three overflows the stack, and a map that its owner writes to ends the program, too.
+func TestPanicWithWhatCannotBePrintedSafely(t *testing.T) {
+	cyclicMap, cyclicSlice := map[string]any{}, make([]any, 1)
+	cyclicMap["self"], cyclicSlice[0] = cyclicMap, cyclicSlice
+	for _, c := range []struct {
+		value any
+		text  string
+	}{
+		{cyclicMap, "a value of type map[string]interface {}"},
+		{cyclicSlice, "a value of type []interface {}"},
+		{&panicTrouble{With: cyclicSlice}, "a value of type *bus_test.panicTrouble"},
+		{panicTrouble{With: map[int]int{}}, "a value of type bus_test.panicTrouble"},
+		{make([]byte, 1<<20), "a value of type []uint8"},
+		{&panicTrouble{7, []string{"a", "b"}}, "&{7 [a b]}"},
+		{panicTrouble{7, io.EOF}, "{7 EOF}"},
+		{(*panicTrouble)(nil), "<nil>"},
+		{(*fs.PathError)(nil), "<nil>"},
+		{errors.Join(io.EOF), "EOF"},
+		{42, "42"},
+	} {
+		for _, shards := range []int{0, 2} {
+			l, err := lastWords(t, shards, func(*bus.Bus) error { panic(c.value) })
+			assert.Equal(t, "bus: handler panicked: "+c.text, l.Error)
+			assert.ErrorContains(t, err, c.text)
+		}
+	}
+}

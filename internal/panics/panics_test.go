@@ -1,0 +1,31 @@
+package panics_test
+
+import (
+	"io"
+	"net/url"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+
+	"github.com/sedabus/seda/internal/panics"
+)
+
+func TestText(t *testing.T) {
+	type node struct{ next any }
+	cycle := make([]any, 1)
+	cycle[0] = cycle
+	for want, v := range map[string]any{
+		"<nil>":                             (*node)(nil),
+		"oh":                                "oh",
+		"EOF":                               io.EOF,
+		"[1s]":                              []time.Duration{time.Second},
+		"&{7}":                              &node{7},
+		"{<nil>}":                           node{},
+		"a value of type url.Values":        url.Values{},
+		"a value of type *panics_test.node": &node{cycle},
+		"a value of type [1000]int":         [1000]int{},
+	} {
+		assert.Equal(t, want, panics.Text(v))
+	}
+}
