@@ -510,7 +510,7 @@ func faultAsCause(field string, value any, bound string) error {
 func asCause(err error) error {
 	switch err.(type) { //nolint:errorlint // what the program has wrapped is in the program's words
 	case *causeError, *typeError, *outcome, *HopError, *PanicError:
-		return &causeError{strings.TrimPrefix(err.Error(), "bus: "), err}
+		return &causeError{strings.TrimPrefix(fmt.Sprint(err), "bus: "), err}
 	}
 	return err
 }

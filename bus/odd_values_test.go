@@ -66,3 +66,38 @@ func TestPanicWithWhatCannotBePrintedSafely(t *testing.T) {
 		}
 	}
 }
+
+type severalErrors []error
+
+func (severalErrors) Error() string     { return "several" }
+func (e severalErrors) Unwrap() []error { return e }
+
+// nosyError reads the bus whenever it is asked anything.
+type nosyError struct{ b *bus.Bus }
+
+func (e nosyError) Error() string { e.look(); return "nosy" }
+func (e nosyError) Is(error) bool { e.look(); return false }
+func (e nosyError) Unwrap() error { e.look(); return nil }
+
+func (e nosyError) look() {
+	e.b.Letters().Stats()
+	e.b.ReadStats(new(bus.Stats))
+}
+
+func TestOddErrorsOfHandlersEndAsLettersAndCanBeRead(t *testing.T) {
+	for _, fail := range []func(*bus.Bus) error{
+		func(*bus.Bus) error { return severalErrors{io.EOF} },
+		func(b *bus.Bus) error { return nosyError{b} },
+		func(*bus.Bus) error { return (*fs.PathError)(nil) },
+		func(*bus.Bus) error { return (*bus.PanicError)(nil) },
+		func(*bus.Bus) error { return (*bus.HopError)(nil) },
+		func(*bus.Bus) error { return (*bus.EndError)(nil) },
+		func(*bus.Bus) error { return (*bus.RejectedError)(nil) },
+	} {
+		for _, shards := range []int{0, 2} {
+			l, err := lastWords(t, shards, fail)
+			assert.NotEmpty(t, l.Error)
+			assert.NotPanics(t, func() { assert.Contains(t, err.Error(), `at stage "work"`) })
+		}
+	}
+}

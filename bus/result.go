@@ -75,7 +75,7 @@ func (e *EndError) Error() string {
 		s += fmt.Sprintf(" after %d attempts", r.Attempts)
 	}
 	if r.Err != nil {
-		s += ": " + asCause(r.Err).Error()
+		s += fmt.Sprintf(": %v", asCause(r.Err)) // fmt survives an error that is a nil pointer
 	}
 	return s
 }
