@@ -173,7 +173,26 @@ func (ls *Letters) init(b *Bus, bounds LetterBounds) {
 // Letters returns the store of dead letters.
 func (b *Bus) Letters() *Letters { return &b.letters }
 
+// ownTexts gives l, whose headers nobody shares, copies of its texts. They count by their length,
+// and may be cut from something large.
+func (l *Letter) ownTexts() {
+	e := &l.Envelope
+	l.Error, e.Key = strings.Clone(l.Error), strings.Clone(e.Key)
+	for i, h := range e.Headers {
+		e.Headers[i] = Header{strings.Clone(h.Name), strings.Clone(h.Value)}
+	}
+	if e.Meta == nil {
+		return
+	}
+	m := *e.Meta
+	for _, text := range [...]*string{&m.ID, &m.Sender, &m.Class, &m.Idempotency, &m.newKey} {
+		*text = strings.Clone(*text)
+	}
+	e.Meta, l.TextID = &m, m.ID
+}
+
 func (ls *Letters) add(l Letter) {
+	l.ownTexts()
 	st := &storedLetter{Letter: l, size: ls.sizeOf(&l), at: ls.bus.clock.Now()}
 	ls.mu.Lock()
 	defer ls.mu.Unlock()

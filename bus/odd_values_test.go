@@ -6,7 +6,12 @@ import (
 	"io"
 	"io/fs"
 	"log/slog"
+	"runtime"
+	"strings"
 	"testing"
+	"testing/synctest"
+	"unsafe"
+	"weak"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -100,4 +105,29 @@ func TestOddErrorsOfHandlersEndAsLettersAndCanBeRead(t *testing.T) {
 			assert.NotPanics(t, func() { assert.Contains(t, err.Error(), `at stage "work"`) })
 		}
 	}
+}
+
+// MaxBytes counts the lengths of texts, so it would not bound what they are cut from.
+func TestLetterDoesNotKeepWhatItsTextsAreCutFrom(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "work", bus.StageConfig{}, func(_ context.Context, e *bus.Envelope) error {
+			e.Rekey(e.Key[1:])
+			return errors.New(e.Key)
+		})
+		bustest.Start(t, b)
+		request := strings.Repeat("x", 1<<20)
+		memory, cut := weak.Make(unsafe.StringData(request)), request[:4]
+		require.NoError(t, s.TryPublish(&bus.Envelope{
+			Key: cut, Headers: []bus.Header{{Name: cut, Value: cut}},
+			Meta: &bus.Meta{ID: cut, Sender: cut, Class: cut, Idempotency: cut},
+		}))
+		bustest.Drain(t, b)
+		synctest.Wait() // for the worker, whose stack has the envelope
+		runtime.GC()
+		assert.Nil(t, memory.Value(), "the request is still in memory")
+		all := b.Letters().List(bus.LetterFilter{Text: "xxxx"})
+		require.Len(t, all, 1)
+		assert.Equal(t, []bus.Header{{Name: "xxxx", Value: "xxxx"}}, all[0].Envelope.Headers)
+		assert.Equal(t, "xxxx", all[0].Envelope.Meta.Idempotency)
+	})
 }
