@@ -40,15 +40,22 @@ func (p Promise) Drop() { p.settle(endDropped) }
 // Fail. Before that no service time is learnt, but [Adaptive] shortens the queue while most
 // callers leave after having waited.
 func (p Promise) Done(err error) {
-	switch {
-	case err == nil:
+	if err == nil {
 		p.Pass()
+		return
+	}
+	p.settleBy(err)
+}
+
+// settleBy gives the place back even if a method of err panics, as that of a nil pointer may.
+func (p Promise) settleBy(err error) {
+	end := endFailed
+	defer func() { p.settle(end) }()
+	switch {
 	case errors.Is(err, context.Canceled):
-		p.settle(endCanceled)
+		end = endCanceled
 	case errors.Is(err, ErrShed):
-		p.Drop()
-	default:
-		p.Fail()
+		end = endDropped
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -348,4 +349,12 @@ func TestAllowOnTunedConcurrency(t *testing.T) {
 		require.Equal(t, 20*milli, p.told[1].Service)
 		requireAccount(t, s.State(s.Now()))
 	})
+}
+
+// An error that is a nil pointer may panic in Unwrap. A server that recovers would lose a place with each.
+func TestDoneGivesThePlaceBackIfTheErrorPanics(t *testing.T) {
+	s := newShedder(t, shedder.Config{Policy: &script{}, Concurrency: 1})
+	p := mustAllow(t, s)
+	require.Panics(t, func() { p.Done((*fs.PathError)(nil)) })
+	require.EqualValues(t, 1, s.State(s.Now()).Promises.Settled)
 }
