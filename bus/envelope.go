@@ -41,12 +41,14 @@ type Meta struct {
 
 // Envelope is one unit of work. The caller fills the exported fields and publishes it. The bus
 // copies it, so the caller may reuse it at once, but must not write to its Meta or to the
-// elements of its Headers, which the copy shares.
+// elements of its Headers, which the copy shares. Strings are not copied either, and may be kept
+// after the envelope has ended: use strings.Clone on one that points into a buffer which is
+// reused, as those of some HTTP servers do.
 //
 // A handler gets the bus's own copy, which is valid only until the handler returns. Use Clone
 // to keep it or to publish it elsewhere. If it is published without Clone, OnDone goes along
-// and is called for both envelopes. A handler's changes to Payload, Headers and Slip travel on
-// to the next stage, and remain for a retry.
+// and is called for both envelopes, and a Rekey applies to both. A handler's changes to Payload,
+// Headers and Slip travel on to the next stage, and remain for a retry.
 //
 // A handler must not write:
 //

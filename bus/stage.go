@@ -32,6 +32,10 @@ import (
 // TryPublish, are refused during a shutdown. If the handler then returns an error that matches
 // ErrClosed, this is not a failed attempt: the envelope is abandoned. A shedder may refuse a
 // handler's publish like any other; to pass work on regardless, use the slip.
+//
+// The goroutine goes on to run other handlers, of other stages too, so leave it as you found it.
+// A thread that stays locked and profile labels that stay set pass on to them. Do work that
+// changes a thread for good, such as entering a namespace, on a goroutine of your own.
 type Handler func(ctx context.Context, e *Envelope) error
 
 // Middleware wraps a handler.
