@@ -163,6 +163,11 @@ func (a *API) mayWrite(name string) bool {
 
 // admit takes the body of a write in, within the limits.
 func (a *API) admit(w http.ResponseWriter, c *call) *api.Problem {
+	if run := c.Header.Get(api.HeaderStart); run != "" && run != a.hub.start {
+		c.header.Set(api.HeaderStart, a.hub.start) // tells this conflict from others
+		return problem(http.StatusConflict, api.Conflict,
+			"this write is for another "+api.HeaderStart+": the program has restarted, or this is another replica")
+	}
 	if !a.mayWrite(c.id.name) {
 		p := problem(http.StatusTooManyRequests, api.TooMany, "too many writes")
 		p.RetryWait = time.Second.String()

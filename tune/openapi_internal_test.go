@@ -42,6 +42,7 @@ var (
 	limit  = param("query", "limit", "integer", "Length of the page, 1 to 1000; default 100.")
 	tag    = param("header", "If-Match", "string", "The ETag that the change is for; without it any.")
 	once   = param("header", "Idempotency-Key", "string", "At most 256 bytes: the same request with the same key is done once and answered alike.")
+	onlyAt = param("header", api.HeaderStart, "string", "As /v1/me had it. Any other start of the program refuses the write with 409 and its own Seda-Start.")
 	lastID = param("header", "Last-Event-ID", "integer", "The id of the last change that was seen; the stream goes on behind it.")
 	start  = param("header", api.HeaderStart, "string", "As the stream had it that Last-Event-ID is of. After another start of the program the stream has its whole history.")
 )
@@ -165,7 +166,7 @@ func (g *generator) operation(r *route, o *operation) object {
 		}
 	}
 	if r.role == Write {
-		params = append(params, once)
+		params = append(params, once, onlyAt)
 	}
 	if len(params) > 0 {
 		out["parameters"] = params

@@ -59,7 +59,7 @@ type Config struct {
 	// Writes carry an Idempotency-Key, so a repeated write is applied only once. Each attempt of a
 	// write begins with a read. The write is held back if that gets no answer, or if an earlier
 	// attempt may have reached the program before a restart. Behind one address for several replicas,
-	// a repeated write can still be applied by two of them.
+	// it is applied by at most one of them; a request that another one turns away does not count as an attempt.
 	Attempts int
 }
 

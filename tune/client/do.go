@@ -37,7 +37,8 @@ type request struct {
 	also    int    // a status besides 200 with which the answer may come
 	tells   string // a field without which the answer is not of this operation
 
-	sentTo string // the run of the program that the first attempt in doubt went to; "" if unknown
+	sentTo string // the only run of the program that may apply the write; "" is any
+	astray bool   // it was sent to whichever replica gets it, so that no repetition can find the same
 }
 
 // call sends r, again if need be, and decodes the answer into out.
@@ -129,11 +130,23 @@ func (c *Client) timed(ctx context.Context) (context.Context, context.CancelFunc
 
 // once sends r a single time and returns the body of the answer. maybeDone says that an earlier attempt may have been applied.
 func (c *Client) once(ctx context.Context, r *request, header http.Header, body []byte, maybeDone bool) ([]byte, error) {
-	if r.method != http.MethodGet {
-		if err := c.knock(ctx, r, maybeDone); err != nil {
-			return nil, err
-		}
+	if r.method == http.MethodGet {
+		return c.exchange(ctx, r, header, body)
 	}
+	if err := c.knock(ctx, r, maybeDone); err != nil {
+		return nil, err
+	}
+	answer, err := c.exchange(ctx, r, only(r.sentTo, header), body)
+	if maybeDone || !errors.Is(err, errOtherRun) {
+		return answer, err
+	}
+	// Nothing is done yet, and behind a balancer the run that was read from may never get the write.
+	r.sentTo, r.astray = "", true
+	return c.exchange(ctx, r, header, body)
+}
+
+// exchange is one request and its answer.
+func (c *Client) exchange(ctx context.Context, r *request, header http.Header, body []byte) ([]byte, error) {
 	ctx, cancel := c.timed(ctx)
 	defer cancel()
 	res, err := c.send(ctx, r, header, body)
@@ -147,6 +160,8 @@ func (c *Client) once(ctx context.Context, r *request, header http.Header, body 
 		return nil, c.unreachable(ctx, err)
 	case len(answer) > maxBody:
 		return nil, fmt.Errorf("%w: %s sent more than %d bytes", ErrNotAPI, c.Server(), maxBody)
+	case res.StatusCode == http.StatusConflict && differ(header.Get(api.HeaderStart), res.Header.Get(api.HeaderStart)):
+		return nil, errOtherRun
 	}
 	return answer, c.verdict(r, res, answer)
 }

@@ -24,6 +24,9 @@ func (e unsentError) Unwrap() []error { return []error{e.error, ErrNotSent} }
 //
 // It also keeps a write that may have been done from another run, which does not know its Idempotency-Key.
 func (c *Client) knock(ctx context.Context, r *request, maybeDone bool) error {
+	if maybeDone && r.astray {
+		return errOtherRun
+	}
 	ctx, cancel := c.timed(ctx)
 	defer cancel()
 	// Not /healthz, which a proxy or the program may answer by itself, and with 503 just when a write is needed.
@@ -43,11 +46,23 @@ func (c *Client) knock(ctx context.Context, r *request, maybeDone bool) error {
 		return unsentError{err}
 	}
 	run := res.Header.Get(api.HeaderStart) // older servers send none
-	if maybeDone && r.sentTo != "" && run != "" && run != r.sentTo {
+	if maybeDone && differ(r.sentTo, run) {
 		return errOtherRun
 	}
 	if !maybeDone {
-		r.sentTo = run
+		r.sentTo, r.astray = run, false
 	}
 	return nil
+}
+
+// differ says whether two runs are known to be different ones.
+func differ(a, b string) bool { return a != "" && b != "" && a != b }
+
+// only returns the header of a write that no other run applies: a balancer may lead it elsewhere than the knock.
+func only(run string, h http.Header) http.Header {
+	if run != "" {
+		h = h.Clone()
+		h.Set(api.HeaderStart, run)
+	}
+	return h
 }

@@ -2,6 +2,7 @@ package client_test
 
 import (
 	"context"
+	"maps"
 	"net/http"
 	"net/http/httptest"
 	"sync/atomic"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/tune"
 	"github.com/sedabus/seda/tune/client"
 )
@@ -124,4 +126,43 @@ func TestAWriteThatIsCalledOffBeforeItsRepetitionSaysSo(t *testing.T) {
 		require.ErrorIs(t, err, context.Canceled)
 		require.NotErrorIs(t, err, client.ErrNotSent)
 	})
+}
+
+// One address leads to two replicas, and the answer to the first write that is done is lost.
+func TestTwoReplicasDoNotBothApplyAWrite(t *testing.T) {
+	for route := range 1 << 6 { // a bit for each request says where it goes
+		for _, loses := range []bool{true, false} {
+			synctest.Test(t, func(t *testing.T) {
+				buses := []*bus.Bus{newBus(t), newBus(t)}
+				replicas := []http.Handler{newAPI(t, buses[0], tune.Options{}), newAPI(t, buses[1], tune.Options{})}
+				applied := func() (n int) {
+					for _, b := range buses {
+						if s, _ := b.Lookup("parse"); s.Config().Concurrency == 4 {
+							n++
+						}
+					}
+					return n
+				}
+				var requests atomic.Int32
+				c, _ := serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+					before, answer := applied(), httptest.NewRecorder()
+					replicas[route>>(requests.Add(1)-1)&1].ServeHTTP(answer, r)
+					if loses && before == 0 && applied() == 1 {
+						w.WriteHeader(http.StatusBadGateway)
+						return
+					}
+					maps.Copy(w.Header(), answer.Header())
+					w.WriteHeader(answer.Code)
+					_, _ = answer.Body.WriteTo(w)
+				}), client.Config{})
+				_, err := c.Write(t.Context(), "stages/parse", 0, person(`{"concurrency":4}`))
+				require.Equal(t, 1, applied(), "route %06b: %v", route, err)
+				if err != nil {
+					require.True(t, loses, "route %06b: %v", route, err)
+					require.ErrorIs(t, err, client.ErrUnreachable)
+					require.NotErrorIs(t, err, client.ErrNotSent)
+				}
+			})
+		}
+	}
 }
