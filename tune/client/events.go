@@ -42,6 +42,8 @@ const (
 // without repeating a change or missing one that the server remembers. That works even if the
 // server's program was restarted, so it also continues after [api.Closed]. An error that
 // reconnecting cannot fix ends the loop. So does the end of ctx, for which no error is yielded.
+//
+// Events of the kind [api.EventState] are not remembered: those during a break are missed.
 func (c *Client) Events(ctx context.Context, after string) iter.Seq2[Event, error] {
 	return func(yield func(Event, error) bool) {
 		at := place{after: after}

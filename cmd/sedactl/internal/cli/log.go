@@ -111,8 +111,9 @@ func newWatch(env *Env) *cobra.Command {
 		Short: "Prints changes as they happen",
 		Long: `Prints changes and changes of state as they happen, until it is interrupted. It
 goes on by itself when the connection breaks, and misses no change that the
-program still remembers. With -o json each event is a line of its own, with -o yaml
-a document that begins with ---.`,
+program still remembers. But changes of state are not remembered: it says on
+standard error since when some may be missing. With -o json each event is a line
+of its own, with -o yaml a document that begins with ---.`,
 		Example: "  sedactl watch\n  sedactl watch --stats -o json | jq 'select(.event == \"stats\") | .data.bus.pending'",
 		Args:    atMost(0),
 	}
@@ -123,32 +124,45 @@ a document that begins with ---.`,
 		if limit < 0 {
 			return misused("--limit is %d, must be 0 or more", limit)
 		}
-		printed, trouble := 0, ""
-		var last error
-		for e, err := range s.client.Events(ctx, after) {
-			if last = err; err != nil {
-				if text := firstLine(err); goesOn(err) && text != trouble {
-					trouble = text // once, however long it lasts
-					say(env.Stderr, "sedactl: %s; trying again\n", text)
-				}
-				continue
-			}
-			trouble = ""
-			if e.Kind == api.EventStats && !stats {
-				continue
-			}
-			if err := s.event(&e); err != nil {
-				return err
-			}
-			if printed++; printed == limit {
-				return nil
-			}
-		}
-		if context.Cause(ctx) != nil {
-			return &failure{nil, ExitCut}
-		}
-		return last
+		return s.watch(ctx, after, stats, limit)
 	})
+}
+
+// watch prints the events behind the change after, up to limit above 0.
+func (s *session) watch(ctx context.Context, after string, stats bool, limit int) error {
+	printed, trouble := 0, ""
+	var last error
+	var heard time.Time // by the program's clock: on a slow line, events that were on their way are lost too
+	for e, err := range s.client.Events(ctx, after) {
+		if err == nil && last != nil && !heard.IsZero() {
+			say(s.env.Stderr, "sedactl: connected again; changes of state since %s may be missing, see sedactl get\n",
+				stamp(heard))
+		}
+		if last = err; err != nil {
+			if text := firstLine(err); goesOn(err) && text != trouble {
+				trouble = text // once, however long it lasts
+				say(s.env.Stderr, "sedactl: %s; trying again\n", text)
+			}
+			continue
+		}
+		trouble = ""
+		if e.Stats != nil {
+			heard = e.Stats.At
+		}
+		if e.Kind == api.EventStats && !stats {
+			continue
+		}
+		if err := s.event(&e); err != nil {
+			return err
+		}
+		if printed++; printed == limit {
+			return nil
+		}
+	}
+	if context.Cause(ctx) != nil {
+		return &failure{nil, ExitCut}
+	}
+	return last
 }
 
 // goesOn says whether a stream of events is asked for again after err, for as long as that lasts.

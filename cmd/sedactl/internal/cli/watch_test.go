@@ -1,0 +1,58 @@
+package cli
+
+import (
+	"context"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/internal/pipes"
+	"github.com/sedabus/seda/tune"
+	"github.com/sedabus/seda/tune/client"
+)
+
+// The program keeps no changes of state for a reader that is away.
+func TestWatchSaysWhenItHasNotSeenChangesOfState(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		bustest.Start(t, b)
+		a, err := tune.New(b, tune.Options{Open: true})
+		require.NoError(t, err)
+		defer a.Close()
+		var asked atomic.Int32
+		ln, srv := pipes.Listen(), &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			switch asked.Add(1) {
+			case 1:
+				ctx, cancel := context.WithTimeout(r.Context(), 2500*time.Millisecond)
+				defer cancel()
+				a.ServeHTTP(w, r.WithContext(ctx))
+			case 2:
+				time.Sleep(5 * time.Second)
+				w.WriteHeader(http.StatusBadGateway)
+			default:
+				a.ServeHTTP(w, r)
+			}
+		})}
+		go func() { _ = srv.Serve(ln) }() // ends with the test
+		defer func() { assert.NoError(t, srv.Close()) }()
+		c, err := client.New(client.Config{Dial: ln.Dial})
+		require.NoError(t, err)
+		defer c.Close()
+		var out, errs strings.Builder
+		s := &session{env: &Env{Stdout: &out, Stderr: &errs}, client: c, form: formTable}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		began := time.Now()
+		require.Error(t, s.watch(ctx, "", false, 0))
+		assert.Empty(t, out.String())
+		assert.Equal(t, 1, strings.Count(errs.String(), "connected again"), errs.String())
+		assert.Contains(t, errs.String(), "changes of state since "+stamp(began.Add(2*time.Second))+" may be missing")
+		bustest.Drain(t, b)
+	})
+}
