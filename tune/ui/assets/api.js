@@ -61,10 +61,11 @@ export async function send(method, path, body, { key = newKey(), version } = {})
 export const pathOf = (stage, part = '') => 'v1/' + (stage ? 'stages/' + encodeURIComponent(stage) : 'bus') + (part && '/' + part);
 
 const silence = 5000; // statistics come each second: then the connection is dead
+const maxAge = 5000; // of figures that are called live
 
 // follow reads events until it is aborted, and connects again when the stream
 // ends. on gets (name, data), and "begin" with the start of the program ahead of each stream;
-// link gets true when it is up, else why it is not.
+// link gets true when it is up, with the time of the figures if they are not of now, else why it is not.
 // It does not ask for what it has missed: another start of the program may answer.
 // A hidden tab asks for the statistics instead, which its title needs: a browser has six
 // connections to a server for all its tabs, and with a stream on each no write would be sent.
@@ -81,11 +82,14 @@ export async function follow(on, link, signal) {
         wait = 1000;
         link(true);
       } else {
-        await stream(on, cut.signal, () => {
+        await stream(on, cut.signal, (made) => {
           clearTimeout(timer);
           timer = setTimeout(stop, silence);
           wait = 250;
-          link(true);
+          if (!made) return;
+          link(true, made);
+          // The buffers of a slow line hold minutes of figures. A new stream begins with the present.
+          if (Date.now() - made > maxAge) throw new Refused(0, { reason: 'offline', detail: 'The line is too slow.' });
         });
       }
     } catch (e) {
@@ -93,6 +97,7 @@ export async function follow(on, link, signal) {
       link(e instanceof Refused ? e : new Refused(0, { reason: 'offline', detail: 'The connection was lost.' }));
     } finally {
       clearTimeout(timer);
+      stop(); // a stream that was given up would go on filling the line
       signal.removeEventListener('abort', stop);
     }
     await new Promise((done) => { setTimeout(done, wait * (0.75 + Math.random() / 2)); });
@@ -100,8 +105,12 @@ export async function follow(on, link, signal) {
   }
 }
 
-// stream reads events until the tab is hidden, and calls alive whenever something has come.
+// stream reads events until the tab is hidden, and calls alive whenever something has come:
+// with the time at which its latest statistics were made, by this machine's clock, or 0 before the first.
 async function stream(on, signal, alive) {
+  const asked = Date.now();
+  let made = 0;
+  let offset = null; // between the two clocks, which need not agree
   const answer = await ask('v1/events', { headers: headers(), signal });
   const reader = answer.body.pipeThrough(new TextDecoderStream()).getReader();
   on('begin', answer.headers.get('Seda-Start'));
@@ -112,9 +121,15 @@ async function stream(on, signal, alive) {
     rest = frames.pop();
     for (const f of frames) {
       const event = parse(f);
-      if (event.data) on(event.name, JSON.parse(event.data));
+      if (!event.data) continue;
+      const data = JSON.parse(event.data);
+      on(event.name, data);
+      if (event.name !== 'stats') continue;
+      const at = Date.parse(data.at);
+      offset = Math.min(offset ?? asked - at, Date.now() - at); // the first were made when asked for, none after they came
+      made = at + offset;
     }
-    alive();
+    alive(made);
   }
   await reader.cancel();
 }

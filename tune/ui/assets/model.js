@@ -70,9 +70,9 @@ export function close(problem = null) {
   listener(); // at once: a view whose own reading comes in meanwhile would find nothing
 }
 
-function onLink(up) {
+function onLink(up, since = Date.now()) {
   if (up === true) {
-    model.link.since = Date.now();
+    model.link.since = since;
     if (!model.link.up) tell({ link: { ...model.link, up: true, why: null } });
     return;
   }

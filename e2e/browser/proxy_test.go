@@ -1,0 +1,60 @@
+package main
+
+import (
+	"bytes"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"testing"
+	"time"
+
+	"github.com/sedabus/seda/tune/api"
+)
+
+// The buffers of a slow line hold minutes of figures, which keep coming, ever older.
+func TestOldFiguresAreNotShownAsLive(t *testing.T) {
+	t.Parallel()
+	for name, rest := range map[string]string{"old readings": "%s", "a reading that does not end": "%.1s"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			a := newAPI(t, newShop(t).bus)
+			reading := httptest.NewRecorder()
+			a.ServeHTTP(reading, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "http://localhost/v1/stages", nil))
+			frame := fmt.Sprintf("event: stats\ndata: %s\n\n", bytes.TrimSpace(reading.Body.Bytes()))
+			mended := make(chan struct{})
+			srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				if r.URL.Path != "/v1/events" || drip(w, r, mended, frame, fmt.Sprintf(rest, frame)) {
+					a.ServeHTTP(w, r)
+				}
+			}))
+			t.Cleanup(func() { a.Close(); srv.CloseClientConnections(); srv.Close() })
+			p := openPage(t, srv.URL+"/ui/", "ERR_")
+			p.waitFor(".link.ok")
+			p.until(`document.querySelector(".link.bad") && document.body.innerText.includes("too slow")`)
+			close(mended)
+			p.waitFor(".link.ok")
+		})
+	}
+}
+
+// drip sends first, and then rest again and again. It returns true, having sent nothing, if the line is mended already.
+func drip(w http.ResponseWriter, r *http.Request, mended <-chan struct{}, first, rest string) bool {
+	select {
+	case <-mended:
+		return true
+	default:
+	}
+	w.Header().Set("Content-Type", api.TypeEvents)
+	for text := first; ; text = rest {
+		if _, err := fmt.Fprint(w, text); err != nil || http.NewResponseController(w).Flush() != nil {
+			return false
+		}
+		select {
+		case <-time.After(time.Second / 2):
+		case <-mended:
+			return false
+		case <-r.Context().Done():
+			return false
+		}
+	}
+}
