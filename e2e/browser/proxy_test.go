@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -57,4 +58,27 @@ func drip(w http.ResponseWriter, r *http.Request, mended <-chan struct{}, first,
 			return false
 		}
 	}
+}
+
+func TestALoginOfAProxyThatHasRunOutIsNamed(t *testing.T) {
+	t.Parallel()
+	a := newAPI(t, newShop(t).bus)
+	var over atomic.Bool
+	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/login" {
+			t.Error("the page follows a redirect")
+			return
+		}
+		if over.Load() {
+			http.Redirect(w, r, "/login", http.StatusFound)
+			return
+		}
+		a.ServeHTTP(w, r)
+	}))
+	t.Cleanup(func() { a.Close(); srv.CloseClientConnections(); srv.Close() })
+	p := openPage(t, srv.URL+"/ui/", "ERR_")
+	p.waitFor(".link.ok")
+	over.Store(true)
+	srv.CloseClientConnections()
+	p.shows("reload this page")
 }

@@ -241,6 +241,8 @@ func adviceAt(status int) string {
 	switch status {
 	case http.StatusUnauthorized, http.StatusForbidden, http.StatusProxyAuthRequired, http.StatusTooManyRequests:
 		return "if the address is right, a proxy before it refuses"
+	case http.StatusFound, http.StatusSeeOther, http.StatusTemporaryRedirect:
+		return "check the address and its prefix; if they are right, a proxy before it may want a login"
 	}
 	return "check the address and its prefix"
 }

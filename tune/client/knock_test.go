@@ -166,3 +166,12 @@ func TestTwoReplicasDoNotBothApplyAWrite(t *testing.T) {
 		}
 	}
 }
+
+func TestARedirectToALoginIsNamed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, _ := serve(t, http.RedirectHandler("https://login.example/", http.StatusFound), client.Config{})
+		_, err := c.Stages(t.Context())
+		require.ErrorIs(t, err, client.ErrNotAPI)
+		require.ErrorContains(t, err, "may want a login")
+	})
+}

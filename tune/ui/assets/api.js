@@ -23,12 +23,15 @@ function headers(more) {
 async function ask(path, options) {
   let answer;
   try {
-    answer = await fetch(new URL(path, base), { cache: 'no-store', redirect: 'error', referrerPolicy: 'no-referrer', ...options });
+    answer = await fetch(new URL(path, base), { cache: 'no-store', redirect: 'manual', referrerPolicy: 'no-referrer', ...options });
   } catch (e) {
     if (e.name === 'AbortError') throw e;
     throw new Refused(0, { reason: 'offline', detail: 'The server does not answer.' });
   }
   if (answer.ok) return answer;
+  if (answer.type === 'opaqueredirect') { // not followed, since it would lead the token elsewhere; the API has none
+    throw new Refused(0, { reason: 'offline', detail: 'A proxy redirects, perhaps to a login: reload this page.' });
+  }
   let problem = {};
   try { problem = await answer.json(); } catch { /* a proxy answered, say */ }
   const reason = answer.status >= 500 ? 'offline' : 'unknown'; // a proxy may have passed the request on
