@@ -340,8 +340,8 @@ func (e *RejectedError) Is(target error) bool {
 func (e *RejectedError) Unwrap() error { return e.Cause }
 
 // PanicError is the error of a handler that panicked or called
-// runtime.Goexit. If Value is large or contains a map, and has no Error or String method, the
-// text names only its type: printing it could end the program.
+// runtime.Goexit. If Value contains a map or some hundreds of fields and elements, and has no Error
+// or String method, the text names only its type: printing it could end the program.
 type PanicError struct {
 	Value any    // what was passed to panic; nil for Goexit
 	Stack []byte // of the panicking goroutine

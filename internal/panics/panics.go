@@ -9,10 +9,13 @@ import (
 // mostParts is how many fields and elements a value may have to be printed.
 const mostParts = 256
 
-// Text is v as %v prints it, or only its type if it is large or contains a map. Printing a value
+// Text is v as %v prints it, or only its type if it has many parts or contains a map. Printing a value
 // that contains itself, or a map that is being written to, ends the program, and no recover helps.
 func Text(v any) string {
-	value := reflect.ValueOf(v)
+	value, ok := v.(reflect.Value) // fmt prints what that holds, and does not call its String
+	if !ok {
+		value = reflect.ValueOf(v)
+	}
 	if value.Kind() == reflect.Pointer && !describesItself(value) {
 		value = value.Elem() // fmt follows only the outermost pointer
 	}

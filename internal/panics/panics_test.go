@@ -3,6 +3,7 @@ package panics_test
 import (
 	"io"
 	"net/url"
+	"reflect"
 	"testing"
 	"time"
 
@@ -24,6 +25,8 @@ func TestText(t *testing.T) {
 		"{<nil>}":                           node{},
 		"a value of type url.Values":        url.Values{},
 		"a value of type *panics_test.node": &node{cycle},
+		"a value of type reflect.Value":     reflect.ValueOf(cycle),
+		"5":                                 reflect.ValueOf(5),
 		"a value of type [1000]int":         [1000]int{},
 	} {
 		assert.Equal(t, want, panics.Text(v))
