@@ -311,7 +311,7 @@ func (ls *Letters) sizeOf(l *Letter) int64 {
 	const flat = 512
 	n := flat + len(l.Error) + len(l.Envelope.Key) + len(l.TextID)
 	if m := l.Envelope.Meta; m != nil {
-		n += len(m.Sender) + len(m.Class) + len(m.Idempotency)
+		n += len(m.Sender) + len(m.Class) + len(m.Idempotency) + len(m.newKey)
 	}
 	for _, h := range l.Envelope.Headers {
 		n += len(h.Name) + len(h.Value) + 32

@@ -1,6 +1,7 @@
 package bus_test
 
 import (
+	"context"
 	"encoding/json"
 	"math"
 	"runtime"
@@ -67,6 +68,20 @@ func TestALetterThatIsTooLargeForALoweredBoundEvictsNoOther(t *testing.T) {
 		require.NoError(t, b.Tune(func(c *bus.Config) { c.DeadLetters.MaxBytes = 50_000 }))
 		require.Equal(t, ids, idsOf(b.Letters().List(bus.LetterFilter{})))
 		require.EqualValues(t, 100, bustest.RequireBalanced(t, b).Letters.Evicted)
+	})
+}
+
+// Each letter has its own copy of it.
+func TestANewKeyCountsInTheSizeOfALetter(t *testing.T) {
+	bustest.Run(t, bus.Config{DeadLetters: bus.LetterBounds{MaxBytes: 50_000}}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "work", bus.StageConfig{}, func(_ context.Context, e *bus.Envelope) error {
+			e.Rekey(strings.Repeat("1", 60_000))
+			return bus.DeadLetter("no")
+		})
+		bustest.Start(t, b)
+		require.NoError(t, s.TryPublish(&bus.Envelope{}))
+		bustest.Drain(t, b)
+		require.Equal(t, bus.LetterStats{Added: 1, Evicted: 1}, bustest.RequireBalanced(t, b).Letters)
 	})
 }
 
