@@ -20,6 +20,13 @@ func unread(t *testing.T) io.Writer {
 	return w
 }
 
+// runInBubble is run in virtual time, where a slow machine cannot use up outputWait.
+func runInBubble(t *testing.T, args []string, stdout, stderr io.Writer) (code int) {
+	t.Helper()
+	synctest.Test(t, func(*testing.T) { code = run(args, nil, stdout, stderr) })
+	return code
+}
+
 // drainAtOnce runs a service that finds a signal waiting.
 func drainAtOnce(stdout, stderr io.Writer) int {
 	signals := make(chan os.Signal, 1)
@@ -28,17 +35,21 @@ func drainAtOnce(stdout, stderr io.Writer) int {
 }
 
 func TestOutputThatNobodyReadsDoesNotHoldUpTheDrain(t *testing.T) {
-	var errs bytes.Buffer
-	assert.Equal(t, exitDrained, drainAtOnce(unread(t), &errs))
-	assert.Contains(t, errs.String(), "standard output is incomplete")
+	synctest.Test(t, func(t *testing.T) {
+		var errs bytes.Buffer
+		assert.Equal(t, exitDrained, drainAtOnce(unread(t), &errs))
+		assert.Contains(t, errs.String(), "standard output is incomplete")
+	})
 }
 
 func TestOutputThatFailsIsTold(t *testing.T) {
-	r, w := io.Pipe()
-	require.NoError(t, r.Close())
-	var errs bytes.Buffer
-	assert.Equal(t, exitDrained, drainAtOnce(w, &errs))
-	assert.Contains(t, errs.String(), io.ErrClosedPipe.Error())
+	synctest.Test(t, func(t *testing.T) {
+		r, w := io.Pipe()
+		require.NoError(t, r.Close())
+		var errs bytes.Buffer
+		assert.Equal(t, exitDrained, drainAtOnce(w, &errs))
+		assert.Contains(t, errs.String(), io.ErrClosedPipe.Error())
+	})
 }
 
 // The signals are caught by then, so nothing but SIGKILL would end the process.

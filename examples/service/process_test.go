@@ -364,13 +364,13 @@ func TestRunUsage(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(strings.Join(tt.args, " "), func(t *testing.T) {
 			var out, errs bytes.Buffer
-			assert.Equal(t, exitUsage, run(tt.args, nil, &out, &errs))
+			assert.Equal(t, exitUsage, runInBubble(t, tt.args, &out, &errs))
 			assert.Contains(t, errs.String(), tt.want)
 			assert.Empty(t, out.String())
 		})
 	}
 	var out, errs bytes.Buffer
-	assert.Equal(t, 0, run([]string{"--help"}, nil, &out, &errs))
+	assert.Equal(t, 0, runInBubble(t, []string{"--help"}, &out, &errs))
 	assert.Contains(t, out.String(), "-endpoints-wait")
 	assert.Empty(t, errs.String())
 }
@@ -380,7 +380,7 @@ func TestRunPortTaken(t *testing.T) {
 	require.NoError(t, err)
 	defer func() { require.NoError(t, ln.Close()) }()
 	var out, errs bytes.Buffer
-	assert.Equal(t, exitFailed, run([]string{"--listen", ln.Addr().String()}, nil, &out, &errs))
+	assert.Equal(t, exitFailed, runInBubble(t, []string{"--listen", ln.Addr().String()}, &out, &errs))
 	_, taken := (&net.ListenConfig{}).Listen(t.Context(), "tcp", ln.Addr().String()) // in the words of this system
 	require.Error(t, taken)
 	assert.Contains(t, errs.String(), taken.Error())
