@@ -23,7 +23,8 @@ import (
 // testService is a service without a listener, in a bubble.
 func testService(t *testing.T, c bus.StageConfig) *service {
 	t.Helper()
-	s, err := newService(options{stage: c, requestTimeout: time.Minute, maxBody: 10, grace: time.Second}, io.Discard)
+	o := options{stage: c, requestTimeout: time.Minute, maxBody: 10, grace: time.Second}
+	s, err := newService(o, io.Discard, io.Discard)
 	require.NoError(t, err)
 	return s
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log"
 	"net"
 	"net/http"
 	"os"
@@ -39,7 +40,7 @@ type service struct {
 
 // newService builds the parts without starting any. Its errors are faults of
 // the settings.
-func newService(o options, out io.Writer) (*service, error) {
+func newService(o options, out, errs io.Writer) (*service, error) {
 	b, err := bus.New(bus.Config{Name: "service", Grace: o.grace, NewShedder: shedder.Default})
 	if err != nil {
 		return nil, err
@@ -61,6 +62,9 @@ func newService(o options, out io.Writer) (*service, error) {
 		ReadTimeout:       30 * time.Second,
 		IdleTimeout:       time.Minute,
 		MaxHeaderBytes:    16 << 10,
+
+		// By default Serve itself writes to standard error, and Shutdown and Close wait for Serve.
+		ErrorLog: log.New(errs, "", log.LstdFlags),
 
 		DisableGeneralOptionsHandler: true, // it would wait for a body past the routes
 	}

@@ -134,7 +134,7 @@ func parsePolicy(name string) (bus.FullPolicy, bool) {
 func run(args []string, signals <-chan os.Signal, stdout, stderr io.Writer) int {
 	out, errs := newOutput(stdout), newOutput(stderr)
 	complain := func(err error) { _, _ = fmt.Fprintln(errs, "service:", err) }
-	code := live(args, signals, out, complain)
+	code := live(args, signals, out, errs, complain)
 	if err := out.flush(); err != nil {
 		complain(fmt.Errorf("standard output is incomplete: %w", err))
 	}
@@ -143,7 +143,7 @@ func run(args []string, signals <-chan os.Signal, stdout, stderr io.Writer) int 
 }
 
 // live takes the service from its flags to its end, and returns the exit status.
-func live(args []string, signals <-chan os.Signal, stdout io.Writer, complain func(error)) int {
+func live(args []string, signals <-chan os.Signal, stdout, stderr io.Writer, complain func(error)) int {
 	o, err := parseFlags(args, stdout)
 	if errors.Is(err, flag.ErrHelp) {
 		return exitDrained
@@ -152,7 +152,7 @@ func live(args []string, signals <-chan os.Signal, stdout io.Writer, complain fu
 		complain(err)
 		return exitUsage
 	}
-	s, err := newService(o, stdout)
+	s, err := newService(o, stdout, stderr)
 	if err != nil {
 		complain(err)
 		return exitUsage

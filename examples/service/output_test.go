@@ -3,10 +3,13 @@ package main
 import (
 	"bytes"
 	"io"
+	"net"
 	"os"
+	"strings"
 	"syscall"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -56,5 +59,49 @@ func TestOutputThatFailsIsTold(t *testing.T) {
 func TestAComplaintThatNobodyReadsDoesNotHoldUpTheEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		assert.Equal(t, exitUsage, run([]string{"--nonsense"}, nil, io.Discard, unread(t)))
+	})
+}
+
+// outOfFiles is a listener that fails once in a way that a server outlives, and then for good.
+type outOfFiles struct {
+	net.Listener
+	failed bool
+}
+
+func (*outOfFiles) Close() error { return nil }
+
+func (l *outOfFiles) Accept() (net.Conn, error) {
+	if l.failed {
+		return nil, net.ErrClosed
+	}
+	l.failed = true
+	return nil, syscall.EMFILE
+}
+
+// Shutdown and Close wait for Serve without a deadline, so its log must not go past the output that waits for nobody.
+func TestTheServerLogsToTheOutputThatItIsGiven(t *testing.T) {
+	var errs bytes.Buffer
+	s, err := newService(options{grace: time.Second}, io.Discard, &errs)
+	require.NoError(t, err)
+	require.ErrorIs(t, s.server.Serve(&outOfFiles{}), net.ErrClosed)
+	assert.Contains(t, errs.String(), syscall.EMFILE.Error())
+	require.NoError(t, s.bus.Close())
+}
+
+func TestOutputKeepsABoundedNumberOfWrites(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, w := io.Pipe()
+		o := newOutput(w)
+		for range 2 * outputMost {
+			_, _ = io.WriteString(o, "a")
+		}
+		got := make(chan []byte)
+		go func() { all, _ := io.ReadAll(r); got <- all }() // ends with the pipe
+		synctest.Wait()
+		_, err := io.WriteString(o, "b")
+		require.NoError(t, err)
+		require.NoError(t, o.flush())
+		require.NoError(t, w.Close())
+		assert.Equal(t, strings.Repeat("a", outputMost)+"b", string(<-got))
 	})
 }

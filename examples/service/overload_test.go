@@ -24,7 +24,7 @@ func TestALastingOverloadIsServedAndShown(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				o, err := parseFlags([]string{"--request-timeout", "20s"}, io.Discard)
 				require.NoError(t, err)
-				s, err := newService(o, io.Discard)
+				s, err := newService(o, io.Discard, io.Discard)
 				require.NoError(t, err)
 				require.NoError(t, s.bus.Start())
 				var served atomic.Int64
