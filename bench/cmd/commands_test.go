@@ -20,14 +20,19 @@ func TestCommandLines(t *testing.T) {
 		out, err := exec.CommandContext(t.Context(), filepath.Join(dir, words[0]), words[1:]...).CombinedOutput()
 		return string(out), err
 	}
-	for _, name := range []string{"features", "mesh", "policies", "polling", "table"} {
+	for _, name := range []string{"backlog", "features", "mesh", "policies", "polling", "table"} {
 		_, err := run(name + " --help")
 		assert.NoError(t, err, name)
 	}
 	said, err := run("table --one hog")
 	assert.NoError(t, err, "it ends with its input, as when its parent is killed: %s", said)
+	said, err = run("backlog --load 0.2 --dur 20ms")
+	assert.NoError(t, err, said)
+	assert.Contains(t, said, "| reject | 0.2 |")
 	const brief = " --pairs 1 --dur 10ms --wait 0s --tries 1"
 	for line, want := range map[string]string{
+		"backlog --door x":   "must be one of [allow",
+		"backlog --load NaN": `--load "NaN": must be`,
 		"features --rounds 1 --dur 1ms --only none more": `unexpected argument "more"`,
 		"features --only wings":                          "there are: none,",
 		"features --rounds 0":                            "--rounds 0",
