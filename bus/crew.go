@@ -91,10 +91,12 @@ func (ex *executor) turn(w *worker) (then *executor) {
 		ex.workOff(w)
 	}
 	ex.goAlong(w)
+	w.letArrive(ex)
 	then, ok := ex.next()
 	for ok {
 		ex.workOff(w)
 		ex.goAlong(w)
+		w.letArrive(ex)
 		then, ok = ex.next()
 	}
 	w.step(-1)

@@ -5,6 +5,7 @@ import (
 
 	faults "github.com/sedabus/seda/internal/fault"
 	"github.com/sedabus/seda/internal/layout"
+	"github.com/sedabus/seda/internal/yield"
 )
 
 // In sharded mode a stage is the whole of its parts, one a shard. A part is a
@@ -20,7 +21,8 @@ type runLoop struct {
 	holder  *Stage // see permits.heldBy; guarded by permits.mu
 	watch   loopWatch
 	fair    fairClock
-	_       [64]byte // the next one is another processor's
+	yields  yield.Pacer // of those who have the loop
+	_       [64]byte    // the next one is another processor's
 }
 
 // initShards makes the shards of a bus in sharded mode.

@@ -12,6 +12,7 @@ import (
 	"github.com/sedabus/seda/internal/queue"
 	"github.com/sedabus/seda/internal/spin"
 	"github.com/sedabus/seda/internal/stat"
+	"github.com/sedabus/seda/internal/yield"
 	"github.com/sedabus/seda/reason"
 	"github.com/sedabus/seda/shedder"
 )
@@ -226,6 +227,8 @@ type Stage struct {
 	forPaused  atomic.Int32 // not of a part: the pausedRoom of all its desks
 	pacedUntil atomic.Int64 // not of a part: bus clock, see pacedByNextLocked; not 0 while its timer is set
 	failing    *failingKeys // nil unless the retry budget is in force; guarded by mu
+
+	yields yield.Pacer // of executors without a loop
 }
 
 // stageMu is what Stage.mu guards. Lock order: Bus.mu, Stage.mu, then the

@@ -24,6 +24,7 @@ func (ex *executor) workOff(w *worker) {
 	w.step(+1)
 	w.handles = false
 	ex.settle()
+	w.wasSlow = w.wasSlow || ex.stage.slow.Load()
 	w.letWokenRun(ex)
 }
 

@@ -27,7 +27,8 @@ type worker struct {
 	starter   *worker        // that is told so of this one
 	woke      bool           // it has added publishers since it last waited for them
 	handles   bool           // it calls the handler of ex
-	_         [54]byte       // the next one is another processor's
+	wasSlow   bool           // it has called a slow one in this turn, see letArrive
+	_         [53]byte       // the next one is another processor's
 }
 
 // enrol makes the caller a worker, until it calls discharge.

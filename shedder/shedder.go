@@ -9,6 +9,7 @@ import (
 
 	"github.com/sedabus/seda/internal/clock"
 	"github.com/sedabus/seda/internal/spin"
+	"github.com/sedabus/seda/internal/yield"
 	"github.com/sedabus/seda/reason"
 )
 
@@ -68,6 +69,7 @@ type Shedder struct {
 	}
 
 	mostWaiting atomic.Int64 // up to which BoundWith raises bound
+	yields      yield.Pacer
 }
 
 // never is the time of what did not happen.

@@ -57,7 +57,7 @@ func (s *Shedder) Acquire(ctx context.Context, r Request) (Promise, error) {
 	p := Promise{s: s, slot: i, gen: w.gen}
 	if sl.started.n < s.mu.cfg.Concurrency && sl.waits == 0 {
 		sl.begin(i, sl.now)
-		s.mu.Unlock()
+		s.unlockAndLetArrive(false)
 		return p, nil
 	}
 	if w.wake == nil {
@@ -92,10 +92,11 @@ func (s *Shedder) await(ctx context.Context, r *Request, p Promise, wake <-chan 
 	if err != nil && err == gone && r.asked { //nolint:errorlint // the same value, not its kind
 		s.undo(s.lendLocked(r, r.Now))
 	}
-	s.mu.Unlock()
 	if err != nil {
+		s.mu.Unlock()
 		return Promise{}, err
 	}
+	s.unlockAndLetArrive(true)
 	return p, nil
 }
 
