@@ -10,7 +10,7 @@ import (
 // An executor runs on the processor of the publisher that has started it, as soon as that one waits. If handlers
 // compute on all processors, the next publisher therefore runs only when the stage is idle again, and the backlog
 // is in the scheduler instead of the queue; see package yield. So an executor that has run out of slow work lets
-// the others run before it leaves. That delays no envelope which is in the bus.
+// the others run before it leaves. No envelope waits for it at that moment.
 //
 // A stage with many more handlers than processors does not. If they compute, it would take so much work in hand
 // that all of it is late; if they wait, there is no need.

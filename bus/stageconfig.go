@@ -43,6 +43,9 @@ type StageConfig struct {
 	// per shard; at most 1<<20. Live: raising it starts waiting work at once, and lowering it
 	// cancels nothing.
 	//
+	// For handlers that only compute, use GOMAXPROCS. With many more, an overload makes callers
+	// wait for a processor, where neither Capacity nor a shedder sees them.
+	//
 	// In sharded mode the stage uses at most that many shards, so 1 is truly serial. Calls
 	// beyond the number of shards run outside the shards' loops, still one at a time for each
 	// key. While it is unset, Tune shows the number in effect; writing that same number leaves

@@ -227,6 +227,9 @@ func (s *Shedder) departLocked(i uint32, now time.Duration) (service, wait time.
 // provided that Concurrency is right. If it is too high, waits count as service; if it is too
 // low, the work looks faster than it is.
 //
+// Use Acquire, too, if each caller does the work itself and that only computes. Such callers wait
+// for a processor before they get here, so Allow sees no backlog.
+//
 // hot: 0 allocs, one lock, one clock reading
 func (s *Shedder) Allow() (Promise, error) {
 	now := s.Now()

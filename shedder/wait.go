@@ -29,6 +29,9 @@ import (
 //
 // ctx's deadline applies if it is before r.Deadline. Promises from Allow also take places, but
 // never wait for one.
+//
+// At most once a millisecond, Acquire yields the processor before it returns a place. Callers
+// that wait for a processor then come to the door, where they can be counted and refused.
 func (s *Shedder) Acquire(ctx context.Context, r Request) (Promise, error) {
 	if ctx == nil {
 		return Promise{}, fmt.Errorf("%w: Acquire without a context", ErrInvalid)

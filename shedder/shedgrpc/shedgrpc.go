@@ -74,7 +74,8 @@ type Config struct {
 	Shedder *shedder.Shedder
 	// NoWait lets calls in without holding them back until one of Concurrency
 	// places is free: for handlers that wait themselves. Classes push nothing
-	// out then.
+	// out then. It does not protect handlers that only compute; see
+	// [shedder.Shedder.Allow].
 	NoWait bool
 	// Skip says which calls are served without asking, such as those for
 	// health, and streams that live long. Default none.

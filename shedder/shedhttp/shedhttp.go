@@ -100,7 +100,7 @@ type Config struct {
 	// NoWait passes admitted requests on at once, instead of waiting until one of Concurrency
 	// places is free. Use it for handlers that do their own waiting, for example for a
 	// connection from a pool. Concurrency must then equal that limit, and higher classes push
-	// nothing out.
+	// nothing out. It does not protect handlers that only compute; see [shedder.Shedder.Allow].
 	NoWait bool
 	// MaxWaitingBytes limits how much of the bodies of this Middleware's waiting HTTP/2 requests is kept
 	// in memory: 0 or more; 0 is 64 MiB. The buffers take up to twice that, plus 32 KiB for each waiting
