@@ -31,7 +31,8 @@ import (
 // never wait for one.
 //
 // At most once a millisecond, Acquire yields the processor before it returns a place. Callers
-// that wait for a processor then come to the door, where they can be counted and refused.
+// that wait for a processor then come to the door, where they can be counted and refused. The
+// yield counts as service time, and ctx may end during it: the promise has to be settled anyway.
 func (s *Shedder) Acquire(ctx context.Context, r Request) (Promise, error) {
 	if ctx == nil {
 		return Promise{}, fmt.Errorf("%w: Acquire without a context", ErrInvalid)
