@@ -86,6 +86,7 @@ func TestMaxHandlersIsSetWhileAnExecutorIsAboutToYield(t *testing.T) {
 			require.NoError(t, s.Publish(t.Context(), &bus.Envelope{}))
 			time.Sleep(time.Millisecond)
 			require.NoError(t, b.Tune(func(c *bus.Config) { c.MaxHandlers = 4 }))
+			require.EqualValues(t, 1, bustest.Drain(t, b).Stats.Completed)
 		})
 	}
 }
