@@ -32,6 +32,8 @@ func TestCommandLines(t *testing.T) {
 	const brief = " --pairs 1 --dur 10ms --wait 0s --tries 1"
 	for line, want := range map[string]string{
 		"backlog --door x":   "must be one of [allow",
+		"backlog --dur 1ns":  "--dur 1ns: must be",
+		"backlog --call 1h":  "--call 1h0m0s: must be",
 		"backlog --load NaN": `--load "NaN": must be`,
 		"features --rounds 1 --dur 1ms --only none more": `unexpected argument "more"`,
 		"features --only wings":                          "there are: none,",

@@ -71,8 +71,11 @@ func (o *options) complete(doorList, loadList string) error {
 		}
 		o.loads = append(o.loads, load)
 	}
-	if o.call < 10*time.Microsecond || o.dur <= 0 {
-		faults = append(faults, fmt.Errorf("--call %v, --dur %v: must be at least 10µs, and above 0", o.call, o.dur))
+	if o.call < 10*time.Microsecond || o.call >= patience {
+		faults = append(faults, fmt.Errorf("--call %v: must be at least 10µs, and less than the %v that a client waits", o.call, patience))
+	}
+	if o.dur < 10*o.call {
+		faults = append(faults, fmt.Errorf("--dur %v: must be at least ten times --call", o.dur))
 	}
 	if o.concurrency < 1 || o.procs < 1 || o.hogs < 0 {
 		faults = append(faults, fmt.Errorf("--concurrency %d, --procs %d, --hogs %d: must be at least 1, 1 and 0",
