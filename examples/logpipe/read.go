@@ -142,7 +142,9 @@ func (s *source) each(ctx context.Context, stdin io.Reader, maxLine int, yield f
 		return err
 	}
 	defer func() { _ = in.Close() }() // it is only read
-	lines := newLineReader(interruptible(ctx, in, piped), maxLine)
+	// A read costs a goroutine, so a low bound must not make reads small. The line
+	// reader takes this buffer for its own, unless it needs a larger one.
+	lines := newLineReader(bufio.NewReaderSize(interruptible(ctx, in, piped), readSize), maxLine)
 	for {
 		l, err := lines.next(ctx)
 		if errors.Is(err, io.EOF) {

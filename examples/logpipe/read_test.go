@@ -201,3 +201,17 @@ func TestAFileOfAFolderIsNotStandardInput(t *testing.T) {
 	require.Len(t, list, 1)
 	require.Equal(t, "./-", list[0].path)
 }
+
+// Each read costs a goroutine and a system call.
+func TestReadsAreLargeHoweverShortLinesMustBe(t *testing.T) {
+	const lines, text = 10_000, "sixteen bytes..\n"
+	in, reads := strings.NewReader(strings.Repeat(text, lines)), 0
+	counted := readerFunc(func(p []byte) (int, error) {
+		reads++
+		return in.Read(p)
+	})
+	s := &source{path: "-"}
+	require.NoError(t, s.each(t.Context(), counted, 256, func(*line) error { return nil }))
+	require.EqualValues(t, lines, s.lines)
+	require.LessOrEqual(t, reads, lines*len(text)/readSize+2, "one for the rest, one for the end")
+}
