@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"strings"
 	"text/tabwriter"
+	"unicode/utf16"
+	"unicode/utf8"
 
 	"github.com/sedabus/seda/bus"
 )
@@ -139,16 +141,36 @@ func ranked(counts map[countRow]uint64) []countRow {
 
 // write writes the report as JSON or as tables.
 func (r *report) write(w io.Writer, asJSON bool) error {
+	var b strings.Builder
 	if asJSON {
-		enc := json.NewEncoder(w)
+		enc := json.NewEncoder(&b)
 		enc.SetIndent("", "  ")
 		enc.SetEscapeHTML(false)
-		return enc.Encode(r)
+		if err := enc.Encode(r); err != nil {
+			return err
+		}
+		_, err := w.Write(escaped(b.String()))
+		return err
 	}
-	var b strings.Builder
 	r.text(&b)
 	_, err := io.WriteString(w, b.String())
 	return err
+}
+
+// escaped returns JSON that says the same, with escapes for what the tables
+// would quote: the encoder leaves most of that as it is.
+func escaped(text string) []byte {
+	out := make([]byte, 0, len(text))
+	for _, r := range text {
+		if r == '\n' || strconv.IsPrint(r) { // a line feed is the encoder's own
+			out = utf8.AppendRune(out, r)
+			continue
+		}
+		for _, unit := range utf16.AppendRune(nil, r) {
+			out = fmt.Appendf(out, `\u%04x`, unit)
+		}
+	}
+	return out
 }
 
 // text writes the tables that have rows. Names and texts come from the input, so whatever a
