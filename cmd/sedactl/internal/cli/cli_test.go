@@ -354,6 +354,17 @@ func TestOutputThatFails(t *testing.T) {
 	}
 }
 
+func TestADemoThatCannotBeShownEndsEarly(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		begin := time.Now()
+		got := world{stdout: closedPipe{}}.call(append(sparse, "--duration", "10s")...)
+		assert.Equal(t, ExitFailure, got.code)
+		assert.Equal(t, "sedactl: the demo ends, since it cannot be shown: pipe is closed\n", got.errors)
+		assert.Less(t, time.Since(begin), 2*lineEvery, "virtual time: it did not go on")
+	})
+}
+
 // One time that is far off would let those of the whole trace overflow.
 func TestATraceOfCenturiesIsRefused(t *testing.T) {
 	t.Parallel()

@@ -130,8 +130,10 @@ func runDemo(env *Env, f *demoFlags) error {
 	if err := f.config.Check(); err != nil {
 		return err
 	}
-	ctx, stop, release := interrupts(env)
+	ctx, load, release := interrupts(env)
 	defer release()
+	load, stop := context.WithCancel(load)
+	defer stop()
 	if f.serve != "" {
 		f.config.Started = func(buses []*bus.Bus) (func(), error) { return serveDemo(ctx, env, f.serve, buses) }
 	}
@@ -140,7 +142,12 @@ func runDemo(env *Env, f *demoFlags) error {
 	if err := d.open(); err != nil {
 		return failed(err)
 	}
-	s, err := demo.Run(ctx, f.config, stop, demo.View{Every: d.every, Show: d.show})
+	show := func(frame *demo.Frame) {
+		if d.show(frame); d.err != nil {
+			stop() // the run has failed already, and will have no summary
+		}
+	}
+	s, err := demo.Run(ctx, f.config, load.Done(), demo.View{Every: d.every, Show: show})
 	if err := errors.Join(err, d.close()); err != nil {
 		return failed(err)
 	}
@@ -229,12 +236,12 @@ func (f *demoFlags) readTrace(stderr io.Writer) error {
 // as the same: some tools signal both a process and its group.
 const sameInterrupt = 250 * time.Millisecond
 
-// interrupts turns the first interrupt into the end of stop, and the second
+// interrupts turns the first interrupt into the end of load, and the second
 // one into the end of ctx. The third ends the process, which may be writing to a pipe that nobody reads.
-func interrupts(env *Env) (ctx context.Context, stop <-chan struct{}, release func()) {
+func interrupts(env *Env) (ctx, load context.Context, release func()) {
 	ctx, cut := context.WithCancel(context.Background())
 	signals, stopSignals := env.Notify()
-	drain := make(chan struct{})
+	load, drain := context.WithCancel(context.Background())
 	over := make(chan struct{})
 	go func() { // ends with release
 		defer close(over)
@@ -248,7 +255,7 @@ func interrupts(env *Env) (ctx context.Context, stop <-chan struct{}, release fu
 			switch {
 			case first.IsZero():
 				first = time.Now()
-				close(drain)
+				drain()
 			case time.Since(first) > sameInterrupt:
 				cut()
 				time.AfterFunc(sameInterrupt, stopSignals)
@@ -256,8 +263,9 @@ func interrupts(env *Env) (ctx context.Context, stop <-chan struct{}, release fu
 			}
 		}
 	}()
-	return ctx, drain, func() {
+	return ctx, load, func() {
 		stopSignals()
+		drain()
 		cut()
 		<-over
 	}
@@ -301,7 +309,7 @@ func (d *display) open() (err error) {
 	return err
 }
 
-// show is the View's.
+// show shows a frame, and keeps the first error.
 func (d *display) show(f *demo.Frame) {
 	var err error
 	switch {
@@ -319,8 +327,8 @@ func (d *display) show(f *demo.Frame) {
 		}
 		_, err = io.WriteString(d.w, text)
 	}
-	if d.err == nil {
-		d.err = err
+	if d.err == nil && err != nil {
+		d.err = fmt.Errorf("the demo ends, since it cannot be shown: %w", err)
 	}
 }
 
