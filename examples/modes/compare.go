@@ -19,7 +19,9 @@ func compare(ctx context.Context, o *options, stdout io.Writer) error {
 	for i := range o.keys {
 		o.names = append(o.names, "key-"+strconv.Itoa(i))
 	}
-	_, _ = fmt.Fprintf(stdout, "%s, %d processors, %d rounds of %v\n\n", o.describe(), runtime.GOMAXPROCS(0), o.rounds, o.length)
+	if _, err := fmt.Fprintf(stdout, "%s, %d processors, %d rounds of %v\n\n", o.describe(), runtime.GOMAXPROCS(0), o.rounds, o.length); err != nil {
+		return err // nobody would see the table either
+	}
 	runs := make([][]figures, len(o.shards))
 	for round := range o.rounds {
 		for i := range o.shards {

@@ -124,3 +124,14 @@ func TestCalibratesByAClockWithLongSteps(t *testing.T) {
 	})
 	assert.InDelta(t, 500, perMicro, 1, "10,000 turns between two looks, and 50 looks a millisecond")
 }
+
+// With a context that has ended, the first run would fail with another error.
+func TestNothingIsMeasuredIfNothingCanBeWritten(t *testing.T) {
+	o, err := parseFlags(nil, io.Discard)
+	require.NoError(t, err)
+	r, w := io.Pipe()
+	require.NoError(t, r.Close())
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	require.ErrorIs(t, compare(ctx, &o, w), io.ErrClosedPipe)
+}

@@ -14,7 +14,9 @@ import (
 // compare tries each load without and with a shedder and prints a line for
 // each.
 func compare(ctx context.Context, o *options, listen func() (*network, error), stdout io.Writer) error {
-	_, _ = fmt.Fprintf(stdout, "%d workers of %v: a capacity of %.4g a second\n\n", o.workers, o.service, o.capacity())
+	if _, err := fmt.Fprintf(stdout, "%d workers of %v: a capacity of %.4g a second\n\n", o.workers, o.service, o.capacity()); err != nil {
+		return err // nobody would see the table either
+	}
 	table := tabwriter.NewWriter(stdout, 0, 0, 2, ' ', tabwriter.AlignRight)
 	_, _ = fmt.Fprint(table, "load\tshedder\tsent\tin time\tlate\trefused\tfailed\tunsent\tin time/s\tof capacity\tp50\tp99\t\n")
 	var errs []error
@@ -42,13 +44,14 @@ func compare(ctx context.Context, o *options, listen func() (*network, error), s
 	if err := table.Flush(); err != nil {
 		errs = append(errs, err)
 	}
+	var err error
 	switch {
 	case ctx.Err() != nil:
-		_, _ = fmt.Fprintln(stdout, "\ninterrupted: runs that were not finished are left out")
+		_, err = fmt.Fprintln(stdout, "\ninterrupted: runs that were not finished are left out")
 	case len(errs) == 0:
-		_, _ = fmt.Fprintln(stdout, "\nthe account balances: every request was served or refused, and the shedder counted the same")
+		_, err = fmt.Fprintln(stdout, "\nthe account balances: every request was served or refused, and the shedder counted the same")
 	}
-	return errors.Join(errs...)
+	return errors.Join(append(errs, err)...)
 }
 
 func onOff(on bool) string {

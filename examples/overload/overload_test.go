@@ -178,6 +178,32 @@ func TestATableThatCannotBeWrittenIsAnError(t *testing.T) {
 	})
 }
 
+// fullAt fails to write what holds its text.
+type fullAt string
+
+func (f fullAt) Write(p []byte) (int, error) {
+	if bytes.Contains(p, []byte(f)) {
+		return 0, io.ErrShortWrite
+	}
+	return len(p), nil
+}
+
+func TestOutputThatFailsEndsTheComparison(t *testing.T) {
+	for text, want := range map[fullAt]int{"workers": 0, "p99": 2, "balances": 2} {
+		synctest.Test(t, func(t *testing.T) {
+			o, err := parseFlags([]string{"--loads", "0.1", "--for", "100ms"}, io.Discard)
+			require.NoError(t, err)
+			runs := 0
+			listen := func() (*network, error) {
+				runs++
+				return inProcess()
+			}
+			assert.ErrorIs(t, compare(t.Context(), &o, listen, text), io.ErrShortWrite, text)
+			assert.Equal(t, want, runs, text)
+		})
+	}
+}
+
 // compared is what the program prints and returns on a network in a bubble.
 func compared(t *testing.T, listen func() (*network, error), args string) (text string, err error) {
 	t.Helper()
