@@ -92,6 +92,33 @@ func TestTextsOfOthersDoNotSteerTheTerminal(t *testing.T) {
 	}
 }
 
+// After one of these a terminal may show the rest of the line in another order.
+func TestTextsOfOthersDoNotReorderALine(t *testing.T) {
+	t.Parallel()
+	const turns = "\u202a\u202e\u2066\u2069"
+	const text = `"a\\` + turns + `\nthe end"`
+	for _, c := range []struct{ args, kind, body string }{
+		{"dlq show 1", api.TypeJSON, `{"attempts":1,"error":` + text + `}`},
+		{"dlq show 1 -o json", api.TypeJSON, `{"attempts":1,"error":` + text + `}`},
+		{"dlq show 1 --content -o yaml", api.TypeJSON, `{"redacted":false,"headers":{` + text + `:` + text + `}}`},
+		{"get", api.TypeProblem, `{"reason":"conflict","detail":` + text + `}`},
+		{"watch --limit 1 -o json", api.TypeEvents, "event: change\ndata: {\"reason\":" + text + "}\n\n"},
+	} {
+		got := world{}.call(append(strings.Fields(c.args), "--server", answering(t, c.kind, c.body))...)
+		all := got.out + got.errors
+		assert.Contains(t, all, "the end", c.args)
+		assert.False(t, strings.ContainsAny(all, turns), "%s: %+q", c.args, all)
+	}
+	for _, form := range []string{formJSON, formYAML} {
+		out, err := formatted([]byte(`{`+text+`:`+text+`}`), form)
+		require.NoError(t, err)
+		var got map[string]string
+		require.NoError(t, decodeYAML(out, &got))
+		const want = `a\` + turns + "\nthe end"
+		assert.Equal(t, map[string]string{want: want}, got, form)
+	}
+}
+
 func TestHeadersOfALetterAreInOrderAndApartFromTheirValues(t *testing.T) {
 	t.Parallel()
 	server := answering(t, api.TypeJSON, `{"size":-1,"redacted":false,"headers":{"traceparent":"00-4b","b":"2","a":"1"}}`)

@@ -306,12 +306,13 @@ func formatted(body json.RawMessage, form string) ([]byte, error) {
 	if err := e.Encode(&doc); err != nil {
 		return nil, fmt.Errorf("print the answer: %w", err)
 	}
-	return out.Bytes(), e.Close()
+	// The encoder has written some of them out again, in the quotes that blockStyle has left.
+	return rawInJSON.ReplaceAllFunc(out.Bytes(), escape), e.Close()
 }
 
 // rawInJSON are the characters that a text in JSON may hold as they are, and that
-// YAML refuses or takes for the end of a line, and a terminal for a command.
-var rawInJSON = regexp.MustCompile(`[\x{7f}-\x{9f}\x{fffe}\x{ffff}]`)
+// YAML refuses or takes for the end of a line, and a terminal for a command or a change of direction.
+var rawInJSON = regexp.MustCompile(`[\x{7f}-\x{9f}\x{202a}-\x{202e}\x{2066}-\x{2069}\x{fffe}\x{ffff}]`)
 
 func escape(char []byte) []byte { return fmt.Appendf(nil, `\u%04x`, bytes.Runes(char)[0]) }
 
@@ -324,7 +325,7 @@ func blockStyle(n *yaml.Node) {
 	if n.Kind != yaml.ScalarNode && len(n.Content) > 0 {
 		n.Style = 0
 	}
-	if n.Kind == yaml.ScalarNode && n.Tag == "!!str" && !misread.MatchString(n.Value) {
+	if n.Kind == yaml.ScalarNode && n.Tag == "!!str" && !misread.MatchString(n.Value) && !rawInJSON.MatchString(n.Value) {
 		n.Style = 0 // the encoder quotes what needs it
 	}
 	for _, c := range n.Content {

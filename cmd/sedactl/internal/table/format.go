@@ -73,10 +73,11 @@ func figures(v float64, unit, next string) string {
 	return "1.00" + next
 }
 
-// Clean keeps text from elsewhere from steering the terminal.
+// Clean keeps text from elsewhere from steering the terminal, and from
+// turning the direction in which the rest of its line is shown.
 func Clean(s string) string {
 	return strings.Map(func(r rune) rune {
-		if r < ' ' || r >= 0x7f && r < 0xa0 {
+		if r < ' ' || r >= 0x7f && r < 0xa0 || r >= 0x202a && r <= 0x202e || r >= 0x2066 && r <= 0x2069 {
 			return '\uFFFD'
 		}
 		return r
