@@ -127,3 +127,7 @@ func (s *Stage) LapseAsOf(ago time.Duration) {
 		(*lapse)(d).fire(s.bus.clock.Now() - int64(ago))
 	}
 }
+
+// Yielded says whether an executor of s, without shards, has just yielded although nothing arrived.
+// It uses up a turn.
+func (s *Stage) Yielded() bool { return !s.yields.Due(s.bus.clock.Now() + int64(time.Hour)) }

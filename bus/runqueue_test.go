@@ -5,6 +5,7 @@ import (
 	"runtime"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/assert"
@@ -47,6 +48,26 @@ func TestAStageSeesCallersThatWaitForAProcessor(t *testing.T) {
 			}
 		}
 		assert.Greater(t, seen, crowds/2, "crowds of which any was refused, with %d shards", shards)
+	}
+}
+
+// It would start a handler for each caller that comes, and all of them would be late.
+func TestAStageWithManyHandlersDoesNotYield(t *testing.T) {
+	for _, c := range []struct {
+		procs, concurrency int
+		yields             bool
+	}{{1, 4, true}, {1, 5, false}, {2, 8, true}, {2, 9, false}} {
+		before := runtime.GOMAXPROCS(c.procs)
+		t.Cleanup(func() { runtime.GOMAXPROCS(before) })
+		bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "work", bus.StageConfig{Concurrency: c.concurrency}, sleepATurn)
+			bustest.Start(t, b)
+			require.NoError(t, s.Publish(t.Context(), &bus.Envelope{}))
+			time.Sleep(time.Millisecond)
+			synctest.Wait()
+			assert.Equal(t, c.yields, s.Yielded(), "%+v", c)
+			bustest.Drain(t, b)
+		})
 	}
 }
 
