@@ -37,3 +37,27 @@ func Example() {
 	fmt.Print(w.Code, " ", w.Body)
 	// Output: 200 hello
 }
+
+// A server that terminates TLS has a Listener in front of its handshakes. In a
+// program, the inner listener comes from net.Listen, and l goes to
+// http.Server.ServeTLS; the handler is what Middleware.Wrap has returned.
+func ExampleListener() {
+	server := httptest.NewUnstartedServer(http.NotFoundHandler())
+	l, err := shedhttp.NewListener(server.Listener, shedhttp.ListenerConfig{})
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
+	server.Listener = l
+	server.StartTLS()
+	defer server.Close()
+
+	res, err := server.Client().Transport.RoundTrip(httptest.NewRequest(http.MethodGet, server.URL, http.NoBody))
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
+	_ = res.Body.Close()
+	fmt.Printf("%s, %+v\n", res.Status, l.Stats())
+	// Output: 404 Not Found, {Passed:1 Refused:0 Waiting:0}
+}

@@ -1,5 +1,5 @@
 // Package shedhttp puts a shedder.Shedder in front of an http.Handler, so that an HTTP server
-// stays useful under any overload.
+// stays useful under overload.
 //
 //	s, err := shedder.New(shedder.Config{Concurrency: 32})
 //	...
@@ -32,6 +32,9 @@
 // With a rate of 100 a second and a burst of 10, 200 workers that started together got 10 a second
 // done, and about 100 with the random time (virtual time). Where clients cannot be changed, leave the
 // burst at what one second brings.
+//
+// A server that terminates TLS itself also needs a [Listener]. Handshakes come before the
+// Middleware, and under overload they can take all the processor time.
 //
 // If the handler panics or hijacks the connection, the request's place is given back and the
 // shedder learns nothing from it. The panic is not recovered. A hijack frees the place at once,

@@ -1,0 +1,236 @@
+package shedhttp
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net"
+	"runtime"
+	"sync"
+	"time"
+
+	"github.com/sedabus/seda/internal/clock"
+)
+
+const (
+	defaultMaxWait = time.Second
+
+	// shortWait divides MaxWait. That is how long a queue keeps its order, and how long one waits in a lasting queue.
+	shortWait = 10
+
+	// A yield earns one connection, and one more for each perConnection of processor time that others have had.
+	// So work that never waits cannot shut new connections out, and handshakes of 1 ms take a quarter of the time.
+	perConnection = 4 * time.Millisecond
+	// longestYield bounds what is earned, since handshakes longer than perConnection lengthen the next yield.
+	longestYield = 64 * time.Millisecond
+)
+
+// ListenerConfig configures a [Listener]. The zero value is ready for use.
+type ListenerConfig struct {
+	// MaxWait is how long a burst of connections may take to be worked off: 0 or more; 0 is 1 s. When the
+	// queue has not been empty for that long, connections are refused after a tenth of it, until none
+	// has been refused for MaxWait. Each one that waits holds a file descriptor, so a server needs as many
+	// as arrive within MaxWait.
+	MaxWait time.Duration
+}
+
+// ListenerStats counts what has become of the connections that a [Listener] has taken from the system.
+// Each of them is in exactly one field.
+type ListenerStats struct {
+	Passed  uint64 // returned by Accept
+	Refused uint64 // closed unread, for their wait or by Close
+	Waiting int
+}
+
+// Listener keeps new connections from crowding out the requests on those that a server already has.
+// Use it, besides a [Middleware], in a server that terminates TLS itself.
+//
+// A handshake comes before any Middleware, and an HTTP/1 client opens another connection whenever its
+// others are busy. So late answers cause handshakes, which make the answers later, until nothing is
+// served in time. A Listener lets the other goroutines run between two connections. That costs little
+// while a processor is idle. While none is, connections wait: in the order of their arrival for a tenth
+// of [ListenerConfig.MaxWait], and then the newest goes first. Those that wait too long are closed unread,
+// which clients see as a reset. That is controlled delay with adaptive LIFO (B. Maurer, "Fail at Scale", 2015).
+//
+// It knows no classes and no [Config.Skip], so serve health checks on another port. While other goroutines
+// compute on all processors, it passes on only some 250 connections a second for each processor, even if the
+// server could bear more.
+//
+// A Listener is safe for concurrent use.
+type Listener struct {
+	inner   net.Listener
+	maxWait int64
+	clock   *clock.Clock
+
+	mu      sync.Mutex
+	changed sync.Cond // of waiting, fault or closed
+	waiting []arrival // the oldest first
+	since   int64     // when the queue began
+	lastsTo int64     // until when it counts as lasting, even if it is empty: refusals have made it so
+	earned  int       // connections that may pass before the next yield
+	taking  bool      // takeIn runs, or has left a fault that Accept has not returned yet
+	fault   error
+	closed  bool
+	stats   ListenerStats // without Waiting
+}
+
+type arrival struct {
+	conn net.Conn
+	at   int64
+}
+
+// NewListener returns a Listener that owns inner. The connections are those of inner, unwrapped.
+// From the first Accept until Close, a goroutine takes them from inner as they arrive.
+func NewListener(inner net.Listener, c ListenerConfig) (*Listener, error) {
+	var errs []error
+	if inner == nil {
+		errs = append(errs, errors.New("shedhttp: the inner listener is nil: make one with net.Listen"))
+	}
+	if c.MaxWait < 0 {
+		errs = append(errs, fmt.Errorf("shedhttp: MaxWait %v: must be positive, or 0 (1s)", c.MaxWait))
+	}
+	if err := errors.Join(errs...); err != nil {
+		return nil, err
+	}
+	l := &Listener{inner: inner, maxWait: int64(cmp.Or(c.MaxWait, defaultMaxWait)), clock: clock.New()}
+	l.changed.L = &l.mu
+	return l, nil
+}
+
+// Accept implements net.Listener. An error of the inner listener is returned as it is, when no connection
+// waits any more; the next call tries again.
+func (l *Listener) Accept() (net.Conn, error) {
+	l.pace()
+	for {
+		l.refuseLate()
+		if conn, err := l.next(); conn != nil || err != nil {
+			return conn, err
+		}
+	}
+}
+
+// pace lets the goroutines run that the server has started for the last connections, and all others.
+func (l *Listener) pace() {
+	l.mu.Lock()
+	due := len(l.waiting) > 0 && l.earned == 0
+	l.mu.Unlock()
+	if !due {
+		return
+	}
+	began := l.clock.Now()
+	runtime.Gosched()
+	took := min(time.Duration(l.clock.Now()-began), longestYield)
+	earned := 1 + int(took*time.Duration(runtime.GOMAXPROCS(0))/perConnection)
+	l.mu.Lock()
+	l.earned = earned
+	l.mu.Unlock()
+}
+
+// next returns a connection or an error, or else neither after waiting for a change.
+func (l *Listener) next() (net.Conn, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	switch {
+	case l.closed:
+		return nil, fmt.Errorf("shedhttp: accept: %w", net.ErrClosed)
+	case len(l.waiting) > 0:
+		return l.passLocked(), nil
+	case l.fault != nil:
+		err := l.fault
+		l.fault, l.taking = nil, false
+		return nil, err
+	case !l.taking:
+		l.taking = true
+		go l.takeIn()
+	}
+	l.changed.Wait()
+	return nil, nil
+}
+
+// passLocked takes the connection out whose turn it is. In a lasting queue, the client of the oldest
+// is the most likely to have gone.
+func (l *Listener) passLocked() net.Conn {
+	all, i := l.waiting, 0
+	if l.clock.Now()-l.since > l.maxWait/shortWait {
+		i = len(all) - 1
+		l.waiting = all[:i]
+	} else {
+		l.waiting = all[1:]
+	}
+	conn := all[i].conn
+	all[i] = arrival{}
+	l.earned = max(0, l.earned-1)
+	l.stats.Passed++
+	return conn
+}
+
+// takeIn empties the system's backlog, which would hand out the oldest connection first, and tell no age.
+func (l *Listener) takeIn() {
+	for l.put(l.inner.Accept()) {
+		l.refuseLate()
+	}
+}
+
+// put takes in what the inner listener has returned, and says whether to go on.
+func (l *Listener) put(conn net.Conn, err error) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	defer l.changed.Broadcast()
+	if err != nil {
+		l.fault = err
+		return false
+	}
+	now := l.clock.Now()
+	if len(l.waiting) == 0 && now > l.lastsTo {
+		l.since = now
+	}
+	l.waiting = append(l.waiting, arrival{conn, now})
+	return true
+}
+
+// refuseLate closes the connections that have waited for too long, or all if l is closed.
+func (l *Listener) refuseLate() {
+	var late []net.Conn
+	l.mu.Lock()
+	for now := l.clock.Now(); len(l.waiting) > 0 && (l.closed || l.lateLocked(now)); {
+		late = append(late, l.waiting[0].conn)
+		l.waiting[0] = arrival{}
+		l.waiting = l.waiting[1:]
+		l.lastsTo = now + l.maxWait
+	}
+	l.stats.Refused += uint64(len(late))
+	l.mu.Unlock()
+	for _, conn := range late {
+		_ = conn.Close()
+	}
+}
+
+// lateLocked says whether the oldest connection has waited for too long.
+func (l *Listener) lateLocked(now int64) bool {
+	return now-l.since > l.maxWait && now-l.waiting[0].at > l.maxWait/shortWait
+}
+
+// Close closes the inner listener and returns its error. It refuses the connections that wait, as the
+// system does with its backlog, and ends all calls of Accept.
+func (l *Listener) Close() error {
+	l.mu.Lock()
+	l.closed = true
+	l.changed.Broadcast()
+	l.mu.Unlock()
+	err := l.inner.Close()
+	l.refuseLate()
+	return err
+}
+
+// Addr is that of the inner listener.
+func (l *Listener) Addr() net.Addr { return l.inner.Addr() }
+
+// Stats returns the counts since NewListener. The server never sees a refused connection, so that only
+// these tell of it.
+func (l *Listener) Stats() ListenerStats {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	s := l.stats
+	s.Waiting = len(l.waiting)
+	return s
+}
