@@ -3,6 +3,7 @@ package main
 import (
 	"bufio"
 	"cmp"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -11,6 +12,7 @@ import (
 	"net/http"
 	"slices"
 	"sync"
+	"syscall"
 	"time"
 )
 
@@ -20,6 +22,8 @@ const patience = 500 * time.Millisecond
 // clients send one request at a time over each connection, and keep those that were answered.
 type clients struct {
 	addr string
+	tls  bool
+	keep int // idle connections
 
 	mu      sync.Mutex
 	idle    []*conn
@@ -34,13 +38,13 @@ type conn struct {
 	in *bufio.Reader
 }
 
-// offer sends requests as a Poisson process of that rate a second. It counts those that are due during dur.
-func offer(addr string, rate float64, dur time.Duration) *clients {
-	c := &clients{addr: addr}
+// offer sends requests as a Poisson process of that rate a second. It counts those that are due during o.dur.
+func (o *options) offer(addr string, rate float64) *clients {
+	c := &clients{addr: addr, tls: keys[o.key] != nil, keep: o.keep}
 	random := rand.New(rand.NewPCG(1, 2)) // the same arrivals for each door
-	began, warm := time.Now(), dur/4
+	began, warm := time.Now(), o.dur/4
 	var wg sync.WaitGroup
-	for at := time.Duration(0); at < warm+dur; at += time.Duration(random.ExpFloat64() / rate * float64(time.Second)) {
+	for at := time.Duration(0); at < warm+o.dur; at += time.Duration(random.ExpFloat64() / rate * float64(time.Second)) {
 		due, counts := began.Add(at), at >= warm
 		time.Sleep(time.Until(due))
 		wg.Go(func() {
@@ -66,8 +70,14 @@ func (c *clients) ask(deadline time.Time) (status int, err error) {
 		return 0, err
 	}
 	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.idle = append(c.idle, to)
+	kept := len(c.idle) < c.keep
+	if kept {
+		c.idle = append(c.idle, to)
+	}
+	c.mu.Unlock()
+	if !kept {
+		_ = to.Close()
+	}
 	return status, nil
 }
 
@@ -86,6 +96,9 @@ func (c *clients) connect(deadline time.Time) (*conn, error) {
 	}
 	if tcp, ok := raw.(*net.TCPConn); ok {
 		_ = tcp.SetLinger(0) // or else the ports are used up
+	}
+	if c.tls {
+		raw = tls.Client(raw, &tls.Config{InsecureSkipVerify: true}) //nolint:gosec // the server has just made up its key
 	}
 	return &conn{raw, bufio.NewReader(raw)}, nil
 }
@@ -110,6 +123,8 @@ func (c *clients) count(took time.Duration, status int, err error) {
 	switch {
 	case took >= patience:
 		c.hungUp++
+	case errors.Is(err, syscall.ECONNRESET): // by a Listener; a server that has died refuses the next connection
+		c.refused++
 	case err != nil:
 		c.err = cmp.Or(c.err, err)
 	case status == http.StatusOK:

@@ -1,6 +1,6 @@
 // Command backlog overloads a real HTTP server whose handlers only compute. Such a server has its
-// backlog in the Go scheduler unless something brings it to the door. The server is another process,
-// and the clients do not slow down for it. See docs/overload.md.
+// backlog in the Go scheduler unless something brings it to the door, and with TLS its handshakes can crowd
+// out the work. The server is another process, and the clients do not slow down for it. See docs/overload.md.
 package main
 
 import (
@@ -22,6 +22,9 @@ type options struct {
 	concurrency int
 	procs       int
 	hogs        int
+	key         string
+	keep        int
+	listener    bool
 	dur         time.Duration
 	under       string
 	steps       int // of a call, see compute
@@ -36,6 +39,9 @@ func main() {
 	flag.IntVar(&o.concurrency, "concurrency", 1, "requests that are served at once")
 	flag.IntVar(&o.procs, "procs", 1, "GOMAXPROCS of the server")
 	flag.IntVar(&o.hogs, "hogs", 0, "other goroutines of the server that compute all the time")
+	flag.StringVar(&o.key, "tls", "none", "key of the server's certificate: none, ecdsa (P-256), rsa (2048 bits) or rsa4096")
+	flag.IntVar(&o.keep, "keep", 10_000, "idle connections that the clients keep")
+	flag.BoolVar(&o.listener, "listener", false, "put a shedhttp.Listener in front of the server")
 	flag.DurationVar(&o.dur, "dur", 4*time.Second, "time measured for a row, after a quarter of that to warm up")
 	flag.StringVar(&o.under, "under", "", "command that starts the server, such as \"taskset -c 0\"")
 	flag.IntVar(&o.steps, "serve", 0, "be the server, with so many steps a call")
@@ -81,14 +87,26 @@ func (o *options) complete(doorList, loadList string) error {
 		faults = append(faults, fmt.Errorf("--concurrency %d, --procs %d, --hogs %d: must be at least 1, 1 and 0",
 			o.concurrency, o.procs, o.hogs))
 	}
+	return errors.Join(append(faults, o.checkConnections())...)
+}
+
+func (o *options) checkConnections() error {
+	var faults []error
+	if o.key != "none" && keys[o.key] == nil {
+		faults = append(faults, fmt.Errorf("--tls %q: must be none or one of %v", o.key, slices.Sorted(maps.Keys(keys))))
+	}
+	if o.keep < 0 {
+		faults = append(faults, fmt.Errorf("--keep %d: must be 0 or more", o.keep))
+	}
 	return errors.Join(faults...)
 }
 
 func (o *options) measure() error {
 	o.steps = stepsFor(o.call)
 	capacity := float64(o.procs) / o.call.Seconds()
-	fmt.Printf("Calls of %v, GOMAXPROCS %d, Concurrency %d, %d hogs. Clients hang up after %v.\n\n",
-		o.call, o.procs, o.concurrency, o.hogs, patience)
+	fmt.Printf("Calls of %v, GOMAXPROCS %d, Concurrency %d, %d hogs, TLS %s, Listener %v.\n",
+		o.call, o.procs, o.concurrency, o.hogs, o.key, o.listener)
+	fmt.Printf("Clients keep %d idle connections, and hang up after %v.\n\n", o.keep, patience)
 	fmt.Println("| door | load | in time, of the capacity | refused | hung up | p50 | p99 |\n|---|---|---|---|---|---|---|")
 	for _, load := range o.loads {
 		for _, door := range o.doors {
@@ -96,7 +114,7 @@ func (o *options) measure() error {
 			if err != nil {
 				return err
 			}
-			t := offer(addr, load*capacity, o.dur)
+			t := o.offer(addr, load*capacity)
 			if err := errors.Join(stop(), t.err); err != nil {
 				return fmt.Errorf("%s at a load of %g: %w", door, load, err)
 			}

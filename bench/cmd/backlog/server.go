@@ -6,8 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log"
 	"math"
-	"net"
 	"net/http"
 	"os"
 	"os/exec"
@@ -95,7 +95,7 @@ func (o *options) serve() error {
 	if err != nil {
 		return err
 	}
-	l, err := new(net.ListenConfig).Listen(context.Background(), "tcp", "127.0.0.1:0")
+	l, err := o.listen()
 	if err != nil {
 		return err
 	}
@@ -104,7 +104,9 @@ func (o *options) serve() error {
 	}
 	fmt.Println(l.Addr())
 	ended := make(chan error, 2)
-	go func() { ended <- (&http.Server{Handler: handler, ReadHeaderTimeout: time.Minute}).Serve(l) }()
+	server := &http.Server{Handler: handler, ReadHeaderTimeout: time.Minute}
+	server.ErrorLog = log.New(io.Discard, "", 0) // it has a line for each client that hangs up in its handshake
+	go func() { ended <- server.Serve(l) }()
 	go func() {
 		_, err := io.Copy(io.Discard, os.Stdin)
 		ended <- err
@@ -121,6 +123,7 @@ func (o *options) start(door string) (addr string, stop func() error, err error)
 	args := append(strings.Fields(o.under), self)
 	args = append(args, strings.Fields(fmt.Sprintf("--serve %d --door %s --concurrency %d --procs %d --hogs %d",
 		o.steps, door, o.concurrency, o.procs, o.hogs))...)
+	args = append(args, "--tls", o.key, fmt.Sprint("--listener=", o.listener))
 	cmd := exec.Command(args[0], args[1:]...) //nolint:gosec,noctx // the user's own command, ended by stop
 	cmd.Stderr = os.Stderr
 	_, inErr := cmd.StdinPipe() // so that the server ends with this process
