@@ -32,6 +32,9 @@ async function ask(path, options) {
   if (answer.type === 'opaqueredirect') { // not followed, since it would lead the token elsewhere; the API has none
     throw new Refused(0, { reason: 'offline', detail: 'A proxy redirects, perhaps to a login: reload this page.' });
   }
+  if (answer.status === 409 && answer.headers.has('Seda-Start')) { // no other conflict has that header
+    throw new Refused(409, { reason: 'elsewhere', detail: 'Nothing was changed: this has reached another replica than the one that is shown, or the program has started anew.' });
+  }
   let problem = {};
   try { problem = await answer.json(); } catch { /* a proxy answered, say */ }
   const reason = answer.status >= 500 ? 'offline' : 'unknown'; // a proxy may have passed the request on
@@ -52,8 +55,10 @@ export async function getExactly(path) {
 // newKey names one write, so that sending it again does it once.
 export const newKey = () => Array.from(crypto.getRandomValues(new Uint8Array(16)), (b) => b.toString(16).padStart(2, '0')).join('');
 
-export async function send(method, path, body, { key = newKey(), version } = {}) {
+// send writes. Only the start of the program that is named does it: another one has other figures, and does not know the key.
+export async function send(method, path, body, { key = newKey(), version, start } = {}) {
   const h = headers({ 'Idempotency-Key': key });
+  if (start) h.set('Seda-Start', start);
   if (body) h.set('Content-Type', 'application/json');
   if (version) h.set('If-Match', `"${version}"`);
   const answer = await ask(path, { method, headers: h, body: body && JSON.stringify(body) });

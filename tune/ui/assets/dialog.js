@@ -73,11 +73,16 @@ const lengths = { '': 'until somebody changes it', '5m': '5 minutes', '15m': '15
 
 const inDoubt = 'No answer came, so the change may be in force or not.';
 
+// atTheDoor has words for a refusal that says nothing of an earlier attempt.
+function atTheDoor({ reason, detail }) {
+  if (reason === 'elsewhere') return 'The last attempt has reached another replica, or the program has started anew.';
+  return reason === 'too_many' ? `Asked again, the program says: ${detail}.` : '';
+}
+
 // barred says why a write cannot be sent now, if so: it might meet something else than what was chosen.
 function barred({ ids, start }) {
-  if (!ids) return '';
-  if (start !== model.start) return 'The program has started anew, and what was chosen here may be something else now. Close this and look again.';
-  return model.link.up ? '' : 'This can be sent when the connection is back.';
+  if (start !== model.start) return 'The program has started anew, or another replica is shown now. What was chosen here may be something else there. Close this and look again.';
+  return ids && !model.link.up ? 'This can be sent when the connection is back.' : '';
 }
 
 function Form({ spec: first }) {
@@ -108,7 +113,7 @@ function Form({ spec: first }) {
     if (sent.length === 'hold' && held) Object.assign(body, { hold: held, on_expiry: back ? 'revert' : 'keep' });
     try {
       const signed = sent.method === 'DELETE' ? '?' + new URLSearchParams({ actor: body.actor, reason: body.reason }) : '';
-      const answer = await send(sent.method, sent.path + signed, sent.method === 'DELETE' ? null : body, { key: sent.key, version: sent.version });
+      const answer = await send(sent.method, sent.path + signed, sent.method === 'DELETE' ? null : body, { key: sent.key, version: sent.version, start: sent.start });
       if (!signedIn()) return;
       if (stillOpen()) shut();
       say(typeof sent.done === 'function' ? sent.done(answer) : sent.done, sent.undo?.(answer), first.from);
@@ -122,12 +127,13 @@ function Form({ spec: first }) {
         close(e);
         return;
       }
+      const since = unsure && atTheDoor(e);
       if (!stillOpen()) {
-        say(`${sent.title}: ${e.reason === 'offline' ? inDoubt : e.message}`);
+        say(`${sent.title}: ${since || e.reason === 'offline' ? inDoubt : e.message}`);
         return;
       }
-      if (unsure && e.reason === 'too_many') { // that says nothing of the first attempt
-        setProblem({ reason: 'offline', since: e.detail });
+      if (since) {
+        setProblem({ reason: 'offline', since });
         return;
       }
       if (e.reason === 'stale' && sent.fresh) {
@@ -190,7 +196,9 @@ function Refusal({ problem, spec, busy, again }) {
   } else if (reason === 'owned' && owner) {
     text = `Nothing was changed: ${owner.actor} holds this for another ${time(owner.left)}. Ask them, or wait.`;
   } else if (reason === 'offline') {
-    text = `${inDoubt} ${problem.since ? `Asked again, the program says: ${problem.since}. ` : ''}${barred(spec) ? '' : 'Trying again is safe: it is done once.'}`;
+    text = `${inDoubt} ${problem.since ? problem.since + ' ' : ''}${barred(spec) ? '' : 'Trying again is safe: it is done once.'}`;
+  } else if (reason === 'elsewhere' && !barred(spec)) {
+    text = `${detail} Try again. If this address leads to several replicas, open the page at the address of one.`;
   } else if (wait > 0) {
     text = `${detail}. Again possible in ${goDuration(Math.ceil(wait))}.`;
   } else if (reason === 'too_soon' || reason === 'too_many') {
