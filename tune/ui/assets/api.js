@@ -69,7 +69,7 @@ export async function send(method, path, body, { key = newKey(), version, start 
 export const pathOf = (stage, part = '') => 'v1/' + (stage ? 'stages/' + encodeURIComponent(stage) : 'bus') + (part && '/' + part);
 
 const silence = 5000; // statistics come each second: then the connection is dead
-const maxAge = 5000; // of figures that are called live
+export const maxAge = 5000; // of figures that are called live
 
 // follow reads events until it is aborted, and connects again when the stream
 // ends. on gets (name, data), and "begin" with the start of the program ahead of each stream;

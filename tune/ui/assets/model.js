@@ -1,6 +1,6 @@
 // What the page knows. One object, changed in one place, told to one listener.
 
-import { follow, get } from './api.js';
+import { follow, get, maxAge } from './api.js';
 
 const windowSize = 10; // seconds that rates are taken over
 
@@ -54,6 +54,7 @@ export async function open() {
   session = new AbortController();
   const { signal } = session;
   tell({ phase: 'open', me, problem: null });
+  document.addEventListener('visibilitychange', onShown, { signal });
   follow(onEvent, onLink, signal);
   refresh(signal);
 }
@@ -78,6 +79,11 @@ function onLink(up, since = Date.now()) {
   }
   if (up.status === 401 || up.status === 403) close(up);
   else tell({ link: { ...model.link, up: false, why: up } });
+}
+
+// A browser lets the timers of a hidden tab run once a minute, or not at all: nothing has noticed that its figures aged.
+function onShown() {
+  if (model.link.up && Date.now() - model.link.since > maxAge) tell({ link: { ...model.link, up: false } });
 }
 
 let streamed = 0; // how many changes events have brought

@@ -59,7 +59,7 @@ function useFocusInSight(picked) {
 function Verdict({ all }) {
   const { bus } = model.now;
   const r = model.rates.get('');
-  const old = !model.link.up && model.link.why; // nobody knows what is now
+  const old = !model.link.up; // nobody knows what is now
   const busy = bus.max_handlers ? `${count(bus.handlers)} of ${count(bus.max_handlers)}` : count(bus.handlers);
   return html`<section class=${'verdict ' + (old ? '' : all.level)} aria-label="Verdict">
     <div><h2>${old ? 'Last known: ' : all.level && html`<${Mark} level=${all.level} />`}${all.title}</h2>
