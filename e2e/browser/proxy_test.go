@@ -9,6 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/chromedp/chromedp"
+
 	"github.com/sedabus/seda/tune/api"
 )
 
@@ -58,6 +60,21 @@ func drip(w http.ResponseWriter, r *http.Request, mended <-chan struct{}, first,
 			return false
 		}
 	}
+}
+
+// Many seconds may pass in which nothing comes that would make the page draw.
+func TestTheAgeOfOldFiguresKeepsRising(t *testing.T) {
+	t.Parallel()
+	a := newAPI(t, newShop(t).bus)
+	srv := httptest.NewServer(a)
+	t.Cleanup(func() { a.Close(); srv.Close() })
+	p := openPage(t, srv.URL+"/ui/", "503", "ERR_")
+	p.waitFor(".link.ok")
+	p.hush("/v1/graph")
+	a.Close()
+	p.until(`waiting.includes("/v1/events")`)
+	p.do(chromedp.Evaluate[chromedp.Void](anHourLater))
+	p.shows(", 1 h ")
 }
 
 func TestALoginOfAProxyThatHasRunOutIsNamed(t *testing.T) {

@@ -56,12 +56,6 @@ function SignIn() {
 
 function Link() {
   const { link, now } = model;
-  const [, tick] = useState(0);
-  useEffect(() => {
-    if (link.up) return undefined;
-    const t = setInterval(() => tick((n) => n + 1), 1000);
-    return () => clearInterval(t);
-  }, [link.up]);
   if (link.up) return html`<span class="link ok"><i class="dot" aria-hidden="true"></i>live <span class="wide">${now && at(now.at)}</span></span>`;
   return html`<span class="link bad"><i class="dot" aria-hidden="true"></i>${now ? 'not live' : 'connecting'}</span>`;
 }
@@ -69,6 +63,12 @@ function Link() {
 // Stale says since when the figures are old.
 function Stale() {
   const { link, now } = model;
+  const [, tick] = useState(0);
+  useEffect(() => {
+    if (link.up) return undefined;
+    const t = setInterval(() => tick((n) => n + 1), 1000);
+    return () => clearInterval(t);
+  }, [link.up]);
   if (link.up || !now || !link.why) return null;
   const age = Math.max(0, Math.round((Date.now() - link.since) / 1000));
   return html`<p class="banner bad"><span><b role="alert">The connection is lost.</b>${' '}
