@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/chromedp/chromedp"
+	"github.com/stretchr/testify/assert"
 
 	"github.com/sedabus/seda/tune/api"
 )
@@ -20,7 +21,7 @@ func TestOldFiguresAreNotShownAsLive(t *testing.T) {
 	for name, rest := range map[string]string{"old readings": "%s", "a reading that does not end": "%.1s"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			a := newAPI(t, newShop(t).bus)
+			a := newAPI(t, failed(t, "pay", "declined"))
 			reading := httptest.NewRecorder()
 			a.ServeHTTP(reading, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "http://localhost/v1/stages", nil))
 			frame := fmt.Sprintf("event: stats\ndata: %s\n\n", bytes.TrimSpace(reading.Body.Bytes()))
@@ -34,6 +35,10 @@ func TestOldFiguresAreNotShownAsLive(t *testing.T) {
 			p := openPage(t, srv.URL+"/ui/", "ERR_")
 			p.waitFor(".link.ok")
 			p.until(`document.querySelector(".link.bad") && document.body.innerText.includes("too slow")`)
+			assert.NotContains(t, p.once("too slow"), "The connection is lost")
+			p.press("Dead letters")
+			p.press("Purge all")
+			p.shows("If the line stays slow, use sedactl.")
 			close(mended)
 			p.waitFor(".link.ok")
 		})

@@ -97,7 +97,7 @@ export async function follow(on, link, signal) {
           if (!made) return;
           link(true, made);
           // The buffers of a slow line hold minutes of figures. A new stream begins with the present.
-          if (Date.now() - made > maxAge) throw new Refused(0, { reason: 'offline', detail: 'The line is too slow.' });
+          if (Date.now() - made > maxAge) throw new Refused(0, { reason: 'slow', detail: 'The line is too slow.' });
         });
       }
     } catch (e) {

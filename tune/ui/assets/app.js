@@ -71,7 +71,7 @@ function Stale() {
   }, [link.up]);
   if (link.up || !now || !link.why) return null;
   const age = Math.max(0, Math.round((Date.now() - link.since) / 1000));
-  return html`<p class="banner bad"><span><b role="alert">The connection is lost.</b>${' '}
+  return html`<p class="banner bad"><span><b role="alert">${link.why.reason === 'slow' ? 'The figures come late.' : 'The connection is lost.'}</b>${' '}
     All figures are those of ${at(link.since)}, ${time(age)} ago. ${link.why.message} Trying again.</span></p>`;
 }
 

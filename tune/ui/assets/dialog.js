@@ -82,7 +82,8 @@ function atTheDoor({ reason, detail }) {
 // barred says why a write cannot be sent now, if so: it might meet something else than what was chosen.
 function barred({ ids, start }) {
   if (start !== model.start) return 'The program has started anew, or another replica is shown now. What was chosen here may be something else there. Close this and look again.';
-  return ids && !model.link.up ? 'This can be sent when the connection is back.' : '';
+  if (!ids || model.link.up) return '';
+  return model.link.why?.reason === 'slow' ? 'This cannot be sent while the figures come late. If the line stays slow, use sedactl.' : 'This can be sent when the connection is back.';
 }
 
 function Form({ spec: first }) {
