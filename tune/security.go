@@ -143,7 +143,8 @@ func (a *API) checkSite(r *http.Request) *api.Problem {
 	addr, _ := r.Context().Value(http.LocalAddrContextKey).(net.Addr)
 	unix := addr != nil && addr.Network() == "unix"
 	if !unix && !a.ourHost(r.Host) {
-		return problem(http.StatusForbidden, api.Forbidden, "the Host of the request is none that this server answers to")
+		return problem(http.StatusForbidden, api.Forbidden, fmt.Sprintf(
+			"this server does not answer to the Host %q: the program has to list the name in Options.Hosts, and a proxy in front has to pass the Host on", clip(r.Host)))
 	}
 	if s := r.Header.Get("Sec-Fetch-Site"); s != "" && s != "same-origin" && s != "none" {
 		return problem(http.StatusForbidden, api.Forbidden, "requests from pages of another site are refused")

@@ -62,6 +62,15 @@ func TestARefusedOriginIsNamedBesideTheHost(t *testing.T) {
 	require.Equal(t, 200, patch("ops.example:8443").Code)
 }
 
+// nginx sends the name of its upstream block, which the user has never typed.
+func TestARefusedHostIsNamedWithTheRemedy(t *testing.T) {
+	a := newAPI(t, newBus(t), tune.Options{Hosts: []string{"ops.example"}})
+	p := problemOf(t, do(a, "GET", "/v1/stages", "", "Host", "backend"), 403, api.Forbidden)
+	require.Contains(t, p.Detail, `"backend"`)
+	require.Contains(t, p.Detail, "Options.Hosts")
+	require.NotContains(t, p.Detail, "ops.example", "a page whose name was made to lead here can read this")
+}
+
 // A name may have been made to lead here; an address was not.
 func TestHostsThatAreAnswered(t *testing.T) {
 	a := newAPI(t, newBus(t), tune.Options{Hosts: []string{"Ops.example"}})
