@@ -25,6 +25,7 @@ type route struct {
 	serve        func(*call) (any, *api.Problem)
 	stream       func(http.ResponseWriter, *call) // in place of serve
 	payloads     bool                             // needs the right to see payloads
+	ids          bool                             // the answer has ids that writes take, and so says which run it is of
 	vital        bool                             // serve is called although Audit is far behind, see call.backlog
 }
 
@@ -50,11 +51,11 @@ func (a *API) table() []route {
 		{method: http.MethodPost, path: "/v1/stages/{name}/suspend", role: Write, serve: a.pause, vital: true},
 		{method: http.MethodPost, path: "/v1/stages/{name}/resume", role: Write, serve: a.resume, vital: true},
 		{method: http.MethodGet, path: "/v1/stages/{name}/advice", role: Read, serve: a.getAdvice},
-		{method: http.MethodGet, path: "/v1/stages/{name}/inflight", role: Read, serve: a.getInFlight},
+		{method: http.MethodGet, path: "/v1/stages/{name}/inflight", role: Read, serve: a.getInFlight, ids: true},
 		{method: http.MethodDelete, path: "/v1/stages/{name}/inflight/{id}", role: Write, serve: a.cancel},
-		{method: http.MethodGet, path: "/v1/letters", role: Read, serve: a.getLetters},
-		{method: http.MethodGet, path: "/v1/letters/{id}", role: Read, serve: a.getLetter},
-		{method: http.MethodGet, path: "/v1/letters/{id}/content", role: Read, serve: a.getContent, payloads: true},
+		{method: http.MethodGet, path: "/v1/letters", role: Read, serve: a.getLetters, ids: true},
+		{method: http.MethodGet, path: "/v1/letters/{id}", role: Read, serve: a.getLetter, ids: true},
+		{method: http.MethodGet, path: "/v1/letters/{id}/content", role: Read, serve: a.getContent, payloads: true, ids: true},
 		{method: http.MethodPost, path: "/v1/letters/redrive", role: Write, serve: a.redrive},
 		{method: http.MethodPost, path: "/v1/letters/purge", role: Write, serve: a.purge},
 		{method: http.MethodGet, path: "/v1/history", role: Read, serve: a.getHistory},
@@ -145,6 +146,9 @@ func (a *API) run(w http.ResponseWriter, q *http.Request, r *route) {
 	if r.stream != nil {
 		r.stream(w, c)
 		return
+	}
+	if r.ids {
+		c.header.Set(api.HeaderStart, a.hub.start)
 	}
 	send(w, c, r.serve)
 }

@@ -212,6 +212,9 @@ func headersOf(r *route, o *operation) object {
 	case api.Me:
 		return object{api.HeaderStart: required(header("string", "Tells this start of the program from others, which know none of its Idempotency-Keys."))}
 	}
+	if r.ids {
+		return object{api.HeaderStart: required(header("string", "The start of the program that these ids are of; to be sent with a write that names them."))}
+	}
 	if r.stream == nil {
 		return nil
 	}

@@ -3,6 +3,7 @@ package main
 import (
 	"net/http"
 	"net/http/httptest"
+	"strings"
 	"sync/atomic"
 	"testing"
 
@@ -103,4 +104,34 @@ func TestAChangeIsNotSentToAnotherStartOfTheProgram(t *testing.T) {
 	p.confirm("")
 	p.shows("In force: Handlers at once 3.")
 	require.Equal(t, 3, restarted.pay.Config().Concurrency)
+}
+
+// Each replica counts its ids from 1, so that a purge or a cancel would hit something that nobody has seen.
+func TestIdsOfAnotherReplicaAreNotOffered(t *testing.T) {
+	t.Parallel()
+	shown, other := newShop(t), newShop(t)
+	other.publish(t, 1, "order")
+	a, b := newAPI(t, shown.bus), newAPI(t, other.bus)
+	var astray atomic.Bool
+	astray.Store(true)
+	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if astray.Load() && (strings.HasSuffix(r.URL.Path, "/inflight") || r.URL.Path == "/v1/letters") {
+			b.ServeHTTP(w, r)
+			return
+		}
+		a.ServeHTTP(w, r)
+	}))
+	t.Cleanup(func() { a.Close(); srv.Close() })
+	p := openPage(t, srv.URL+"/ui/#/letters")
+	p.until(`/another replica|There are none/.test(document.body.innerText)`)
+	require.Contains(t, p.once(""), "another replica")
+
+	p.until(`location.hash = "#/stages/pay"`)
+	p.press("In handlers now")
+	p.until(`document.querySelector(".flights button, details [role=alert]")`)
+	require.Contains(t, p.once(""), "another replica")
+	require.False(t, evaluate[bool](p, `Boolean(document.querySelector(".flights button"))`))
+	astray.Store(false)
+	p.shows("Nothing.")
+	require.NotContains(t, p.once(""), "another replica")
 }

@@ -25,7 +25,8 @@ const (
 const (
 	// HeaderStart identifies one run of the program, also in the answer to /v1/me. Each run numbers its changes
 	// from 1. A client sends it back with Last-Event-ID, and gets the whole history if the program has restarted.
-	// A write that has it is refused by any other run, with [Conflict] and that run's own HeaderStart.
+	// A write that has it is refused by any other run, with [Conflict] and that run's own HeaderStart. The answers
+	// about dead letters and work in flight have it too, since each run also counts their ids anew.
 	HeaderStart = "Seda-Start"
 	// HeaderAfter is the id of the change after which the stream begins.
 	HeaderAfter = "Seda-After"

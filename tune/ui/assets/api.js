@@ -41,14 +41,20 @@ async function ask(path, options) {
   throw new Refused(answer.status, { reason, title: 'The server answered ' + answer.status + '.', ...problem });
 }
 
-export async function get(path, signal) {
+// read refuses an answer that says that it is of another start of the program than the one that is named.
+async function read(path, signal, start) {
   const answer = await ask(path, { headers: headers(), signal });
-  return answer.json();
+  const of = answer.headers.get('Seda-Start');
+  if (!start || !of || of === start) return answer;
+  answer.body?.cancel();
+  throw new Refused(0, { reason: 'elsewhere', detail: 'This was read from another replica than the one that is shown, or the program has started anew. If this address leads to several replicas, open the page at the address of one.' });
 }
 
+export const get = async (path, signal, start) => (await read(path, signal, start)).json();
+
 // getExactly is get for what is to be shown by JSON.stringify: numbers keep their digits, which an id of 64 bits would not.
-export async function getExactly(path) {
-  const answer = await ask(path, { headers: headers() });
+export async function getExactly(path, start) {
+  const answer = await read(path, undefined, start);
   return JSON.parse(await answer.text(), (_, v, of) => (typeof v === 'number' && of && String(v) !== of.source ? JSON.rawJSON(of.source) : v));
 }
 

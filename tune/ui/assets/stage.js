@@ -9,7 +9,7 @@ import { uneven } from './health.js';
 import { Settings, useSettings } from './knobs.js';
 import { canWrite, courseOf, isTopic, model } from './model.js';
 import { Mark, linkTo } from './parts.js';
-import { usePoll } from './poll.js';
+import { useIds, usePoll } from './poll.js';
 import { why, whyEnded } from './words.js';
 
 export function Stage({ name, of }) {
@@ -122,8 +122,9 @@ function InFlight({ path, s }) {
 }
 
 function Flights({ path, stage }) {
-  const { value } = usePoll((signal) => get(path + '/inflight', signal), 2000, [path, model.links]);
+  const { value, problem } = useIds((signal, start) => get(path + '/inflight', signal, start), 2000, [path]);
   const list = value?.in_flight ?? [];
+  if (problem?.reason === 'elsewhere' && !value) return html`<p class="note bad" role="alert">${problem.message}</p>`;
   if (value && !list.length) return html`<p class="quiet">Nothing.</p>`;
   return html`<ul class="flights">${list.slice(0, 50).map((f) => html`<li key=${f.id}>
     <span>${f.id}</span><span class=${f.overdue ? 'bad' : ''}>${time(f.age)}${f.overdue && ', overdue'}</span><span class="quiet">${f.attempt > 1 && 'attempt ' + f.attempt}</span>
