@@ -28,8 +28,8 @@ const (
 // ListenerConfig configures a [Listener]. The zero value is ready for use.
 type ListenerConfig struct {
 	// MaxWait is how long a burst of connections may take to be worked off: 0 or more; 0 is 1 s. When the
-	// queue has not been empty for that long, connections are refused after a tenth of it, until none
-	// has been refused for MaxWait. Each one that waits holds a file descriptor, so a server needs as many
+	// queue has not been empty for that long, connections are refused after a tenth of it, until MaxWait
+	// after that queue's last refusal. Each one that waits holds a file descriptor, so a server needs as many
 	// as arrive within MaxWait.
 	MaxWait time.Duration
 }
@@ -65,8 +65,9 @@ type Listener struct {
 	mu      sync.Mutex
 	changed sync.Cond // of waiting, fault or closed
 	waiting []arrival // the oldest first
-	since   int64     // when the queue began
-	lastsTo int64     // until when it counts as lasting, even if it is empty: refusals have made it so
+	since   int64     // when the queue began; a short gap after a refusal does not end it
+	lastsTo int64     // until when any queue counts as lasting, because one has lasted
+	refused int64     // when a connection was last refused, or 0
 	earned  int       // connections that may pass before the next yield
 	taking  bool      // takeIn runs, or has left a fault that Accept has not returned yet
 	fault   error
@@ -151,7 +152,7 @@ func (l *Listener) next() (net.Conn, error) {
 // is the most likely to have gone.
 func (l *Listener) passLocked() net.Conn {
 	all, i := l.waiting, 0
-	if l.clock.Now()-l.since > l.maxWait/shortWait {
+	if now := l.clock.Now(); now-l.since > l.maxWait/shortWait || now <= l.lastsTo {
 		i = len(all) - 1
 		l.waiting = all[:i]
 	} else {
@@ -181,7 +182,7 @@ func (l *Listener) put(conn net.Conn, err error) bool {
 		return false
 	}
 	now := l.clock.Now()
-	if len(l.waiting) == 0 && now > l.lastsTo {
+	if len(l.waiting) == 0 && (l.refused == 0 || now-l.refused > l.maxWait/shortWait) {
 		l.since = now
 	}
 	l.waiting = append(l.waiting, arrival{conn, now})
@@ -196,7 +197,10 @@ func (l *Listener) refuseLate() {
 		late = append(late, l.waiting[0].conn)
 		l.waiting[0] = arrival{}
 		l.waiting = l.waiting[1:]
-		l.lastsTo = now + l.maxWait
+		l.refused = now
+		if now-l.since > l.maxWait { // or else bursts that are cut short would keep each other so
+			l.lastsTo = now + l.maxWait
+		}
 	}
 	l.stats.Refused += uint64(len(late))
 	l.mu.Unlock()
@@ -207,7 +211,7 @@ func (l *Listener) refuseLate() {
 
 // lateLocked says whether the oldest connection has waited for too long.
 func (l *Listener) lateLocked(now int64) bool {
-	return now-l.since > l.maxWait && now-l.waiting[0].at > l.maxWait/shortWait
+	return (now-l.since > l.maxWait || now <= l.lastsTo) && now-l.waiting[0].at > l.maxWait/shortWait
 }
 
 // Close closes the inner listener and returns its error. It refuses the connections that wait, as the

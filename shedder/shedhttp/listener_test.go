@@ -152,6 +152,20 @@ func TestALastingQueueOfConnectionsIsKeptShort(t *testing.T) {
 	})
 }
 
+// Or else each burst would be cut short because the one before it was, for ever.
+func TestBurstsHaveTheirTimeAgainAfterAnOverload(t *testing.T) {
+	withPort(t, shedhttp.ListenerConfig{}, func(t *testing.T, p *port) {
+		p.dialAndWait(1, 2*time.Second)
+		for range 5 {
+			p.dialAndWait(1, 300*time.Millisecond)
+			p.dialAndWait(1, 0)
+			p.accept(p.front.Stats().Waiting)
+			time.Sleep(400 * time.Millisecond)
+		}
+		assert.Equal(t, []int{1, 2, 4}, p.refused(), "only within MaxWait of the overload")
+	})
+}
+
 func TestTheLongestMaxWaitRefusesNothing(t *testing.T) {
 	withPort(t, shedhttp.ListenerConfig{MaxWait: math.MaxInt64}, func(t *testing.T, p *port) {
 		p.dialAndWait(2, 365*24*time.Hour)
