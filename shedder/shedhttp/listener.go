@@ -71,6 +71,7 @@ type Listener struct {
 	earned  int       // connections that may pass before the next yield
 	taking  bool      // takeIn runs, or has left a fault that Accept has not returned yet
 	fault   error
+	behind  bool // a fault has met a queue, which goes on in the system's backlog
 	closed  bool
 	stats   ListenerStats // without Waiting
 }
@@ -179,12 +180,14 @@ func (l *Listener) put(conn net.Conn, err error) bool {
 	defer l.changed.Broadcast()
 	if err != nil {
 		l.fault = err
+		l.behind = l.behind || len(l.waiting) > 0
 		return false
 	}
 	now := l.clock.Now()
-	if len(l.waiting) == 0 && (l.refused == 0 || now-l.refused > l.maxWait/shortWait) {
+	if len(l.waiting) == 0 && !l.behind && (l.refused == 0 || now-l.refused > l.maxWait/shortWait) {
 		l.since = now
 	}
+	l.behind = false
 	l.waiting = append(l.waiting, arrival{conn, now})
 	return true
 }

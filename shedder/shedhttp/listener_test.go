@@ -188,6 +188,28 @@ func TestAListenerGoesOnAfterAnError(t *testing.T) {
 	})
 }
 
+// Or else a server that is short of descriptors would refuse nothing, and serve the system's backlog, too late.
+func TestAQueueLastsThroughAnError(t *testing.T) {
+	withPort(t, shedhttp.ListenerConfig{}, func(t *testing.T, p *port) {
+		p.dial(1)
+		p.backlog <- func() (net.Conn, error) { return nil, syscall.EMFILE }
+		p.dialAndWait(0, 900*time.Millisecond)
+		assert.Equal(t, []int{1}, p.accept(1))
+		_, err := p.front.Accept()
+		require.ErrorIs(t, err, syscall.EMFILE)
+		p.dial(2)
+		p.accept(1)
+		p.dialAndWait(0, 200*time.Millisecond)
+		p.dialAndWait(1, 0)
+		assert.Len(t, p.refused(), 1, "the other of the two")
+
+		p.accept(1)
+		time.Sleep(2 * time.Second)
+		p.dialAndWait(2, 0)
+		assert.Equal(t, []int{5, 6}, p.accept(2), "the next queue is a new one")
+	})
+}
+
 func TestCloseRefusesTheConnectionsThatWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newPort(t, shedhttp.ListenerConfig{})
