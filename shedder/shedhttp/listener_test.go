@@ -275,9 +275,9 @@ func TestALongYieldEarnsNoFloodOfConnections(t *testing.T) {
 	assert.GreaterOrEqual(t, roundsFor(t, 80, 25), 4, "a round of 200 ms earns 17 connections, not 51")
 }
 
-// roundsFor returns how often goroutines that compute for 8 ms at a time all do so while conns connections are
+// roundsFor returns how often goroutines that compute for 8 ms at a time get to run while conns connections are
 // passed on. The clock is the real one, since the virtual one stands still while a goroutine computes.
-func roundsFor(t *testing.T, conns, goroutines int) int {
+func roundsFor(t *testing.T, conns, goroutines int) (rounds int) {
 	t.Helper()
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	p := newPort(t, shedhttp.ListenerConfig{MaxWait: time.Hour})
@@ -285,25 +285,28 @@ func roundsFor(t *testing.T, conns, goroutines int) int {
 	for p.front.Stats().Waiting < conns {
 		runtime.Gosched()
 	}
-	var over atomic.Bool
-	var turns atomic.Int32
+	var over, ran atomic.Bool
 	var wg sync.WaitGroup
 	for range goroutines {
 		wg.Go(func() {
 			for !over.Load() {
-				turns.Add(1)
 				for began := time.Now(); time.Since(began) < 8*time.Millisecond; {
-					continue
+					ran.Store(true)
 				}
 				runtime.Gosched()
 			}
 		})
 	}
-	p.accept(conns)
+	for range conns {
+		p.accept(1)
+		if ran.Swap(false) {
+			rounds++
+		}
+	}
 	over.Store(true)
 	wg.Wait()
 	require.NoError(t, p.front.Close())
-	return int(turns.Load()) / goroutines
+	return rounds
 }
 
 func TestAServerWithTLSBehindAListener(t *testing.T) {
