@@ -13,10 +13,7 @@ import (
 )
 
 const (
-	defaultMaxWait = time.Second
-
-	// shortWait divides MaxWait. That is how long a queue keeps its order, and how long one waits in a lasting queue.
-	shortWait = 10
+	defaultMaxWait = 5 * time.Second
 
 	// A yield earns one connection, and one more for each perConnection of processor time that others have had.
 	// So work that never waits cannot shut new connections out, and handshakes of 1 ms take a quarter of the time.
@@ -27,10 +24,11 @@ const (
 
 // ListenerConfig configures a [Listener]. The zero value is ready for use.
 type ListenerConfig struct {
-	// MaxWait is how long a burst of connections may take to be worked off: 0 or more; 0 is 1 s. When the
-	// queue has not been empty for that long, connections are refused after a tenth of it, until MaxWait
-	// after that queue's last refusal. Each one that waits holds a file descriptor, so a server needs as many
-	// as arrive within MaxWait.
+	// MaxWait is how long a burst of connections may take to be worked off: at least 100 ms; 0 is 5 s.
+	// Set it to about what clients wait for a connection. A queue that lasts longer is an overload: from
+	// then on connections are refused after 100 ms, until MaxWait after that queue's last refusal.
+	//
+	// Each waiting connection holds a file descriptor, so a server needs as many as arrive within MaxWait.
 	MaxWait time.Duration
 }
 
@@ -48,37 +46,30 @@ type ListenerStats struct {
 // A handshake comes before any Middleware, and an HTTP/1 client opens another connection whenever its
 // others are busy. So late answers cause handshakes, which make the answers later, until nothing is
 // served in time. A Listener lets the other goroutines run between two connections. That costs little
-// while a processor is idle. While none is, connections wait: in the order of their arrival for a tenth
-// of [ListenerConfig.MaxWait], and then the newest goes first. Those that wait too long are closed unread,
+// while a processor is idle. While none is, connections wait: in the order of their arrival for 100 ms,
+// and then the newest goes first. Those that wait too long ([ListenerConfig.MaxWait]) are closed unread,
 // which clients see as a reset. That is controlled delay with adaptive LIFO (B. Maurer, "Fail at Scale", 2015).
 //
-// It knows no classes and no [Config.Skip], so serve health checks on another port. While other goroutines
-// compute on all processors, it passes on only some 250 connections a second for each processor, even if the
-// server could bear more.
+// Do not use it if other goroutines compute on all processors for long and clients often connect anew. It then
+// passes on at most some 250 connections a second for each processor, and fewer with more than four such
+// goroutines for each, even if the server could bear more.
+//
+// It knows no classes and no [Config.Skip], so serve health checks on another port. A listener that limits
+// the number of connections belongs inside this one, which takes in all that it is given.
 //
 // A Listener is safe for concurrent use.
 type Listener struct {
-	inner   net.Listener
-	maxWait int64
-	clock   *clock.Clock
+	inner net.Listener
+	clock *clock.Clock
 
 	mu      sync.Mutex
-	changed sync.Cond // of waiting, fault or closed
-	waiting []arrival // the oldest first
-	since   int64     // when the queue began; a short gap after a refusal does not end it
-	lastsTo int64     // until when any queue counts as lasting, because one has lasted
-	refused int64     // when a connection was last refused, or 0
-	earned  int       // connections that may pass before the next yield
-	taking  bool      // takeIn runs, or has left a fault that Accept has not returned yet
+	changed sync.Cond // of queue, fault or closed
+	queue   connQueue
+	earned  int  // connections that may pass before the next yield
+	taking  bool // takeIn runs, or has left a fault that Accept has not returned yet
 	fault   error
-	behind  bool // a fault has met a queue, which goes on in the system's backlog
 	closed  bool
 	stats   ListenerStats // without Waiting
-}
-
-type arrival struct {
-	conn net.Conn
-	at   int64
 }
 
 // NewListener returns a Listener that owns inner. The connections are those of inner, unwrapped.
@@ -88,13 +79,13 @@ func NewListener(inner net.Listener, c ListenerConfig) (*Listener, error) {
 	if inner == nil {
 		errs = append(errs, errors.New("shedhttp: the inner listener is nil: make one with net.Listen"))
 	}
-	if c.MaxWait < 0 {
-		errs = append(errs, fmt.Errorf("shedhttp: MaxWait %v: must be positive, or 0 (1s)", c.MaxWait))
+	if c.MaxWait != 0 && int64(c.MaxWait) < shortWait {
+		errs = append(errs, fmt.Errorf("shedhttp: MaxWait %v: must be at least 100ms, or 0 (5s)", c.MaxWait))
 	}
 	if err := errors.Join(errs...); err != nil {
 		return nil, err
 	}
-	l := &Listener{inner: inner, maxWait: int64(cmp.Or(c.MaxWait, defaultMaxWait)), clock: clock.New()}
+	l := &Listener{inner: inner, clock: clock.New(), queue: connQueue{maxWait: int64(cmp.Or(c.MaxWait, defaultMaxWait))}}
 	l.changed.L = &l.mu
 	return l, nil
 }
@@ -114,7 +105,7 @@ func (l *Listener) Accept() (net.Conn, error) {
 // pace lets the goroutines run that the server has started for the last connections, and all others.
 func (l *Listener) pace() {
 	l.mu.Lock()
-	due := len(l.waiting) > 0 && l.earned == 0
+	due := len(l.queue.waiting) > 0 && l.earned == 0
 	l.mu.Unlock()
 	if !due {
 		return
@@ -135,8 +126,10 @@ func (l *Listener) next() (net.Conn, error) {
 	switch {
 	case l.closed:
 		return nil, fmt.Errorf("shedhttp: accept: %w", net.ErrClosed)
-	case len(l.waiting) > 0:
-		return l.passLocked(), nil
+	case len(l.queue.waiting) > 0:
+		l.earned = max(0, l.earned-1)
+		l.stats.Passed++
+		return l.queue.pop(l.clock.Now()), nil
 	case l.fault != nil:
 		err := l.fault
 		l.fault, l.taking = nil, false
@@ -147,23 +140,6 @@ func (l *Listener) next() (net.Conn, error) {
 	}
 	l.changed.Wait()
 	return nil, nil
-}
-
-// passLocked takes the connection out whose turn it is. In a lasting queue, the client of the oldest
-// is the most likely to have gone.
-func (l *Listener) passLocked() net.Conn {
-	all, i := l.waiting, 0
-	if now := l.clock.Now(); now-l.since > l.maxWait/shortWait || now <= l.lastsTo {
-		i = len(all) - 1
-		l.waiting = all[:i]
-	} else {
-		l.waiting = all[1:]
-	}
-	conn := all[i].conn
-	all[i] = arrival{}
-	l.earned = max(0, l.earned-1)
-	l.stats.Passed++
-	return conn
 }
 
 // takeIn empties the system's backlog, which would hand out the oldest connection first, and tell no age.
@@ -180,41 +156,25 @@ func (l *Listener) put(conn net.Conn, err error) bool {
 	defer l.changed.Broadcast()
 	if err != nil {
 		l.fault = err
-		l.behind = l.behind || len(l.waiting) > 0
+		l.queue.interrupted()
 		return false
 	}
-	now := l.clock.Now()
-	if len(l.waiting) == 0 && !l.behind && (l.refused == 0 || now-l.refused > l.maxWait/shortWait) {
-		l.since = now
-	}
-	l.behind = false
-	l.waiting = append(l.waiting, arrival{conn, now})
+	l.queue.push(conn, l.clock.Now())
 	return true
 }
 
 // refuseLate closes the connections that have waited for too long, or all if l is closed.
 func (l *Listener) refuseLate() {
-	var late []net.Conn
 	l.mu.Lock()
-	for now := l.clock.Now(); len(l.waiting) > 0 && (l.closed || l.lateLocked(now)); {
-		late = append(late, l.waiting[0].conn)
-		l.waiting[0] = arrival{}
-		l.waiting = l.waiting[1:]
-		l.refused = now
-		if now-l.since > l.maxWait { // or else bursts that are cut short would keep each other so
-			l.lastsTo = now + l.maxWait
-		}
+	late := l.queue.popLate(l.clock.Now())
+	if l.closed {
+		late = append(late, l.queue.popAll()...)
 	}
 	l.stats.Refused += uint64(len(late))
 	l.mu.Unlock()
 	for _, conn := range late {
 		_ = conn.Close()
 	}
-}
-
-// lateLocked says whether the oldest connection has waited for too long.
-func (l *Listener) lateLocked(now int64) bool {
-	return (now-l.since > l.maxWait || now <= l.lastsTo) && now-l.waiting[0].at > l.maxWait/shortWait
 }
 
 // Close closes the inner listener and returns its error. It refuses the connections that wait, as the
@@ -238,6 +198,6 @@ func (l *Listener) Stats() ListenerStats {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	s := l.stats
-	s.Waiting = len(l.waiting)
+	s.Waiting = len(l.queue.waiting)
 	return s
 }

@@ -121,7 +121,7 @@ func TestABurstOfConnectionsIsWorkedOff(t *testing.T) {
 	withPort(t, shedhttp.ListenerConfig{}, func(t *testing.T, p *port) {
 		p.dialAndWait(4, 100*time.Millisecond)
 		assert.Equal(t, []int{1, 2}, p.accept(2), "in order at first")
-		p.dialAndWait(1, 900*time.Millisecond)
+		p.dialAndWait(1, 4900*time.Millisecond)
 		assert.Equal(t, []int{5, 4, 3}, p.accept(3), "then the newest first")
 		p.dialAndWait(2, 100*time.Millisecond)
 		assert.Equal(t, []int{6, 7}, p.accept(2), "the queue has been empty")
@@ -133,7 +133,7 @@ func TestALastingQueueOfConnectionsIsKeptShort(t *testing.T) {
 	withPort(t, shedhttp.ListenerConfig{MaxWait: 10 * time.Second}, func(t *testing.T, p *port) {
 		p.dialAndWait(1, 8*time.Second)
 		p.dialAndWait(1, 2*time.Second)
-		p.dialAndWait(1, time.Second)
+		p.dialAndWait(1, 100*time.Millisecond)
 		assert.Empty(t, p.refused())
 		p.dialAndWait(1, 1)
 		assert.Equal(t, []int{1, 2}, p.refused(), "also if Accept is not called")
@@ -152,9 +152,26 @@ func TestALastingQueueOfConnectionsIsKeptShort(t *testing.T) {
 	})
 }
 
+func TestAnOverloadOfConnectionsGoesOnThroughShortGaps(t *testing.T) {
+	withPort(t, shedhttp.ListenerConfig{MaxWait: time.Second}, func(t *testing.T, p *port) {
+		p.dialAndWait(1, 2*time.Second)
+		p.dialAndWait(1, 0)
+		for i := range 20 {
+			p.accept(1)
+			p.dialAndWait(1, 200*time.Millisecond)
+			p.dialAndWait(1, 0)
+			require.Len(t, p.refused(), i+2)
+		}
+		p.accept(1)
+		time.Sleep(500 * time.Millisecond)
+		p.dialAndWait(2, 0)
+		assert.Equal(t, []int{44, 43}, p.accept(2), "the newest first, also in a new queue")
+	})
+}
+
 // Or else each burst would be cut short because the one before it was, for ever.
 func TestBurstsHaveTheirTimeAgainAfterAnOverload(t *testing.T) {
-	withPort(t, shedhttp.ListenerConfig{}, func(t *testing.T, p *port) {
+	withPort(t, shedhttp.ListenerConfig{MaxWait: time.Second}, func(t *testing.T, p *port) {
 		p.dialAndWait(1, 2*time.Second)
 		for range 5 {
 			p.dialAndWait(1, 300*time.Millisecond)
@@ -169,7 +186,7 @@ func TestBurstsHaveTheirTimeAgainAfterAnOverload(t *testing.T) {
 func TestTheLongestMaxWaitRefusesNothing(t *testing.T) {
 	withPort(t, shedhttp.ListenerConfig{MaxWait: math.MaxInt64}, func(t *testing.T, p *port) {
 		p.dialAndWait(2, 365*24*time.Hour)
-		assert.Equal(t, []int{1, 2}, p.accept(2))
+		assert.Equal(t, []int{2, 1}, p.accept(2))
 		assert.Empty(t, p.refused())
 	})
 }
@@ -190,7 +207,7 @@ func TestAListenerGoesOnAfterAnError(t *testing.T) {
 
 // Or else a server that is short of descriptors would refuse nothing, and serve the system's backlog, too late.
 func TestAQueueLastsThroughAnError(t *testing.T) {
-	withPort(t, shedhttp.ListenerConfig{}, func(t *testing.T, p *port) {
+	withPort(t, shedhttp.ListenerConfig{MaxWait: time.Second}, func(t *testing.T, p *port) {
 		p.dial(1)
 		p.backlog <- func() (net.Conn, error) { return nil, syscall.EMFILE }
 		p.dialAndWait(0, 900*time.Millisecond)
@@ -336,7 +353,7 @@ func TestAServerWithTLSBehindAListener(t *testing.T) {
 }
 
 func TestNewListenerNamesAllFaults(t *testing.T) {
-	_, err := shedhttp.NewListener(nil, shedhttp.ListenerConfig{MaxWait: -time.Second})
+	_, err := shedhttp.NewListener(nil, shedhttp.ListenerConfig{MaxWait: 99 * time.Millisecond})
 	require.EqualError(t, err, "shedhttp: the inner listener is nil: make one with net.Listen\n"+
-		"shedhttp: MaxWait -1s: must be positive, or 0 (1s)")
+		"shedhttp: MaxWait 99ms: must be at least 100ms, or 0 (5s)")
 }

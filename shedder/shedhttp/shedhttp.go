@@ -33,7 +33,7 @@
 // done, and about 100 with the random time (virtual time). Where clients cannot be changed, leave the
 // burst at what one second brings.
 //
-// A server that terminates TLS itself also needs a [Listener]. Handshakes come before the
+// If the server terminates TLS itself, see [Listener] too. Handshakes come before the
 // Middleware, and under overload they can take all the processor time.
 //
 // If the handler panics or hijacks the connection, the request's place is given back and the

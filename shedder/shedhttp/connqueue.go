@@ -1,0 +1,78 @@
+package shedhttp
+
+import (
+	"net"
+	"time"
+)
+
+// shortWait is how long a queue of connections keeps its order, and how long one waits in an overload.
+const shortWait = int64(100 * time.Millisecond)
+
+// connQueue decides which connection is passed on next, and which are refused. It is sequential code,
+// and all times are readings of one clock.
+type connQueue struct {
+	maxWait int64
+	waiting []arrival // the oldest first
+
+	since   int64 // when the queue began
+	refused int64 // when a connection was last refused, or 0
+	calmAt  int64 // until when each queue counts as an overload, because one was
+	behind  bool  // the queue goes on in the system's backlog
+}
+
+type arrival struct {
+	conn net.Conn
+	at   int64
+}
+
+func (q *connQueue) push(conn net.Conn, now int64) {
+	justRefused := q.refused != 0 && now-q.refused <= shortWait
+	if len(q.waiting) == 0 && !justRefused && !q.behind { // in those cases it has not been worked off
+		q.since = now
+	}
+	q.behind = false
+	q.waiting = append(q.waiting, arrival{conn, now})
+}
+
+// interrupted notes that no more connections can be taken in for now, as for lack of file descriptors.
+func (q *connQueue) interrupted() { q.behind = q.behind || len(q.waiting) > 0 }
+
+// pop takes the connection out whose turn it is. In a long queue, the client of the oldest is the most
+// likely to have gone.
+func (q *connQueue) pop(now int64) net.Conn {
+	if now-q.since <= shortWait && now > q.calmAt {
+		return q.popOldest()
+	}
+	last := len(q.waiting) - 1
+	conn := q.waiting[last].conn
+	q.waiting[last] = arrival{}
+	q.waiting = q.waiting[:last]
+	return conn
+}
+
+func (q *connQueue) popOldest() net.Conn {
+	conn := q.waiting[0].conn
+	q.waiting[0] = arrival{}
+	q.waiting = q.waiting[1:]
+	return conn
+}
+
+// popLate takes out the connections that have waited for too long.
+func (q *connQueue) popLate(now int64) (late []net.Conn) {
+	lasting := now-q.since > q.maxWait
+	for (lasting || now <= q.calmAt) && len(q.waiting) > 0 && now-q.waiting[0].at > shortWait {
+		late = append(late, q.popOldest())
+		q.refused = now
+		if lasting { // or else bursts that are cut short would keep each other so
+			q.calmAt = now + q.maxWait
+		}
+	}
+	return late
+}
+
+func (q *connQueue) popAll() (all []net.Conn) {
+	for len(q.waiting) > 0 {
+		all = append(all, q.popOldest())
+	}
+	return all
+}
