@@ -17,7 +17,6 @@ type connQueue struct {
 	since   int64 // when the queue began
 	refused int64 // when a connection was last refused, or 0
 	calmAt  int64 // until when each queue counts as an overload, because one was
-	behind  bool  // the queue goes on in the system's backlog
 }
 
 type arrival struct {
@@ -27,15 +26,19 @@ type arrival struct {
 
 func (q *connQueue) push(conn net.Conn, now int64) {
 	justRefused := q.refused != 0 && now-q.refused <= shortWait
-	if len(q.waiting) == 0 && !justRefused && !q.behind { // in those cases it has not been worked off
+	if len(q.waiting) == 0 && !justRefused { // a queue that refusals have emptied was not worked off
 		q.since = now
 	}
-	q.behind = false
 	q.waiting = append(q.waiting, arrival{conn, now})
 }
 
 // interrupted notes that no more connections can be taken in for now, as for lack of file descriptors.
-func (q *connQueue) interrupted() { q.behind = q.behind || len(q.waiting) > 0 }
+// A queue then goes on in the system's backlog, where its end cannot be seen, and so is an overload at once.
+func (q *connQueue) interrupted(now int64) {
+	if len(q.waiting) > 0 {
+		q.calmAt = now + q.maxWait
+	}
+}
 
 // pop takes the connection out whose turn it is. In a long queue, the client of the oldest is the most
 // likely to have gone.

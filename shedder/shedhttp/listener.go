@@ -28,7 +28,8 @@ type ListenerConfig struct {
 	// Set it to about what clients wait for a connection. A queue that lasts longer is an overload: from
 	// then on connections are refused after 100 ms, until MaxWait after that queue's last refusal.
 	//
-	// Each waiting connection holds a file descriptor, so a server needs as many as arrive within MaxWait.
+	// Each waiting connection holds a file descriptor. If the inner listener fails while connections wait,
+	// as for lack of those, that is an overload too. A server needs at least as many as arrive in 100 ms.
 	MaxWait time.Duration
 }
 
@@ -156,7 +157,7 @@ func (l *Listener) put(conn net.Conn, err error) bool {
 	defer l.changed.Broadcast()
 	if err != nil {
 		l.fault = err
-		l.queue.interrupted()
+		l.queue.interrupted(l.clock.Now())
 		return false
 	}
 	l.queue.push(conn, l.clock.Now())

@@ -206,24 +206,25 @@ func TestAListenerGoesOnAfterAnError(t *testing.T) {
 }
 
 // Or else a server that is short of descriptors would refuse nothing, and serve the system's backlog, too late.
-func TestAQueueLastsThroughAnError(t *testing.T) {
-	withPort(t, shedhttp.ListenerConfig{MaxWait: time.Second}, func(t *testing.T, p *port) {
-		p.dial(1)
-		p.backlog <- func() (net.Conn, error) { return nil, syscall.EMFILE }
-		p.dialAndWait(0, 900*time.Millisecond)
-		assert.Equal(t, []int{1}, p.accept(1))
-		_, err := p.front.Accept()
-		require.ErrorIs(t, err, syscall.EMFILE)
-		p.dial(2)
-		p.accept(1)
-		p.dialAndWait(0, 200*time.Millisecond)
-		p.dialAndWait(1, 0)
-		assert.Len(t, p.refused(), 1, "the other of the two")
-
-		p.accept(1)
-		time.Sleep(2 * time.Second)
+func TestAnErrorWhileConnectionsWaitIsAnOverload(t *testing.T) {
+	withPort(t, shedhttp.ListenerConfig{}, func(t *testing.T, p *port) {
+		for _, waiting := range []int{0, 1} {
+			p.dial(waiting)
+			p.backlog <- func() (net.Conn, error) { return nil, syscall.EMFILE }
+			synctest.Wait()
+			p.accept(waiting)
+			_, err := p.front.Accept()
+			require.ErrorIs(t, err, syscall.EMFILE)
+			p.dial(2)
+			p.accept(1)
+			p.dialAndWait(0, 200*time.Millisecond)
+			p.dialAndWait(1, 0)
+			assert.Len(t, p.refused(), waiting, "the other of the two")
+			p.accept(p.front.Stats().Waiting)
+		}
+		time.Sleep(5 * time.Second)
 		p.dialAndWait(2, 0)
-		assert.Equal(t, []int{5, 6}, p.accept(2), "the next queue is a new one")
+		assert.Equal(t, []int{8, 9}, p.accept(2), "it is over")
 	})
 }
 
