@@ -208,17 +208,14 @@ func TestAdaptiveWindowCountsRareSlowCalls(t *testing.T) {
 				})))
 				require.NoError(t, b.Start())
 				var st bus.CreditState
-				largest, from := 0, calls*3/4
-				if !c.small { // without the correction the window is still small now and then, for up to a quarter of the run
-					from = calls / 2
-				}
+				largest := 0
 				for i := range calls {
 					took := time.Microsecond
 					if i%100 == 99 {
 						took = miss
 					}
 					require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Payload: took}))
-					if i%50 == 0 && i >= from {
+					if i%50 == 0 && i >= calls*3/4 {
 						s.ReadCredit(&st)
 						largest = max(largest, st.Window)
 					}
