@@ -58,7 +58,7 @@ type ListenerStats struct {
 // It knows no classes and no [Config.Skip], so serve health checks on another port. A listener that limits
 // the number of connections belongs inside this one, which takes in all that it is given.
 //
-// A Listener is safe for concurrent use.
+// Make one with [NewListener]. It is safe for concurrent use.
 type Listener struct {
 	inner net.Listener
 	clock *clock.Clock
