@@ -48,6 +48,11 @@ func (s *Stage) pooledLocked() bool {
 	return s.whole != nil && c.Delivery != PubSub && (c.Pull || c.Concurrency > 1)
 }
 
+// apartLocked says whether s is one of several parts with a handler each; see credit.Sample.Apart.
+func (s *Stage) apartLocked() bool {
+	return s.whole != nil && !s.pooledLocked() && s.whole.place.Load().homes > 1
+}
+
 func (s *Stage) sizerLocked() *sizer {
 	if s.pooledLocked() {
 		return s.whole.sizer
@@ -233,6 +238,10 @@ func (s *Stage) sizeWindowLocked(ex *executor, now int64) {
 	}
 	took := time.Duration(max(0, now-ex.start))
 	t := &ex.sized // its own: what producers read of the desk stays in their caches
+	if t.N > 0 && took >= tellEvery && s.apartLocked() {
+		// The sizer clips a sample by its number of calls. Among the quick ones before it, a slow call would soon be believed.
+		s.tellTallyLocked(t, ex.start)
+	}
 	t.N += n
 	t.Failed += failed
 	t.Service += took
@@ -240,6 +249,11 @@ func (s *Stage) sizeWindowLocked(ex *executor, now int64) {
 	if since := time.Duration(now) - t.Now; !s.slow.Load() && since >= 0 && since < tellEvery {
 		return
 	}
+	s.tellTallyLocked(t, now)
+}
+
+// tellTallyLocked tells the sizer of the claims in t, which had ended by now, and empties t.
+func (s *Stage) tellTallyLocked(t *credit.Sample, now int64) {
 	t.Now = time.Duration(now)
 	s.tellSizerLocked(t)
 	*t = credit.Sample{Now: t.Now}
@@ -284,7 +298,7 @@ func (s *Stage) tellSizerLocked(t *credit.Sample) {
 	if t.Waiting == 0 && s.heldByNextLocked() {
 		t.Waiting = 1
 	}
-	t.Apart = s.whole != nil && !s.pooledLocked() && s.whole.place.Load().homes > 1
+	t.Apart = s.apartLocked()
 	if t.Extra, _ = s.shortfallLocked(); t.Apart {
 		t.Extra /= s.whole.place.Load().homes
 	}

@@ -208,7 +208,7 @@ func TestAdaptiveWindowCountsRareSlowCalls(t *testing.T) {
 				})))
 				require.NoError(t, b.Start())
 				var st bus.CreditState
-				largest := 0
+				var windows []int
 				for i := range calls {
 					took := time.Microsecond
 					if i%100 == 99 {
@@ -217,11 +217,13 @@ func TestAdaptiveWindowCountsRareSlowCalls(t *testing.T) {
 					require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Payload: took}))
 					if i%50 == 0 && i >= calls*3/4 {
 						s.ReadCredit(&st)
-						largest = max(largest, st.Window)
+						windows = append(windows, st.Window)
 					}
 				}
 				bustest.Drain(t, b)
-				require.Equal(t, c.small, largest < 100, "a window of %d", largest)
+				for _, w := range windows {
+					require.Equal(t, c.small, w < 100, "windows of %v", windows)
+				}
 			})
 		})
 	}
