@@ -158,6 +158,9 @@ func (l *Listener) put(conn net.Conn, err error) bool {
 	if err != nil {
 		l.fault = err
 		l.queue.interrupted(l.clock.Now())
+		if len(l.queue.waiting) > 0 { // no arrival will refuse them now, and the server may not call Accept
+			clock.AfterFunc(time.Duration(shortWait+1), l.refuseLate)
+		}
 		return false
 	}
 	l.queue.push(conn, l.clock.Now())

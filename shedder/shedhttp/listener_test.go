@@ -228,6 +228,20 @@ func TestAnErrorWhileConnectionsWaitIsAnOverload(t *testing.T) {
 	})
 }
 
+// Nothing is taken in after an error, so no arrival would ever give the process its descriptors back.
+func TestDescriptorsAreFreedAfterAnErrorWithoutAnAccept(t *testing.T) {
+	for _, maxWait := range []time.Duration{0, 100 * time.Millisecond} {
+		withPort(t, shedhttp.ListenerConfig{MaxWait: maxWait}, func(t *testing.T, p *port) {
+			p.dial(2)
+			p.backlog <- func() (net.Conn, error) { return nil, syscall.EMFILE }
+			p.dialAndWait(0, 100*time.Millisecond)
+			assert.Empty(t, p.refused())
+			time.Sleep(1)
+			assert.Equal(t, []int{1, 2}, p.refused())
+		})
+	}
+}
+
 func TestCloseRefusesTheConnectionsThatWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newPort(t, shedhttp.ListenerConfig{})
