@@ -33,12 +33,8 @@ func (q *connQueue) push(conn net.Conn, now int64) {
 }
 
 // interrupted notes that no more connections can be taken in for now, as for lack of file descriptors.
-// A queue then goes on in the system's backlog, where its end cannot be seen, and so is an overload at once.
-func (q *connQueue) interrupted(now int64) {
-	if len(q.waiting) > 0 {
-		q.calmAt = now + q.maxWait
-	}
-}
+// The queue then goes on in the system's backlog, where its end cannot be seen, and so is an overload at once.
+func (q *connQueue) interrupted(now int64) { q.calmAt = now + q.maxWait }
 
 // pop takes the connection out whose turn it is. In a long queue, the client of the oldest is the most
 // likely to have gone.

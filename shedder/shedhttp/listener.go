@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"os"
 	"runtime"
 	"sync"
 	"time"
@@ -29,7 +30,8 @@ type ListenerConfig struct {
 	// then on connections are refused after 100 ms, until MaxWait after that queue's last refusal.
 	//
 	// Each waiting connection holds a file descriptor. If the inner listener fails while connections wait,
-	// as for lack of those, that is an overload too. A server needs at least as many as arrive in 100 ms.
+	// as for lack of those, that is an overload too, unless it was closed or its deadline has passed.
+	// A server needs at least as many descriptors as connections arrive in 100 ms.
 	MaxWait time.Duration
 }
 
@@ -157,8 +159,9 @@ func (l *Listener) put(conn net.Conn, err error) bool {
 	defer l.changed.Broadcast()
 	if err != nil {
 		l.fault = err
-		l.queue.interrupted(l.clock.Now())
-		if len(l.queue.waiting) > 0 { // no arrival will refuse them now, and the server may not call Accept
+		if len(l.queue.waiting) > 0 && !errors.Is(err, net.ErrClosed) && !errors.Is(err, os.ErrDeadlineExceeded) {
+			l.queue.interrupted(l.clock.Now())
+			// No arrival will refuse them now, and the server may not call Accept.
 			clock.AfterFunc(time.Duration(shortWait+1), l.refuseLate)
 		}
 		return false

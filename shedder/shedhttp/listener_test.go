@@ -5,6 +5,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"runtime"
 	"sync"
 	"sync/atomic"
@@ -238,6 +239,21 @@ func TestDescriptorsAreFreedAfterAnErrorWithoutAnAccept(t *testing.T) {
 			assert.Empty(t, p.refused())
 			time.Sleep(1)
 			assert.Equal(t, []int{1, 2}, p.refused())
+		})
+	}
+}
+
+func TestAnInnerListenerThatIsClosedOrTimesOutIsNoOverload(t *testing.T) {
+	for _, cause := range []error{net.ErrClosed, os.ErrDeadlineExceeded} {
+		withPort(t, shedhttp.ListenerConfig{}, func(t *testing.T, p *port) {
+			p.dialAndWait(2, time.Second)
+			var fault error = &net.OpError{Op: "accept", Err: cause}
+			p.backlog <- func() (net.Conn, error) { return nil, fault }
+			p.dialAndWait(0, time.Second)
+			require.Empty(t, p.refused())
+			assert.Equal(t, []int{2, 1}, p.accept(2))
+			_, err := p.front.Accept()
+			assert.ErrorIs(t, err, cause)
 		})
 	}
 }
