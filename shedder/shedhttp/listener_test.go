@@ -323,6 +323,45 @@ func TestALongYieldEarnsNoFloodOfConnections(t *testing.T) {
 	assert.GreaterOrEqual(t, roundsFor(t, 80, 25), 4, "a round of 200 ms earns 17 connections, not 51")
 }
 
+// Or else a large machine would take no more connections than a small one. The turns are counted, not timed:
+// on a slow machine they are longer, and earn more.
+func TestAYieldEarnsConnectionsForEachProcessor(t *testing.T) {
+	const processors, conns = 8, 900
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(processors))
+	p := newPort(t, shedhttp.ListenerConfig{MaxWait: time.Hour})
+	p.dial(conns)
+	for p.front.Stats().Waiting < conns {
+		runtime.Gosched()
+	}
+	var over, turned atomic.Bool
+	var wg, begun sync.WaitGroup
+	begun.Add(4 * processors)
+	for range 4 * processors {
+		wg.Go(func() {
+			begun.Done()
+			for !over.Load() {
+				turned.Store(true)
+				for began := time.Now(); time.Since(began) < 8*time.Millisecond && !over.Load(); {
+					continue
+				}
+				runtime.Gosched()
+			}
+		})
+	}
+	begun.Wait()
+	rounds := 0
+	for range conns {
+		p.accept(1)
+		if turned.Swap(false) {
+			rounds++
+		}
+	}
+	over.Store(true)
+	wg.Wait()
+	require.NoError(t, p.front.Close())
+	assert.Less(t, rounds, conns/17, "on one processor, no yield earns more than 17 connections")
+}
+
 // roundsFor returns how often goroutines that compute for 8 ms at a time get to run while conns connections are
 // passed on. The clock is the real one, since the virtual one stands still while a goroutine computes.
 func roundsFor(t *testing.T, conns, goroutines int) (rounds int) {
