@@ -54,11 +54,12 @@ type ListenerStats struct {
 // which clients see as a reset. That is controlled delay with adaptive LIFO (B. Maurer, "Fail at Scale", 2015).
 //
 // Do not use it if other goroutines compute on all processors for long and clients often connect anew. It then
-// passes on at most some 250 connections a second for each processor, and fewer with more than four such
+// passes on only some 250 connections a second for each processor, and fewer with more than four such
 // goroutines for each, even if the server could bear more.
 //
 // It knows no classes and no [Config.Skip], so serve health checks on another port. A listener that limits
-// the number of connections belongs inside this one, which takes in all that it is given.
+// the number of connections belongs inside this one, which takes in all that it is given. While Accept is not
+// called and nothing arrives, connections may wait for longer than MaxWait; they are never passed on after it.
 //
 // Make one with [NewListener]. It is safe for concurrent use.
 type Listener struct {
@@ -185,7 +186,8 @@ func (l *Listener) refuseLate() {
 }
 
 // Close closes the inner listener and returns its error. It refuses the connections that wait, as the
-// system does with its backlog, and ends all calls of Accept.
+// system does with its backlog, and ends all calls of Accept. A graceful stop, such as
+// [net/http.Server.Shutdown], begins with Close, and so refuses them too.
 func (l *Listener) Close() error {
 	l.mu.Lock()
 	l.closed = true
