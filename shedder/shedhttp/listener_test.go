@@ -184,6 +184,57 @@ func TestBurstsHaveTheirTimeAgainAfterAnOverload(t *testing.T) {
 	})
 }
 
+// The server needs 1 ms for a connection. A burst that is cut short after 100 ms leaves it idle until the next.
+func TestAnOverloadInBurstsEndsWhenTheServerCouldBearThem(t *testing.T) {
+	for _, c := range []struct {
+		sizes []int // of the bursts, in turn
+		over  bool
+	}{{[]int{140}, true}, {[]int{180}, true}, {[]int{220}, false}, {[]int{120, 400}, false}} {
+		withPort(t, shedhttp.ListenerConfig{}, func(t *testing.T, p *port) {
+			go func() {
+				for _, err := p.front.Accept(); err == nil; _, err = p.front.Accept() {
+					time.Sleep(time.Millisecond)
+				}
+			}()
+			bursts := func(n int) (refused uint64, mostWaiting int) {
+				before := p.front.Stats().Refused
+				for i := range n {
+					p.dialAndWait(c.sizes[i%len(c.sizes)], 200*time.Millisecond)
+					mostWaiting = max(mostWaiting, p.front.Stats().Waiting)
+				}
+				return p.front.Stats().Refused - before, mostWaiting
+			}
+			for range 60 {
+				p.dialAndWait(300, 100*time.Millisecond)
+			}
+			bursts(100)
+			refused, waiting := bursts(50)
+			assert.Equal(t, c.over, refused == 0, "%d of bursts of %v are refused", refused, c.sizes)
+			assert.Zero(t, waiting, "bursts of %v leave a queue", c.sizes)
+			p.dialAndWait(0, time.Minute) // for the server to end
+		})
+	}
+}
+
+func TestAnOverloadAfterAnErrorDoesNotLastForALongMaxWait(t *testing.T) {
+	for _, maxWait := range []time.Duration{time.Hour, math.MaxInt64} {
+		withPort(t, shedhttp.ListenerConfig{MaxWait: maxWait}, func(t *testing.T, p *port) {
+			p.dial(1)
+			p.backlog <- func() (net.Conn, error) { return nil, syscall.EMFILE }
+			p.dialAndWait(0, 6*time.Second)
+			assert.Equal(t, []int{1}, p.refused())
+			_, err := p.front.Accept()
+			require.ErrorIs(t, err, syscall.EMFILE)
+			p.dial(2)
+			p.accept(1)
+			time.Sleep(time.Minute)
+			require.Len(t, p.refused(), 1)
+			p.dialAndWait(1, 0)
+			assert.Len(t, p.refused(), 1)
+		})
+	}
+}
+
 func TestTheLongestMaxWaitRefusesNothing(t *testing.T) {
 	withPort(t, shedhttp.ListenerConfig{MaxWait: math.MaxInt64}, func(t *testing.T, p *port) {
 		p.dialAndWait(2, 365*24*time.Hour)
