@@ -89,7 +89,7 @@ func lastWord(unanswered, err error) error {
 	if unanswered != nil && (neverLeft(err) || errors.Is(err, ErrInvalid)) { // the latter is of the token's file
 		return unanswered
 	}
-	if errors.Is(err, errOtherRun) {
+	if errors.Is(err, errTurnedAway) {
 		return fmt.Errorf("%w; %s", unanswered, err.Error())
 	}
 	if unanswered != nil && errors.Is(err, ErrNotAPI) { // a proxy's page
@@ -136,8 +136,12 @@ func (c *Client) once(ctx context.Context, r *request, header http.Header, body 
 	if err := c.knock(ctx, r, maybeDone); err != nil {
 		return nil, err
 	}
+	if run := wantedRun(ctx); run != "" && !maybeDone {
+		r.sentTo = run
+		return c.seek(ctx, r, only(run, header), body)
+	}
 	answer, err := c.exchange(ctx, r, only(r.sentTo, header), body)
-	if maybeDone || !errors.Is(err, errOtherRun) {
+	if maybeDone || !errors.Is(err, errTurnedAway) {
 		return answer, err
 	}
 	// Nothing is done yet, and behind a balancer the run that was read from may never get the write.
@@ -161,7 +165,7 @@ func (c *Client) exchange(ctx context.Context, r *request, header http.Header, b
 	case len(answer) > maxBody:
 		return nil, fmt.Errorf("%w: %s sent more than %d bytes", ErrNotAPI, c.Server(), maxBody)
 	case res.StatusCode == http.StatusConflict && differ(header.Get(api.HeaderStart), res.Header.Get(api.HeaderStart)):
-		return nil, errOtherRun
+		return nil, errTurnedAway
 	}
 	return answer, c.verdict(r, res, answer)
 }

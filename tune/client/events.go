@@ -17,10 +17,11 @@ import (
 )
 
 // Event is one event of the stream. Only the pointer that matches Kind is set. An event of a
-// kind that this release does not know has only Data.
+// kind that this release does not know has none.
 type Event struct {
 	Kind   string // api.EventStats, api.EventChange, api.EventState, api.EventLost
 	ID     string // of a change: the position from which to resume
+	Start  string // the run of the program that has sent it, see [OnlyAt]; "" from older servers
 	Data   json.RawMessage
 	Stats  *api.Stages
 	Change *api.Entry
@@ -119,7 +120,7 @@ func (c *Client) stream(ctx context.Context, at *place, yield func(Event, error)
 		if err != nil {
 			return got, c.unreachable(ctx, err)
 		}
-		got = true
+		got, e.Start = true, at.start
 		if e.ID != "" {
 			at.after = e.ID
 		}

@@ -12,7 +12,7 @@ import (
 // maxKnockBody is how much of the answer to a knock is read, so that its connection can be used again.
 const maxKnockBody = 64 << 10
 
-var errOtherRun = errors.New("it is not sent again, since the program has restarted or another replica answers")
+var errTurnedAway = errors.New("it is not sent again, since the program has restarted or another replica answers")
 
 // unsentError is why a write was held back.
 type unsentError struct{ error }
@@ -25,7 +25,7 @@ func (e unsentError) Unwrap() []error { return []error{e.error, ErrNotSent} }
 // It also keeps a write that may have been done from another run, which does not know its Idempotency-Key.
 func (c *Client) knock(ctx context.Context, r *request, maybeDone bool) error {
 	if maybeDone && r.astray {
-		return errOtherRun
+		return errTurnedAway
 	}
 	ctx, cancel := c.timed(ctx)
 	defer cancel()
@@ -47,7 +47,7 @@ func (c *Client) knock(ctx context.Context, r *request, maybeDone bool) error {
 	}
 	run := res.Header.Get(api.HeaderStart) // older servers send none
 	if maybeDone && differ(r.sentTo, run) {
-		return errOtherRun
+		return errTurnedAway
 	}
 	if !maybeDone {
 		r.sentTo, r.astray = run, false

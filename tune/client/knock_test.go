@@ -3,6 +3,7 @@ package client_test
 import (
 	"context"
 	"maps"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"sync/atomic"
@@ -174,4 +175,36 @@ func TestARedirectToALoginIsNamed(t *testing.T) {
 		require.ErrorIs(t, err, client.ErrNotAPI)
 		require.ErrorContains(t, err, "may want a login")
 	})
+}
+
+// A balancer of connections keeps each at its replica, so the one that is kept for writes may never lead to the right one.
+func TestAWriteFindsTheReplicaOfAnEventOnAnotherConnection(t *testing.T) {
+	buses := []*bus.Bus{newBus(t), newBus(t), newBus(t)}
+	var servers []*httptest.Server
+	for _, b := range buses {
+		srv := httptest.NewServer(newAPI(t, b, tune.Options{}))
+		defer srv.Close()
+		servers = append(servers, srv)
+	}
+	var dials atomic.Int32
+	c, err := client.New(client.Config{Dial: func(ctx context.Context) (net.Conn, error) {
+		return new(net.Dialer).DialContext(ctx, "tcp", servers[int(dials.Add(1)-1)%len(servers)].Listener.Addr().String())
+	}})
+	require.NoError(t, err)
+	defer c.Close()
+	var start string
+	for e, err := range c.Events(t.Context(), "") {
+		require.NoError(t, err)
+		start = e.Start
+		break
+	}
+
+	_, err = c.Write(client.OnlyAt(t.Context(), start), "stages/parse", 0, person(`{"concurrency":4}`))
+	require.NoError(t, err)
+	_, err = c.Write(client.OnlyAt(t.Context(), "gone"), "stages/parse", 0, person(`{"concurrency":4}`))
+	require.ErrorIs(t, err, client.ErrOtherRun)
+	for i, b := range buses {
+		s, _ := b.Lookup("parse")
+		require.Equal(t, i == 0, s.Config().Concurrency == 4, "replica %d", i)
+	}
 }

@@ -84,6 +84,8 @@ func codeOf(err error) int {
 		return ExitNotFound
 	case errors.Is(err, client.ErrInvalid), errors.Is(err, errOpenServer):
 		return ExitUsage
+	case errors.Is(err, client.ErrOtherRun):
+		return ExitConflict
 	}
 	p, ok := errors.AsType[*api.Problem](err)
 	if !ok {

@@ -15,6 +15,7 @@ import (
 	"github.com/sedabus/seda/cmd/sedactl/internal/table"
 	"github.com/sedabus/seda/cmd/sedactl/internal/top"
 	"github.com/sedabus/seda/tune/api"
+	"github.com/sedabus/seda/tune/client"
 )
 
 // What the terminal is told before and after.
@@ -49,13 +50,20 @@ type live struct {
 	screen *table.Screen
 	keys   chan []byte
 	news   chan news
-	orders chan top.Order // one after the other, so that the last one counts
+	orders chan errand // one after the other, so that the last one counts
 	told   chan outcome
 	heard  time.Time // of the last reading
+	start  string    // the run of the program that it was of
 
 	pending int     // orders whose outcome is not known
 	leaving bool    // the user has had enough, and waits for them
 	refused []error // since then: the screen that would tell is about to go
+}
+
+// errand is an order, and the run of the program whose figures were shown when it was given.
+type errand struct {
+	order top.Order
+	start string
 }
 
 // outcome is what came of an order.
@@ -68,6 +76,7 @@ type outcome struct {
 // news is a reading or why there is none.
 type news struct {
 	stats *api.Stages
+	start string
 	err   error
 }
 
@@ -94,7 +103,7 @@ func runTop(ctx context.Context, s *session, _ []string) (err error) {
 			err = e
 		}
 	}()
-	l := &live{s: s, keys: make(chan []byte), news: make(chan news), orders: make(chan top.Order, maxOrders), told: make(chan outcome)}
+	l := &live{s: s, keys: make(chan []byte), news: make(chan news), orders: make(chan errand, maxOrders), told: make(chan outcome)}
 	if l.screen, err = table.NewScreen(s.env.Stdout, s.colour); err != nil {
 		return err
 	}
@@ -200,8 +209,11 @@ func (l *live) draw(width, height int) error {
 
 func (l *live) take(n news) {
 	if n.stats != nil {
+		if l.start != "" && n.start != l.start {
+			l.model.Switched()
+		}
 		l.model.Reading(n.stats)
-		l.heard = time.Now()
+		l.heard, l.start = time.Now(), n.start
 	} else {
 		l.model.Trouble(firstLine(n.err) + "; trying again")
 	}
@@ -247,7 +259,7 @@ func (l *live) follow(ctx context.Context) {
 				break // a new stream begins with the present
 			}
 			select {
-			case l.news <- news{e.Stats, err}:
+			case l.news <- news{e.Stats, e.Start, err}:
 			case <-ctx.Done():
 				return
 			}
@@ -275,7 +287,7 @@ func (t *transit) behind(made time.Time) time.Duration {
 
 func (l *live) order(o top.Order) {
 	select {
-	case l.orders <- o:
+	case l.orders <- errand{o, l.start}:
 		l.pending++
 	default:
 		l.model.Settled(o, false)
@@ -289,10 +301,10 @@ func (l *live) obey(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case o := <-l.orders:
-			text, err := l.done(ctx, o)
+		case e := <-l.orders:
+			text, err := l.done(client.OnlyAt(ctx, e.start), e.order)
 			select {
-			case l.told <- outcome{o, text, err}:
+			case l.told <- outcome{e.order, text, err}:
 			case <-ctx.Done():
 				return
 			}

@@ -117,6 +117,38 @@ func TestTopCountsOnFromAChangeThatIsUnderWay(t *testing.T) {
 	assert.Equal(t, 2, concurrency, "what was refused does not count")
 }
 
+// One address leads to two replicas. The figures are those of the one whose concurrency topOf returns.
+func TestTopChangesOnlyTheReplicaThatItShows(t *testing.T) {
+	t.Parallel()
+	for astray, want := range map[int64]int{3: 2, 1000: 1} {
+		var other *tune.API
+		var unseen *bus.Stage
+		var writes atomic.Int64
+		concurrency, err := topOf(t, func(w http.ResponseWriter, r *http.Request, a *tune.API) {
+			if other == nil { // for the stream, which comes first
+				b, err := bus.New(bus.Config{})
+				assert.NoError(t, err)
+				unseen = bustest.Stage(t, b, "parse", bus.StageConfig{Concurrency: 1}, nil)
+				other, err = tune.New(b, tune.Options{Open: true})
+				assert.NoError(t, err)
+				defer other.Close()
+			}
+			if r.Method == http.MethodPatch && writes.Add(1) <= astray {
+				a = other
+			}
+			a.ServeHTTP(w, r)
+		}, "+q")
+		assert.Equal(t, 1, unseen.Config().Concurrency)
+		assert.Equal(t, want, concurrency)
+		if want == 1 {
+			require.ErrorContains(t, err, "nothing was changed: the program has restarted, or another replica answers")
+			assert.Equal(t, ExitConflict, codeOf(err))
+		} else {
+			require.NoError(t, err)
+		}
+	}
+}
+
 func TestTopDrawsNothingOnADumbTerminal(t *testing.T) {
 	got := world{terminal: true, vars: map[string]string{"TERM": "dumb"}}.call("top")
 	assert.Equal(t, ExitUsage, got.code)

@@ -102,6 +102,16 @@ func (m *Model) Reading(s *api.Stages) {
 	m.arrange()
 }
 
+// Switched says that the next reading is of another run of the program than the last. A question
+// that is open was about that one, and is withdrawn.
+func (m *Model) Switched() {
+	m.past, m.rows = nil, nil
+	if m.mode == entering || m.mode == asking {
+		m.mode = browsing
+	}
+	m.note = "the program has restarted, or this is another replica"
+}
+
 func (m *Model) layWishesOver(s *api.Stages) {
 	for name, w := range m.wishes {
 		stage := find(s, name)

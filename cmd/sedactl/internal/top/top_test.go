@@ -268,6 +268,21 @@ func TestAProgramThatWasStartedAnew(t *testing.T) {
 }
 
 // Zeros would say that a stage under load stands still.
+func TestAnotherReplicaIsNotTakenForTheLastOne(t *testing.T) {
+	t.Parallel()
+	for begun, ended := range map[string]string{"c7": "\r", "p": "y"} {
+		var m, fresh Model
+		m.Reading(at(1))
+		keys(&m, begun)
+		m.Switched()
+		m.Reading(at(100))
+		fresh.Reading(at(100))
+		assert.Equal(t, fresh.rows, m.rows, "no rates from the counts of two")
+		assert.Contains(t, text(&m, 20), "another replica")
+		assert.Equal(t, Order{}, keys(&m, ended))
+	}
+}
+
 func TestRatesTakeTwoReadingsOfOneProgram(t *testing.T) {
 	t.Parallel()
 	const unknown, known = `work +9/10 +2/2( +-){6} +\d+\n`, `work +9/10 +2/2 +100% +100 +50.0 +50.0 +200ms +40.0ms +\d+\n`
