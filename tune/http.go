@@ -112,11 +112,19 @@ func (a *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch p := a.checkSite(r); {
 	case p != nil:
 		sendProblem(w, p)
-	case r.URL == nil || !strings.HasPrefix(r.URL.Path, "/") || path.Clean(r.URL.Path) != r.URL.Path:
+	case lostSlash(r): // not added: /opsv1/me would pass a proxy that guards /ops/
+		sendProblem(w, problem(http.StatusNotFound, api.NotFound,
+			"the path does not begin with a slash here: the program has to give http.StripPrefix the prefix without its last slash"))
+	case r.URL == nil || path.Clean(r.URL.Path) != r.URL.Path:
 		sendProblem(w, problem(http.StatusNotFound, api.NotFound, "there is no such path"))
 	default:
 		a.mux.ServeHTTP(w, r)
 	}
+}
+
+// lostSlash says that the prefix was stripped together with the slash after it.
+func lostSlash(r *http.Request) bool {
+	return r.URL != nil && !strings.HasPrefix(r.URL.Path, "/") && !barePrefix(r)
 }
 
 func (a *API) run(w http.ResponseWriter, q *http.Request, r *route) {

@@ -161,9 +161,9 @@ type API struct {
 	}
 }
 
-// New returns the HTTP handler for b. It can be mounted below a prefix with [http.StripPrefix].
-// The maps and slices of o are copied. An error lists every problem with o and matches
-// [ErrInvalid].
+// New returns the HTTP handler for b. It can be mounted below a prefix with [http.StripPrefix],
+// which has to leave the slash: "/seda", not "/seda/". The maps and slices of o are copied.
+// An error lists every problem with o and matches [ErrInvalid].
 //
 // Create only one API per bus, and serve it wherever it is needed. A second one would not know
 // who owns which setting in the first.

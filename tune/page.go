@@ -2,6 +2,7 @@ package tune
 
 import (
 	"net/http"
+	"net/url"
 	"strings"
 
 	"github.com/sedabus/seda/tune/api"
@@ -25,6 +26,9 @@ func (a *API) servePage(w http.ResponseWriter, r *http.Request) bool {
 		// Relative, since the API may be mounted below a prefix that it does not know.
 		w.Header().Set("Location", "ui/")
 		w.WriteHeader(http.StatusTemporaryRedirect)
+	case barePrefix(r): // the browser resolves against what is above it
+		w.Header().Set("Location", "./"+lastSegment(r)+"/ui/")
+		w.WriteHeader(http.StatusTemporaryRedirect)
 	case p == "/ui/access.json":
 		_, refused := a.who(r, Read)
 		send(w, &call{Request: r, header: w.Header()}, func(*call) (any, *api.Problem) {
@@ -36,4 +40,17 @@ func (a *API) servePage(w http.ResponseWriter, r *http.Request) bool {
 		return false
 	}
 	return true
+}
+
+// barePrefix says that the client has asked for the prefix that the API is mounted below, without a slash after it.
+func barePrefix(r *http.Request) bool { return r.URL.Path == "" && lastSegment(r) != "" }
+
+// lastSegment returns that of the path that the client has asked for, escaped.
+func lastSegment(r *http.Request) string {
+	u, err := url.ParseRequestURI(r.RequestURI)
+	if err != nil {
+		return ""
+	}
+	p := u.EscapedPath()
+	return p[strings.LastIndex(p, "/")+1:]
 }

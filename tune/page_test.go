@@ -2,6 +2,7 @@ package tune_test
 
 import (
 	"net/http"
+	"net/url"
 	"os"
 	"path/filepath"
 	"testing"
@@ -26,6 +27,27 @@ func TestThePageIsServedBelowAnyPrefix(t *testing.T) {
 	problemOf(t, do(a, "GET", "/v1/me", "", "Sec-Fetch-Site", "cross-site"), 403, api.Forbidden)
 	for _, p := range []string{"/ui/none", "/ui/index.html", "/ui/vendor", "/ui/vendor/"} {
 		problemOf(t, do(a, "GET", p, ""), 404, api.NotFound)
+	}
+}
+
+// Routers other than http.ServeMux pass the bare prefix on as it is.
+func TestTheBarePrefixLeadsToThePage(t *testing.T) {
+	a := newAPI(t, newBus(t), tune.Options{})
+	for asked, want := range map[string]string{"/ops/seda": "./seda/ui/", "/ops/a:b%3F": "./a:b%3F/ui/"} {
+		prefix, err := url.PathUnescape(asked)
+		require.NoError(t, err)
+		w := do(http.StripPrefix(prefix, a), "GET", asked+"?from=a/b", "")
+		require.Equal(t, http.StatusTemporaryRedirect, w.Code)
+		require.Equal(t, want, w.Header().Get("Location"))
+	}
+}
+
+func TestAPrefixThatWasStrippedWithItsSlashIsNamed(t *testing.T) {
+	below := http.StripPrefix("/ops/", newAPI(t, newBus(t), tune.Options{}))
+	for _, p := range []string{"/ops/", "/ops/ui/", "/ops/v1/me"} {
+		w := do(below, "GET", p, "")
+		problemOf(t, w, 404, api.NotFound)
+		require.Contains(t, w.Body.String(), "without its last slash", p)
 	}
 }
 
