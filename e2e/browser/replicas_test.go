@@ -135,3 +135,16 @@ func TestIdsOfAnotherReplicaAreNotOffered(t *testing.T) {
 	p.shows("Nothing.")
 	require.NotContains(t, p.once(""), "another replica")
 }
+
+func TestNoTokenIsAskedForAtANameThatTheServerRefuses(t *testing.T) {
+	t.Parallel()
+	a := newAPI(t, newShop(t).bus)
+	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		r.Host = "shop.example"
+		a.ServeHTTP(w, r)
+	}))
+	t.Cleanup(func() { a.Close(); srv.Close() })
+	p := openPage(t, srv.URL+"/ui/", "403")
+	p.shows("Options.Hosts")
+	require.False(t, evaluate[bool](p, `Boolean(document.querySelector("input"))`))
+}

@@ -40,6 +40,9 @@ function SignIn() {
     }
   };
   const { problem } = model;
+  if (problem?.status === 403 && problem.reason === 'forbidden') { // the site is refused, whatever the token
+    return html`<main class="sign-in"><div><h1>seda</h1><p class="note bad" role="alert">${problem.message}</p></div></main>`;
+  }
   const odd = problem && problem.status !== 401;
   return html`<main class="sign-in">
     <form onSubmit=${submit}>
