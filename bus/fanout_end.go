@@ -219,6 +219,7 @@ func (g *group) finish(mask members, recorded bool, above *groupRun) {
 			e = &g.c.Items[g.c.Rd+i]
 		}
 		if failed := g.failures(i); failed != nil {
+			g.forgetFailures(i)
 			g.endFailed(e, g.withLag(failed, i))
 			counted = counted.without(span(i, i+1))
 			n--
@@ -274,6 +275,13 @@ func (g *group) failures(i int) []Result {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.mu.failed[uint8(i)]
+}
+
+// forgetFailures is forget for the errors of the copies of envelope i, which may refer to its payload.
+func (g *group) forgetFailures(i int) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	delete(g.mu.failed, uint8(i))
 }
 
 func (g *group) recycle() {

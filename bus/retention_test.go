@@ -26,6 +26,11 @@ type parcel struct {
 	_ [64]byte
 }
 
+// badParcelError refers to the payload that has caused it.
+type badParcelError struct{ payload any }
+
+func (badParcelError) Error() string { return "bad parcel" }
+
 // parcels knows which of those that it has made can still be reached.
 type parcels []weak.Pointer[parcel]
 
@@ -156,6 +161,25 @@ func TestWhatHasEndedIsNotKept(t *testing.T) {
 		}))
 		require.Equal(t, 3, publish(topic, asPayload))
 	})
+	for _, awaited := range []bool{false, true} {
+		onShards(t, fmt.Sprint("as the error of another copy, awaited ", awaited), 0, func(t *testing.T, b *bus.Bus) {
+			topic := bustest.Stage(t, b, "topic", bus.StageConfig{Delivery: bus.PubSub, Batch: 64}, nil)
+			must(topic.Subscribe("s", bus.StageConfig{}, bus.LagWait, func(_ context.Context, e *bus.Envelope) error {
+				if odd(e) {
+					return bus.RetryAfter(time.Hour)
+				}
+				return badParcelError{e.Payload}
+			}))
+			require.NoError(t, b.Tune(func(c *bus.Config) { c.DeadLetters.MaxAge = time.Second }))
+			require.Equal(t, 3, publish(topic, func(p *parcel) *bus.Envelope {
+				if awaited {
+					return asPayload(p)
+				}
+				return &bus.Envelope{Payload: p}
+			}))
+			bustest.Drain(t, b)
+		})
+	}
 	onShards(t, "by a handler that is stuck", 0, func(t *testing.T, b *bus.Bus) {
 		s := bustest.Stage(t, b, "s", bus.StageConfig{Concurrency: 4}, func(_ context.Context, e *bus.Envelope) error {
 			if odd(e) {
