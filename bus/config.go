@@ -124,10 +124,12 @@ type LetterBounds struct {
 	MaxCount int
 	// MaxBytes limits the estimated total size of the letters; default 64 MiB. A letter counts
 	// as 512 bytes plus the length of its texts and headers. The payload counts too if it is a
-	// string or a []byte (named types included), or has a method Size() int. A letter that
-	// exceeds the limit by itself is evicted at once, and evicts no others. The store copies the
-	// texts and headers, but not the payload or what Meta.Values refers to: a payload that is cut
-	// from a large buffer keeps all of that in memory.
+	// string or a []byte (named types included), or has a method Size() int. Any other payload,
+	// such as a pointer to a struct, counts as nothing: if those are large, lower MaxCount.
+	//
+	// A letter that exceeds the limit by itself is evicted at once, and evicts no others. The
+	// store copies the texts and headers, but not the payload or what Meta.Values refers to: a
+	// payload that is cut from a large buffer keeps all of that in memory.
 	MaxBytes int64
 	// MaxAge is how long a letter is kept; default 0 is no limit.
 	MaxAge time.Duration

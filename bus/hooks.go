@@ -25,7 +25,8 @@ type Hooks struct {
 	// Drop receives the envelopes that ended Dropped, in batches. One goroutine of the bus
 	// makes all these calls in turn. The slice is valid only during the call. While a call is
 	// in progress, up to 65,536 drops are kept for the next one; any more are not reported, see
-	// Stats.DropsUntold. If a publish to a topic ends Dropped because copies were dropped, Drop
+	// Stats.DropsUntold. Their payloads stay in memory meanwhile, whatever the Capacity, so keep
+	// the hook short. If a publish to a topic ends Dropped because copies were dropped, Drop
 	// gets those copies.
 	Drop func([]DropInfo)
 	// DeadLetter is called for every dead letter, before its Result is delivered.
