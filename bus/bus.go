@@ -101,6 +101,8 @@ type Bus struct {
 	noStage atomic.Pointer[RejectedError] // the latest refusal of a publish to a stage that does not exist
 	turns   permitClock
 	tenants tenants
+
+	watchList watchList
 }
 
 // The phases of a bus's life.

@@ -5,14 +5,51 @@ import (
 	"time"
 
 	faults "github.com/sedabus/seda/internal/fault"
+	"github.com/sedabus/seda/internal/spin"
 )
 
 // watch makes sure that the claims and the queue of s are looked at soon.
 func (s *Stage) watch() {
-	if !s.toWatch.Load() {
-		s.toWatch.Store(true) // first: a watchdog that has passed s is armed again below
-	}
+	s.listToWatch() // first: a watchdog that has passed s is armed again below
 	s.bus.watch()
+}
+
+// listToWatch has the next look of the watchdog include s. The caller sees to it that there is one.
+func (s *Stage) listToWatch() {
+	if !s.toWatch.Load() && !s.toWatch.Swap(true) {
+		s.bus.watchList.add(s)
+	}
+}
+
+// watchList are the stages and parts that have asked for a look, each once. A bus may have tens of thousands
+// of parts, and to read a flag of each takes longer than the time between two looks.
+type watchList struct {
+	mu struct {
+		spin.Mutex
+		list, spare []*Stage
+	}
+}
+
+func (l *watchList) add(s *Stage) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.mu.list = append(l.mu.list, s)
+}
+
+// take empties the list, and returns what was on it.
+func (l *watchList) take() (all []*Stage) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	all, l.mu.list, l.mu.spare = l.mu.list, l.mu.spare, nil
+	return all
+}
+
+// reuse keeps the memory of what take has returned.
+func (l *watchList) reuse(all []*Stage) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	clear(all) // a subscriber may have left
+	l.mu.spare = all[:0]
 }
 
 // watch arms the watchdog.
@@ -33,15 +70,15 @@ func (w *watchdog) fire(now int64) {
 	b := (*Bus)(w)
 	b.watching.Store(false)
 	again := false
-	for _, s := range b.stagesNow() {
-		if !s.toWatch.Load() || !s.toWatch.Swap(false) {
-			continue // there may be thousands, with nothing to do
-		}
+	all := b.watchList.take()
+	for _, s := range all {
+		s.toWatch.Store(false)
 		if !faults.On(faults.WatchdogBlind) && s.watchClaims(now) {
-			s.toWatch.Store(true)
+			s.listToWatch()
 			again = true
 		}
 	}
+	b.watchList.reuse(all)
 	if again {
 		b.watch()
 	}
@@ -212,7 +249,7 @@ func (p *permits) watchLine() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, s := range p.mu.queue {
-		s.toWatch.Store(true)
+		s.listToWatch()
 	}
 	return len(p.mu.queue) > 0
 }

@@ -1,0 +1,57 @@
+package bus
+
+import (
+	"context"
+	"strconv"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/stretchr/testify/require"
+)
+
+// busOfMany returns a started bus with n stages, whose handlers do nothing.
+func busOfMany(tb testing.TB, c Config, n int, each StageConfig) (*Bus, []*Stage) {
+	tb.Helper()
+	b, err := New(c)
+	require.NoError(tb, err)
+	tb.Cleanup(func() { _ = b.Close() })
+	for i := range n {
+		s, err := b.Stage("s"+strconv.Itoa(i), each)
+		require.NoError(tb, err)
+		require.NoError(tb, s.Handle(func(context.Context, *Envelope) error { return nil }))
+	}
+	require.NoError(tb, b.Start())
+	return b, b.Stages()
+}
+
+// It comes once a millisecond, and a bus may have tens of thousands of parts.
+func TestTheWatchdogDoesNotSearchTheRegistry(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b, stages := busOfMany(t, Config{Shards: 2}, 3, StageConfig{})
+		part := stages[1].parts()[1]
+		all := b.stages.Swap(&stageTable{})
+		defer b.stages.Store(all)
+		for range 3 {
+			part.watch()
+			part.watch()
+			time.Sleep(2 * watchAfter)
+			synctest.Wait()
+			require.False(t, part.toWatch.Load(), "it was not looked at")
+			require.False(t, b.watching.Load())
+		}
+	})
+}
+
+func BenchmarkGrowthWatchdogLook(b *testing.B) {
+	for _, n := range []int{1, 20, 400} {
+		b.Run(strconv.Itoa(n), func(b *testing.B) {
+			on, stages := busOfMany(b, Config{Shards: 64}, n, StageConfig{})
+			for b.Loop() {
+				on.watching.Store(true) // so that no timer is armed
+				stages[0].parts()[0].watch()
+				(*watchdog)(on).fire(0)
+			}
+		})
+	}
+}
