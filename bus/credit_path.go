@@ -407,7 +407,10 @@ func (s *Stage) follows(them map[*Stage]bool) bool {
 func (s *Stage) reserveForHopsLocked(window int) int {
 	c, d := &s.mu.cfg, s.mu.desk
 	if made := s.bus.edgesMade.Load(); made != d.edgesMade {
-		d.edgesMade, d.ring = made, cmp.Or(s.whole, s).ringOf()
+		d.edgesMade = made
+		if s.whole == nil || s.whole.circles.Load() { // which is set before the edge that closes a ring is counted
+			d.ring = cmp.Or(s.whole, s).ringOf()
+		}
 	}
 	if c.Credit.HopReserve != 0 {
 		return max(0, min(c.Credit.HopReserve, window-1))

@@ -55,3 +55,24 @@ func BenchmarkGrowthWatchdogLook(b *testing.B) {
 		})
 	}
 }
+
+// Each part of each stage before it makes an edge of its own, and each such edge had all parts search all those stages.
+func TestAnEdgeOutsideRingsStartsNoSearchForOne(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const feeders = 100
+		b, stages := busOfMany(t, Config{Shards: 2}, feeders+1, StageConfig{Full: Credit})
+		last := stages[feeders].parts()[0]
+		for _, s := range stages[:feeders] {
+			from := s.parts()[0]
+			from.mu.Lock()
+			from.edgeLocked(last)
+			from.unlockAndStart()
+		}
+		last.mu.Lock()
+		defer last.mu.Unlock()
+		require.Zero(t, testing.AllocsPerRun(100, func() {
+			b.edgesMade.Add(1)
+			last.reserveForHopsLocked(16)
+		}), "a search takes memory")
+	})
+}
