@@ -3,6 +3,7 @@ package bus_test
 import (
 	"context"
 	"fmt"
+	"math/rand/v2"
 	"runtime"
 	"strconv"
 	"sync"
@@ -187,5 +188,31 @@ func publishUntilClosed(p *bus.Producer, acquire int) {
 				return
 			}
 		}
+	}
+}
+
+// A shedder is one for all parts of its stage, and is asked about each publish to an idle part.
+func BenchmarkGrowthShardsWithShedder(b *testing.B) {
+	for _, c := range []bus.Config{{Shards: 1}, {Shards: 1, NewShedder: shedder.Default}} {
+		b.Run(fmt.Sprint("shedder ", c.NewShedder != nil), func(b *testing.B) {
+			growing(b, c, 4, func(b *testing.B, on *bus.Bus, n int) {
+				b.Helper()
+				require.NoError(b, on.Tune(func(c *bus.Config) { c.Shards = n }))
+				s := bustest.Stage(b, on, "s", bus.StageConfig{Capacity: 16384, Full: bus.Reject}, func(context.Context, *bus.Envelope) error { return nil })
+				keys := make([]string, 4096)
+				for i := range keys {
+					keys[i] = strconv.Itoa(i)
+				}
+				b.ResetTimer()
+				b.RunParallel(func(pb *testing.PB) {
+					var e bus.Envelope
+					for i := rand.Int(); pb.Next(); i++ {
+						for e = (bus.Envelope{Key: keys[uint(i)%4096]}); s.TryPublish(&e) != nil; {
+							runtime.Gosched()
+						}
+					}
+				})
+			})
+		})
 	}
 }

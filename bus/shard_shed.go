@@ -15,9 +15,38 @@ import (
 // partLoad is what a part has in hand, as of the last time its lock was released. Without a shedder
 // only waiting is kept, by behindKeysLocked.
 type partLoad struct {
-	waiting, busy, aside, outOfLine, delayed, starting atomic.Int32
+	waiting, busy atomic.Int32
+	seldom        [seldoms]int32 // its terms of door.sums; guarded by its lock
 
 	below *[maxClasses]atomic.Int32 // of waiting: in the classes below each; nil without classes
+}
+
+// seldom names a figure that is mostly 0, or changes only with slow calls. The parts keep its sum up to date, so that
+// a question need not visit each. A sum of what waits would be one cache line that every publish writes.
+type seldom int
+
+const (
+	seldomAside seldom = iota
+	seldomOutOfLine
+	seldomDelayed
+	seldomStarting
+	seldoms
+)
+
+// setTermLocked makes n the part's term of a sum.
+func (s *Stage) setTermLocked(figure seldom, n int) {
+	if was := s.load.seldom[figure]; was != int32(n) {
+		s.load.seldom[figure] = int32(n)
+		s.door.sums[figure].Add(int32(n) - was)
+	}
+}
+
+// ofSiblingsLocked is that sum over the other parts, if there are any.
+func (s *Stage) ofSiblingsLocked(figure seldom) int {
+	if s.whole == nil || s.door == nil {
+		return 0
+	}
+	return int(s.door.sums[figure].Load() - s.load.seldom[figure])
 }
 
 // shareShedder lets a part use the shedder of its whole.
@@ -50,11 +79,11 @@ func (s *Stage) noteLoadLocked() {
 		return
 	}
 	s.load.waiting.Store(int32(s.startableLocked()))
-	s.load.aside.Store(int32(s.asideLocked()))
 	s.load.busy.Store(int32(s.mu.executed))
-	s.load.outOfLine.Store(int32(s.outOfLineLocked()))
-	storeChanged(&s.load.delayed, s.mu.delayed)
-	storeChanged(&s.load.starting, s.startingLocked())
+	s.setTermLocked(seldomAside, s.asideLocked())
+	s.setTermLocked(seldomOutOfLine, s.outOfLineLocked())
+	s.setTermLocked(seldomDelayed, s.mu.delayed)
+	s.setTermLocked(seldomStarting, s.startingLocked())
 	if s.load.below != nil {
 		s.noteBelowLocked()
 	}
@@ -69,11 +98,16 @@ func (s *Stage) noteBelowLocked() {
 }
 
 // belowInSiblings is how many of lower classes than that wait in the other parts.
-func (s *Stage) belowInSiblings(class int) int {
+func (s *Stage) belowInSiblings(class int) (n int) {
 	if s.load.below == nil {
 		return 0
 	}
-	return s.ofSiblings(func(l *partLoad) int32 { return l.below[class].Load() })
+	for _, p := range s.whole.parts() {
+		if p != s {
+			n += int(p.load.below[class].Load())
+		}
+	}
+	return n
 }
 
 // addEvictableOfSiblings tells r of what it may push out in the other parts: the bound is one for all, and
@@ -127,25 +161,12 @@ func (s *Stage) startingLocked() int {
 
 // startingOfAllLocked is startingLocked with those of the siblings.
 func (s *Stage) startingOfAllLocked() int {
-	return s.startingLocked() + s.ofSiblings(func(l *partLoad) int32 { return l.starting.Load() })
+	return s.startingLocked() + s.ofSiblingsLocked(seldomStarting)
 }
 
 // delayedOfAllLocked is how many are delayed in s and its siblings.
 func (s *Stage) delayedOfAllLocked() int {
-	return s.mu.delayed + s.ofSiblings(func(l *partLoad) int32 { return l.delayed.Load() })
-}
-
-// ofSiblings adds up one figure of the other parts, if there are any.
-func (s *Stage) ofSiblings(figure func(*partLoad) int32) (n int) {
-	if s.whole == nil {
-		return 0
-	}
-	for _, p := range s.whole.parts() {
-		if p != s {
-			n += int(figure(&p.load))
-		}
-	}
-	return n
+	return s.mu.delayed + s.ofSiblingsLocked(seldomDelayed)
 }
 
 // addSiblings makes the load of a part that of its stage; without a shedder only the limits, see lineLocked.
@@ -177,7 +198,7 @@ func (s *Stage) inSiblingsLocked(own int) int {
 		taken := s.whole.placesTaken() - s.taken() - postponed
 		return max(0, min(taken, product(own, s.whole.place.Load().homes-1))) + s.busyInSiblingsLocked()
 	}
-	return max(0, s.ofSiblings(func(l *partLoad) int32 { return l.outOfLine.Load() })-postponed)
+	return max(0, s.ofSiblingsLocked(seldomOutOfLine)-postponed)
 }
 
 // busyInSiblingsLocked is how many slow handlers the other parts run, where the stage counts them. What

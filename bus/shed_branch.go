@@ -71,16 +71,7 @@ func (s *Stage) asideBelowLocked(class int) (n int) {
 
 // asideOfAllLocked is asideLocked with those of the siblings.
 func (s *Stage) asideOfAllLocked() int {
-	n := s.asideLocked()
-	if s.whole == nil {
-		return n
-	}
-	for _, p := range s.whole.parts() {
-		if p != s {
-			n += int(p.load.aside.Load())
-		}
-	}
-	return n
+	return s.asideLocked() + s.ofSiblingsLocked(seldomAside)
 }
 
 // wayOn is where an envelope goes after a stage.

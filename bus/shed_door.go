@@ -10,6 +10,8 @@ type door struct {
 	shedAt atomic.Int64 // bus clock, about when its shedder has refused last
 	pace   atomic.Int64 // with a journal: the service time of all parts, for one that is refused all would never learn
 
+	sums [seldoms]atomic.Int32 // over all parts
+
 	_ [64]byte // publishers of lots read this one only
 
 	strict    atomic.Bool // each is asked about: no lots
