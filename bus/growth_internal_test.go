@@ -2,6 +2,7 @@ package bus
 
 import (
 	"context"
+	"runtime"
 	"strconv"
 	"testing"
 	"testing/synctest"
@@ -40,6 +41,24 @@ func TestTheWatchdogDoesNotSearchTheRegistry(t *testing.T) {
 			require.False(t, part.toWatch.Load(), "it was not looked at")
 			require.False(t, b.watching.Load())
 		}
+	})
+}
+
+// A look may wait for a lock, for a move, or for the Size of a payload. Those behind it cannot ask again: they are listed.
+func TestALookThatIsHeldUpLeavesTheOtherStagesToTheNext(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b, stages := busOfMany(t, Config{}, 2, StageConfig{})
+		first, second := stages[0], stages[1]
+		first.mu.Lock()
+		defer first.mu.Unlock()
+		first.listToWatch()
+		second.listToWatch()
+		go (*watchdog)(b).fire(0)
+		for first.toWatch.Load() {
+			runtime.Gosched()
+		}
+		(*watchdog)(b).fire(0)
+		require.False(t, second.toWatch.Load(), "it was not looked at")
 	})
 }
 

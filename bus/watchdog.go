@@ -26,7 +26,8 @@ func (s *Stage) listToWatch() {
 type watchList struct {
 	mu struct {
 		spin.Mutex
-		list, spare []*Stage
+		list       []*Stage
+		taken, due int // list[taken:due] is for the looks that have begun
 	}
 }
 
@@ -36,20 +37,23 @@ func (l *watchList) add(s *Stage) {
 	l.mu.list = append(l.mu.list, s)
 }
 
-// take empties the list, and returns what was on it.
-func (l *watchList) take() (all []*Stage) {
+// begin makes those due that have asked so far.
+func (l *watchList) begin() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	all, l.mu.list, l.mu.spare = l.mu.list, l.mu.spare, nil
-	return all
+	l.mu.list = slices.Delete(l.mu.list, 0, l.mu.taken)
+	l.mu.taken, l.mu.due = 0, len(l.mu.list)
 }
 
-// reuse keeps the memory of what take has returned.
-func (l *watchList) reuse(all []*Stage) {
+// next takes one that is due off the list, or returns nil. One at a time: if a look is held up, the next does the rest.
+func (l *watchList) next() *Stage {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	clear(all) // a subscriber may have left
-	l.mu.spare = all[:0]
+	if l.mu.taken == l.mu.due {
+		return nil
+	}
+	l.mu.taken++
+	return l.mu.list[l.mu.taken-1]
 }
 
 // watch arms the watchdog.
@@ -70,15 +74,14 @@ func (w *watchdog) fire(now int64) {
 	b := (*Bus)(w)
 	b.watching.Store(false)
 	again := false
-	all := b.watchList.take()
-	for _, s := range all {
+	b.watchList.begin()
+	for s := b.watchList.next(); s != nil; s = b.watchList.next() {
 		s.toWatch.Store(false)
 		if !faults.On(faults.WatchdogBlind) && s.watchClaims(now) {
 			s.listToWatch()
 			again = true
 		}
 	}
-	b.watchList.reuse(all)
 	if again {
 		b.watch()
 	}
