@@ -67,7 +67,7 @@ const (
 // wish is the concurrency that was last ordered for a stage. It stands in for that of readings
 // which may be older, so that keys count on from it.
 type wish struct {
-	to       int
+	to       int // 0 if it was withdrawn
 	open     int // orders without an outcome
 	readings int // since the last outcome
 }
@@ -103,9 +103,12 @@ func (m *Model) Reading(s *api.Stages) {
 }
 
 // Switched says that the next reading is of another run of the program than the last. A question
-// that is open was about that one, and is withdrawn.
+// that is open was about that one, and is withdrawn. So are the wishes.
 func (m *Model) Switched() {
 	m.past, m.rows = nil, nil
+	for name, w := range m.wishes {
+		m.wishes[name] = wish{open: w.open} // their outcomes are still to come
+	}
 	if m.mode == entering || m.mode == asking {
 		m.mode = browsing
 	}
@@ -123,7 +126,7 @@ func (m *Model) layWishesOver(s *api.Stages) {
 			w.readings++
 			m.wishes[name] = w
 		}
-		stage.Concurrency = w.to
+		stage.Concurrency = cmp.Or(w.to, stage.Concurrency)
 	}
 }
 

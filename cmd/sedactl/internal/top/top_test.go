@@ -267,7 +267,6 @@ func TestAProgramThatWasStartedAnew(t *testing.T) {
 	assert.Zero(t, m.rows[0].Wait)
 }
 
-// Zeros would say that a stage under load stands still.
 func TestAnotherReplicaIsNotTakenForTheLastOne(t *testing.T) {
 	t.Parallel()
 	for begun, ended := range map[string]string{"c7": "\r", "p": "y"} {
@@ -283,6 +282,31 @@ func TestAnotherReplicaIsNotTakenForTheLastOne(t *testing.T) {
 	}
 }
 
+func TestKeysDoNotCountOnFromWhatAnotherReplicaWasOrdered(t *testing.T) {
+	t.Parallel()
+	for _, settled := range []string{"before", "after", "not yet"} {
+		m := &Model{}
+		m.Reading(at(1))
+		o := keys(m, "c50\r")
+		if settled == "before" {
+			m.Settled(o, true)
+		}
+		m.Switched()
+		m.Reading(at(100))
+		if settled == "after" {
+			m.Settled(o, true)
+		}
+		m.Reading(at(101))
+		assert.Equal(t, Order{Resize, "parse", 5}, keys(m, "+"), settled)
+		if settled == "not yet" {
+			m.Settled(o, false)
+		}
+		m.Reading(at(102))
+		assert.Equal(t, 5, m.rows[0].Concurrency, settled)
+	}
+}
+
+// Zeros would say that a stage under load stands still.
 func TestRatesTakeTwoReadingsOfOneProgram(t *testing.T) {
 	t.Parallel()
 	const unknown, known = `work +9/10 +2/2( +-){6} +\d+\n`, `work +9/10 +2/2 +100% +100 +50.0 +50.0 +200ms +40.0ms +\d+\n`
