@@ -15,7 +15,8 @@ type runKey struct{}
 // [Event.Start]. Use it for a write that rests on what an event has shown. With "", any run applies them.
 //
 // If one address leads to several replicas, a write that another one refuses is sent again on a new
-// connection, up to 16 times in all. Then, as after a restart, it fails with [ErrOtherRun]. Reads are not affected.
+// connection, up to 16 times in one attempt. Then, as after a restart, it fails with [ErrOtherRun].
+// Reads are not affected.
 func OnlyAt(ctx context.Context, start string) context.Context {
 	return context.WithValue(ctx, runKey{}, start)
 }
