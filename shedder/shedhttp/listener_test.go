@@ -75,6 +75,11 @@ func (p *port) dial(n int) {
 	}
 }
 
+func (p *port) fail(err error) {
+	var none net.Conn
+	p.backlog <- func() (net.Conn, error) { return none, err }
+}
+
 // dialAndWait lets n connections arrive, and d pass in the bubble.
 func (p *port) dialAndWait(n int, d time.Duration) {
 	p.dial(n)
@@ -220,7 +225,7 @@ func TestAnOverloadAfterAnErrorDoesNotLastForALongMaxWait(t *testing.T) {
 	for _, maxWait := range []time.Duration{time.Hour, math.MaxInt64} {
 		withPort(t, shedhttp.ListenerConfig{MaxWait: maxWait}, func(t *testing.T, p *port) {
 			p.dial(1)
-			p.backlog <- func() (net.Conn, error) { return nil, syscall.EMFILE }
+			p.fail(syscall.EMFILE)
 			p.dialAndWait(0, 6*time.Second)
 			assert.Equal(t, []int{1}, p.refused())
 			_, err := p.front.Accept()
@@ -247,7 +252,7 @@ func TestTheLongestMaxWaitRefusesNothing(t *testing.T) {
 func TestAListenerGoesOnAfterAnError(t *testing.T) {
 	withPort(t, shedhttp.ListenerConfig{}, func(t *testing.T, p *port) {
 		p.dial(1)
-		p.backlog <- func() (net.Conn, error) { return nil, syscall.EMFILE }
+		p.fail(syscall.EMFILE)
 		p.dialAndWait(1, 0)
 		assert.Equal(t, []int{1}, p.accept(1))
 		_, err := p.front.Accept()
@@ -262,7 +267,7 @@ func TestAnErrorWhileConnectionsWaitIsAnOverload(t *testing.T) {
 	withPort(t, shedhttp.ListenerConfig{}, func(t *testing.T, p *port) {
 		for _, waiting := range []int{0, 1} {
 			p.dial(waiting)
-			p.backlog <- func() (net.Conn, error) { return nil, syscall.EMFILE }
+			p.fail(syscall.EMFILE)
 			synctest.Wait()
 			p.accept(waiting)
 			_, err := p.front.Accept()
@@ -285,7 +290,7 @@ func TestDescriptorsAreFreedAfterAnErrorWithoutAnAccept(t *testing.T) {
 	for _, maxWait := range []time.Duration{0, 100 * time.Millisecond} {
 		withPort(t, shedhttp.ListenerConfig{MaxWait: maxWait}, func(t *testing.T, p *port) {
 			p.dial(2)
-			p.backlog <- func() (net.Conn, error) { return nil, syscall.EMFILE }
+			p.fail(syscall.EMFILE)
 			p.dialAndWait(0, 100*time.Millisecond)
 			assert.Empty(t, p.refused())
 			time.Sleep(1)
@@ -298,8 +303,7 @@ func TestAnInnerListenerThatIsClosedOrTimesOutIsNoOverload(t *testing.T) {
 	for _, cause := range []error{net.ErrClosed, os.ErrDeadlineExceeded} {
 		withPort(t, shedhttp.ListenerConfig{}, func(t *testing.T, p *port) {
 			p.dialAndWait(2, time.Second)
-			var fault error = &net.OpError{Op: "accept", Err: cause}
-			p.backlog <- func() (net.Conn, error) { return nil, fault }
+			p.fail(&net.OpError{Op: "accept", Err: cause})
 			p.dialAndWait(0, time.Second)
 			require.Empty(t, p.refused())
 			assert.Equal(t, []int{2, 1}, p.accept(2))
