@@ -51,7 +51,8 @@ type ListenerStats struct {
 // served in time. A Listener lets the other goroutines run between two connections. That costs little
 // while a processor is idle. While none is, connections wait: in the order of their arrival for 100 ms,
 // and then the newest goes first. Those that wait too long ([ListenerConfig.MaxWait]) are closed unread,
-// which clients see as a reset. That is controlled delay with adaptive LIFO (B. Maurer, "Fail at Scale", 2015).
+// which clients see as a reset or as EOF. That is controlled delay with adaptive LIFO (B. Maurer, "Fail at
+// Scale", 2015).
 //
 // Do not use it if other goroutines compute on all processors for long and clients often connect anew. It then
 // passes on only some 250 connections a second for each processor, and fewer with more than four such

@@ -123,7 +123,8 @@ func (c *clients) count(took time.Duration, status int, err error) {
 	switch {
 	case took >= patience:
 		c.hungUp++
-	case errors.Is(err, syscall.ECONNRESET): // by a Listener; a server that has died refuses the next connection
+	case errors.Is(err, syscall.ECONNRESET), errors.Is(err, io.EOF):
+		// By a Listener, the latter before the client had sent anything. A server that has died refuses the next connection.
 		c.refused++
 	case err != nil:
 		c.err = cmp.Or(c.err, err)
