@@ -30,8 +30,8 @@ type ListenerConfig struct {
 	// then on connections are refused after 100 ms, until MaxWait after that queue's last refusal.
 	//
 	// Each waiting connection holds a file descriptor. If the inner listener fails while connections wait,
-	// as for lack of those, that is an overload too, of at most 5 s, unless it was closed or its deadline has
-	// passed. A server needs at least as many descriptors as connections arrive in 100 ms.
+	// as for lack of those, that is an overload too, for at most 5 s after each failure, unless it was closed
+	// or its deadline has passed. A server needs at least as many descriptors as connections arrive in 100 ms.
 	MaxWait time.Duration
 }
 
