@@ -212,6 +212,10 @@ func BenchmarkGrowthShardsWithShedder(b *testing.B) {
 						}
 					}
 				})
+				b.StopTimer()
+				report, err := on.Shutdown(b.Context())
+				require.NoError(b, err)
+				require.NoError(b, report.Stats.Check())
 			})
 		})
 	}
