@@ -18,7 +18,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"strings"
 	"sync"
 	"time"
 
@@ -84,7 +83,8 @@ type Config struct {
 	EachRate  float64
 	EachBurst int
 	// MaxKeys bounds how many keys or senders are remembered, at most
-	// MaxMaxKeys; 0 is DefaultMaxKeys. One takes about 250 bytes and its name.
+	// MaxMaxKeys; 0 is DefaultMaxKeys. One takes about 250 bytes and its name;
+	// of a name of more than 256 bytes only a hash is kept.
 	// The one that was seen last the longest ago makes place for a new one, but
 	// only if its burst is whole again: so nobody gets more than their rate by
 	// being forgotten. As long as it is not, all new ones share one bucket of
@@ -266,8 +266,8 @@ func (p *Policy) eachLocked(r *shedder.Request, now time.Time) (*bucket, shedder
 	if p.mu.table.len() >= c.MaxKeys {
 		p.mu.table.evict()
 	}
-	e := &entry{bucket: newBucket(c.EachRate, c.EachBurst), name: strings.Clone(name), tuned: p.mu.tuned}
-	p.mu.table.add(e)
+	e := &entry{bucket: newBucket(c.EachRate, c.EachBurst), tuned: p.mu.tuned}
+	p.mu.table.add(name, e)
 	return &e.bucket, rule
 }
 

@@ -1,11 +1,21 @@
 package rate
 
+import (
+	"encoding/binary"
+	"hash/maphash"
+	"strings"
+)
+
+// longestName is the length in bytes up to which a name is kept. A longer one, which a client may have
+// chosen, is remembered by its hash.
+const longestName = 256
+
 // entry is a key or sender that is remembered. Entries form a ring around
 // table.root, the one that was seen last first.
 type entry struct {
 	bucket
 
-	name       string
+	name       string // or its sum
 	tuned      uint32 // Policy.mu.tuned when the bucket was set
 	prev, next *entry
 }
@@ -14,11 +24,12 @@ type entry struct {
 type table struct {
 	byName map[string]*entry
 	root   *entry
+	seed   maphash.Seed // secret, so that nobody can choose a name that shares another's entry
 }
 
 func (t *table) clear() {
 	t.byName = make(map[string]*entry)
-	t.root = &entry{}
+	t.root, t.seed = &entry{}, maphash.MakeSeed()
 	t.root.prev, t.root.next = t.root, t.root
 }
 
@@ -27,6 +38,10 @@ func (t *table) len() int { return len(t.byName) }
 // find returns the entry of a name as the one that was seen last, or nil.
 func (t *table) find(name string) *entry {
 	e := t.byName[name]
+	if e == nil && len(name) > longestName {
+		sum := t.sum(name)
+		e = t.byName[string(sum[:])]
+	}
 	if e != nil && t.root.next != e {
 		e.unlink()
 		t.link(e)
@@ -34,7 +49,20 @@ func (t *table) find(name string) *entry {
 	return e
 }
 
-func (t *table) add(e *entry) {
+// sum is what a long name is remembered by.
+func (t *table) sum(name string) (sum [8]byte) {
+	binary.LittleEndian.PutUint64(sum[:], maphash.String(t.seed, name))
+	return sum
+}
+
+// add remembers e by a name that find has not found.
+func (t *table) add(name string, e *entry) {
+	if len(name) > longestName {
+		sum := t.sum(name)
+		e.name = string(sum[:])
+	} else {
+		e.name = strings.Clone(name) // may be part of something large
+	}
 	t.byName[e.name] = e
 	t.link(e)
 }
