@@ -60,7 +60,8 @@ type AdaptiveConfig struct {
 	// the measurements are used; 1 to 1,000,000, default 4.
 	Warm int
 	// Senders is how many senders are tracked for fairness in each class; any others are
-	// treated as one. 1 to 1,000,000, default 1024.
+	// treated as one. 1 to 1,000,000, default 1024. Of a name of more than 256 bytes only a
+	// hash is kept.
 	Senders int
 }
 

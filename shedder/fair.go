@@ -1,6 +1,8 @@
 package shedder
 
 import (
+	"encoding/binary"
+	"hash/maphash"
 	"math"
 	"strings"
 	"time"
@@ -36,7 +38,7 @@ type fair struct {
 }
 
 type sender struct {
-	name   string
+	name   string // or its sum
 	asked  counter
 	got    counter // admitted
 	tried  counter // at the window of congestion
@@ -181,7 +183,11 @@ func (f *fair) adjust(a *Adaptive) {
 
 // find returns the sender of that name, making a place for it if there is one.
 func (f *fair) find(a *Adaptive, name string) *sender {
-	if i, ok := f.index[name]; ok && i < len(f.senders) {
+	i, ok := f.index[name]
+	if !ok && len(name) > longestSender {
+		i, ok = f.indexOfLong(name)
+	}
+	if ok && i < len(f.senders) {
 		return &f.senders[i]
 	}
 	if f.index == nil {
@@ -196,10 +202,34 @@ func (f *fair) find(a *Adaptive, name string) *sender {
 	if len(f.senders) > a.cfg.Senders {
 		return &f.senders[others]
 	}
-	name = strings.Clone(name) // may be part of something large
+	if len(name) > longestSender {
+		sum := sumOfSender(name)
+		name = string(sum[:])
+	} else {
+		name = strings.Clone(name) // may be part of something large
+	}
 	f.index[name] = len(f.senders)
 	f.senders = append(f.senders, sender{name: name, asked: counter{epoch: a.epoch}})
 	return &f.senders[len(f.senders)-1]
+}
+
+// longestSender is the length in bytes up to which a name is kept. A longer one, which a client may have
+// chosen, is remembered by its hash.
+const longestSender = 256
+
+// senderSeed is secret, so that nobody can choose a name that shares another's place.
+var senderSeed = maphash.MakeSeed() //nolint:gochecknoglobals // a constant of the process
+
+// sumOfSender is what a long name is remembered by.
+func sumOfSender(name string) (sum [8]byte) {
+	binary.LittleEndian.PutUint64(sum[:], maphash.String(senderSeed, name))
+	return sum
+}
+
+func (f *fair) indexOfLong(name string) (i int, ok bool) {
+	sum := sumOfSender(name)
+	i, ok = f.index[string(sum[:])]
+	return i, ok
 }
 
 // sweep forgets senders that have not asked for two epochs.
@@ -221,7 +251,11 @@ func (f *fair) sweep(epoch uint32) {
 
 // undo gives back what an admission took.
 func (f *fair) undo(name string) {
-	if i, ok := f.index[name]; ok && f.on && i < len(f.senders) {
+	i, ok := f.index[name]
+	if !ok && len(name) > longestSender {
+		i, ok = f.indexOfLong(name)
+	}
+	if ok && f.on && i < len(f.senders) {
 		f.senders[i].undo()
 	}
 }
