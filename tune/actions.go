@@ -290,12 +290,13 @@ func (a *API) cancel(c *call) (any, *api.Problem) {
 	if err != nil || len(q) > 2 || len(q["actor"])+len(q["reason"]) > 2 || len(c.body) > 0 { // it may be meant to make it a dry run
 		return nil, problem(http.StatusBadRequest, api.Invalid, "this write takes one actor and one reason in the query, nothing else, and no body")
 	}
-	if id, err := strconv.ParseUint(c.PathValue("id"), 10, 64); err != nil || !s.Cancel(id) {
+	id, err := strconv.ParseUint(c.PathValue("id"), 10, 64)
+	if err != nil || !s.Cancel(id) {
 		return nil, problem(http.StatusNotFound, api.NotFound, "no envelope of that id is in flight there")
 	}
-	a.record(api.Entry{
-		Actor: q.Get("actor"), Identity: c.id.name, Action: "cancel", Reason: q.Get("reason"),
-		Resource: "stages/" + s.Name() + "/inflight/" + c.PathValue("id"),
+	a.record(api.Entry{ // with no part of the request line, which may have a megabyte
+		Actor: strings.Clone(q.Get("actor")), Identity: c.id.name, Action: "cancel", Reason: strings.Clone(q.Get("reason")),
+		Resource: "stages/" + s.Name() + "/inflight/" + strconv.FormatUint(id, 10),
 	})
 	return struct{}{}, nil
 }

@@ -123,8 +123,8 @@ func emptyFilters(body []byte, q *api.LettersRequest) (faults []api.Fault) {
 // recordLetters notes that n letters were redriven or purged. Nothing else says afterwards which.
 func (a *API) recordLetters(c *call, action string, q *api.LettersRequest, n int) {
 	e := api.Entry{Actor: q.Actor, Identity: c.id.name, Action: action, Resource: "letters", Reason: q.Reason, Detail: strconv.Itoa(n) + " letter"}
-	if q.ID != "" {
-		e.Resource += "/" + q.ID
+	if id, err := strconv.ParseUint(q.ID, 10, 64); err == nil {
+		e.Resource += "/" + strconv.FormatUint(id, 10) // without the zeros that may stand in front
 	}
 	if n != 1 {
 		e.Detail += "s"

@@ -1,9 +1,12 @@
 package tune_test
 
 import (
+	"context"
 	"runtime"
 	"strconv"
+	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 	"weak"
 
@@ -12,6 +15,7 @@ import (
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/bustest"
 	"github.com/sedabus/seda/tune"
+	"github.com/sedabus/seda/tune/api"
 )
 
 func TestAnAPIThatNobodyHasIsCollectedWithoutClose(t *testing.T) {
@@ -49,5 +53,46 @@ func TestHoldsThatTheProgramHasLiftedDoNotPileUp(t *testing.T) {
 		require.LessOrEqual(t, a.WatchedHolds(), 2, "that of ann, and the last")
 		time.Sleep(2 * time.Minute)
 		require.EqualValues(t, 1, a.Expiries())
+	})
+}
+
+func liveHeap() int64 {
+	var m runtime.MemStats
+	runtime.GC()
+	runtime.GC()
+	runtime.ReadMemStats(&m)
+	return int64(m.HeapAlloc)
+}
+
+// An id may have any number of zeros in front, and what is read from a query is part of the whole request line.
+func TestTheHistoryKeepsNoPaddingOfARequest(t *testing.T) {
+	const writes = 50
+	zeros := strings.Repeat("0", 60_000)
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{}, func(ctx context.Context, _ *bus.Envelope) error {
+			<-ctx.Done()
+			return ctx.Err()
+		})
+		bustest.Start(t, b)
+		a := newAPI(t, b, tune.Options{})
+		defer a.Close()
+		var want []string
+		before := liveHeap()
+		for range writes {
+			require.NoError(t, s.Publish(t.Context(), &bus.Envelope{}))
+			synctest.Wait()
+			id := strconv.FormatUint(s.InFlight()[0].ID, 10)
+			require.Equal(t, 200, do(a, "DELETE", "/v1/stages/s/inflight/"+zeros+id+"?actor=ann&reason=hangs", "").Code)
+			synctest.Wait()
+			require.Equal(t, 200, do(a, "POST", "/v1/letters/purge", `{"actor":"ann","reason":"old","id":"`+zeros+id+`"}`).Code)
+			want = append(want, "stages/s/inflight/"+id, "letters/"+id)
+		}
+		require.Less(t, liveHeap()-before, int64(writes*len(zeros)/4))
+		entries := fetch[api.History](t, a, "/v1/history?limit=100").Entries
+		require.Len(t, entries, len(want))
+		for i := range entries {
+			require.Equal(t, want[i], entries[i].Resource)
+		}
+		bustest.Drain(t, b)
 	})
 }
