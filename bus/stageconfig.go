@@ -131,7 +131,8 @@ type StageConfig struct {
 	Accepts reflect.Type
 	// DedupWindow is how many idempotency keys (Meta.Idempotency) of accepted envelopes the
 	// stage remembers. A publish with a remembered key is refused with ErrDuplicate. Default 0
-	// is off; at most 1<<24.
+	// is off; at most 1<<24. The stage keeps a copy of each key, however long it is. So limit the
+	// length of keys that clients choose, or pass a hash of them.
 	//
 	// While one publish of a key is in progress, perhaps waiting for room or the journal, a
 	// second Publish waits for its outcome, and a TryPublish is refused as full even if there
