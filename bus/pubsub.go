@@ -264,6 +264,9 @@ func (s *Stage) subscribe(sub *subscription) error {
 // The subscriber's stage remains, so that Subscribe can reuse it. It takes about 32 KiB, plus
 // 22 KiB per shard, so reuse names. It gives up its share of [Config].MaxHandlers within a
 // second of finishing its work, unless it is a topic itself or was subscribed to another topic.
+// It keeps its handler, and so all that the handler refers to, until the name is subscribed
+// again. To free that sooner, call [Stage.RemoveHandler] once the remaining copies have ended.
+// In sharded mode, thousands of such stages also take processor time from a bus with slow handlers.
 func (s *Stage) Unsubscribe(name string) error {
 	if s.mu.topic == nil {
 		return s.checkSubscribe(LagWait)
