@@ -33,6 +33,10 @@ type Meta struct {
 	Idempotency string
 	// Values, if set, answers the handler context's Value for keys that the bus
 	// does not know; set it to a context's Value method to pass its values on.
+	//
+	// It keeps that context in memory, and a handler's context keeps the Values of its envelope.
+	// So a handler that publishes its own successor again and again must pass on Meta.Values,
+	// not its context's Value method: that would keep the contexts of all earlier rounds.
 	Values func(key any) any
 
 	newKey string // for the next hop
