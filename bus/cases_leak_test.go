@@ -15,6 +15,7 @@ import (
 
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/internal/memtest"
 	"github.com/sedabus/seda/reason"
 	"github.com/sedabus/seda/retry"
 )
@@ -103,23 +104,14 @@ func TestB010_LongTimeoutsCostNothing(t *testing.T) {
 			synctest.Wait()
 		}
 		publish(2_000) // the pools fill up
-		before := liveHeap()
+		before := memtest.Live()
 		n := caseCount(20_000, 100_000)
 		publish(n)
-		after := liveHeap()
+		after := memtest.Live()
 		// One timer for each publish would be 100 bytes and more.
-		require.Less(t, after, before+uint64(n)*20, "the heap grew")
+		require.Less(t, after, before+int64(n)*20, "the heap grew")
 		bustest.Drain(t, b)
 	})
-}
-
-// liveHeap is the number of bytes that survive a collection.
-func liveHeap() uint64 {
-	runtime.GC()
-	runtime.GC() // and what the pools have kept
-	var m runtime.MemStats
-	runtime.ReadMemStats(&m)
-	return m.HeapAlloc
 }
 
 func TestB010_LongRetriesDoNotOutliveTheBus(t *testing.T) {

@@ -18,6 +18,7 @@ import (
 
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/internal/memtest"
 	"github.com/sedabus/seda/reason"
 	"github.com/sedabus/seda/retry"
 )
@@ -100,15 +101,6 @@ func TestB054_OpenDeliveriesAreBounded(t *testing.T) {
 	})
 }
 
-// heapNow is the live heap after a collection.
-func heapNow() int64 {
-	var m runtime.MemStats
-	runtime.GC()
-	runtime.GC()
-	runtime.ReadMemStats(&m)
-	return int64(m.HeapAlloc)
-}
-
 // blob is a payload whose collection is counted.
 func blob(collected *atomic.Int64) *[1024]byte {
 	p := new([1024]byte)
@@ -151,7 +143,7 @@ func burstAndLook(t *testing.T, name string, c bus.StageConfig, shards, n int) {
 	b := newBus(t, bus.Config{Shards: shards, DeadLetters: bus.LetterBounds{MaxCount: n, MaxBytes: math.MaxInt32}})
 	s := addStage(t, b, "s", c, nil)
 	require.NoError(t, b.Start())
-	before := heapNow()
+	before := memtest.Live()
 	var collected atomic.Int64
 	for i := range n {
 		require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Payload: blob(&collected), Key: strconv.Itoa(i)}))
@@ -165,7 +157,7 @@ func burstAndLook(t *testing.T, name string, c bus.StageConfig, shards, n int) {
 		runtime.Gosched()
 	}
 	require.EqualValues(t, n, collected.Load(), "no payload is reachable any more")
-	require.Less(t, heapNow()-before, int64(scaled(1<<19, 5<<20)), "the burst was of %d KiB", n) // less than its queue took
+	require.Less(t, memtest.Live()-before, int64(scaled(1<<19, 5<<20)), "the burst was of %d KiB", n) // less than its queue took
 	finish(t, b)
 }
 
@@ -308,7 +300,7 @@ func TestB011_AMillionCallbacksLeaveNothingBehind(t *testing.T) {
 		b := newBus(t, bus.Config{Shards: shards})
 		s := addStage(t, b, "s", bus.StageConfig{}, ack)
 		require.NoError(t, b.Start())
-		before := heapNow()
+		before := memtest.Live()
 		var called sync.WaitGroup
 		var sum atomic.Int64
 		called.Add(n)
@@ -318,7 +310,7 @@ func TestB011_AMillionCallbacksLeaveNothingBehind(t *testing.T) {
 			}
 		}
 		called.Wait()
-		require.Less(t, heapNow()-before, int64(allowed), "%d shards", shards)
+		require.Less(t, memtest.Live()-before, int64(allowed), "%d shards", shards)
 		require.EqualValues(t, int64(n)*int64(n-1)/2, sum.Load())
 		require.Zero(t, finish(t, b).Stats.CallbacksPending)
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/internal/memtest"
 	"github.com/sedabus/seda/retry"
 	"github.com/sedabus/seda/shedder"
 )
@@ -84,7 +85,7 @@ func TestShortQueuesTakeLittleMemory(t *testing.T) {
 			return nil
 		})
 		bustest.Start(t, b)
-		before := heapNow()
+		before := memtest.Live()
 		for i := range n {
 			p := s.Producer()
 			t.Cleanup(p.Close)
@@ -94,7 +95,7 @@ func TestShortQueuesTakeLittleMemory(t *testing.T) {
 			time.Sleep(2 * time.Millisecond)
 		}
 		synctest.Wait()
-		each := (heapNow() - before) / n
+		each := (memtest.Live() - before) / n
 		t.Logf("%d bytes", each)
 		require.Less(t, each, int64(8<<10), "a producer, a retry and its follower")
 	})

@@ -14,6 +14,7 @@ import (
 
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/internal/memtest"
 	"github.com/sedabus/seda/retry"
 )
 
@@ -315,14 +316,14 @@ func TestCreditThatWasSwitchedOffKeepsNoMemoryUntilItsLeaseEnds(t *testing.T) {
 		s := bustest.Stage(t, b, "s", bus.StageConfig{}, ack)
 		bustest.Start(t, b)
 		p := s.Producer()
-		before := heapNow()
+		before := memtest.Live()
 		for range changes {
 			require.NoError(t, s.Tune(func(c *bus.StageConfig) { c.Full, c.Credit.Lease = bus.Credit, time.Hour }))
 			require.NoError(t, p.TryAcquire(1))
 			require.NoError(t, s.Tune(func(c *bus.StageConfig) { c.Full, c.Credit = bus.Block, bus.CreditConfig{} }))
 			time.Sleep(time.Second)
 		}
-		require.Less(t, heapNow()-before, int64(allowed))
+		require.Less(t, memtest.Live()-before, int64(allowed))
 		p.Close()
 		bustest.Drain(t, b)
 	})

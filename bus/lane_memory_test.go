@@ -10,6 +10,7 @@ import (
 
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/internal/memtest"
 )
 
 // A producer of many keys has a lane to each shard, and there a chunk: 16 KiB if it is a large one.
@@ -17,7 +18,7 @@ func TestLanesWithFewPlacesTakeLittleMemory(t *testing.T) {
 	const producers, shards = 40, 16
 	onShards(t, "quick handlers", shards, func(t *testing.T, b *bus.Bus) {
 		s := bustest.Stage(t, b, "s", bus.StageConfig{Batch: 64}, ack)
-		before, all := heapNow(), make([]*bus.Producer, producers)
+		before, all := memtest.Live(), make([]*bus.Producer, producers)
 		for i := range all {
 			all[i] = s.Producer()
 			for key := range 100 {
@@ -25,7 +26,7 @@ func TestLanesWithFewPlacesTakeLittleMemory(t *testing.T) {
 			}
 			synctest.Wait()
 		}
-		require.Less(t, (heapNow()-before)/(producers*shards), int64(10<<10))
+		require.Less(t, (memtest.Live()-before)/(producers*shards), int64(10<<10))
 		runtime.KeepAlive(all)
 	})
 }

@@ -17,6 +17,7 @@ import (
 
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/internal/memtest"
 	"github.com/sedabus/seda/shedder"
 )
 
@@ -113,9 +114,9 @@ func TestClosedProducersLeaveNothing(t *testing.T) {
 		s := newSleeper(t, b, "s", bus.StageConfig{}, 40)
 		s.warm()
 		s.Suspend(bus.Hold{})
-		before := heapNow()
+		before := memtest.Live()
 		publishAndClose(s, 1000)
-		assert.Less(t, heapNow()-before, int64(2<<20), "a chunk for each is 16 MiB")
+		assert.Less(t, memtest.Live()-before, int64(2<<20), "a chunk for each is 16 MiB")
 		s.Resume("")
 	})
 }
@@ -203,13 +204,13 @@ func TestWhatHasEndedIsNotKept(t *testing.T) {
 	})
 	onShards(t, "by its key", 0, func(t *testing.T, b *bus.Bus) {
 		s := newSleeper(t, b, "s", bus.StageConfig{Order: bus.ByKey, Concurrency: 16}, time.Millisecond)
-		before := heapNow()
+		before := memtest.Live()
 		for i := range 200 {
 			body := fmt.Sprintf("%08d%s", i, make([]byte, 128<<10))
 			require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Key: body[:8]}))
 		}
 		time.Sleep(time.Minute)
-		require.Less(t, heapNow()-before, int64(1<<20))
+		require.Less(t, memtest.Live()-before, int64(1<<20))
 	})
 	onShards(t, "by a key that others have followed", 0, func(t *testing.T, b *bus.Bus) {
 		s := bustest.Stage(t, b, "s", bus.StageConfig{Order: bus.ByKey}, func(_ context.Context, e *bus.Envelope) error {
@@ -218,19 +219,19 @@ func TestWhatHasEndedIsNotKept(t *testing.T) {
 			}
 			return nil
 		})
-		before := heapNow()
+		before := memtest.Live()
 		for _, payload := range []string{"again", "", "", "", ""} {
 			require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Key: string(make([]byte, 4<<20))[:8], Payload: payload}))
 		}
 		time.Sleep(time.Minute)
-		require.Less(t, heapNow()-before, int64(1<<20))
+		require.Less(t, memtest.Live()-before, int64(1<<20))
 	})
 	onShards(t, "by the key that was pulled last", 0, func(t *testing.T, b *bus.Bus) {
 		s := bustest.Stage(t, b, "s", bus.StageConfig{Order: bus.ByKey, Pull: true}, nil)
-		before := heapNow()
+		before := memtest.Live()
 		require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Key: string(make([]byte, 4<<20))[:8]}))
 		require.NoError(t, must(s.TryReceive()).Ack())
-		require.Less(t, heapNow()-before, int64(1<<20))
+		require.Less(t, memtest.Live()-before, int64(1<<20))
 	})
 	onShards(t, "by the idempotency keys of those who have waited", 0, func(t *testing.T, b *bus.Bus) {
 		s := newSleeper(t, b, "s", bus.StageConfig{Capacity: 1, DedupWindow: 1}, time.Millisecond)
@@ -241,19 +242,19 @@ func TestWhatHasEndedIsNotKept(t *testing.T) {
 			}
 			all.Wait()
 			time.Sleep(time.Minute)
-			return heapNow()
+			return memtest.Live()
 		}
 		before := crowd(func(int) string { return "" }) // the runtime keeps something of each goroutine
 		require.Less(t, crowd(strconv.Itoa)-before, int64(128<<10))
 	})
 	onShards(t, "as the text of a purged letter", 0, func(t *testing.T, b *bus.Bus) {
 		s := bustest.Stage(t, b, "s", bus.StageConfig{}, func(context.Context, *bus.Envelope) error { return fmt.Errorf("%s", make([]byte, 256<<10)) })
-		before := heapNow()
+		before := memtest.Live()
 		for range 50 {
 			must(s.Call(t.Context(), &bus.Envelope{}))
 		}
 		require.Equal(t, 50, b.Letters().Purge(bus.LetterFilter{}))
-		require.Less(t, heapNow()-before, int64(1<<20))
+		require.Less(t, memtest.Live()-before, int64(1<<20))
 	})
 	onShards(t, "as a letter beyond an age that was lowered", 0, func(t *testing.T, b *bus.Bus) {
 		require.NoError(t, b.Tune(func(c *bus.Config) { c.DeadLetters.MaxAge = time.Hour }))

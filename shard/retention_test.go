@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/sedabus/seda/internal/memtest"
 	"github.com/sedabus/seda/shard"
 )
 
@@ -50,14 +51,6 @@ func TestAnIdleProducerKeepsNothingThatWasMoved(t *testing.T) {
 	})
 }
 
-func heap() int64 {
-	var m runtime.MemStats
-	runtime.GC()
-	runtime.GC()
-	runtime.ReadMemStats(&m)
-	return int64(m.HeapAlloc)
-}
-
 // What a producer has pushed is handled, also over a Resize, although nobody has it any more.
 // Then its lanes go.
 func TestAForgottenProducerLeavesNothingBehind(t *testing.T) {
@@ -71,13 +64,13 @@ func TestAForgottenProducerLeavesNothingBehind(t *testing.T) {
 			runtime.GC() // while they wait
 		}
 		var st shard.Stats
-		base := heap()
+		base := memtest.Live()
 		crowd()
 		require.NoError(t, rt.Resize(t.Context(), 3))
 		for range 5 {
 			crowd()
 			time.Sleep(time.Minute)
-			assert.Less(t, heap()-base, int64(producers*lane), "a sixteenth of one crowd's lanes")
+			assert.Less(t, memtest.Live()-base, int64(producers*lane), "a sixteenth of one crowd's lanes")
 		}
 		assert.Less(t, shard.OpenLanes(rt), 3*producers, "the list of lanes grows with all that ever were")
 		rt.ReadStats(&st)
@@ -96,7 +89,7 @@ func TestReadingsDoNotKeepTheLanesOfForgottenProducers(t *testing.T) {
 		for i := range ballast {
 			ballast[i] = new([1]*int)
 		}
-		base := heap()
+		base := memtest.Live()
 		var st shard.Stats
 		var over atomic.Bool
 		var reader sync.WaitGroup
@@ -114,7 +107,7 @@ func TestReadingsDoNotKeepTheLanesOfForgottenProducers(t *testing.T) {
 				}
 			})
 			clear(all)
-			assert.Less(t, heap()-base, int64(2*producers*lane), "an eighth of the lanes")
+			assert.Less(t, memtest.Live()-base, int64(2*producers*lane), "an eighth of the lanes")
 			over.Store(true)
 			reader.Wait()
 		}

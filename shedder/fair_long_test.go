@@ -1,7 +1,6 @@
 package shedder_test
 
 import (
-	"runtime"
 	"strconv"
 	"strings"
 	"testing"
@@ -9,23 +8,16 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/sedabus/seda/internal/memtest"
 	"github.com/sedabus/seda/shedder"
 )
-
-func liveHeap() int64 {
-	var m runtime.MemStats
-	runtime.GC()
-	runtime.GC()
-	runtime.ReadMemStats(&m)
-	return int64(m.HeapAlloc)
-}
 
 // A sender may come from a header, which net/http lets have a megabyte. The senders of one overload stay until the next.
 func TestAdaptiveTakesLittleMemoryForLongSenders(t *testing.T) {
 	const senders = 1000
 	a, now := warmed(t, 16, 5*ms, 100)
 	long := strings.Repeat("x", 64<<10)
-	before := liveHeap()
+	before := memtest.Live()
 	for i := range 3 * senders {
 		now += 10 * time.Microsecond
 		r := ask(now, 16, 1000)
@@ -33,7 +25,7 @@ func TestAdaptiveTakesLittleMemoryForLongSenders(t *testing.T) {
 		a.Admit(r)
 		a.Done(done(now, 5*ms, r.Load))
 	}
-	require.Less(t, liveHeap()-before, int64(senders*1000))
+	require.Less(t, memtest.Live()-before, int64(senders*1000))
 	require.Len(t, a.Senders(), senders)
 }
 

@@ -14,6 +14,7 @@ import (
 
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/internal/memtest"
 	"github.com/sedabus/seda/tune"
 	"github.com/sedabus/seda/tune/api"
 )
@@ -56,14 +57,6 @@ func TestHoldsThatTheProgramHasLiftedDoNotPileUp(t *testing.T) {
 	})
 }
 
-func liveHeap() int64 {
-	var m runtime.MemStats
-	runtime.GC()
-	runtime.GC()
-	runtime.ReadMemStats(&m)
-	return int64(m.HeapAlloc)
-}
-
 // An id may have any number of zeros in front, and what is read from a query is part of the whole request line.
 func TestTheHistoryKeepsNoPaddingOfARequest(t *testing.T) {
 	const writes = 50
@@ -77,7 +70,7 @@ func TestTheHistoryKeepsNoPaddingOfARequest(t *testing.T) {
 		a := newAPI(t, b, tune.Options{})
 		defer a.Close()
 		var want []string
-		before := liveHeap()
+		before := memtest.Live()
 		for range writes {
 			require.NoError(t, s.Publish(t.Context(), &bus.Envelope{}))
 			synctest.Wait()
@@ -87,7 +80,7 @@ func TestTheHistoryKeepsNoPaddingOfARequest(t *testing.T) {
 			require.Equal(t, 200, do(a, "POST", "/v1/letters/purge", `{"actor":"ann","reason":"old","id":"`+zeros+id+`"}`).Code)
 			want = append(want, "stages/s/inflight/"+id, "letters/"+id)
 		}
-		require.Less(t, liveHeap()-before, int64(writes*len(zeros)/4))
+		require.Less(t, memtest.Live()-before, int64(writes*len(zeros)/4))
 		entries := fetch[api.History](t, a, "/v1/history?limit=100").Entries
 		require.Len(t, entries, len(want))
 		for i := range entries {

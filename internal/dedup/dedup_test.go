@@ -13,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/sedabus/seda/internal/dedup"
+	"github.com/sedabus/seda/internal/memtest"
 )
 
 func TestOldestKeyLeavesFirst(t *testing.T) {
@@ -49,20 +50,12 @@ func TestForgottenKeysAreReleased(t *testing.T) {
 	for i := range n {
 		w.Add(strings.Repeat("x", size) + strconv.Itoa(i))
 	}
-	full := heapInUse()
-	require.Greater(t, full, uint64(n*size))
+	full := memtest.Live()
+	require.Greater(t, full, int64(n*size))
 	for i := range n {
 		w.Add(strconv.Itoa(i)) // evicts
 	}
-	assert.Less(t, heapInUse(), full-(n-1)*size)
-}
-
-func heapInUse() uint64 {
-	runtime.GC()
-	runtime.GC()
-	var m runtime.MemStats
-	runtime.ReadMemStats(&m)
-	return m.HeapAlloc
+	assert.Less(t, memtest.Live(), full-(n-1)*size)
 }
 
 // Each byte is a key. The plainest thing that behaves like a Window is a list.

@@ -1,7 +1,6 @@
 package rate_test
 
 import (
-	"runtime"
 	"strconv"
 	"strings"
 	"testing"
@@ -9,17 +8,10 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/sedabus/seda/internal/memtest"
 	"github.com/sedabus/seda/shedder"
 	"github.com/sedabus/seda/shedder/rate"
 )
-
-func liveHeap() int64 {
-	var m runtime.MemStats
-	runtime.GC()
-	runtime.GC()
-	runtime.ReadMemStats(&m)
-	return int64(m.HeapAlloc)
-}
 
 // A name may come from a header, which net/http lets have a megabyte.
 func TestLongNamesTakeLittleMemory(t *testing.T) {
@@ -27,12 +19,12 @@ func TestLongNamesTakeLittleMemory(t *testing.T) {
 	long := strings.Repeat("x", 64<<10)
 	for _, by := range []rate.By{rate.ByKey, rate.BySender} {
 		p := policy(t, rate.Config{By: by, EachRate: 1, MaxKeys: keys})
-		before := liveHeap()
+		before := memtest.Live()
 		for i := range 2 * keys { // the second half evicts the first
 			name := long + strconv.Itoa(i)
 			require.Equal(t, 1, admitted(p, 2, shedder.Request{Now: start + time.Duration(i)*time.Second, Key: name, Sender: name}))
 		}
-		require.Less(t, liveHeap()-before, int64(keys*1000), by)
+		require.Less(t, memtest.Live()-before, int64(keys*1000), by)
 		require.Equal(t, rate.Keys{Remembered: keys, Max: keys}, p.Keys())
 	}
 }
