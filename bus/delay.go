@@ -58,6 +58,7 @@ func (d *delayedEnvelope) fire(now int64) {
 	}
 	e := &d.env
 	if e.deadline != 0 && s.bus.expired(e.deadline, now) {
+		s.noteDepthLocked(1)
 		defer s.endsByTime()()
 		s.endLocked(e, Dropped, reason.Expired)
 		s.endRetryLocked(d)
@@ -254,6 +255,7 @@ func (s *Stage) CancelDelayed(id uint64) bool {
 // dropDelayed drops an envelope that was taken out of the timers.
 func (s *Stage) dropDelayed(d *delayedEnvelope, why reason.Reason) {
 	s.mu.Lock()
+	s.noteDepthLocked(0)
 	s.mu.addDelayed(-1)
 	if !d.retry {
 		s.addPostponedLocked(-1)

@@ -379,6 +379,7 @@ func (s *Stage) admitArrivalLocked(a *arrival, place int32) {
 
 // leaveParkedLocked takes n envelopes off the books of those parked for to.
 func (s *Stage) leaveParkedLocked(to *Stage, n int) {
+	s.noteDepthLocked(0)
 	e := s.edgeLocked(to)
 	before := max(0, e.parked)
 	e.parked -= n // below zero if they were quicker than their own booking

@@ -1,12 +1,16 @@
 package bus
 
-// The depth of a stage rises by many ways, some without the lock. It falls by claims, with few
-// exceptions: so its high-water mark is noted there.
+// The depth of a stage rises by many ways, some without the lock. So its high-water mark is noted
+// where it falls: at claims, and where what is parked or delayed leaves without one.
 
 // noteDepthLocked raises the mark to the depth, with so many that are in no book at the moment.
 func (s *Stage) noteDepthLocked(more int) {
 	m := &s.mu
-	depth := s.capacityNow() - int(max(0, s.free.Load())) // at most: places are also leased and reserved
+	free := s.free.Load()
+	if s.whole == nil || m.desk != nil { // else it may have overdrawn its share while the stage is far from full
+		free = max(0, free)
+	}
+	depth := s.capacityNow() - int(free) // at most: places are also leased and reserved
 	if depth > m.maxDepth && m.desk == nil {
 		depth = min(depth, s.depthLocked()+more+s.sampleLanesLocked())
 	}
@@ -45,7 +49,7 @@ func (s *Stage) resetMarks(depth, inFlight int) (maxDepth, maxInFlight int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	m := &s.mu
-	m.maxDepth = max(depth, s.depthLocked()) // noteDepthLocked ends at the capacity
+	m.maxDepth = max(depth, s.depthLocked()) // noteDepthLocked may end at the capacity
 	s.noteDepthLocked(0)
 	m.maxInFlight = max(inFlight, m.executed, s.outLocked())
 	if m.topic != nil {

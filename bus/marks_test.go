@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/sedabus/seda/bus"
@@ -252,5 +253,116 @@ func TestMaxInFlightCoversWhatWaitsForTheJournal(t *testing.T) {
 			s.ResetMarks()
 			require.Zero(t, readStage(s).MaxInFlight)
 		})
+	}
+}
+
+// Work that is in flight comes back into the depth as it is parked or postponed, and may leave without another claim.
+func TestMaxDepthRemembersWorkThatLeavesWithoutAClaim(t *testing.T) {
+	const n = 100
+	for _, shards := range []int{0, 1, 3, 64} {
+		for _, kind := range []string{"handlers", "pull", "topic"} {
+			for _, end := range []string{"hop", "hop timeout", "cancel"} {
+				if kind == "topic" && end == "cancel" {
+					continue // it retries nothing
+				}
+				onShards(t, fmt.Sprint(kind, " ", end, " ", shards), shards, func(t *testing.T, b *bus.Bus) {
+					next := bustest.Stage(t, b, "next", bus.StageConfig{Capacity: 1, Concurrency: 1}, func(context.Context, *bus.Envelope) error { return nil })
+					next.Suspend(bus.Hold{})
+					var outcome error
+					if end == "cancel" {
+						outcome = bus.RetryAfter(time.Hour)
+					}
+					s := settlingAtOnce(t, b, kind, outcome)
+					for i := range n {
+						require.NoError(t, s.TryPublish(&bus.Envelope{Key: fmt.Sprint(i), Slip: bus.Via("next")}))
+						time.Sleep(time.Millisecond)
+					}
+					time.Sleep(2 * time.Second)
+					waiting := n - int(readStage(next).Entered)
+					for _, d := range s.Delayed() {
+						require.True(t, s.CancelDelayed(d.ID))
+					}
+					if end == "hop timeout" {
+						time.Sleep(time.Minute)
+					}
+					next.Resume("")
+					time.Sleep(time.Minute)
+					mark := readStage(s).MaxDepth
+					require.GreaterOrEqual(t, mark, waiting)
+					if shards <= 1 {
+						require.LessOrEqual(t, mark, n)
+					}
+					bustest.Drain(t, b)
+				})
+			}
+		}
+	}
+}
+
+// settlingAtOnce returns a stage of that kind that has each envelope in flight for a second, and then settles it with outcome.
+func settlingAtOnce(t *testing.T, b *bus.Bus, kind string, outcome error) *bus.Stage {
+	t.Helper()
+	slow := func(context.Context, *bus.Envelope) error { time.Sleep(time.Second); return outcome }
+	wide := bus.StageConfig{Capacity: 128, Concurrency: 1024, Blocking: true}
+	switch kind {
+	case "handlers":
+		return bustest.Stage(t, b, "s", wide, slow)
+	case "topic":
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Capacity: 128, Delivery: bus.PubSub}, nil)
+		_, err := s.Subscribe("sub", wide, bus.LagWait, slow)
+		require.NoError(t, err)
+		return s
+	}
+	s := bustest.Stage(t, b, "s", bus.StageConfig{Capacity: 128, Pull: true}, nil)
+	go func() {
+		for l, err := s.Receive(t.Context()); err == nil; l, err = s.Receive(t.Context()) {
+			time.AfterFunc(time.Second, func() {
+				if outcome == nil {
+					assert.NoError(t, l.Ack())
+				} else {
+					assert.NoError(t, l.Nack(outcome))
+				}
+			})
+		}
+	}()
+	return s
+}
+
+func TestMaxDepthRemembersAQueueBesideWorkThatLeavesWithoutAClaim(t *testing.T) {
+	const early, queued = 10, 5
+	for _, end := range []string{"cancel", "deadline", "hop timeout"} {
+		for _, shards := range []int{0, 3} {
+			onShards(t, fmt.Sprint(end, " ", shards), shards, func(t *testing.T, b *bus.Bus) {
+				next := bustest.Stage(t, b, "next", bus.StageConfig{Capacity: 1, Concurrency: 1}, func(context.Context, *bus.Envelope) error { return nil })
+				next.Suspend(bus.Hold{})
+				s := bustest.Stage(t, b, "s", bus.StageConfig{EgressCap: 100}, func(context.Context, *bus.Envelope) error { return nil })
+				for range early {
+					e, delay := &bus.Envelope{Slip: bus.Via("next")}, 3*time.Second
+					switch end {
+					case "deadline":
+						e.SetDeadline(time.Now().Add(2 * time.Second))
+					case "hop timeout":
+						delay = 0
+					}
+					_, err := s.PublishAfter(t.Context(), delay, e)
+					require.NoError(t, err)
+				}
+				time.Sleep(time.Second)
+				s.Suspend(bus.Hold{})
+				for range queued {
+					require.NoError(t, s.TryPublish(&bus.Envelope{}))
+				}
+				waiting := early + queued - int(readStage(next).Entered)
+				for _, d := range s.Delayed() {
+					require.True(t, end != "cancel" || s.CancelDelayed(d.ID))
+				}
+				time.Sleep(time.Minute)
+				require.GreaterOrEqual(t, readStage(s).MaxDepth, waiting)
+				require.LessOrEqual(t, readStage(s).MaxDepth, early+queued)
+				s.Resume("")
+				next.Resume("")
+				bustest.Drain(t, b)
+			})
+		}
 	}
 }
