@@ -9,6 +9,9 @@ import (
 // stage, and how long the oldest of them has waited. Use it to detect a class that starves.
 // Retries, envelopes published for later and those that an executor has claimed are not
 // counted. ok is false if the name is not one of the stage's Classes.
+//
+// Like [StageStats].OldestWaiting, oldest looks only at the head of each queue. So it is too low
+// while a Producer's envelope is behind a younger one that came another way.
 func (s *Stage) ReadClass(name string) (queued int, oldest time.Duration, ok bool) {
 	i := slices.IndexFunc(s.info.Load().Classes, func(c Class) bool { return c.Name == name })
 	if i < 0 {

@@ -90,7 +90,7 @@ type StageStats struct {
 	Nacked  uint64
 	Retried uint64
 	// Late counts settlements that came after the delivery had ended, for example because its
-	// lease had expired or the bus had stopped. Settling a lease a second time does not count.
+	// lease had expired or the bus had stopped. Each try counts, unless it returns ErrSettled.
 	Late     uint64
 	Panics   uint64
 	Lapsed   uint64 // leases that expired
@@ -129,9 +129,9 @@ type StageStats struct {
 
 	// High-water marks since the last Stage.ResetMarks. With Credit, MaxDepth covers unspent
 	// credits, waiting envelopes and those in handlers. It may miss some of what waits in the
-	// lanes of many Producers. MaxInFlight includes envelopes that wait for the journal or a
-	// hook only if a reading has seen them. In sharded mode both are upper bounds: the sums of
-	// the shards' own marks.
+	// lanes of many Producers. It includes a depth above the Capacity only if a reading has seen
+	// it, and so does MaxInFlight with envelopes that wait for the journal or a hook. Apart from
+	// that, in sharded mode both are upper bounds: the sums of the shards' own marks.
 	MaxDepth, MaxInFlight int
 
 	// In sharded mode: the shard that has recently delivered the most, and the key that causes
