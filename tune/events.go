@@ -215,7 +215,7 @@ func (a *API) getEvents(w http.ResponseWriter, c *call) {
 			sendProblem(w, withFaults(http.StatusBadRequest, api.Invalid, "bad header", []api.Fault{{Field: "Last-Event-ID", Value: clip(v), Bound: "must be the id of an event"}}))
 			return
 		}
-		if of := c.Header.Get(api.HeaderStart); n > change || of != "" && of != a.hub.start {
+		if n > change || a.astray(c) {
 			n = 0 // an earlier server's: this one's history is new to the reader
 		}
 		change = n

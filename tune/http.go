@@ -25,7 +25,6 @@ type route struct {
 	serve        func(*call) (any, *api.Problem)
 	stream       func(http.ResponseWriter, *call) // in place of serve
 	payloads     bool                             // needs the right to see payloads
-	ids          bool                             // the answer has ids that writes take, and so says which run it is of
 	vital        bool                             // serve is called although Audit is far behind, see call.backlog
 }
 
@@ -51,11 +50,11 @@ func (a *API) table() []route {
 		{method: http.MethodPost, path: "/v1/stages/{name}/suspend", role: Write, serve: a.pause, vital: true},
 		{method: http.MethodPost, path: "/v1/stages/{name}/resume", role: Write, serve: a.resume, vital: true},
 		{method: http.MethodGet, path: "/v1/stages/{name}/advice", role: Read, serve: a.getAdvice},
-		{method: http.MethodGet, path: "/v1/stages/{name}/inflight", role: Read, serve: a.getInFlight, ids: true},
+		{method: http.MethodGet, path: "/v1/stages/{name}/inflight", role: Read, serve: a.getInFlight},
 		{method: http.MethodDelete, path: "/v1/stages/{name}/inflight/{id}", role: Write, serve: a.cancel},
-		{method: http.MethodGet, path: "/v1/letters", role: Read, serve: a.getLetters, ids: true},
-		{method: http.MethodGet, path: "/v1/letters/{id}", role: Read, serve: a.getLetter, ids: true},
-		{method: http.MethodGet, path: "/v1/letters/{id}/content", role: Read, serve: a.getContent, payloads: true, ids: true},
+		{method: http.MethodGet, path: "/v1/letters", role: Read, serve: a.getLetters},
+		{method: http.MethodGet, path: "/v1/letters/{id}", role: Read, serve: a.getLetter},
+		{method: http.MethodGet, path: "/v1/letters/{id}/content", role: Read, serve: a.getContent, payloads: true},
 		{method: http.MethodPost, path: "/v1/letters/redrive", role: Write, serve: a.redrive},
 		{method: http.MethodPost, path: "/v1/letters/purge", role: Write, serve: a.purge},
 		{method: http.MethodGet, path: "/v1/history", role: Read, serve: a.getHistory},
@@ -155,10 +154,19 @@ func (a *API) run(w http.ResponseWriter, q *http.Request, r *route) {
 		r.stream(w, c)
 		return
 	}
-	if r.ids {
+	if r.role == Read {
 		c.header.Set(api.HeaderStart, a.hub.start)
+		if a.astray(c) {
+			c.header.Set("Connection", "close") // a balancer of connections would lead the next attempt here, too
+		}
 	}
 	send(w, c, r.serve)
+}
+
+// astray says that a request is meant for another run of the program.
+func (a *API) astray(c *call) bool {
+	run := c.Header.Get(api.HeaderStart)
+	return run != "" && run != a.hub.start
 }
 
 // mayWrite says whether the holder of a credential is within the rate of writes.
@@ -175,7 +183,7 @@ func (a *API) mayWrite(name string) bool {
 
 // admit takes the body of a write in, within the limits.
 func (a *API) admit(w http.ResponseWriter, c *call) *api.Problem {
-	if run := c.Header.Get(api.HeaderStart); run != "" && run != a.hub.start {
+	if a.astray(c) {
 		c.header.Set(api.HeaderStart, a.hub.start) // tells this conflict from others
 		return problem(http.StatusConflict, api.Conflict,
 			"this write is for another "+api.HeaderStart+": the program has restarted, or this is another replica")

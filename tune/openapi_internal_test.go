@@ -196,6 +196,9 @@ func (g *generator) operation(r *route, o *operation) object {
 	if r.role == Write {
 		refused["headers"] = object{"Retry-After": header("integer", "The retry_wait of the problem, if it has one, in whole seconds.")}
 	}
+	if r.role == Read && r.stream == nil {
+		refused["headers"] = object{api.HeaderStart: header("string", "The start of the program that refuses, if it has accepted the credentials.")}
+	}
 	out["responses"] = object{"200": done, "default": refused}
 	return out
 }
@@ -206,22 +209,22 @@ func header(kind, text string) object {
 
 // headersOf returns those that an operation answers with when it is done.
 func headersOf(r *route, o *operation) object {
+	h := object{}
 	switch o.out.(type) {
 	case api.BusDetail, api.StageDetail, api.Resource, api.Written:
-		return object{"ETag": required(header("string", "The version of the settings, in quotes; for If-Match."))}
-	case api.Me:
-		return object{api.HeaderStart: required(header("string", "Tells this start of the program from others, which know none of its Idempotency-Keys."))}
+		h["ETag"] = required(header("string", "The version of the settings, in quotes; for If-Match."))
 	}
-	if r.ids {
-		return object{api.HeaderStart: required(header("string", "The start of the program that these ids are of; to be sent with a write that names them."))}
+	switch {
+	case r.stream != nil:
+		h[api.HeaderStart] = required(header("string", "Tells this start of the program from others; to be sent back beside Last-Event-ID."))
+		h[api.HeaderAfter] = required(header("integer", "The id behind which the stream begins: the Last-Event-ID until a change has come."))
+	case r.role == Read:
+		h[api.HeaderStart] = required(header("string", "The start of the program that this is of; to be sent with a write that relies on it."))
 	}
-	if r.stream == nil {
+	if len(h) == 0 {
 		return nil
 	}
-	return object{
-		api.HeaderStart: required(header("string", "Tells this start of the program from others; to be sent back beside Last-Event-ID.")),
-		api.HeaderAfter: required(header("integer", "The id behind which the stream begins: the Last-Event-ID until a change has come.")),
-	}
+	return h
 }
 
 func (g *generator) schema(t reflect.Type) object {

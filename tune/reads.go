@@ -43,7 +43,6 @@ func Health(b *bus.Bus) http.Handler {
 func (a *API) getStages(*call) (any, *api.Problem) { return a.readStages(), nil }
 
 func (a *API) getMe(c *call) (any, *api.Problem) {
-	c.header.Set(api.HeaderStart, a.hub.start)
 	role := "read"
 	if c.id.role >= Write {
 		role = "write"

@@ -23,10 +23,10 @@ const (
 
 // Headers with which a client resumes an interrupted event stream.
 const (
-	// HeaderStart identifies one run of the program, also in the answer to /v1/me. Each run numbers its changes
-	// from 1. A client sends it back with Last-Event-ID, and gets the whole history if the program has restarted.
-	// A write that has it is refused by any other run, with [Conflict] and that run's own HeaderStart. The answers
-	// about dead letters and work in flight have it too, since each run also counts their ids anew.
+	// HeaderStart identifies one run of the program, in the answer to every read below /v1. Each run numbers its
+	// changes, dead letters and work in flight from 1. A client sends it back with Last-Event-ID, and gets the whole
+	// history if the program has restarted. A write that has it is refused by any other run, with [Conflict] and that
+	// run's own HeaderStart. A read that has it is answered by any run, but another one then closes the connection.
 	HeaderStart = "Seda-Start"
 	// HeaderAfter is the id of the change after which the stream begins.
 	HeaderAfter = "Seda-After"
