@@ -20,14 +20,16 @@ function headers(more) {
   return h;
 }
 
-async function ask(path, options) {
-  let answer;
+async function reach(path, options) {
   try {
-    answer = await fetch(new URL(path, base), { cache: 'no-store', redirect: 'manual', referrerPolicy: 'no-referrer', ...options });
+    return await fetch(new URL(path, base), { cache: 'no-store', redirect: 'manual', referrerPolicy: 'no-referrer', ...options });
   } catch (e) {
     if (e.name === 'AbortError') throw e;
     throw new Refused(0, { reason: 'offline', detail: 'The server does not answer.' });
   }
+}
+
+async function success(answer) {
   if (answer.ok) return answer;
   if (answer.type === 'opaqueredirect') { // not followed, since it would lead the token elsewhere; the API has none
     throw new Refused(0, { reason: 'offline', detail: 'A proxy redirects, perhaps to a login: reload this page.' });
@@ -41,20 +43,35 @@ async function ask(path, options) {
   throw new Refused(answer.status, { reason, title: 'The server answered ' + answer.status + '.', ...problem });
 }
 
-// read refuses an answer that says that it is of another start of the program than the one that is named.
-async function read(path, signal, start) {
-  const answer = await ask(path, { headers: headers(), signal });
-  const of = answer.headers.get('Seda-Start');
-  if (!start || !of || of === start) return answer;
-  answer.body?.cancel();
-  throw new Refused(0, { reason: 'elsewhere', detail: 'This was read from another replica than the one that is shown, or the program has started anew. If this address leads to several replicas, open the page at the address of one.' });
+let shown; // the start of the program whose figures are followed
+const startOf = (answer) => answer.headers.get('Seda-Start');
+const isOf = (start, answer) => !start || !startOf(answer) || startOf(answer) === start;
+const attempts = 16;
+
+// seek asks until that start of the program answers: a balancer may lead each request to another replica.
+// It calls again before each repetition, and returns the last answer if all were of others.
+async function seek(path, signal, start, again) {
+  for (let n = 1; ; n++) {
+    const answer = await reach(path, { headers: headers(start ? { 'Seda-Start': start } : {}), signal });
+    if (isOf(start, answer) || n === attempts) return answer;
+    answer.body?.cancel().catch(() => {});
+    again?.();
+  }
 }
 
-export const get = async (path, signal, start) => (await read(path, signal, start)).json();
+// read returns an answer of the start that is shown, or with orAny that of another if there is none.
+async function read(path, signal, orAny) {
+  const answer = await seek(path, signal, shown);
+  if (orAny || isOf(shown, answer)) return success(answer);
+  answer.body?.cancel().catch(() => {});
+  throw new Refused(0, { reason: 'elsewhere', detail: 'Only another replica than the one that is shown has answered, or the program has started anew. If this address leads to several replicas, open the page at the address of one.' });
+}
+
+export const get = async (path, signal, orAny) => (await read(path, signal, orAny)).json();
 
 // getExactly is get for what is to be shown by JSON.stringify: numbers keep their digits, which an id of 64 bits would not.
-export async function getExactly(path, start) {
-  const answer = await read(path, undefined, start);
+export async function getExactly(path) {
+  const answer = await read(path);
   return JSON.parse(await answer.text(), (_, v, of) => (typeof v === 'number' && of && String(v) !== of.source ? JSON.rawJSON(of.source) : v));
 }
 
@@ -67,7 +84,7 @@ export async function send(method, path, body, { key = newKey(), version, start 
   if (start) h.set('Seda-Start', start);
   if (body) h.set('Content-Type', 'application/json');
   if (version) h.set('If-Match', `"${version}"`);
-  const answer = await ask(path, { method, headers: h, body: body && JSON.stringify(body) });
+  const answer = await success(await reach(path, { method, headers: h, body: body && JSON.stringify(body) }));
   return answer.json().catch(() => { throw new Refused(0, { reason: 'offline', detail: 'The answer broke off.' }); });
 }
 
@@ -78,27 +95,36 @@ const silence = 5000; // statistics come each second: then the connection is dea
 export const maxAge = 5000; // of figures that are called live
 
 // follow reads events until it is aborted, and connects again when the stream
-// ends. on gets (name, data), and "begin" with the start of the program ahead of each stream;
+// ends: to the same start of the program, if that is to be had.
+// on gets (name, data), and "begin" with the start ahead of each stream and of the figures of another start;
 // link gets true when it is up, with the time of the figures if they are not of now, else why it is not.
 // It does not ask for what it has missed: another start of the program may answer.
 // A hidden tab asks for the statistics instead, which its title needs: a browser has six
 // connections to a server for all its tabs, and with a stream on each no write would be sent.
 export async function follow(on, link, signal) {
   let wait = 250;
+  let refused = false; // then any start will do: the one that is shown may be shutting down
+  shown = undefined;
+  signal.addEventListener('abort', () => { shown = undefined; });
   while (!signal.aborted) {
     const cut = new AbortController();
     const stop = () => cut.abort();
     signal.addEventListener('abort', stop, { once: true });
     let timer = setTimeout(stop, silence);
+    const heard = () => { clearTimeout(timer); timer = setTimeout(stop, silence); };
     try {
-      if (document.hidden) {
-        on('stats', await get('v1/stages', cut.signal));
+      const { hidden } = document;
+      let asked = Date.now();
+      const answer = await success(await seek(hidden ? 'v1/stages' : 'v1/events', cut.signal, refused ? null : shown, () => { heard(); asked = Date.now(); }));
+      refused = false;
+      if (!hidden || startOf(answer) !== shown) on('begin', shown = startOf(answer));
+      if (hidden) {
+        on('stats', await answer.json());
         wait = 1000;
         link(true);
       } else {
-        await stream(on, cut.signal, (made) => {
-          clearTimeout(timer);
-          timer = setTimeout(stop, silence);
+        await stream(answer, asked, on, (made) => {
+          heard();
           wait = 250;
           if (!made) return;
           link(true, made);
@@ -108,6 +134,7 @@ export async function follow(on, link, signal) {
       }
     } catch (e) {
       if (signal.aborted) return;
+      refused ||= e.status > 0;
       link(e instanceof Refused ? e : new Refused(0, { reason: 'offline', detail: 'The connection was lost.' }));
     } finally {
       clearTimeout(timer);
@@ -121,13 +148,10 @@ export async function follow(on, link, signal) {
 
 // stream reads events until the tab is hidden, and calls alive whenever something has come:
 // with the time at which its latest statistics were made, by this machine's clock, or 0 before the first.
-async function stream(on, signal, alive) {
-  const asked = Date.now();
+async function stream(answer, asked, on, alive) {
   let made = 0;
   let offset = null; // between the two clocks, which need not agree
-  const answer = await ask('v1/events', { headers: headers(), signal });
   const reader = answer.body.pipeThrough(new TextDecoderStream()).getReader();
-  on('begin', answer.headers.get('Seda-Start'));
   for (let rest = ''; !document.hidden;) {
     const { done, value } = await reader.read();
     if (done) throw new Refused(0, { reason: 'offline', detail: 'The server ended the stream.' });

@@ -2,7 +2,7 @@
 
 import { html, render, useEffect, useLayoutEffect, useRef, useState } from './vendor/preact.js';
 import { get, setToken } from './api.js';
-import { Dialog, ask, lift } from './dialog.js';
+import { Dialog, ask, lift, say } from './dialog.js';
 import { at, because, time } from './format.js';
 import { overall } from './health.js';
 import { Changes } from './history.js';
@@ -110,6 +110,15 @@ function Bar({ view }) {
   </header>`;
 }
 
+// useOtherStart says when all that is shown has become that of another start of the program.
+function useOtherStart() {
+  const last = useRef(null);
+  useEffect(() => {
+    if (last.current && model.start) say('This page now shows another replica, or the program has started anew.');
+    last.current = model.start;
+  }, [model.start]);
+}
+
 function App() {
   const [here, go] = useState(route);
   const [, draw] = useState(0);
@@ -120,6 +129,7 @@ function App() {
     return () => removeEventListener('hashchange', moved);
   }, []);
   useEffect(() => { document.title = titleOf(); });
+  useOtherStart();
   if (model.phase === 'boot') return null;
   if (model.phase === 'locked') return html`<${SignIn} />`;
   const view = ['stages', 'bus'].includes(here.view) ? 'overview' : here.view;

@@ -21,8 +21,8 @@ const css = (name) => getComputedStyle(document.documentElement).getPropertyValu
 
 // Chart draws series [{name, of, colour, fill}] of points; unit is "/s", "s" for
 // seconds, or "". With beside the figures of now stand beside it, over more
-// seconds than a point, and the chart has those under the cursor alone.
-export function Chart({ label, points, series, unit = '', height = 90, beside }) {
+// seconds than a point, and the chart has those under the cursor alone. problem is why the points could not be read.
+export function Chart({ label, points, series, unit = '', height = 90, beside, problem }) {
   const look = useLook();
   const box = useRef();
   const plot = useRef();
@@ -55,7 +55,7 @@ export function Chart({ label, points, series, unit = '', height = 90, beside })
   return html`<figure class="chart">
     <figcaption>${series.map((s) => html`<span key=${s.name}><i class=${'key ' + s.colour} aria-hidden="true"></i>${s.name} <b data-value></b></span>`)}</figcaption>
     <div ref=${box} role="img" aria-label=${label + ', ' + (last ? 'now ' + series.map((s) => s.name + ' ' + show(number(last[s.of], unit))).join(', ') : 'no figures yet')}></div>
-    ${!points.length && html`<p class="quiet center">The first figures come within 5 seconds.</p>`}
+    ${!points.length && html`<p class="quiet center">${!problem ? 'The first figures come within 5 seconds.' : problem.reason === 'elsewhere' ? 'Only another replica has answered.' : 'The figures could not be read.'}</p>`}
   </figure>`;
 }
 

@@ -51,10 +51,10 @@ export function Changes() {
   return html`<section class="page" aria-labelledby="changes">
     <div class="head"><h2 id="changes">Changes</h2>
       <input type="search" aria-label="Find in changes" placeholder="Name, stage, setting, reason" value=${text} onInput=${(e) => setText(e.target.value)} /></div>
-    ${!list.length && html`<p class="quiet">${wanted ? 'No change has that.' : 'Nothing was changed since the program started.'}</p>`}
+    ${model.noChanges ? html`<p class="quiet">${model.noChanges}</p>` : !list.length && html`<p class="quiet">${wanted ? 'No change has that.' : 'Nothing was changed since the program started.'}</p>`}
     <ol class="entries long">${list.slice(0, most).map((e) => html`<${Entry} key=${e.seq} entry=${e}>
       ${canWrite() && e.changes?.length > 0 && html`<button onClick=${() => back(e)}>Undo…</button>`}<//>`)}</ol>
     ${list.length > most && html`<p class="quiet">These are the latest ${most} of ${count(list.length)}. A search finds others.</p>`}
-    ${earlier > 0 && html`<p class="quiet">Neither shown nor searched: ${plural(earlier, 'earlier change')}.</p>`}
+    ${earlier > 0 && !model.noChanges && html`<p class="quiet">Neither shown nor searched: ${plural(earlier, 'earlier change')}.</p>`}
   </section>`;
 }

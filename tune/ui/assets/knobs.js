@@ -14,12 +14,14 @@ const kindOf = (name, part) => part || (name ? 'stages' : 'bus');
 
 // useSettings reads the settings of a stage, or the bus for "", whenever they may
 // have changed, and now and then: no event tells of a lease that is renewed.
+// While the figures are not live the program may have started anew, so then any start will do if the shown one is gone.
 export function useSettings(name) {
   return usePoll(async (signal) => {
     const since = writes;
-    const whole = await get(pathOf(name), signal);
+    const orAny = !model.link.up && Boolean(model.link.why);
+    const whole = await get(pathOf(name), signal, orAny);
     const parts = (whole.parts ?? []).toReversed(); // the shedder first
-    const got = await Promise.all(parts.map((part) => get(pathOf(name, part), signal)));
+    const got = await Promise.all(parts.map((part) => get(pathOf(name, part), signal, orAny)));
     return Object.fromEntries([['', { ...whole, since }], ...parts.map((part, i) => [part, { ...got[i], since }])]);
   }, 5000, [name, model.seen]);
 }

@@ -6,7 +6,7 @@ import { ask } from './dialog.js';
 import { ago, at, count, plural } from './format.js';
 import { canWrite, model } from './model.js';
 import { linkTo } from './parts.js';
-import { useIds } from './poll.js';
+import { usePoll } from './poll.js';
 import { ends, whyEnded } from './words.js';
 
 const most = 1000; // letters that are read at a time
@@ -20,7 +20,7 @@ export function Letters({ query }) {
   const [turn, setTurn] = useState(0); // rises to read anew
   const stored = model.now.bus.letters;
   const asked = Object.fromEntries(Object.entries(filter).filter(([, v]) => v));
-  const { value, problem } = useIds(async (signal, start) => ({ ...await get('v1/letters?' + new URLSearchParams({ ...asked, limit: most }), signal, start), filter }), 5000, [filter, turn]);
+  const { value, problem } = usePoll(async (signal) => ({ ...await get('v1/letters?' + new URLSearchParams({ ...asked, limit: most }), signal), filter }), 5000, [filter, turn]);
   const list = value?.letters ?? [];
   const after = () => setTurn((n) => n + 1);
   const some = Object.keys(asked).length > 0;
@@ -136,7 +136,7 @@ function Detail({ l }) {
 // Content is read only when somebody asks to see it.
 function Content({ id }) {
   const [got, set] = useState(null);
-  if (!got) return html`<button onClick=${async () => { try { set(await getExactly(`v1/letters/${id}/content`, model.start)); } catch (e) { set({ problem: e.message }); } }}>Show</button>`;
+  if (!got) return html`<button onClick=${async () => { try { set(await getExactly(`v1/letters/${id}/content`)); } catch (e) { set({ problem: e.message }); } }}>Show</button>`;
   if (got.problem) return html`<span class="bad">${got.problem}</span>`;
   return html`${got.type}${got.size >= 0 && `, ${count(got.size)} bytes`}${got.redacted && html` <span class="quiet">The program shows only a part.</span>`}
     ${got.headers && html`<pre>${Object.entries(got.headers).map(([k, v]) => `${k}: ${v}`).join('\n')}</pre>`}

@@ -18,7 +18,9 @@ export const model = {
   latest: {}, // the last point of each stage
   graph: { stages: [], edges: [] },
   recalled: false, // whether course and latest were read
+  noCourse: null, // why their last reading has failed
   changes: [], // the history, newest first
+  noChanges: '', // says why it is not all there
   seen: 0, // rises when settings or holds may have changed
 };
 
@@ -46,6 +48,7 @@ export function stillSignedIn() {
 }
 
 let session = null;
+let reading = null; // ends what is read for the latest stream
 
 // open looks who we are and starts to follow the bus. It throws what refused it.
 export async function open() {
@@ -56,19 +59,24 @@ export async function open() {
   tell({ phase: 'open', me, problem: null });
   document.addEventListener('visibilitychange', onShown, { signal });
   follow(onEvent, onLink, signal);
-  refresh(signal);
 }
 
 // close forgets everything that was read.
 export function close(problem = null) {
   session?.abort();
-  readings.length = 0;
+  reading?.abort();
+  forget();
   tell({
     revoked: Boolean(model.me) && problem?.status === 401,
-    phase: 'locked', me: null, problem, recalled: false, now: null, rates: new Map(), course: [], latest: {}, changes: [],
-    graph: { stages: [], edges: [] }, link: { up: false, why: null, since: 0 },
+    phase: 'locked', me: null, problem, start: null, now: null, rates: new Map(), link: { up: false, why: null, since: 0 },
   });
   listener(); // at once: a view whose own reading comes in meanwhile would find nothing
+}
+
+// forget drops what holds for one start of the program only.
+function forget() {
+  readings.length = 0;
+  tell({ recalled: false, course: [], noCourse: null, latest: {}, graph: { stages: [], edges: [] }, changes: [], noChanges: 'Reading the changes.' });
 }
 
 function onLink(up, since = Date.now()) {
@@ -91,8 +99,12 @@ let streamed = 0; // how many changes events have brought
 function onEvent(name, data) {
   switch (name) {
     case 'begin':
+      if (data !== model.start) forget();
       tell({ start: data, links: model.links + 1, seen: model.seen + 1 });
-      recall(session.signal);
+      reading?.abort();
+      reading = new AbortController();
+      recall(reading.signal);
+      refresh(reading.signal);
       break;
     case 'stats':
       tell({ now: data, rates: ratesOf(data) });
@@ -107,7 +119,7 @@ function onEvent(name, data) {
       tell({ seen: model.seen + 1 });
       break;
     case 'lost':
-      recall(session.signal);
+      recall(reading.signal);
   }
 }
 
@@ -119,19 +131,25 @@ async function recall(signal) {
     const page = await get('v1/history?limit=1000&after=' + Math.max(0, latest - 1000), signal);
     const last = page.entries.at(-1)?.seq ?? 0;
     const meanwhile = model.changes.slice(0, streamed - before).filter((e) => e.seq > last);
-    tell({ changes: [...meanwhile, ...page.entries.reverse()] });
-  } catch { /* the stream tells why */ }
+    tell({ changes: [...meanwhile, ...page.entries.reverse()], noChanges: '' });
+  } catch (problem) {
+    if (signal.aborted) return;
+    tell({ noChanges: 'Changes may be missing here. ' + problem.message });
+    setTimeout(() => recall(signal), 5000);
+  }
 }
 
-// refresh reads what changes slowly, until the session ends.
+// refresh reads what changes slowly, until it is aborted.
 async function refresh(signal) {
   const readCourse = courseOf('v1/recent');
   while (!signal.aborted) {
     try {
       const [graph, recent] = await Promise.all([get('v1/graph', signal), readCourse(signal)]);
       const edges = graph.edges.filter((e) => !e.unsubscribed); // no work takes these ways any more
-      tell({ recalled: true, graph: { ...graph, edges }, latest: recent.latest ?? {}, course: recent.points });
-    } catch { /* the stream tells why */ }
+      tell({ recalled: true, noCourse: null, graph: { ...graph, edges }, latest: recent.latest ?? {}, course: recent.points });
+    } catch (problem) {
+      if (!signal.aborted) tell({ noCourse: problem });
+    }
     await new Promise((done) => { setTimeout(done, 5000); });
   }
 }

@@ -18,7 +18,7 @@ export function Overview({ picked }) {
   const all = overall(model);
   const [first, setFirst] = useState('');
   const worst = all.troubled[0]?.cause || (all.troubled[0]?.s.name ?? all.stages[0]?.s.name ?? '');
-  useEffect(() => { if (!first && all.level && model.recalled) setFirst(worst); }); // then it stays: nothing moves under a hand
+  useEffect(() => { if (!first && all.level && (model.recalled || model.noCourse)) setFirst(worst); }); // then it stays: nothing moves under a hand
   useFocusInSight(picked);
   const name = picked || first;
   const one = picked === null ? undefined : all.stages.find((x) => x.s.name === name);
@@ -73,7 +73,7 @@ function Verdict({ all }) {
     </dl>
     ${bus.callbacks_behind && html`<p>${count(bus.callbacks_behind)} completion callbacks (OnDone) wait for a slow one. More handlers do not help.</p>`}
     <a href="#/bus">Limits of the bus</a>${bus.shedding_off && html`<span class="owner"> All shedding is off.</span>`}</div>
-    <${Chart} label="Load of the bus in the last 15 minutes" unit="/s" points=${model.course} height=${104} beside
+    <${Chart} label="Load of the bus in the last 15 minutes" unit="/s" points=${model.course} problem=${model.noCourse} height=${104} beside
       series=${[{ name: 'accepted', of: 'in', colour: 'in' }, { name: 'refused', of: 'refused', colour: 'bad', fill: true }, { name: 'failed', of: 'failed', colour: 'warn' }]} />
   </section>`;
 }
@@ -99,7 +99,7 @@ function Latest() {
   const all = model.changes;
   return html`<section aria-labelledby="latest">
     <h3 id="latest">Last changes</h3>
-    ${!all.length && html`<p class="quiet">None since the program started.</p>`}
+    ${model.noChanges ? html`<p class="quiet">${model.noChanges}</p>` : !all.length && html`<p class="quiet">None since the program started.</p>`}
     <ol class="entries">${all.slice(0, 4).map((e) => html`<${Entry} key=${e.seq} entry=${e} />`)}</ol>
     ${all.length > 4 && html`<a href="#/changes">All changes</a>`}
   </section>`;

@@ -1,10 +1,13 @@
 import { useEffect, useState } from './vendor/preact.js';
 import { model } from './model.js';
 
-// usePoll reads with f at once, again each `every` milliseconds and
-// whenever one of deps changes. What was read stays while the server is silent.
+const nothing = { value: null, problem: null, at: 0 };
+
+// usePoll reads with f at once, again each `every` milliseconds, with each new stream and whenever one of deps
+// changes. What was read stays while the server is silent, but not when another start of the program is shown.
 export function usePoll(f, every, deps) {
-  const [got, set] = useState({ value: null, problem: null, at: 0 });
+  const { start, links } = model;
+  const [got, set] = useState(nothing);
   useEffect(() => {
     const cut = new AbortController();
     let timer = 0;
@@ -12,23 +15,16 @@ export function usePoll(f, every, deps) {
       try {
         const value = await f(cut.signal);
         if (cut.signal.aborted) return;
-        set({ value, problem: null, at: Date.now() });
+        set({ value, problem: null, at: Date.now(), start, links });
       } catch (problem) {
         if (cut.signal.aborted) return;
-        set((old) => ({ ...old, problem }));
+        const foreign = (old) => old.start !== start || (problem.reason === 'elsewhere' && old.links !== links); // see useSettings
+        set((old) => ({ ...(foreign(old) ? nothing : old), problem, start }));
       }
       timer = setTimeout(read, every);
     };
     read();
     return () => { cut.abort(); clearTimeout(timer); };
-  }, deps);
-  return got;
-}
-
-// useIds is usePoll for a list whose ids a write may name. Each start of the program counts them anew, so f gets the
-// start that is shown, and what was read from another one is no value.
-export function useIds(f, every, deps) {
-  const { start, links } = model;
-  const { value, problem } = usePoll(async (signal) => ({ ...await f(signal, start), start }), every, [...deps, links]);
-  return { value: value?.start === start ? value : null, problem };
+  }, [...deps, links]);
+  return got.start === start ? got : nothing;
 }

@@ -9,7 +9,7 @@ import { uneven } from './health.js';
 import { Settings, useSettings } from './knobs.js';
 import { canWrite, courseOf, isTopic, model } from './model.js';
 import { Mark, linkTo } from './parts.js';
-import { useIds, usePoll } from './poll.js';
+import { usePoll } from './poll.js';
 import { why, whyEnded } from './words.js';
 
 export function Stage({ name, of }) {
@@ -87,12 +87,13 @@ function Heat({ s, shards }) {
 
 function Course({ name, path }) {
   const read = useMemo(() => courseOf(path + '/recent'), [path]);
-  const points = usePoll(read, 5000, [read, model.links]).value?.points ?? [];
+  const { value, problem } = usePoll(read, 5000, [read]);
+  const points = value?.points ?? [];
   return html`<section aria-label="Last 15 minutes">
     <h3>Last 15 minutes</h3>
-    <${Chart} label=${'Load of ' + name} unit="/s" points=${points} series=${[{ name: 'in', of: 'in', colour: 'in' }, { name: 'out', of: 'out', colour: 'out' }, { name: 'refused', of: 'refused', colour: 'bad', fill: true }]} />
-    <${Chart} label="Waiting" points=${points} series=${[{ name: 'waiting', of: 'depth', colour: 'in', fill: true }, { name: 'in handlers', of: 'in_flight', colour: 'out' }]} />
-    <${Chart} label="Times" unit="s" points=${points} series=${[{ name: 'wait p99', of: 'wait_p99', colour: 'in' }, { name: 'mean call', of: 'service', colour: 'out' }]} />
+    <${Chart} label=${'Load of ' + name} unit="/s" points=${points} problem=${problem} series=${[{ name: 'in', of: 'in', colour: 'in' }, { name: 'out', of: 'out', colour: 'out' }, { name: 'refused', of: 'refused', colour: 'bad', fill: true }]} />
+    <${Chart} label="Waiting" points=${points} problem=${problem} series=${[{ name: 'waiting', of: 'depth', colour: 'in', fill: true }, { name: 'in handlers', of: 'in_flight', colour: 'out' }]} />
+    <${Chart} label="Times" unit="s" points=${points} problem=${problem} series=${[{ name: 'wait p99', of: 'wait_p99', colour: 'in' }, { name: 'mean call', of: 'service', colour: 'out' }]} />
   </section>`;
 }
 
@@ -122,7 +123,7 @@ function InFlight({ path, s }) {
 }
 
 function Flights({ path, stage }) {
-  const { value, problem } = useIds((signal, start) => get(path + '/inflight', signal, start), 2000, [path]);
+  const { value, problem } = usePoll((signal) => get(path + '/inflight', signal), 2000, [path]);
   const list = value?.in_flight ?? [];
   if (problem?.reason === 'elsewhere' && !value) return html`<p class="note bad" role="alert">${problem.message}</p>`;
   if (value && !list.length) return html`<p class="quiet">Nothing.</p>`;
