@@ -58,3 +58,20 @@ func TestNoWayLeadsToASubscriberThatHasLeft(t *testing.T) {
 	p.waitFor(".flow .from")
 	require.Equal(t, []string{"news to news.mail"}, evaluate[[]string](p, `[...document.querySelectorAll("svg > .way")].map((e) => e.textContent.split(":")[0])`))
 }
+
+// After a redrive, say. On the way from the stage before, its "0/s" would say that the work stops there.
+func TestTheArrowFromOutsideKeepsOffTheWayFromAStage(t *testing.T) {
+	t.Parallel()
+	s := newShop(t)
+	s.gate.Open()
+	s.publish(t, 1, "order")
+	ship, _ := s.bus.Lookup("ship")
+	require.NoError(t, ship.Publish(t.Context(), &bus.Envelope{}))
+	bustest.Drain(t, s.bus)
+	p := openPage(t, serveUI(t, s.bus, tune.Options{Open: true}))
+	p.until(`document.querySelectorAll(".flow .from").length === 2 && document.querySelector("svg > .way")`)
+	way := evaluate[float64](p, `document.querySelector("svg > .way").getBBox().y`)
+	arrows := evaluate[[]float64](p, `[...document.querySelectorAll(".from .way")].map((e) => e.getBBox().y)`)
+	require.InDelta(t, way, arrows[0], .5, "the first stage has no other")
+	require.Greater(t, way-arrows[1], 12.)
+}

@@ -147,7 +147,7 @@ export function Flow({ stages: all, picked }) {
         <defs><marker id="tip" viewBox="0 0 6 6" refX="4" refY="3" markerWidth="7" markerHeight="7" markerUnits="userSpaceOnUse" orient="auto"><path d="M0 0L6 3L0 6z" /></marker></defs>
         ${edges.filter((e) => plan.at.has(e.from) && plan.at.has(e.to)).map((e) => html`<path key=${e.from + '>' + e.to + e.kind} d=${way(plan.at.get(e.from), plan.at.get(e.to), plan.columns)}
           class=${'way ' + e.kind + (e.per_second > 0 ? ' live' : '')} stroke-width=${width(e.per_second)} marker-end="url(#tip)"><title>${e.from} to ${e.to}: ${perSecond(e.per_second)} over the last 10 to 20 seconds</title></path>`)}
-        ${stages.map((x) => html`<${Node} key=${x.s.name} x=${x} at=${plan.at.get(x.s.name)} outside=${fromOutside(x, edges)} picked=${picked === x.s.name} />`)}
+        ${stages.map((x) => html`<${Node} key=${x.s.name} x=${x} at=${plan.at.get(x.s.name)} outside=${fromOutside(x, edges)} fed=${edges.some((e) => e.from && e.to === x.s.name)} picked=${picked === x.s.name} />`)}
       </svg>
     </div>
   </section>`;
@@ -158,15 +158,16 @@ const short = (text, n) => (text.length > n ? text.slice(0, n - 1) + '…' : tex
 // fitted narrows a line that would reach out of its box.
 const fitted = (text, room, letter = 6.5) => (text.length * letter > room ? { textLength: room, lengthAdjust: 'spacingAndGlyphs' } : {});
 
-function Node({ x: { s, r, health }, at, outside, picked }) {
+function Node({ x: { s, r, health }, at, outside, fed, picked }) {
   if (!at) return null;
   const last = s.suspended ? 'suspended' : r.refusedSum > 0 ? `refuses ${perSecond(r.refusedSum)}` : `${knownRate(r, 'out')} out`;
   const name = short(s.name, Math.floor(at.w / 8));
   const fill = s.capacity > 0 ? Math.min(1, s.depth / s.capacity) : 0;
+  const door = at.y + (fed ? 15 : box.h / 2); // on a way from another stage, the rate from outside would seem to be that way's
   return html`<a href=${linkTo(s.name)} tabindex="-1" class=${'node ' + health.level + (picked ? ' picked' : '')}>
     ${outside && html`<g class=${'from' + (outside.accepted > 0 ? ' live' : '')}>
-      <path class=${'way' + (outside.accepted > 0 ? ' live' : '')} d=${`M${at.x - 42} ${at.y + box.h / 2}H${at.x - 5}`} stroke-width=${width(outside.accepted)} marker-end="url(#tip)" />
-      <text x=${at.x - 47} y=${at.y + box.h / 2 - 7}>${knownRate(outside, 'accepted')}</text></g>`}
+      <path class=${'way' + (outside.accepted > 0 ? ' live' : '')} d=${`M${at.x - 42} ${door}H${at.x - 5}`} stroke-width=${width(outside.accepted)} marker-end="url(#tip)" />
+      <text x=${at.x - 47} y=${door - 7}>${knownRate(outside, 'accepted')}</text></g>`}
     <rect x=${at.x} y=${at.y} width=${at.w} height=${box.h} rx="6" />
     <title>${s.name}</title>
     <text class="name" x=${at.x + 10} y=${at.y + 19} ...${fitted(name, at.w - 16, 8)}>${name}</text>
