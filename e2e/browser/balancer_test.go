@@ -178,3 +178,30 @@ func TestNothingIsLeftOfAReplicaThatHasGone(t *testing.T) {
 		p.shows("now shows another replica")
 	}
 }
+
+// Every read ends at the replica that is shown, so in a round robin the next request is always for another.
+func TestAWriteFindsTheReplicaInARoundRobin(t *testing.T) {
+	t.Parallel()
+	shops := []*shop{newShop(t), newShop(t), newShop(t)}
+	var all []http.Handler
+	for _, s := range shops {
+		all = append(all, newAPI(t, s.bus))
+	}
+	var reads, writes atomic.Int64
+	p := openPage(t, behind(t, func(r *http.Request) http.Handler {
+		switch {
+		case r.Method != http.MethodGet:
+			return all[writes.Add(1)%3]
+		case r.URL.Path == "/v1/stages/pay":
+			return all[reads.Add(1)%3]
+		}
+		return all[0]
+	}), "409")
+	p.fill("#stages-concurrency", "3")
+	p.press("Change…")
+	p.confirm("ann")
+	require.Contains(t, p.answered(), "In force: Handlers at once 3.")
+	for i, want := range []int{3, 1, 1} {
+		assert.Equal(t, want, shops[i].pay.Config().Concurrency)
+	}
+}

@@ -29,12 +29,14 @@ async function reach(path, options) {
   }
 }
 
+const turnedAway = (answer) => answer.status === 409 && answer.headers.has('Seda-Start'); // no other conflict has that header
+
 async function success(answer) {
   if (answer.ok) return answer;
   if (answer.type === 'opaqueredirect') { // not followed, since it would lead the token elsewhere; the API has none
     throw new Refused(0, { reason: 'offline', detail: 'A proxy redirects, perhaps to a login: reload this page.' });
   }
-  if (answer.status === 409 && answer.headers.has('Seda-Start')) { // no other conflict has that header
+  if (turnedAway(answer)) {
     throw new Refused(409, { reason: 'elsewhere', detail: 'Nothing was changed: this has reached another replica than the one that is shown, or the program has started anew.' });
   }
   let problem = {};
@@ -47,12 +49,14 @@ let shown; // the start of the program whose figures are followed
 const startOf = (answer) => answer.headers.get('Seda-Start');
 const isOf = (start, answer) => !start || !startOf(answer) || startOf(answer) === start;
 const attempts = 16;
+let balanced = false; // asking again has once led from another start to the one that was sought
 
 // seek asks until that start of the program answers: a balancer may lead each request to another replica.
 // It calls again before each repetition, and returns the last answer if all were of others.
 async function seek(path, signal, start, again) {
   for (let n = 1; ; n++) {
     const answer = await reach(path, { headers: headers(start ? { 'Seda-Start': start } : {}), signal });
+    balanced ||= n > 1 && isOf(start, answer);
     if (isOf(start, answer) || n === attempts) return answer;
     answer.body?.cancel().catch(() => {});
     again?.();
@@ -79,12 +83,19 @@ export async function getExactly(path) {
 export const newKey = () => Array.from(crypto.getRandomValues(new Uint8Array(16)), (b) => b.toString(16).padStart(2, '0')).join('');
 
 // send writes. Only the start of the program that is named does it: another one has other figures, and does not know the key.
+// Behind a balancer it is repeated like a read. In a round robin it would else always miss, coming after a read that has hit.
 export async function send(method, path, body, { key = newKey(), version, start } = {}) {
   const h = headers({ 'Idempotency-Key': key });
   if (start) h.set('Seda-Start', start);
   if (body) h.set('Content-Type', 'application/json');
   if (version) h.set('If-Match', `"${version}"`);
-  const answer = await success(await reach(path, { method, headers: h, body: body && JSON.stringify(body) }));
+  const attempt = () => reach(path, { method, headers: h, body: body && JSON.stringify(body) });
+  let answer = await attempt();
+  for (let n = 1; balanced && turnedAway(answer) && n < attempts; n++) {
+    answer.body?.cancel().catch(() => {});
+    answer = await attempt();
+  }
+  await success(answer);
   return answer.json().catch(() => { throw new Refused(0, { reason: 'offline', detail: 'The answer broke off.' }); });
 }
 
