@@ -325,12 +325,12 @@ func (s *Stage) behindKeysLocked(t *credit.Sample) (waiting, keys int) {
 	}
 	waiting, longest, running := t.Waiting, m.keyed.mostOfOneKey(t.Waiting), m.active
 	if s.pooledLocked() {
-		storeChanged(&s.load.waiting, waiting)
+		storeChanged(&s.load.sampled, waiting)
 		storeChanged(&s.followers, longest)
 		waiting, running = 0, s.whole.limits.out()
 		for _, p := range s.whole.parts() {
 			if !p.idle.Load() {
-				waiting += int(p.load.waiting.Load())
+				waiting += int(p.load.sampled.Load())
 				longest = max(longest, int(p.followers.Load()))
 			}
 		}

@@ -12,13 +12,12 @@ import (
 // parts together. A part leaves what it has in hand where its siblings can read
 // it without its lock.
 
-// partLoad is what a part has in hand, as of the last time its lock was released. Without a shedder
-// only waiting is kept, by behindKeysLocked.
+// partLoad is what siblings know of a part beside its entry in door.loads.
 type partLoad struct {
-	waiting, busy atomic.Int32
-	seldom        [seldoms]int32 // its terms of door.sums; guarded by its lock
+	sampled atomic.Int32   // with Credit: how many behindKeysLocked has last seen waiting
+	seldom  [seldoms]int32 // its terms of door.sums; guarded by its lock
 
-	below *[maxClasses]atomic.Int32 // of waiting: in the classes below each; nil without classes
+	below *[maxClasses]atomic.Int32 // of those that wait: in the classes below each; nil without classes
 }
 
 // seldom names a figure that is mostly 0, or changes only with slow calls. The parts keep its sum up to date, so that
@@ -55,6 +54,7 @@ func (s *Stage) shareShedder(whole *Stage) {
 		return
 	}
 	s.shed, s.door = whole.shed, whole.door
+	s.door.loads.provideFor(s.home.index)
 	if len(s.mu.cfg.Classes) > 1 {
 		s.load.below = new([maxClasses]atomic.Int32)
 	}
@@ -73,13 +73,12 @@ func (s *Stage) shareSaved() int {
 	return savedInParts * wholeOne
 }
 
-// noteLoadLocked leaves what the part has in hand.
+// noteLoadLocked leaves what s has in hand, if it is a part.
 func (s *Stage) noteLoadLocked() {
-	if s.shed == nil {
+	if s.shed == nil || s.whole == nil {
 		return
 	}
-	s.load.waiting.Store(int32(s.startableLocked()))
-	s.load.busy.Store(int32(s.mu.executed))
+	s.door.loads.note(s.home.index, s.startableLocked(), s.mu.executed)
 	s.setTermLocked(seldomAside, s.asideLocked())
 	s.setTermLocked(seldomOutOfLine, s.outOfLineLocked())
 	s.setTermLocked(seldomDelayed, s.mu.delayed)
@@ -177,12 +176,9 @@ func (s *Stage) addSiblings(l *shedder.Load) {
 	if s.shed == nil { // what they have left is as of the end of their last call, and may have expired since
 		return
 	}
-	for _, p := range s.whole.parts() {
-		if p != s {
-			l.Waiting += int(p.load.waiting.Load())
-			l.Busy += int(p.load.busy.Load())
-		}
-	}
+	waiting, busy := s.door.loads.beside(s.home.index)
+	l.Waiting += waiting
+	l.Busy += busy
 }
 
 // inSiblingsLocked is how many the other parts have beyond the Load of s, which has own. Without a shedder they
@@ -329,10 +325,6 @@ func (s *Stage) partAsked(to *Stage, e *Envelope) *Stage {
 
 // boundOfPart is what the siblings leave of a bound.
 func (s *Stage) boundOfPart(bound int) int {
-	for _, p := range s.whole.parts() {
-		if p != s {
-			bound -= int(p.load.waiting.Load())
-		}
-	}
-	return max(1, bound)
+	waiting, _ := s.door.loads.beside(s.home.index)
+	return max(1, bound-waiting)
 }

@@ -14,6 +14,7 @@ type door struct {
 
 	_ [64]byte // publishers of lots read this one only
 
+	loads     loadBoard
 	strict    atomic.Bool // each is asked about: no lots
 	standing  standing
 	backlog   atomic.Bool  // work had to wait, as of the last that has ended

@@ -154,7 +154,7 @@ type Stage struct {
 	// Written for each turn.
 	ticket atomic.Uint64 // of a part: its place among those that wait for permits; 0 is none
 	limits limits        // of a whole
-	load   partLoad      // of a part of a stage with a shedder
+	load   partLoad      // of a part
 
 	refused   [reason.Count]atomic.Uint64
 	snapshots [reason.Count]snapshot
