@@ -2,6 +2,7 @@ package tune
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"io"
@@ -156,7 +157,7 @@ func (a *API) run(w http.ResponseWriter, q *http.Request, r *route) {
 	}
 	if r.role == Read {
 		c.header.Set(api.HeaderStart, a.hub.start)
-		if a.astray(c) {
+		if a.astray(c) && !sharesConnection(q) {
 			c.header.Set("Connection", "close") // a balancer of connections would lead the next attempt here, too
 		}
 	}
@@ -167,6 +168,13 @@ func (a *API) run(w http.ResponseWriter, q *http.Request, r *route) {
 func (a *API) astray(c *call) bool {
 	run := c.Header.Get(api.HeaderStart)
 	return run != "" && run != a.hub.start
+}
+
+// sharesConnection says that a proxy has sent q over HTTP/2, beside the requests of other clients.
+// Closing that connection would fail those that are on their way and have a body.
+func sharesConnection(q *http.Request) bool {
+	h := q.Header
+	return q.ProtoMajor > 1 && cmp.Or(h.Get("Forwarded"), h.Get("Via"), h.Get("X-Forwarded-For"), h.Get("X-Forwarded-Proto")) != ""
 }
 
 // mayWrite says whether the holder of a credential is within the rate of writes.

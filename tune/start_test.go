@@ -1,6 +1,7 @@
 package tune_test
 
 import (
+	"net/http"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -25,4 +26,21 @@ func TestEveryReadSaysWhichRunItIsOf(t *testing.T) {
 		assert.Equal(t, "close", astray.Header().Get("Connection"), path)
 	}
 	assert.Empty(t, do(a, "GET", "/healthz", "").Header().Get(api.HeaderStart), "it needs no credentials")
+}
+
+// The proxy would have to fail the program's own requests that are on their way on that connection.
+func TestAnHTTP2ConnectionOfAProxyIsNotClosed(t *testing.T) {
+	a := newAPI(t, newBus(t), tune.Options{})
+	overHTTP2 := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		r.ProtoMajor = 2
+		a.ServeHTTP(w, r)
+	})
+	connection := func(h http.Handler, header ...string) string {
+		return do(h, "GET", "/v1/me", "", append(header, api.HeaderStart, "another")...).Header().Get("Connection")
+	}
+	assert.Equal(t, "close", connection(overHTTP2))
+	for _, name := range []string{"Forwarded", "Via", "X-Forwarded-For", "X-Forwarded-Proto"} {
+		assert.Empty(t, connection(overHTTP2, name, "x"), name)
+		assert.Equal(t, "close", connection(a, name, "x"), name)
+	}
 }

@@ -26,7 +26,7 @@ const (
 	// HeaderStart identifies one run of the program, in the answer to every read below /v1. Each run numbers its
 	// changes, dead letters and work in flight from 1. A client sends it back with Last-Event-ID, and gets the whole
 	// history if the program has restarted. A write that has it is refused by any other run, with [Conflict] and that
-	// run's own HeaderStart. A read that has it is answered by any run, but another one then closes the connection.
+	// run's own HeaderStart. A read that has it is answered by any run, but another one may then close the connection.
 	HeaderStart = "Seda-Start"
 	// HeaderAfter is the id of the change after which the stream begins.
 	HeaderAfter = "Seda-After"
