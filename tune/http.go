@@ -143,6 +143,9 @@ func (a *API) run(w http.ResponseWriter, q *http.Request, r *route) {
 		sendProblem(w, problem(http.StatusForbidden, api.Forbidden, "this needs the right to see payloads, which Options.Payloads gives"))
 		return
 	}
+	if r.role != None && a.astray(c) && !sharesConnection(q) {
+		c.header.Set("Connection", "close") // a balancer of connections would lead the next attempt here, too
+	}
 	if r.role == Write {
 		if p = a.admit(w, c); p != nil {
 			sendProblem(w, p)
@@ -157,9 +160,6 @@ func (a *API) run(w http.ResponseWriter, q *http.Request, r *route) {
 	}
 	if r.role == Read {
 		c.header.Set(api.HeaderStart, a.hub.start)
-		if a.astray(c) && !sharesConnection(q) {
-			c.header.Set("Connection", "close") // a balancer of connections would lead the next attempt here, too
-		}
 	}
 	send(w, c, r.serve)
 }

@@ -28,6 +28,13 @@ func TestEveryReadSaysWhichRunItIsOf(t *testing.T) {
 	assert.Empty(t, do(a, "GET", "/healthz", "").Header().Get(api.HeaderStart), "it needs no credentials")
 }
 
+func TestAStreamOrAWriteForAnotherRunClosesTheConnection(t *testing.T) {
+	a := newAPI(t, newBus(t), tune.Options{})
+	assert.Equal(t, "close", do(a, "GET", "/v1/events", "", api.HeaderStart, "another").Header().Get("Connection"))
+	assert.Equal(t, "close", do(a, "POST", "/v1/bus/pause", "{}", api.HeaderStart, "another").Header().Get("Connection"))
+	assert.Empty(t, do(a, "GET", "/healthz", "", api.HeaderStart, "another").Header().Get("Connection"), "it needs no credentials")
+}
+
 // The proxy would have to fail the program's own requests that are on their way on that connection.
 func TestAnHTTP2ConnectionOfAProxyIsNotClosed(t *testing.T) {
 	a := newAPI(t, newBus(t), tune.Options{})

@@ -1,0 +1,85 @@
+package main
+
+import (
+	"context"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"sync/atomic"
+	"testing"
+
+	"github.com/chromedp/cdproto/security"
+	"github.com/chromedp/chromedp"
+	"github.com/stretchr/testify/require"
+)
+
+// keepsItsReplica calls cut, and says whether the next stream is of the same start of the program.
+func (p *page) keepsItsReplica(cut func()) bool {
+	p.Helper()
+	p.waitFor(".link.ok")
+	p.with("model.js", "window.model = m.model; window.was = { ...model };")
+	cut()
+	p.until("model.links > was.links")
+	return evaluate[bool](p, "model.start === was.start")
+}
+
+// Over HTTP/2 a stream that is given up leaves its connection open, and the next attempt takes the same.
+func TestTheStreamFindsItsReplicaBehindABalancerOfHTTP2Connections(t *testing.T) {
+	t.Parallel()
+	shown, other := replica(t, 2), replica(t, 3)
+	type toOther struct{}
+	var astray atomic.Bool // new connections are, until a stream has come on one
+	srv := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Context().Value(toOther{}) == false {
+			shown.ServeHTTP(w, r)
+			return
+		}
+		if r.URL.Path == "/v1/events" {
+			astray.Store(false)
+		}
+		other.ServeHTTP(w, r)
+	}))
+	srv.Config.ConnContext = func(ctx context.Context, _ net.Conn) context.Context {
+		return context.WithValue(ctx, toOther{}, astray.Load())
+	}
+	srv.EnableHTTP2 = true
+	srv.StartTLS()
+	t.Cleanup(func() { srv.CloseClientConnections(); srv.Close() })
+	p := openPage(t, "about:blank", "ERR_")
+	p.host = srv.Listener.Addr().String()
+	p.do(chromedp.Func(func(ctx context.Context, _ *chromedp.Target) error {
+		_, err := chromedp.Call(ctx, security.SetIgnoreCertificateErrors, security.SetIgnoreCertificateErrorsParams{Ignore: true})
+		return err
+	}), chromedp.Navigate(srv.URL+"/ui/"))
+	require.True(t, p.keepsItsReplica(func() { astray.Store(true); srv.CloseClientConnections() }))
+}
+
+// The browser would send each repetition on the connection that the last one has left idle.
+func TestAWriteFindsTheReplicaBehindABalancerOfConnections(t *testing.T) {
+	t.Parallel()
+	shown, other := replica(t, 2), replica(t, 4)
+	type late struct{}
+	var written atomic.Bool
+	var reads atomic.Int64
+	srv := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch {
+		case r.Method != http.MethodGet && r.Context().Value(late{}) == false:
+			written.Store(true)
+			other.ServeHTTP(w, r)
+		case r.URL.Path == "/v1/stages/pay" && reads.Add(1)%2 == 1: // this reveals the balancer
+			other.ServeHTTP(w, r)
+		default:
+			shown.ServeHTTP(w, r)
+		}
+	}))
+	srv.Config.ConnContext = func(ctx context.Context, _ net.Conn) context.Context {
+		return context.WithValue(ctx, late{}, written.Load())
+	}
+	srv.Start()
+	t.Cleanup(func() { srv.CloseClientConnections(); srv.Close() })
+	p := openPage(t, srv.URL+"/ui/#/stages/pay", "409")
+	p.fill("#stages-concurrency", "3")
+	p.press("Change…")
+	p.confirm("ann")
+	require.Contains(t, p.answered(), "In force: Handlers at once 3.")
+}
