@@ -235,7 +235,6 @@ func (a *API) getEvents(w http.ResponseWriter, c *call) {
 		return
 	}
 	w.Header().Set("Content-Type", api.TypeEvents)
-	w.Header().Set(api.HeaderStart, a.hub.start)
 	w.Header().Set(api.HeaderAfter, strconv.FormatUint(change, 10))
 	w.Header().Set("X-Accel-Buffering", "no")
 	a.stream(w, out, c, r)

@@ -139,6 +139,9 @@ func (a *API) run(w http.ResponseWriter, q *http.Request, r *route) {
 			return
 		}
 	}
+	if r.role == Read {
+		c.header.Set(api.HeaderStart, a.hub.start)
+	}
 	if r.payloads && !c.id.payloads {
 		sendProblem(w, problem(http.StatusForbidden, api.Forbidden, "this needs the right to see payloads, which Options.Payloads gives"))
 		return
@@ -157,9 +160,6 @@ func (a *API) run(w http.ResponseWriter, q *http.Request, r *route) {
 	if r.stream != nil {
 		r.stream(w, c)
 		return
-	}
-	if r.role == Read {
-		c.header.Set(api.HeaderStart, a.hub.start)
 	}
 	send(w, c, r.serve)
 }

@@ -196,7 +196,7 @@ func (g *generator) operation(r *route, o *operation) object {
 	if r.role == Write {
 		refused["headers"] = object{"Retry-After": header("integer", "The retry_wait of the problem, if it has one, in whole seconds.")}
 	}
-	if r.role == Read && r.stream == nil {
+	if r.role == Read {
 		refused["headers"] = object{api.HeaderStart: header("string", "The start of the program that refuses, if it has accepted the credentials.")}
 	}
 	out["responses"] = object{"200": done, "default": refused}

@@ -15,7 +15,7 @@ func TestEveryReadSaysWhichRunItIsOf(t *testing.T) {
 	a := newAPI(t, newBus(t), tune.Options{})
 	run := do(a, "GET", "/v1/me", "").Header().Get(api.HeaderStart)
 	require.NotEmpty(t, run)
-	for _, path := range []string{"stages", "bus", "graph", "history", "recent", "letters", "stages/parse", "stages/parse/advice", "stages/none"} {
+	for _, path := range []string{"stages", "bus", "graph", "history", "recent", "letters", "letters/1/content", "stages/parse", "stages/parse/advice", "stages/none"} {
 		own := do(a, "GET", "/v1/"+path, "", api.HeaderStart, run)
 		assert.Equal(t, run, own.Header().Get(api.HeaderStart), path)
 		assert.Empty(t, own.Header().Get("Connection"), path)

@@ -54,6 +54,26 @@ func TestTheStreamFindsItsReplicaBehindABalancerOfHTTP2Connections(t *testing.T)
 	require.True(t, p.keepsItsReplica(func() { astray.Store(true); srv.CloseClientConnections() }))
 }
 
+func TestAnotherReplicaThatShutsDownDoesNotEndTheSearch(t *testing.T) {
+	t.Parallel()
+	shown, closed := replica(t, 2), replica(t, 3)
+	closed.Close()
+	all := []http.Handler{shown, closed, replica(t, 4)}
+	var streams atomic.Int64
+	first, cut := context.WithCancel(t.Context())
+	defer cut()
+	p := openPage(t, behind(t, func(r *http.Request) http.Handler {
+		if r.URL.Path != "/v1/events" {
+			return shown
+		}
+		if n := streams.Add(1) - 1; n > 0 {
+			return all[n%3]
+		}
+		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { shown.ServeHTTP(w, r.WithContext(first)) })
+	}), "503")
+	require.True(t, p.keepsItsReplica(cut))
+}
+
 // The browser would send each repetition on the connection that the last one has left idle.
 func TestAWriteFindsTheReplicaBehindABalancerOfConnections(t *testing.T) {
 	t.Parallel()
