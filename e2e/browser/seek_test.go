@@ -103,3 +103,24 @@ func TestAWriteFindsTheReplicaBehindABalancerOfConnections(t *testing.T) {
 	p.confirm("ann")
 	require.Contains(t, p.answered(), "In force: Handlers at once 3.")
 }
+
+func TestATabThatWasHiddenSaysThatItShowsAnotherReplica(t *testing.T) {
+	t.Parallel()
+	const notice = "now shows another replica"
+	first, second := replica(t, 2), replica(t, 3)
+	var gone atomic.Bool
+	p := openPage(t, behind(t, func(*http.Request) http.Handler {
+		if gone.Load() {
+			return second
+		}
+		return first
+	}), "503", "ERR_")
+	p.shows("actor-2")
+	require.True(t, evaluate[bool](p, `Object.defineProperty(document, "hidden", { value: true, writable: true }).hidden`))
+	gone.Store(true)
+	first.Close()
+	p.shows(notice)
+	p.until(`!document.querySelector(".said p")`)
+	require.False(t, evaluate[bool](p, `document.hidden = false`))
+	p.shows(notice)
+}

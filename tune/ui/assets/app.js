@@ -111,12 +111,14 @@ function Bar({ view }) {
 }
 
 // useOtherStart says when all that is shown has become that of another start of the program.
+// A hidden tab says it again when it is looked at.
 function useOtherStart() {
   const last = useRef(null);
   useEffect(() => {
-    if (last.current && model.start) say('This page now shows another replica, or the program has started anew.');
-    last.current = model.start;
-  }, [model.start]);
+    const other = last.current && model.start && last.current !== model.start;
+    if (other) say('This page now shows another replica, or the program has started anew.');
+    if (!other || !document.hidden) last.current = model.start;
+  }, [model.start, document.hidden]);
 }
 
 function App() {
