@@ -124,3 +124,27 @@ func TestATabThatWasHiddenSaysThatItShowsAnotherReplica(t *testing.T) {
 	require.False(t, evaluate[bool](p, `document.hidden = false`))
 	p.shows(notice)
 }
+
+// In an upgrade the page may come from a new replica, and show one that names its start in few answers.
+func TestAHiddenTabKeepsTheStartOfAnOlderReplica(t *testing.T) {
+	t.Parallel()
+	a := replica(t, 2)
+	older := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		answer := httptest.NewRecorder()
+		a.ServeHTTP(answer, r)
+		_, _ = answer.Body.WriteTo(w) // the page may have gone
+	})
+	p := openPage(t, behind(t, func(r *http.Request) http.Handler {
+		if r.URL.Path == "/v1/stages" {
+			return older
+		}
+		return a
+	}))
+	p.waitFor(".link.ok")
+	p.with("model.js", "window.model = m.model; window.start = model.start;")
+	require.True(t, evaluate[bool](p, `Object.defineProperty(document, "hidden", { value: true, writable: true }).hidden`))
+	p.hush("/v1/stages")
+	p.do(chromedp.Evaluate[chromedp.Void](`window.before = model.now; speak()`))
+	p.until("model.now !== before")
+	require.True(t, evaluate[bool](p, "model.start === start"))
+}

@@ -128,7 +128,7 @@ export async function follow(on, link, signal) {
       let asked = Date.now();
       const answer = await success(await seek(hidden ? 'v1/stages' : 'v1/events', cut.signal, refused ? null : shown, () => { heard(); asked = Date.now(); }));
       refused = false;
-      if (!hidden || startOf(answer) !== shown) on('begin', shown = startOf(answer));
+      if (!hidden || shown === undefined || (startOf(answer) ?? shown) !== shown) on('begin', shown = startOf(answer));
       if (hidden) {
         on('stats', await answer.json());
         wait = 1000;
