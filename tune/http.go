@@ -2,7 +2,6 @@ package tune
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/json"
 	"errors"
 	"io"
@@ -146,8 +145,10 @@ func (a *API) run(w http.ResponseWriter, q *http.Request, r *route) {
 		sendProblem(w, problem(http.StatusForbidden, api.Forbidden, "this needs the right to see payloads, which Options.Payloads gives"))
 		return
 	}
-	if r.role != None && a.astray(c) && !sharesConnection(q) {
-		c.header.Set("Connection", "close") // a balancer of connections would lead the next attempt here, too
+	// A balancer of connections would lead the next attempt here, too. But an HTTP/2 connection may carry the
+	// program's own requests as well, and those that are on their way would fail.
+	if r.role != None && a.astray(c) && q.ProtoMajor == 1 {
+		c.header.Set("Connection", "close")
 	}
 	if r.role == Write {
 		if p = a.admit(w, c); p != nil {
@@ -168,13 +169,6 @@ func (a *API) run(w http.ResponseWriter, q *http.Request, r *route) {
 func (a *API) astray(c *call) bool {
 	run := c.Header.Get(api.HeaderStart)
 	return run != "" && run != a.hub.start
-}
-
-// sharesConnection says that a proxy has sent q over HTTP/2, beside the requests of other clients.
-// Closing that connection would fail those that are on their way and have a body.
-func sharesConnection(q *http.Request) bool {
-	h := q.Header
-	return q.ProtoMajor > 1 && cmp.Or(h.Get("Forwarded"), h.Get("Via"), h.Get("X-Forwarded-For"), h.Get("X-Forwarded-Proto")) != ""
 }
 
 // mayWrite says whether the holder of a credential is within the rate of writes.

@@ -1,7 +1,11 @@
 package tune_test
 
 import (
+	"context"
+	"net"
 	"net/http"
+	"net/http/httptest"
+	"sync/atomic"
 	"testing"
 
 	"github.com/stretchr/testify/assert"
@@ -35,19 +39,25 @@ func TestAStreamOrAWriteForAnotherRunClosesTheConnection(t *testing.T) {
 	assert.Empty(t, do(a, "GET", "/healthz", "", api.HeaderStart, "another").Header().Get("Connection"), "it needs no credentials")
 }
 
-// The proxy would have to fail the program's own requests that are on their way on that connection.
-func TestAnHTTP2ConnectionOfAProxyIsNotClosed(t *testing.T) {
-	a := newAPI(t, newBus(t), tune.Options{})
-	overHTTP2 := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		r.ProtoMajor = 2
-		a.ServeHTTP(w, r)
-	})
-	connection := func(h http.Handler, header ...string) string {
-		return do(h, "GET", "/v1/me", "", append(header, api.HeaderStart, "another")...).Header().Get("Connection")
+// It may be a proxy's, which would have to fail the program's own requests that are on their way on it.
+func TestAnHTTP2ConnectionIsNotClosed(t *testing.T) {
+	srv := httptest.NewUnstartedServer(newAPI(t, newBus(t), tune.Options{}))
+	var connections atomic.Int32
+	srv.Config.ConnContext = func(ctx context.Context, _ net.Conn) context.Context {
+		connections.Add(1)
+		return ctx
 	}
-	assert.Equal(t, "close", connection(overHTTP2))
-	for _, name := range []string{"Forwarded", "Via", "X-Forwarded-For", "X-Forwarded-Proto"} {
-		assert.Empty(t, connection(overHTTP2, name, "x"), name)
-		assert.Equal(t, "close", connection(a, name, "x"), name)
+	srv.EnableHTTP2 = true
+	srv.StartTLS()
+	defer srv.Close()
+	for range 3 {
+		q, err := http.NewRequestWithContext(t.Context(), http.MethodGet, srv.URL+"/v1/me", http.NoBody)
+		require.NoError(t, err)
+		q.Header.Set(api.HeaderStart, "another")
+		answer, err := srv.Client().Do(q)
+		require.NoError(t, err)
+		require.NoError(t, answer.Body.Close())
+		require.Equal(t, "HTTP/2.0 200 OK", answer.Proto+" "+answer.Status)
 	}
+	require.EqualValues(t, 1, connections.Load())
 }

@@ -23,19 +23,16 @@ func (p *page) keepsItsReplica(cut func()) bool {
 	return evaluate[bool](p, "model.start === was.start")
 }
 
-// Over HTTP/2 a stream that is given up leaves its connection open, and the next attempt takes the same.
-func TestTheStreamFindsItsReplicaBehindABalancerOfHTTP2Connections(t *testing.T) {
+// Over HTTP/2 every attempt takes the same connection, which the server must not close.
+func TestThePageFollowsItsHTTP2ConnectionToAnotherReplica(t *testing.T) {
 	t.Parallel()
-	shown, other := replica(t, 2), replica(t, 3)
+	shown, other := marked(t, 2), marked(t, 3)
 	type toOther struct{}
-	var astray atomic.Bool // new connections are, until a stream has come on one
+	var astray atomic.Bool // new connections are
 	srv := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Context().Value(toOther{}) == false {
 			shown.ServeHTTP(w, r)
 			return
-		}
-		if r.URL.Path == "/v1/events" {
-			astray.Store(false)
 		}
 		other.ServeHTTP(w, r)
 	}))
@@ -50,8 +47,11 @@ func TestTheStreamFindsItsReplicaBehindABalancerOfHTTP2Connections(t *testing.T)
 	p.do(chromedp.Func(func(ctx context.Context, _ *chromedp.Target) error {
 		_, err := chromedp.Call(ctx, security.SetIgnoreCertificateErrors, security.SetIgnoreCertificateErrorsParams{Ignore: true})
 		return err
-	}), chromedp.Navigate(srv.URL+"/ui/"))
-	require.True(t, p.keepsItsReplica(func() { astray.Store(true); srv.CloseClientConnections() }))
+	}), chromedp.Navigate(srv.URL+"/ui/#/stages/pay"))
+	require.Equal(t, "22222", p.marks())
+	require.False(t, p.keepsItsReplica(func() { astray.Store(true); srv.CloseClientConnections() }))
+	p.shows("now shows another replica")
+	require.Equal(t, "33333", p.marks())
 }
 
 func TestAnotherReplicaThatShutsDownDoesNotEndTheSearch(t *testing.T) {
