@@ -79,3 +79,28 @@ func TestEachCloseHasAReportOfItsOwn(t *testing.T) {
 		}
 	})
 }
+
+func TestWhatAStuckShardHandledInEarlierTurnsIsNotLeft(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const items = 5000
+		begin, hold := make(chan struct{}), make(chan struct{})
+		defer close(hold)
+		rt := start(t, shard.Config[int]{Shards: 1, Mailbox: 8 * items, Handle: func(_ *shard.Shard[int], v *int) {
+			if <-begin; *v == items-1 {
+				<-hold
+			}
+		}})
+		for i := range items {
+			require.NoError(t, rt.TryPush(1, i))
+		}
+		close(begin)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		r, err := rt.Close(ctx)
+		require.ErrorIs(t, err, shard.ErrCut)
+		var st shard.Stats
+		rt.ReadStats(&st)
+		require.Equal(t, items-int(st.Total.Handled), r.Left)
+		require.Equal(t, r.Left, st.Pending)
+	})
+}

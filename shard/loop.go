@@ -164,6 +164,7 @@ func (s *Shard[T]) showDelta() {
 func (s *Shard[T]) publish() {
 	s.published.Lock()
 	s.published.Counters = s.count
+	s.published.mailed = s.in.mu.back + uint64(s.freed)
 	s.published.Unlock()
 }
 
@@ -359,6 +360,7 @@ func (s *Shard[T]) intake(all bool) {
 	clear(in.mu.ready)
 	in.mu.ready = in.mu.ready[:0]
 	in.mu.held -= s.freed
+	in.mu.back += uint64(s.freed)
 	s.freed = 0
 	for !in.mu.sealed && in.mu.held < s.rt.cfg.Mailbox && in.mu.waiting.Len() > 0 {
 		w, _ := in.mu.waiting.Remove(in.mu.waiting.Front()).(*waiter[T])

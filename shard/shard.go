@@ -70,7 +70,8 @@ type Shard[T any] struct {
 	published struct {
 		sync.Mutex
 		Counters
-		heat heat
+		mailed uint64 // of Handled: from the mailbox, since this world began
+		heat   heat
 	}
 
 	braked atomic.Bool           // takes nothing from outside
@@ -95,6 +96,7 @@ type inbox[T any] struct {
 		transit queue.FIFO[entry[T]]
 		plain   queue.FIFO[entry[T]]
 		held    int        // accepted for plain and not known to be handled
+		back    uint64     // places that the loop has given back; it reads this without the lock
 		waiting list.List  // of *waiter, first come first served
 		ready   []*lane[T] // not active yet
 		// All lanes. One with items is in ready or active, or about to be; an empty one
@@ -324,11 +326,15 @@ func (s *Shard[T]) giveUp(w *waiter[T]) bool {
 	return !w.granted
 }
 
-// outside returns how many items from outside wait, of those that are counted.
+// outside returns how many items from outside wait, of those that are counted. What earlier
+// turns have handled may still hold places of the mailbox, but does not wait.
 func (s *Shard[T]) outside() int {
+	s.published.Lock()
+	mailed := s.published.mailed
+	s.published.Unlock()
 	s.in.mu.Lock()
 	defer s.in.mu.Unlock()
-	n := s.in.mu.held
+	n := s.in.mu.held - int(mailed-min(mailed, s.in.mu.back))
 	for _, l := range s.in.mu.lanes {
 		n += l.ends.size()
 	}

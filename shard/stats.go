@@ -23,7 +23,8 @@ type Counters struct {
 // Snapshot is the state of one shard.
 type Snapshot struct {
 	Counters
-	// Outside is how many items from outside were waiting in the shard at its last turn.
+	// Outside is how many items from outside wait in the shard now. It may include those that
+	// the current turn has handled.
 	Outside int
 	// Busy is how long the current run of handler calls has lasted.
 	Busy time.Duration

@@ -83,3 +83,27 @@ func TestPushesWithoutAKeySpreadAndAKeyMakesItsShardTheHottest(t *testing.T) {
 		closeAll(t, rt)
 	})
 }
+
+// A loop whose Turn always has more never rests, and only a resting one gives all places of the mailbox back.
+func TestNothingIsPendingThatWasHandledBesideABusyTurn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const items = 100
+		var over atomic.Bool
+		rt := start(t, shard.Config[int]{
+			Shards: 1,
+			Handle: func(*shard.Shard[int], *int) {},
+			Turn:   func(*shard.Shard[int]) bool { time.Sleep(time.Millisecond); return !over.Load() },
+		})
+		defer closeAll(t, rt)
+		defer over.Store(true)
+		for i := range items {
+			require.NoError(t, rt.TryPush(1, i))
+		}
+		time.Sleep(time.Second)
+		var st shard.Stats
+		rt.ReadStats(&st)
+		require.EqualValues(t, items, st.Total.Handled)
+		require.Zero(t, st.Pending)
+		require.Zero(t, st.Shards[0].Outside)
+	})
+}
