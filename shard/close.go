@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/sedabus/seda/internal/clock"
-	"github.com/sedabus/seda/internal/timer"
 )
 
 // lastPatience is how long a Close that has no more time waits for loops to come
@@ -153,10 +152,6 @@ func (rt *Runtime[T]) finish(w *world[T], f *fence, cutAt int64) {
 			added++
 		}
 		rt.report.Delayed += s.delayed.Len()
-		s.delayed = timer.Heap[postponed[T]]{}
-		if s.alarm != nil {
-			s.alarm.Stop()
-		}
 	}
 	rt.report.Left = rt.pending(added)
 	rt.watch.stop()

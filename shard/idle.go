@@ -17,6 +17,7 @@ func (s *Shard[T]) rest() {
 	s.busy.Store(0)
 	s.intake(true)
 	s.dropLanes(0)
+	s.run.lane = nil // or it would stay until the next run
 	if s.wanted() || s.look() {
 		return
 	}

@@ -327,7 +327,7 @@ func (p *Producer[T]) Close() {
 	}
 	p.closed = true
 	for _, l := range p.lanes {
-		if l != nil {
+		if l != nil && l.tail.Load()&sealBit == 0 { // else there may be no loop to take it off the list again
 			l.closed.Store(true)
 			l.tell()
 		}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/sedabus/seda/internal/queue"
+	"github.com/sedabus/seda/internal/timer"
 )
 
 // A run is the items that a loop handles between two readings of the clock. Its
@@ -40,6 +41,7 @@ func (s *Shard[T]) loop() {
 	over := false
 	defer func() {
 		if over {
+			s.release()
 			s.rt.loops.Done()
 		} else {
 			s.exited = true
@@ -64,6 +66,18 @@ func (s *Shard[T]) loop() {
 			s.rest()
 		}
 	}
+}
+
+// release lets go of the lanes and delayed items of a loop that has ended. Its shard may stay
+// for long: with a closed runtime, or with a producer that has not pushed since a Resize.
+func (s *Shard[T]) release() {
+	if s.alarm != nil {
+		s.alarm.Stop()
+	}
+	s.delayed, s.active, s.run = timer.Heap[postponed[T]]{}, nil, run[T]{}
+	s.in.mu.Lock()
+	defer s.in.mu.Unlock()
+	s.in.mu.ready = nil
 }
 
 // endCutTurn does what was left to do of a turn that a Goexit has cut short.

@@ -291,7 +291,4 @@ func (s *Shard[T]) moveTo(next *world[T]) {
 		e, _ := s.delayed.PopDue(when)
 		home(e.by).delayed.Push(when, e)
 	}
-	if s.alarm != nil {
-		s.alarm.Stop()
-	}
 }

@@ -1,6 +1,7 @@
 package shard_test
 
 import (
+	"context"
 	"runtime"
 	"sync"
 	"sync/atomic"
@@ -148,6 +149,86 @@ func TestAClosedRuntimeKeepsNothingThatWasDelayed(t *testing.T) {
 		report, err := rt.Close(t.Context())
 		require.NoError(t, err)
 		assert.Equal(t, shard.Report{Delayed: 1}, report)
+		runtime.GC()
+		runtime.GC()
+		assert.Nil(t, pushed.Value())
+		runtime.KeepAlive(rt)
+	})
+}
+
+func TestTheLanesOfAProducerGoWhileTheShardsSleep(t *testing.T) {
+	const shards, lane = 4, 1 << 16 // 1 MiB each
+	type (
+		rtime    = *shard.Runtime[int]
+		producer = *shard.Producer[int]
+	)
+	// Each returns what the program still has.
+	for name, end := range map[string]func(*testing.T, rtime, producer) any{
+		"closed":    func(_ *testing.T, _ rtime, p producer) any { p.Close(); return p },
+		"forgotten": func(*testing.T, rtime, producer) any { return nil },
+		"closed after a Resize": func(t *testing.T, rt rtime, p producer) any {
+			require.NoError(t, rt.Resize(t.Context(), 1))
+			p.Close()
+			return p
+		},
+		"closed after the runtime": func(t *testing.T, rt rtime, p producer) any {
+			closeAll(t, rt)
+			p.Close()
+			return p
+		},
+		"forgotten at a Resize, beside an idle one": func(t *testing.T, rt rtime, p producer) any {
+			idle := rt.Producer()
+			for i := range shards {
+				_, err := p.PushBatch(t.Context(), hashAmong(shards, i), []int{1, 1, 1})
+				require.NoError(t, err)
+			}
+			synctest.Wait()
+			require.NoError(t, rt.Resize(t.Context(), 1))
+			return idle
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				rt := start(t, shard.Config[int]{Shards: shards, Lane: lane, Handle: func(_ *shard.Shard[int], v *int) {
+					time.Sleep(time.Duration(*v) * 100 * time.Microsecond)
+				}})
+				defer closeAll(t, rt)
+				base, p := memtest.Live(), rt.Producer()
+				for i := range shards {
+					require.NoError(t, p.TryPush(hashAmong(shards, i), 0))
+				}
+				synctest.Wait()
+				kept := end(t, rt, p)
+				time.Sleep(time.Second)
+				assert.Less(t, memtest.Live()-base, int64(8*lane), "half a lane")
+				runtime.KeepAlive(kept)
+			})
+		})
+	}
+}
+
+func TestAShardThatWasStuckAtTheCloseKeepsNothingThatWasDelayed(t *testing.T) {
+	type parcel [64]byte
+	synctest.Test(t, func(t *testing.T) {
+		hold := make(chan struct{})
+		rt := start(t, shard.Config[*parcel]{Shards: 1, Handle: func(s *shard.Shard[*parcel], p **parcel) {
+			if *p == nil {
+				<-hold
+				return
+			}
+			s.After(time.Hour, 0, *p)
+		}})
+		p := new(parcel)
+		pushed := weak.Make(p)
+		require.NoError(t, rt.TryPush(0, p))
+		synctest.Wait() // the alarm is set
+		require.NoError(t, rt.TryPush(0, nil))
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		_, err := rt.Close(ctx)
+		require.ErrorIs(t, err, shard.ErrCut)
+		close(hold)
+		synctest.Wait()
 		runtime.GC()
 		runtime.GC()
 		assert.Nil(t, pushed.Value())
