@@ -36,3 +36,12 @@ func TestAWaitThatTimesOutSaysWhereTheCreditsAre(t *testing.T) {
 		})
 	}
 }
+
+func TestAClosedGateRefusesANewWindow(t *testing.T) {
+	g := newGate(t, fixed(10))
+	g.Close()
+	before := g.State()
+	require.ErrorIs(t, g.SetWindow(50), credit.ErrClosed)
+	g.Adapt()
+	require.Equal(t, before, g.State())
+}

@@ -353,13 +353,17 @@ func (g *Gate) Resume() {
 // n above Sizing.Capacity is reduced to that, which [GateState.Note] reports.
 //
 // A smaller window takes no credits back: nothing is granted until enough have come back. A
-// caller that is waiting for more than the new total gets a [LimitError].
+// caller that is waiting for more than the new total gets a [LimitError]. A closed gate returns
+// [ErrClosed].
 func (g *Gate) SetWindow(n int) error {
 	if n < 0 || n > maxWindow {
 		return fmt.Errorf("%w: a window of %d: 0 to %d", ErrInvalid, n, maxWindow)
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	if g.mu.closed {
+		return ErrClosed
+	}
 	g.mu.asked, g.mu.adapts, g.mu.room = n, false, 0
 	g.rewindLocked()
 	return nil
@@ -369,15 +373,14 @@ func (g *Gate) SetWindow(n int) error {
 func (g *Gate) Adapt() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.mu.adapts = true
-	g.rewindLocked()
+	if !g.mu.closed {
+		g.mu.adapts = true
+		g.rewindLocked()
+	}
 }
 
 // rewindLocked puts a changed window in force.
 func (g *Gate) rewindLocked() {
-	if g.mu.closed {
-		return
-	}
 	g.resizeLocked()
 	limit := g.limitLocked()
 	for a := range g.mu.ledger.All() {
