@@ -45,3 +45,18 @@ func TestAClosedGateRefusesANewWindow(t *testing.T) {
 	g.Adapt()
 	require.Equal(t, before, g.State())
 }
+
+func TestAWaitThatTimesOutBesideFreeCreditsSaysWhatHeldItUp(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newGate(t, fixed(10))
+		defer g.Close()
+		large := producer(t, g)
+		require.NoError(t, large.TryUse())
+		all := waiting(t, func() error { return large.Acquire(t.Context(), 10) })
+		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
+		defer cancel()
+		require.ErrorContains(t, producer(t, g).Use(ctx), "the call whose turn it is needs 10 at once")
+		g.Done(1, 0)
+		require.NoError(t, all())
+	})
+}

@@ -142,8 +142,12 @@ func (g *Gate) noCreditLocked(cause error) error {
 	case l.Window() == 0:
 		return fmt.Errorf("%w: the window is 0, see Gate.SetWindow: %w", ErrNoCredit, cause)
 	default:
-		return fmt.Errorf("%w: the window is %d, with %d spent and not yet reported to Gate.Done, and %d held by producers: %w",
-			ErrNoCredit, l.Window(), l.Used(), l.Unspent(), cause)
+		var turn string
+		if next := l.Next(); next != nil && l.Free() > 0 {
+			turn = fmt.Sprintf("; the call whose turn it is needs %d at once", next.Wanted())
+		}
+		return fmt.Errorf("%w: the window is %d, with %d spent and not yet reported to Gate.Done, and %d held by producers%s: %w",
+			ErrNoCredit, l.Window(), l.Used(), l.Unspent(), turn, cause)
 	}
 }
 
