@@ -105,3 +105,15 @@ func TestAGateWithTheMostCreditsOutDoesNotGrowForTryAcquire(t *testing.T) {
 		require.Less(t, balanced(t, g).Window, 1000)
 	})
 }
+
+func TestATryAcquireThatFailsLeavesTheWindowAsItWas(t *testing.T) {
+	const capacity = 10_000
+	g := newGate(t, credit.GateConfig{Size: credit.Sizing{Workers: 4, Capacity: capacity}, Now: func() time.Duration { return 0 }})
+	defer g.Close()
+	p := producer(t, g)
+	defer p.Close()
+	require.NoError(t, p.TryUse())
+	before := g.State().Window
+	require.ErrorIs(t, p.TryAcquire(capacity), credit.ErrNoCredit)
+	require.Equal(t, before, balanced(t, g).Window)
+}

@@ -211,10 +211,15 @@ func (g *Gate) atOnceLocked(a *Account, n int, spend bool) bool {
 	m := &g.mu
 	now := g.now()
 	g.lookLocked(now, m.ledger.Free() < n)
-	if usual, out := m.sized-m.room, max(0, m.ledger.Used()+m.ledger.Unspent()-m.room); n > usual && 2*int64(out) <= int64(usual) {
+	usual, out := m.sized-m.room, max(0, m.ledger.Used()+m.ledger.Unspent()-m.room)
+	stretch := n > usual && 2*int64(out) <= int64(usual)
+	if stretch {
 		g.stretchLocked(n + out)
 	}
 	if m.ledger.Free() < n && !g.gatherLocked(n, now) && !g.gatherExclusiveLocked(n) {
+		if stretch {
+			g.resizeLocked() // others are not to get what the window was stretched by for it
+		}
 		return false
 	}
 	g.grantLocked(a, n, now)
