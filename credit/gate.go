@@ -188,13 +188,18 @@ func (g *Gate) findLocked(n int, now time.Duration) bool {
 // gatherExclusiveLocked calls the exclusive credits back if n are over half of the window, and says whether n are free.
 func (g *Gate) gatherExclusiveLocked(n int) bool {
 	l := g.mu.ledger
-	if g.mu.ahead && 2*int64(n) > int64(l.Window()-g.mu.room) && l.Free() < n && !faults.On(faults.CreditHoarded) {
+	if g.outweighsLocked(n) && l.Free() < n && !faults.On(faults.CreditHoarded) {
 		g.mu.ahead = false
 		for a := range l.All() { // exclusive ones may be half of the window
 			l.Return(a, a.Unspent()-a.Held())
 		}
 	}
 	return l.Free() >= n
+}
+
+// outweighsLocked says whether a call for n credits gets exclusive ones, and there may be some.
+func (g *Gate) outweighsLocked(n int) bool {
+	return g.mu.ahead && 2*int64(n) > int64(g.mu.ledger.Window()-g.mu.room)
 }
 
 // stretchLocked lets an adaptive window have room for n at once, until the next resize.

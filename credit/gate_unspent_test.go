@@ -117,3 +117,23 @@ func TestATryAcquireThatFailsLeavesTheWindowAsItWas(t *testing.T) {
 	require.ErrorIs(t, p.TryAcquire(capacity), credit.ErrNoCredit)
 	require.Equal(t, before, balanced(t, g).Window)
 }
+
+// Once the room for credits in hand fills the window, a single credit is most of the rest, and none is exclusive.
+func TestBlockedAgreesWithTryUseWhileCreditsInHandFillTheCapacity(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newGate(t, credit.GateConfig{Config: credit.Config{Lease: time.Hour}, Size: credit.Sizing{Workers: 2, Capacity: 8}})
+		defer g.Close()
+		ahead, holder, asker := producer(t, g), producer(t, g), producer(t, g)
+		defer ahead.Close()
+		defer holder.Close()
+		require.NoError(t, ahead.TryUse())
+		g.Done(1, time.Millisecond)
+		require.Equal(t, 1, ahead.Credits())
+		require.NoError(t, holder.TryAcquire(7))
+		for range 100 {
+			time.Sleep(10 * time.Millisecond)
+			_, blocked := asker.Blocked()
+			require.Equal(t, blocked, asker.TryUse() != nil)
+		}
+	})
+}

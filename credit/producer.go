@@ -304,7 +304,7 @@ func (p *Producer) Blocked() (Blocked, bool) {
 	return s, true
 }
 
-// withinReachLocked says whether gatherLocked would find a credit.
+// withinReachLocked says whether atOnceLocked would find a credit.
 func (g *Gate) withinReachLocked() bool {
 	l, now := g.mu.ledger, g.now()
 	g.reapLocked()
@@ -316,7 +316,11 @@ func (g *Gate) withinReachLocked() bool {
 		if free > 0 {
 			break
 		}
-		free += a.Unspent() - l.Keep(a, now)
+		keep := l.Keep(a, now)
+		if g.outweighsLocked(1) {
+			keep = min(keep, a.Held())
+		}
+		free += a.Unspent() - keep
 	}
 	return free > 0
 }
