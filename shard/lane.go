@@ -4,7 +4,6 @@ import (
 	"context"
 	"math/rand/v2"
 	"runtime"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -36,6 +35,8 @@ type lane[T any] struct {
 // ends are where a lane is written and read. They are an object of their own, so that the items
 // can be counted without the lane.
 type ends struct {
+	place int // in the list of all lanes, or -1; guarded by the lock of the inbox
+
 	_    [cacheLine]byte
 	wr   uint64        // the producer's: tail without the seal
 	seen uint64        // the producer's: head when it last looked
@@ -59,6 +60,19 @@ func (e *ends) size() int {
 type listed[T any] struct {
 	ends *ends
 	lane weak.Pointer[lane[T]]
+}
+
+// trace finds a collected lane in the list of all. The pointer is weak because the shard may lead to the lane.
+type trace[T any] struct {
+	shard weak.Pointer[Shard[T]]
+	ends  *ends
+}
+
+// forget runs on a goroutine of the collector.
+func (t trace[T]) forget() {
+	if s := t.shard.Value(); s != nil {
+		s.forget(t.ends)
+	}
 }
 
 // tell puts the lane before its loop, after something was published.
@@ -136,10 +150,9 @@ func (p *Producer[T]) open(i int) *lane[T] {
 	if s.in.mu.sealed {
 		return nil
 	}
-	if all := s.in.mu.lanes; len(all) == cap(all) {
-		s.in.mu.lanes = slices.DeleteFunc(all, func(w listed[T]) bool { return w.lane.Value() == nil })
-	}
+	l.place = len(s.in.mu.lanes)
 	s.in.mu.lanes = append(s.in.mu.lanes, listed[T]{l.ends, weak.Make(l)})
+	runtime.AddCleanup(l, trace[T].forget, trace[T]{weak.Make(s), l.ends})
 	p.lanes[i] = l
 	return l
 }

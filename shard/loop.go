@@ -430,18 +430,24 @@ func (s *Shard[T]) dropLanes(turns int) {
 				kept = append(kept, l)
 			}
 		case closed:
-			s.forget(l)
+			s.forget(l.ends)
 		}
 	}
 	clear(s.active[len(kept):])
 	s.active = kept
 }
 
-// forget takes the lane of a closed producer off the list.
-func (s *Shard[T]) forget(l *lane[T]) {
+// forget takes a lane off the list: its producer was closed, or it was collected.
+func (s *Shard[T]) forget(e *ends) {
 	s.in.mu.Lock()
 	defer s.in.mu.Unlock()
-	if i := slices.IndexFunc(s.in.mu.lanes, func(w listed[T]) bool { return w.ends == l.ends }); i >= 0 {
-		s.in.mu.lanes = slices.Delete(s.in.mu.lanes, i, i+1)
+	if e.place < 0 || e.size() > 0 { // what a Close has cut off stays pending
+		return
 	}
+	all := s.in.mu.lanes
+	last := len(all) - 1
+	all[e.place] = all[last]
+	all[e.place].ends.place = e.place
+	all[last], e.place = listed[T]{}, -1
+	s.in.mu.lanes = all[:last]
 }

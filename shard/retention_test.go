@@ -235,3 +235,57 @@ func TestAShardThatWasStuckAtTheCloseKeepsNothingThatWasDelayed(t *testing.T) {
 		runtime.KeepAlive(rt)
 	})
 }
+
+// A crowd of forgotten producers leaves nothing but the capacity of a list, without another producer having to come.
+func TestAShardForgetsTheProducersThatWereCollected(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const crowd, most = 8000, 8000 * 64
+		rt := start(t, shard.Config[int]{Shards: 1, Lane: 1, Handle: func(*shard.Shard[int], *int) {}})
+		defer closeAll(t, rt)
+		base, all := memtest.Live(), make([]*shard.Producer[int], crowd)
+		for i := range all {
+			all[i] = rt.Producer()
+			require.NoError(t, all[i].TryPush(1, i))
+		}
+		synctest.Wait()
+		clear(all)
+		for i := 0; i < 500 && memtest.Live()-base >= most; i++ { // cleanups run some time after a collection
+			runtime.Gosched()
+		}
+		assert.Less(t, memtest.Live()-base, int64(most))
+	})
+}
+
+func TestLanesStayKnownWhileOthersAreClosedAndCollected(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const producers = 300
+		hold := make(chan struct{})
+		rt := start(t, shard.Config[bool]{Shards: 1, Lane: 1, Handle: func(_ *shard.Shard[bool], wait *bool) {
+			if *wait {
+				<-hold
+			}
+		}})
+		defer closeAll(t, rt)
+		defer close(hold)
+		all := make([]*shard.Producer[bool], producers)
+		for i := range all {
+			all[i] = rt.Producer()
+			require.NoError(t, all[i].TryPush(1, false))
+		}
+		synctest.Wait()
+		for i := 0; i < producers; i += 3 {
+			all[i].Close()
+			all[i], all[i+1] = nil, nil
+		}
+		synctest.Wait()
+		for i := 0; i < 500 && shard.OpenLanes(rt) > producers/3; i++ {
+			runtime.GC()
+		}
+		for i := 2; i < producers; i += 3 {
+			require.NoError(t, all[i].TryPush(1, true))
+		}
+		var st shard.Stats
+		rt.ReadStats(&st)
+		require.Equal(t, producers/3, st.Pending)
+	})
+}
