@@ -35,8 +35,10 @@ type Report struct {
 // shard stuck, the error matches [ErrCut] and the context's cause. With a handler that does not
 // return, this takes up to 0.2 s longer.
 //
-// Close may be called repeatedly and concurrently; all calls get the same report. Called from a
-// handler, it starts closing and returns [ErrInside].
+// Close may be called repeatedly and concurrently; all calls get the same report. The exception
+// is a call that gives up before the loops have ended, as while OnResize runs: it returns
+// [ErrCut] and a provisional report. Called from a handler, Close starts closing and returns
+// [ErrInside].
 func (rt *Runtime[T]) Close(ctx context.Context) (Report, error) {
 	if ctx == nil {
 		return Report{}, errNoContext
@@ -63,9 +65,13 @@ func (rt *Runtime[T]) Close(ctx context.Context) (Report, error) {
 	select {
 	case <-rt.done:
 		return rt.closedReport()
-	case <-t.C: // OnResize does not return
-		return Report{Left: rt.pending(0)}, fmt.Errorf("%w: %w", ErrCut, context.Cause(ctx))
+	case <-t.C:
 	}
+	why := "the loops have not ended yet"
+	if rt.caller.Load() != 0 {
+		why = "Config.OnResize has not returned"
+	}
+	return Report{Left: rt.pending(0)}, fmt.Errorf("%w: %s; call Close again for the final report: %w", ErrCut, why, context.Cause(ctx))
 }
 
 func (rt *Runtime[T]) closedReport() (Report, error) {

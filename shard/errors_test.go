@@ -107,3 +107,24 @@ func TestACloseThatIsCutNamesTheStuckShards(t *testing.T) {
 		require.EqualError(t, err, "shard: cut: items left: 1, shards stuck in a handler: [0]: context deadline exceeded")
 	})
 }
+
+func TestACloseThatOnResizeHoldsUpSaysSo(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		release := make(chan struct{})
+		rt := start(t, shard.Config[int]{
+			Shards:   1,
+			Handle:   func(*shard.Shard[int], *int) {},
+			OnResize: func(_, _ *shard.Layout) error { <-release; return nil },
+		})
+		defer closeAll(t, rt)
+		defer close(release)
+		go func() { _ = rt.Resize(t.Context(), 2) }() // ends with the release
+		synctest.Wait()
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		_, err := rt.Close(ctx)
+		require.ErrorIs(t, err, shard.ErrCut)
+		require.ErrorIs(t, err, context.DeadlineExceeded)
+		require.ErrorContains(t, err, "Config.OnResize has not returned")
+	})
+}
