@@ -29,7 +29,8 @@ type Report struct {
 // Close refuses further pushes from outside, waits until all items are handled, including those
 // that handlers send, and ends the loops. Delayed items that are not due are dropped. Work
 // that renews itself can keep it waiting until ctx ends: a handler that always sends again, or
-// repeating items of [Shard.After] that fall due faster than they are handled.
+// repeating items of [Shard.After] that leave no moment at which all shards are idle. On many
+// shards a light load is enough for that, so stop repeating them before Close.
 //
 // If ctx ends first, each loop ends after its current item. If any item is then left or any
 // shard stuck, the error matches [ErrCut] and the context's cause. With a handler that does not

@@ -104,3 +104,24 @@ func TestWhatAStuckShardHandledInEarlierTurnsIsNotLeft(t *testing.T) {
 		require.Equal(t, r.Left, st.Pending)
 	})
 }
+
+// Each shard works a tenth of the time, but there is no moment at which all are idle.
+func TestRepeatingItemsThatOverlapKeepCloseWaitingUntilTheyStop(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const shards, period = 16, 160 * time.Millisecond
+		var stop atomic.Bool
+		rt := start(t, shard.Config[int]{Shards: shards, Handle: func(s *shard.Shard[int], _ *int) {
+			if !stop.Load() {
+				s.After(period, s.Key(), 0)
+			}
+			time.Sleep(period / 10)
+		}})
+		for i := range shards {
+			require.NoError(t, rt.TryPush(hashAmong(shards, i), 0))
+			time.Sleep(period / shards)
+		}
+		time.AfterFunc(10*time.Second, func() { stop.Store(true) })
+		closeAll(t, rt)
+		require.True(t, stop.Load())
+	})
+}

@@ -208,6 +208,9 @@ func (p *Producer[T]) tryAgain(hash uint64, v T) error {
 // matches [ErrFull] and the context's cause; if ctx had already ended, only the cause. In a
 // handler it waits at most a millisecond, then returns [ErrInside].
 //
+// While handlers are fast, the wait ends only when half of the lane is free. If one of them
+// blocks before that, Push keeps waiting although TryPush would find room.
+//
 // hot: 0 allocs, no locks, no time where there is room.
 func (p *Producer[T]) Push(ctx context.Context, hash uint64, v T) error {
 	if ctx == nil || ctx.Err() != nil {
