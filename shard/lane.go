@@ -28,6 +28,7 @@ type lane[T any] struct {
 	_       [cacheLine]byte
 	ready   atomic.Bool // the loop knows of it, or is being told
 	waiting atomic.Bool // the producer waits for room
+	long    atomic.Bool // and has for insideAfter
 	closed  atomic.Bool // the producer was closed
 	_       [cacheLine]byte
 }
@@ -208,8 +209,7 @@ func (p *Producer[T]) tryAgain(hash uint64, v T) error {
 // matches [ErrFull] and the context's cause; if ctx had already ended, only the cause. In a
 // handler it waits at most a millisecond, then returns [ErrInside].
 //
-// While handlers are fast, the wait ends only when half of the lane is free. If one of them
-// blocks before that, Push keeps waiting although TryPush would find room.
+// While handlers are fast, it may wait for up to a millisecond until half of the lane is free.
 //
 // hot: 0 allocs, no locks, no time where there is room.
 func (p *Producer[T]) Push(ctx context.Context, hash uint64, v T) error {
@@ -298,18 +298,11 @@ func (p *Producer[T]) wait(ctx context.Context, hash uint64) error {
 	l := p.lanes[i]
 	var room chan struct{}
 	if l != nil && l.tail.Load()&sealBit == 0 {
-		for range patientYields {
-			runtime.Gosched()
-			if l.wr-l.head.Load() <= l.mask {
-				return nil
-			}
-		}
-		room = l.room
-		l.waiting.Store(true)
-		defer l.waiting.Store(false)
-		if l.wr-l.head.Load() <= l.mask {
+		defer l.endWait()
+		if !l.beginWait() {
 			return nil
 		}
+		room = l.room
 	}
 	if p.timer == nil {
 		p.timer = clock.NewTimer(insideAfter)
@@ -332,7 +325,41 @@ func (p *Producer[T]) wait(ctx context.Context, hash uint64) error {
 			if p.rt.onLoop() {
 				return errPushInside
 			}
+			if room != nil && l.takesAnyRoom() {
+				return nil
+			}
 		}
+	}
+}
+
+// hasRoom is for the producer to ask.
+func (l *lane[T]) hasRoom() bool { return l.wr-l.head.Load() <= l.mask }
+
+// beginWait yields a few times, and then asks the loop for a wake-up. It returns false if there is room by then.
+func (l *lane[T]) beginWait() bool {
+	for range patientYields {
+		runtime.Gosched()
+		if l.hasRoom() {
+			return false
+		}
+	}
+	l.waiting.Store(true)
+	return !l.hasRoom()
+}
+
+// takesAnyRoom has the loop wake the producer for a single place from now on, since a handler may block before
+// half of the lane is free. It tells whether there is one already.
+func (l *lane[T]) takesAnyRoom() bool {
+	l.long.Store(true)
+	return l.hasRoom()
+}
+
+func (l *lane[T]) endWait() {
+	if l.waiting.Load() { // the loop reads this line after each run
+		l.waiting.Store(false)
+	}
+	if l.long.Load() {
+		l.long.Store(false)
 	}
 }
 

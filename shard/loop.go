@@ -304,7 +304,7 @@ func (s *Shard[T]) countRun(took time.Duration) {
 }
 
 // consumed moves the lane's head on and wakes a producer that waits: at once while
-// handlers are slow, else once half of the lane is free.
+// handlers are slow or it has waited long, else once half of the lane is free.
 func (l *lane[T]) consumed(n int, scrub, slow bool) {
 	if scrub {
 		from := l.rd & l.mask
@@ -312,7 +312,7 @@ func (l *lane[T]) consumed(n int, scrub, slow bool) {
 	}
 	l.rd += uint64(n)
 	l.head.Store(l.rd)
-	if l.waiting.Load() && (slow || l.tail.Load()&^sealBit-l.rd <= (l.mask+1)/2) && l.waiting.CompareAndSwap(true, false) {
+	if l.waiting.Load() && (slow || l.long.Load() || l.tail.Load()&^sealBit-l.rd <= (l.mask+1)/2) && l.waiting.CompareAndSwap(true, false) {
 		select {
 		case l.room <- struct{}{}:
 		default:

@@ -147,3 +147,38 @@ func TestClosingACopyOfAProducerLosesNothing(t *testing.T) {
 		require.EqualValues(t, 1+n, handled.Load())
 	})
 }
+
+// Fast handlers wake a producer only for half of its lane, which one that blocks may never reach.
+func TestAWaitingPushGetsTheRoomThatWasMadeBeforeAHandlerBlocked(t *testing.T) {
+	const lane = 256
+	for _, after := range []time.Duration{0, 1500 * time.Microsecond} { // before and after the wait has become long
+		synctest.Test(t, func(t *testing.T) {
+			begin, hold := make(chan struct{}), make(chan struct{})
+			rt := start(t, shard.Config[chan struct{}]{Shards: 1, Lane: lane, Handle: func(_ *shard.Shard[chan struct{}], until *chan struct{}) {
+				if *until != nil {
+					<-*until
+				}
+			}})
+			p := rt.Producer()
+			for range 4 { // runs become long
+				_, err := p.PushBatch(t.Context(), 1, make([]chan struct{}, lane))
+				require.NoError(t, err)
+				synctest.Wait()
+			}
+			items := make([]chan struct{}, lane)
+			items[0], items[100] = begin, hold
+			_, err := p.PushBatch(t.Context(), 1, items)
+			require.NoError(t, err)
+			go func() {
+				synctest.Wait()
+				time.Sleep(after)
+				close(begin)
+			}()
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			assert.NoError(t, p.Push(ctx, 1, nil))
+			close(hold)
+			closeAll(t, rt)
+		})
+	}
+}
