@@ -55,8 +55,8 @@ type Config[T any] struct {
 	// Transit limits the items that handlers have sent and that are not handled yet, over all
 	// shards: up to 16777216; 0 is 16384. At that limit, a shard stops taking items from
 	// outside as soon as those of the current turn have sent something. At twice the limit,
-	// [Shard.Send] refuses. Other shards learn what a shard has sent only when its turn ends, so
-	// both bounds can be exceeded by all that was sent in the turns under way.
+	// [Shard.Send] refuses. Shards learn of each other's sends in steps, so that bound can be
+	// exceeded by about 128 items for each shard.
 	Transit int
 	// Spread is how many items without a key go to one shard before it is the next shard's
 	// turn: up to 1048576; 0 is 16. It applies to a [Producer] and to [Shard.Send];

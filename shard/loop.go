@@ -121,9 +121,9 @@ func (s *Shard[T]) turn() bool {
 	if s.brake() {
 		s.countBrake()
 	} else {
-		lifts, before := s.rt.lifts.Load(), s.delta+int64(s.delayed.Len())
+		lifts, before := s.rt.lifts.Load(), s.given()
 		worked = s.fromOutside() || worked
-		if s.delta+int64(s.delayed.Len()) > before {
+		if s.given() > before {
 			s.spent = lifts + 1
 		}
 	}
@@ -134,6 +134,9 @@ func (s *Shard[T]) turn() bool {
 	s.end(worked)
 	return worked
 }
+
+// given rises with each item that a handler sends, keeps or delays.
+func (s *Shard[T]) given() uint64 { return s.count.Sent + s.count.Kept + uint64(s.delayed.Len()) }
 
 // fromOutside handles a run of each lane and a few of the mailbox.
 func (s *Shard[T]) fromOutside() (worked bool) {
@@ -158,13 +161,19 @@ func (s *Shard[T]) end(worked bool) {
 		s.flush()
 	}
 	if s.delta != 0 {
-		s.rt.crossing(s.world, s.delta)
-		s.delta = 0
+		s.tellDelta()
 	}
 	if worked {
 		s.count.Turns++
 		s.publish()
 	}
+}
+
+// tellDelta brings the number inside up to date.
+func (s *Shard[T]) tellDelta() {
+	s.rt.crossing(s.world, s.delta)
+	s.delta = 0
+	s.showDelta()
 }
 
 // showDelta leaves what the turn has added to the number inside where Close finds it, should the

@@ -27,7 +27,8 @@ type entry[T any] struct {
 
 // Runtime is a set of shards, each with one loop that handles items one at a time. A key's
 // items are handled by one shard, in the order in which one producer or one handler submitted
-// them. Its methods are safe for concurrent use.
+// them. Create one with [New]; the zero value cannot be used. Its methods are safe for
+// concurrent use.
 type Runtime[T any] struct {
 	cfg    Config[T] // with defaults; immutable
 	scrub  bool      // handled slots are cleared, so that they keep nothing alive
@@ -40,7 +41,7 @@ type Runtime[T any] struct {
 
 	_      [cacheLine]byte
 	lifts  atomic.Uint64 // of the brake; each gives every shard a turn
-	inside atomic.Int64  // sent by handlers and not yet handled; each loop adds its share once a turn
+	inside atomic.Int64  // sent by handlers and not yet handled; each loop adds its share at least once a turn
 	_      [cacheLine]byte
 
 	admin   chan struct{} // holds a token while somebody changes or ends the world

@@ -185,6 +185,9 @@ func (s *Shard[T]) room() bool {
 		s.free = false
 		return true
 	}
+	if s.delta >= queue.Len { // or each shard could use up all of the room
+		s.tellDelta()
+	}
 	return s.rt.inside.Load()+s.delta < 2*int64(s.rt.cfg.Transit)
 }
 
@@ -249,7 +252,9 @@ func (s *Shard[T]) hand(to int) {
 	if c == nil || c.N == 0 {
 		return
 	}
-	s.showDelta() // who handles them takes them off the number inside
+	if s.delta > 0 { // first: who handles them takes them off the number inside
+		s.tellDelta()
+	}
 	in.mu.Lock()
 	empty := in.mu.transit.PushChunk(&in.mu.pool, c)
 	first := in.raise()
