@@ -18,7 +18,7 @@ type classBook struct {
 const (
 	// wholeOne is what a class has to be owed to come before higher ones.
 	wholeOne = 100
-	// owedAtMost bounds the burst that a class may catch up with.
+	// owedAtMost bounds the burst that a class may catch up with after others were served out of turn.
 	owedAtMost = 16 * wholeOne
 )
 
@@ -31,7 +31,7 @@ func (l *Ledger) serve(c *classBook, n int) {
 	if len(l.classes) == 1 {
 		return
 	}
-	higher := false
+	higher, turn := false, max(c.owed, wholeOne-1) // a class that is owed more should have come first
 	for i := range l.classes {
 		d := &l.classes[i]
 		earned := int64(n) * d.share
@@ -41,8 +41,10 @@ func (l *Ledger) serve(c *classBook, n int) {
 			d.owed = max(d.owed+earned-cost, min(d.owed, -cost))
 		case d == c || len(d.wanting) == 0:
 			d.owed = min(d.owed+earned, 0) // a share is not saved up while none is wanted
-		default:
+		case d.owed > turn:
 			d.owed = min(d.owed+earned, max(owedAtMost, earned))
+		default: // served in turn, the classes keep each other's claims bounded
+			d.owed += earned
 		}
 		d.owed = max(d.owed, -maxWindow*wholeOne)
 		higher = higher || len(d.wanting) > 0

@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/sedabus/seda/credit"
@@ -221,4 +222,62 @@ func TestDebtsEndWithTheOverload(t *testing.T) {
 			require.LessOrEqual(t, turnsUntil(t, l, a, others), 2*others, "class %d after %s", class, before)
 		}
 	}
+}
+
+// What a large grant earns the other classes takes them many small ones to catch up with.
+func TestClassesKeepTheirMinimumSharesBesideLargeWants(t *testing.T) {
+	const credits = 20_000
+	for _, c := range []struct{ shares, wants []int }{
+		{shares: []int{0, 30, 20}, wants: []int{100, 1, 1}},
+		{shares: []int{79, 19}, wants: []int{100, 1}},
+		{shares: []int{0, 7, 72}, wants: []int{100, 1, 100}},
+		{shares: []int{40, 30, 30}, wants: []int{1, 1, 100}},
+	} {
+		cfg := credit.Config{Window: 100}
+		for _, share := range c.shares {
+			cfg.Classes = append(cfg.Classes, credit.Class{MinShare: share})
+		}
+		l, err := credit.NewLedger(cfg)
+		require.NoError(t, err)
+		var all []*credit.Account
+		for class, n := range c.wants {
+			a, err := l.Open(credit.AccountConfig{Class: class})
+			require.NoError(t, err)
+			l.Want(a, n)
+			all = append(all, a)
+		}
+		for l.Counts().Granted < credits {
+			a := l.Next()
+			n := l.Grant(a, a.Wanted(), 0)
+			l.Release(l.Spend(a, n))
+			l.Want(a, n)
+		}
+		for class, a := range all {
+			got := 100 * float64(a.Counts().Granted) / credits
+			assert.Greater(t, got, float64(c.shares[class])-1, "class %d of %+v", class, c)
+		}
+	}
+}
+
+func TestAClassThatIsPassedOverCatchesUpWithLittle(t *testing.T) {
+	l, err := credit.NewLedger(credit.Config{Window: 1, Classes: []credit.Class{{MinShare: 20}, {MinShare: 20}, {MinShare: 20}}})
+	require.NoError(t, err)
+	var all [3]*credit.Account
+	for class := range all {
+		all[class], err = l.Open(credit.AccountConfig{Class: class})
+		require.NoError(t, err)
+		l.Want(all[class], 1)
+	}
+	serve := func(a *credit.Account) {
+		l.Release(l.Spend(a, l.Grant(a, 1, 0)))
+		l.Want(a, 1)
+	}
+	for range 10_000 {
+		serve(all[0])
+	}
+	turns := 0
+	for ; l.Next() != all[0]; turns++ {
+		serve(l.Next())
+	}
+	require.Less(t, turns, 50)
 }
