@@ -137,3 +137,18 @@ func TestBlockedAgreesWithTryUseWhileCreditsInHandFillTheCapacity(t *testing.T) 
 		}
 	})
 }
+
+// How far the window may stretch depends on the credits that are out, of which the call itself takes some back.
+func TestTryAcquireGetsWhatIsFreeOnceItHasTakenCreditsBack(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newGate(t, credit.GateConfig{Size: credit.Sizing{Workers: 2, Capacity: 100}})
+		defer g.Close()
+		holder, asker := producer(t, g), producer(t, g)
+		defer holder.Close()
+		require.NoError(t, holder.TryAcquire(50))
+		time.Sleep(time.Minute) // the lease is over
+		require.NoError(t, asker.TryAcquire(80))
+		require.Zero(t, holder.Credits())
+		balanced(t, g)
+	})
+}

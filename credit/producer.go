@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"runtime"
 	"sync"
+	"time"
 	"weak"
 
 	faults "github.com/sedabus/seda/internal/fault"
@@ -211,16 +212,10 @@ func (g *Gate) atOnceLocked(a *Account, n int, spend bool) bool {
 	m := &g.mu
 	now := g.now()
 	g.lookLocked(now, m.ledger.Free() < n)
-	usual, out := m.sized-m.room, max(0, m.ledger.Used()+m.ledger.Unspent()-m.room)
-	stretch := n > usual && 2*int64(out) <= int64(usual)
-	if stretch {
-		g.stretchLocked(n + out)
-	}
-	if m.ledger.Free() < n && !g.gatherLocked(n, now) && !g.gatherExclusiveLocked(n) {
-		if stretch {
-			g.resizeLocked() // others are not to get what the window was stretched by for it
+	for inHand := m.ledger.Unspent(); !g.freeAtOnceLocked(n, now); inHand = m.ledger.Unspent() {
+		if m.ledger.Unspent() >= inHand { // else fewer are out now, and the window may stretch
+			return false
 		}
-		return false
 	}
 	g.grantLocked(a, n, now)
 	if spend {
@@ -229,6 +224,23 @@ func (g *Gate) atOnceLocked(a *Account, n int, spend bool) bool {
 		m.ledger.Hold(a, n)
 	}
 	return true
+}
+
+// freeAtOnceLocked tries to get n credits free for a call that has not waited.
+func (g *Gate) freeAtOnceLocked(n int, now time.Duration) bool {
+	m := &g.mu
+	usual, out := m.sized-m.room, max(0, m.ledger.Used()+m.ledger.Unspent()-m.room)
+	stretch := n > usual && 2*int64(out) <= int64(usual)
+	if stretch {
+		g.stretchLocked(n + out)
+	}
+	if m.ledger.Free() >= n || g.gatherLocked(n, now) || g.gatherExclusiveLocked(n) {
+		return true
+	}
+	if stretch {
+		g.resizeLocked() // others are not to get what the window was stretched by for it
+	}
+	return false
 }
 
 // Return gives back up to n unspent credits, starting with those from Acquire.
