@@ -56,7 +56,8 @@ type Config[T any] struct {
 	// shards: up to 16777216; 0 is 16384. At that limit, a shard stops taking items from
 	// outside as soon as those of the current turn have sent something. At twice the limit,
 	// [Shard.Send] refuses. Shards learn of each other's sends in steps, so that bound can be
-	// exceeded by about 128 items for each shard.
+	// exceeded by about 128 items for each shard. The first Send for each item is never refused
+	// and comes on top: a shard's turn takes up to 64 items from each [Producer], and 256 others.
 	Transit int
 	// Spread is how many items without a key go to one shard before it is the next shard's
 	// turn: up to 1048576; 0 is 16. It applies to a [Producer] and to [Shard.Send];
