@@ -82,51 +82,58 @@ func (s *Shedder) await(ctx context.Context, r *Request, p Promise, wake <-chan 
 		defer t.Stop()
 		passed = t.C
 	}
-	var gone error
+	gone, byContext := true, false
 	select {
 	case <-wake:
+		gone = false
 	case <-ctx.Done():
-		gone = s.gaveUp(ctx)
+		byContext = true
 	case <-passed:
-		gone = &RefusedError{Name: s.Config().Name, Rule: RuleDeadline, Reason: reason.Expired}
 	}
 	now := s.Now()
 	s.mu.Lock()
-	err := s.arriveLocked(p.slot, now, wake, gone)
-	if err != nil && err == gone && r.asked { //nolint:errorlint // the same value, not its kind
+	end := s.arriveLocked(p.slot, now, wake, gone)
+	if end == started {
+		s.unlockAndLetArrive(true)
+		return p, nil
+	}
+	if end == free && r.asked {
 		s.undo(s.lendLocked(r, r.Now))
 	}
-	if err != nil {
-		s.mu.Unlock()
-		return Promise{}, err
+	name := s.mu.cfg.Name
+	s.mu.Unlock()
+	// Only now that the slot is given back: a method of the cause may panic.
+	if end == free && byContext {
+		return Promise{}, s.gaveUp(ctx)
 	}
-	s.unlockAndLetArrive(true)
-	return p, nil
+	err := newRefusal(name, end.verdict())
+	if err.Reason == reason.Expired { // ctx may have ended, too, before its caller got a processor
+		err.Cause = context.Cause(ctx)
+	}
+	return Promise{}, err
 }
 
-// arriveLocked ends the wait of a slot: with its place, or with the error of
-// why it gets none. gone is why its caller gave up, if it did.
-func (s *Shedder) arriveLocked(i uint32, now time.Duration, wake <-chan struct{}, gone error) error {
+// arriveLocked ends the wait of a slot; gone says that its caller gave up. It returns started if the
+// caller has a place, free if it has left by itself, and else why it was told no.
+func (s *Shedder) arriveLocked(i uint32, now time.Duration, wake <-chan struct{}, gone bool) phase {
 	sl := &s.mu.slots
-	w := &sl.slab[i]
-	if gone != nil {
+	if gone {
 		empty(wake)
 	}
-	switch {
-	case w.phase.over():
-		err := newRefusal(s.mu.cfg.Name, w.phase.verdict())
+	switch at := sl.slab[i].phase; {
+	case at.over():
 		sl.give(i)
-		return err
-	case gone == nil:
-		return nil
-	case w.phase == waiting:
+		return at
+	case !gone:
+		return started
+	case at == waiting:
 		sl.unwait(i)
 		sl.give(i)
 	default: // its turn came at the same time: the next one's
 		s.departLocked(i, sl.tick(now))
 	}
 	sl.account.Canceled++
-	return gone
+	return free
 }
 
 // empty takes what is left out of the channel of a slot that somebody else will wait at.
