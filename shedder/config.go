@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"reflect"
 	"slices"
 
 	"github.com/sedabus/seda/internal/invalid"
@@ -113,6 +114,11 @@ func (s *Shedder) Tune(change func(*Config)) error {
 	return s.apply(&c)
 }
 
+// samePolicy is a == b. Values that cannot be compared go by their type.
+func samePolicy(a, b Policy) bool {
+	return reflect.TypeOf(a) == reflect.TypeOf(b) && (!reflect.ValueOf(a).Comparable() || a == b)
+}
+
 // apply puts valid settings in force.
 func (s *Shedder) apply(c *Config) error {
 	adaptive, err := NewAdaptive(c.Adaptive)
@@ -124,6 +130,10 @@ func (s *Shedder) apply(c *Config) error {
 	s.mu.Lock()
 	s.ebbLocked()
 	s.countFloodLocked()
+	if !samePolicy(c.Policy, s.mu.cfg.Policy) {
+		s.tellGatheredLocked()
+		s.mu.replaced++
+	}
 	s.mu.guards = &guards
 	switch {
 	case c.Policy != nil:

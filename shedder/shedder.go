@@ -66,6 +66,8 @@ type Shedder struct {
 		since time.Duration // when the first of it did
 		slots slots
 		errs  refusals
+
+		replaced uint64 // how often the policy was
 	}
 
 	mostWaiting atomic.Int64 // up to which BoundWith raises bound

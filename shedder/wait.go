@@ -24,8 +24,9 @@ import (
 //   - its turn comes too late to meet the deadline: the error matches [ErrDeadline] and
 //     [ErrShed].
 //
-// If the caller gives up, the policy's Undo is called. Work that is pushed out or whose turn
-// comes too late stays admitted, as in a bus, so it has counted against a rate limit.
+// If the caller gives up, the policy's Undo is called, unless the policy was replaced meanwhile.
+// Work that is pushed out or whose turn comes too late stays admitted, as in a bus, so it has
+// counted against a rate limit.
 //
 // ctx's deadline applies if it is before r.Deadline. Promises from Allow also take places, but
 // never wait for one.
@@ -67,15 +68,15 @@ func (s *Shedder) Acquire(ctx context.Context, r Request) (Promise, error) {
 	if w.wake == nil {
 		w.wake = make(chan struct{}, 1)
 	}
-	wake := w.wake
+	wake, replaced := w.wake, s.mu.replaced
 	sl.shares[r.Class] = r.Share
 	sl.wait(i)
 	s.mu.Unlock()
-	return s.await(ctx, &r, p, wake, own)
+	return s.await(ctx, &r, p, wake, own, replaced)
 }
 
-// await waits for the turn of a slot.
-func (s *Shedder) await(ctx context.Context, r *Request, p Promise, wake <-chan struct{}, deadline time.Duration) (Promise, error) {
+// await waits for the turn of a slot, which was admitted when the policy had been replaced so often.
+func (s *Shedder) await(ctx context.Context, r *Request, p Promise, wake <-chan struct{}, deadline time.Duration, replaced uint64) (Promise, error) {
 	var passed <-chan time.Time
 	if deadline != 0 {
 		t := clock.NewTimer(deadline - r.Now)
@@ -97,7 +98,7 @@ func (s *Shedder) await(ctx context.Context, r *Request, p Promise, wake <-chan 
 		s.unlockAndLetArrive(true)
 		return p, nil
 	}
-	if end == free && r.asked {
+	if end == free && r.asked && replaced == s.mu.replaced {
 		s.undo(s.lendLocked(r, r.Now))
 	}
 	name := s.mu.cfg.Name
