@@ -54,10 +54,17 @@ func (sl *slots) state(now time.Duration) Promises {
 	st := sl.account
 	st.Expired = sl.expired
 	st.Outstanding = sl.started.n + sl.passing.n + sl.waits
-	for i := range sl.slab {
-		if out(sl.slab[i].phase) {
+	age := func(i uint32) {
+		if i != 0 {
 			st.Oldest = max(st.Oldest, now-sl.slab[i].arrived)
 		}
+	}
+	for i := sl.started.head; i != 0; i = sl.slab[i].next {
+		age(i)
+	}
+	age(sl.passing.head) // the other lists are in the order of arrival
+	for c := range sl.waiting {
+		age(sl.waiting[c].head)
 	}
 	return st
 }
