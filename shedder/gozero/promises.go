@@ -2,7 +2,12 @@ package gozero
 
 import "github.com/zeromicro/go-zero/core/load"
 
-// promises is a queue in a ring that grows.
+const (
+	leastRing = 16
+	keptRing  = 1024 // is not worth making smaller
+)
+
+// promises is a queue in a ring that grows and shrinks.
 type promises struct {
 	ring  []load.Promise // a power of two of them
 	first int
@@ -15,11 +20,7 @@ func (q *promises) at(i int) *load.Promise { return &q.ring[(q.first+i)&(len(q.r
 
 func (q *promises) push(p load.Promise) {
 	if q.n == len(q.ring) {
-		ring := make([]load.Promise, max(16, 2*len(q.ring)))
-		for i := range q.n {
-			ring[i] = *q.at(i)
-		}
-		q.ring, q.first = ring, 0
+		q.resize(max(leastRing, 2*len(q.ring)))
 	}
 	q.n++
 	*q.at(q.n - 1) = p
@@ -30,6 +31,7 @@ func (q *promises) popOldest() load.Promise {
 	*q.at(0) = nil
 	q.first = (q.first + 1) & (len(q.ring) - 1)
 	q.n--
+	q.shrink()
 	return p
 }
 
@@ -37,5 +39,21 @@ func (q *promises) popNewest() load.Promise {
 	q.n--
 	p := *q.at(q.n)
 	*q.at(q.n) = nil
+	q.shrink()
 	return p
+}
+
+// shrink gives back the memory of a burst that is over.
+func (q *promises) shrink() {
+	if len(q.ring) > keptRing && q.n < len(q.ring)/8 {
+		q.resize(len(q.ring) / 2)
+	}
+}
+
+func (q *promises) resize(n int) {
+	ring := make([]load.Promise, n)
+	for i := range q.n {
+		ring[i] = *q.at(i)
+	}
+	q.ring, q.first = ring, 0
 }
