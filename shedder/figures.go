@@ -10,13 +10,16 @@ import (
 
 // Figures puts Value and Limit in words, with the unit of the rule, as the errors of a shedder and
 // of a bus do: "11 waiting against the limit 10". The rules of other packages get no unit, unless
-// the reason is reason.Rate. It returns "" if both are 0. The wording may change.
+// the reason is reason.Rate; without one, a Limit of 0 is left out. It returns "" if both are 0.
+// The wording may change.
 func (v Verdict) Figures() string {
 	switch {
 	case v.Rule == RuleDeadline && v.Value > v.Limit: // two readings of a clock say nothing to people
 		return fmt.Sprintf("it would be %v late", toDuration(v.Value-v.Limit))
 	case v.Limit == 0 && v.Value == 0:
 		return ""
+	case v.Limit == 0 && v.unit() == "": // its policy does not tell the limit
+		return "at " + figure(v.Value)
 	}
 	return figure(v.Value) + v.unit() + " against the limit " + figure(v.Limit)
 }
