@@ -97,6 +97,8 @@ func (e *RefusedError) remedy() string {
 	switch {
 	case e.Rule == RuleKey:
 		return " or send less with that key"
+	case e.Rule == RuleFixed:
+		return ", send less or raise the limit"
 	case e.Rule == RuleCPU:
 		return ", send less or give it more processors"
 	case e.Reason == reason.Rate: // it is the same however many work

@@ -86,7 +86,7 @@ func ExampleGuards() {
 	}
 	// Output:
 	// 1 <nil>
-	// 1 shedder: refused (shed, rule fixed): 1 waiting or in service against the limit 1; retry later, send less or raise Concurrency
+	// 1 shedder: refused (shed, rule fixed): 1 waiting or in service against the limit 1; retry later, send less or raise the limit
 	// 0 <nil>
 	// by a rail: 1
 	// <nil>
