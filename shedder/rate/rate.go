@@ -215,9 +215,7 @@ func (p *Policy) Tune(c Config) error {
 	} else {
 		p.mu.others.tune(now, c.EachRate, c.EachBurst)
 	}
-	for p.mu.table.len() > c.MaxKeys {
-		p.mu.table.evict()
-	}
+	p.mu.table.cut(c.MaxKeys)
 	return nil
 }
 

@@ -3,6 +3,7 @@ package rate
 import (
 	"encoding/binary"
 	"hash/maphash"
+	"maps"
 	"strings"
 )
 
@@ -75,6 +76,19 @@ func (t *table) evict() {
 	e := t.oldest()
 	e.unlink()
 	delete(t.byName, e.name)
+}
+
+// cut forgets the oldest entries beyond most, and gives back their room, which a map keeps.
+func (t *table) cut(most int) {
+	if t.len() <= most {
+		return
+	}
+	for t.len() > most {
+		t.evict()
+	}
+	small := make(map[string]*entry, most)
+	maps.Copy(small, t.byName) // Clone would keep the size
+	t.byName = small
 }
 
 func (t *table) link(e *entry) {
