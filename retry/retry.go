@@ -191,7 +191,7 @@ func grow(base, limit time.Duration, factor float64, n int) time.Duration {
 func decorrelated(base, limit, prev time.Duration, rnd uint64) time.Duration {
 	prev = min(max(prev, base), limit)
 	top := limit
-	if prev < limit/spread {
+	if prev <= limit/spread {
 		top = prev * spread
 	}
 	return base + upTo(top-base, rnd)

@@ -313,3 +313,10 @@ func BenchmarkDelay(b *testing.B) {
 		p.Delay(n&63+1, time.Second, uint64(n))
 	}
 }
+
+func TestDecorrelatedIsAtMostThreeTimesThePreviousWaitJustBelowTheCap(t *testing.T) {
+	p := retry.Policy{Kind: retry.Exponential, Jitter: retry.Decorrelated, Base: 1, Cap: time.Second}
+	prev := p.Cap / 3
+	require.Equal(t, 3*prev, p.Delay(2, prev, math.MaxUint64))
+	require.Equal(t, p.Cap, p.Delay(2, prev+1, math.MaxUint64))
+}
