@@ -262,7 +262,9 @@ func (s *Shedder) contain() {
 		s.mu.lastPanic = textOf(x)
 		return
 	}
-	s.mu.Unlock() // runtime.Goexit: the caller will not come to it
+	// runtime.Goexit: the caller will not come to these.
+	s.mu.done.N = 0
+	s.mu.Unlock()
 }
 
 // textOf describes what was passed to panic, without calling code of others.
