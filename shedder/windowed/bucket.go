@@ -61,10 +61,13 @@ func (s *scan) visit(b *bucket) {
 	s.buckets = append(s.buckets, b)
 }
 
-// look renews the figures a few times in the life of a bucket.
+// oldestLook bounds the age of the figures where buckets are long: while they are cold, nothing is shed.
+const oldestLook = 100 * time.Millisecond
+
+// look renews the figures a few times in the life of a bucket, or more often.
 func (p *Policy) look(now time.Duration, inFlight int) {
 	since := now - p.lookedAt
-	if p.looked && since >= 0 && since < p.interval/8 {
+	if p.looked && since >= 0 && since < p.every {
 		return
 	}
 	p.looked, p.lookedAt = true, now

@@ -157,6 +157,7 @@ func (c Config) validate() error {
 type Policy struct {
 	cfg      Config // with defaults
 	interval time.Duration
+	every    time.Duration // between two looks
 	window   *collection.RollingWindow[int64, *bucket]
 	sample   sample // what the window's Add adds
 	reduce   func(*bucket)
@@ -178,6 +179,7 @@ func New(c Config) (*Policy, error) {
 		return nil, err
 	}
 	p := &Policy{cfg: c, interval: c.Window / time.Duration(c.Buckets), workers: 1}
+	p.every = min(p.interval/8, oldestLook)
 	p.window = collection.NewRollingWindow[int64, *bucket](func() *bucket { return &bucket{in: &p.sample} }, c.Buckets, p.interval)
 	p.scan.buckets = make([]*bucket, 0, c.Buckets)
 	p.reduce = p.scan.visit
