@@ -49,7 +49,10 @@ func startBrowser() (end func(), err error) {
 		return func() {}, errNoBrowser
 	}
 	o := append(chromedp.DefaultExecAllocatorOptions[:], chromedp.ExecPath(path),
-		chromedp.Flag("disable-quic", true), chromedp.Flag("disable-component-update", true))
+		chromedp.Flag("disable-quic", true), chromedp.Flag("disable-component-update", true),
+		// The first two are chromedp's. With the others the window of each test would start processes that nobody uses.
+		chromedp.Flag("disable-features", "Translate,BlinkGenPropertyTrees,"+
+			"WebUIOmniboxPopup,WebUIOmniboxAimPopup,PreloadTopChromeWebUI,SpareRendererForSitePerProcess"))
 	if os.Geteuid() == 0 {
 		o = append(o, chromedp.NoSandbox) // Chromium does not start as root with it
 	}
