@@ -183,11 +183,7 @@ func (f *fair) adjust(a *Adaptive) {
 
 // find returns the sender of that name, making a place for it if there is one.
 func (f *fair) find(a *Adaptive, name string) *sender {
-	i, ok := f.index[name]
-	if !ok && len(name) > longestSender {
-		i, ok = f.indexOfLong(name)
-	}
-	if ok && i < len(f.senders) {
+	if i, ok := f.indexOf(name); ok && i < len(f.senders) {
 		return &f.senders[i]
 	}
 	if f.index == nil {
@@ -226,7 +222,11 @@ func sumOfSender(name string) (sum [8]byte) {
 	return sum
 }
 
-func (f *fair) indexOfLong(name string) (i int, ok bool) {
+func (f *fair) indexOf(name string) (i int, ok bool) {
+	if len(name) <= longestSender {
+		i, ok = f.index[name]
+		return i, ok
+	}
 	sum := sumOfSender(name)
 	i, ok = f.index[string(sum[:])]
 	return i, ok
@@ -251,11 +251,7 @@ func (f *fair) sweep(epoch uint32) {
 
 // undo gives back what an admission took.
 func (f *fair) undo(name string) {
-	i, ok := f.index[name]
-	if !ok && len(name) > longestSender {
-		i, ok = f.indexOfLong(name)
-	}
-	if ok && f.on && i < len(f.senders) {
+	if i, ok := f.indexOf(name); ok && f.on && i < len(f.senders) {
 		f.senders[i].undo()
 	}
 }

@@ -38,10 +38,12 @@ func (t *table) len() int { return len(t.byName) }
 
 // find returns the entry of a name as the one that was seen last, or nil.
 func (t *table) find(name string) *entry {
-	e := t.byName[name]
-	if e == nil && len(name) > longestName {
+	var e *entry
+	if len(name) > longestName {
 		sum := t.sum(name)
 		e = t.byName[string(sum[:])]
+	} else {
+		e = t.byName[name]
 	}
 	if e != nil && t.root.next != e {
 		e.unlink()
