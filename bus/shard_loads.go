@@ -5,7 +5,7 @@ import "sync/atomic"
 // loadBoard says for each part of a stage with a shedder what it had in hand when its lock was last released.
 //
 // The entries lie side by side on purpose. A part reads all of them whenever it writes its own, so sharing a cache
-// line with siblings costs it nothing, and saves it seven lines of eight.
+// line with siblings costs it little, and saves it seven lines of eight.
 type loadBoard struct {
 	lines atomic.Pointer[[]*loadLine] // replaced when it grows; a line never moves
 }
