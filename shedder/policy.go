@@ -126,7 +126,8 @@ type Request struct {
 	// Guards are the guard rails in force; the shedder sets it.
 	Guards *Guards
 
-	asked bool // the policy admitted it, so that it has to hear of an Undo
+	asked  bool   // the policy admitted it, so that it has to hear of an Undo
+	policy uint32 // which one that was: how often the policy had been replaced
 
 	Load
 }

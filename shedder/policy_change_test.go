@@ -60,3 +60,20 @@ func TestANewPolicyHearsOfNothingThatEndedBeforeIt(t *testing.T) {
 		require.Empty(t, p.told)
 	})
 }
+
+func TestOnlyThePolicyThatAdmittedWorkHearsThatItWasTakenBack(t *testing.T) {
+	first, second := &script{}, &script{}
+	s := newShedder(t, shedder.Config{Policy: first})
+	var early, late shedder.Request
+	s.Decide(&early)
+	require.NoError(t, s.Tune(func(c *shedder.Config) { c.Policy = second }))
+	s.Decide(&late)
+	s.Undo(&early)
+	require.Zero(t, second.undone, "it has not admitted that")
+	s.Undo(&late)
+	require.Equal(t, 1, second.undone)
+	require.Zero(t, first.undone, "it may serve another shedder by now")
+	st := s.State(0)
+	require.EqualValues(t, 2, st.Undone)
+	requireAccount(t, st)
+}

@@ -338,7 +338,7 @@ func (s *Shedder) admitLocked(r *Request, now time.Duration, hold bool) (uint32,
 			return 0, m.errs.get(m.cfg.Name, &v, now, s.stuckLocked(now))
 		}
 	}
-	r.Now, r.asked = now, q.asked
+	r.Now, r.asked, r.policy = now, q.asked, q.policy
 	if v.Action == PushOut {
 		if victim := sl.newestBelow(r.Class, &m.rails); victim != 0 {
 			s.endLocked(victim, pushedOut)

@@ -67,7 +67,7 @@ type Shedder struct {
 		slots slots
 		errs  refusals
 
-		replaced uint64 // how often the policy was
+		replaced uint32 // how often the policy was
 	}
 
 	mostWaiting atomic.Int64 // up to which BoundWith raises bound
@@ -150,7 +150,7 @@ func (s *Shedder) decideLocked(r *Request, v *Verdict) {
 	if s.flood.refused.Load() != m.floodTold {
 		s.countFloodLocked()
 	}
-	r.Guards = m.guards
+	r.Guards, r.policy = m.guards, m.replaced
 	plain := m.adaptive != nil && m.adaptive.plain(r, v)
 	r.asked = plain || s.ask(r, v)
 	m.asked++
@@ -279,7 +279,7 @@ func textOf(x any) string {
 }
 
 // Undo takes back an admission because something else refused the work. r must be the request
-// that was given to Decide.
+// that was given to Decide. The policy's Undo is called unless the policy was replaced meanwhile.
 //
 // hot: 0 allocs, one lock, no clock
 func (s *Shedder) Undo(r *Request) {
@@ -288,11 +288,16 @@ func (s *Shedder) Undo(r *Request) {
 	}
 	s.mu.Lock()
 	s.mu.undone++
-	if r.asked {
+	if s.admittedByPolicyLocked(r) {
 		r.asked = false
 		s.undo(r)
 	}
 	s.mu.Unlock()
+}
+
+// admittedByPolicyLocked says whether the policy in force has admitted r.
+func (s *Shedder) admittedByPolicyLocked(r *Request) bool {
+	return r.asked && r.policy == s.mu.replaced
 }
 
 func (s *Shedder) undo(r *Request) {

@@ -68,15 +68,15 @@ func (s *Shedder) Acquire(ctx context.Context, r Request) (Promise, error) {
 	if w.wake == nil {
 		w.wake = make(chan struct{}, 1)
 	}
-	wake, replaced := w.wake, s.mu.replaced
+	wake := w.wake
 	sl.shares[r.Class] = r.Share
 	sl.wait(i)
 	s.mu.Unlock()
-	return s.await(ctx, &r, p, wake, own, replaced)
+	return s.await(ctx, &r, p, wake, own)
 }
 
-// await waits for the turn of a slot, which was admitted when the policy had been replaced so often.
-func (s *Shedder) await(ctx context.Context, r *Request, p Promise, wake <-chan struct{}, deadline time.Duration, replaced uint64) (Promise, error) {
+// await waits for the turn of a slot.
+func (s *Shedder) await(ctx context.Context, r *Request, p Promise, wake <-chan struct{}, deadline time.Duration) (Promise, error) {
 	var passed <-chan time.Time
 	if deadline != 0 {
 		t := clock.NewTimer(deadline - r.Now)
@@ -98,7 +98,7 @@ func (s *Shedder) await(ctx context.Context, r *Request, p Promise, wake <-chan 
 		s.unlockAndLetArrive(true)
 		return p, nil
 	}
-	if end == free && r.asked && replaced == s.mu.replaced {
+	if end == free && s.admittedByPolicyLocked(r) {
 		s.undo(s.lendLocked(r, r.Now))
 	}
 	name := s.mu.cfg.Name
