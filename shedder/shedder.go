@@ -31,7 +31,7 @@ type Shedder struct {
 	trial    atomic.Int64  // deadline of the latest work that was admitted by RuleTrial
 	unit     atomic.Int64
 	exempt   atomic.Uint32 // bits of the classes in Guards.Exempt
-	shedAt   atomic.Int64  // time of the latest refusal for overload; never is none
+	shedAt   atomic.Int64  // time of the latest refusal or push-out for overload; never is none
 	tuning   sync.Mutex    // taken before mu; held while a change is made
 	flood    flood
 
@@ -191,6 +191,8 @@ func (s *Shedder) pushLocked(r *Request, v *Verdict) bool {
 	s.mu.pushedOut++
 	if !gate(s.gate.Load()).sheds() {
 		v.Action = Admit
+	} else if !r.Obstructs {
+		s.overloadedAt(r.Now)
 	}
 	return true
 }
@@ -231,7 +233,7 @@ func (s *Shedder) refuseLocked(r *Request, v *Verdict) {
 // as a quarter of a decision.
 const shedAtSteps = leastUnit / 100
 
-// overloadedAt keeps the time of a refusal.
+// overloadedAt keeps the time at which work was shed.
 func (s *Shedder) overloadedAt(now time.Duration) {
 	if since := now - time.Duration(s.shedAt.Load()); since < 0 || since >= shedAtSteps {
 		s.shedAt.Store(int64(now))
@@ -390,8 +392,8 @@ func (s *Shedder) Doomed(now, deadline time.Duration) bool {
 		int64(deadline) != s.trial.Load()
 }
 
-// Overloaded reports whether work was shed within the last unit of time; see [Shedder.Unit].
-// These refusals do not count: those by a rate limit, those for the line of one key
+// Overloaded reports whether work was refused or pushed out within the last unit of time; see
+// [Shedder.Unit]. These refusals do not count: those by a rate limit, those for the line of one key
 // ([RuleKey]), those for the sake of other branches ([Request.Obstructs]), and those for a
 // deadline that could not be met although nothing was waiting, unless by [RuleCongested].
 //

@@ -108,6 +108,20 @@ func TestOverloadedForAUnit(t *testing.T) {
 	require.True(t, s.Overloaded(2*now), "the wait is why the deadline is missed")
 }
 
+func TestWorkThatIsPushedOutIsASignOfOverload(t *testing.T) {
+	p := &script{admit: func(*shedder.Request) shedder.Verdict { return shedder.Verdict{Action: shedder.PushOut} }}
+	s := newShedder(t, shedder.Config{Policy: p, Mode: shedder.Observe})
+	r := shedder.Request{Now: time.Minute, Classes: 2, Load: shedder.Load{Waiting: 1, Evictable: 1}}
+	s.Decide(&r)
+	require.NoError(t, s.Tune(func(c *shedder.Config) { c.Mode = shedder.On }))
+	require.False(t, s.Overloaded(r.Now), "nothing was pushed out")
+	require.Equal(t, shedder.PushOut, s.Decide(&r).Action)
+	require.True(t, s.Overloaded(r.Now))
+	r.Now, r.Obstructs = time.Hour, true
+	require.Equal(t, shedder.PushOut, s.Decide(&r).Action)
+	require.False(t, s.Overloaded(r.Now), "that was for the sake of other branches")
+}
+
 func TestNonsenseOfAPolicyIsPutRight(t *testing.T) {
 	var v shedder.Verdict
 	p := &script{admit: func(*shedder.Request) shedder.Verdict { return v }, bound: -5}
