@@ -396,11 +396,19 @@ func TestPurgingAllTakesNoMoreThanItSays(t *testing.T) {
 	bustest.Start(t, b)
 	require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Key: "seen"}))
 	p := openPage(t, serveBriskly(t, b, nil)+"#/letters")
+	// Every few seconds the page takes serveBriskly's figures for late ones. Enter then does nothing
+	// for a moment, while press waits.
+	purge := func() {
+		t.Helper()
+		p.fill("#ask-reason", "test of the page")
+		p.fill("#ask-name", "ann")
+		p.press("Purge")
+	}
 	p.press("Purge all")
 	p.shows("Purge all 1 dead letter")
 	require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Key: "never seen"}))
 	p.until(`document.querySelector("nav .badge").innerText === "2"`)
-	p.confirm("ann")
+	purge()
 	p.shows(" purged.")
 	left := b.Letters().List(bus.LetterFilter{})
 	require.Len(t, left, 1)
@@ -422,7 +430,7 @@ func TestPurgingAllTakesNoMoreThanItSays(t *testing.T) {
 		p.press(c.button)
 		p.waitFor("dialog")
 		fail(1)
-		p.confirm("")
+		purge()
 		p.until(`!document.querySelector("dialog")`)
 		require.Equal(t, 1, b.Letters().Stats().Count, c.button)
 		p.until(`!document.querySelector(".letters .badge")`)
@@ -441,7 +449,7 @@ func TestPurgingAllTakesNoMoreThanItSays(t *testing.T) {
 	_, err := s.Call(t.Context(), &bus.Envelope{Key: "never seen"})
 	require.NoError(t, err)
 	require.EqualValues(t, 1, b.Letters().Stats().Evicted, "so that a count does not spare the newcomer")
-	p.confirm("")
+	purge()
 	p.shows("1,000 letters purged.") // what was said of the purge before may still be there
 	require.Equal(t, 1, b.Letters().Stats().Count)
 	bustest.Drain(t, b)
