@@ -285,11 +285,13 @@ func (p *Policy) Bound() int {
 	return p.queue().places
 }
 
-// Inspect fills in the measurements.
-func (p *Policy) Inspect(_ time.Duration, st *shedder.State) {
+// Inspect fills in the measurements. There are none if nothing has asked or ended
+// for a whole Window.
+func (p *Policy) Inspect(now time.Duration, st *shedder.State) {
 	st.Policy = "windowed"
-	st.Warm = p.known.warm
-	if !p.known.warm {
+	// Nothing is forgotten here: only the next request shows whether the stage was idle or is stuck.
+	st.Warm = p.known.warm && now-p.lookedAt <= p.cfg.Window
+	if !st.Warm {
 		return
 	}
 	q := p.queue()
