@@ -39,8 +39,9 @@
 // Slack and accept the wait.
 //
 // Work in flight is what is in service, what waits ahead of the request, and
-// what is on its way here by a hop. A request refused although lower classes
-// wait pushes the newest of them out.
+// what is on its way here, less as many of the latter as W workers end until the
+// request arrives itself. A request refused although lower classes wait pushes
+// the newest of them out.
 //
 // # What importing it does
 //
@@ -200,7 +201,7 @@ func (p *Policy) Admit(r *shedder.Request) shedder.Verdict {
 	}
 	q := p.queue()
 	w := float64(p.workers)
-	ahead, behind := max(0, r.Busy)+max(0, r.Inbound), 0
+	ahead, behind := max(0, r.Busy)+inbound(r, w, q.service), 0
 	if !r.Passes { // else what waits does so for its keys, and a worker is free
 		ahead, behind = ahead+max(0, r.Ahead), max(0, r.Waiting-r.Ahead)
 	}
@@ -224,6 +225,19 @@ func (p *Policy) Admit(r *shedder.Request) shedder.Verdict {
 		v.RetryAfter = max(1, times(q.service, (float64(ahead)-float64(limit)+1)/w))
 	}
 	return v
+}
+
+// inbound is what is on its way here and will be in the way of r: in the time that r takes to
+// get here, w workers end some. Else a slow stage before this one would keep them idle.
+func inbound(r *shedder.Request, w float64, service time.Duration) int {
+	if r.Inbound <= 0 || r.Transit <= 0 {
+		return max(0, r.Inbound)
+	}
+	ended := w * float64(r.Transit) / float64(max(1, service))
+	if ended >= float64(r.Inbound) {
+		return 0
+	}
+	return r.Inbound - int(ended)
 }
 
 // queue is how many may wait, and why.
