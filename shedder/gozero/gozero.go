@@ -108,7 +108,9 @@ func (c Config) validate() error {
 // and so does this: work is told of at its end without a name, and counts as
 // the one that was let in the longest ago. What was cancelled is not told of;
 // it is found by what the stage still has in hand, and counts as failed, which
-// go-zero does not learn from.
+// go-zero does not learn from. What came in without its consent (a retry, a hop
+// that a handler pushed, work that a guard rail admitted) is put to it while it
+// waits, so go-zero may log more refusals than there were.
 type Policy struct {
 	law load.Shedder
 	out promises
@@ -151,7 +153,8 @@ func (p *Policy) Undo(*shedder.Request) {
 
 // Done tells go-zero of the oldest.
 func (p *Policy) Done(d *shedder.Done) {
-	for i := 0; i < d.N && p.out.len() > 0; i++ {
+	ended := min(d.N, p.out.len())
+	for i := range ended {
 		if promise := p.out.popOldest(); i < d.Failed {
 			promise.Fail()
 		} else {
@@ -159,6 +162,19 @@ func (p *Policy) Done(d *shedder.Done) {
 		}
 	}
 	p.forget(d.Load)
+	p.renew(ended, d.Waiting)
+}
+
+// renew replaces up to n promises while go-zero knows of fewer than wait. Each end takes a
+// promise, also that of work which got none, so the count would fall to 0 beside any backlog.
+func (p *Policy) renew(n, waiting int) {
+	for ; n > 0 && p.out.len() < waiting; n-- {
+		promise, err := p.law.Allow()
+		if err != nil { // it knows of too many as it is
+			return
+		}
+		p.out.push(promise)
+	}
 }
 
 // forget drops what is no longer in hand and was never told of.
