@@ -48,7 +48,7 @@ func (c *Chain) Admit(r *Request) (v Verdict) {
 		}
 		admitted++
 		if v.Action == PushOut || next.Action != PushOut && next.Rule == RuleNone {
-			next.Action, next.Rule, next.Limit, next.Value = v.Action, v.Rule, v.Limit, v.Value
+			next.Action, next.Rule, next.Reason, next.Limit, next.Value = v.Action, v.Rule, v.Reason, v.Limit, v.Value
 		}
 		v = next
 	}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/sedabus/seda/reason"
 	"github.com/sedabus/seda/shedder"
 )
 
@@ -66,6 +67,13 @@ func TestChainPushesOutAlthoughALaterPolicyAdmitsByARule(t *testing.T) {
 	r := &shedder.Request{Load: shedder.Load{Evictable: 1}}
 	require.Equal(t, shedder.Verdict{Action: shedder.PushOut, Rule: shedder.RuleBound}, newChain(t, pushes, tries).Admit(r))
 	require.Equal(t, shedder.Verdict{Rule: shedder.RuleTrial}, newChain(t, &script{}, tries, &script{}).Admit(r))
+}
+
+// The bus refuses with that reason if it finds nothing to push out.
+func TestChainKeepsTheReasonOfThePolicyThatPushesOut(t *testing.T) {
+	want := shedder.Verdict{Action: shedder.PushOut, Rule: "quota", Reason: reason.Rate}
+	pushes := &script{admit: func(*shedder.Request) shedder.Verdict { return want }}
+	require.Equal(t, want, newChain(t, pushes, &script{}).Admit(&shedder.Request{Load: shedder.Load{Evictable: 1}}))
 }
 
 // nameless is a policy that leaves Inspect to Passive.
