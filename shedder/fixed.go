@@ -7,7 +7,9 @@ import (
 )
 
 // Fixed is a [Policy] with a fixed limit on the units that are in service, waiting, or on their
-// way by a hop. It learns nothing.
+// way by a hop. It learns nothing. Those on their way count however far they have to go, and a
+// publish for later counts those that are due before it. So after a slow stage, or with a long
+// delay, the limit must allow for all that are under way, or it keeps workers idle.
 type Fixed struct {
 	Passive
 
