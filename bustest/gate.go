@@ -124,7 +124,8 @@ func (r *Refuse) Shedder() *shedder.Shedder {
 }
 
 // With makes r refuse with v from now on, if v has a Reason. The zero Verdict makes it admit
-// again.
+// again. The bus reuses an error for 10 ms, so let that time pass if only the figures of v, such
+// as RetryAfter, have changed.
 func (r *Refuse) With(v shedder.Verdict) {
 	if v.Reason != reason.None {
 		v.Action = shedder.Refuse
