@@ -111,6 +111,9 @@ func (c Config) validate() error {
 // go-zero does not learn from. What came in without its consent (a retry, a hop
 // that a handler pushed, work that a guard rail admitted) is put to it while it
 // waits, so go-zero may log more refusals than there were.
+//
+// It suits a stage to which work is published directly. Behind a slow stage, and more so with
+// ShedInside, it refuses while workers are idle. Hops that handlers push are not held back.
 type Policy struct {
 	law load.Shedder
 	out promises
