@@ -150,7 +150,10 @@ func (b *bundle) heard(err error) {
 func keep[T any](ctx context.Context, b *bundle, name, about string, get func(context.Context) (T, error)) {
 	var a client.Answer
 	if b.ask(name, func() error {
-		_, err := get(client.Keep(ctx, &a))
+		v, err := get(client.Keep(ctx, &a))
+		if err == nil && a.Body == nil { // the client has made it of a refusal, as of a bus that is not ready
+			a.Body, err = json.Marshal(v)
+		}
 		return err
 	}) {
 		b.addJSON(name, about, a.Body)

@@ -33,6 +33,7 @@ const token = "a-token-that-nobody-may-see"
 // a bubble. One of its letters holds secrets.
 type program struct {
 	t      *testing.T
+	bus    *bus.Bus
 	mux    http.Handler
 	serves atomic.Pointer[http.HandlerFunc] // what answers now; mux at first
 	net    *pipes.Listener
@@ -58,7 +59,7 @@ func newProgram(t *testing.T) *program {
 	require.NoError(t, s.Publish(t.Context(), e))
 	<-done
 
-	p := &program{t: t, net: pipes.Listen(), file: filepath.Join(t.TempDir(), "token")}
+	p := &program{t: t, bus: b, net: pipes.Listen(), file: filepath.Join(t.TempDir(), "token")}
 	require.NoError(t, os.WriteFile(p.file, []byte(token), 0o600))
 	a, err := tune.New(b, tune.Options{Tokens: []tune.Token{{Name: "ann", Path: p.file, Role: tune.Read}}})
 	require.NoError(t, err)
@@ -198,5 +199,19 @@ func TestAnAPIThatNeverAnswers(t *testing.T) {
 		p.file += "2"
 		_, _, err = p.collect(Options{})
 		require.Error(t, err, "who may not look gets no archive that seems whole")
+	})
+}
+
+// A shutdown that does not end is a reason to collect a bundle.
+func TestABusThatIsNotReadySaysWhy(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		p := newProgram(t)
+		_, err := p.bus.Shutdown(t.Context())
+		require.NoError(t, err)
+		files, missing, err := p.collect(Options{})
+		require.NoError(t, err)
+		assert.Empty(t, missing)
+		assert.JSONEq(t, `{"ok":false,"reason":"the bus is closed"}`, files["ready.json"])
 	})
 }
