@@ -11,6 +11,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/http"
 	"regexp"
 	"strings"
 	"time"
@@ -216,6 +217,9 @@ func (b *bundle) readProfiles(ctx context.Context) {
 		late, cancel := context.WithTimeoutCause(ctx, p.takes+slack, fmt.Errorf("%w within %v", client.ErrUnreachable, p.takes+slack))
 		err := b.o.Profiles.Fetch(late, "/debug/pprof/"+p.path, &out)
 		cancel()
+		if err == nil && strings.HasPrefix(http.DetectContentType(out.Bytes()), "text/html") { // some servers have one for any path
+			err = fmt.Errorf("%s answers with a web page for /debug/pprof/%s", b.o.Profiles.Server(), p.path)
+		}
 		b.add(p.name, p.about, out.Bytes(), err)
 		if errors.Is(err, client.ErrUnreachable) && p.takes == 0 { // the one that takes its time is the last
 			b.missing = append(b.missing, "further profiles: not asked for, as their server does not answer")

@@ -215,3 +215,23 @@ func TestABusThatIsNotReadySaysWhy(t *testing.T) {
 		assert.JSONEq(t, `{"ok":false,"reason":"the bus is closed"}`, files["ready.json"])
 	})
 }
+
+// A server that has the API below a prefix may answer all other paths with its own page.
+func TestAWebPageIsNoProfile(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		p := newProgram(t)
+		p.answer(func(w http.ResponseWriter, r *http.Request) {
+			if strings.HasPrefix(r.URL.Path, "/debug/") {
+				_, _ = io.WriteString(w, "<!doctype html>\n<title>Shop</title>")
+				return
+			}
+			p.mux.ServeHTTP(w, r)
+		})
+		files, missing, err := p.collect(Options{})
+		require.NoError(t, err)
+		require.Len(t, missing, 3)
+		assert.Contains(t, missing[0], "goroutines.txt: http://127.0.0.1:7030 answers with a web page for /debug/pprof/goroutine")
+		assert.NotContains(t, files, "heap.pprof")
+	})
+}
