@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -91,15 +92,31 @@ out or could not be had.`,
 	})
 }
 
-// writeBundle leaves no file behind if it fails.
+// writeBundle leaves no file behind if it fails. Nor is there one while it collects: a terminal
+// that hangs up ends the process without a chance to remove it.
 func writeBundle(ctx context.Context, c *client.Client, file string, o bundle.Options) (missing []string, err error) {
-	f, err := os.OpenFile(file, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600) //nolint:gosec // the user names the file
-	if err != nil {
+	if err := writeNew(file, nil); err != nil { // known before the time is spent
+		return nil, err
+	}
+	if err := os.Remove(file); err != nil {
 		return nil, fmt.Errorf("make the archive: %w", err)
 	}
-	missing, err = bundle.Write(ctx, c, f, o)
-	if err = errors.Join(err, f.Close()); err != nil {
-		return nil, errors.Join(err, os.Remove(file))
+	var archive bytes.Buffer
+	if missing, err = bundle.Write(ctx, c, &archive, o); err != nil {
+		return nil, err
 	}
-	return missing, nil
+	return missing, writeNew(file, archive.Bytes())
+}
+
+// writeNew makes a file that does not exist yet, whole or not at all.
+func writeNew(file string, data []byte) error {
+	f, err := os.OpenFile(file, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600) //nolint:gosec // the user names the file
+	if err != nil {
+		return fmt.Errorf("make the archive: %w", err)
+	}
+	_, err = f.Write(data)
+	if err = errors.Join(err, f.Close()); err != nil {
+		return errors.Join(fmt.Errorf("write the archive: %w", err), os.Remove(file))
+	}
+	return nil
 }
