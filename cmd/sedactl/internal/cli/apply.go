@@ -308,6 +308,12 @@ func takeBack(ctx context.Context, s *session, writes []*resourceWrite) error {
 		}
 		if err := w.undo(ctx, s); err != nil {
 			errs = append(errs, fmt.Errorf("%s: %w", w.resource, explained(err)))
+			continue
+		}
+		for _, c := range w.done.Changes {
+			if strings.HasPrefix(c.Setting, "letters_max_") && c.Note != "" { // it was lowered, and the letters do not come back
+				errs = append(errs, fmt.Errorf("%s: %s was %s for a moment: %s", w.resource, c.Setting, plain(c.To), c.Note))
+			}
 		}
 	}
 	return errors.Join(errs...)

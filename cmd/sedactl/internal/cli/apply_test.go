@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"context"
 	"io"
 	"net/http"
 	"net/http/httptest"
@@ -160,6 +161,22 @@ func TestApplyThatCannotBeTakenBackFails(t *testing.T) {
 	b, _, got := applyTo(t, 0, "bus: {letters_max_count: 9}\nstages: {parse: {capacity: 9}, store: {capacity: 9}}", true)
 	require.Equal(t, 9, b.Config().DeadLetters.MaxCount, "it is too soon to change it again")
 	require.Contains(t, got.errors, "changed nevertheless")
+	require.Equal(t, ExitFailure, got.code)
+}
+
+// The limit comes back, but not what it has deleted.
+func TestApplyCannotTakeDeletedLettersBack(t *testing.T) {
+	t.Parallel()
+	b, parse, call := serveTwo(t, 0, true)
+	was := b.Config().DeadLetters
+	require.NoError(t, parse.Handle(func(context.Context, *bus.Envelope) error { return io.EOF }))
+	_, _ = parse.Call(t.Context(), &bus.Envelope{Payload: "more than a byte"}) // the store shows how it ends
+	require.Contains(t, call("", "dlq", "ls").out, "EOF")
+
+	got := call("bus: {letters_max_bytes: 1}\nstages: {parse: {capacity: 9}, store: {capacity: 9}}", "apply", "-f", "-", "-m", "test")
+	require.Equal(t, was, b.Config().DeadLetters)
+	require.NotContains(t, call("", "dlq", "ls").out, "EOF")
+	require.Contains(t, got.errors, "changed nevertheless: bus: letters_max_bytes was 1 for a moment: any dead letters beyond that are deleted")
 	require.Equal(t, ExitFailure, got.code)
 }
 
