@@ -326,10 +326,7 @@ func (w *resourceWrite) undo(ctx context.Context, s *session) error {
 	const why = "taken back: another part of the file was refused"
 	old := maps.Clone(w.settings)
 	for _, c := range w.done.Changes {
-		old[c.Setting] = c.From
-		if bytes.Equal(c.From, w.was[c.Setting].Baseline) { // the program's own may be more than its number
-			old[c.Setting] = json.RawMessage("null")
-		}
+		old[c.Setting] = w.before(c)
 	}
 	done, err := s.client.Write(ctx, w.resource, w.done.Version, &api.Write{Actor: s.actor, Reason: why, Settings: old})
 	if err != nil {
@@ -354,4 +351,19 @@ func (w *resourceWrite) undo(ctx context.Context, s *session) error {
 		}
 	}
 	return nil
+}
+
+// before is what to write to undo c. Only its note tells whether a number has followed another.
+func (w *resourceWrite) before(c api.Change) json.RawMessage {
+	was := w.was[c.Setting]
+	follow, can := map[string]string{"shards": "-1", "concurrency": "0"}[c.Setting]
+	switch {
+	case can && was.Note == "": // it was fixed, even if the program's own follows and is the same for now
+		return c.From
+	case can && strings.HasPrefix(was.Note, "it follows") && was.Max == nil && was.MaxStep == nil: // with these only the program's own does
+		return json.RawMessage(follow)
+	case bytes.Equal(c.From, was.Baseline): // the program's own may be more than its number
+		return json.RawMessage("null")
+	}
+	return c.From
 }

@@ -180,6 +180,20 @@ func TestApplyCannotTakeDeletedLettersBack(t *testing.T) {
 	require.Equal(t, ExitFailure, got.code)
 }
 
+// Whether a number follows another is a part of the setting, also if it is not the program's choice.
+func TestApplyTakesBackWhetherANumberFollows(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct{ program, before, want int }{{1, 0, 4}, {3, 0, 4}, {0, 3, 3}} {
+		b, parse, call := serveTwo(t, 3, true)
+		require.NoError(t, parse.Tune(func(s *bus.StageConfig) { s.Concurrency = c.program }))
+		require.Zero(t, call("", "set", "parse", "concurrency="+strconv.Itoa(c.before), "-m", "before").code)
+		got := call("stages: {parse: {capacity: 9, concurrency: 8}, store: {capacity: 9}}", "apply", "-f", "-", "-m", "test")
+		require.Contains(t, got.errors, "nothing was changed")
+		require.NoError(t, b.Tune(func(c *bus.Config) { c.Shards = 4 }))
+		assert.Equal(t, c.want, parse.Config().Concurrency, c)
+	}
+}
+
 func TestApplyIsInterruptedWhileItReads(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
