@@ -1,6 +1,8 @@
 package tune_test
 
 import (
+	"encoding/json"
+	"math"
 	"testing"
 
 	"github.com/stretchr/testify/require"
@@ -73,4 +75,26 @@ func TestTheFirstLimitIsNoStep(t *testing.T) {
 	require.Equal(t, 200, patchBus(a, `{"max_handlers":400}`, "").Code)
 	problemOf(t, patchBus(a, `{"max_handlers":389}`, ""), 422, api.OutOfBounds)
 	problemOf(t, do(a, "PATCH", "/v1/stages/parse", write("ann", `{"batch":11}`, "")), 422, api.OutOfBounds) // it adapts, to a number
+}
+
+// A program may say "as many as there are" with a number that no write could choose.
+func TestWhatIsReadCanBeWrittenBack(t *testing.T) {
+	b := newBus(t)
+	s, _ := b.Lookup("parse")
+	require.NoError(t, s.Tune(func(c *bus.StageConfig) { c.Retry.MaxAttempts = math.MaxInt }))
+	require.NoError(t, b.Tune(func(c *bus.Config) { c.DeadLetters.MaxBytes = math.MaxInt64 }))
+	a := newAPI(t, b, tune.Options{})
+	for _, path := range []string{"/v1/bus", "/v1/stages/parse", "/v1/stages/parse/credit", "/v1/stages/parse/shedder"} {
+		values := map[string]json.RawMessage{}
+		for name, setting := range fetch[api.Resource](t, a, path).Settings {
+			values[name] = setting.Value
+		}
+		settings, err := json.Marshal(values)
+		require.NoError(t, err)
+		require.Contains(t, do(a, "PATCH", path, write("ann", string(settings), "")).Body.String(), `"changes":[]`)
+	}
+	require.Equal(t, 200, patchBus(a, `{"letters_max_bytes":1000}`, "").Code)
+	problemOf(t, patchBus(a, `{"letters_max_bytes":9223372036854775806}`, ""), 400, api.Invalid)
+	require.Equal(t, 200, patchBus(a, `{"letters_max_bytes":9223372036854775807}`, "").Code)
+	require.EqualValues(t, int64(math.MaxInt64), b.Config().DeadLetters.MaxBytes)
 }

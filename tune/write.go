@@ -1,6 +1,7 @@
 package tune
 
 import (
+	"bytes"
 	"cmp"
 	"fmt"
 	"math"
@@ -318,6 +319,9 @@ func (st *state) asks(w *api.Write) (asks []ask, faults []api.Fault) {
 		}
 		_, _, k := st.r.row(i)
 		v, err := decode(k, raw)
+		if err != nil && bytes.Equal(raw, st.baseline[i].encode()) { // such as the largest integer: what is shown can be written
+			v, err = st.baseline[i], nil
+		}
 		if err != nil {
 			faults = append(faults, api.Fault{Field: "settings." + name, Value: clip(string(raw)), Bound: err.Error()})
 			continue
