@@ -28,6 +28,17 @@ func (st *state) isWait(i int) bool {
 	return slices.Contains([]string{retryKind, "retry_base", "retry_cap", "retry_factor", "retry_jitter"}, name)
 }
 
+// withDefaults returns asks and the waits that they change without naming them, which may have another owner.
+func (st *state) withDefaults(asks []ask, next []value) []ask {
+	all := slices.Clone(asks)
+	for i, v := range next {
+		if v != st.seen[i] && st.isWait(i) {
+			all = append(all, ask{i, v, false})
+		}
+	}
+	return all
+}
+
 // together returns those of asks that go back only with k: a part of the waits
 // alone would get the defaults of the kind that stays.
 func (st *state) together(k ask, asks []ask) []ask {

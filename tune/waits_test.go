@@ -10,6 +10,7 @@ import (
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/retry"
 	"github.com/sedabus/seda/tune"
+	"github.com/sedabus/seda/tune/api"
 )
 
 const (
@@ -87,4 +88,21 @@ func TestTheEndOfALeaseLeavesTheWaitsThatOthersHaveChosen(t *testing.T) {
 		got, told := waitsAfter(t, retry.Policy{}, c.writes...)
 		require.Equal(t, c.want.WithDefaults(), got, told)
 	}
+}
+
+// A kind brings its defaults and takes them away, but not from under their owner.
+func TestAKindLeavesTheWaitsOfAnotherOwnerAlone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBus(t)
+		a := newAPI(t, b, tune.Options{})
+		s, _ := b.Lookup("parse")
+		const path = "/v1/stages/parse"
+		require.Equal(t, 200, do(a, "PATCH", path, write("bob", `{"retry_kind":"exponential"}`, "")).Code)
+		require.Equal(t, 200, do(a, "PATCH", path, write("ann", `{"retry_base":"100ms"}`, `,"hold":"1h"`)).Code)
+		p := problemOf(t, do(a, "PATCH", path, write("bob", `{"retry_kind":"immediate"}`, "")), 409, api.Owned)
+		require.Contains(t, p.Detail, `retry_base is owned by "ann"`)
+		require.Equal(t, 100*time.Millisecond, s.Config().Retry.Base)
+		require.Equal(t, 200, do(a, "PATCH", path, write("bob", `{"retry_kind":"constant"}`, "")).Code, "the base stays")
+		require.Equal(t, 200, do(a, "PATCH", path, write("ann", `{"retry_kind":"immediate"}`, "")).Code)
+	})
 }

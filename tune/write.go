@@ -186,13 +186,13 @@ func (a *API) writeLocked(st *state, w *api.Write, ifMatch []string, id identity
 	if faults = append(faults, more...); len(faults) > 0 {
 		return nil, malformed(faults)
 	}
-	overtaken := func() *api.Problem {
+	overtaken := func(asks []ask) *api.Problem {
 		if p := st.stale(ifMatch); p != nil {
 			return p
 		}
 		return st.refusedOwner(asks, w.Actor, t.kind, a.clock.Now())
 	}
-	if p := overtaken(); p != nil {
+	if p := overtaken(asks); p != nil {
 		a.contestLocked(st, w, id, p)
 		return nil, p
 	}
@@ -200,7 +200,7 @@ func (a *API) writeLocked(st *state, w *api.Write, ifMatch []string, id identity
 	if err != nil {
 		return nil, st.names().refusal(err)
 	}
-	if p := overtaken(); p != nil { // while the bus waited
+	if p := overtaken(st.withDefaults(asks, next)); p != nil { // also while the bus waited
 		a.contestLocked(st, w, id, p)
 		return nil, p
 	}
