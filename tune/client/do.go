@@ -167,6 +167,9 @@ func (c *Client) exchange(ctx context.Context, r *request, header http.Header, b
 	case res.StatusCode == http.StatusConflict && differ(header.Get(api.HeaderStart), res.Header.Get(api.HeaderStart)):
 		return nil, errTurnedAway
 	}
+	if k, ok := ctx.Value(keepKey{}).(*Answer); ok && r.method == http.MethodGet {
+		k.Start = res.Header.Get(api.HeaderStart)
+	}
 	return answer, c.verdict(r, res, answer)
 }
 

@@ -9,9 +9,13 @@ import (
 	"strings"
 )
 
-// Answer is the body of an answer as the server sent it.
+// Answer is an answer as the server sent it.
 type Answer struct {
 	Body json.RawMessage
+	// Start is the run of the program that has answered a read, as [Event.Start]. It changes with
+	// a restart, and from one replica to another. It is "" if the server has not said it.
+	Start string
+
 	into any
 }
 

@@ -30,6 +30,8 @@ type Options struct {
 	Errors bool
 	// Doing is told what takes its time.
 	Doing func(what string)
+	// Warn is told if the archive may mislead.
+	Warn func(text string)
 	// Summary makes the statistics readable, for the README.
 	Summary func(*api.Stages) string
 	// By is what the README says of who collects.
@@ -55,7 +57,9 @@ type bundle struct {
 	summary string
 	files   []file
 	missing []string
-	silent  int // requests in a row without an answer
+	silent  int      // requests in a row without an answer
+	run     string   // of the program, that has answered first
+	strays  []string // files that another run has answered for
 }
 
 type file struct {
@@ -73,7 +77,7 @@ func Write(ctx context.Context, c *client.Client, w io.Writer, o Options) (missi
 	all, err := c.Stages(client.Keep(ctx, &stats))
 	switch {
 	case err == nil:
-		b.name, b.summary = all.Bus.Name, o.Summary(all)
+		b.name, b.summary, b.run = all.Bus.Name, o.Summary(all), stats.Start
 		b.addJSON("statistics.json", "the account of the bus and the statistics of all stages", stats.Body)
 		b.readBus(ctx)
 		for i := range all.Stages {
@@ -95,6 +99,9 @@ func Write(ctx context.Context, c *client.Client, w io.Writer, o Options) (missi
 	}
 	if len(b.files) == 0 {
 		return nil, err
+	}
+	if len(b.strays) > 0 {
+		o.Warn("some " + mixed + "; the README inside names them")
 	}
 	return b.missing, b.write(w)
 }
@@ -136,6 +143,15 @@ func (b *bundle) ask(name string, request func() error) bool {
 	return err == nil
 }
 
+const mixed = "files are of another run than statistics.json (the program has restarted, or the address leads to several replicas)"
+
+// noteRun notes a file that is not of the same run of the program as the first.
+func (b *bundle) noteRun(name string, a *client.Answer) {
+	if b.run != "" && a.Start != "" && a.Start != b.run {
+		b.strays = append(b.strays, name)
+	}
+}
+
 // heard counts requests without an answer.
 func (b *bundle) heard(err error) {
 	if !errors.Is(err, client.ErrUnreachable) {
@@ -158,6 +174,7 @@ func keep[T any](ctx context.Context, b *bundle, name, about string, get func(co
 		return err
 	}) {
 		b.addJSON(name, about, a.Body)
+		b.noteRun(name, &a)
 	}
 }
 
@@ -175,12 +192,14 @@ func (b *bundle) readBus(ctx context.Context) {
 	})
 	const name = "letters.json"
 	var page *api.Letters
+	var a client.Answer
 	if !b.ask(name, func() (err error) {
-		page, err = b.c.Letters(ctx, client.LettersFilter{Limit: letters})
+		page, err = b.c.Letters(client.Keep(ctx, &a), client.LettersFilter{Limit: letters})
 		return err
 	}) {
 		return
 	}
+	b.noteRun(name, &a)
 	if !b.o.Errors {
 		for i := range page.Letters {
 			page.Letters[i].Error = fmt.Sprintf("(%d bytes, left out)", len(page.Letters[i].Error))
@@ -255,12 +274,13 @@ func (b *bundle) readme() []byte {
 	if b.summary != "" {
 		fmt.Fprintf(&out, "\n```\n%s```\n", b.summary)
 	}
-	if len(b.missing) > 0 {
-		out.WriteString("\nCould not be had:\n\n")
-		for _, m := range b.missing {
-			fmt.Fprintf(&out, "- %s\n", m)
+	list := func(title string, items []string) {
+		if len(items) > 0 {
+			fmt.Fprintf(&out, "\n%s:\n\n- %s\n", title, strings.Join(items, "\n- "))
 		}
 	}
+	list("These "+mixed, b.strays)
+	list("Could not be had", b.missing)
 	out.WriteString("\n| file | what it holds |\n|---|---|\n")
 	for _, f := range b.files {
 		fmt.Fprintf(&out, "| %s | %s |\n", f.name, f.about)

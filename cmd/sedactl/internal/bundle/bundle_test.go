@@ -235,3 +235,30 @@ func TestAWebPageIsNoProfile(t *testing.T) {
 		assert.NotContains(t, files, "heap.pprof")
 	})
 }
+
+func TestNamesTheFilesOfAnotherRun(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		p, other := newProgram(t), newProgram(t)
+		var warned []string
+		o := Options{Warn: func(text string) { warned = append(warned, text) }}
+		files, _, err := p.collect(o)
+		require.NoError(t, err)
+		require.Empty(t, warned)
+		require.NotContains(t, files["README.md"], "another run")
+
+		p.answer(func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.Path == "/v1/letters" || r.URL.Path == "/v1/stages/store" {
+				other.mux.ServeHTTP(w, r)
+				return
+			}
+			p.mux.ServeHTTP(w, r)
+		})
+		files, missing, err := p.collect(o)
+		require.NoError(t, err)
+		require.Empty(t, missing)
+		require.Len(t, warned, 1)
+		require.Contains(t, warned[0], "several replicas")
+		require.Contains(t, files["README.md"], "several replicas):\n\n- letters.json\n- stages/store/stage.json\n\n")
+	})
+}

@@ -55,6 +55,7 @@ out or could not be had.`,
 			return misused("--file is -, must name a file: the archive is not written to the standard output")
 		}
 		o.Doing = func(what string) { say(env.Stderr, "sedactl: reading %s\n", what) }
+		o.Warn = func(text string) { say(env.Stderr, "sedactl: %s\n", text) }
 		switch profiles {
 		case "":
 			o.Profiles = s.client
