@@ -39,8 +39,9 @@ input:
 Settings that the file does not name stay. First the server checks everything and
 the differences are shown; nothing is changed if any of it is refused, or with
 --dry-run. If a change fails after that, because somebody else was quicker, those
-before it are taken back. The notes of a dry run, such as where a window ends, go by
-the other resources as they are, not as the file would make them.`
+before it are taken back; but dead letters that a lower letters_max_* has deleted
+stay gone. The notes of a dry run, such as where a window ends, go by the other
+resources as they are, not as the file would make them.`
 
 // declaration is a file of settings.
 type declaration struct {
