@@ -439,3 +439,36 @@ func TestTheLoadStaysUpWhenAllCallsHaveBecomeSlow(t *testing.T) {
 		bustest.Drain(t, b)
 	})
 }
+
+// A timeout is published for later with each request, and nearly always cancelled by the answer.
+func TestWhatIsCancelledBeforeItIsDueIsNoLoad(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		bustest.Run(t, bus.Config{Name: "a", Shards: shards}, func(t *testing.T, b *bus.Bus) {
+			c := bus.StageConfig{Concurrency: 4, Blocking: true}
+			timeouts := bustest.Stage(t, b, "timeouts", c, func(context.Context, *bus.Envelope) error {
+				time.Sleep(500 * time.Millisecond)
+				return nil
+			})
+			calls := bustest.Stage(t, b, "calls", c, func(ctx context.Context, _ *bus.Envelope) error {
+				<-ctx.Done()
+				return ctx.Err()
+			})
+			reg := prometheus.NewRegistry()
+			require.NoError(t, metrics.Register(reg, metrics.Options{NoHistograms: true}, b))
+			bustest.Start(t, b)
+			for i := range 2000 {
+				id, err := timeouts.PublishAfter(t.Context(), 50*time.Millisecond, &bus.Envelope{})
+				require.NoError(t, err)
+				require.NoError(t, calls.TryPublish(&bus.Envelope{}))
+				time.Sleep(10 * time.Millisecond)
+				require.True(t, i%100 == 0 || timeouts.CancelDelayed(id))
+				require.True(t, calls.Cancel(calls.InFlight()[0].ID))
+				synctest.Wait()
+			}
+			got := scraped(t, reg)
+			require.InDelta(t, .5, got["seda_stage_offered_load bus=a stage=timeouts"], .05)
+			require.InDelta(t, 1, got["seda_stage_offered_load bus=a stage=calls"], .05, "a call that is cancelled has had a worker")
+			bustest.Drain(t, b)
+		})
+	}
+}

@@ -226,7 +226,7 @@ func (c *Collector) followLocked(s *bus.Stats) []offered.Load {
 		loads[i] = m.loads[i].Since(offered.Mark{
 			At: st.At, Arrivals: st.Arrivals(), Calls: st.Delivered,
 			Ended: st.Service.Count(), Busy: st.Service.Seconds(), InFlight: st.InFlight, Running: st.InFlightSeconds, Stuck: st.Stuck, Workers: st.Concurrency, Waiting: st.Depth - st.Delayed - st.Parked,
-			Delayed: st.Delayed, Topic: st.Delivery == bus.PubSub,
+			Delayed: st.Delayed, Canceled: st.Dropped[reason.Canceled], Topic: st.Delivery == bus.PubSub,
 		})
 	}
 	m.last = s.At

@@ -22,7 +22,7 @@ func markOf(s *bus.StageStats) offered.Mark {
 	return offered.Mark{
 		At: s.At, Arrivals: s.Arrivals(), Calls: s.Delivered,
 		Ended: s.Service.Count(), Busy: s.Service.Seconds(), InFlight: s.InFlight, Running: s.InFlightSeconds, Stuck: s.Stuck, Workers: s.Concurrency, Waiting: s.Depth - s.Delayed - s.Parked,
-		Delayed: s.Delayed, Topic: s.Delivery == bus.PubSub,
+		Delayed: s.Delayed, Canceled: s.Dropped[reason.Canceled], Topic: s.Delivery == bus.PubSub,
 	}
 }
 

@@ -26,6 +26,7 @@ type Mark struct {
 	Behind   bool    // some wait, although Waiting may leave them out
 	Workers  int     // that may be at work
 	Delayed  int     // of Arrivals: not due yet
+	Canceled uint64  // of Arrivals: cancelled, while they were delayed or in a call
 	Topic    bool    // what it has is with subscribers or waits for them, and needs no worker here
 }
 
@@ -169,7 +170,10 @@ func due(old, now *Mark) float64 {
 	if now.Arrivals >= old.Arrivals { // else what was delayed has ended with its program
 		n += float64(old.Delayed)
 	}
-	return max(0, n)
+	// What is cancelled while it is delayed never becomes work. A call that is cancelled
+	// has been some, and the counts do not tell the two apart: so all that was seen stays.
+	seen := float64(rise(old.Ended, now.Ended)) + float64(now.InFlight-old.InFlight+now.Waiting-old.Waiting)
+	return max(0, n-float64(rise(old.Canceled, now.Canceled)), min(n, seen))
 }
 
 func rise(old, now uint64) uint64 {

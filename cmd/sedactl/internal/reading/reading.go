@@ -43,6 +43,7 @@ func Load(at time.Time, s *api.Stage) offered.Mark {
 		At: at, Arrivals: s.Entered + s.Retried, Calls: s.Delivered,
 		Ended: s.Service.Count, Busy: Seconds(&s.Service), InFlight: s.InFlight, Running: s.Running, Stuck: s.Stuck, Workers: s.Concurrency,
 		Behind: s.Depth > s.Delayed+s.Parked, Delayed: s.Delayed, Topic: s.Topic,
+		Canceled: s.Dropped[reason.Canceled.String()],
 	}
 	for _, why := range refusals {
 		m.Arrivals += s.Refused[why.String()]

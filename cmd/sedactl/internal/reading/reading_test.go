@@ -46,3 +46,13 @@ func TestLoadCountsRefusedWork(t *testing.T) {
 	assert.InDelta(t, 100, offered.Between(begin, at(10, none)).Arrivals, 0.01)
 	assert.Equal(t, uint64(3000), Total(none))
 }
+
+func TestLoadLeavesOutWhatWasCancelledBeforeItWasDue(t *testing.T) {
+	t.Parallel()
+	start := time.Date(2030, 1, 2, 3, 4, 5, 0, time.UTC)
+	now := Load(start.Add(10*time.Second), &api.Stage{
+		Entered: 1000, Delivered: 10, Dropped: map[string]uint64{reason.Canceled.String(): 990},
+		Service: api.Timing{Count: 10, Sum: "5s"},
+	})
+	assert.InDelta(t, .5, offered.Between(Load(start, &api.Stage{}), now).Offered, 0.01)
+}
