@@ -101,7 +101,7 @@ func (s *Stage) readHotLocked(dst *StageStats) {
 	}
 	dst.shareHeat()
 	dst.Stalled, dst.Stalls = 0, s.mu.stalls
-	if s.home.watch.heldBy() == s.whole && s.home.index < s.bus.Shards() { // else it is given up, and nobody waits for it
+	if s.home.watch.heldUpBy(s.whole) && s.home.index < s.bus.Shards() { // else it is given up, and nobody waits for it
 		dst.Stalled = 1
 	}
 }

@@ -35,6 +35,13 @@ func (w *loopWatch) heldBy() *Stage {
 	return w.behind.Load()
 }
 
+// heldUpBy says whether a handler of that stage holds the loop up. Another stage may have got
+// the loop since the detector has looked.
+func (w *loopWatch) heldUpBy(whole *Stage) bool {
+	ex := w.at.Load()
+	return ex != nil && ex.stage.whole == whole && w.behind.Load() == whole
+}
+
 // idle says that nobody has the loop.
 func (l *runLoop) idle() bool { return l.watch.at.Load() == nil }
 

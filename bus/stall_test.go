@@ -272,3 +272,23 @@ func TestTheStageAfterAStallIsNotShownAsStalled(t *testing.T) {
 		require.Equal(t, []bus.ShardStats{{Stage: "next", Stalls: 1}}, b.AppendShards(nil))
 	})
 }
+
+func TestAStageHoldsUpNoShardOnceAnotherHasTheLoop(t *testing.T) {
+	onShards(t, "1 shard", 1, func(t *testing.T, b *bus.Bus) {
+		first, second := bustest.NewGate(), bustest.NewGate()
+		defer first.Open()
+		defer second.Open()
+		slow := bustest.Stage(t, b, "slow", bus.StageConfig{}, first.Handler(nil))
+		next := bustest.Stage(t, b, "next", bus.StageConfig{}, second.Handler(nil))
+		require.NoError(t, slow.TryPublish(&bus.Envelope{}))
+		time.Sleep(time.Second + time.Millisecond)
+		require.NoError(t, next.TryPublish(&bus.Envelope{}))
+		require.Equal(t, 1, caseStats(slow).Stalled)
+		first.Open()
+		synctest.Wait()
+		require.Zero(t, caseStats(slow).Stalled, "it has no handler running")
+		require.Zero(t, caseStats(next).Stalled)
+		second.Open()
+		bustest.Drain(t, b)
+	})
+}
