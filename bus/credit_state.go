@@ -23,7 +23,7 @@ type CreditState struct {
 	// hop that arrived beyond the window has no place.
 	Used    int
 	Free    int // available to be granted
-	Reserve int // of Free: reserved for hops that arrive from other stages
+	Reserve int // the last so many of Free are kept for hops from other stages; it may exceed Free
 	Waiting int // producers that wait for credits
 
 	Granted, Spent, Returned, Expired uint64
@@ -31,6 +31,7 @@ type CreditState struct {
 	// Blocked is the total time that producers have waited. A wait is added here only when it
 	// ends; the producer's own figure includes a wait in progress. Blocked saturates at the
 	// largest Duration, 292 years; BlockedSeconds is the same total without that limit.
+	// Waits for a slow branch of the slip are left out, as in [Producer.Blocked].
 	Blocked        time.Duration
 	BlockedSeconds float64
 	// Target is the queueing time that the window aims at, and Drain is the estimated number of
