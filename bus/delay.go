@@ -134,6 +134,9 @@ type DelayedInfo struct {
 // room with all other publishers. Behind a fast source it may wait for the HopTimeout and then
 // be refused. Publish such work to a stage that only keeps timers, with a handler that returns
 // nil and a slip that leads back: a hop waits for room without holding up a handler.
+//
+// A shedder expects every such envelope to fall due. So give no shedder to a stage of timeouts
+// that are mostly cancelled, if it could not handle them all.
 func (s *Stage) PublishAt(ctx context.Context, t time.Time, e *Envelope) (id uint64, err error) {
 	if ctx == nil || e == nil {
 		return 0, s.refuse(reason.Invalid, nilArgument(ctx, e))
