@@ -2,6 +2,7 @@ package bus
 
 import (
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/sedabus/seda/internal/timer"
@@ -30,8 +31,14 @@ type Hold struct {
 const defaultHolder = "operator"
 
 type holds struct {
-	list []hold
-	told chan struct{} // closed when the hooks know of the latest beginning; nil is none
+	list   []hold
+	latest *holdChange // nil is none
+}
+
+// holdChange is the beginning or the end of a pause or a suspension.
+type holdChange struct {
+	info StateInfo
+	told chan struct{} // of a beginning: closed when the hooks know of it
 }
 
 type hold struct {
@@ -41,14 +48,13 @@ type hold struct {
 
 func (h *holds) any() bool { return len(h.list) > 0 }
 
-// set adds or replaces a hold. If it is the first, told is not nil: the caller tells the hooks and closes it.
-func (h *holds) set(b *Bus, v Hold, lift func(*holdEnd)) (told chan struct{}) {
+// set adds or replaces a hold. If it is the first, begun is not nil: the caller tells the hooks of it.
+func (h *holds) set(b *Bus, v Hold, as StateInfo, lift func(*holdEnd)) (begun *holdChange) {
+	v.By = holderOf(v.By)
 	if !h.any() {
-		told = make(chan struct{})
-		h.told = told
-	}
-	if v.By == "" {
-		v.By = defaultHolder
+		as.By, as.Why = v.By, v.Why
+		begun = &holdChange{info: as, told: make(chan struct{})}
+		h.latest = begun
 	}
 	h.lift(b, v.By)
 	now := b.clock.Now()
@@ -60,7 +66,41 @@ func (h *holds) set(b *Bus, v Hold, lift func(*holdEnd)) (told chan struct{}) {
 		entry.end = b.timers.push(until, &holdEnd{by: v.By, lift: lift, until: entry.Until})
 	}
 	h.list = append(h.list, entry)
-	return told
+	return begun
+}
+
+// tell tells the hooks of c. A later change may overtake a slow hook: that one is told once more then, so
+// that the last call shows what holds. mu guards h, and is not held.
+func (h *holds) tell(b *Bus, mu sync.Locker, c *holdChange) {
+	if c.told != nil {
+		defer close(c.told)
+	}
+	for state := ""; state != c.info.State; {
+		state = c.info.State
+		b.fireState(c.info)
+		mu.Lock()
+		c = h.latest
+		mu.Unlock()
+	}
+}
+
+// tellEnd tells the hooks that the last hold has gone. The end t of a timed hold waits until they know of the
+// beginning, which a short hold is quicker than, and is left out if there is a new hold by then. Resume, for
+// which t is nil, does not wait: such a hook may be who calls it.
+func (h *holds) tellEnd(b *Bus, mu sync.Locker, t *holdEnd, stage, by string) {
+	if t != nil && t.after != nil {
+		<-t.after.told
+	}
+	c := &holdChange{info: StateInfo{Stage: stage, State: "resumed", By: by}}
+	mu.Lock()
+	open := !h.any()
+	if open {
+		h.latest = c
+	}
+	mu.Unlock()
+	if open || t == nil {
+		h.tell(b, mu, c)
+	}
 }
 
 // lift removes by's hold and reports whether there was one.
@@ -87,7 +127,7 @@ func (h *holds) all() []Hold {
 func (h *holds) ends(t *holdEnd) bool {
 	for i := range h.list {
 		if h.list[i].By == t.by && h.list[i].Until.Equal(t.until) {
-			h.list, t.after = slices.Delete(h.list, i, i+1), h.told
+			h.list, t.after = slices.Delete(h.list, i, i+1), h.latest
 			return true
 		}
 	}
@@ -99,18 +139,7 @@ type holdEnd struct {
 	by    string
 	until time.Time
 	lift  func(*holdEnd)
-	after chan struct{} // holds.told when it was lifted
-}
-
-// inTurn waits until the hooks know of the beginning, which a short hold is quicker than. It
-// reports whether the end is still to be told then. Resume, for which t is nil, does not wait:
-// such a hook may be who calls it.
-func (t *holdEnd) inTurn(holds func() []Hold) bool {
-	if t == nil || t.after == nil {
-		return true
-	}
-	<-t.after
-	return len(holds()) == 0
+	after *holdChange // the latest beginning when it was lifted
 }
 
 func (t *holdEnd) fire(int64) { t.lift(t) }
@@ -127,7 +156,7 @@ func holderOf(by string) string {
 // continues.
 func (b *Bus) Pause(h Hold) {
 	b.mu.Lock()
-	told := b.mu.holds.set(b, h, b.endHold)
+	begun := b.mu.holds.set(b, h, StateInfo{State: "paused"}, b.endHold)
 	b.setGates(gatePaused, true)
 	b.mu.Unlock()
 	b.wakeKeyWaiters()
@@ -139,9 +168,8 @@ func (b *Bus) Pause(h Hold) {
 		s.handBackLocked()
 		s.unlockAndStart()
 	}
-	if told != nil {
-		defer close(told)
-		b.fireState(StateInfo{State: "paused", By: holderOf(h.By), Why: h.Why})
+	if begun != nil {
+		b.mu.holds.tell(b, &b.mu, begun)
 	}
 }
 
@@ -163,8 +191,8 @@ func (b *Bus) liftPause(by string, t *holdEnd, lift func(*holds) bool) bool {
 		b.setGates(gatePaused, false)
 	}
 	b.mu.Unlock()
-	if open && t.inTurn(b.Holds) {
-		b.fireState(StateInfo{State: "resumed", By: by})
+	if open {
+		b.mu.holds.tellEnd(b, &b.mu, t, "", by)
 	}
 	return ok
 }
@@ -206,14 +234,13 @@ func handBackAll(parts []*Stage) {
 func (s *Stage) suspend(h Hold) (then func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	told := s.mu.holds.set(s.bus, h, s.endHold)
+	begun := s.mu.holds.set(s.bus, h, StateInfo{Stage: s.name, State: "suspended"}, s.endHold)
 	s.noteStoppageLocked()
 	jobs := s.stopLocked()
 	return func() {
 		s.goOn(jobs)
-		if told != nil && s.leads() {
-			defer close(told)
-			s.bus.fireState(StateInfo{Stage: s.name, State: "suspended", By: holderOf(h.By), Why: h.Why})
+		if begun != nil && s.leads() {
+			s.mu.holds.tell(s.bus, &s.mu, begun)
 		}
 	}
 }
@@ -243,8 +270,8 @@ func (s *Stage) liftHold(by string, t *holdEnd, lift func(*holds) bool) (ok bool
 	open := ok && !s.mu.holds.any()
 	return ok, func() {
 		s.goOn(nil)
-		if open && s.leads() && t.inTurn(s.Holds) {
-			s.bus.fireState(StateInfo{Stage: s.name, State: "resumed", By: by})
+		if open && s.leads() {
+			s.mu.holds.tellEnd(s.bus, &s.mu, t, s.name, by)
 		}
 	}
 }

@@ -2,6 +2,7 @@ package bus_test
 
 import (
 	"context"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -288,4 +289,52 @@ func TestAStageIsResumedByItsLastHolder(t *testing.T) {
 		}
 		require.Equal(t, []string{"resumed by b"}, told)
 	})
+}
+
+// Whoever follows the states, such as a readiness probe, would else be left with the wrong one for good.
+func TestTheLastStateToldIsTheCurrentOneIfAChangeOfHoldsOvertakesASlowHook(t *testing.T) {
+	overtakes := map[string]func(hold func(bus.Hold), h holder) (held bool){
+		"a resume its beginning": func(hold func(bus.Hold), h holder) bool {
+			time.AfterFunc(time.Millisecond, func() { h.Resume("slow") })
+			hold(bus.Hold{By: "slow"})
+			return false
+		},
+		"a hold a resume": func(hold func(bus.Hold), h holder) bool {
+			hold(bus.Hold{By: "slow"})
+			time.AfterFunc(time.Millisecond, func() { hold(bus.Hold{}) })
+			h.Resume("slow")
+			return true
+		},
+		"a hold the end of a timed one": func(hold func(bus.Hold), _ holder) bool {
+			time.AfterFunc(time.Minute+time.Millisecond, func() { hold(bus.Hold{}) })
+			hold(bus.Hold{By: "slow", For: time.Minute})
+			return true
+		},
+	}
+	for name, overtake := range overtakes {
+		t.Run(name, func(t *testing.T) {
+			for _, shards := range []int{0, 2} {
+				bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+					s := bustest.Stage(t, b, "s", bus.StageConfig{}, acknowledge)
+					bustest.Start(t, b)
+					var saysHeld, slowed atomic.Bool
+					defer b.WatchStates(func(i bus.StateInfo) {
+						held := i.State == "paused" || i.State == "suspended"
+						if held == (name == "a resume its beginning") && i.By == "slow" && !slowed.Swap(true) {
+							time.Sleep(time.Second)
+						}
+						saysHeld.Store(held)
+					})()
+					for h, hold := range map[holder]func(bus.Hold){b: b.Pause, s: s.Suspend} {
+						slowed.Store(false)
+						held := overtake(hold, h)
+						time.Sleep(time.Hour)
+						require.Equal(t, held, saysHeld.Load(), "%T", h)
+						require.Equal(t, held, h.Resume(""))
+					}
+					bustest.Drain(t, b)
+				})
+			}
+		})
+	}
 }

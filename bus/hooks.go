@@ -47,6 +47,9 @@ type Hooks struct {
 	// detached a subscriber does not wait, nor does a shard that could not be pinned. Run can
 	// shut the bus down while the call for "started" is still in progress.
 	//
+	// If a pause or a suspension begins or ends while the hook is told of the previous such
+	// change, it may be told of the newer one twice, so that its last call shows what holds.
+	//
 	// Keep the hook short if changes are made through package tune: further changes of settings
 	// wait for it, and so do further changes of holds. The kill switch does not wait, except
 	// for a second for the call that reports its own last change. During the call for "tuned"
