@@ -145,7 +145,7 @@ type Letters struct {
 		list    []*storedLetter // oldest first; nil where one was taken out
 		head    int
 		n       int   // not those that are away,
-		bytes   int64 // which count against no bound but their age
+		bytes   int64 // which no bound evicts: their stage may have them already
 		away    int
 		byID    map[uint64]*storedLetter
 		peak    shrink.Peak // of byID
@@ -215,14 +215,14 @@ func (ls *Letters) add(l Letter) {
 // trimLocked evicts the oldest letters until the bounds hold.
 func (ls *Letters) trimLocked(now int64) {
 	b := ls.mu.bounds
-	for b.MaxAge > 0 && ls.mu.n+ls.mu.away > 0 && now-ls.firstLocked().at >= int64(b.MaxAge) {
-		ls.evictLocked(ls.firstLocked())
+	for b.MaxAge > 0 && ls.mu.n > 0 && now-ls.firstAtHomeLocked().at >= int64(b.MaxAge) {
+		ls.evictLocked(ls.firstAtHomeLocked())
 	}
 	for ls.mu.n > b.MaxCount || ls.mu.bytes > b.MaxBytes {
 		ls.evictLocked(ls.firstAtHomeLocked())
 	}
 	if b.MaxAge > 0 && ls.mu.n > 0 && ls.mu.aging == nil {
-		ls.mu.aging = ls.bus.timers.push(ls.firstLocked().at+int64(b.MaxAge), (*letterAging)(ls))
+		ls.mu.aging = ls.bus.timers.push(ls.firstAtHomeLocked().at+int64(b.MaxAge), (*letterAging)(ls))
 	}
 }
 
@@ -457,7 +457,7 @@ func (ls *Letters) Stats() LetterStats {
 	ls.trimLocked(now)
 	st := LetterStats{Count: ls.mu.n, Bytes: ls.mu.bytes, Added: ls.mu.added, Evicted: ls.mu.evicted, Purged: ls.mu.purged}
 	if ls.mu.n > 0 {
-		st.Oldest = time.Duration(now - ls.firstLocked().at)
+		st.Oldest = time.Duration(now - ls.firstAtHomeLocked().at)
 	}
 	return st
 }
@@ -467,7 +467,7 @@ func (ls *Letters) setBounds(b LetterBounds) {
 	defer ls.mu.Unlock()
 	if b.MaxBytes < ls.mu.bounds.MaxBytes {
 		for _, st := range ls.mu.list[ls.mu.head:] { // a compaction makes another list
-			if !st.gone && st.size > b.MaxBytes { // as in add
+			if !st.gone && !st.away && st.size > b.MaxBytes { // as in add
 				ls.evictLocked(st)
 			}
 		}

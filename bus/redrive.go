@@ -314,9 +314,11 @@ func (ls *Letters) end(st *storedLetter, taken bool) {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
 	switch {
-	case st.gone: // it has failed again, or was evicted
+	case st.gone: // it has failed again
 	case taken:
 		ls.removeLocked(st)
+	case st.size > ls.mu.bounds.MaxBytes: // lowered meanwhile; as in add
+		ls.evictLocked(st)
 	default:
 		ls.setAwayLocked(st, false)
 		ls.retrimLocked(ls.bus.clock.Now())

@@ -3,6 +3,7 @@ package bus_test
 import (
 	"context"
 	"errors"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -93,6 +94,47 @@ func TestALetterThatGetsTooOldDuringItsRedriveLeavesTheStoreOnce(t *testing.T) {
 		require.Equal(t, []uint64{next}, idsOf(b.Letters().List(bus.LetterFilter{})))
 		finish(t, b)
 	})
+}
+
+// refusedRedrives is slowAccepts that can refuse, when its time is over.
+type refusedRedrives struct {
+	slowAccepts
+
+	refuses atomic.Bool
+}
+
+func (j *refusedRedrives) Append(entries []bus.Entry) error {
+	if err := j.slowAccepts.Append(entries); err != nil || !j.refuses.Load() {
+		return err
+	}
+	return errors.New("disk full")
+}
+
+// An eviction says that work was lost, and raises an alert.
+func TestALetterThatABoundMeetsDuringItsRedriveIsEvictedOnlyIfItIsRefused(t *testing.T) {
+	for _, bounds := range []bus.LetterBounds{{MaxAge: time.Second / 2}, {MaxBytes: 1000}} {
+		for evicted, refused := range []bool{false, true} {
+			j := &refusedRedrives{}
+			runInBothModes(t, bus.Config{Journal: j}, func(t *testing.T, b *bus.Bus) {
+				s := bustest.Stage(t, b, "s", bus.StageConfig{}, fails)
+				bustest.Start(t, b)
+				letter(t, s, bus.Envelope{}) // so that there is an older one to evict in its place
+				id := letter(t, s, bus.Envelope{Payload: "slow", Key: strings.Repeat("k", 1000)})
+				time.AfterFunc(3*time.Second/4, func() { _ = b.Tune(func(c *bus.Config) { c.DeadLetters = bounds }) })
+				j.refuses.Store(refused)
+				rep := redrive(t, b, bus.RedriveOptions{Filter: bus.LetterFilter{ID: id}, Delay: time.Minute})
+				j.refuses.Store(false)
+				require.Equal(t, evicted, rep.Refused)
+				st, older := b.Letters().Stats(), 0
+				if bounds.MaxAge > 0 {
+					older = 1
+				}
+				require.EqualValues(t, older+evicted, st.Evicted, "%+v, refused: %v", bounds, refused)
+				require.Equal(t, 1-older, st.Count)
+				finish(t, b)
+			})
+		}
+	}
 }
 
 // While a redrive asks other shards for a place it counts nowhere. So a shutdown may find everything
