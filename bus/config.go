@@ -69,7 +69,8 @@ type Config struct {
 	// turn, on one goroutine at a time. A stage without a Concurrency has one handler per
 	// shard. A key belongs to one shard, and every stage handles its envelopes one at a time
 	// and in order. Only a retry, or an envelope that waits for room in its next stage, can be
-	// overtaken; StageConfig.Order prevents that too.
+	// overtaken; StageConfig.Order prevents that too. A stage with Pull needs an Order anyway:
+	// without one, several consumers may hold the same key at once.
 	//
 	// A handler that waits holds up its whole shard, unless its stage is Blocking. Waits
 	// inside the bus are an exception (but not with Pin): while a handler or hook waits in a

@@ -74,8 +74,9 @@ type Envelope struct {
 	// Payload is the work. A pointer costs nothing; another value is boxed once.
 	Payload any
 	// Key groups envelopes that must be handled one at a time and in order. It has that effect
-	// in a stage with Order ByKey, and in sharded mode. There the statistics keep up to 16
-	// keys per stage and shard, so use strings.Clone on a key that is cut from a large string.
+	// in a stage with Order ByKey, and in sharded mode unless the stage has Pull or Spread.
+	// In sharded mode the statistics keep up to 16 keys per stage and shard, so use
+	// strings.Clone on a key that is cut from a large string.
 	Key string
 	// Headers travel with the envelope. The elements are not copied, so after the publish
 	// neither the publisher nor a handler may write to them. SetHeader and append are safe in a
