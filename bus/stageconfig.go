@@ -214,7 +214,8 @@ func (d Delivery) String() string { return enumName(d, "point-to-point", "pub/su
 // With DropOldest an arriving hop evicts too, in sharded mode from its own shard if it can.
 // Retries, publishes for later and parked hops are never evicted, and envelopes that an
 // executor has claimed only if nothing else is waiting. If there is nothing to evict, the
-// publish returns ErrFull.
+// publish returns ErrFull. With ByKey, envelopes that have waited for their key move to the
+// front when it becomes free, and may then be evicted before older ones of other keys.
 type FullPolicy uint8
 
 // Full policies.
