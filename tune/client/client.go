@@ -171,6 +171,11 @@ func parseServer(server string) (base *url.URL, socket string, err error) {
 	return &url.URL{Scheme: u.Scheme, Host: u.Host, Path: path.Join("/", u.Path)}, "", nil
 }
 
+// belowPrefix says whether u is within the part of the server that Config.Server names.
+func (c *Client) belowPrefix(u *url.URL) bool {
+	return strings.HasPrefix(path.Clean(u.Path)+"/", strings.TrimSuffix(c.base.Path, "/")+"/")
+}
+
 // redacted leaves what may be a password out of an error.
 func redacted(server string) string {
 	if scheme, rest, ok := strings.Cut(server, "://"); ok {

@@ -399,6 +399,32 @@ func TestFetchReadsBesideTheAPI(t *testing.T) {
 	})
 }
 
+// A proxy that leads a prefix to the API may lead other paths to other programs.
+func TestTheTokenStaysBelowThePrefix(t *testing.T) {
+	const token = "a-token-for-this-program"
+	file := filepath.Join(t.TempDir(), "token")
+	require.NoError(t, os.WriteFile(file, []byte(token), 0o600))
+	echo := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { _, _ = w.Write([]byte(r.Header.Get("Authorization"))) })
+	for _, c := range []struct {
+		prefix, path string
+		sent         bool
+	}{
+		{"", "/debug/x", true},
+		{"/seda", "/seda/debug/x", true},
+		{"/seda/", "/seda", true},
+		{"/seda", "/debug/x", false},
+		{"/seda", "/seda-other/x", false},
+		{"/seda", "/seda/../debug/x", false},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			to, _ := serve(t, echo, client.Config{Server: "http://localhost" + c.prefix, TokenFile: file})
+			var got strings.Builder
+			require.NoError(t, to.Fetch(t.Context(), c.path, &got))
+			assert.Equal(t, c.sent, strings.Contains(got.String(), token), "%+v", c)
+		})
+	}
+}
+
 // The server counts a request against the rate before it looks at its Idempotency-Key.
 func TestARefusalOfTheRepetitionDoesNotSayThatNothingWasDone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -190,7 +190,7 @@ func (c *Client) sendTo(ctx context.Context, method string, u *url.URL, header h
 	if err != nil {
 		return nil, err
 	}
-	if token != "" {
+	if token != "" && c.belowPrefix(u) {
 		req.Header.Set("Authorization", "Bearer "+token)
 	}
 	res, err := c.http.Do(req)

@@ -10,8 +10,9 @@ import (
 
 // Fetch writes the response for another path of the same server to w, such as profiles or
 // metrics that a program serves next to the API. path begins with a slash and may have a query;
-// the API's prefix is not added. The request is sent once, with the token. Once there is a
-// connection, only ctx limits the time.
+// the API's prefix is not added. The request is sent once. It has the token unless path is outside
+// that prefix, where a proxy may lead it to another program. Once there is a connection, only ctx
+// limits the time.
 func (c *Client) Fetch(ctx context.Context, path string, w io.Writer) error {
 	at, err := url.Parse(path)
 	if err != nil || at.IsAbs() || at.Host != "" || at.Path == "" || at.Path[0] != '/' {
