@@ -98,7 +98,8 @@ type StageStats struct {
 
 	Depth int // queued + delayed + parked
 	// InFlight counts envelopes that are in handlers, with pull consumers, copied to
-	// subscribers and not yet ended, or finished and waiting for the journal or a hook.
+	// subscribers and not yet ended, or finished and waiting for the journal, a hook or
+	// the store of dead letters. So it can exceed the concurrency.
 	InFlight  int
 	Delayed   int // of Depth: retries and publishes for later that are not due yet
 	Postponed int // of Delayed: publishes for later, and letters redriven for later
