@@ -80,7 +80,8 @@ type Envelope struct {
 	Key string
 	// Headers travel with the envelope. The elements are not copied, so after the publish
 	// neither the publisher nor a handler may write to them. SetHeader and append are safe in a
-	// handler.
+	// handler. But a handler that shortens Headers must clip them, as in e.Headers[:n:n], or
+	// an append, even in a later stage, overwrites a header that other envelopes share.
 	Headers []Header
 	// Slip names the stages to visit after this one.
 	Slip Slip
