@@ -181,7 +181,8 @@ func (e *Envelope) Redelivered() bool {
 // SetDeadline sets the time after which the envelope no longer needs to be handled. After that
 // time a publish of it is refused. If it is still queued, it is dropped when its turn comes, and
 // keeps its place until then. The zero time, or one in the year 2262 or later, removes the
-// deadline. Call it before publishing; in a handler it takes effect from the next hop on.
+// deadline. Call it before publishing; in a handler it takes effect from the next hop on, and
+// only if that call returns nil: unlike other changes, it does not remain for a retry.
 //
 // Setting the wall clock afterwards does not change the remaining time. If the deadline passes
 // while the process is paused, fast handlers may still get the envelope, unless the stage has
