@@ -408,7 +408,8 @@ func (o *outcome) Is(target error) bool { return o.kind == outWrongType && targe
 // envelopes that it refused together come back together.
 func RetryAfter(d time.Duration) error { return &outcome{kind: outRetry, delay: max(0, d)} }
 
-// RetryNow is RetryAfter(0): the envelope comes back before anything else.
+// RetryNow is RetryAfter(0): the envelope comes back at once, ahead of the queue. Other retries
+// that are due may come first.
 func RetryNow() error { return errRetryNow }
 
 var errRetryNow = RetryAfter(0)
