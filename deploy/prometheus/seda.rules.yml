@@ -108,7 +108,9 @@ groups:
           summary: 'Bus {{ $labels.bus }} ended with {{ $value }} envelopes unfinished'
           runbook: https://github.com/sedabus/seda/blob/main/docs/runbook.md#sedaworkabandoned
       - alert: SedaJournalErrors
-        expr: increase(seda_bus_journal_errors_total[5m]) > 0
+        expr: |
+          (increase(seda_bus_journal_errors_total[5m]) > 0)
+          or (sum without (reason) (increase(seda_bus_refused_total{reason="store"}[5m])) > 0)
         labels:
           severity: critical
         annotations:

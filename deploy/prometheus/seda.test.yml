@@ -293,6 +293,22 @@ tests:
             exp_annotations:
               summary: 'The journal of bus shop refuses entries: after a crash work may be repeated or missing'
               runbook: https://github.com/sedabus/seda/blob/main/docs/runbook.md#sedajournalerrors
+  - name: 'SedaJournalErrors: also when it lets no work in, so that there is nothing else to record'
+    interval: 1m
+    input_series:
+      - {series: 'seda_bus_journal_errors_total{bus="shop"}', values: '0x30'}
+      - {series: 'seda_bus_refused_total{bus="shop", reason="store"}', values: '0x10 0+60x20'}
+      - {series: 'seda_bus_journal_errors_total{bus="bank"}', values: '0x30'}
+      - {series: 'seda_bus_refused_total{bus="bank", reason="store"}', values: '7x30'}
+      - {series: 'seda_bus_refused_total{bus="bank", reason="full"}', values: '0+60x30'}
+    alert_rule_test:
+      - eval_time: 25m
+        alertname: SedaJournalErrors
+        exp_alerts:
+          - exp_labels: {severity: critical, bus: shop}
+            exp_annotations:
+              summary: 'The journal of bus shop refuses entries: after a crash work may be repeated or missing'
+              runbook: https://github.com/sedabus/seda/blob/main/docs/runbook.md#sedajournalerrors
   - name: 'SedaStageTooSmall: not where no worker is at work, as without a handler'
     interval: 1m
     input_series:
