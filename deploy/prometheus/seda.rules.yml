@@ -36,6 +36,7 @@ groups:
             (
               (rate(seda_stage_retried_total[5m]) > 0)
               and (rate(seda_stage_completed_total[5m]) + rate(seda_stage_hopped_total[5m]) + rate(seda_stage_dead_lettered_total[5m]) == 0)
+              unless ignoring (reason) (rate(seda_stage_dropped_total{reason="discarded"}[5m]) > 0)
             )
           )
           and (seda_stage_suspended == 0)

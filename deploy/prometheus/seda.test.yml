@@ -69,6 +69,20 @@ tests:
             exp_annotations:
               summary: 'Work waits for 10m 0s in stage ledger of bus shop, and there has been no progress for 5 minutes'
               runbook: https://github.com/sedabus/seda/blob/main/docs/runbook.md#sedastagestandsstill
+  - name: 'SedaStageStandsStill: a backlog that is discarded gets on, also if some of it is retried'
+    interval: 1m
+    input_series:
+      - {series: 'seda_stage_oldest_waiting_seconds{bus="shop", stage="filter"}', values: '0+60x20'}
+      - {series: 'seda_stage_delivered_total{bus="shop", stage="filter"}', values: '0+100x20'}
+      - {series: 'seda_stage_retried_total{bus="shop", stage="filter"}', values: '0+1x20'}
+      - {series: 'seda_stage_suspended{bus="shop", stage="filter"}', values: '0x20'}
+      - {series: 'seda_stage_completed_total{bus="shop", stage="filter"}', values: '7x20'}
+      - {series: 'seda_stage_hopped_total{bus="shop", stage="filter"}', values: '0x20'}
+      - {series: 'seda_stage_dead_lettered_total{bus="shop", stage="filter"}', values: '0x20'}
+      - {series: 'seda_stage_dropped_total{bus="shop", stage="filter", reason="discarded"}', values: '0+99x20'}
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: SedaStageStandsStill
   - name: 'SedaStageStandsStill: not while calls take about as long as they usually do'
     interval: 1m
     input_series:
