@@ -19,8 +19,19 @@ groups:
           summary: 'Stage {{ $labels.stage }} of bus {{ $labels.bus }} refuses {{ $value | humanizePercentage }} of its publishes for lack of room'
           runbook: https://github.com/sedabus/seda/blob/main/docs/runbook.md#sedastagerefuses
       - alert: SedaStageStandsStill
+        # The oldest that waits stays young in a stage that evicts it, and a retry has no age during its pause.
         expr: |
-          (seda_stage_oldest_waiting_seconds > 300)
+          clamp_min(seda_stage_oldest_waiting_seconds, 300)
+          and (
+            (seda_stage_oldest_waiting_seconds > 300)
+          or
+            ((min_over_time(seda_stage_oldest_waiting_seconds[5m]) > 0) and (seda_stage_oldest_waiting_seconds offset 5m > 0))
+          or
+            (
+              (rate(seda_stage_nacked_total[5m]) > 0)
+              and ((seda_stage_depth offset 5m > 0.9 * seda_stage_capacity) or (seda_stage_waiters offset 5m > 0))
+            )
+          )
           and (
             (
               (rate(seda_stage_delivered_total[5m]) == 0)

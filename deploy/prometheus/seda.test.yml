@@ -83,6 +83,69 @@ tests:
     alert_rule_test:
       - eval_time: 10m
         alertname: SedaStageStandsStill
+  - name: 'SedaStageStandsStill: also if what waits is evicted before it is old, or the stage is full of failed work'
+    interval: 1m
+    input_series:
+      - {series: 'seda_stage_oldest_waiting_seconds{bus="shop", stage="evicts"}', values: '0x5 20x15'}
+      - {series: 'seda_stage_delivered_total{bus="shop", stage="evicts"}', values: '7x20'}
+      - {series: 'seda_stage_suspended{bus="shop", stage="evicts"}', values: '0x20'}
+      - {series: 'seda_stage_oldest_waiting_seconds{bus="shop", stage="mail"}', values: '0x20'}
+      - {series: 'seda_stage_depth{bus="shop", stage="mail"}', values: '0x5 1020x15'}
+      - {series: 'seda_stage_capacity{bus="shop", stage="mail"}', values: '1024x20'}
+      - {series: 'seda_stage_delivered_total{bus="shop", stage="mail"}', values: '0+99x20'}
+      - {series: 'seda_stage_nacked_total{bus="shop", stage="mail"}', values: '0+99x20'}
+      - {series: 'seda_stage_retried_total{bus="shop", stage="mail"}', values: '0+99x20'}
+      - {series: 'seda_stage_suspended{bus="shop", stage="mail"}', values: '0x20'}
+      - {series: 'seda_stage_completed_total{bus="shop", stage="mail"}', values: '7x20'}
+      - {series: 'seda_stage_hopped_total{bus="shop", stage="mail"}', values: '0x20'}
+      - {series: 'seda_stage_dead_lettered_total{bus="shop", stage="mail"}', values: '0x20'}
+      - {series: 'seda_stage_oldest_waiting_seconds{bus="shop", stage="credit"}', values: '0x20'}
+      - {series: 'seda_stage_waiters{bus="shop", stage="credit"}', values: '0x5 1x15'}
+      - {series: 'seda_stage_delivered_total{bus="shop", stage="credit"}', values: '0+9x20'}
+      - {series: 'seda_stage_nacked_total{bus="shop", stage="credit"}', values: '0+9x20'}
+      - {series: 'seda_stage_retried_total{bus="shop", stage="credit"}', values: '0+9x20'}
+      - {series: 'seda_stage_suspended{bus="shop", stage="credit"}', values: '0x20'}
+      - {series: 'seda_stage_completed_total{bus="shop", stage="credit"}', values: '7x20'}
+      - {series: 'seda_stage_hopped_total{bus="shop", stage="credit"}', values: '0x20'}
+      - {series: 'seda_stage_dead_lettered_total{bus="shop", stage="credit"}', values: '0x20'}
+      - {series: 'seda_stage_oldest_waiting_seconds{bus="shop", stage="polls"}', values: '0x20'}
+      - {series: 'seda_stage_waiters{bus="shop", stage="polls"}', values: '1x20'}
+      - {series: 'seda_stage_delivered_total{bus="shop", stage="polls"}', values: '0+9x20'}
+      - {series: 'seda_stage_nacked_total{bus="shop", stage="polls"}', values: '0x20'}
+      - {series: 'seda_stage_retried_total{bus="shop", stage="polls"}', values: '0+9x20'}
+      - {series: 'seda_stage_suspended{bus="shop", stage="polls"}', values: '0x20'}
+      - {series: 'seda_stage_completed_total{bus="shop", stage="polls"}', values: '7x20'}
+      - {series: 'seda_stage_hopped_total{bus="shop", stage="polls"}', values: '0x20'}
+      - {series: 'seda_stage_dead_lettered_total{bus="shop", stage="polls"}', values: '0x20'}
+      - {series: 'seda_stage_oldest_waiting_seconds{bus="shop", stage="one"}', values: '0x20'}
+      - {series: 'seda_stage_depth{bus="shop", stage="one"}', values: '1x20'}
+      - {series: 'seda_stage_capacity{bus="shop", stage="one"}', values: '1024x20'}
+      - {series: 'seda_stage_waiters{bus="shop", stage="one"}', values: '0x20'}
+      - {series: 'seda_stage_delivered_total{bus="shop", stage="one"}', values: '0+1x20'}
+      - {series: 'seda_stage_nacked_total{bus="shop", stage="one"}', values: '0+1x20'}
+      - {series: 'seda_stage_retried_total{bus="shop", stage="one"}', values: '0+1x20'}
+      - {series: 'seda_stage_suspended{bus="shop", stage="one"}', values: '0x20'}
+      - {series: 'seda_stage_completed_total{bus="shop", stage="one"}', values: '7x20'}
+      - {series: 'seda_stage_hopped_total{bus="shop", stage="one"}', values: '0x20'}
+      - {series: 'seda_stage_dead_lettered_total{bus="shop", stage="one"}', values: '0x20'}
+    alert_rule_test:
+      - eval_time: 10m
+        alertname: SedaStageStandsStill
+      - eval_time: 15m
+        alertname: SedaStageStandsStill
+        exp_alerts:
+          - exp_labels: {severity: critical, bus: shop, stage: evicts}
+            exp_annotations:
+              summary: 'Work waits for 5m 0s in stage evicts of bus shop, and there has been no progress for 5 minutes'
+              runbook: https://github.com/sedabus/seda/blob/main/docs/runbook.md#sedastagestandsstill
+          - exp_labels: {severity: critical, bus: shop, stage: mail}
+            exp_annotations:
+              summary: 'Work waits for 5m 0s in stage mail of bus shop, and there has been no progress for 5 minutes'
+              runbook: https://github.com/sedabus/seda/blob/main/docs/runbook.md#sedastagestandsstill
+          - exp_labels: {severity: critical, bus: shop, stage: credit}
+            exp_annotations:
+              summary: 'Work waits for 5m 0s in stage credit of bus shop, and there has been no progress for 5 minutes'
+              runbook: https://github.com/sedabus/seda/blob/main/docs/runbook.md#sedastagestandsstill
   - name: 'SedaStageStandsStill: not while calls take about as long as they usually do'
     interval: 1m
     input_series:
