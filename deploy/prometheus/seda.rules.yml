@@ -66,7 +66,13 @@ groups:
           summary: '{{ $value }} handlers of stage {{ $labels.stage }} of bus {{ $labels.bus }} are cancelled or over their time limit, and have not returned'
           runbook: https://github.com/sedabus/seda/blob/main/docs/runbook.md#sedahandlersstuck
       - alert: SedaCallbacksBehind
-        expr: seda_bus_callbacks_pending > 4096
+        # With little traffic it takes hours or days until thousands wait behind one that hangs.
+        expr: |
+          (seda_bus_callbacks_pending > 4096)
+          or (
+            (seda_bus_callbacks_pending > (seda_bus_callbacks_pending offset 10m > 0))
+            and (resets(seda_bus_callbacks_pending[10m]) == 0)
+          )
         for: 2m
         labels:
           severity: critical

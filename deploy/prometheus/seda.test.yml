@@ -248,6 +248,22 @@ tests:
             exp_annotations:
               summary: '9k completion callbacks of bus shop wait for a slow one, which holds up the handlers'
               runbook: https://github.com/sedabus/seda/blob/main/docs/runbook.md#sedacallbacksbehind
+  - name: 'SedaCallbacksBehind: so do a few that only get more; not a few that come and go'
+    interval: 1m
+    input_series:
+      - {series: 'seda_bus_callbacks_pending{bus="shop"}', values: '0x5 1+1x20'}
+      - {series: 'seda_bus_callbacks_pending{bus="bank"}', values: '1 2 3 4 5 6 7 8 2 3 4 5 6 7 8 9 3 4 5 6 7'}
+      - {series: 'seda_bus_callbacks_pending{bus="even"}', values: '1x25'}
+    alert_rule_test:
+      - eval_time: 15m
+        alertname: SedaCallbacksBehind
+      - eval_time: 20m
+        alertname: SedaCallbacksBehind
+        exp_alerts:
+          - exp_labels: {severity: critical, bus: shop}
+            exp_annotations:
+              summary: '15 completion callbacks of bus shop wait for a slow one, which holds up the handlers'
+              runbook: https://github.com/sedabus/seda/blob/main/docs/runbook.md#sedacallbacksbehind
   - name: 'SedaShardHeldUp: a handler that does not return fires, one that is slow now and then does not'
     interval: 1m
     input_series:
