@@ -377,14 +377,19 @@ func (k *keeper) heldUp(now time.Time, waitsFor string, hasMore bool) bool {
 // attempt, with the calls and pauses since, which no handler shortens: the queue's length says more then.
 func (k *keeper) retriesBlur(r *Reading) bool {
 	const goodPart = 0.25
-	retried := k.marks[len(k.marks)-1].retried - k.marks[0].retried
-	if retried == 0 || r.Load.Calls == 0 {
+	if r.Load.Calls == 0 {
 		return false
 	}
 	pausing := 0
 	for i := range k.marks {
 		pausing = max(pausing, k.marks[i].pausing)
 	}
+	// The looks find one pause of each retry, and its wait has all of them. But a lump that they have missed
+	// cannot have waited longer, in the mean, than half of the time that the handlers took for all of the work.
+	if pausing > 0 && r.Wait.Seconds() > r.Load.Busy*r.Load.Span.Seconds()/float64(2*max(1, r.Concurrency)) {
+		return true
+	}
+	retried := k.marks[len(k.marks)-1].retried - k.marks[0].retried
 	failing := float64(retried) * r.Load.Service.Seconds() / r.Load.Span.Seconds()
-	return (float64(pausing)+failing)/r.Load.Calls >= goodPart*r.Wait.Seconds()
+	return retried > 0 && (float64(pausing)+failing)/r.Load.Calls >= goodPart*r.Wait.Seconds()
 }

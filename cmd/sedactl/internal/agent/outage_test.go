@@ -190,6 +190,31 @@ func TestPausesBeforeRetriesAreNoWaitForHandlers(t *testing.T) {
 	})
 }
 
+// The wait of each poll has all pauses before it, so it outgrows the single pause that a look finds.
+func TestPollsAreNoWaitForHandlers(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		pause    time.Duration
+		attempts int
+	}{{7 * time.Second, 30}, {2 * time.Minute, 2}} {
+		inBothModes(t, fmt.Sprintf("%d attempts", c.attempts), func(t *testing.T, shards int) {
+			p := newPlantOn(t, shards, 4, nil)
+			require.NoError(t, p.stage.RemoveHandler())
+			require.NoError(t, p.stage.Handle(func(_ context.Context, e *bus.Envelope) error {
+				time.Sleep(service)
+				if e.Attempt() < c.attempts {
+					return bus.RetryAfter(c.pause)
+				}
+				return nil
+			}))
+			require.NoError(t, p.stage.Tune(func(to *bus.StageConfig) { to.Retry.MaxAttempts = c.attempts }))
+			p.run(p.agent("agent", targets["wait"]), 10*time.Minute, constant(0.1))
+			assert.LessOrEqual(t, slices.Max(append(p.changes(), 0)), 8, "%v", p.changes())
+			time.Sleep(5 * time.Minute)
+		})
+	}
+}
+
 // No look sees these lumps in the queue: only the mean wait tells of them.
 func TestPublishesForLaterAreNoPausesBeforeRetries(t *testing.T) {
 	t.Parallel()
