@@ -77,7 +77,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: '{{ $value | humanize }} completion callbacks of bus {{ $labels.bus }} wait for a slow one, which holds up the handlers'
+          summary: '{{ $value | humanize }} completion callbacks of bus {{ $labels.bus }} wait for one that is slow or hangs'
           runbook: https://github.com/sedabus/seda/blob/main/docs/runbook.md#sedacallbacksbehind
       - alert: SedaShardHeldUp
         expr: avg_over_time(seda_stage_stalled_shards[5m]) > 0.5

@@ -246,7 +246,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, bus: shop}
             exp_annotations:
-              summary: '9k completion callbacks of bus shop wait for a slow one, which holds up the handlers'
+              summary: '9k completion callbacks of bus shop wait for one that is slow or hangs'
               runbook: https://github.com/sedabus/seda/blob/main/docs/runbook.md#sedacallbacksbehind
   - name: 'SedaCallbacksBehind: so do a few that only get more; not a few that come and go'
     interval: 1m
@@ -262,7 +262,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, bus: shop}
             exp_annotations:
-              summary: '15 completion callbacks of bus shop wait for a slow one, which holds up the handlers'
+              summary: '15 completion callbacks of bus shop wait for one that is slow or hangs'
               runbook: https://github.com/sedabus/seda/blob/main/docs/runbook.md#sedacallbacksbehind
   - name: 'SedaShardHeldUp: a handler that does not return fires, one that is slow now and then does not'
     interval: 1m
