@@ -42,7 +42,7 @@ type Bus struct {
 	// GOMAXPROCS; it is being changed for that.
 	detecting, auto, following atomic.Bool
 	stalling                   atomic.Bool                 // a spell lasts
-	spells                     []spell                     // of the detector alone
+	spells                     []*spell                    // of the detector alone
 	stages                     atomic.Pointer[stageTable]  // replaced, never changed
 	refused                    [reason.Count]atomic.Uint64 // publishes to stages that do not exist
 

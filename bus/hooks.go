@@ -49,6 +49,7 @@ type Hooks struct {
 	//
 	// If a pause or a suspension begins or ends while the hook is told of the previous such
 	// change, it may be told of the newer one twice, so that its last call shows what holds.
+	// "stalled" and "unstalled" wait for the previous such call about their stage and shard.
 	//
 	// Keep the hook short if changes are made through package tune: further changes of settings
 	// wait for it, and so do further changes of holds. The kill switch does not wait, except

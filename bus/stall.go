@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"runtime"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"time"
 )
@@ -122,6 +121,22 @@ type spell struct {
 	loop  *runLoop
 	stage *Stage
 	last  int64 // when it was last seen to
+	shown bool  // what the hooks were told last is that it lasts
+
+	telling atomic.Bool // they have not returned from that: more news would overtake it
+}
+
+func (s *spell) lasts(now int64) bool { return now-s.last < spellOver }
+
+// tell tells the hooks that the spell has begun, or that it has ended.
+func (s *spell) tell(b *Bus) {
+	defer s.telling.Store(false)
+	shard := fmt.Sprint("shard ", s.loop.index)
+	state, why := "unstalled", fmt.Sprintf("no handler of the stage has held it up for %v", time.Duration(spellOver))
+	if s.shown {
+		state, why = "stalled", fmt.Sprintf("a handler has held it up for %v or longer; see StageConfig.Blocking", b.cfg.Stall)
+	}
+	b.fireChange(shard, StateInfo{Stage: s.stage.name, State: state, Why: shard + ": " + why})
 }
 
 // spellOver is for how long a stage must not hold up a shard before that is told: handlers
@@ -131,15 +146,14 @@ const spellOver = int64(time.Second)
 func (d *detector) fire(now int64) {
 	b := (*Bus)(d)
 	loops := *b.loops.Load()
-	var all []StateInfo
 	for _, sh := range loops {
 		if sh.watch.judge(now, int64(b.cfg.Stall), sh.lent() && !sh.permits.wanted()) {
-			all = b.heldUp(all, sh, now)
+			b.heldUp(sh, now)
 		}
 	}
-	all = b.endSpells(all, now)
+	news := b.reviewSpells(now)
 	lasts := len(b.spells) > 0
-	b.stalling.Store(lasts)
+	b.stalling.Store(slices.ContainsFunc(b.spells, func(s *spell) bool { return s.lasts(now) }))
 	// Only now may the next one be armed: two would write the same notes. Who took a
 	// loop meanwhile did not arm it, so the loops are looked at afterwards.
 	b.detecting.Store(false)
@@ -150,36 +164,34 @@ func (d *detector) fire(now int64) {
 	if slices.ContainsFunc(loops, (*runLoop).stands) && slices.ContainsFunc(loops[:min(len(loops), b.Shards())], (*runLoop).idle) {
 		b.seekThieves()
 	}
-	for _, told := range all {
-		shard, _, _ := strings.Cut(told.Why, ":")
-		b.fireChange(shard, told)
+	for _, s := range news {
+		s.tell(b)
 	}
 	b.followProcs()
 }
 
-// heldUp notes that the loop is held up, and appends that to all if it is news.
-func (b *Bus) heldUp(all []StateInfo, loop *runLoop, now int64) []StateInfo {
+// heldUp notes that the loop is held up.
+func (b *Bus) heldUp(loop *runLoop, now int64) {
 	stage := loop.watch.behind.Load()
-	if slices.ContainsFunc(b.spells, func(s spell) bool { return s.loop == loop && s.stage == stage }) {
-		return all
+	if !slices.ContainsFunc(b.spells, func(s *spell) bool { return s.loop == loop && s.stage == stage }) {
+		b.spells = append(b.spells, &spell{loop: loop, stage: stage, last: now})
 	}
-	b.spells = append(b.spells, spell{loop, stage, now})
-	return append(all, StateInfo{Stage: stage.name, State: "stalled", Why: fmt.Sprintf(
-		"shard %d: a handler has held it up for %v or longer; see StageConfig.Blocking", loop.index, b.cfg.Stall)})
 }
 
-// endSpells ends those that are over, and appends that to all.
-func (b *Bus) endSpells(all []StateInfo, now int64) []StateInfo {
-	for i := range b.spells {
-		if s := &b.spells[i]; s.loop.watch.behind.Load() == s.stage {
+// reviewSpells returns those that have begun or ended, of which the caller has to tell. A spell is kept
+// until the hooks know of its end, and one of which they are being told is left to a later look.
+func (b *Bus) reviewSpells(now int64) (news []*spell) {
+	for _, s := range b.spells {
+		if s.loop.watch.behind.Load() == s.stage {
 			s.last = now
-		} else if now-s.last >= spellOver {
-			all = append(all, StateInfo{Stage: s.stage.name, State: "unstalled", Why: fmt.Sprintf(
-				"shard %d: no handler of the stage has held it up for %v", s.loop.index, time.Duration(spellOver))})
+		}
+		if s.shown != s.lasts(now) && s.telling.CompareAndSwap(false, true) {
+			s.shown = !s.shown
+			news = append(news, s)
 		}
 	}
-	b.spells = slices.DeleteFunc(b.spells, func(s spell) bool { return now-s.last >= spellOver })
-	return all
+	b.spells = slices.DeleteFunc(b.spells, func(s *spell) bool { return !s.shown && !s.lasts(now) && !s.telling.Load() })
+	return news
 }
 
 // judge looks at who has the loop, and says whether a handler has begun to hold it up. One that

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"runtime"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -291,4 +292,46 @@ func TestAStageHoldsUpNoShardOnceAnotherHasTheLoop(t *testing.T) {
 		second.Open()
 		bustest.Drain(t, b)
 	})
+}
+
+// A hook that raises an alert may take seconds. Who follows the states would else see a stall for good, or miss one.
+func TestTheStatesOfAStallDoNotOvertakeASlowHook(t *testing.T) {
+	for _, slow := range []string{"stalled", "unstalled"} {
+		t.Run(slow, func(t *testing.T) {
+			bustest.Run(t, bus.Config{Shards: 1}, func(t *testing.T, b *bus.Bus) {
+				gate := make(chan struct{}, 2)
+				s := bustest.Stage(t, b, "s", bus.StageConfig{}, func(context.Context, *bus.Envelope) error { <-gate; return nil })
+				bustest.Start(t, b)
+				var mu sync.Mutex
+				var told []string
+				defer b.WatchStates(func(i bus.StateInfo) {
+					if i.State == slow {
+						time.Sleep(10 * time.Second)
+					}
+					mu.Lock()
+					defer mu.Unlock()
+					told = append(told, i.State)
+				})()
+				toldAfterAWhile := func() []string {
+					time.Sleep(time.Minute)
+					mu.Lock()
+					defer mu.Unlock()
+					return slices.Clone(told)
+				}
+				require.NoError(t, s.Publish(t.Context(), &bus.Envelope{}))
+				time.Sleep(time.Second)
+				gate <- struct{}{}
+				want := []string{"stalled", "unstalled"}
+				if slow == "unstalled" {
+					time.Sleep(3 * time.Second)
+					require.NoError(t, s.Publish(t.Context(), &bus.Envelope{}))
+					require.Equal(t, []string{"stalled", "unstalled", "stalled"}, toldAfterAWhile())
+					gate <- struct{}{}
+					want = slices.Repeat(want, 2)
+				}
+				require.Equal(t, want, toldAfterAWhile())
+				bustest.Drain(t, b)
+			})
+		})
+	}
 }
