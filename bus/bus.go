@@ -95,7 +95,7 @@ type Bus struct {
 		sheds   bool            // some stage has a shedder
 		shedOff bool            // the kill switch
 		kept    []PanicInfo     // see containLocked
-		givenUp []AbandonedInfo // during the drain, see abandonedAfter
+		givenUp []AbandonedInfo // during the drain and after it, see abandonedAfter and lookForLate
 	}
 	ended   chan struct{}                 // closed when the shutdown's report is there
 	noStage atomic.Pointer[RejectedError] // the latest refusal of a publish to a stage that does not exist

@@ -49,12 +49,13 @@ func (s *Stage) abandonedAfter(e *Envelope, err error) {
 
 // noteGivenUp lists e for the report, which the end of the bus does not find in s.
 func (s *Stage) noteGivenUp(e *Envelope) {
-	b := s.bus
+	s.bus.listGivenUp(AbandonedInfo{Stage: s.name, ID: e.id, TextID: e.TextID()})
+}
+
+func (b *Bus) listGivenUp(all ...AbandonedInfo) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if len(b.mu.givenUp) < maxListed {
-		b.mu.givenUp = append(b.mu.givenUp, AbandonedInfo{Stage: s.name, ID: e.id, TextID: e.TextID()})
-	}
+	b.mu.givenUp = append(b.mu.givenUp, all[:min(len(all), maxListed-len(b.mu.givenUp))]...)
 }
 
 // droppedAll is dropped for several, of which the journal is told at once.

@@ -415,8 +415,12 @@ func (b *Bus) abandonLate() {
 // lookForLate is one look at all stages. It reports whether nothing has come meanwhile.
 func (b *Bus) lookForLate() (done bool) {
 	n := b.late.Load()
+	var r Report
 	for _, s := range b.stagesNow() {
-		s.abandon(&Report{})
+		s.abandon(&r)
+	}
+	if len(r.Abandoned) > 0 { // the report may yet be written: it waits for the callbacks
+		b.listGivenUp(r.Abandoned...)
 	}
 	return b.late.CompareAndSwap(n, 0)
 }

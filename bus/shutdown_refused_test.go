@@ -118,3 +118,35 @@ func TestAPublishThatAShutdownOvertakesIsRefusedAsClosedNotAsFull(t *testing.T) 
 		finish(t, b)
 	})
 }
+
+// The journal lets a hop go only while Close waits for a callback. Who redoes what is listed would else lose it.
+func TestTheReportListsWhatIsAbandonedDuringTheWaitForCallbacks(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		journal := journalFunc(func(es []bus.Entry) error {
+			if es[0].Op == bus.OpAdvance {
+				time.Sleep(1500 * time.Millisecond)
+			}
+			return nil
+		})
+		synctest.Test(t, func(t *testing.T) {
+			b := newBus(t, bus.Config{Shards: shards, Journal: &journal})
+			first := addStage(t, b, "first", bus.StageConfig{}, acknowledge)
+			then := addStage(t, b, "then", bus.StageConfig{NoHandler: bus.NoHandlerHold}, nil)
+			require.NoError(t, b.Start())
+			slow := func(bus.Result) { time.Sleep(time.Minute) }
+			require.NoError(t, then.Publish(t.Context(), &bus.Envelope{Meta: &bus.Meta{ID: "queued"}, OnDone: slow}))
+			require.NoError(t, first.Publish(t.Context(), &bus.Envelope{Meta: &bus.Meta{ID: "late"}, Slip: bus.Via("then")}))
+			synctest.Wait()
+			require.ErrorIs(t, b.Close(), bus.ErrNotDrained)
+			r, _ := b.Shutdown(t.Context())
+			time.Sleep(time.Hour)
+			var listed []string
+			for _, a := range r.Abandoned {
+				listed = append(listed, a.TextID)
+			}
+			require.EqualValues(t, 2, r.Stats.Abandoned)
+			require.Equal(t, []string{"queued", "late"}, listed)
+			require.NoError(t, r.Stats.Check())
+		})
+	}
+}
