@@ -323,7 +323,7 @@ func (b *Bus) conclude(ctx context.Context, began int64, cuts bool, why string) 
 	for _, s := range b.stagesNow() {
 		s.close()
 	}
-	b.abandonAll(r)
+	endedLate := b.abandonAll(r)
 	b.dismissCrews()
 	b.timers.close()
 	b.over.Store(true)
@@ -332,7 +332,7 @@ func (b *Bus) conclude(ctx context.Context, began int64, cuts bool, why string) 
 	b.mu.Lock()
 	abandons := len(r.Abandoned)+len(b.mu.givenUp) > 0
 	b.mu.Unlock()
-	toldAll := b.callbacks.wait(ctx, b.cutNow) || ((cuts || abandons) && b.callbacks.waitBriefly(ctx))
+	toldAll := b.callbacks.wait(ctx, b.cutNow) || ((cuts || abandons || endedLate) && b.callbacks.waitBriefly(ctx))
 	r.Callbacks, r.calling = b.callbacks.pending(), !toldAll
 	if r.calling {
 		r.StuckCallback = b.callbacks.current()
@@ -370,7 +370,8 @@ const settleTime = time.Second
 // abandonAll gives up everything that is left. What moves at that moment, such
 // as an envelope between two stages, is waited for and given up as well, so
 // that the account balances. So is a publish in the journal, until its refusal is recorded.
-func (b *Bus) abandonAll(r *Report) {
+// endedLate says that it has waited with success: the callbacks of what has ended meanwhile have had no time yet.
+func (b *Bus) abandonAll(r *Report) (endedLate bool) {
 	var limit *time.Timer
 	for {
 		for _, s := range b.stagesNow() {
@@ -379,7 +380,7 @@ func (b *Bus) abandonAll(r *Report) {
 		b.ReadStats(&r.Stats)
 		balanced := r.Stats.Pending == 0 && r.Stats.Copies.Pending == 0 && r.Stats.Check() == nil
 		if balanced && b.untold.Load() <= 0 && b.drops.idle() && b.inJournal() == 0 {
-			return
+			return limit != nil
 		}
 		if limit == nil {
 			b.cancel(errBusClosed) // calls need not last through this wait: each is abandoned, so its failure is no nack
@@ -389,7 +390,7 @@ func (b *Bus) abandonAll(r *Report) {
 		select {
 		case <-b.wake:
 		case <-limit.C:
-			return
+			return false
 		}
 	}
 }

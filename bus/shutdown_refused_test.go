@@ -150,3 +150,31 @@ func TestTheReportListsWhatIsAbandonedDuringTheWaitForCallbacks(t *testing.T) {
 		})
 	}
 }
+
+// Nothing is abandoned here. Who exits after Shutdown would else lose the Result, and be told that its callback hangs.
+func TestShutdownWaitsForTheCallbackOfAnEndThatIsRecordedAfterItsDeadline(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		journal := journalFunc(func(es []bus.Entry) error {
+			if es[0].Op == bus.OpSettle {
+				time.Sleep(20 * time.Millisecond)
+			}
+			return nil
+		})
+		synctest.Test(t, func(t *testing.T) {
+			b := newBus(t, bus.Config{Shards: shards, Journal: &journal})
+			s := addStage(t, b, "s", bus.StageConfig{}, acknowledge)
+			require.NoError(t, b.Start())
+			told := make(chan bus.End, 1)
+			done := func(r bus.Result) { time.Sleep(time.Millisecond); told <- r.End }
+			require.NoError(t, s.Publish(t.Context(), &bus.Envelope{OnDone: done}))
+			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
+			defer cancel()
+			r, err := b.Shutdown(ctx)
+			before := len(told)
+			require.Equal(t, bus.Completed, <-told)
+			require.NoError(t, err)
+			require.Equal(t, 1, before)
+			require.NoError(t, r.Stats.Check())
+		})
+	}
+}
