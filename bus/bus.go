@@ -102,7 +102,8 @@ type Bus struct {
 	turns   permitClock
 	tenants tenants
 
-	watchList watchList
+	watchList  watchList
+	journalUse journalUse
 }
 
 // The phases of a bus's life.

@@ -1,9 +1,18 @@
 package bus
 
 import (
+	"sync/atomic"
+
 	"github.com/sedabus/seda/internal/invariant"
 	"github.com/sedabus/seda/internal/queue"
 )
+
+// journalUse counts the calls of the journal. Nothing else shows one that hangs on an accept: its
+// publisher is not accepted, not refused, and has found room.
+type journalUse struct {
+	running  atomic.Int64
+	returned atomic.Uint64
+}
 
 // journalCall is one call of the journal. It is what aside does, but pooled: there is one for each
 // publish and each claim.
@@ -30,8 +39,12 @@ func (b *Bus) newJournalCall(stage string, entries []Entry) *journalCall {
 // and so does a Goexit, which would else take along what is to be told next.
 func (j *journalCall) ask() (err error) {
 	if len(j.entries) > 0 {
+		use := &j.bus.journalUse
+		use.running.Add(1)
 		go j.start() // ends with the call
 		err = <-j.answer
+		use.returned.Add(1)
+		use.running.Add(-1)
 	}
 	if len(j.entries) <= queue.Len { // a trickle does not keep the memory of a burst
 		clear(j.entries)

@@ -48,6 +48,8 @@ type Stats struct {
 	MaxHandlers      int    // the limit; 0 is none
 	Panics           uint64 // recovered outside handlers: in callbacks, hooks, the journal and so on
 	JournalErrors    uint64 // entries that the journal refused after the accept
+	JournalCalls     uint64 // calls of the journal that have returned
+	JournalRunning   int    // and those that have not; if there are some while JournalCalls stands still, it hangs
 	DropsUntold      uint64 // drops not reported to Hooks.Drop, because it was too slow
 	CallbacksPending int    // completion callbacks not begun; from 8,192 on they slow down work that has one
 	Letters          LetterStats
@@ -258,6 +260,7 @@ func (b *Bus) ReadStats(dst *Stats) {
 	dst.MaxHandlers = b.maxHandlers()
 	dst.Panics = b.panics.Load()
 	dst.JournalErrors = b.journalErrors.Load()
+	dst.JournalCalls, dst.JournalRunning = b.journalUse.returned.Load(), int(b.journalUse.running.Load())
 	dst.DropsUntold = b.drops.untold()
 	dst.CallbacksPending = b.callbacks.pending()
 	dst.Letters = b.letters.Stats()

@@ -472,3 +472,36 @@ func TestWhatIsCancelledBeforeItIsDueIsNoLoad(t *testing.T) {
 		})
 	}
 }
+
+// gatedJournal records nothing until it is closed.
+type gatedJournal chan struct{}
+
+func (g gatedJournal) Append([]bus.Entry) error {
+	<-g
+	return nil
+}
+
+// Its publishers are neither accepted nor refused, nor do they wait for room: no other series moves.
+func TestAJournalThatHangsIsSeen(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		synctest.Test(t, func(t *testing.T) {
+			journal := make(gatedJournal)
+			b := bustest.New(t, bus.Config{Name: "a", Shards: shards, Journal: journal})
+			s := bustest.Stage(t, b, "s", bus.StageConfig{}, func(context.Context, *bus.Envelope) error { return nil })
+			reg := prometheus.NewRegistry()
+			require.NoError(t, metrics.Register(reg, metrics.Options{NoHistograms: true}, b))
+			bustest.Start(t, b)
+			go func() { _ = s.Publish(t.Context(), &bus.Envelope{}) }() // the account tells of it
+			time.Sleep(time.Minute)
+			during := scraped(t, reg)
+			close(journal)
+			time.Sleep(time.Minute)
+			after := scraped(t, reg)
+			require.InDelta(t, 1, during["seda_bus_journal_running bus=a"], 0)
+			require.Zero(t, during["seda_bus_journal_calls_total bus=a"])
+			require.Zero(t, after["seda_bus_journal_running bus=a"])
+			require.InDelta(t, 2, after["seda_bus_journal_calls_total bus=a"], 0, "the accept and the end")
+			require.EqualValues(t, 1, bustest.Drain(t, b).Stats.Completed)
+		})
+	}
+}

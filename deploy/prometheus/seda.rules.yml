@@ -79,6 +79,14 @@ groups:
         annotations:
           summary: '{{ $value | humanize }} completion callbacks of bus {{ $labels.bus }} wait for one that is slow or hangs'
           runbook: https://github.com/sedabus/seda/blob/main/docs/runbook.md#sedacallbacksbehind
+      - alert: SedaJournalHangs
+        expr: (seda_bus_journal_running > 0) and (increase(seda_bus_journal_calls_total[2m]) == 0)
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: '{{ $value | humanize }} calls of the journal of bus {{ $labels.bus }} have not returned, and work waits for them'
+          runbook: https://github.com/sedabus/seda/blob/main/docs/runbook.md#sedajournalhangs
       - alert: SedaShardHeldUp
         expr: avg_over_time(seda_stage_stalled_shards[5m]) > 0.5
         for: 2m

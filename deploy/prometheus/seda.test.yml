@@ -264,6 +264,25 @@ tests:
             exp_annotations:
               summary: '15 completion callbacks of bus shop wait for one that is slow or hangs'
               runbook: https://github.com/sedabus/seda/blob/main/docs/runbook.md#sedacallbacksbehind
+  - name: 'SedaJournalHangs: not if it is always busy, is idle, or is caught in one of its rare calls'
+    interval: 30s
+    input_series:
+      - {series: 'seda_bus_journal_running{bus="shop"}', values: '0x9 3x20'}
+      - {series: 'seda_bus_journal_calls_total{bus="shop"}', values: '0+10x9 100x20'}
+      - {series: 'seda_bus_journal_running{bus="busy"}', values: '9x30'}
+      - {series: 'seda_bus_journal_calls_total{bus="busy"}', values: '0+10x30'}
+      - {series: 'seda_bus_journal_running{bus="rare"}', values: '0x19 1 0x10'}
+      - {series: 'seda_bus_journal_calls_total{bus="rare"}', values: '7x20 8x10'}
+    alert_rule_test:
+      - eval_time: 8m
+        alertname: SedaJournalHangs
+      - eval_time: 10m
+        alertname: SedaJournalHangs
+        exp_alerts:
+          - exp_labels: {severity: critical, bus: shop}
+            exp_annotations:
+              summary: '3 calls of the journal of bus shop have not returned, and work waits for them'
+              runbook: https://github.com/sedabus/seda/blob/main/docs/runbook.md#sedajournalhangs
   - name: 'SedaShardHeldUp: a handler that does not return fires, one that is slow now and then does not'
     interval: 1m
     input_series:
