@@ -243,13 +243,13 @@ func (a *API) getEvents(w http.ResponseWriter, c *call) {
 func (a *API) stream(w http.ResponseWriter, out *http.ResponseController, c *call, r *reader) {
 	alive := clock.NewTimer(aliveEvery)
 	defer alive.Stop()
-	for more := false; ; {
+	for more, last := false, false; more || !last; {
 		if !more {
 			select {
 			case <-r.wake:
 			case <-alive.C:
 			case <-a.hub.done:
-				return
+				last = true // what is left, such as the end of the bus, cannot be asked for again
 			case <-c.Context().Done():
 				return
 			}

@@ -110,6 +110,33 @@ func TestEventsTellOfStatisticsChangesAndStates(t *testing.T) {
 	})
 }
 
+// A program closes the API right after its bus, while streams may still be sending what came before.
+func TestAStreamSendsWhatIsLeftBeforeItEnds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBus(t)
+		a := newAPI(t, b, tune.Options{})
+		var readers []func() (event, error)
+		for range 32 { // a select chooses by chance
+			readers = append(readers, events(t.Context(), a))
+		}
+		synctest.Wait() // each is in a write
+		require.Equal(t, 200, do(a, "POST", "/v1/letters/purge", `{"actor":"a","reason":"r"}`).Code)
+		_, err := b.Shutdown(t.Context())
+		require.NoError(t, err)
+		a.Close()
+		for _, next := range readers {
+			var got strings.Builder
+			for e, err := next(); err == nil; e, err = next() {
+				if e.name != api.EventStats {
+					got.WriteString(e.data)
+				}
+			}
+			require.Contains(t, got.String(), `"action":"purge"`)
+			require.Contains(t, got.String(), `"state":"closed"`)
+		}
+	})
+}
+
 func TestReadersGoOnWhereTheyWere(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := newAPI(t, newBus(t), tune.Options{History: 150})
