@@ -165,6 +165,21 @@ func TestAnEscapedSlashLeadsToNoPartOfAStage(t *testing.T) {
 	require.Empty(t, story(t, a))
 }
 
+func TestWhoWaitsAsToldMayWriteAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, err := tune.New(newBus(t), tune.Options{Open: true, WritesPerSecond: 0.05})
+		require.NoError(t, err)
+		defer a.Close()
+		require.Equal(t, 200, do(a, "POST", "/v1/letters/purge", annHolds).Code)
+		time.Sleep(5500 * time.Millisecond)
+		w := do(a, "POST", "/v1/letters/purge", annHolds)
+		problemOf(t, w, 429, api.TooMany)
+		require.Equal(t, "15", w.Header().Get("Retry-After"))
+		time.Sleep(15 * time.Second)
+		require.Equal(t, 200, do(a, "POST", "/v1/letters/purge", annHolds).Code)
+	})
+}
+
 func TestByDefaultAHundredWritesASecondPass(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, err := tune.New(newBus(t), tune.Options{Open: true})

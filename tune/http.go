@@ -171,8 +171,8 @@ func (a *API) astray(c *call) bool {
 	return run != "" && run != a.hub.start
 }
 
-// mayWrite says whether the holder of a credential is within the rate of writes.
-func (a *API) mayWrite(name string) bool {
+// writeWait is 0 if the holder of a credential is within the rate of writes, and else the time until it is, in whole seconds.
+func (a *API) writeWait(name string) time.Duration {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	l := a.mu.writes[name]
@@ -180,7 +180,11 @@ func (a *API) mayWrite(name string) bool {
 		l = rate.NewLimiter(rate.Limit(a.opt.WritesPerSecond), max(1, int(2*a.opt.WritesPerSecond)))
 		a.mu.writes[name] = l
 	}
-	return l.Allow()
+	if l.Allow() {
+		return 0
+	}
+	seconds := math.Ceil((1 - l.Tokens()) / a.opt.WritesPerSecond)
+	return time.Duration(min(max(1, seconds), math.MaxInt32)) * time.Second
 }
 
 // admit takes the body of a write in, within the limits.
@@ -190,9 +194,9 @@ func (a *API) admit(w http.ResponseWriter, c *call) *api.Problem {
 		return problem(http.StatusConflict, api.Conflict,
 			"this write is for another "+api.HeaderStart+": the program has restarted, or this is another replica")
 	}
-	if !a.mayWrite(c.id.name) {
+	if wait := a.writeWait(c.id.name); wait > 0 {
 		p := problem(http.StatusTooManyRequests, api.TooMany, "too many writes")
-		p.RetryWait = time.Second.String()
+		p.RetryWait = wait.String()
 		return p
 	}
 	if c.Method != http.MethodDelete {
