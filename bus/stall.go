@@ -122,6 +122,7 @@ type spell struct {
 	stage *Stage
 	last  int64 // when it was last seen to
 	shown bool  // what the hooks were told last is that it lasts
+	owed  bool  // it has begun anew, which they are yet to be told even if it is over by then
 
 	telling atomic.Bool // they have not returned from that: more news would overtake it
 }
@@ -185,12 +186,13 @@ func (b *Bus) reviewSpells(now int64) (news []*spell) {
 		if s.loop.watch.behind.Load() == s.stage {
 			s.last = now
 		}
-		if s.shown != s.lasts(now) && s.telling.CompareAndSwap(false, true) {
-			s.shown = !s.shown
+		s.owed = !s.shown && (s.owed || s.lasts(now))
+		if ended := s.shown && !s.lasts(now); (s.owed || ended) && s.telling.CompareAndSwap(false, true) {
+			s.shown, s.owed = !s.shown, false
 			news = append(news, s)
 		}
 	}
-	b.spells = slices.DeleteFunc(b.spells, func(s *spell) bool { return !s.shown && !s.lasts(now) && !s.telling.Load() })
+	b.spells = slices.DeleteFunc(b.spells, func(s *spell) bool { return !s.shown && !s.owed && !s.telling.Load() })
 	return news
 }
 

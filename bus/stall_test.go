@@ -335,3 +335,28 @@ func TestTheStatesOfAStallDoNotOvertakeASlowHook(t *testing.T) {
 		})
 	}
 }
+
+// Else neither the hooks nor the log would ever hear of it.
+func TestAStallThatIsOverBeforeASlowHookReturnsIsToldAfterwards(t *testing.T) {
+	bustest.Run(t, bus.Config{Shards: 1}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{}, func(context.Context, *bus.Envelope) error {
+			time.Sleep(time.Second)
+			return nil
+		})
+		bustest.Start(t, b)
+		told := make(chan string, 8)
+		defer b.WatchStates(func(i bus.StateInfo) {
+			if told <- i.State; i.State == "unstalled" {
+				time.Sleep(10 * time.Second)
+			}
+		})()
+		for range 2 {
+			require.NoError(t, s.Publish(t.Context(), &bus.Envelope{}))
+			time.Sleep(4 * time.Second)
+		}
+		time.Sleep(time.Minute)
+		require.Len(t, told, 4)
+		require.Equal(t, []string{"stalled", "unstalled", "stalled", "unstalled"}, []string{<-told, <-told, <-told, <-told})
+		bustest.Drain(t, b)
+	})
+}
