@@ -26,6 +26,7 @@ type callbacks struct {
 		sync.Mutex
 		todo    queue.FIFO[callback]
 		pool    queue.Pool[callback]
+		added   uint64 // ever
 		running bool
 		idle    chan struct{} // closed when nothing is left; nil while nobody waits
 		room    chan struct{} // closed when there is room again; nil while nobody waits
@@ -62,6 +63,7 @@ func (c *callbacks) init(b *Bus) {
 func (c *callbacks) add(f func(Result), r Result) {
 	c.mu.Lock()
 	c.left.Add(1)
+	c.mu.added++
 	slot, _ := c.mu.todo.Slot(&c.mu.pool)
 	*slot = callback{f, r}
 	c.startUnlock()
@@ -71,6 +73,7 @@ func (c *callbacks) add(f func(Result), r Result) {
 func (c *callbacks) addAll(cs *queue.Chunk[callback]) *queue.Chunk[callback] {
 	c.mu.Lock()
 	c.left.Add(int64(cs.Size()))
+	c.mu.added += uint64(cs.Size())
 	cs = c.mu.todo.PushChunk(&c.mu.pool, cs)
 	c.startUnlock()
 	return cs
@@ -236,6 +239,13 @@ func (ex *executor) giveWay() (now, paused int64) {
 
 // pending is the number of callbacks that have not begun.
 func (c *callbacks) pending() int { return int(c.left.Load()) }
+
+// begun is the number of callbacks that have begun.
+func (c *callbacks) begun() uint64 {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.mu.added - uint64(c.pending())
+}
 
 // current returns what the callback that has begun last was called with, or nil. How far cur is
 // follows from the counts, so that calling one costs nothing for this.

@@ -52,6 +52,7 @@ type Stats struct {
 	JournalRunning   int    // and those that have not; if there are some while JournalCalls stands still, it hangs
 	DropsUntold      uint64 // drops not reported to Hooks.Drop, because it was too slow
 	CallbacksPending int    // completion callbacks not begun; from 8,192 on they slow down work that has one
+	CallbacksBegun   uint64 // if some are pending while this stands still, one hangs
 	Letters          LetterStats
 	Stages           []StageStats
 }
@@ -262,7 +263,7 @@ func (b *Bus) ReadStats(dst *Stats) {
 	dst.JournalErrors = b.journalErrors.Load()
 	dst.JournalCalls, dst.JournalRunning = b.journalUse.returned.Load(), int(b.journalUse.running.Load())
 	dst.DropsUntold = b.drops.untold()
-	dst.CallbacksPending = b.callbacks.pending()
+	dst.CallbacksPending, dst.CallbacksBegun = b.callbacks.pending(), b.callbacks.begun()
 	dst.Letters = b.letters.Stats()
 }
 

@@ -505,3 +505,27 @@ func TestAJournalThatHangsIsSeen(t *testing.T) {
 		})
 	}
 }
+
+// How many wait does not tell a callback that hangs from callbacks that keep up.
+func TestACallbackThatHangsIsSeenInLittleTraffic(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		bustest.Run(t, bus.Config{Name: "a", Shards: shards}, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "s", bus.StageConfig{}, func(context.Context, *bus.Envelope) error { return nil })
+			reg := prometheus.NewRegistry()
+			require.NoError(t, metrics.Register(reg, metrics.Options{NoHistograms: true}, b))
+			bustest.Start(t, b)
+			gate := make(chan struct{})
+			for range 200 {
+				require.NoError(t, s.Publish(t.Context(), &bus.Envelope{OnDone: func(bus.Result) { <-gate }}))
+			}
+			time.Sleep(time.Minute)
+			during := scraped(t, reg)
+			close(gate)
+			time.Sleep(time.Minute)
+			require.InDelta(t, 199, during["seda_bus_callbacks_pending bus=a"], 0)
+			require.InDelta(t, 1, during["seda_bus_callbacks_total bus=a"], 0)
+			require.InDelta(t, 200, scraped(t, reg)["seda_bus_callbacks_total bus=a"], 0)
+			bustest.Drain(t, b)
+		})
+	}
+}

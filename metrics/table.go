@@ -116,6 +116,7 @@ var busFigures = []figure[busReading]{
 	{"abandoned_total", "Envelopes left when the bus ended; copies are not counted.", func(s *busReading) float64 { return number(s.Abandoned) }},
 	{"panics_total", "Panics recovered in callbacks, hooks and other code of the program that the bus calls.", func(s *busReading) float64 { return number(s.Panics) }},
 	{"drops_untold_total", "Dropped envelopes that the drop hook was not told of, because it was too slow.", func(s *busReading) float64 { return number(s.DropsUntold) }},
+	{"callbacks_total", "Completion callbacks that have begun.", func(s *busReading) float64 { return number(s.CallbacksBegun) }},
 	{"journal_calls_total", "Calls of the journal that have returned.", func(s *busReading) float64 { return number(s.JournalCalls) }},
 	{"journal_errors_total", "Entries that the journal refused after the accept.", func(s *busReading) float64 { return number(s.JournalErrors) }},
 	{"letters_added_total", "Dead letters stored.", func(s *busReading) float64 { return number(s.Letters.Added) }},

@@ -69,10 +69,7 @@ groups:
         # With little traffic it takes hours or days until thousands wait behind one that hangs.
         expr: |
           (seda_bus_callbacks_pending > 4096)
-          or (
-            (seda_bus_callbacks_pending > (seda_bus_callbacks_pending offset 10m > 0))
-            and (resets(seda_bus_callbacks_pending[10m]) == 0)
-          )
+          or ((seda_bus_callbacks_pending > 0) and (increase(seda_bus_callbacks_total[5m]) == 0))
         for: 2m
         labels:
           severity: critical

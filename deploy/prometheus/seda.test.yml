@@ -248,14 +248,19 @@ tests:
             exp_annotations:
               summary: '9k completion callbacks of bus shop wait for one that is slow or hangs'
               runbook: https://github.com/sedabus/seda/blob/main/docs/runbook.md#sedacallbacksbehind
-  - name: 'SedaCallbacksBehind: so do a few that only get more; not a few that come and go'
+  - name: 'SedaCallbacksBehind: so do a few of which none begins; not a few that come and go'
     interval: 1m
     input_series:
       - {series: 'seda_bus_callbacks_pending{bus="shop"}', values: '0x5 1+1x20'}
       - {series: 'seda_bus_callbacks_pending{bus="bank"}', values: '1 2 3 4 5 6 7 8 2 3 4 5 6 7 8 9 3 4 5 6 7'}
-      - {series: 'seda_bus_callbacks_pending{bus="even"}', values: '1x25'}
+      - {series: 'seda_bus_callbacks_pending{bus="even"}', values: '1x15 2x10'}
+      - {series: 'seda_bus_callbacks_pending{bus="idle"}', values: '0x25'}
+      - {series: 'seda_bus_callbacks_total{bus="shop"}', values: '0+1x5 5x20'}
+      - {series: 'seda_bus_callbacks_total{bus="bank"}', values: '0+9x20'}
+      - {series: 'seda_bus_callbacks_total{bus="even"}', values: '0+1x25'}
+      - {series: 'seda_bus_callbacks_total{bus="idle"}', values: '7x25'}
     alert_rule_test:
-      - eval_time: 15m
+      - eval_time: 10m
         alertname: SedaCallbacksBehind
       - eval_time: 20m
         alertname: SedaCallbacksBehind
