@@ -45,9 +45,9 @@ type Hooks struct {
 	// change returns. There are exceptions to that wait. Shutdown waits for the hook until a
 	// second after its context has ended, and Close waits for a second. A topic that has
 	// detached a subscriber does not wait, nor does a shard that could not be pinned. Run can
-	// shut the bus down while the call for "started" is still in progress.
-	// A Shutdown or Close from elsewhere does not wait for that call either, so "started" may then
-	// arrive after "draining" or "closed".
+	// shut the bus down while the call for "started" is still in progress. A Shutdown or Close
+	// from elsewhere does not wait for that call either, so "started" may then arrive after
+	// "draining" or "closed".
 	//
 	// If a pause or a suspension begins or ends while the hook is told of the previous such
 	// change, it may be told of the newer one twice, so that its last call shows what holds.
