@@ -275,6 +275,21 @@ func (b *watchedBody) Close() error {
 	return b.ReadCloser.Close()
 }
 
+// So it is with the server's own body, which the handler gets whenever the request does not wait.
+func TestABodyThatHasEndedStaysSoAfterClose(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newH2Bed(t, shedhttp.Config{}, func(w http.ResponseWriter, r *http.Request) {
+			_, _ = io.Copy(w, r.Body)
+			assert.NoError(t, r.Body.Close())
+			_, err := r.Body.Read(make([]byte, 1))
+			assert.ErrorIs(t, err, io.EOF)
+		}, nil)
+		assert.Equal(t, "at once", b.do(b.request("/", strings.NewReader("at once"))).body)
+		b.occupy()
+		assert.Equal(t, "waited", b.do(b.request("/", strings.NewReader("waited"))).body)
+	})
+}
+
 // Neither a deadline nor Close ends the read ahead here, and the client sends no more.
 func TestAReadAfterCloseDoesNotWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

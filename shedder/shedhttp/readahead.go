@@ -81,6 +81,7 @@ type readAhead struct {
 	received, trailer http.Header
 
 	over atomic.Bool   // the request waits no longer
+	eof  atomic.Bool   // Read has reached the end; as with the server's own body, Close does not undo that
 	done chan struct{} // closed when the goroutine has ended
 	stop sync.Once     // of endRead: w must not be used after finish, and Close may come later
 
@@ -163,6 +164,9 @@ func (a *readAhead) keep(p []byte, err error) (held, free int64) {
 
 // Read returns what was read ahead, and then goes on with the rest of the body.
 func (a *readAhead) Read(p []byte) (int, error) {
+	if a.eof.Load() {
+		return 0, io.EOF
+	}
 	// What is there comes first: the client may send no more until it has had an answer.
 	n, err := a.take(p)
 	if n == 0 && err == nil && len(p) > 0 {
@@ -173,6 +177,7 @@ func (a *readAhead) Read(p []byte) (int, error) {
 	}
 	if errors.Is(err, io.EOF) {
 		maps.Copy(a.trailer, a.received)
+		a.eof.Store(true)
 	}
 	return n, err
 }
