@@ -48,6 +48,10 @@
 // Put an http.TimeoutHandler around the Middleware, not inside it. It returns while its handler
 // is still running, so the place would be given back too early.
 //
+// Handlers get a wrapped ResponseWriter, which is no http.Pusher. Nor can http.MaxBytesReader close an
+// HTTP/1 connection through it: the server reads up to 256 KiB more of a body that is too large before it
+// answers. An http.MaxBytesHandler around the Middleware avoids that.
+//
 // A client that sends its body or reads its answer slowly holds a place for as long as it
 // likes, even beyond [Config.Timeout], and Concurrency such clients shut out all others. Set
 // ReadTimeout and WriteTimeout of the http.Server, or put a buffering proxy in front.
