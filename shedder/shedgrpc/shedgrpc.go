@@ -137,7 +137,11 @@ func New(c Config) (*Interceptors, error) {
 
 // failed is the default of Config.Failed.
 func failed(err error) bool {
-	switch status.Code(err) {
+	st, ok := status.FromError(err)
+	if !ok { // as the server does before it answers
+		st = status.FromContextError(err)
+	}
+	switch st.Code() {
 	case codes.Unknown, codes.DeadlineExceeded, codes.Internal, codes.Unavailable, codes.DataLoss:
 		return true
 	default:

@@ -3,6 +3,7 @@ package shedgrpc_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"runtime"
 	"strconv"
@@ -444,6 +445,10 @@ func TestFailed(t *testing.T) {
 	require.Equal(t, codes.Unknown, status.Code(b.check(t.Context())))
 	_, after := b.policy.learnt()
 	require.Equal(t, before+1, after)
+	answer = fmt.Errorf("query: %w", context.Canceled)
+	require.Equal(t, codes.Canceled, status.Code(b.check(t.Context())))
+	_, last := b.policy.learnt()
+	require.Equal(t, after, last, "it goes by the code that the client gets")
 }
 
 func TestFailedIsNotAskedAboutASuccess(t *testing.T) {
