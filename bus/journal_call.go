@@ -43,8 +43,8 @@ func (j *journalCall) ask() (err error) {
 		use.running.Add(1)
 		go j.start() // ends with the call
 		err = <-j.answer
+		use.running.Add(-1) // first: a reading that has it as returned must not have it as running
 		use.returned.Add(1)
-		use.running.Add(-1)
 	}
 	if len(j.entries) <= queue.Len { // a trickle does not keep the memory of a burst
 		clear(j.entries)

@@ -104,6 +104,9 @@ func (a *API) heldUp(s *bus.StageStats) (text string) {
 	if n := callbacksBehind(a.bus.CallbacksPending()); n > 0 {
 		text += fmt.Sprintf("; %d completion callbacks wait for a slow one and hold the handlers up", n)
 	}
+	if a.journalHangs() {
+		text += "; the journal hangs, and more handlers would wait for it too"
+	}
 	switch a.waitsFor(s) {
 	case api.WaitsForSubscribers:
 		text += "; it waits for a subscriber that is full"

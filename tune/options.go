@@ -130,6 +130,7 @@ type API struct {
 	hub       hub       // of events
 	flows     edgeRates // of the graph
 	recent    *recorder
+	hangs     hangWatch
 	page      http.Handler
 	auditor   auditor
 	recorded  func(api.Entry) // is told of each entry under mu

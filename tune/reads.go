@@ -72,12 +72,14 @@ func callbacksBehind(pending int) int {
 }
 
 func (a *API) wireBus(s *reading) api.Bus {
+	journal, callback := a.hangs.in(&s.Stats)
 	return api.Bus{
 		Name: s.Name, Phase: a.bus.Phase(), Holds: wireHolds(a.bus.Holds()),
 		Accepted: s.Accepted, Completed: s.Completed, Lettered: s.DeadLettered, Abandoned: s.Abandoned, Pending: s.Pending,
 		Dropped: byReason(&s.Dropped), Refused: byReason(&s.Refused),
 		Handlers: s.Handlers, MaxHandlers: s.MaxHandlers, Letters: s.Letters.Count, LatestLetter: s.Letters.Added, SheddingOff: !a.bus.Shedding(),
 		CallbacksBehind: callbacksBehind(s.CallbacksPending), Shards: a.bus.Shards(), Stalled: a.wireStalls(s),
+		JournalHangs: journal, CallbackHangs: callback,
 	}
 }
 

@@ -85,6 +85,7 @@ func (r *recorder) take() {
 	r.api.bus.ReadStats(now)
 	m.last, m.spare = now, old
 	r.api.moveOn(now)
+	r.api.hangs.note(now)
 	secs := now.At.Sub(old.At).Seconds()
 	if secs <= 0 {
 		return

@@ -238,3 +238,26 @@ func TestAPhoneUsesItsWidth(t *testing.T) {
 	assert.Greater(t, evaluate[int](p, `document.querySelector(".said").offsetWidth`), 390/2)
 	assert.True(t, evaluate[bool](p, `document.querySelector("header button").offsetTop < document.querySelector("nav").offsetTop`), "beside the name, not in a third row")
 }
+
+// The stages of such a bus look idle.
+func TestWhatHangsIsTheFirstThingSaid(t *testing.T) {
+	t.Parallel()
+	address, now := serveScripted(t)
+	set := func(second int64, b api.Bus) {
+		now.Store(&api.Stages{At: time.Unix(second, 0), Bus: b, Stages: []api.Stage{}})
+	}
+	set(30, api.Bus{})
+	p := openPage(t, address)
+	p.shows("One moment")
+	journal, callback := time.Unix(0, 0), time.Unix(10, 0)
+	set(31, api.Bus{JournalHangs: &journal, CallbackHangs: &callback})
+	p.shows("The journal hangs")
+	p.shows("No call of the journal has returned for 31")
+	p.shows("wait for the journal")
+	set(32, api.Bus{CallbackHangs: &callback})
+	p.shows("A callback hangs")
+	p.shows("(OnDone) has not returned for 22")
+	p.shows("Results wait")
+	set(33, api.Bus{})
+	p.shows("Healthy")
+}

@@ -51,6 +51,8 @@ const toldNo = (refused) => `Publishers are told no, ${perSecond(refused.reduce(
 // untroubled is what can be said while no stage is in trouble. A publish to a name that no
 // stage has is refused by the bus alone, and a queue with room is no trouble yet.
 export function untroubled({ now, rates }) {
+  if (now.bus.journal_hangs_since) return 'Publishers and finished work wait for the journal.';
+  if (now.bus.callback_hangs_since) return 'Results wait for a completion callback.';
   const { refused } = rates.get('');
   const n = now.stages.reduce((sum, s) => sum + s.depth, 0);
   if (!refused.length && !n && !now.stages.some((s) => s.waiters)) return 'Nothing is refused, nothing fails, nobody waits.';
@@ -152,6 +154,7 @@ export function overall(model) {
 function headline(bus, r, troubled, held) {
   if (bus.phase && bus.phase !== 'running') return { level: 'bad', title: bus.phase === 'new' ? 'Not started' : bus.phase === 'draining' ? 'Shutting down' : 'Closed' };
   if (!r.known) return { level: '', title: 'One moment' };
+  if (bus.journal_hangs_since) return { level: 'bad', title: 'The journal hangs' };
   if (bus.holds?.length) return { level: 'bad', title: 'Admission is paused' };
   if (bus.callbacks_behind) return { level: 'bad', title: 'A callback holds up all handlers' };
   if (held.length) {
@@ -167,6 +170,7 @@ function headline(bus, r, troubled, held) {
   if (hung) return { level: 'bad', title: `Handlers of ${hung.s.name} hang` };
   const still = troubled.find((x) => x.health.still && !x.s.parked); // else it waits for a later one
   if (still) return { level: bad.length ? 'bad' : 'warn', title: `${still.s.name} stands still` };
+  if (bus.callback_hangs_since) return { level: 'bad', title: 'A callback hangs' };
   const failing = r.letters + r.droppedSum;
   if (failing > 0) return { level: bad.length ? 'bad' : 'warn', title: `${share(failing / (failing + r.out))} of the work fails` };
   if (r.refusedSum > 0) return { level: 'warn', title: 'Publishers are told no' };

@@ -60,6 +60,7 @@ function Verdict({ all }) {
   const { bus } = model.now;
   const r = model.rates.get('');
   const old = !model.link.up; // nobody knows what is now
+  const lasted = (since) => time((Date.parse(model.now.at) - Date.parse(since)) / 1000);
   const busy = bus.max_handlers ? `${count(bus.handlers)} of ${count(bus.max_handlers)}` : count(bus.handlers);
   return html`<section class=${'verdict ' + (old ? '' : all.level)} aria-label="Verdict">
     <div><h2>${old ? 'Last known: ' : all.level && html`<${Mark} level=${all.level} />`}${all.title}</h2>
@@ -71,6 +72,8 @@ function Verdict({ all }) {
       <div><dt>handlers at work</dt><dd>${busy}</dd></div>
       <div class=${bus.letters ? 'warn' : ''}><dt>dead letters</dt><dd>${bus.letters ? html`<a href="#/letters">${count(bus.letters)}</a>` : 0}</dd></div>
     </dl>
+    ${bus.journal_hangs_since && html`<p>No call of the journal has returned for ${lasted(bus.journal_hangs_since)}. Look at what it writes to. More handlers do not help.</p>`}
+    ${bus.callback_hangs_since && html`<p>A completion callback (OnDone) has not returned for ${lasted(bus.callback_hangs_since)}, and others wait behind it.</p>`}
     ${bus.callbacks_behind && html`<p>${count(bus.callbacks_behind)} completion callbacks (OnDone) wait for a slow one. More handlers do not help.</p>`}
     <a href="#/bus">Limits of the bus</a>${bus.shedding_off && html`<span class="owner"> All shedding is off.</span>`}</div>
     <${Chart} label="Load of the bus in the last 15 minutes" unit="/s" points=${model.course} problem=${model.noCourse} height=${104} beside

@@ -100,6 +100,12 @@ func busLines(b *api.Bus) []table.Line {
 		{Text: fmt.Sprintf("  accepted %s = completed %s + dead-lettered %s + dropped %s + abandoned %s + pending %s",
 			table.Count(b.Accepted), table.Count(b.Completed), table.Count(b.Lettered), table.Count(reading.Total(b.Dropped)), table.Count(b.Abandoned), table.Count(b.Pending))},
 	}}
+	if b.JournalHangs != nil {
+		lines = append(lines, table.Line{{Text: "no call of the journal has returned since " + moment(*b.JournalHangs), Style: table.Red}})
+	}
+	if b.CallbackHangs != nil {
+		lines = append(lines, table.Line{{Text: "a completion callback has not returned since " + moment(*b.CallbackHangs), Style: table.Red}})
+	}
 	if b.CallbacksBehind > 0 {
 		lines = append(lines, table.Line{{Text: table.Count(b.CallbacksBehind) + " completion callbacks wait for a slow one, and handlers with them", Style: table.Red}})
 	}

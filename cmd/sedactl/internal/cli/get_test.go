@@ -33,6 +33,9 @@ func TestGetTellsOfShardsOnlyWhereThereAreSome(t *testing.T) {
 	require.Equal(t, []string{"shard 2 is the busiest, with 13% of recent work"}, texts(heatLines(&api.Heat{Shard: 2, ShardShare: .13})))
 	require.Empty(t, heatLines(&api.Heat{}), "it has done nothing")
 	require.Empty(t, heatLines(nil))
+	require.Equal(t, []string{
+		"no call of the journal has returned since 2030-01-02 03:04:05", "a completion callback has not returned since 2030-01-02 03:04:05",
+	}, texts(busLines(&api.Bus{JournalHangs: &since, CallbackHangs: &since}))[1:3])
 	require.Len(t, busLines(&api.Bus{}), 2, "the account and an empty line")
 }
 

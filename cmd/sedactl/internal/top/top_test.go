@@ -91,6 +91,19 @@ func TestView(t *testing.T) {
 `+keysLine+"\n", text(m, 24))
 }
 
+func TestWhatHangsIsSaid(t *testing.T) {
+	t.Parallel()
+	m := &Model{}
+	s := at(1)
+	s.Bus.CallbackHangs = new(s.At.Add(-9 * time.Second))
+	m.Reading(s)
+	assert.Contains(t, text(m, 24), "\na completion callback has not returned for 9.00s\n")
+	s = at(2)
+	s.Bus.JournalHangs, s.Bus.CallbackHangs = new(s.At.Add(-72*time.Second)), &s.At
+	m.Reading(s)
+	assert.Contains(t, text(m, 24), "\nno call of the journal has returned for 72.0s\n")
+}
+
 func TestBusyIsOfTheLastSeconds(t *testing.T) {
 	t.Parallel()
 	m := &Model{}

@@ -89,6 +89,8 @@ func (m *Model) head() []table.Line {
 		wrong = table.Line{{Text: table.Clean(m.trouble), Style: table.Red}}
 	case m.silence >= late:
 		wrong = table.Line{{Text: fmt.Sprintf("nothing new for %.0f s", m.silence.Seconds()), Style: table.Red}}
+	case s.Bus.JournalHangs != nil:
+		wrong = table.Line{{Text: "no call of the journal has returned for " + table.Duration(s.At.Sub(*s.Bus.JournalHangs)), Style: table.Red}}
 	case s.Bus.CallbacksBehind > 0:
 		wrong = table.Line{{Text: table.Count(s.Bus.CallbacksBehind) + " completion callbacks wait for a slow one", Style: table.Red}}
 	case len(s.Bus.Stalled) > 0:
@@ -98,6 +100,8 @@ func (m *Model) head() []table.Line {
 			text += fmt.Sprintf(", and %d more", more)
 		}
 		wrong = table.Line{{Text: table.Clean(text), Style: table.Red}}
+	case s.Bus.CallbackHangs != nil:
+		wrong = table.Line{{Text: "a completion callback has not returned for " + table.Duration(s.At.Sub(*s.Bus.CallbackHangs)), Style: table.Red}}
 	case len(s.Bus.Holds) > 0:
 		wrong = table.Line{{Text: table.Clean("paused by " + s.Bus.Holds[0].By), Style: table.Yellow}}
 	case s.Bus.SheddingOff:

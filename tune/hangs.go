@@ -1,0 +1,76 @@
+package tune
+
+import (
+	"sync"
+	"time"
+
+	"github.com/sedabus/seda/bus"
+)
+
+// hangsAfter is how long a standstill has been seen before it is reported.
+const hangsAfter = 5 * time.Second
+
+// hangWatch notices that the journal or a callback does not return. One reading of the bus
+// cannot tell: it has counts of their calls, but no ages.
+type hangWatch struct {
+	mu struct {
+		sync.Mutex
+		journal, callback standstill
+	}
+}
+
+// standstill is a count that has not moved although work waits. Its zero value is none.
+type standstill struct {
+	count uint64
+	since time.Time
+}
+
+func (s *standstill) note(at time.Time, count uint64, waiting int) {
+	switch {
+	case waiting == 0:
+		*s = standstill{}
+	case s.since.IsZero() || count != s.count:
+		*s = standstill{count, at}
+	}
+}
+
+// lasting returns since when it lasts, if that is long and it goes on in a later reading; else nil.
+func (s *standstill) lasting(at time.Time, count uint64, waiting int) *time.Time {
+	if s.since.IsZero() || waiting == 0 || count != s.count || at.Sub(s.since) < hangsAfter {
+		return nil
+	}
+	return new(s.since.UTC())
+}
+
+// note is called with each reading of the recorder.
+func (w *hangWatch) note(s *bus.Stats) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.mu.journal.note(s.At, s.JournalCalls, s.JournalRunning)
+	w.mu.callback.note(s.At, s.CallbacksBegun, s.CallbacksPending)
+}
+
+// in returns since when each hangs in a reading; nil for one that does not.
+func (w *hangWatch) in(s *bus.Stats) (journal, callback *time.Time) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.mu.journal.lasting(s.At, s.JournalCalls, s.JournalRunning), w.mu.callback.lasting(s.At, s.CallbacksBegun, s.CallbacksPending)
+}
+
+// journalWasBusy says whether the recorder's latest reading found a call of the journal.
+func (w *hangWatch) journalWasBusy() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return !w.mu.journal.since.IsZero()
+}
+
+// journalHangs is for those who have not read the whole bus, and spares them that where it can.
+func (a *API) journalHangs() (hangs bool) {
+	if a.hangs.journalWasBusy() {
+		a.readings.look(func(s *reading) {
+			since, _ := a.hangs.in(&s.Stats)
+			hangs = since != nil
+		})
+	}
+	return hangs
+}
