@@ -74,8 +74,9 @@ func (b *Bus) Run(ctx context.Context) error {
 // Shutdown stops publishes from outside, wakes every waiter, and lets accepted work finish
 // until ctx ends. Hops, retries and publishes from inside the bus continue. Shutdown does not
 // wait for a retry, or a publish for later, that is due after ctx's deadline. Unfinished
-// envelopes are then abandoned and get that Result; Shutdown waits for their callbacks for up
-// to a second after ctx has ended.
+// envelopes are then abandoned and get that Result. After ctx has ended, Shutdown still waits
+// for such last ends to be reported, as [Bus.Close] does: up to a second each for the journal
+// and hooks, the callbacks, and the State hook. So it may return three seconds late.
 //
 // With a ctx that has already ended, Shutdown drains nothing, like Close. So do not pass the
 // context that a signal has just cancelled: make a new one with a timeout.
