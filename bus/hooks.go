@@ -49,8 +49,10 @@ type Hooks struct {
 	// from elsewhere does not wait for that call either, so "started" may then arrive after
 	// "draining" or "closed".
 	//
-	// If a pause or a suspension begins or ends while the hook is told of the previous such
-	// change, it may be told of the newer one twice, so that its last call shows what holds.
+	// If a pause or a suspension begins or ends, or the kill switch changes, while the hook is
+	// told of an earlier such change, it may be told of the newer one several times, so that its
+	// last call shows what holds. The call that made the earlier change waits for that too, and
+	// for as long as others keep overtaking it.
 	// "stalled" and "unstalled" wait for the previous such call about their stage and shard.
 	//
 	// Keep the hook short if changes are made through package tune: further changes of settings
