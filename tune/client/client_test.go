@@ -405,6 +405,7 @@ func TestTheTokenStaysBelowThePrefix(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "token")
 	require.NoError(t, os.WriteFile(file, []byte(token), 0o600))
 	echo := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { _, _ = w.Write([]byte(r.Header.Get("Authorization"))) })
+	refuse := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusUnauthorized) })
 	for _, c := range []struct {
 		prefix, path string
 		sent         bool
@@ -421,6 +422,10 @@ func TestTheTokenStaysBelowThePrefix(t *testing.T) {
 			var got strings.Builder
 			require.NoError(t, to.Fetch(t.Context(), c.path, &got))
 			assert.Equal(t, c.sent, strings.Contains(got.String(), token), "%+v", c)
+			to, _ = serve(t, refuse, client.Config{Server: "http://localhost" + c.prefix, TokenFile: file})
+			err := to.Fetch(t.Context(), c.path, &got)
+			require.ErrorContains(t, err, "401")
+			assert.Equal(t, !c.sent, strings.Contains(err.Error(), "no token is sent outside /seda"), "%+v: %v", c, err)
 		})
 	}
 }

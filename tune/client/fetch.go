@@ -26,7 +26,11 @@ func (c *Client) Fetch(ctx context.Context, path string, w io.Writer) error {
 	}
 	defer res.Body.Close() //nolint:errcheck // it was only read
 	if res.StatusCode != http.StatusOK {
-		return fetchError(fmt.Sprintf("client: %s answers %s for %s", c.Server(), res.Status, at.Path))
+		text := fmt.Sprintf("client: %s answers %s for %s", c.Server(), res.Status, at.Path)
+		if res.StatusCode == http.StatusUnauthorized && !c.belowPrefix(&u) {
+			text += "; no token is sent outside " + c.base.Path
+		}
+		return fetchError(text)
 	}
 	if _, err := io.Copy(w, res.Body); err != nil {
 		return c.unreachable(ctx, err)
