@@ -57,8 +57,8 @@ type Config struct {
 	// hook. So a logger that blocks, as on a full pipe, holds up these hooks, a worker whose
 	// handler has panicked, and the return of Start, Tune, SetShedding and calls that set or
 	// lift a [Hold]; their change is already in force. Statistics do not wait for it, and
-	// Shutdown waits only as long as for the State hook: that is, until a second after its
-	// context has ended, even if all work is done. Publishing goes on, but a handler that keeps
+	// Shutdown waits only as long as for the State hook, but that can be beyond the end of its
+	// context, even if all work is done. Publishing goes on, but a handler that keeps
 	// panicking costs its stage one more worker each second. If the log's reader can stall, use
 	// a slog.Handler that drops lines instead of waiting.
 	Logger *slog.Logger

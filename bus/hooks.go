@@ -42,8 +42,8 @@ type Hooks struct {
 	// Panic is called after a handler, callback or hook panicked.
 	Panic func(PanicInfo)
 	// State is called after the bus or a stage has changed state, before the call that made the
-	// change returns. There are exceptions to that wait. Shutdown waits for the hook until a
-	// second after its context has ended, and Close waits for a second. A topic that has
+	// change returns. There are exceptions to that wait. Once its context and its other waits
+	// have ended, Shutdown waits a second more for the hook, as Close does. A topic that has
 	// detached a subscriber does not wait, nor does a shard that could not be pinned. Run can
 	// shut the bus down while the call for "started" is still in progress. A Shutdown or Close
 	// from elsewhere does not wait for that call either, so "started" may then arrive after
