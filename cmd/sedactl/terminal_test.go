@@ -71,6 +71,11 @@ func TestTopInARealTerminal(t *testing.T) {
 	m.shows("concurrency 7: must be at most 6")
 	assert.Equal(t, 6, store.Config().Concurrency)
 
+	m.tmux("set-buffer", "python3 x.py --a")
+	m.tmux("paste-buffer", "-p")
+	m.shows("pasted text is not taken for keys")
+	assert.Empty(t, store.Holds())
+
 	m.tmux("send-keys", "/", "sto")
 	_, below, _ := strings.Cut(m.shows("with: sto_"), "with: sto_")
 	assert.Empty(t, strings.TrimSpace(below), "nothing is left of what was drawn before")

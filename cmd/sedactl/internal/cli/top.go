@@ -18,10 +18,10 @@ import (
 	"github.com/sedabus/seda/tune/client"
 )
 
-// What the terminal is told before and after.
+// What the terminal is told before and after. In between it marks what is pasted.
 const (
-	enterScreen = "\x1b[?1049h"
-	leaveScreen = "\x1b[?1049l"
+	enterScreen = "\x1b[?1049h\x1b[?2004h"
+	leaveScreen = "\x1b[?2004l\x1b[?1049l"
 	goHome      = "\x1b[H"
 
 	resizeEvery = 250 * time.Millisecond // how soon another size of the terminal is seen
@@ -48,7 +48,7 @@ type live struct {
 	s      *session
 	model  top.Model
 	screen *table.Screen
-	keys   chan []byte
+	keys   chan []top.Key
 	news   chan news
 	orders chan errand // one after the other, so that the last one counts
 	told   chan outcome
@@ -103,7 +103,7 @@ func runTop(ctx context.Context, s *session, _ []string) (err error) {
 			err = e
 		}
 	}()
-	l := &live{s: s, keys: make(chan []byte), news: make(chan news), orders: make(chan errand, maxOrders), told: make(chan outcome)}
+	l := &live{s: s, keys: make(chan []top.Key), news: make(chan news), orders: make(chan errand, maxOrders), told: make(chan outcome)}
 	if l.screen, err = table.NewScreen(s.env.Stdout, s.colour); err != nil {
 		return err
 	}
@@ -183,8 +183,8 @@ var (
 )
 
 // press gives keys to the model, and returns true when the user will wait for nothing more.
-func (l *live) press(sent []byte) bool {
-	for _, k := range top.Keys(sent) {
+func (l *live) press(sent []top.Key) bool {
+	for _, k := range sent {
 		switch order := l.model.Key(k); order.Verb {
 		case top.Quit:
 			if l.pending == 0 || l.leaving || k == top.Interrupt {
@@ -231,14 +231,15 @@ func comesBack(err error) bool { return codeOf(err) == ExitUnreachable || codeOf
 // terminal cannot be called off.
 func (l *live) readKeys(ctx context.Context) {
 	defer close(l.keys)
+	var board top.Keyboard
+	buf := make([]byte, 64)
 	for {
-		buf := make([]byte, 64)
 		n, err := l.s.env.Stdin.Read(buf)
 		if err != nil {
 			return
 		}
 		select {
-		case l.keys <- buf[:n]:
+		case l.keys <- board.Keys(buf[:n], n == len(buf)):
 		case <-ctx.Done():
 			return
 		}

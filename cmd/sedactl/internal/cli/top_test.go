@@ -213,3 +213,47 @@ func TestTopDoesNotFallBehindOnASlowLine(t *testing.T) {
 		})
 	}
 }
+
+func straight(w http.ResponseWriter, r *http.Request, a *tune.API) { a.ServeHTTP(w, r) }
+
+// Keys that are held down pile up on a slow line, and a read ends wherever its buffer does.
+func TestTopReadsAKeyThatComesInTwoParts(t *testing.T) {
+	t.Parallel()
+	for n := range 3 {
+		arrows := strings.Repeat("j", n) + strings.Repeat("\x1b[B", 100)
+		concurrency, err := topOf(t, straight, "/hidden\r", arrows, "+", "q")
+		require.NoError(t, err)
+		assert.Equal(t, 1, concurrency, "the first byte of an arrow is no Esc, which ends the filter")
+	}
+	concurrency, err := topOf(t, straight, "c2\x1b[", "B\r", "q")
+	require.NoError(t, err)
+	assert.Equal(t, 2, concurrency, "its last byte is no letter")
+}
+
+func TestTopTakesNoPastedTextForKeys(t *testing.T) {
+	t.Parallel()
+	const begin, end = "\x1b[200~", "\x1b[201~"
+	for name, c := range map[string]struct {
+		keys    []string
+		changes int64
+	}{
+		"a command":           {[]string{begin + "python3 x.py --a=1\rc3\r" + end}, 0},
+		"a long one":          {[]string{begin + strings.Repeat("py + \x1b[0m", 100) + end}, 0},
+		"in parts":            {[]string{"\x1b", "[20", "0~py+", "+\x1b", "[201", "~"}, 0},
+		"as an answer":        {[]string{"p", begin + "yes" + end, "y"}, 0},
+		"as a number":         {[]string{"c", begin + "3\r" + end, "\x1b"}, 0},
+		"a number, and Enter": {[]string{"c", begin + "3\r" + end, "\r"}, 1},
+		"a key after it":      {[]string{begin + "q" + end + "+"}, 1},
+		"without an end":      {[]string{begin + "+", "\x03"}, 0},
+	} {
+		var changes atomic.Int64
+		_, err := topOf(t, func(w http.ResponseWriter, r *http.Request, a *tune.API) {
+			if r.Method != http.MethodGet {
+				changes.Add(1)
+			}
+			a.ServeHTTP(w, r)
+		}, append(c.keys, "q", "\x03")...)
+		assert.NoError(t, err, name)
+		assert.Equal(t, c.changes, changes.Load(), name)
+	}
+}

@@ -224,6 +224,9 @@ func (m *Model) Key(k Key) Order {
 	if k == Interrupt {
 		return Order{Verb: Quit}
 	}
+	if k >= pasted {
+		return m.paste(k - pasted)
+	}
 	switch m.mode {
 	case filtering, entering:
 		return m.typed(k)
@@ -254,6 +257,15 @@ func (m *Model) Key(k Key) Order {
 	default:
 		return m.change(k)
 	}
+	return Order{}
+}
+
+// paste handles a character of a pasted text, which only an input takes.
+func (m *Model) paste(k Key) Order {
+	if m.mode == filtering || m.mode == entering {
+		return m.typed(k)
+	}
+	m.mode, m.note = browsing, "pasted text is not taken for keys"
 	return Order{}
 }
 

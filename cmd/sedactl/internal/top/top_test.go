@@ -346,3 +346,6 @@ func TestTheSelectedStageSaysWhyMoreHandlersDoNotHelp(t *testing.T) {
 	keys(m, "j")
 	assert.Contains(t, text(m, 24), "\nwork: all credits are in handlers")
 }
+
+// Keys is what a new keyboard makes of one read.
+func Keys(sent []byte) []Key { return new(Keyboard).Keys(sent, false) }
