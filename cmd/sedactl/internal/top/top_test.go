@@ -347,5 +347,18 @@ func TestTheSelectedStageSaysWhyMoreHandlersDoNotHelp(t *testing.T) {
 	assert.Contains(t, text(m, 24), "\nwork: all credits are in handlers")
 }
 
+// A wait of 0 would clear the very stage in which everything waits.
+func TestAStageThatIsStuckHasNoTimesOfZero(t *testing.T) {
+	t.Parallel()
+	m := &Model{}
+	for n := range uint64(2) {
+		s := at(1)
+		s.At = at(n).At
+		m.Reading(s)
+	}
+	assert.Regexp(t, `work +9/10 +2/2 +100% +0 +0 +0 +- +- +1\n`, text(m, 24))
+	assert.Regexp(t, `parse +0/10 +0/4 +0%( +0){6}\n`, text(m, 24), "it has nothing to do")
+}
+
 // Keys is what a new keyboard makes of one read.
 func Keys(sent []byte) []Key { return new(Keyboard).Keys(sent, false) }

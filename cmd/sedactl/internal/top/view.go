@@ -156,6 +156,12 @@ func (m *Model) cells(r *Row) []table.Span {
 		}
 		return text
 	}
+	mean := func(d time.Duration, unfinished int) string {
+		if d == 0 && unfinished > 0 { // none has got through to be timed
+			return "-"
+		}
+		return ofLate(table.Duration(d))
+	}
 	return []table.Span{
 		{Text: mark, Style: table.Bold},
 		{Text: name, Style: style},
@@ -165,8 +171,8 @@ func (m *Model) cells(r *Row) []table.Span {
 		{Text: ofLate(table.Rate(r.In))},
 		{Text: ofLate(table.Rate(r.Done))},
 		{Text: ofLate(table.Rate(r.Lost)), Style: alarm(r.Lost)},
-		{Text: ofLate(table.Duration(r.Wait))},
-		{Text: ofLate(table.Duration(r.Service))},
+		{Text: mean(r.Wait, r.Depth)},
+		{Text: mean(r.Service, r.Running)},
 		{Text: table.Count(r.Letters)},
 	}
 }
