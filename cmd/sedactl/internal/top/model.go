@@ -94,7 +94,8 @@ func (m *Model) Reading(s *api.Stages) {
 		m.past = nil // the program was started anew
 	}
 	m.past = append(m.past, s)
-	if len(m.past) > window+1 {
+	// Those from before a gap go as well, once there are two others.
+	for len(m.past) > window+1 || len(m.past) > 2 && s.At.Sub(m.past[0].At) > (window+1)*time.Second {
 		m.past = slices.Delete(m.past, 0, 1)
 	}
 	m.trouble, m.silence = "", 0

@@ -360,5 +360,19 @@ func TestAStageThatIsStuckHasNoTimesOfZero(t *testing.T) {
 	assert.Regexp(t, `parse +0/10 +0/4 +0%( +0){6}\n`, text(m, 24), "it has nothing to do")
 }
 
+func TestRatesDoNotStayThoseOfATimeWithoutReadings(t *testing.T) {
+	t.Parallel()
+	m := &Model{}
+	for n := range uint64(window + 1) {
+		m.Reading(at(n))
+	}
+	for n := range uint64(2) { // ten minutes later, when the bus has just stopped
+		s := at(600)
+		s.At = at(600 + n).At
+		m.Reading(s)
+	}
+	assert.Zero(t, m.rows[0].Done)
+}
+
 // Keys is what a new keyboard makes of one read.
 func Keys(sent []byte) []Key { return new(Keyboard).Keys(sent, false) }
