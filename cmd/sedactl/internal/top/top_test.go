@@ -374,5 +374,22 @@ func TestRatesDoNotStayThoseOfATimeWithoutReadings(t *testing.T) {
 	assert.Zero(t, m.rows[0].Done)
 }
 
+// The screen draws one line less than the terminal has.
+func TestALowTerminalShowsWhatIsAskedAndWhatCameOfIt(t *testing.T) {
+	t.Parallel()
+	m := &Model{}
+	m.Reading(at(1))
+	m.Trouble("no answer")
+	keys(m, "jp")
+	for height := range 9 {
+		assert.LessOrEqual(t, len(m.View(height)), max(1, height-1))
+		assert.Contains(t, text(m, height), "suspend work?")
+		if height >= 4 {
+			assert.Contains(t, text(m, height), "> work ")
+			assert.Contains(t, text(m, height), "no answer")
+		}
+	}
+}
+
 // Keys is what a new keyboard makes of one read.
 func Keys(sent []byte) []Key { return new(Keyboard).Keys(sent, false) }

@@ -2,6 +2,7 @@ package top
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -59,7 +60,18 @@ func (m *Model) View(height int) []table.Line {
 		lines = append(lines, grid[0])
 		lines = append(lines, grid[1+from:min(len(grid), 1+from+room)]...)
 	}
-	return append(lines, m.hint(), m.foot())
+	return fit(append(lines, m.hint(), m.foot()), max(1, height-1))
+}
+
+// fit leaves out lines of a view with one stage at most, until it has no more than so many: the hint,
+// the bus and the titles first. The foot stays, since keys act whether or not it is seen.
+func fit(lines []table.Line, most int) []table.Line {
+	for _, i := range []int{len(lines) - 2, 0, 1} {
+		if len(lines) > most && i < len(lines)-1 {
+			lines = slices.Delete(lines, i, i+1)
+		}
+	}
+	return lines[max(0, len(lines)-most):]
 }
 
 // hint says what holds the selected stage up, before somebody gives it more handlers.
