@@ -91,6 +91,16 @@ func TestView(t *testing.T) {
 `+keysLine+"\n", text(m, 24))
 }
 
+func TestAFilterIsSeenWhileItHidesStages(t *testing.T) {
+	t.Parallel()
+	m := &Model{}
+	m.Reading(at(1))
+	keys(m, "/or\r")
+	assert.Contains(t, text(m, 24), "\n2 of 3 stages have \"or\"; Esc shows all  ? help\n")
+	m.Key(Escape)
+	assert.Contains(t, text(m, 24), keysLine)
+}
+
 func TestWhatHangsIsSaid(t *testing.T) {
 	t.Parallel()
 	m := &Model{}

@@ -213,5 +213,9 @@ func (m *Model) foot() table.Line {
 	if m.note != "" {
 		return table.Line{{Text: table.Clean(m.note), Style: table.Yellow}}
 	}
+	if n := len(m.past); n > 0 && m.filter != "" {
+		text := fmt.Sprintf("%d of %d stages have %q; Esc shows all  ? help", len(m.rows), len(m.past[n-1].Stages), m.filter)
+		return table.Line{{Text: table.Clean(text), Style: table.Bold}}
+	}
 	return table.Line{{Text: keysLine, Style: table.Dim}}
 }
