@@ -222,7 +222,23 @@ func (r *Reading) chance() float64 {
 
 // done is how many calls ended a second.
 func (r *Reading) done() float64 {
-	return (r.Load.Busy - r.Load.Held) / max(r.Load.Service.Seconds(), 1e-9)
+	return (r.Load.Busy - r.hung()) / max(r.Load.Service.Seconds(), 1e-9)
+}
+
+// unended is how many handlers were busy with more than the calls that have ended explain.
+func (r *Reading) unended() float64 {
+	return max(0, r.Load.Busy-r.Load.Calls*r.Load.Service.Seconds())
+}
+
+// hung leaves out calls that are over their time and return all the same: these are in the mean of the service.
+func (r *Reading) hung() float64 { return min(r.Load.Held, r.unended()) }
+
+// working is had without the handlers that hang, if chance does not explain as many.
+func (r *Reading) working() float64 {
+	if left := max(0, r.had()-r.hung()); r.hung() > surely*r.chance()*left {
+		return left
+	}
+	return r.had()
 }
 
 // had is the concurrency that the load was measured with.
@@ -237,7 +253,7 @@ func (r *Reading) swamped() bool {
 
 // serviceWith is how long a call would take with so few handlers, if they got as much done. Those that hang do not share that.
 func (r *Reading) serviceWith(fewer int) time.Duration {
-	hung := min(max(0, r.Load.Busy-r.Load.Calls*r.Load.Service.Seconds()), float64(fewer-1))
+	hung := min(r.unended(), float64(fewer-1))
 	return time.Duration(float64(r.Load.Service) * (float64(fewer) - hung) / (r.had() - hung))
 }
 
@@ -360,7 +376,7 @@ func (c *Core) futile(now time.Time, r *Reading) bool {
 		return false
 	}
 	was, have := *c.raised, r.had()
-	hoped := have/float64(was.from) - 1
+	hoped := r.working()/float64(was.from) - 1
 	short := r.Load.Busy >= saturated*have && (r.needed(0) > have || r.swamped()) // else all that came was done
 	open := r.Concurrency < unjudged*was.from || now.Sub(was.at) < c.policy.DownAfter.Duration
 	if short && hoped < surely*r.chance() && open {
