@@ -303,6 +303,16 @@ tests:
             exp_annotations:
               summary: 'Handlers of stage parse of bus shop hold up 1.0 shards on average, and all work whose keys are on them'
               runbook: https://github.com/sedabus/seda/blob/main/docs/runbook.md#sedashardheldup
+  - name: 'SedaShardHeldUp: a short stall does not fire for being the first or the last that is seen of a process'
+    interval: 15s
+    input_series:
+      - {series: 'seda_stage_stalled_shards{bus="shop", stage="parse", pod="new"}', values: '_x40 8 0x40'}
+      - {series: 'seda_stage_stalled_shards{bus="shop", stage="parse", pod="gone"}', values: '0x26 1x7 stale'}
+    alert_rule_test:
+      - eval_time: 12m
+        alertname: SedaShardHeldUp
+      - eval_time: 13m
+        alertname: SedaShardHeldUp
   - name: 'SedaDeadLetters: one a minute fires, one in ten minutes does not'
     interval: 1m
     input_series:
