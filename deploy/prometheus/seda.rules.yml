@@ -158,7 +158,8 @@ groups:
           summary: 'Handlers of stage {{ $labels.stage }} of bus {{ $labels.bus }} panic'
           runbook: https://github.com/sedabus/seda/blob/main/docs/runbook.md#sedahandlerspanic
       - alert: SedaPaused
-        expr: seda_bus_paused == 1
+        # Here and in the next two, last_over_time keeps a failed scrape from starting the long wait anew.
+        expr: last_over_time(seda_bus_paused[3m]) == 1
         for: 30m
         labels:
           severity: warning
@@ -166,7 +167,7 @@ groups:
           summary: 'Admission to bus {{ $labels.bus }} has been paused for half an hour'
           runbook: https://github.com/sedabus/seda/blob/main/docs/runbook.md#sedapaused
       - alert: SedaSuspended
-        expr: seda_stage_suspended == 1
+        expr: last_over_time(seda_stage_suspended[3m]) == 1
         for: 30m
         labels:
           severity: warning
@@ -174,7 +175,7 @@ groups:
           summary: 'Stage {{ $labels.stage }} of bus {{ $labels.bus }} has been suspended for half an hour'
           runbook: https://github.com/sedabus/seda/blob/main/docs/runbook.md#sedasuspended
       - alert: SedaShedderOff
-        expr: seda_stage_shedder_enforcing == 0
+        expr: last_over_time(seda_stage_shedder_enforcing[3m]) == 0
         for: 1h
         labels:
           severity: info

@@ -524,6 +524,37 @@ tests:
             exp_annotations:
               summary: 'The shedder of stage parse of bus shop has been off for an hour'
               runbook: https://github.com/sedabus/seda/blob/main/docs/runbook.md#sedashedderoff
+  - name: 'SedaPaused, SedaSuspended and SedaShedderOff: a failed scrape does not start the wait anew; a restart ends them'
+    interval: 1m
+    input_series:
+      - {series: 'seda_bus_paused{bus="shop"}', values: '1x24 stale 1x24 stale 1x19 0x5'}
+      - {series: 'seda_bus_paused{bus="gone"}', values: '1x60 stale'}
+      - {series: 'seda_stage_suspended{bus="shop", stage="parse"}', values: '1x24 stale 1x24 stale 1x24'}
+      - {series: 'seda_stage_shedder_enforcing{bus="shop", stage="parse"}', values: '0x24 stale 0x24 stale 0x24'}
+    alert_rule_test:
+      - eval_time: 65m
+        alertname: SedaPaused
+        exp_alerts:
+          - exp_labels: {severity: warning, bus: shop}
+            exp_annotations:
+              summary: 'Admission to bus shop has been paused for half an hour'
+              runbook: https://github.com/sedabus/seda/blob/main/docs/runbook.md#sedapaused
+      - eval_time: 72m
+        alertname: SedaPaused
+      - eval_time: 65m
+        alertname: SedaSuspended
+        exp_alerts:
+          - exp_labels: {severity: warning, bus: shop, stage: parse}
+            exp_annotations:
+              summary: 'Stage parse of bus shop has been suspended for half an hour'
+              runbook: https://github.com/sedabus/seda/blob/main/docs/runbook.md#sedasuspended
+      - eval_time: 65m
+        alertname: SedaShedderOff
+        exp_alerts:
+          - exp_labels: {severity: info, bus: shop, stage: parse}
+            exp_annotations:
+              summary: 'The shedder of stage parse of bus shop has been off for an hour'
+              runbook: https://github.com/sedabus/seda/blob/main/docs/runbook.md#sedashedderoff
   - name: 'SedaSettingExpired'
     interval: 1m
     input_series:
