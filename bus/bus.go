@@ -35,6 +35,7 @@ type Bus struct {
 	results   *sync.Pool    // *call
 	clogs     atomic.Int32  // edges that are clogged, see credit_path.go
 	edgesMade atomic.Uint32 // between stages, so far
+	left      atomic.Uint64 // subscriptions that have ended, so far; each Call reads it
 
 	phase    atomic.Int32
 	watching atomic.Bool

@@ -32,6 +32,7 @@ type callWay struct {
 	from, to *Stage // as they were registered
 	slip     Slip
 	added    *route // as of the latest look
+	left     uint64 // Bus.left before the publish: who has left a topic since may have a copy
 }
 
 // callers counts those that have waited for a HopTimeout, so that a Call that ends in time shares nothing.
@@ -41,15 +42,15 @@ type callers struct {
 }
 
 // callerOf returns who calls s with ctx and e; its ex is nil if that is no handler of the bus.
-func (s *Stage) callerOf(ctx context.Context, e *Envelope, c *call) caller {
+func (s *Stage) callerOf(ctx context.Context, e *Envelope, c *call, left uint64) caller {
 	b := s.bus
 	held, ex := b.whoWaits(ctx)
 	if ex == nil {
 		return caller{held: held}
 	}
 	return caller{
-		ex: ex, held: held, call: c, way: callWay{from: cmp.Or(ex.stage.whole, ex.stage), to: s, slip: e.Slip},
-		keyless: e.Key == "" && e.Slip.Len() == 0,
+		ex: ex, held: held, call: c, keyless: e.Key == "" && e.Slip.Len() == 0,
+		way: callWay{from: cmp.Or(ex.stage.whole, ex.stage), to: s, slip: e.Slip, left: left},
 	}
 }
 
@@ -145,25 +146,55 @@ func (cs *callers) ways() []callWay {
 
 // appendVisits appends the stages that the envelope, or a copy of it, is known to come to.
 func (w callWay) appendVisits(dst []*Stage) []*Stage {
-	dst = w.to.appendWithSubscribers(dst)
+	dst = w.to.appendWithSubscribers(dst, w.left)
 	for _, name := range slices.Concat(w.slip.ahead(), Slip{route: w.added}.ahead()) {
-		dst = w.to.bus.lookup(name).appendWithSubscribers(dst)
+		dst = w.to.bus.lookup(name).appendWithSubscribers(dst, w.left)
 	}
 	return dst
 }
 
 // appendWithSubscribers appends s, and all that it has copies made for, unless it is nil or there already.
-func (s *Stage) appendWithSubscribers(dst []*Stage) []*Stage {
+// left is as in a callWay.
+func (s *Stage) appendWithSubscribers(dst []*Stage, left uint64) []*Stage {
 	if s == nil || slices.Contains(dst, s) {
 		return dst
 	}
 	dst = append(dst, s)
 	if t := s.mu.topic; t != nil { // immutable
 		for _, sub := range *t.subs.Load() {
-			dst = sub.to.appendWithSubscribers(dst)
+			dst = sub.to.appendWithSubscribers(dst, left)
+		}
+		for _, to := range s.leftSince(left) {
+			dst = to.appendWithSubscribers(dst, left)
 		}
 	}
 	return dst
+}
+
+// noteLeft notes that the topic s makes no copies for to any more, on any shard.
+func (s *Stage) noteLeft(to *Stage) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	t := s.mu.topic
+	if t.left == nil {
+		t.left = map[*Stage]uint64{}
+	}
+	t.left[to] = s.bus.left.Add(1)
+}
+
+// leftSince returns the subscribers that have left the topic s since Bus.left was n.
+func (s *Stage) leftSince(n uint64) (gone []*Stage) {
+	if s.bus.left.Load() == n {
+		return nil
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for to, at := range s.mu.topic.left {
+		if at > n {
+			gone = append(gone, to)
+		}
+	}
+	return gone
 }
 
 // closesRing returns an error if the envelope may be kept waiting by callers that wait for c's stage.

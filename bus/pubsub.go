@@ -34,6 +34,7 @@ type topic struct {
 	lagging   int                             // parked copies that hold places; guarded by Stage.mu
 	behind    map[*Stage]arrears              // all parked copies, by subscriber (no part); guarded by Stage.mu
 	out       int                             // publishes whose copies have not all ended; guarded by Stage.mu
+	left      map[*Stage]uint64               // former subscribers, with Bus.left as they left; guarded by Stage.mu
 }
 
 // arrears are the copies that are parked at one subscriber.
@@ -362,6 +363,7 @@ func (s *Stage) removeSubscription(f func(*subscription) bool) bool {
 	s.recountLaggingLocked()
 	s.unlockAndStart()
 	s.aimParts()
+	s.noteLeft(old[i].to)
 	if old[i].own {
 		old[i].to.giveUpShare(false)
 	}

@@ -213,6 +213,7 @@ func (s *Stage) Call(ctx context.Context, e *Envelope) (Result, error) {
 		v.SetDeadline(t)
 	}
 	c, _ := s.bus.results.Get().(*call)
+	left := s.bus.left.Load()
 	var err error
 	if !s.needsOnlyAPlace(&v) {
 		err = s.publishSlow(ctx, &v, &c.parent)
@@ -225,7 +226,7 @@ func (s *Stage) Call(ctx context.Context, e *Envelope) (Result, error) {
 		s.bus.results.Put(c)
 		return Result{}, err
 	}
-	return s.awaitResult(ctx, c, s.callerOf(ctx, e, c))
+	return s.awaitResult(ctx, c, s.callerOf(ctx, e, c, left))
 }
 
 // awaitResult is the wait of a Call.

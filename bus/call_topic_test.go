@@ -1,0 +1,89 @@
+package bus_test
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+)
+
+// callingSubscriber is the subscriber "caller" of a topic. For the payload "call" it calls that topic.
+type callingSubscriber struct {
+	topic, stage *bus.Stage
+	before       func() // the Call, if set
+	took         time.Duration
+	err          error
+}
+
+// newCallingSubscriber also subscribes "slow", which takes a minute for the copy of the Call.
+func newCallingSubscriber(t *testing.T, b *bus.Bus, c bus.StageConfig, lag bus.Lag) *callingSubscriber {
+	t.Helper()
+	s := &callingSubscriber{topic: bustest.Stage(t, b, "news", bus.StageConfig{Delivery: bus.PubSub}, nil)}
+	_, err := s.topic.Subscribe("slow", bus.StageConfig{Blocking: true}, bus.LagWait, func(_ context.Context, e *bus.Envelope) error {
+		if e.Payload == "called" {
+			time.Sleep(time.Minute)
+		}
+		return nil
+	})
+	require.NoError(t, err)
+	s.stage, err = s.topic.Subscribe("caller", c, lag, func(ctx context.Context, e *bus.Envelope) error {
+		if e.Payload != "call" {
+			return nil
+		}
+		if s.before != nil {
+			s.before()
+		}
+		began := time.Now()
+		_, s.err = s.topic.Call(ctx, &bus.Envelope{Key: "k", Payload: "called"})
+		s.took = time.Since(began)
+		return nil
+	})
+	require.NoError(t, err)
+	bustest.Start(t, b)
+	return s
+}
+
+func withAndWithoutShards(t *testing.T, name string, f func(*testing.T, *bus.Bus)) {
+	t.Helper()
+	for _, shards := range []int{0, 4} {
+		t.Run(fmt.Sprint(name, "/", shards), func(t *testing.T) { bustest.Run(t, bus.Config{Shards: shards}, f) })
+	}
+}
+
+// The copy stays queued behind the handler that waits for it.
+func TestCallOfASubscriberThatLeavesMeanwhileEnds(t *testing.T) {
+	for name, leave := range map[string]func(topic *bus.Stage) error{
+		"unsubscribed": func(topic *bus.Stage) error { return topic.Unsubscribe("caller") },
+		"detached":     func(topic *bus.Stage) error { return topic.TryPublish(&bus.Envelope{}) },
+	} {
+		withAndWithoutShards(t, name, func(t *testing.T, b *bus.Bus) {
+			s := newCallingSubscriber(t, b, bus.StageConfig{Capacity: 1, Concurrency: 1}, bus.LagDetach)
+			require.NoError(t, s.topic.TryPublish(&bus.Envelope{Key: "k", Payload: "call"}))
+			time.Sleep(time.Second)
+			require.NoError(t, leave(s.topic))
+			time.Sleep(time.Second)
+			require.Equal(t, []string{"news.slow"}, s.topic.Subscribers())
+			bustest.Drain(t, b)
+			require.ErrorIs(t, s.err, context.DeadlineExceeded)
+			require.Equal(t, 5*time.Second, s.took)
+		})
+	}
+}
+
+func TestCallOfASubscriberThatHasLeftBeforeWaits(t *testing.T) {
+	withAndWithoutShards(t, "with a backlog", func(t *testing.T, b *bus.Bus) {
+		s := newCallingSubscriber(t, b, bus.StageConfig{Concurrency: 1}, bus.LagWait)
+		s.before = func() { _ = s.topic.Unsubscribe("caller") }
+		require.NoError(t, s.topic.TryPublish(&bus.Envelope{Key: "k", Payload: "call"}))
+		time.Sleep(time.Second)
+		require.NoError(t, s.stage.TryPublish(&bus.Envelope{}))
+		bustest.Drain(t, b)
+		require.NoError(t, s.err)
+		require.Equal(t, time.Minute, s.took)
+	})
+}
