@@ -202,7 +202,7 @@ func (c *caller) closesRing(all []callWay, limit time.Duration) error {
 	own := c.way.from
 	kept := func(p *Stage) bool { return p.keptByCallers(limit, c.keyless) }
 	for _, s := range c.way.appendVisits(nil) {
-		if !s.callsLeadTo(own, all) || !slices.ContainsFunc(s.workers(), kept) {
+		if !s.callsLeadTo(own, all) || (!slices.ContainsFunc(s.workers(), kept) && !s.filledByCallers(limit)) {
 			continue
 		}
 		if s == own {
@@ -245,6 +245,26 @@ func (s *Stage) keptByCallers(d time.Duration, keyless bool) bool {
 		return allCall && s.whole.allPartsCall() && s.stillHas(first)
 	}
 	return allCall
+}
+
+// filledByCallers says whether a copy has been parked at s for d, and only callers have places there, as they
+// do with Credit. Unlike a hop, it would stay for ever.
+func (s *Stage) filledByCallers(d time.Duration) bool {
+	waited, calling, now := false, 0, s.bus.clock.Now()
+	for _, p := range s.workers() {
+		p.mu.Lock()
+		n := p.callingLocked()
+		others := n < len(p.mu.execs) || p.depthLocked() > 0
+		if a := p.mu.arrivals.Front(); a != nil && !a.isHop() && time.Duration(now-a.env.entered) >= d {
+			waited = true
+		}
+		p.mu.Unlock()
+		if others {
+			return false
+		}
+		calling += n
+	}
+	return waited && calling > 0
 }
 
 // stillHas says that the oldest which waits at s has entered at first. If that was started while the parts

@@ -16,6 +16,7 @@ import (
 type callingSubscriber struct {
 	topic, stage *bus.Stage
 	before       func() // the Call, if set
+	key          string // of the Call; at first that of the handler
 	took         time.Duration
 	err          error
 }
@@ -23,7 +24,7 @@ type callingSubscriber struct {
 // newCallingSubscriber also subscribes "slow", which takes a minute for the copy of the Call.
 func newCallingSubscriber(t *testing.T, b *bus.Bus, c bus.StageConfig, lag bus.Lag) *callingSubscriber {
 	t.Helper()
-	s := &callingSubscriber{topic: bustest.Stage(t, b, "news", bus.StageConfig{Delivery: bus.PubSub}, nil)}
+	s := &callingSubscriber{key: "k", topic: bustest.Stage(t, b, "news", bus.StageConfig{Delivery: bus.PubSub}, nil)}
 	_, err := s.topic.Subscribe("slow", bus.StageConfig{Blocking: true}, bus.LagWait, func(_ context.Context, e *bus.Envelope) error {
 		if e.Payload == "called" {
 			time.Sleep(time.Minute)
@@ -39,7 +40,7 @@ func newCallingSubscriber(t *testing.T, b *bus.Bus, c bus.StageConfig, lag bus.L
 			s.before()
 		}
 		began := time.Now()
-		_, s.err = s.topic.Call(ctx, &bus.Envelope{Key: "k", Payload: "called"})
+		_, s.err = s.topic.Call(ctx, &bus.Envelope{Key: s.key, Payload: "called"})
 		s.took = time.Since(began)
 		return nil
 	})
@@ -82,6 +83,39 @@ func TestCallOfASubscriberThatHasLeftBeforeWaits(t *testing.T) {
 		require.NoError(t, s.topic.TryPublish(&bus.Envelope{Key: "k", Payload: "call"}))
 		time.Sleep(time.Second)
 		require.NoError(t, s.stage.TryPublish(&bus.Envelope{}))
+		bustest.Drain(t, b)
+		require.NoError(t, s.err)
+		require.Equal(t, time.Minute, s.took)
+	})
+}
+
+// With Credit a handler keeps its place, so the copy is parked, and that has no time limit.
+func TestCallOfASubscriberThatHasAllCreditsEnds(t *testing.T) {
+	for name, c := range map[string]bus.StageConfig{
+		"capacity":      {Full: bus.Credit, Capacity: 1},
+		"idle handlers": {Full: bus.Credit, Capacity: 1, Concurrency: 8},
+		"window":        {Full: bus.Credit, Concurrency: 1, Credit: bus.CreditConfig{Window: 1}},
+	} {
+		withAndWithoutShards(t, name, func(t *testing.T, b *bus.Bus) {
+			s := newCallingSubscriber(t, b, c, bus.LagWait)
+			require.NoError(t, s.topic.TryPublish(&bus.Envelope{Key: "k", Payload: "call"}))
+			time.Sleep(time.Second)
+			bustest.Drain(t, b)
+			require.ErrorIs(t, s.err, context.DeadlineExceeded)
+			require.Equal(t, 5*time.Second, s.took)
+		})
+	}
+}
+
+func TestCallOfASubscriberWaitsForACreditThatComesBack(t *testing.T) {
+	withAndWithoutShards(t, "from delayed work", func(t *testing.T, b *bus.Bus) {
+		c := bus.StageConfig{Full: bus.Credit, Capacity: 2, Concurrency: 8, Credit: bus.CreditConfig{Window: 2}}
+		s := newCallingSubscriber(t, b, c, bus.LagWait)
+		s.key = ""
+		_, err := s.stage.PublishAfter(t.Context(), 30*time.Second, &bus.Envelope{})
+		require.NoError(t, err)
+		require.NoError(t, s.topic.TryPublish(&bus.Envelope{Key: "k", Payload: "call"}))
+		time.Sleep(time.Hour)
 		bustest.Drain(t, b)
 		require.NoError(t, s.err)
 		require.Equal(t, time.Minute, s.took)
