@@ -106,11 +106,23 @@ func New(o Options) *Tracer {
 
 // Publish writes the trace of the publisher's context to e's headers. If the context
 // has no trace, it leaves the headers alone, since the publisher may have set them.
+// Likewise, baggage that e already has, as a Clone does, stays if the context has none.
+// To be rid of it, remove the header "baggage".
 func (t *Tracer) Publish(ctx context.Context, _ string, e *bus.Envelope) {
-	if trace.SpanContextFromContext(ctx).IsValid() {
-		t.propagator.Inject(ctx, carrier{e})
+	if !trace.SpanContextFromContext(ctx).IsValid() {
+		return
 	}
+	// A propagator writes no empty state, so that of the earlier trace would pass for this one's.
+	if slices.ContainsFunc(e.Headers, isTraceState) && slices.Contains(t.propagator.Fields(), traceState) {
+		e.Headers = slices.Clip(slices.DeleteFunc(slices.Clone(e.Headers), isTraceState))
+	}
+	t.propagator.Inject(ctx, carrier{e})
 }
+
+// traceState is the W3C header with what vendors and samplers note about a trace.
+const traceState = "tracestate"
+
+func isTraceState(h bus.Header) bool { return h.Name == traceState }
 
 // Handle starts the span of a delivery; done ends it.
 func (t *Tracer) Handle(ctx context.Context, stage string, e *bus.Envelope, waited time.Duration) (_ context.Context, done func(error)) {

@@ -377,3 +377,30 @@ func TestTraceGoesOnAlthoughAHandlerReplacesTheHeaders(t *testing.T) {
 		})
 	}
 }
+
+// A Clone has the headers of the trace that it was made in.
+func TestCloneInAnotherTraceLeavesTheTraceStateBehind(t *testing.T) {
+	provider, kept := traced(sdk.AlwaysSample())
+	bustest.Run(t, bus.Config{Tracer: otel.New(otel.Options{Provider: provider})}, func(t *testing.T, b *bus.Bus) {
+		audit := bustest.Stage(t, b, "audit", bus.StageConfig{}, acknowledge)
+		bustest.Stage(t, b, "store", bus.StageConfig{}, acknowledge)
+		parse := bustest.Stage(t, b, "parse", bus.StageConfig{}, func(ctx context.Context, e *bus.Envelope) error {
+			ctx, own := provider.Tracer("test").Start(ctx, "own", trace.WithNewRoot())
+			defer own.End()
+			clone := e.Clone()
+			clone.Slip = bus.Slip{}
+			return audit.Publish(ctx, &clone)
+		})
+		bustest.Start(t, b)
+		require.NoError(t, parse.TryPublish(&bus.Envelope{Slip: bus.Via("store"), Headers: []bus.Header{
+			{Name: "tracestate", Value: "ot=th:8"},
+			{Name: "traceparent", Value: "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"},
+		}}))
+		bustest.Drain(t, b)
+		states := map[string]string{}
+		for _, s := range kept.GetSpans() {
+			states[s.Name] = s.SpanContext.TraceState().String()
+		}
+		require.Equal(t, map[string]string{"parse": "ot=th:8", "store": "ot=th:8", "own": "", "audit": ""}, states)
+	})
+}
