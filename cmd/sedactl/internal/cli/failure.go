@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
@@ -113,7 +114,7 @@ func explained(err error) error {
 	if !ok || errors.Is(err, errors.ErrUnsupported) {
 		text := strings.NewReplacer("client: invalid: Config.TokenFile: ", "--token-file: ", "client: invalid: ", "", "client: ", "").Replace(err.Error())
 		if errors.Is(err, client.ErrUnreachable) {
-			text += hint("is the program running, and is that its address? See --server")
+			text += hint(adviseUnreachable(err))
 		}
 		return &wordedError{text, err}
 	}
@@ -138,6 +139,23 @@ func hint(text string) string {
 		return ""
 	}
 	return hintMark + text
+}
+
+// adviseUnreachable says what to look at if no answer came. After a failed handshake, something does run there.
+func adviseUnreachable(err error) string {
+	if _, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
+		return "the server's certificate must be valid for the host in --server, and from an authority in --ca-file"
+	}
+	if errors.Is(err, http.ErrSchemeMismatch) {
+		return "that server has no TLS: its address would begin with http://"
+	}
+	// The alerts of crypto/tls have no exported type. TLS 1.2 has none of its own for a missing certificate.
+	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "remote error" {
+		if alert := op.Error(); strings.Contains(alert, "certificate") || strings.Contains(alert, "handshake failure") {
+			return "the server may want a --cert-file that has not expired, from an authority that it trusts"
+		}
+	}
+	return "is the program running, and is that its address? See --server"
 }
 
 // advise says what helps against a problem, if it is not clear from its text.
