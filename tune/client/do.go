@@ -240,12 +240,17 @@ func (c *Client) verdict(r *request, res *http.Response, body []byte) error {
 	case res.StatusCode == http.StatusBadGateway, res.StatusCode == http.StatusServiceUnavailable, res.StatusCode == http.StatusGatewayTimeout:
 		return fmt.Errorf("%w from %s: something before it says %s", ErrUnreachable, c.Server(), res.Status)
 	}
-	return fmt.Errorf("%w: %s answers %s with %s; %s", ErrNotAPI, c.Server(), res.Status, strconv.Quote(kind), adviceAt(res.StatusCode))
+	return fmt.Errorf("%w: %s answers %s with %s; %s",
+		ErrNotAPI, c.Server(), res.Status, strconv.Quote(kind), adviceAt(res.StatusCode, body))
 }
 
 // adviceAt says what to look at after an answer that is not of the API.
-func adviceAt(status int) string {
+func adviceAt(status int, body []byte) string {
 	switch status {
+	case http.StatusBadRequest:
+		if bytes.Contains(body, []byte("HTTP request")) && bytes.Contains(body, []byte("HTTPS")) { // net/http, nginx
+			return "that server has TLS: its address would begin with https://"
+		}
 	case http.StatusUnauthorized, http.StatusForbidden, http.StatusProxyAuthRequired, http.StatusTooManyRequests:
 		return "if the address is right, a proxy before it refuses"
 	case http.StatusFound, http.StatusSeeOther, http.StatusTemporaryRedirect:

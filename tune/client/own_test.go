@@ -39,3 +39,23 @@ func TestNothingFollowsEventsOnTheirConnection(t *testing.T) {
 		break
 	}
 }
+
+// The default address is one without TLS.
+func TestPlainHTTPToAServerWithTLSSaysSo(t *testing.T) {
+	// What net/http and nginx answer. Their reset may overtake it, so they are not asked themselves.
+	for _, text := range []string{
+		"Client sent an HTTP request to an HTTPS server.\n",
+		"<center>The plain HTTP request was sent to HTTPS port</center>",
+	} {
+		srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			http.Error(w, text, http.StatusBadRequest)
+		}))
+		t.Cleanup(srv.Close)
+		c, err := client.New(client.Config{Server: srv.URL})
+		require.NoError(t, err)
+		t.Cleanup(c.Close)
+		_, err = c.Stages(t.Context())
+		require.ErrorIs(t, err, client.ErrNotAPI)
+		require.ErrorContains(t, err, "begin with https://")
+	}
+}
