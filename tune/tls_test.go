@@ -11,6 +11,7 @@ import (
 	"math/big"
 	"net"
 	"net/http"
+	"os"
 	"path/filepath"
 	"strings"
 	"sync/atomic"
@@ -178,4 +179,31 @@ func TestAStoppedReaderOfHTTP2IsCut(t *testing.T) {
 		_ = res.Body.Close()
 		require.NoError(t, <-done)
 	})
+}
+
+// It would start, and tell the holders of certificates that they need one.
+func TestServeRefusesCertsAloneIfNoClientIsAskedForOne(t *testing.T) {
+	ours, issue := authority(t)
+	own := []tls.Certificate{issue("server")}
+	later := func(*tls.ClientHelloInfo) (*tls.Config, error) { return &tls.Config{Certificates: own}, nil }
+	token := filepath.Join(t.TempDir(), "token")
+	require.NoError(t, os.WriteFile(token, []byte(strings.Repeat("x", 16)), 0o600))
+	for name, c := range map[string]struct {
+		secure *tls.Config
+		tokens []tune.Token
+		want   error
+	}{
+		"no TLS":            {nil, nil, tune.ErrInvalid},
+		"no ClientAuth":     {&tls.Config{Certificates: own, ClientCAs: ours}, nil, tune.ErrInvalid},
+		"decided later":     {&tls.Config{GetConfigForClient: later}, nil, nil},
+		"a token may serve": {nil, []tune.Token{{Name: "ops", Path: token, Role: tune.Read}}, nil},
+	} {
+		t.Run(name, func(t *testing.T) {
+			ctx, stop := context.WithCancel(t.Context())
+			defer stop()
+			o := tune.Options{Certs: map[string]tune.Role{"admin": tune.Write}, Tokens: c.tokens}
+			l := tune.Listen{Address: "127.0.0.1:0", TLS: c.secure}
+			require.ErrorIs(t, tune.Serve(ctx, newBus(t), l, o, func(net.Addr) { stop() }), c.want)
+		})
+	}
 }
