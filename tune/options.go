@@ -72,7 +72,8 @@ type Options struct {
 	// /healthz, /readyz, /openapi.json and the files of the web page.
 	Tokens []Token
 	// Certs assigns roles to verified client certificates by their common name; it needs a
-	// server with mutual TLS. If there are any, requests need such a certificate or a token.
+	// server with mutual TLS, see [Listen].TLS. If there are any, requests need such a
+	// certificate or a token.
 	Certs map[string]Role
 	// Users and Groups assign roles to clients on a unix socket, by their user id and primary
 	// group id; the higher role applies. They need Linux. If there are any, requests need such

@@ -23,8 +23,10 @@ type Listen struct {
 	// Address is host:port, or the path of the socket. An address that is not loopback needs
 	// Options.Tokens or Options.Certs. A socket left behind by a killed program is replaced.
 	Address string
-	// TLS turns on https; with ClientAuth set to tls.RequireAndVerifyClientCert it is mutual
-	// TLS. It is copied.
+	// TLS turns on https. It is copied. For Options.Certs, set ClientAuth to
+	// tls.RequireAndVerifyClientCert, or to tls.VerifyClientCertIfGiven if some clients have only
+	// a token. Set ClientCAs too: without it, every authority that the system trusts can issue a
+	// certificate that has a role.
 	TLS *tls.Config
 }
 
