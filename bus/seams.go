@@ -100,6 +100,8 @@ import (
 //     accept and its OpDelay atomically: without the OpDelay the envelope would start at once.
 //   - Dead letters that leave the store are not recorded. A purge or an eviction leaves no
 //     entry, and a redrive appears only as an accept, with a new id unless it uses KeepID.
+//     A shutdown can still refuse that accept, and the letter then stays in the store. So do not
+//     forget a letter that you keep at the accept of its redrive: an OpRefuse would lose it.
 type Journal interface {
 	// Append records entries in order. The slice is valid only during the call.
 	//
