@@ -68,6 +68,9 @@
 // return before the Middleware does, as at a timeout, must guard SetReadDeadline as it guards Write, and
 // have no Unwrap that leads past the guard: a late call races with the server.
 //
+// If an HTTP/2 request is refused while its trailers are on their way, net/http may close the connection
+// and fail all requests on it, as after any early answer. Let clients that send trailers use HTTP/1.
+//
 // Do not let a request pass the same Shedder twice, as with a Wrap inside a Wrap. It would take
 // two places, and once all places are held by requests that wait for their second, the server
 // is deadlocked.
