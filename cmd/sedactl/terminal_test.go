@@ -102,3 +102,23 @@ func TestTopInARealTerminal(t *testing.T) {
 	m.tmux("send-keys", "echo typed", "Enter")
 	m.shows("\ntyped")
 }
+
+// The signal does not only come from a terminal that is gone, and the shell here does not repair it.
+func TestTopLeavesTheTerminalAsItWasAfterSIGHUP(t *testing.T) {
+	if _, err := exec.LookPath("tmux"); err != nil {
+		t.Skip("there is no tmux here, which is the terminal of this test: apt-get install tmux")
+	}
+	sedactl, err := exec.LookPath("sedactl")
+	require.NoError(t, err)
+	dir := t.TempDir()
+	m := &terminal{t, filepath.Join(dir, "tmux")}
+	m.tmux("new-session", "-d", "-c", dir, "sh", "-c", `was=$(stty -g)
+		sh -c 'echo $$ >pid; exec "$0" top --server 127.0.0.1:1' "$0"
+		code=$?; [ "$was" = "$(stty -g)" ] && echo as it was; echo ended with $code; read line`, sedactl)
+	defer m.tmux("kill-server")
+	m.shows("q quit")
+	m.tmux("run-shell", "kill -HUP $(cat '"+dir+"/pid')")
+	screen := m.shows("ended with")
+	assert.Contains(t, screen, "as it was\nended with 130")
+	assert.NotContains(t, screen, "q quit")
+}

@@ -31,7 +31,8 @@ type Env struct {
 	Stderr io.Writer
 	Getenv func(name string) string
 	// Notify returns the channel of interrupts, and what stops them from coming, however often it is called.
-	Notify func() (interrupts <-chan os.Signal, stop func())
+	// Interrupts are SIGINT, SIGTERM and the signals that it is given.
+	Notify func(also ...os.Signal) (interrupts <-chan os.Signal, stop func())
 	// Size returns the columns and lines of the terminal that w is, and false if
 	// it is none.
 	Size func(w io.Writer) (width, height int, ok bool)
@@ -56,9 +57,9 @@ func rawTerminal() (restore func(), err error) {
 	return func() { _ = term.Restore(fd, old) }, nil // the terminal may be gone
 }
 
-func notify() (interrupts <-chan os.Signal, stop func()) {
+func notify(also ...os.Signal) (interrupts <-chan os.Signal, stop func()) {
 	c := make(chan os.Signal, 2) // one to drain, one to cut
-	signal.Notify(c, os.Interrupt, syscall.SIGTERM)
+	signal.Notify(c, append([]os.Signal{os.Interrupt, syscall.SIGTERM}, also...)...)
 	return c, func() { signal.Stop(c) }
 }
 

@@ -38,7 +38,7 @@ func (w world) call(args ...string) result {
 	env := Env{
 		Args: args, Stdin: w.stdin, Stdout: &out, Stderr: &errs,
 		Getenv: func(name string) string { return w.vars[name] },
-		Notify: func() (<-chan os.Signal, func()) { return w.signals, func() {} },
+		Notify: func(...os.Signal) (<-chan os.Signal, func()) { return w.signals, func() {} },
 		Size:   func(of io.Writer) (int, int, bool) { return 100, 30, w.terminal && of == &out },
 	}
 	if w.stdout != nil {
@@ -402,7 +402,7 @@ func TestYAMLSaysWhatTheServerDid(t *testing.T) {
 // A command may hang where no context helps, as in a write to a pipe that nobody reads.
 func TestASecondInterruptIsLeftToTheSystem(t *testing.T) {
 	signals, stopped := make(chan os.Signal, 1), make(chan struct{}, 2)
-	ctx, release := untilInterrupt(&Env{Notify: func() (<-chan os.Signal, func()) { return signals, func() { stopped <- struct{}{} } }})
+	ctx, release := untilInterrupt(&Env{Notify: func(...os.Signal) (<-chan os.Signal, func()) { return signals, func() { stopped <- struct{}{} } }})
 	defer release()
 	signals <- os.Interrupt
 	<-ctx.Done()
@@ -413,7 +413,7 @@ func TestASecondInterruptIsLeftToTheSystem(t *testing.T) {
 func TestAThirdInterruptOfTheDemoIsLeftToTheSystem(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		signals, stopped := make(chan os.Signal), make(chan struct{}, 2)
-		ctx, _, release := interrupts(&Env{Notify: func() (<-chan os.Signal, func()) { return signals, func() { stopped <- struct{}{} } }})
+		ctx, _, release := interrupts(&Env{Notify: func(...os.Signal) (<-chan os.Signal, func()) { return signals, func() { stopped <- struct{}{} } }})
 		defer release()
 		signals <- os.Interrupt
 		time.Sleep(time.Second)

@@ -6,8 +6,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"strconv"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -32,7 +34,9 @@ const (
 )
 
 func newTop(env *Env) *cobra.Command {
-	return remote(env, &cobra.Command{
+	own := *env // SIGHUP would end the process, and leave a terminal raw that may still be there
+	own.Notify = func(...os.Signal) (<-chan os.Signal, func()) { return env.Notify(syscall.SIGHUP) }
+	return remote(&own, &cobra.Command{
 		Use:   "top",
 		Short: "Shows all stages live, and changes them by key",
 		Long: `Shows all stages live: sort and filter them, change their concurrency, suspend and
