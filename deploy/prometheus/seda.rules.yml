@@ -85,8 +85,11 @@ groups:
           summary: '{{ $value | humanize }} calls of the journal of bus {{ $labels.bus }} have not returned, and work waits for them'
           runbook: https://github.com/sedabus/seda/blob/main/docs/runbook.md#sedajournalhangs
       - alert: SedaShardHeldUp
-        # A mean of the scrapes would rest on a few of them when a process has just begun or ended.
-        expr: sum_over_time(seda_stage_stalled_shards[5m:5s]) / 60 > 0.5
+        # A mean of the scrapes alone would rest on a few of them when a process has just begun or ended.
+        # A mean over time alone would carry one scrape across a gap of up to five minutes.
+        expr: |
+          (sum_over_time(seda_stage_stalled_shards[5m:5s]) / 60 > 0.5)
+          and (avg_over_time(seda_stage_stalled_shards[5m]) > 0.5)
         for: 2m
         labels:
           severity: critical

@@ -313,6 +313,16 @@ tests:
         alertname: SedaShardHeldUp
       - eval_time: 13m
         alertname: SedaShardHeldUp
+  - name: 'SedaShardHeldUp: nor for being the last before a gap that nothing marks, as when Prometheus itself was down'
+    interval: 15s
+    input_series:
+      - {series: 'seda_stage_stalled_shards{bus="shop", stage="parse", pod="gone"}', values: '0x39 1'}
+      - {series: 'seda_stage_stalled_shards{bus="shop", stage="parse", pod="back"}', values: '0x39 1 _x15 0x40'}
+    alert_rule_test:
+      - eval_time: 15m
+        alertname: SedaShardHeldUp
+      - eval_time: 16m
+        alertname: SedaShardHeldUp
   - name: 'SedaDeadLetters: one a minute fires, one in ten minutes does not'
     interval: 1m
     input_series:
