@@ -75,6 +75,9 @@ type raise struct {
 	best  float64 // the most of them in a reading since
 	again bool    // it is being judged for the second time
 	retry bool    // it began as soon as a futile one was undone
+
+	service time.Duration // of the calls before it
+	stalled bool          // a reading since had no call: the mean of those that end next has the stall in it
 }
 
 type ceiling struct {
@@ -359,7 +362,9 @@ func (c *Core) up(now time.Time, r *Reading, to int) Decision {
 	}
 	if c.raised == nil {
 		share := min(1, float64(r.Concurrency)/max(r.Load.Busy, 1)) // more were at work if somebody has just taken some away
-		c.raised = &raise{at: now, from: r.Concurrency, done: share * r.done(), retry: now.Before(c.most.fresh)}
+		c.raised = &raise{
+			at: now, from: r.Concurrency, done: share * r.done(), retry: now.Before(c.most.fresh), service: r.Load.Service,
+		}
 	}
 	return Decision{to, "more are needed"}
 }
@@ -372,11 +377,12 @@ func (c *Core) futile(now time.Time, r *Reading) bool {
 		return false
 	}
 	c.raised.best = max(c.raised.best, r.done())
+	c.raised.stalled = c.raised.stalled || r.Load.Calls == 0
 	if now.Sub(c.raised.at) <= span+span/2 {
 		return false
 	}
 	was, have := *c.raised, r.had()
-	hoped := r.working()/float64(was.from) - 1
+	hoped := was.counted(r)/float64(was.from) - 1
 	short := r.Load.Busy >= saturated*have && (r.needed(0) > have || r.swamped()) // else all that came was done
 	open := r.Concurrency < unjudged*was.from || now.Sub(was.at) < c.policy.DownAfter.Duration
 	if short && hoped < surely*r.chance() && open {
@@ -388,7 +394,8 @@ func (c *Core) futile(now time.Time, r *Reading) bool {
 		return false
 	}
 	if was.best >= enough && !was.again { // the figures disagree: this reading may be too early, or include a stall
-		c.raised = &raise{at: now, from: was.from, done: was.done, again: true, retry: was.retry}
+		was.at, was.best, was.again = now, 0, true
+		c.raised = &was
 		return false
 	}
 	c.most = ceiling{
@@ -396,6 +403,15 @@ func (c *Core) futile(now time.Time, r *Reading) bool {
 		owed: true, loss: r.done() / (1 + hoped/2), fresh: now.Add(2*(span+r.Load.Service) + c.policy.UpAfter.Duration),
 	}
 	return true
+}
+
+// counted is how many handlers the raise is judged by. While calls are getting slower, many are over their time and
+// not in the mean yet, as if they hung. So they are left out only as far as those that end have not become slower, too.
+func (was *raise) counted(r *Reading) float64 {
+	if was.stalled || r.Load.Service <= was.service {
+		return r.working()
+	}
+	return min(r.had(), r.working()*float64(r.Load.Service)/float64(max(1, was.service)))
 }
 
 // helped says whether enough calls end a second. While calls are getting slower done is too high, since more are

@@ -55,3 +55,27 @@ func TestCallsThatAreLateAreNotTakenForHung(t *testing.T) {
 		assert.Greater(t, p.stage.Config().Concurrency, 25, "for the work of 25: %v", p.changes())
 	})
 }
+
+// The added handlers make the calls so slow that most of those under way are over their time, and have not ended yet.
+func TestCallsThatGetSlowerAreNotTakenForHung(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const best, most = 24, 300
+		var callers atomic.Int64
+		p := newPlant(t, 8, func(context.Context) error {
+			crowding := max(1, float64(callers.Add(1))/best)
+			defer callers.Add(-1)
+			time.Sleep(time.Duration(crowding * crowding * float64(2*time.Second)))
+			return nil
+		})
+		require.NoError(t, p.stage.Tune(func(c *bus.StageConfig) { c.HandlerTimeout, c.Capacity = 6*time.Second, 100 }))
+		p.run(p.agent("agent", Stage{OfferedLoad: .8, Max: most}), 4*time.Minute, func(d time.Duration) float64 {
+			if d < 30*time.Second {
+				return 2
+			}
+			return 15
+		})
+		assert.Less(t, p.stage.Config().Concurrency, most, "the last raise must be undone: %v", p.changes())
+		time.Sleep(time.Hour) // for the queue
+	})
+}
