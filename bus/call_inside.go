@@ -39,6 +39,7 @@ type callWay struct {
 type callers struct {
 	mu    sync.Mutex // a leaf
 	byWay map[callWay]int
+	stand map[*call][2]*executor // the handler of each, and its host or nil
 }
 
 // callerOf returns who calls s with ctx and e; its ex is nil if that is no handler of the bus.
@@ -120,6 +121,7 @@ func (c *caller) list(waits bool) {
 	b := c.ex.stage.bus
 	c.ex.longCalls.Add(int32(n))
 	b.callers.add(c.way, n)
+	b.callers.noteStanding(c)
 	if c.host != nil { // it keeps its place, too, as if it had called the handler's stage
 		c.host.longCalls.Add(int32(n))
 		b.callers.add(callWay{from: c.host.stage.whole, to: c.way.from}, n)
@@ -202,7 +204,7 @@ func (c *caller) closesRing(all []callWay, limit time.Duration) error {
 	own := c.way.from
 	kept := func(p *Stage) bool { return p.keptByCallers(limit, c.keyless) }
 	for _, s := range c.way.appendVisits(nil) {
-		if !s.callsLeadTo(own, all) || (!slices.ContainsFunc(s.workers(), kept) && !s.filledByCallers(limit)) {
+		if !s.callsLeadTo(own, all) || (!slices.ContainsFunc(s.workers(), kept) && !c.jammedAt(s, all, limit)) {
 			continue
 		}
 		if s == own {
@@ -216,6 +218,11 @@ func (c *caller) closesRing(all []callWay, limit time.Duration) error {
 
 // callsLeadTo says whether s is other, or has handlers whose Calls lead there, be it over those of others.
 func (s *Stage) callsLeadTo(other *Stage, all []callWay) bool {
+	return slices.Contains(s.reachedByCalls(all), other)
+}
+
+// reachedByCalls returns s and the stages that the Calls of its handlers lead to, be it over those of others.
+func (s *Stage) reachedByCalls(all []callWay) []*Stage {
 	reached := []*Stage{s}
 	for i := 0; i < len(reached); i++ {
 		for _, w := range all {
@@ -224,7 +231,7 @@ func (s *Stage) callsLeadTo(other *Stage, all []callWay) bool {
 			}
 		}
 	}
-	return slices.Contains(reached, other)
+	return reached
 }
 
 // keptByCallers says whether something has waited for its start at s for d, and may do so until a
@@ -245,26 +252,6 @@ func (s *Stage) keptByCallers(d time.Duration, keyless bool) bool {
 		return allCall && s.whole.allPartsCall() && s.stillHas(first)
 	}
 	return allCall
-}
-
-// filledByCallers says whether a copy has been parked at s for d, and only callers have places there, as they
-// do with Credit. Unlike a hop, it would stay for ever.
-func (s *Stage) filledByCallers(d time.Duration) bool {
-	waited, calling, now := false, 0, s.bus.clock.Now()
-	for _, p := range s.workers() {
-		p.mu.Lock()
-		n := p.callingLocked()
-		others := n < len(p.mu.execs) || p.depthLocked() > 0
-		if a := p.mu.arrivals.Front(); a != nil && !a.isHop() && time.Duration(now-a.env.entered) >= d {
-			waited = true
-		}
-		p.mu.Unlock()
-		if others {
-			return false
-		}
-		calling += n
-	}
-	return waited && calling > 0
 }
 
 // stillHas says that the oldest which waits at s has entered at first. If that was started while the parts

@@ -196,13 +196,17 @@ func (p *parent) patience(since int64) time.Duration {
 //     wait in Calls that lead back to it. In addition, work has waited in that stage for that
 //     timeout, and the stage either has all its handlers in Calls or handles each key one at a
 //     time.
+//   - A copy has waited that long for a credit of such a stage, and all of them are with
+//     handlers whose own Calls wait like that.
 //   - Work is waiting for MaxHandlers, and all running handlers have been in a Call for that
 //     timeout.
 //   - With [Config].Pin, the handler has stalled a shard for which work is waiting. Mark its
 //     stage Blocking.
 //
 // The stages to visit are those of the envelope's Slip and those that handlers have added
-// since. If the handler does not wait for the Call, make it with another context.
+// since, with the subscribers of topics, even those that have left during the Call. A stage
+// counts even if the envelope has passed it, so a slow Call can fail that would have ended. If
+// the handler does not wait for the Call, make it with another context.
 func (s *Stage) Call(ctx context.Context, e *Envelope) (Result, error) {
 	if ctx == nil || e == nil {
 		return Result{}, s.refuse(reason.Invalid, nilArgument(ctx, e))
