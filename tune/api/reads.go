@@ -110,10 +110,11 @@ type Bus struct {
 	SheddingOff     bool    `json:"shedding_off,omitempty"` // the kill switch has turned off all shedding, whatever each shedder's mode
 	Shards          int     `json:"shards,omitempty"`       // 0 if the bus is not sharded
 	Stalled         []Stall `json:"stalled,omitempty"`      // shards that a handler has blocked for longer than Config.Stall
-	// JournalHangs is set while calls of the journal are under way and none returns. It is when that was
-	// first seen, up to 5 seconds after it began, and is left out for the next 5 seconds.
+	// JournalHangs is set while calls of the journal are under way and none returns. It appears after 5 to
+	// 10 seconds, and is when that was first seen: up to 5 seconds after it began.
 	JournalHangs *time.Time `json:"journal_hangs_since,omitempty"`
-	// CallbackHangs is the same for a completion callback that does not return while others wait behind it.
+	// CallbackHangs is set while a completion callback does not return and others wait behind it. It
+	// appears after 5 to 10 seconds, and is when that was first seen: up to 5 seconds after it began.
 	CallbackHangs *time.Time `json:"callback_hangs_since,omitempty"`
 }
 
