@@ -25,8 +25,8 @@ type Listen struct {
 	Address string
 	// TLS turns on https. It is copied. For Options.Certs, set ClientAuth to
 	// tls.RequireAndVerifyClientCert, or to tls.VerifyClientCertIfGiven if some clients have only
-	// a token. Set ClientCAs too: without it, every authority that the system trusts can issue a
-	// certificate that has a role.
+	// a token; a certificate that is not verified has no role. Set ClientCAs too: without it,
+	// every authority that the system trusts can issue a certificate that has a role.
 	TLS *tls.Config
 }
 
@@ -52,7 +52,7 @@ func Serve(ctx context.Context, b *bus.Bus, l Listen, o Options, ready func(net.
 // Serve serves the API until ctx ends. If ready is not nil, it is called with the address once
 // the server listens, and no request is answered until it has returned. Serve returns nil after
 // an orderly end, and an error that matches [ErrInvalid] if the address is malformed or not
-// safe to serve on, or if the credentials cannot be shown there.
+// safe to serve on, or if no client would be asked for any of the credentials there.
 //
 // When ctx ends, all event streams of the API end, and requests in progress get five seconds to
 // finish. After that [Options].Audit gets five seconds to catch up.

@@ -27,7 +27,8 @@ const (
 	longest    = 32 // bytes of a sequence whose end is waited for
 )
 
-// Keyboard makes keys of what a terminal sends, wherever the reads cut that.
+// Keyboard makes keys of what a terminal sends, and joins sequences that the reads have cut. Outside
+// a paste, an ESC at the end of a read that is not full counts as the key Esc, whatever follows.
 type Keyboard struct {
 	begun   string // a sequence without its end
 	taken   bool   // begun is an ESC that was taken for the key
