@@ -52,7 +52,7 @@ func Serve(ctx context.Context, b *bus.Bus, l Listen, o Options, ready func(net.
 // Serve serves the API until ctx ends. If ready is not nil, it is called with the address once
 // the server listens, and no request is answered until it has returned. Serve returns nil after
 // an orderly end, and an error that matches [ErrInvalid] if the address is malformed or not
-// safe to serve on, or if no client would be asked for any of the credentials there.
+// safe to serve on, or if none of the credentials in Options could admit a client there.
 //
 // When ctx ends, all event streams of the API end, and requests in progress get five seconds to
 // finish. After that [Options].Audit gets five seconds to catch up.
@@ -124,8 +124,8 @@ func (l *Listen) open(ctx context.Context, o *Options) (net.Listener, error) {
 		return nil, fmt.Errorf("%w: Listen.TLS has no certificate: needs Certificates, GetCertificate or GetConfigForClient", ErrInvalid)
 	}
 	if l.shutsOutCerts(o) {
-		return nil, fmt.Errorf("%w: Listen.TLS asks no client for a certificate: "+
-			"Options.Certs alone need its ClientAuth and ClientCAs", ErrInvalid)
+		return nil, fmt.Errorf("%w: Listen.TLS verifies no client's certificate: "+
+			"Options.Certs alone need its ClientCAs, and the ClientAuth tls.RequireAndVerifyClientCert", ErrInvalid)
 	}
 	address, err := l.address()
 	if err != nil {
@@ -143,12 +143,12 @@ func (l *Listen) open(ctx context.Context, o *Options) (net.Listener, error) {
 	return ln, nil
 }
 
-// shutsOutCerts says that only certificates could admit anybody here, and that nobody would be asked for one.
+// shutsOutCerts says that only certificates could admit anybody here, and that none would be verified.
 func (l *Listen) shutsOutCerts(o *Options) bool {
 	if len(o.Certs) == 0 || len(o.Tokens) > 0 || l.Network == "unix" && len(o.Users)+len(o.Groups) > 0 {
 		return false
 	}
-	return l.TLS == nil || l.TLS.ClientAuth == tls.NoClientCert && l.TLS.GetConfigForClient == nil
+	return l.TLS == nil || l.TLS.ClientAuth < tls.VerifyClientCertIfGiven && l.TLS.GetConfigForClient == nil
 }
 
 // certified says that c has a certificate to show, or that there is no TLS.

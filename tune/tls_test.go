@@ -84,9 +84,17 @@ func TestCertificatesHaveRoles(t *testing.T) {
 				MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{issue("server")}, ClientCAs: ours, ClientAuth: c.auth,
 			}}
 			o := tune.Options{Certs: map[string]tune.Role{"viewer": tune.Read, "admin": tune.Write}}
+			if c.auth == tls.RequestClientCert {
+				o.Tokens = aToken(t) // without one, Serve refuses to start
+			}
 			b := newBus(t)
 			go func() { done <- tune.Serve(ctx, b, listen, o, func(a net.Addr) { ready <- a.String() }) }()
-			address := <-ready
+			var address string
+			select {
+			case address = <-ready:
+			case err := <-done:
+				require.FailNow(t, "Serve ended before it listened", err)
+			}
 			for name, codes := range c.codes {
 				cert := certs[name]
 				web := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{
@@ -181,22 +189,33 @@ func TestAStoppedReaderOfHTTP2IsCut(t *testing.T) {
 	})
 }
 
+func aToken(t *testing.T) []tune.Token {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "token")
+	require.NoError(t, os.WriteFile(path, []byte(strings.Repeat("x", 16)), 0o600))
+	return []tune.Token{{Name: "ops", Path: path, Role: tune.Read}}
+}
+
 // It would start, and tell the holders of certificates that they need one.
-func TestServeRefusesCertsAloneIfNoClientIsAskedForOne(t *testing.T) {
+func TestServeRefusesCertsAloneIfNoneIsVerified(t *testing.T) {
 	ours, issue := authority(t)
 	own := []tls.Certificate{issue("server")}
 	later := func(*tls.ClientHelloInfo) (*tls.Config, error) { return &tls.Config{Certificates: own}, nil }
-	token := filepath.Join(t.TempDir(), "token")
-	require.NoError(t, os.WriteFile(token, []byte(strings.Repeat("x", 16)), 0o600))
+	with := func(auth tls.ClientAuthType) *tls.Config {
+		return &tls.Config{Certificates: own, ClientCAs: ours, ClientAuth: auth}
+	}
 	for name, c := range map[string]struct {
 		secure *tls.Config
 		tokens []tune.Token
 		want   error
 	}{
 		"no TLS":            {nil, nil, tune.ErrInvalid},
-		"no ClientAuth":     {&tls.Config{Certificates: own, ClientCAs: ours}, nil, tune.ErrInvalid},
+		"no ClientAuth":     {with(tls.NoClientCert), nil, tune.ErrInvalid},
+		"only requested":    {with(tls.RequestClientCert), nil, tune.ErrInvalid},
+		"only required":     {with(tls.RequireAnyClientCert), nil, tune.ErrInvalid},
+		"verified if given": {with(tls.VerifyClientCertIfGiven), nil, nil},
 		"decided later":     {&tls.Config{GetConfigForClient: later}, nil, nil},
-		"a token may serve": {nil, []tune.Token{{Name: "ops", Path: token, Role: tune.Read}}, nil},
+		"a token may serve": {nil, aToken(t), nil},
 	} {
 		t.Run(name, func(t *testing.T) {
 			ctx, stop := context.WithCancel(t.Context())
