@@ -134,7 +134,7 @@ func (k *keeper) look(agent context.Context) error {
 		return nil // another attempt would look like a fight
 	}
 	if due := !mine || time.Since(k.renewed) >= k.agent.Policy.Lease.Duration/3; due || decision.Concurrency != r.Concurrency {
-		k.carryOut(agent, d.Resource.Resource, r.Concurrency, decision, due)
+		k.carryOut(agent, d, decision, due)
 	}
 	return nil
 }
@@ -150,7 +150,8 @@ const holding = "holds it to a policy"
 
 // carryOut puts a decision into force, and renews the lease. If that is due it does so also when
 // the change is refused: else the program's own value would come back while more is needed.
-func (k *keeper) carryOut(agent context.Context, resource string, from int, d Decision, due bool) {
+func (k *keeper) carryOut(agent context.Context, of *api.StageDetail, d Decision, due bool) {
+	resource, from := of.Resource.Resource, of.Stage.Concurrency
 	changes := d.Concurrency != from
 	if k.agent.DryRun {
 		if changes && d.Concurrency != k.written {
@@ -165,7 +166,12 @@ func (k *keeper) carryOut(agent context.Context, resource string, from int, d De
 	}
 	ctx, cancel := k.timed(agent) // anew: a write takes two round trips, which the reads may not have left
 	defer cancel()
-	if err := k.write(ctx, resource, d.Concurrency, why); k.troubled(agent, &k.unwritten, err) {
+	err := k.write(ctx, resource, d.Concurrency, why)
+	if pastShards(&of.Stage, d.Concurrency, err) {
+		d.Concurrency = of.Stage.Heat.Shards
+		err = k.write(ctx, resource, d.Concurrency, why)
+	}
+	if k.troubled(agent, &k.unwritten, err) {
 		k.written = 0 // whoever has it may change it
 		p, refused := errors.AsType[*api.Problem](err)
 		if refused && p.Owner == nil && changes && due && k.write(ctx, resource, from, holding) == nil {
@@ -177,6 +183,13 @@ func (k *keeper) carryOut(agent context.Context, resource string, from int, d De
 	if changes {
 		k.tell(from, d.Concurrency, d.Why)
 	}
+}
+
+// pastShards says that a raise may have been refused only because it passes the number of shards: a stage with state
+// in them can have no more handlers. Its setting declares no such bound, so the same raise would be refused for ever.
+func pastShards(s *api.Stage, to int, err error) bool {
+	p, refused := errors.AsType[*api.Problem](err)
+	return refused && p.Reason == api.Conflict && s.Heat != nil && s.Concurrency < s.Heat.Shards && s.Heat.Shards < to
 }
 
 func (k *keeper) write(ctx context.Context, resource string, to int, why string) error {

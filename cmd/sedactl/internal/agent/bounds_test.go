@@ -8,6 +8,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/tune"
 )
 
@@ -35,6 +36,31 @@ func TestTheBoundsOfTheProgramLeadNoStageOutOfThePolicy(t *testing.T) {
 				assert.Equal(t, c.to, p.stage.Config().Concurrency, p.events)
 				begun, _ := p.troubles()
 				assert.Equal(t, c.told, begun == 1, p.events)
+			})
+		})
+	}
+}
+
+// The bus refuses such a stage more handlers than shards, and the setting declares no bound for that.
+func TestAStageWithStateGetsAllOfItsShards(t *testing.T) {
+	t.Parallel()
+	for name, target := range targets {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				const shards = 6
+				p := newPlantOn(t, shards, 1, busyFor(0))
+				s, err := p.bus.Stage("counts", bus.StageConfig{Concurrency: shards - 1, Capacity: 50, Full: bus.Reject})
+				require.NoError(t, err)
+				state := bus.Local[int]{Move: func(*int, func(string) *int) {}}
+				require.NoError(t, state.Attach(s))
+				require.NoError(t, s.Handle(sleeping(service)))
+				p.steer("counts", target, time.Minute, service/10, func() {
+					_ = s.TryPublish(&bus.Envelope{}) // a refusal is part of the load
+				})
+				assert.Equal(t, []int{shards}, p.changes())
+				begun, _ := p.troubles()
+				assert.Equal(t, 1, begun, "it tells why it goes no further: %+v", p.events)
 			})
 		})
 	}
