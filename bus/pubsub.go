@@ -82,8 +82,10 @@ func (t *topic) setSubs(subs []*subscription) {
 //
 // A name that was unsubscribed or detached can be subscribed again. Its stage is reused with
 // its queue and its account, and h and lag replace the earlier ones; c must equal that stage's
-// current settings. With LagWait, copies that are still parked for it take places in s again.
-// If there are too few, s makes no copies until it is within its capacity.
+// current settings. The tuning API, and so an operator or an agent, may have changed these:
+// pass the [Stage.Config] of that stage, not the c of the first time. With LagWait, copies that
+// are still parked for it take places in s again. If there are too few, s makes no copies until
+// it is within its capacity.
 //
 // So h may first get copies that were made for the previous subscriber of that name. If
 // subscribers come and go, such as the clients of a server, take names from a pool, use Pull,
