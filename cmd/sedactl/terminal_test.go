@@ -10,6 +10,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/tune"
 )
 
@@ -121,4 +122,28 @@ func TestTopLeavesTheTerminalAsItWasAfterSIGHUP(t *testing.T) {
 	screen := m.shows("ended with")
 	assert.Contains(t, screen, "as it was\nended with 130")
 	assert.NotContains(t, screen, "q quit")
+}
+
+func TestTopCutsWideCharactersAtTheEdge(t *testing.T) {
+	if _, err := exec.LookPath("tmux"); err != nil {
+		t.Skip("there is no tmux here, which is the terminal of this test: apt-get install tmux")
+	}
+	w := &world{}
+	require.NoError(t, w.start())
+	defer func() { assert.NoError(t, w.end()) }()
+	a, err := tune.New(w.bus, tune.Options{Open: true})
+	require.NoError(t, err)
+	defer a.Close()
+	srv := httptest.NewServer(a)
+	defer srv.Close()
+	w.bus.Pause(bus.Hold{By: strings.Repeat("運用", 12)})
+
+	sedactl, err := exec.LookPath("sedactl")
+	require.NoError(t, err)
+	m := &terminal{t, filepath.Join(t.TempDir(), "tmux")}
+	m.tmux("new-session", "-d", "-x", "40", "-y", "8", sedactl, "top", "--server", srv.URL)
+	defer m.tmux("kill-server")
+	m.shows("> parse ")
+	m.tmux("send-keys", "/") // so that a whole picture with the stages is waited for
+	assert.Regexp(t, `^bus shop .*\npaused by .*\n  STAGE`, m.shows("show stages with"))
 }

@@ -33,7 +33,14 @@ func (s *Screen) Draw(lines []Line, width, height int) error {
 		fmt.Fprintf(&b, "\x1b[%dA", min(s.drawn, max(height-1, 1)))
 	}
 	for _, l := range lines {
-		b.WriteString("\r" + l.Render(width, s.colour) + "\x1b[K\n")
+		text := l.Render(width, s.colour)
+		if len(l.String()) < width { // no text has more columns than bytes
+			b.WriteString("\r" + text + "\x1b[K\n")
+			continue
+		}
+		// The line may reach the edge. It is erased first, since xterm would erase its last column
+		// afterwards, and wrapping is off, since wide characters take more room than was counted.
+		b.WriteString("\r\x1b[K\x1b[?7l" + text + "\x1b[?7h\n")
 	}
 	b.WriteString("\r\x1b[J") // what a taller block before left below; a raw terminal takes \n for down alone
 	s.drawn = len(lines)

@@ -1,8 +1,8 @@
 // Package table draws small tables, bars and a live view for a terminal. All
 // but [Screen] is pure: the same input gives the same lines.
 //
-// Every rune is taken to be one column wide; the package's users print nothing
-// else.
+// Every rune is taken to be one column wide, so texts from elsewhere belong in
+// the last column. [Screen] keeps those that are wider from wrapping.
 package table
 
 import (

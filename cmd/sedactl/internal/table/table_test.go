@@ -125,7 +125,7 @@ func TestScreen(t *testing.T) {
 	assert.Equal(t, "\rone\x1b[K\n\rtwo\x1b[K\n\r\x1b[J", take(&out), "the first block goes where the cursor is")
 
 	require.NoError(t, s.Draw([]Line{Text("three")}, 3, 24))
-	assert.Equal(t, "\x1b[2A\rthr\x1b[K\n\r\x1b[J", take(&out), "up over the block before, cut, the rest cleared")
+	assert.Equal(t, "\x1b[2A\r\x1b[K\x1b[?7lthr\x1b[?7h\n\r\x1b[J", take(&out), "up over the block before, cut, the rest cleared")
 
 	require.NoError(t, s.Draw([]Line{Text("1"), Text("2"), Text("3"), Text("4")}, 80, 3))
 	assert.Equal(t, "\x1b[1A\r1\x1b[K\n\r2\x1b[K\n\r\x1b[J", take(&out), "no taller than the terminal")
