@@ -28,6 +28,7 @@ type Row struct {
 	Busy                   float64       // share of the concurrency, of late
 	In, Done, Lost         float64       // a second: arrivals, handler calls, refused and dropped
 	Wait, Service          time.Duration // means of late
+	oldestWait, oldestCall time.Duration // to sort by where there is no mean, since nothing gets through
 	Letters                uint64
 	Suspended, topic, pull bool
 	measured               bool   // Busy, rates and times: they take two readings
@@ -203,8 +204,15 @@ func rowOf(s, old *api.Stage, since time.Duration) Row {
 		Done: rate(s.Delivered, old.Delivered),
 		Lost: rate(refused+reading.Total(s.Dropped), reading.Total(old.Refused)+reading.Total(old.Dropped)),
 		Wait: meanSince(&s.Wait, &old.Wait), Service: meanSince(&s.Service, &old.Service),
+		oldestWait: age(s.OldestWait), oldestCall: age(s.OldestCall),
 		measured: since > 0, Letters: s.Lettered, Suspended: s.Suspended, topic: s.Topic, pull: s.Pull, unsteered: reading.Unsteered(s), heldUp: reading.HeldUp(s),
 	}
+}
+
+// age reads a duration of the API; one that the server has left out is 0.
+func age(text string) time.Duration {
+	d, _ := time.ParseDuration(text)
+	return d
 }
 
 // meanSince returns the mean of what was counted since old.

@@ -403,3 +403,19 @@ func TestALowTerminalShowsWhatIsAskedAndWhatCameOfIt(t *testing.T) {
 
 // Keys is what a new keyboard makes of one read.
 func Keys(sent []byte) []Key { return new(Keyboard).Keys(sent, false) }
+
+func TestAStageThatIsStuckIsSortedByItsOldest(t *testing.T) {
+	t.Parallel()
+	for title, presses := range map[string]string{"WAIT": "<<<", "SERVICE": "<<"} {
+		m := &Model{}
+		for n := range uint64(2) {
+			s := at(n)
+			s.Stages = append(s.Stages,
+				api.Stage{Name: "later", Depth: 5, Delayed: 5, OldestWait: "0s"},
+				api.Stage{Name: "stuck", Depth: 5, InFlight: 1, OldestWait: "1m", OldestCall: "1m"})
+			m.Reading(s)
+		}
+		keys(m, presses)
+		assert.Regexp(t, title+`▼.*\n  stuck .*\n  work .*\n> parse .*\n  store .*\n  later `, text(m, 24))
+	}
+}

@@ -1,6 +1,7 @@
 package top
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -19,8 +20,8 @@ var columns = []column{
 	{"IN/s", true, most(func(r *Row) float64 { return r.In })},
 	{"DONE/s", true, most(func(r *Row) float64 { return r.Done })},
 	{"LOST/s", true, most(func(r *Row) float64 { return r.Lost })},
-	{"WAIT", true, most(func(r *Row) time.Duration { return r.Wait })},
-	{"SERVICE", true, most(func(r *Row) time.Duration { return r.Service })},
+	{"WAIT", true, most(func(r *Row) time.Duration { return cmp.Or(r.Wait, r.oldestWait) })},
+	{"SERVICE", true, most(func(r *Row) time.Duration { return cmp.Or(r.Service, r.oldestCall) })},
 	{"LETTERS", true, most(func(r *Row) uint64 { return r.Letters })},
 }
 
