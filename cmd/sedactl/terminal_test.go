@@ -147,3 +147,38 @@ func TestTopCutsWideCharactersAtTheEdge(t *testing.T) {
 	m.tmux("send-keys", "/") // so that a whole picture with the stages is waited for
 	assert.Regexp(t, `^bus shop .*\npaused by .*\n  STAGE`, m.shows("show stages with"))
 }
+
+// A shell with job control gives the terminal back in line mode, and without marks around what is pasted.
+func TestTopTakesKeysAfterItWasStopped(t *testing.T) {
+	for _, program := range []string{"tmux", "bash"} {
+		if _, err := exec.LookPath(program); err != nil {
+			t.Skipf("there is no %s here, which this test needs", program)
+		}
+	}
+	sedactl, err := exec.LookPath("sedactl")
+	require.NoError(t, err)
+	dir := t.TempDir()
+	m := &terminal{t, filepath.Join(dir, "tmux")}
+	m.tmux("new-session", "-d", "-c", dir, "-e", "HISTFILE=", "bash", "--norc")
+	defer m.tmux("kill-server")
+	m.tmux("send-keys", `PS1=ready:; sh -c 'echo $$ >pid; exec "$0" top --server 127.0.0.1:1' `+sedactl, "Enter")
+	for _, signal := range []string{"TSTP", "STOP"} {
+		m.shows("q quit")
+		m.tmux("run-shell", "kill -"+signal+" $(cat '"+dir+"/pid')")
+		m.shows("Stopped")
+		m.tmux("send-keys", `printf '\033[H\033[2J%s\n' wiped; read; fg`, "Enter")
+		m.shows("wiped\n")
+		m.tmux("send-keys", "Enter")
+		m.shows("q quit")
+		m.tmux("send-keys", "?")
+		m.shows("any key goes back")
+		m.tmux("send-keys", "Space")
+	}
+	m.tmux("set-buffer", "q")
+	m.tmux("paste-buffer", "-p")
+	m.shows("pasted text is not taken for keys")
+	m.tmux("send-keys", "q")
+	m.shows("\nready:") // the prompt, not the command: top would still take the keys
+	m.tmux("send-keys", "echo ended with $?", "Enter")
+	m.shows("ended with 0")
+}

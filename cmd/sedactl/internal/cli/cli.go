@@ -38,13 +38,16 @@ type Env struct {
 	Size func(w io.Writer) (width, height int, ok bool)
 	// Raw makes the terminal that Stdin is pass on each key at once.
 	Raw func() (restore func(), err error)
+	// Continued returns the channel that tells when the process goes on after it was stopped, and
+	// what ends that. It may be nil.
+	Continued func() (again <-chan os.Signal, stop func())
 }
 
 // Process returns the world of this process.
 func Process() Env {
 	return Env{
 		Args: os.Args[1:], Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr, Getenv: os.Getenv,
-		Notify: notify, Size: terminalSize, Raw: rawTerminal,
+		Notify: notify, Size: terminalSize, Raw: rawTerminal, Continued: continued,
 	}
 }
 

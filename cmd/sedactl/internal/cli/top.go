@@ -52,6 +52,7 @@ type live struct {
 	s      *session
 	model  top.Model
 	screen *table.Screen
+	again  <-chan os.Signal // the process goes on after it was stopped
 	keys   chan []top.Key
 	news   chan news
 	orders chan errand // one after the other, so that the last one counts
@@ -108,6 +109,11 @@ func runTop(ctx context.Context, s *session, _ []string) (err error) {
 		}
 	}()
 	l := &live{s: s, keys: make(chan []top.Key), news: make(chan news), orders: make(chan errand, maxOrders), told: make(chan outcome)}
+	if s.env.Continued != nil {
+		var stop func()
+		l.again, stop = s.env.Continued()
+		defer stop()
+	}
 	if l.screen, err = table.NewScreen(s.env.Stdout, s.colour); err != nil {
 		return err
 	}
@@ -137,6 +143,8 @@ func (l *live) run(ctx context.Context) error {
 			return context.Cause(ctx)
 		case <-resize.C: // the next round looks at the size
 			l.model.Silent(time.Since(l.heard))
+		case <-l.again:
+			l.retake()
 		case n := <-l.news:
 			if n.stats == nil && !comesBack(n.err) {
 				return n.err
@@ -154,6 +162,13 @@ func (l *live) run(ctx context.Context) error {
 		}
 	}
 	return l.end()
+}
+
+// retake sets the terminal up again, which the shell has had meanwhile. What is restored in the
+// end is still what top found at its start. A terminal that is gone is noticed by the next round.
+func (l *live) retake() {
+	_, _ = l.s.env.Raw()
+	_, _ = io.WriteString(l.s.env.Stdout, enterScreen)
 }
 
 // end tells of the orders of which the screen has not.
