@@ -73,7 +73,9 @@ type Options struct {
 	Provider trace.TracerProvider
 	// Propagator writes the trace to an envelope's headers and reads it back. The
 	// default is W3C trace context and baggage, not the global propagator. Baggage
-	// travels only if the publisher's context also has a trace.
+	// travels only if the publisher's context also has a trace. Header names count as
+	// the propagator spells them, usually in lower case. If it writes B3 as several
+	// headers only, a header "b3" is removed whenever they are written.
 	Propagator propagation.TextMapPropagator
 	// Bus, if it is set, is added to each span as the attribute [KeyBus].
 	Bus string
@@ -112,17 +114,30 @@ func (t *Tracer) Publish(ctx context.Context, _ string, e *bus.Envelope) {
 	if !trace.SpanContextFromContext(ctx).IsValid() {
 		return
 	}
-	// A propagator writes no empty state, so that of the earlier trace would pass for this one's.
-	if slices.ContainsFunc(e.Headers, isTraceState) && slices.Contains(t.propagator.Fields(), traceState) {
-		e.Headers = slices.Clip(slices.DeleteFunc(slices.Clone(e.Headers), isTraceState))
+	// A propagator writes these only if they say something, so those of the earlier trace would pass for this one's.
+	for _, name := range [...]string{"tracestate", "x-b3-flags", "x-b3-sampled"} {
+		if _, ok := e.Header(name); ok && slices.Contains(t.propagator.Fields(), name) {
+			removeHeader(e, name)
+		}
+	}
+	t.inject(ctx, e)
+}
+
+// inject writes the trace of ctx to e's headers.
+func (t *Tracer) inject(ctx context.Context, e *bus.Envelope) {
+	// A B3 propagator that writes several headers still prefers the single one when it reads.
+	if _, ok := e.Header("b3"); ok {
+		if fields := t.propagator.Fields(); slices.Contains(fields, "x-b3-traceid") && !slices.Contains(fields, "b3") {
+			removeHeader(e, "b3")
+		}
 	}
 	t.propagator.Inject(ctx, carrier{e})
 }
 
-// traceState is the W3C header with what vendors and samplers note about a trace.
-const traceState = "tracestate"
-
-func isTraceState(h bus.Header) bool { return h.Name == traceState }
+// removeHeader leaves the array alone, which other envelopes may share.
+func removeHeader(e *bus.Envelope, name string) {
+	e.Headers = slices.Clip(slices.DeleteFunc(slices.Clone(e.Headers), func(h bus.Header) bool { return h.Name == name }))
+}
 
 // Handle starts the span of a delivery; done ends it.
 func (t *Tracer) Handle(ctx context.Context, stage string, e *bus.Envelope, waited time.Duration) (_ context.Context, done func(error)) {
@@ -145,11 +160,11 @@ func (t *Tracer) Handle(ctx context.Context, stage string, e *bus.Envelope, wait
 		carried := carried && (slices.Equal(headers, e.Headers) || t.hasTrace(ctx, e)) // the handler may have replaced them
 		switch {
 		case err == nil && e.Slip.Len() > 0 && (span.IsRecording() || !carried):
-			t.propagator.Inject(inner, carrier{e}) // the next stage goes on from here
+			t.inject(inner, e) // the next stage goes on from here
 		case err != nil && !parent.IsValid():
-			t.propagator.Inject(inner, carrier{e}) // a retry belongs to the same trace
+			t.inject(inner, e) // a retry belongs to the same trace
 		case err != nil && !carried:
-			t.propagator.Inject(from, carrier{e}) // whichever consumer gets it
+			t.inject(from, e) // whichever consumer gets it
 		}
 		if err != nil && span.IsRecording() {
 			fail(span, err)

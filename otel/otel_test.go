@@ -1,9 +1,11 @@
 package otel_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"strconv"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -11,6 +13,7 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/codes"
+	"go.opentelemetry.io/otel/propagation"
 	sdk "go.opentelemetry.io/otel/sdk/trace"
 	"go.opentelemetry.io/otel/sdk/trace/tracetest"
 	"go.opentelemetry.io/otel/trace"
@@ -403,4 +406,72 @@ func TestCloneInAnotherTraceLeavesTheTraceStateBehind(t *testing.T) {
 		}
 		require.Equal(t, map[string]string{"parse": "ot=th:8", "store": "ot=th:8", "own": "", "audit": ""}, states)
 	})
+}
+
+// multiB3 does what the B3 propagator of OpenTelemetry does if it is set to write several headers:
+// it prefers the single header when it reads, and writes the debug flag only if that is set.
+type multiB3 struct{}
+
+func (multiB3) Fields() []string {
+	return []string{"x-b3-traceid", "x-b3-spanid", "x-b3-sampled", "x-b3-flags"}
+}
+
+func (multiB3) Inject(ctx context.Context, c propagation.TextMapCarrier) {
+	sc := trace.SpanContextFromContext(ctx)
+	c.Set("x-b3-traceid", sc.TraceID().String())
+	c.Set("x-b3-spanid", sc.SpanID().String())
+	c.Set("x-b3-sampled", strconv.Itoa(int(sc.TraceFlags()&trace.FlagsSampled)))
+}
+
+func (multiB3) Extract(ctx context.Context, c propagation.TextMapCarrier) context.Context {
+	parts := strings.Split(c.Get("b3"), "-")
+	if len(parts) != 3 {
+		parts = []string{c.Get("x-b3-traceid"), c.Get("x-b3-spanid"), cmp.Or(c.Get("x-b3-flags"), c.Get("x-b3-sampled"))}
+	}
+	var sc trace.SpanContextConfig
+	sc.TraceID, _ = trace.TraceIDFromHex(parts[0])
+	sc.SpanID, _ = trace.SpanIDFromHex(parts[1])
+	sc.TraceFlags = sc.TraceFlags.WithSampled(parts[2] == "1")
+	return trace.ContextWithRemoteSpanContext(ctx, trace.NewSpanContext(sc))
+}
+
+// Headers that came with a message from a broker must not count for more than those written since.
+func TestB3HeadersOfAnEarlierSpanDoNotPrevail(t *testing.T) {
+	single := bus.Header{Name: "b3", Value: "0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-1"}
+	for name, c := range map[string]struct {
+		header  bus.Header
+		sampler sdk.Sampler // of the publisher's trace; nil is none
+		want    []string
+	}{
+		"a hop":                  {single, nil, []string{"parse of ", "store of parse"}},
+		"another trace":          {single, sdk.AlwaysSample(), []string{"caller of ", "parse of caller", "store of parse"}},
+		"debug of another trace": {bus.Header{Name: "x-b3-flags", Value: "1"}, sdk.NeverSample(), nil},
+	} {
+		t.Run(name, func(t *testing.T) {
+			provider, kept := traced(sdk.ParentBased(cmp.Or(c.sampler, sdk.NeverSample())))
+			tr := otel.New(otel.Options{Provider: provider, Propagator: multiB3{}})
+			bustest.Run(t, bus.Config{Tracer: tr}, func(t *testing.T, b *bus.Bus) {
+				parse := bustest.Stage(t, b, "parse", bus.StageConfig{}, acknowledge)
+				bustest.Stage(t, b, "store", bus.StageConfig{}, acknowledge)
+				bustest.Start(t, b)
+				ctx := t.Context()
+				if c.sampler != nil {
+					var caller trace.Span
+					ctx, caller = provider.Tracer("test").Start(ctx, "caller")
+					caller.End()
+				}
+				shared := []bus.Header{c.header}
+				require.NoError(t, parse.Publish(ctx, &bus.Envelope{Slip: bus.Via("store"), Headers: shared}))
+				bustest.Drain(t, b)
+				var got []string
+				named := map[trace.SpanID]string{}
+				for _, s := range kept.GetSpans() {
+					named[s.SpanContext.SpanID()] = s.Name
+					got = append(got, s.Name+" of "+named[s.Parent.SpanID()])
+				}
+				require.Equal(t, c.want, got)
+				require.Equal(t, []bus.Header{c.header}, shared)
+			})
+		})
+	}
 }
