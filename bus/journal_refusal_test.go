@@ -142,3 +142,30 @@ func TestALeaseThatDoesNotWaitHasNoDelayRecorded(t *testing.T) {
 		require.Equal(t, []string{"accept s 1", "dead-letter s 1 handler"}, l.said())
 	})
 }
+
+// A journal that forgot the id at the refusal would have neither the work nor its letter.
+func TestARefusedRedriveMayHaveTheIDOfAnAcceptWithoutARecordedEnd(t *testing.T) {
+	eachMode(t, func(t *testing.T, shards int) {
+		l := &logbook{}
+		journal := journalFunc(func(entries []bus.Entry) error {
+			if entries[0].Op == bus.OpDeadLetter {
+				return errFails
+			}
+			time.Sleep(time.Millisecond)
+			return l.Append(entries)
+		})
+		bustest.Run(t, bus.Config{Shards: shards, Journal: &journal}, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "s", bus.StageConfig{}, fails)
+			bustest.Start(t, b)
+			id := letter(t, s, bus.Envelope{Payload: 1})
+			done := make(chan bus.RedriveReport, 1)
+			go func() { done <- must(b.Letters().Redrive(t.Context(), bus.RedriveOptions{Identity: bus.KeepID})) }()
+			synctest.Wait()
+			require.NoError(t, b.Close())
+			require.ErrorIs(t, (<-done).Err, bus.ErrClosed)
+			require.Equal(t, []string{"accept s 1", "accept s 1", "refuse s 1"}, l.said())
+			require.Equal(t, []uint64{id}, idsOf(b.Letters().List(bus.LetterFilter{})))
+			require.EqualValues(t, 1, bustest.RequireBalanced(t, b).JournalErrors)
+		})
+	})
+}

@@ -102,6 +102,8 @@ import (
 //     entry, and a redrive appears only as an accept, with a new id unless it uses KeepID.
 //     A shutdown can still refuse that accept, and the letter then stays in the store. So do not
 //     forget a letter that you keep at the accept of its redrive: an OpRefuse would lose it.
+//     An OpRefuse takes back only that accept. If Append had failed for the OpDeadLetter, the
+//     earlier accept with the same id still has no recorded end, and is to be restored.
 type Journal interface {
 	// Append records entries in order. The slice is valid only during the call.
 	//
