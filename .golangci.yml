@@ -264,9 +264,6 @@ linters:
         linters: [errcheck]
         text: Error return value is not checked
         source: \.\(.+\)
-      - path: _test\.go$ # the functions of a table have one type
-        linters: [unparam]
-        text: \$\d+ - result \d+ \(error\) is always nil
       - path: _test\.go$ # contexts that nothing ends are what many cases are about
         linters: [contextcheck]
       - path: _test\.go$ # a nanosecond is enough of a step for the clock of a bubble
@@ -294,7 +291,7 @@ formatters:
     - gci
   settings:
     gofumpt:
-      extra-rules: true
+      extra: {group-params: true, clothe-returns: true}
       module-path: github.com/sedabus/seda
     gci:
       sections: [standard, default, "prefix(github.com/sedabus/seda)"] # one answer for the root and for nested modules

@@ -4,8 +4,8 @@
 
 STEPS_FAILED=()
 
-# The version of golangci-lint: one that conda-forge has, since to build it takes a third of the stage lint.
-LINTER=2.12.2
+# The version of golangci-lint. It is built here: one that an earlier release of Go has built cannot read this code.
+LINTER=2.16.0
 
 # For code that runs little or never: inlining is a third of compiling.
 NO_INLINING='-gcflags=all=-l -dwarf=false'
@@ -148,7 +148,7 @@ get_tool() { # name
   mkdir -p "$TOOLS"
   made=$(mktemp -d "$TOOLS/making.XXXXXX")
   if [[ $1 == golangci-lint ]]; then
-    fetch_linter "$made/tool" || build_linter "$made/tool"
+    build_linter "$made/tool"
   else
     pkg=$(go -C tools list tool | grep "/$1\$")
     go -C tools build -ldflags='-s -w' -o "$made/tool/bin/$1" "$pkg"
@@ -157,15 +157,8 @@ get_tool() { # name
   rm -r "$made"
 }
 
-# fetch_linter fails, too, if another release of Go has built it: it cannot read the library of a later one.
-fetch_linter() { # directory
-  command -v micromamba >/dev/null && from_conda_forge "$1" "golangci-lint=$LINTER" &&
-    [[ $("$1/bin/golangci-lint" version) == *"built with $(go env GOVERSION | cut -d . -f 1,2)."* ]]
-}
-
 # Not by tools/go.mod, where other tools would raise the versions of its analyzers: it would find other things.
 build_linter() { # directory
-  rm -rf "$1"
   GOBIN=$1/bin go install -ldflags='-s -w' "github.com/golangci/golangci-lint/v2/cmd/golangci-lint@v$LINTER"
 }
 

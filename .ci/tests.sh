@@ -113,7 +113,7 @@ other_tests() {
   race_open_parts
 }
 
-# The other stages run with the older of the two releases of Go that are supported.
+# The other stages run with the release of Go that is installed.
 stage_newest() {
   GOTOOLCHAIN=$(go list -m -f '{{.Version}}' toolchain@latest)
   unset SEDA_LONG # this is about the version

@@ -1,6 +1,6 @@
 module github.com/sedabus/seda/bench
 
-go 1.26.0
+go 1.27.0
 
 replace github.com/sedabus/seda => ../
 
@@ -11,6 +11,6 @@ require (
 
 require (
 	go.yaml.in/yaml/v3 v3.0.6 // indirect
-	golang.org/x/sys v0.50.0 // indirect
+	golang.org/x/sys v0.51.0 // indirect
 	golang.org/x/time v0.16.0 // indirect
 )

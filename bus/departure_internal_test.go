@@ -24,7 +24,7 @@ func newHopByHand(r *tokenRun, key string, part *Stage, n int) *hopByHand {
 	publishAll(r.t, whole, n, &Envelope{Key: key, Slip: Via(part.name)})
 	require.Equal(r.t, n, part.takeForHops(n, n))
 	from := whole.place.Load().ofKey(key)
-	h := &hopByHand{departure: departure{from: from, out: r.b.chunks.Get()}, resv: reservations{{part, n}}}
+	h := &hopByHand{from: from, out: r.b.chunks.Get(), resv: reservations{{part, n}}}
 	from.mu.Lock()
 	defer from.unlockAndStart()
 	for range n {

@@ -89,7 +89,8 @@ type randomRings struct {
 
 func runRings(t *testing.T, seed uint64) {
 	t.Helper()
-	r := &randomRings{dice: dice{r: rand.New(rand.NewPCG(seed, 1))}, work: dice{r: rand.New(rand.NewPCG(seed, 2))}}
+	r := new(randomRings)
+	r.r, r.work.r = rand.New(rand.NewPCG(seed, 1)), rand.New(rand.NewPCG(seed, 2))
 	c := bus.Config{Shards: r.pick(0, 2, 2, 3, 4, 8)}
 	if r.chance(15) {
 		c.MaxHandlers = r.pick(2, 5, 20)

@@ -44,7 +44,7 @@ func BenchmarkLedger(b *testing.B) {
 func BenchmarkGate(b *testing.B) {
 	ctx := context.Background()
 	b.Run("use", func(b *testing.B) { // with a credit in hand
-		p := producer(b, newGate(b, credit.GateConfig{Config: credit.Config{Window: 1 << 30}, Size: credit.Sizing{Capacity: 1 << 30}}))
+		p := producer(b, newGate(b, credit.GateConfig{Window: 1 << 30, Size: credit.Sizing{Capacity: 1 << 30}}))
 		if err := p.Acquire(ctx, b.N); err != nil {
 			b.Fatal(err)
 		}

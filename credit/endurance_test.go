@@ -57,7 +57,7 @@ func TestLeasesOverAnAge(t *testing.T) {
 
 // TestGateInParallel uses a gate from many goroutines by the real clock.
 func TestGateInParallel(t *testing.T) {
-	g := newGate(t, credit.GateConfig{Config: credit.Config{Window: 20, Lease: time.Millisecond}})
+	g := newGate(t, credit.GateConfig{Window: 20, Lease: time.Millisecond})
 	var wg sync.WaitGroup
 	for i := range 8 {
 		wg.Go(func() {

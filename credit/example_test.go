@@ -13,7 +13,7 @@ import (
 // full.
 func ExampleGate() {
 	const workers = 2
-	g, err := credit.NewGate(credit.GateConfig{Config: credit.Config{Window: 4}, Size: credit.Sizing{Workers: workers}})
+	g, err := credit.NewGate(credit.GateConfig{Window: 4, Size: credit.Sizing{Workers: workers}})
 	if err != nil {
 		fmt.Println(err)
 		return
@@ -58,7 +58,7 @@ func ExampleGate() {
 // With a credit in hand, TryUse cannot fail for want of one; without, Blocked
 // says why.
 func ExampleProducer_Blocked() {
-	g, _ := credit.NewGate(credit.GateConfig{Config: credit.Config{Window: 2}})
+	g, _ := credit.NewGate(credit.GateConfig{Window: 2})
 	p, _ := g.Producer(credit.AccountConfig{})
 	fmt.Println(p.TryAcquire(2), p.Credits())
 	fmt.Println(p.TryUse(), p.TryUse(), p.TryUse())

@@ -193,8 +193,8 @@ func TestGateModel(t *testing.T) {
 func runCrowd(t *testing.T, seed uint64) {
 	rnd := rand.New(rand.NewPCG(seed, 4))
 	g := newGate(t, credit.GateConfig{
-		Config: credit.Config{Window: rnd.IntN(30), Lease: time.Second, Classes: []credit.Class{{}, {MinShare: 10 * rnd.IntN(5)}}},
-		Size:   credit.Sizing{Workers: 1 + rnd.IntN(4), Capacity: 40},
+		Window: rnd.IntN(30), Lease: time.Second, Classes: []credit.Class{{}, {MinShare: 10 * rnd.IntN(5)}},
+		Size: credit.Sizing{Workers: 1 + rnd.IntN(4), Capacity: 40},
 	})
 	c := &crowd{g: g, rnd: rnd}
 	for range 60 {

@@ -23,7 +23,7 @@ func newGate(t testing.TB, c credit.GateConfig) *credit.Gate {
 	return g
 }
 
-func fixed(n int) credit.GateConfig { return credit.GateConfig{Config: credit.Config{Window: n}} }
+func fixed(n int) credit.GateConfig { return credit.GateConfig{Window: n} }
 
 func producer(t testing.TB, g *credit.Gate) *credit.Producer {
 	t.Helper()
@@ -42,7 +42,7 @@ func balanced(t testing.TB, g *credit.Gate) credit.GateState {
 
 func TestGateConfigNamesAllFaults(t *testing.T) {
 	_, err := credit.NewGate(credit.GateConfig{
-		Config: credit.Config{Window: -1},
+		Window: -1,
 		Size:   credit.Sizing{Workers: -1, Capacity: -1, SizerConfig: credit.SizerConfig{TargetFactor: -1}},
 	})
 	require.ErrorIs(t, err, credit.ErrInvalid)
@@ -354,7 +354,7 @@ func TestAdaptiveWindowStretches(t *testing.T) {
 // TestB007 changes the window 10,000 times while work flows.
 func TestB007WindowChangesUnderWay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newGate(t, credit.GateConfig{Config: credit.Config{Window: 10}, Size: credit.Sizing{Capacity: 100}})
+		g := newGate(t, credit.GateConfig{Window: 10, Size: credit.Sizing{Capacity: 100}})
 		var done atomic.Int64
 		for range 4 {
 			p := producer(t, g)
@@ -457,7 +457,7 @@ func TestB089ProducerKnowsBefore(t *testing.T) {
 // TestRefillAtHalf: the next batch is fetched when half of one is left, so that a
 // producer with enough credits never runs dry; not while others wait.
 func TestRefillAtHalf(t *testing.T) {
-	g, err := credit.NewGate(credit.GateConfig{Config: credit.Config{Window: 100, Batch: 8}})
+	g, err := credit.NewGate(credit.GateConfig{Window: 100, Batch: 8})
 	require.NoError(t, err)
 	defer g.Close()
 	p, err := g.Producer(credit.AccountConfig{})
@@ -529,7 +529,7 @@ func TestTryAcquireOfMostOfTheWindow(t *testing.T) {
 
 // Who asks Blocked before each TryUse is not kept waiting by a producer that was collected.
 func TestCollectedProducerBlocksNobody(t *testing.T) {
-	g := newGate(t, credit.GateConfig{Config: credit.Config{Window: 8, Lease: time.Hour}})
+	g := newGate(t, credit.GateConfig{Window: 8, Lease: time.Hour})
 	p := producer(t, g)
 	func() { require.NoError(t, producer(t, g).Acquire(t.Context(), 8)) }()
 	blocked := true

@@ -121,7 +121,7 @@ func TestATryAcquireThatFailsLeavesTheWindowAsItWas(t *testing.T) {
 // Once the room for credits in hand fills the window, a single credit is most of the rest, and none is exclusive.
 func TestBlockedAgreesWithTryUseWhileCreditsInHandFillTheCapacity(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newGate(t, credit.GateConfig{Config: credit.Config{Lease: time.Hour}, Size: credit.Sizing{Workers: 2, Capacity: 8}})
+		g := newGate(t, credit.GateConfig{Lease: time.Hour, Size: credit.Sizing{Workers: 2, Capacity: 8}})
 		defer g.Close()
 		ahead, holder, asker := producer(t, g), producer(t, g), producer(t, g)
 		defer ahead.Close()

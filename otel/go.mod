@@ -1,6 +1,6 @@
 module github.com/sedabus/seda/otel
 
-go 1.26.0
+go 1.27.0
 
 replace github.com/sedabus/seda => ../
 
@@ -21,5 +21,5 @@ require (
 	go.opentelemetry.io/otel/log v1.48.0 // indirect
 	go.opentelemetry.io/otel/metric v1.48.0 // indirect
 	go.yaml.in/yaml/v3 v3.0.6 // indirect
-	golang.org/x/sys v0.50.0 // indirect
+	golang.org/x/sys v0.51.0 // indirect
 )

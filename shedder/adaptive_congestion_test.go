@@ -18,10 +18,10 @@ func TestTheWindowCountsOnlyWhatIsAtWorkTogether(t *testing.T) {
 
 		congested bool
 	}{
-		"at work":        {shedder.Request{Load: shedder.Load{Busy: 60}}, true},
-		"behind a key":   {shedder.Request{Passes: true, Load: shedder.Load{Waiting: 60, Ahead: 60}}, false},
-		"on a short way": {shedder.Request{Later: true, Transit: took / 10, Load: shedder.Load{Inbound: 60}}, true},
-		"on a long way":  {shedder.Request{Later: true, Transit: 3 * took, Load: shedder.Load{Inbound: 60}}, false},
+		"at work":        {shedder.Request{Busy: 60}, true},
+		"behind a key":   {shedder.Request{Passes: true, Waiting: 60, Ahead: 60}, false},
+		"on a short way": {shedder.Request{Later: true, Transit: took / 10, Inbound: 60}, true},
+		"on a long way":  {shedder.Request{Later: true, Transit: 3 * took, Inbound: 60}, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			a, now := withWindowOf40(t, took)
@@ -36,7 +36,7 @@ func withWindowOf40(t *testing.T, took time.Duration) (a *shedder.Adaptive, now 
 	a = newAdaptive(t, shedder.AdaptiveConfig{})
 	for range 50 {
 		now += took / 40
-		a.Done(&shedder.Done{Now: now, N: 1, Service: took, Allowed: took, Urgent: took, Load: shedder.Load{Busy: 40, Concurrency: 256}})
+		a.Done(&shedder.Done{Now: now, N: 1, Service: took, Allowed: took, Urgent: took, Busy: 40, Concurrency: 256})
 	}
 	return a, now
 }
@@ -45,10 +45,10 @@ func withWindowOf40(t *testing.T, took time.Duration) (a *shedder.Adaptive, now 
 func TestTheWindowIsNotHeldAgainstAHopThatItHasLetInAtTheDoor(t *testing.T) {
 	const took = 10 * time.Millisecond
 	a, now := withWindowOf40(t, took)
-	atDoor := shedder.Request{Now: now, Deadline: now + 2*took, Later: true, Load: shedder.Load{Busy: 10, Concurrency: 256}}
+	atDoor := shedder.Request{Now: now, Deadline: now + 2*took, Later: true, Busy: 10, Concurrency: 256}
 	require.Equal(t, shedder.Admit, a.Admit(&atDoor).Action)
 
-	hop := shedder.Request{Now: now, Deadline: atDoor.Deadline, Hop: true, Load: shedder.Load{Busy: 60, Concurrency: 256}}
+	hop := shedder.Request{Now: now, Deadline: atDoor.Deadline, Hop: true, Busy: 60, Concurrency: 256}
 	require.Equal(t, shedder.Admit, a.Admit(&hop).Action)
 	require.Equal(t, shedder.RuleCongested, a.Admit(&hop).Rule, "only one was let in")
 }

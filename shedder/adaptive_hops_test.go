@@ -16,13 +16,13 @@ func TestOnlyAnnouncedHopsHaveRoomBeyondTheBound(t *testing.T) {
 		a.Done(done(now, ms, shedder.Load{Concurrency: 1}))
 	}
 	announce := func() *shedder.Request {
-		r := &shedder.Request{Now: now, Later: true, Transit: ms, Load: shedder.Load{Concurrency: 1}}
+		r := &shedder.Request{Now: now, Later: true, Transit: ms, Concurrency: 1}
 		require.Equal(t, shedder.Admit, a.Admit(r).Action)
 		return r
 	}
 	comes := func(hop bool, bounds int) shedder.Action {
 		n := bounds*a.Bound() + 10
-		return a.Admit(&shedder.Request{Now: now, Hop: hop, Load: shedder.Load{Waiting: n, Ahead: n, Busy: 1, Concurrency: 1}}).Action
+		return a.Admit(&shedder.Request{Now: now, Hop: hop, Waiting: n, Ahead: n, Busy: 1, Concurrency: 1}).Action
 	}
 	require.Equal(t, shedder.Refuse, comes(true, 1), "nobody has asked about it")
 	announce()

@@ -21,7 +21,7 @@ func TestAllocsDecideUndo(t *testing.T) {
 		s := newShedder(t, shedder.Config{Policy: p})
 		t.Run(name, func(t *testing.T) {
 			requireNoAllocs(t, func() {
-				r = shedder.Request{Now: r.Now + 1, Load: shedder.Load{Concurrency: 1}}
+				r = shedder.Request{Now: r.Now + 1, Concurrency: 1}
 				s.Decide(&r)
 				s.Undo(&r)
 			})

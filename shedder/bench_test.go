@@ -54,7 +54,7 @@ func warm(s *shedder.Shedder) {
 	for i := range 200 {
 		s.Done(&shedder.Done{
 			Now: time.Duration(i) * time.Millisecond, N: 1, Service: time.Millisecond, Squares: 1e12,
-			Shortest: time.Millisecond, Longest: time.Millisecond, Load: shedder.Load{Busy: 4, Concurrency: 4},
+			Shortest: time.Millisecond, Longest: time.Millisecond, Busy: 4, Concurrency: 4,
 		})
 	}
 }

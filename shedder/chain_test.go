@@ -49,13 +49,13 @@ func TestChainJoinsWhatAdmits(t *testing.T) {
 		answer(shedder.Verdict{Wait: 3, Service: 1}),
 		answer(shedder.Verdict{Action: shedder.PushOut, Rule: shedder.RuleBound, Limit: 5}),
 		answer(shedder.Verdict{Wait: 2, Service: 4}))
-	v := chain.Admit(&shedder.Request{Load: shedder.Load{Evictable: 1}})
+	v := chain.Admit(&shedder.Request{Evictable: 1})
 	require.Equal(t, shedder.Verdict{Action: shedder.PushOut, Rule: shedder.RuleBound, Limit: 5, Wait: 3, Service: 4}, v)
 }
 
 func TestChainPushesOutForAPolicyThatNamesNoRule(t *testing.T) {
 	pushes := &script{admit: func(*shedder.Request) shedder.Verdict { return shedder.Verdict{Action: shedder.PushOut} }}
-	v := newChain(t, &script{}, pushes, &script{}).Admit(&shedder.Request{Load: shedder.Load{Evictable: 1}})
+	v := newChain(t, &script{}, pushes, &script{}).Admit(&shedder.Request{Evictable: 1})
 	require.Equal(t, shedder.PushOut, v.Action)
 }
 
@@ -64,7 +64,7 @@ func TestChainPushesOutAlthoughALaterPolicyAdmitsByARule(t *testing.T) {
 		return shedder.Verdict{Action: shedder.PushOut, Rule: shedder.RuleBound}
 	}}
 	tries := &script{admit: func(*shedder.Request) shedder.Verdict { return shedder.Verdict{Rule: shedder.RuleTrial} }}
-	r := &shedder.Request{Load: shedder.Load{Evictable: 1}}
+	r := &shedder.Request{Evictable: 1}
 	require.Equal(t, shedder.Verdict{Action: shedder.PushOut, Rule: shedder.RuleBound}, newChain(t, pushes, tries).Admit(r))
 	require.Equal(t, shedder.Verdict{Rule: shedder.RuleTrial}, newChain(t, &script{}, tries, &script{}).Admit(r))
 }
@@ -73,7 +73,7 @@ func TestChainPushesOutAlthoughALaterPolicyAdmitsByARule(t *testing.T) {
 func TestChainKeepsTheReasonOfThePolicyThatPushesOut(t *testing.T) {
 	want := shedder.Verdict{Action: shedder.PushOut, Rule: "quota", Reason: reason.Rate}
 	pushes := &script{admit: func(*shedder.Request) shedder.Verdict { return want }}
-	require.Equal(t, want, newChain(t, pushes, &script{}).Admit(&shedder.Request{Load: shedder.Load{Evictable: 1}}))
+	require.Equal(t, want, newChain(t, pushes, &script{}).Admit(&shedder.Request{Evictable: 1}))
 }
 
 // nameless is a policy that leaves Inspect to Passive.
@@ -136,7 +136,7 @@ func TestFixed(t *testing.T) {
 	require.Equal(t, 10, f.Bound())
 
 	load := func(waiting, busy, inbound, evictable int) *shedder.Request {
-		return &shedder.Request{Load: shedder.Load{Waiting: waiting, Busy: busy, Inbound: inbound, Evictable: evictable, Concurrency: 4}}
+		return &shedder.Request{Waiting: waiting, Busy: busy, Inbound: inbound, Evictable: evictable, Concurrency: 4}
 	}
 	require.Equal(t, shedder.Admit, f.Admit(load(5, 4, 0, 0)).Action)
 	require.Equal(t, shedder.Verdict{Action: shedder.Refuse, Rule: shedder.RuleFixed, Limit: 10, Value: 10}, f.Admit(load(5, 4, 1, 0)))
@@ -148,7 +148,7 @@ func TestFixed(t *testing.T) {
 	require.Equal(t, 10, f.Limit())
 	require.NoError(t, f.SetLimit(11))
 	require.Equal(t, shedder.Admit, f.Admit(load(6, 4, 0, 0)).Action)
-	f.Done(&shedder.Done{Load: shedder.Load{Busy: 20}})
+	f.Done(&shedder.Done{Busy: 20})
 	require.Equal(t, 1, f.Bound(), "0 would be no bound")
 }
 

@@ -264,7 +264,7 @@ func TestDecideFromManyGoroutines(t *testing.T) {
 	for g := range goroutines {
 		wg.Go(func() {
 			for i := range each {
-				r := &shedder.Request{Now: time.Duration(i) * milli, Load: shedder.Load{Evictable: i % 2}}
+				r := &shedder.Request{Now: time.Duration(i) * milli, Evictable: i % 2}
 				if s.Decide(r).Action == shedder.Refuse {
 					continue
 				}

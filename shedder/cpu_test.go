@@ -103,9 +103,9 @@ func TestCPUUseOverTheQuotaLetsSomethingIn(t *testing.T) {
 		now += 100 * milli
 		used += 48 * 100 * milli
 		g.use(used)
-		require.Equal(t, shedder.Admit, c.Admit(&shedder.Request{Now: now, Load: shedder.Load{Concurrency: 4}}).Action)
+		require.Equal(t, shedder.Admit, c.Admit(&shedder.Request{Now: now, Concurrency: 4}).Action)
 	}
-	v := c.Admit(&shedder.Request{Now: now, Load: shedder.Load{Busy: 4, Concurrency: 4}})
+	v := c.Admit(&shedder.Request{Now: now, Busy: 4, Concurrency: 4})
 	require.Equal(t, shedder.Refuse, v.Action)
 	require.Equal(t, 1.0, v.Limit)
 }
@@ -222,7 +222,7 @@ func TestCPUInAChain(t *testing.T) {
 	src := &source{quota: 2}
 	first := &script{}
 	s := newShedder(t, shedder.Config{Policy: newChain(t, first, newCPU(t, shedder.CPUConfig{Source: src}))})
-	r := &shedder.Request{Load: shedder.Load{Waiting: 30, Busy: 2, Concurrency: 2}}
+	r := &shedder.Request{Waiting: 30, Busy: 2, Concurrency: 2}
 	for range 30 {
 		r.Now += 100 * milli
 		src.used += 200 * milli

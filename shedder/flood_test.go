@@ -50,7 +50,7 @@ func flooded(t *testing.T) (*shedder.Shedder, *shedder.Request) {
 	t.Helper()
 	s := newShedder(t, shedder.Config{})
 	warm(s)
-	r := &shedder.Request{Now: time.Second, Load: shedder.Load{Waiting: 500, Ahead: 500, Busy: 4, Concurrency: 4}}
+	r := &shedder.Request{Now: time.Second, Waiting: 500, Ahead: 500, Busy: 4, Concurrency: 4}
 	for range 1000 {
 		r.Now += micro
 		v := s.Decide(r)
@@ -112,7 +112,7 @@ func TestFloodForgetsItselfWhenIdle(t *testing.T) {
 	now, most := time.Second, 0
 	same := func(waiting, busy int) {
 		now += micro
-		r := &shedder.Request{Now: now, Load: shedder.Load{Waiting: waiting, Ahead: waiting, Busy: busy, Concurrency: 4}}
+		r := &shedder.Request{Now: now, Waiting: waiting, Ahead: waiting, Busy: busy, Concurrency: 4}
 		want := law.Admit(r).Action
 		require.Equal(t, want, s.Decide(r).Action, "%d wait", waiting)
 		if want == shedder.Admit {
@@ -136,7 +136,7 @@ func TestFloodFromManySides(t *testing.T) {
 	const each = 5000
 	for range 4 {
 		wg.Go(func() {
-			r := &shedder.Request{Now: time.Second, Load: shedder.Load{Waiting: 500, Ahead: 500, Busy: 4, Concurrency: 4}}
+			r := &shedder.Request{Now: time.Second, Waiting: 500, Ahead: 500, Busy: 4, Concurrency: 4}
 			for i := range each {
 				r.Now += micro
 				if i%100 == 0 {
@@ -212,7 +212,7 @@ func TestFloodTakesNoNegativeCountForALongerQueue(t *testing.T) {
 func TestAFloodPassesNoGuardRail(t *testing.T) {
 	s := newShedder(t, shedder.Config{Guards: shedder.Guards{MaxShare: .9}})
 	warm(s)
-	r := &shedder.Request{Now: time.Second, Load: shedder.Load{Waiting: 500, Ahead: 500, Busy: 4, Concurrency: 4}}
+	r := &shedder.Request{Now: time.Second, Waiting: 500, Ahead: 500, Busy: 4, Concurrency: 4}
 	for range 10_000 {
 		r.Now += micro
 		s.Decide(r)

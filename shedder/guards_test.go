@@ -38,7 +38,7 @@ func TestGuardExempt(t *testing.T) {
 func TestGuardFloorInFlight(t *testing.T) {
 	s := guarded(t, shedder.Guards{FloorInFlight: 10})
 	decide := func(waiting, busy int) shedder.Verdict {
-		return s.Decide(&shedder.Request{Load: shedder.Load{Waiting: waiting, Busy: busy}})
+		return s.Decide(&shedder.Request{Waiting: waiting, Busy: busy})
 	}
 	require.Equal(t, shedder.RuleFloor, decide(5, 4).Rule)
 	require.Equal(t, shedder.Refuse, decide(6, 4).Action)
@@ -177,7 +177,7 @@ func TestGuardsReachThePolicyAndAreTunedLive(t *testing.T) {
 func TestGuardMaxTargetOfTheAdaptiveLaw(t *testing.T) {
 	s := newShedder(t, shedder.Config{})
 	warm(s)
-	r := &shedder.Request{Now: 200 * milli, Load: shedder.Load{Waiting: 3, Ahead: 3, Busy: 4, Concurrency: 4}}
+	r := &shedder.Request{Now: 200 * milli, Waiting: 3, Ahead: 3, Busy: 4, Concurrency: 4}
 	require.Equal(t, shedder.Admit, s.Decide(r).Action)
 	require.NoError(t, s.Tune(func(c *shedder.Config) { c.Guards.MaxTarget = milli / 2 }))
 	v := s.Decide(r)
@@ -190,7 +190,7 @@ func TestGuardsSpareWhoWouldBePushedOut(t *testing.T) {
 	push := func(*shedder.Request) shedder.Verdict {
 		return shedder.Verdict{Action: shedder.PushOut, Rule: shedder.RuleBound, Limit: 10, Value: 11}
 	}
-	full := shedder.Request{Classes: 2, Load: shedder.Load{Waiting: 9, Evictable: 9, Busy: 2}}
+	full := shedder.Request{Classes: 2, Waiting: 9, Evictable: 9, Busy: 2}
 	for _, c := range []struct {
 		guards shedder.Guards
 		want   shedder.Rule

@@ -18,10 +18,10 @@ func calm(t *testing.T, c shedder.Config) (*shedder.Shedder, shedder.Request) {
 		now += 500
 		s.Done(&shedder.Done{
 			Now: now, N: 1, Service: 1000, Squares: 1e6, Shortest: 1000, Longest: 1000,
-			Load: shedder.Load{Waiting: 1, Busy: 2, Concurrency: 2},
+			Waiting: 1, Busy: 2, Concurrency: 2,
 		})
 	}
-	return s, shedder.Request{Now: now, Load: shedder.Load{Busy: 2, Concurrency: 2}}
+	return s, shedder.Request{Now: now, Busy: 2, Concurrency: 2}
 }
 
 func TestALotIsLetInWhereNoneWouldBeRefused(t *testing.T) {
@@ -92,7 +92,7 @@ func TestAllocsLotCame(t *testing.T) {
 func TestNoLotPassesAWindowOfCongestion(t *testing.T) {
 	const took = 10 * time.Millisecond
 	for allowed, lots := range map[time.Duration]bool{took: false, 10 * took: true} {
-		s, r := newShedder(t, shedder.Config{}), shedder.Request{Load: shedder.Load{Busy: 40, Concurrency: 256}}
+		s, r := newShedder(t, shedder.Config{}), shedder.Request{Busy: 40, Concurrency: 256}
 		for i := range 450 {
 			r.Now += took / 40
 			d := shedder.Done{Now: r.Now, N: 1, Service: took, Urgent: took, Load: r.Load}

@@ -326,7 +326,7 @@ func TestAllowPushOutWithoutAnybodyToPushOutRefuses(t *testing.T) {
 	require.ErrorIs(t, err, shedder.ErrShed)
 	require.Zero(t, s.State(0).PushedOut)
 
-	r := &shedder.Request{Load: shedder.Load{Evictable: 1}}
+	r := &shedder.Request{Evictable: 1}
 	require.Equal(t, shedder.PushOut, s.Decide(r).Action)
 	require.EqualValues(t, 1, s.State(0).PushedOut)
 	require.NoError(t, s.Tune(func(c *shedder.Config) { c.Mode = shedder.Observe }))

@@ -126,8 +126,8 @@ func TestTheDefaultPolicyIsAdaptiveAndIsTunedLive(t *testing.T) {
 	now := time.Duration(0)
 	for range 100 {
 		now += milli
-		s.Decide(&shedder.Request{Now: now, Load: shedder.Load{Busy: 1, Concurrency: 1}})
-		s.Done(&shedder.Done{Now: now, N: 1, Service: milli, Shortest: milli, Longest: milli, Load: shedder.Load{Concurrency: 1}})
+		s.Decide(&shedder.Request{Now: now, Busy: 1, Concurrency: 1})
+		s.Done(&shedder.Done{Now: now, N: 1, Service: milli, Shortest: milli, Longest: milli, Concurrency: 1})
 	}
 	before := s.State(now)
 	require.Equal(t, "adaptive", before.Policy)

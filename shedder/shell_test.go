@@ -104,14 +104,14 @@ func TestOverloadedForAUnit(t *testing.T) {
 		s.Decide(&shedder.Request{Now: 2 * now})
 		require.False(t, s.Overloaded(2*now), "%s is no sign of overload", v.Reason)
 	}
-	s.Decide(&shedder.Request{Now: 2 * now, Load: shedder.Load{Waiting: 1}})
+	s.Decide(&shedder.Request{Now: 2 * now, Waiting: 1})
 	require.True(t, s.Overloaded(2*now), "the wait is why the deadline is missed")
 }
 
 func TestWorkThatIsPushedOutIsASignOfOverload(t *testing.T) {
 	p := &script{admit: func(*shedder.Request) shedder.Verdict { return shedder.Verdict{Action: shedder.PushOut} }}
 	s := newShedder(t, shedder.Config{Policy: p, Mode: shedder.Observe})
-	r := shedder.Request{Now: time.Minute, Classes: 2, Load: shedder.Load{Waiting: 1, Evictable: 1}}
+	r := shedder.Request{Now: time.Minute, Classes: 2, Waiting: 1, Evictable: 1}
 	s.Decide(&r)
 	require.NoError(t, s.Tune(func(c *shedder.Config) { c.Mode = shedder.On }))
 	require.False(t, s.Overloaded(r.Now), "nothing was pushed out")

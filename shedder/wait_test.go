@@ -407,7 +407,7 @@ func TestAcquireSurvivesAPolicyThatPanicsInUndo(t *testing.T) {
 		a := newAcquirer(t, shedder.Config{Policy: p, Concurrency: 1})
 		a.start(t.Context(), "busy", class(0))
 		ctx, cancel := context.WithCancel(t.Context())
-		a.start(ctx, "gone", shedder.Request{Sender: "me", Load: shedder.Load{Inbound: 9, Capacity: 9, Waiting: 9}})
+		a.start(ctx, "gone", shedder.Request{Sender: "me", Inbound: 9, Capacity: 9, Waiting: 9})
 		cancel()
 		synctest.Wait()
 		require.ErrorIs(t, a.fault["gone"], context.Canceled)

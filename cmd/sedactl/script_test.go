@@ -210,7 +210,7 @@ func newer(now http.Handler) http.Handler {
 			panic(err)
 		}
 		paint(body)
-		_ = json.NewEncoder(w).Encode(body) // the client notices
+		_ = json.NewEncoder(w).Encode(body) //nolint:errchkjson // the client notices
 	})
 }
 

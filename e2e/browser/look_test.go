@@ -45,7 +45,7 @@ func serveScripted(t *testing.T, edges ...api.Edge) (address string, now *atomic
 	if len(edges) > 0 {
 		mux.HandleFunc("/v1/graph", func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Content-Type", "application/json")
-			_ = json.NewEncoder(w).Encode(api.Graph{Stages: []api.GraphStage{}, Edges: edges}) // the page may have gone
+			_ = json.NewEncoder(w).Encode(api.Graph{Stages: []api.GraphStage{}, Edges: edges}) //nolint:errchkjson // the page may have gone
 		})
 	}
 	srv := httptest.NewServer(mux)

@@ -14,7 +14,7 @@ import (
 // A Deployment has several pods, and a program may have several buses.
 func TestNoTwoLinesOfAPanelHaveOneName(t *testing.T) {
 	for _, e := range dashboard.Expressions() {
-		expr, err := parser.ParseExpr(filledIn(e.Query))
+		expr, err := parser.NewParser(parser.Options{}).ParseExpr(filledIn(e.Query))
 		require.NoError(t, err, e.Panel)
 		labels := []string{"bus", "instance"}
 		if strings.Contains(e.Query, "seda_stage_") {

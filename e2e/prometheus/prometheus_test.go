@@ -191,7 +191,7 @@ func exposesAll(t *testing.T, text []byte) {
 		queries[e.Panel+": "+e.Query] = filledIn(e.Query)
 	}
 	for where, query := range queries {
-		expr, err := parser.ParseExpr(query)
+		expr, err := parser.NewParser(parser.Options{}).ParseExpr(query)
 		require.NoError(t, err, where)
 		parser.Inspect(expr, func(node parser.Node, _ []parser.Node) error {
 			if v, ok := node.(*parser.VectorSelector); ok {

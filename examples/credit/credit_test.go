@@ -89,7 +89,7 @@ func TestWhatWasReadIsDone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		src := &interrupted{source: source{left: 100}, interrupt: cancel}
+		src := &interrupted{left: 100, interrupt: cancel}
 		var out bytes.Buffer
 		err := run(ctx, src, &out, store)
 		require.EqualValues(t, 1, src.read.Load())

@@ -57,7 +57,7 @@ func buildAlone(t *testing.T, program string) (binary string) {
 	root, err := filepath.Abs("../..")
 	require.NoError(t, err)
 	dir := t.TempDir()
-	mod := fmt.Sprintf("module hello\n\ngo 1.26\n\nrequire %s v0.0.0\n\nreplace %[1]s => %q\n", module, root)
+	mod := fmt.Sprintf("module hello\n\ngo 1.27\n\nrequire %s v0.0.0\n\nreplace %[1]s => %q\n", module, root)
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "go.mod"), []byte(mod), 0o600))
 	require.NoError(t, os.WriteFile(filepath.Join(dir, "main.go"), []byte(program), 0o600))
 	binary = filepath.Join(dir, "hello.exe")

@@ -71,7 +71,7 @@ func TestWordsFindsPlantedFaults(t *testing.T) {
 		"c.go":      "package p // TO" + "DO: later\n",
 		"d.md":      "as is" + "sue 12 says, in " + here + " and " + gone + "\n",
 		here:        "methods and todos, an issue at hand\n",
-		"e/go.work": "go 1.26\n",
+		"e/go.work": "go 1.27\n",
 		"f.txt":     "<<<<" + "<<< HEAD\n",
 	})
 	expect(t, checkWords(tr),

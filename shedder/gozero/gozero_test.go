@@ -131,7 +131,7 @@ func TestCancelledWorkIsForgotten(t *testing.T) {
 func TestUndo(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := &bed{p: policy(t, gozero.Config{CPUThreshold: -1}), origin: time.Now()}
-		r := &shedder.Request{Load: shedder.Load{Busy: 1, Waiting: 1000, Concurrency: 1}}
+		r := &shedder.Request{Busy: 1, Waiting: 1000, Concurrency: 1}
 		for range 1000 {
 			require.Equal(t, shedder.Admit, b.p.Admit(r).Action)
 			b.p.Undo(r)
@@ -148,7 +148,7 @@ func TestUndo(t *testing.T) {
 
 func TestDoneOfNothing(t *testing.T) {
 	p := policy(t, gozero.Config{})
-	for _, d := range []shedder.Done{{}, {N: 1000}, {N: -1}, {N: math.MaxInt, Failed: -5, Load: shedder.Load{Waiting: math.MaxInt, Busy: math.MaxInt}}} {
+	for _, d := range []shedder.Done{{}, {N: 1000}, {N: -1}, {N: math.MaxInt, Failed: -5, Waiting: math.MaxInt, Busy: math.MaxInt}} {
 		p.Done(&d)
 	}
 	assert.Equal(t, shedder.Admit, p.Admit(&shedder.Request{}).Action)
@@ -165,12 +165,12 @@ func TestQueue(t *testing.T) {
 		held := 0
 		for i := range 300 {
 			for range i % 7 {
-				p.Admit(&shedder.Request{Load: shedder.Load{Waiting: held, Concurrency: 1}})
+				p.Admit(&shedder.Request{Waiting: held, Concurrency: 1})
 				held++
 			}
 			n := min(held, i%5)
 			held -= n
-			p.Done(&shedder.Done{N: n, Failed: n / 2, Load: shedder.Load{Waiting: held, Concurrency: 1}})
+			p.Done(&shedder.Done{N: n, Failed: n / 2, Waiting: held, Concurrency: 1})
 		}
 		require.Greater(t, held, 100)
 	})

@@ -345,7 +345,7 @@ func TestBadNumbers(t *testing.T) {
 			{N: -1, Service: -1},
 			{N: math.MaxInt, Service: math.MinInt64},
 			{N: 1, Service: math.MaxInt64},
-			{N: 100, Load: shedder.Load{Waiting: math.MaxInt, Busy: math.MinInt, Concurrency: -5}},
+			{N: 100, Waiting: math.MaxInt, Busy: math.MinInt, Concurrency: -5},
 		} {
 			d.Now = r.now()
 			r.p.Done(&d)
@@ -386,7 +386,7 @@ func TestConfigFaults(t *testing.T) {
 
 func TestAllocs_AdmitAndDone(t *testing.T) {
 	p := policy(t, windowed.Config{Window: 20 * time.Millisecond, Buckets: 2})
-	r := shedder.Request{Load: shedder.Load{Busy: 1, Concurrency: 1}}
+	r := shedder.Request{Busy: 1, Concurrency: 1}
 	d := shedder.Done{N: 1, Service: time.Millisecond, Load: r.Load}
 	require.Zero(t, testing.AllocsPerRun(1000, func() {
 		r.Now += time.Millisecond
@@ -418,7 +418,7 @@ func BenchmarkPolicy(b *testing.B) {
 	}
 	b.Run("done", func(b *testing.B) {
 		p := policy(b, windowed.Config{})
-		d := shedder.Done{N: 1, Service: time.Millisecond, Load: shedder.Load{Busy: 4, Concurrency: 4}}
+		d := shedder.Done{N: 1, Service: time.Millisecond, Busy: 4, Concurrency: 4}
 		b.ReportAllocs()
 		for b.Loop() {
 			d.Now += 100
@@ -432,7 +432,7 @@ func TestWorkThatPassesIsLetIn(t *testing.T) {
 	in(t, windowed.Config{}, 4, func(r *rig) {
 		r.saturate()
 		for _, ahead := range []int{1000, 0} {
-			q := shedder.Request{Now: r.now(), Load: shedder.Load{Waiting: 1000, Ahead: ahead, Evictable: 1000 - ahead, Busy: 1, Concurrency: 4}}
+			q := shedder.Request{Now: r.now(), Waiting: 1000, Ahead: ahead, Evictable: 1000 - ahead, Busy: 1, Concurrency: 4}
 			require.NotEqual(t, shedder.Admit, r.p.Admit(&q).Action)
 			q.Passes = true
 			v := r.p.Admit(&q)

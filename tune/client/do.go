@@ -175,7 +175,7 @@ func (c *Client) exchange(ctx context.Context, r *request, header http.Header, b
 
 // send returns the answer with its body still to be read.
 func (c *Client) send(ctx context.Context, r *request, header http.Header, body []byte) (*http.Response, error) {
-	u := c.base.JoinPath(escaped(r.path)...)
+	u := c.base.JoinPath(escaped(r.path)...) //nolint:gosec // each segment is escaped, and segment refuses the dots
 	u.RawQuery = r.query.Encode()
 	return c.sendTo(ctx, r.method, u, header, body)
 }

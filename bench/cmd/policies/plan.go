@@ -27,7 +27,7 @@ func newPlan(only, loads []string) plan {
 	var p plan
 	beside := func(workload, sys, base string) report.Row {
 		return report.Row{
-			Cell: report.Cell{Workload: workload, System: sys},
+			Workload: workload, System: sys,
 			Base: report.Cell{Workload: workload, System: base},
 		}
 	}
@@ -53,7 +53,7 @@ func newPlan(only, loads []string) plan {
 				p.ring = append(p.ring, beside(w+suffix, "credit-publish", "block-publish"))
 				if w != "L24" {
 					p.round = append(p.round, report.Row{
-						Cell: report.Cell{Workload: w + suffix, System: "credit-publish"},
+						Workload: w + suffix, System: "credit-publish",
 						Base: report.Cell{Workload: "L24" + suffix, System: "credit-publish"},
 					})
 				}

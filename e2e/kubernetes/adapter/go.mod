@@ -1,7 +1,7 @@
 // The tests' prometheus-adapter, with the versions that it was released with.
 module github.com/sedabus/seda/e2e/kubernetes/adapter
 
-go 1.26.0
+go 1.27.0
 
 tool sigs.k8s.io/prometheus-adapter/cmd/adapter
 

@@ -24,7 +24,7 @@ func warm(b *testing.B) *shedder.Adaptive {
 	for i := range 1000 {
 		a.Done(&shedder.Done{
 			Now: time.Duration(i) * service / 16, N: 1, Service: service, Squares: float64(service) * float64(service),
-			Shortest: service, Longest: service, Load: shedder.Load{Waiting: 10, Busy: 16, Concurrency: 16},
+			Shortest: service, Longest: service, Waiting: 10, Busy: 16, Concurrency: 16,
 		})
 	}
 	return a
@@ -35,7 +35,7 @@ func BenchmarkDecide(b *testing.B) {
 	for name, waiting := range map[string]int{"admit": 5, "shed": 100_000} {
 		b.Run(name, func(b *testing.B) {
 			a := warm(b)
-			r := shedder.Request{Now: time.Second, Load: shedder.Load{Waiting: waiting, Ahead: waiting, Busy: 16, Concurrency: 16}}
+			r := shedder.Request{Now: time.Second, Waiting: waiting, Ahead: waiting, Busy: 16, Concurrency: 16}
 			b.ReportAllocs()
 			for b.Loop() {
 				r.Now++

@@ -113,8 +113,8 @@ func TestDroppingWhatHasExpiredDoesMuchWithoutALaw(t *testing.T) {
 func TestTunedRowsDoWhatTheirDefaultsDoNot(t *testing.T) {
 	t.Parallel()
 	spec := &sim.Spec{
-		Scale: sim.Scale{Workers: 1, Service: time.Millisecond},
-		Load:  []sim.Piece{sim.Flat(2*time.Second, 2)}, Span: sim.Span{To: 2 * time.Second},
+		Workers: 1, Service: time.Millisecond,
+		Load: []sim.Piece{sim.Flat(2*time.Second, 2)}, To: 2 * time.Second,
 	}
 	of := func(name string) *score.Score { return score.Of(report.Simulate(t, spec, find(t, name), 1)) }
 	best := of(law.OracleName)

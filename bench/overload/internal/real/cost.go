@@ -89,7 +89,7 @@ func thingsToPrice() ([]priced, error) {
 		if err != nil {
 			return nil, err
 		}
-		r := &shedder.Request{Now: time.Second, Load: shedder.Load{Waiting: waiting, Ahead: waiting, Busy: 4, Concurrency: 4}}
+		r := &shedder.Request{Now: time.Second, Waiting: waiting, Ahead: waiting, Busy: 4, Concurrency: 4}
 		return func() {
 			r.Now += every
 			s.Decide(r)
@@ -145,7 +145,7 @@ func warm() (*shedder.Shedder, error) {
 	for i := range 200 {
 		s.Done(&shedder.Done{
 			Now: time.Duration(i) * time.Millisecond, N: 1, Service: time.Millisecond, Squares: 1e12,
-			Shortest: time.Millisecond, Longest: time.Millisecond, Load: shedder.Load{Busy: 4, Concurrency: 4},
+			Shortest: time.Millisecond, Longest: time.Millisecond, Busy: 4, Concurrency: 4,
 		})
 	}
 	return s, nil

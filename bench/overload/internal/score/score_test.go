@@ -16,7 +16,7 @@ const ms = time.Millisecond
 // stage has one worker, units of 10 ms, and so a budget of 20 ms.
 func stage() *sim.Spec {
 	return &sim.Spec{
-		Scale: sim.Scale{Workers: 1, Service: ms}, Load: []sim.Piece{sim.Flat(time.Second, .5)}, Span: sim.Span{To: time.Second},
+		Workers: 1, Service: ms, Load: []sim.Piece{sim.Flat(time.Second, .5)}, To: time.Second,
 	}
 }
 

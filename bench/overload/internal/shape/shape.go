@@ -95,7 +95,7 @@ func below(batch int) func(sim.Scale) *sim.Spec {
 		long := time.Duration(belowJobs / (.9 * sc.Rate()) * 1e9)
 		return &sim.Spec{
 			Scale: sc, Load: []sim.Piece{sim.Flat(long, .9)}, Batch: batch,
-			Span: sim.Span{To: long},
+			To: long,
 		}
 	}
 }
@@ -132,7 +132,7 @@ var codelScale = sim.Scale{Name: "1x2ms", Workers: 1, Service: 2 * time.Millisec
 func codel(sc sim.Scale) *sim.Spec {
 	return &sim.Spec{
 		Scale: sc, Load: []sim.Piece{sim.Flat(10*time.Second, 2)}, Dist: sim.Constant,
-		Span: sim.Span{To: 10 * time.Second},
+		To: 10 * time.Second,
 	}
 }
 
@@ -190,7 +190,7 @@ func trickle(sc sim.Scale) *sim.Spec {
 		long  = 300
 		burst = 10
 	)
-	s := &sim.Spec{Scale: sc, Span: sim.Span{To: long * time.Second}, Times: []time.Duration{}}
+	s := &sim.Spec{Scale: sc, To: long * time.Second, Times: []time.Duration{}}
 	for i := range long * 3 {
 		at := time.Duration(i) * time.Second / 3
 		s.Times = append(s.Times, at)

@@ -79,8 +79,8 @@ func TestSimulationAgreesWithMarkov(t *testing.T) {
 func TestRunIsDeterministicInAndOutOfABubble(t *testing.T) {
 	t.Parallel()
 	spec := &sim.Spec{
-		Scale: sim.Scale{Workers: 4, Service: time.Millisecond},
-		Load:  []sim.Piece{sim.Flat(time.Second, .5), {Until: 2 * time.Second, From: .5, To: 2}},
+		Workers: 4, Service: time.Millisecond,
+		Load: []sim.Piece{sim.Flat(time.Second, .5), {Until: 2 * time.Second, From: .5, To: 2}},
 	}
 	a := sim.Run(spec, 1, bounded{k: 10}, nil)
 	require.Equal(t, a.Jobs, sim.Run(spec, 1, bounded{k: 10}, nil).Jobs)
@@ -139,7 +139,7 @@ func (c *counting) Start(*sim.World, *sim.Job, int) bool {
 func TestALawSeesTheTurnOfWhatHasExpired(t *testing.T) {
 	t.Parallel()
 	spec := &sim.Spec{
-		Scale: sim.Scale{Workers: 1, Service: time.Second}, Dist: sim.Constant,
+		Workers: 1, Service: time.Second, Dist: sim.Constant,
 		Times: []time.Duration{0, 0}, LooseIn: time.Millisecond,
 	}
 	c := &counting{}

@@ -14,6 +14,7 @@ import (
 	"runtime/debug"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 
 	"github.com/spf13/cobra"
@@ -153,12 +154,29 @@ Examples:
 {{.Example}}{{end}}{{if .HasAvailableLocalFlags}}
 
 Flags:
-{{.LocalFlags.FlagUsages | trimTrailingWhitespaces}}{{end}}{{if .Annotations.` + remoteMark + `}}
+{{flagUsages .LocalFlags}}{{end}}{{if .Annotations.` + remoteMark + `}}
 
 Flags of all commands that talk to a server:
-{{.InheritedFlags.FlagUsages | trimTrailingWhitespaces}}{{end}}
+{{flagUsages .InheritedFlags}}{{end}}
 {{- end}}
 `
+
+// addTemplateFuncs writes to a table of cobra's that all commands share.
+var addTemplateFuncs = sync.OnceFunc(func() { cobra.AddTemplateFunc("flagUsages", flagUsages) })
+
+// flagUsages lists flags as pflag does, but without its "[=true|false]" behind every switch,
+// which nobody needs to type and which pushes the explanations beyond 80 columns.
+func flagUsages(flags *pflag.FlagSet) string {
+	plain := &pflag.FlagSet{SortFlags: flags.SortFlags}
+	flags.VisitAll(func(f *pflag.Flag) {
+		shown := *f
+		if f.Value.Type() == "bool" {
+			shown.Value = struct{ pflag.Value }{f.Value} // without IsBoolFlag
+		}
+		plain.AddFlag(&shown)
+	})
+	return strings.TrimRight(plain.FlagUsages(), "\n")
+}
 
 // Groups of commands.
 const (
@@ -206,6 +224,7 @@ another address. "sedactl demo --serve 127.0.0.1:7030" runs one to try.`,
 		RunE:                  func(*cobra.Command, []string) error { return errNoCommand },
 	}
 	root.SetVersionTemplate("{{.Version}}\n")
+	addTemplateFuncs()
 	root.SetUsageTemplate(usageTemplate)
 	root.CompletionOptions.DisableDefaultCmd = true
 	root.SetArgs(append([]string{}, env.Args...)) // for nil cobra would read os.Args

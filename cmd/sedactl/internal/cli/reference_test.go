@@ -59,7 +59,7 @@ func describe(root *cobra.Command) string {
 	for _, c := range exitCodes {
 		fmt.Fprintf(&b, "| %d | %s |\n", c.code, c.text)
 	}
-	b.WriteString("\n## Flags of all commands that talk to a server\n\n```\n" + strings.TrimRight(root.PersistentFlags().FlagUsages(), "\n") + "\n```\n\n## Commands\n")
+	b.WriteString("\n## Flags of all commands that talk to a server\n\n```\n" + flagUsages(root.PersistentFlags()) + "\n```\n\n## Commands\n")
 	for _, c := range commands(root) {
 		if c.Name() == "help" {
 			continue
@@ -70,7 +70,7 @@ func describe(root *cobra.Command) string {
 			b.WriteString("\n" + c.Example + "\n")
 		}
 		if c.HasAvailableLocalFlags() {
-			b.WriteString("\n" + strings.TrimRight(c.LocalFlags().FlagUsages(), "\n") + "\n")
+			b.WriteString("\n" + flagUsages(c.LocalFlags()) + "\n")
 		}
 		b.WriteString("```\n")
 	}
