@@ -112,7 +112,7 @@ func TestEveryWayToPublishRefusesAlike(t *testing.T) {
 			return err
 		},
 		"call as": func(ctx context.Context, _ *bus.Bus, s *bus.Stage, e *bus.Envelope) error {
-			_, _, err := bus.CallAs[int](ctx, s, e)
+			_, _, err := s.CallAs[int](ctx, e)
 			return err
 		},
 		"producer": func(ctx context.Context, _ *bus.Bus, s *bus.Stage, e *bus.Envelope) error {

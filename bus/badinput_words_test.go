@@ -113,7 +113,7 @@ func TestNilArgumentsDoNotPanic(t *testing.T) {
 		var none context.Context
 		for name, f := range map[string]func(){
 			"CallAs": func() {
-				_, _, err := bus.CallAs[int](t.Context(), missing, &bus.Envelope{})
+				_, _, err := missing.CallAs[int](t.Context(), &bus.Envelope{})
 				require.ErrorIs(t, err, bus.ErrInvalid)
 			},
 			"WatchStates":     func() { defer b.WatchStates(nil)(); s.Suspend(bus.Hold{}) },

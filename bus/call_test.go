@@ -34,7 +34,7 @@ func TestCallReturnsTheReply(t *testing.T) {
 			return nil
 		})
 		bustest.Start(t, b)
-		n, _, err := bus.CallAs[int](t.Context(), s, &bus.Envelope{Payload: 42})
+		n, _, err := s.CallAs[int](t.Context(), &bus.Envelope{Payload: 42})
 		require.NoError(t, err)
 		require.Equal(t, 42, n)
 		var viaCallback bus.Result
@@ -45,12 +45,12 @@ func TestCallReturnsTheReply(t *testing.T) {
 		require.Equal(t, bus.Result{ID: r.ID, TextID: "text", End: bus.Completed, Stage: "silent", Reply: 1, Attempts: 1}, r, "the last reply that was set")
 		synctest.Wait()
 		require.Equal(t, r.ID, viaCallback.ID)
-		text, r, err := bus.CallAs[string](t.Context(), s, &bus.Envelope{Payload: 2, Slip: bus.Via("silent", "last")})
+		text, r, err := s.CallAs[string](t.Context(), &bus.Envelope{Payload: 2, Slip: bus.Via("silent", "last")})
 		require.NoError(t, err)
 		require.Equal(t, "last of 2, attempt 2", text)
 		require.Equal(t, bus.Result{ID: r.ID, End: bus.Completed, Stage: "last", Reply: text, Attempts: 2}, r)
 		require.NotZero(t, r.ID)
-		shown, _, err := bus.CallAs[fmt.Stringer](t.Context(), s, &bus.Envelope{Payload: time.Second})
+		shown, _, err := s.CallAs[fmt.Stringer](t.Context(), &bus.Envelope{Payload: time.Second})
 		require.NoError(t, err, "an interface")
 		require.Equal(t, "1s", shown.String())
 		require.NoError(t, s.TryPublish(&bus.Envelope{Payload: 3}), "a reply that nobody waits for does nothing")
@@ -66,22 +66,22 @@ func TestCallWithoutTheRightReply(t *testing.T) {
 		topic := topicOf(t, b, bus.StageConfig{})
 		subscribe(t, topic, "s", bus.StageConfig{}, bus.LagWait, reply)
 		bustest.Start(t, b)
-		_, r, err := bus.CallAs[string](t.Context(), s, &bus.Envelope{Payload: 1})
+		_, r, err := s.CallAs[string](t.Context(), &bus.Envelope{Payload: 1})
 		require.ErrorIs(t, err, bus.ErrType)
 		require.Equal(t, 1, r.Reply, "the work is done, and its reply is not lost")
 		require.ErrorContains(t, err, "replied with int, not string")
-		_, _, err = bus.CallAs[fmt.Stringer](t.Context(), s, &bus.Envelope{Payload: 1})
+		_, _, err = s.CallAs[fmt.Stringer](t.Context(), &bus.Envelope{Payload: 1})
 		require.ErrorContains(t, err, "replied with int, not fmt.Stringer")
-		_, _, err = bus.CallAs[string](t.Context(), silent, &bus.Envelope{})
+		_, _, err = silent.CallAs[string](t.Context(), &bus.Envelope{})
 		require.ErrorIs(t, err, bus.ErrType)
 		require.ErrorContains(t, err, "must call Envelope.Reply")
 		require.NotContains(t, err.Error(), "subscriber")
-		_, _, err = bus.CallAs[string](t.Context(), topic, &bus.Envelope{Payload: "lost"})
+		_, _, err = topic.CallAs[string](t.Context(), &bus.Envelope{Payload: "lost"})
 		require.ErrorIs(t, err, bus.ErrType)
 		require.ErrorContains(t, err, "a subscriber cannot reply")
-		_, _, err = bus.CallAs[string](t.Context(), silent, &bus.Envelope{Payload: "lost", Slip: bus.Via(topic.Name())})
+		_, _, err = silent.CallAs[string](t.Context(), &bus.Envelope{Payload: "lost", Slip: bus.Via(topic.Name())})
 		require.ErrorContains(t, err, "a subscriber cannot reply")
-		_, r, err = bus.CallAs[string](t.Context(), failing, &bus.Envelope{})
+		_, r, err = failing.CallAs[string](t.Context(), &bus.Envelope{})
 		require.ErrorIs(t, err, errFails)
 		end, ok := errors.AsType[*bus.EndError](err)
 		require.True(t, ok)
@@ -89,11 +89,11 @@ func TestCallWithoutTheRightReply(t *testing.T) {
 		require.Equal(t, reason.Attempts, end.Result.Reason)
 		require.Equal(t, end.Result, r)
 		require.ErrorContains(t, err, "after 1 attempt: ")
-		_, _, err = bus.CallAs[string](t.Context(), drop, &bus.Envelope{})
+		_, _, err = drop.CallAs[string](t.Context(), &bus.Envelope{})
 		end, ok = errors.AsType[*bus.EndError](err)
 		require.True(t, ok)
 		require.Equal(t, bus.Dropped, end.Result.End)
-		_, _, err = bus.CallAs[string](t.Context(), s, nil)
+		_, _, err = s.CallAs[string](t.Context(), nil)
 		require.ErrorIs(t, err, bus.ErrInvalid)
 		_, err = s.Call(nil, &bus.Envelope{}) //nolint:staticcheck // what bad input gets
 		require.ErrorIs(t, err, bus.ErrInvalid)
@@ -147,13 +147,13 @@ func TestCallTakesTheDeadlineOver(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		e := bus.Envelope{}
-		left, _, err := bus.CallAs[time.Duration](ctx, s, &e)
+		left, _, err := s.CallAs[time.Duration](ctx, &e)
 		require.NoError(t, err)
 		require.Equal(t, time.Minute, left)
 		_, ok := e.Deadline()
 		require.False(t, ok, "the caller's envelope is not written to")
 		e.SetDeadline(time.Now().Add(time.Second))
-		left, _, err = bus.CallAs[time.Duration](ctx, s, &e)
+		left, _, err = s.CallAs[time.Duration](ctx, &e)
 		require.NoError(t, err)
 		require.Equal(t, time.Second, left, "its own stands")
 		r, err := s.Call(t.Context(), &bus.Envelope{})
@@ -224,13 +224,13 @@ func TestCallFromInside(t *testing.T) {
 	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
 		inner := bustest.Stage(t, b, "inner", bus.StageConfig{}, reply)
 		outer := bustest.Stage(t, b, "outer", bus.StageConfig{}, func(ctx context.Context, e *bus.Envelope) error {
-			n, _, err := bus.CallAs[int](ctx, inner, &bus.Envelope{Payload: e.Payload})
+			n, _, err := inner.CallAs[int](ctx, &bus.Envelope{Payload: e.Payload})
 			e.Reply(n + 1)
 			return err
 		})
 		bustest.Start(t, b)
 		for i := range 100 {
-			n, _, err := bus.CallAs[int](t.Context(), outer, &bus.Envelope{Payload: i})
+			n, _, err := outer.CallAs[int](t.Context(), &bus.Envelope{Payload: i})
 			require.NoError(t, err)
 			require.Equal(t, i+1, n)
 		}
@@ -244,7 +244,7 @@ func TestTheEndOfACallIsAPlainFailure(t *testing.T) {
 			inner := bustest.Stage(t, b, "inner", bus.StageConfig{Retry: retry.Policy{MaxElapsed: time.Second}},
 				func(context.Context, *bus.Envelope) error { return asked })
 			outer := bustest.Stage(t, b, "outer", bus.StageConfig{Retry: retry.Policy{MaxAttempts: 2}}, func(ctx context.Context, _ *bus.Envelope) error {
-				_, _, err := bus.CallAs[int](ctx, inner, &bus.Envelope{})
+				_, _, err := inner.CallAs[int](ctx, &bus.Envelope{})
 				return err
 			})
 			bustest.Start(t, b)
@@ -289,7 +289,7 @@ func TestAnOutcomeCountsBesideTheEndOfACall(t *testing.T) {
 		bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
 			inner := bustest.Stage(t, b, "inner", bus.StageConfig{}, bus.Bool(func(context.Context, *bus.Envelope) bool { return false }))
 			outer := bustest.Stage(t, b, "outer", bus.StageConfig{}, func(ctx context.Context, _ *bus.Envelope) error {
-				_, _, err := bus.CallAs[int](ctx, inner, &bus.Envelope{})
+				_, _, err := inner.CallAs[int](ctx, &bus.Envelope{})
 				return join(err, bus.Discard("outer"))
 			})
 			bustest.Start(t, b)
@@ -307,8 +307,8 @@ func TestTheEndsOfTwoCallsAreAPlainFailure(t *testing.T) {
 			return err
 		})
 		outer := bustest.Stage(t, b, "outer", bus.StageConfig{}, func(ctx context.Context, _ *bus.Envelope) error {
-			_, _, first := bus.CallAs[int](ctx, inner, &bus.Envelope{Payload: errFails})
-			_, _, second := bus.CallAs[int](ctx, inner, &bus.Envelope{Payload: bus.Discard("inner")})
+			_, _, first := inner.CallAs[int](ctx, &bus.Envelope{Payload: errFails})
+			_, _, second := inner.CallAs[int](ctx, &bus.Envelope{Payload: bus.Discard("inner")})
 			return errors.Join(first, second)
 		})
 		bustest.Start(t, b)

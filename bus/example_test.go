@@ -154,7 +154,7 @@ func ExampleStage_Subscribe() {
 
 // An HTTP handler hands its request to a stage and waits for the reply. What
 // the stage refuses becomes an answer that says when to come back.
-func ExampleCallAs() {
+func ExampleStage_CallAs() {
 	b := must(bus.New(bus.Config{}))
 	s := must(b.Stage("greet", bus.StageConfig{Full: bus.Reject}))
 	check(s.Handle(bus.Typed(func(_ context.Context, name string, e *bus.Envelope) error {
@@ -163,7 +163,7 @@ func ExampleCallAs() {
 	})))
 	check(b.Start())
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		text, _, err := bus.CallAs[string](r.Context(), s, &bus.Envelope{Payload: r.URL.Query().Get("name")})
+		text, _, err := s.CallAs[string](r.Context(), &bus.Envelope{Payload: r.URL.Query().Get("name")})
 		switch {
 		case errors.Is(err, bus.ErrRejected):
 			w.Header().Set("Retry-After", "1")

@@ -139,7 +139,7 @@ func TestAKeptEnvelopeIsPoisonedDuringTheNextCall(t *testing.T) {
 		})
 		first, err := s.Call(t.Context(), &bus.Envelope{})
 		require.NoError(t, err)
-		got, _, err := bus.CallAs[string](t.Context(), s, &bus.Envelope{})
+		got, _, err := s.CallAs[string](t.Context(), &bus.Envelope{})
 		require.NoError(t, err)
 		require.Contains(t, got, fmt.Sprintf("envelope %d ", first.ID))
 	})

@@ -362,7 +362,7 @@ func TestLocalOfTheEmptyKeyMovesWithIt(t *testing.T) {
 		require.NoError(t, b.Start())
 		for n := 1; n <= 16; n++ {
 			setShards(t, b, n)
-			count, _, err := bus.CallAs[int](t.Context(), s, &bus.Envelope{})
+			count, _, err := s.CallAs[int](t.Context(), &bus.Envelope{})
 			require.NoError(t, err)
 			require.Equal(t, n, count)
 		}

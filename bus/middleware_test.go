@@ -86,10 +86,10 @@ func TestTypedHandlers(t *testing.T) {
 			return nil
 		}))
 		bustest.Start(t, b)
-		n, _, err := bus.CallAs[int](t.Context(), s, &bus.Envelope{Payload: &order{7}})
+		n, _, err := s.CallAs[int](t.Context(), &bus.Envelope{Payload: &order{7}})
 		require.NoError(t, err)
 		require.Equal(t, 7, n)
-		text, _, err := bus.CallAs[string](t.Context(), face, &bus.Envelope{Payload: errFails})
+		text, _, err := face.CallAs[string](t.Context(), &bus.Envelope{Payload: errFails})
 		require.NoError(t, err)
 		require.Equal(t, errFails.Error(), text)
 		for _, wrong := range []any{nil, order{7}, "text"} {
@@ -131,7 +131,7 @@ func TestWrongTypeThroughMiddlewareThatWraps(t *testing.T) {
 			return func(ctx context.Context, e *bus.Envelope) error { return fmt.Errorf("wrapped: %w", next(ctx, e)) }
 		}))
 		caller := bustest.Stage(t, b, "caller", c, func(ctx context.Context, _ *bus.Envelope) error {
-			_, _, err := bus.CallAs[int](ctx, s, &bus.Envelope{Payload: "text"})
+			_, _, err := s.CallAs[int](ctx, &bus.Envelope{Payload: "text"})
 			return err
 		})
 		bustest.Start(t, b)

@@ -87,7 +87,7 @@ func TestRekeyTakesKeysOfAnyLength(t *testing.T) {
 		slip := bus.Via("last")
 		for _, n := range []int{1, 64, 65, 1000} {
 			key := strings.Repeat("k", n)
-			got, _, err := bus.CallAs[string](t.Context(), s, &bus.Envelope{Payload: key, Slip: slip})
+			got, _, err := s.CallAs[string](t.Context(), &bus.Envelope{Payload: key, Slip: slip})
 			require.NoError(t, err)
 			require.Equal(t, key, got)
 		}
@@ -115,7 +115,7 @@ func TestRekeyKeepsWhateverTheMetaHas(t *testing.T) {
 		}
 		slip := bus.Via("last")
 		for _, m := range []*bus.Meta{{ID: "x"}, {Sender: "x"}, {Class: "x"}, {Idempotency: "x"}, {Values: values}} {
-			got, _, err := bus.CallAs[string](t.Context(), s, &bus.Envelope{Meta: m, Slip: slip})
+			got, _, err := s.CallAs[string](t.Context(), &bus.Envelope{Meta: m, Slip: slip})
 			require.NoError(t, err)
 			require.Equal(t, "newx", got, m)
 		}
@@ -146,7 +146,7 @@ func TestABusKeepsNoLongKeyOfWorkThatHasEnded(t *testing.T) {
 		var keys []weak.Pointer[byte]
 		slip := bus.Via("last")
 		for i := range 1000 {
-			key, _, err := bus.CallAs[weak.Pointer[byte]](t.Context(), s, &bus.Envelope{Payload: fmt.Sprintf("%01000d", i), Slip: slip})
+			key, _, err := s.CallAs[weak.Pointer[byte]](t.Context(), &bus.Envelope{Payload: fmt.Sprintf("%01000d", i), Slip: slip})
 			require.NoError(t, err)
 			keys = append(keys, key)
 		}
@@ -170,7 +170,7 @@ func TestRekeyKeepsKeysOfTheSameHashApart(t *testing.T) {
 		})
 		keys, slip := twinsByHash(t), bus.Via("last")
 		for i := range 200 {
-			got, _, err := bus.CallAs[string](t.Context(), s, &bus.Envelope{Payload: keys[i%2], Slip: slip})
+			got, _, err := s.CallAs[string](t.Context(), &bus.Envelope{Payload: keys[i%2], Slip: slip})
 			require.NoError(t, err)
 			require.Equal(t, keys[i%2], got)
 		}

@@ -281,7 +281,7 @@ func (s *Stage) awaitResult(ctx context.Context, c *call, from caller) (Result, 
 // An EndError matches the Result's Err, but not the sentinel of its Reason as such. Accepted
 // work that is evicted, pushed out by a shedder or abandoned does not match ErrFull, ErrShed or
 // ErrClosed: look at the Result's End and Reason.
-func CallAs[T any](ctx context.Context, s *Stage, e *Envelope) (T, Result, error) {
+func (s *Stage) CallAs[T any](ctx context.Context, e *Envelope) (T, Result, error) {
 	var zero T
 	if s == nil {
 		return zero, Result{}, fault("CallAs", "stage", "nil", "must not be nil")

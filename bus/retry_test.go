@@ -203,7 +203,7 @@ func TestRetryHasTheValuesThatItsHandlerHasSet(t *testing.T) {
 				e.Reply(ctx.Value(t))
 				return nil
 			})
-			got, _, err := bus.CallAs[string](t.Context(), s, &bus.Envelope{})
+			got, _, err := s.CallAs[string](t.Context(), &bus.Envelope{})
 			require.NoError(t, err)
 			require.Equal(t, "set", got)
 		})
