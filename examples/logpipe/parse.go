@@ -183,11 +183,9 @@ func parseZooKeeper(text string) (record, error) {
 	if !ok {
 		return record{}, malformedError("zookeeper: [thread:class@line] does not end")
 	}
-	// With no colon the index is -1 and the whole bracket is looked at, which
-	// a bracket without a thread's name would be.
-	colon := strings.LastIndexByte(place, ':')
-	class, number, ok := strings.Cut(place[colon+1:], "@")
-	if colon < 0 || !ok || !className(class) || number != "?" && !digits(number) {
+	_, source, _ := strings.CutLast(place, ":") // empty without a thread's name
+	class, number, ok := strings.Cut(source, "@")
+	if !ok || !className(class) || number != "?" && !digits(number) {
 		return record{}, malformedError("zookeeper: no class@line")
 	}
 	return record{form: formZooKeeper, level: level, component: class}, nil

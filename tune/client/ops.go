@@ -15,12 +15,12 @@ import (
 )
 
 // get reads one resource, of which every release has the field tells, unless that is "".
-func get[T any](ctx context.Context, c *Client, tells string, r *request) (*T, error) {
+func (c *Client) get[T any](ctx context.Context, tells string, r *request) (*T, error) {
 	r.method, r.tells = http.MethodGet, tells
-	return ask[T](ctx, c, r)
+	return c.ask[T](ctx, r)
 }
 
-func ask[T any](ctx context.Context, c *Client, r *request) (*T, error) {
+func (c *Client) ask[T any](ctx context.Context, r *request) (*T, error) {
 	out := new(T)
 	if err := c.call(ctx, r, out); err != nil {
 		return nil, err
@@ -30,14 +30,14 @@ func ask[T any](ctx context.Context, c *Client, r *request) (*T, error) {
 
 // Alive says whether the server answers at all. It needs no token.
 func (c *Client) Alive(ctx context.Context) (*api.Health, error) {
-	return get[api.Health](ctx, c, "ok", &request{name: "health", path: []string{"healthz"}, plain: true})
+	return c.get[api.Health](ctx, "ok", &request{name: "health", path: []string{"healthz"}, plain: true})
 }
 
 // Ready says whether the bus accepts work, and if not, why. A bus that is not ready is not an
 // error. It needs no token.
 func (c *Client) Ready(ctx context.Context) (*api.Health, error) {
 	// With 503 older servers say that the bus is not ready. So does any JSON without "ok", such as a gateway's.
-	h, err := get[api.Health](ctx, c, "", &request{name: "readiness", path: []string{"readyz"}, plain: true, also: http.StatusServiceUnavailable})
+	h, err := c.get[api.Health](ctx, "", &request{name: "readiness", path: []string{"readyz"}, plain: true, also: http.StatusServiceUnavailable})
 	if p, ok := errors.AsType[*api.Problem](err); ok && p.Status == http.StatusServiceUnavailable {
 		return &api.Health{Reason: p.Detail}, nil
 	}
@@ -46,12 +46,12 @@ func (c *Client) Ready(ctx context.Context) (*api.Health, error) {
 
 // Me returns the identity that the server assigns to the client's token.
 func (c *Client) Me(ctx context.Context) (*api.Me, error) {
-	return get[api.Me](ctx, c, "payloads", &request{name: "identity check", path: []string{"v1", "me"}, plain: true})
+	return c.get[api.Me](ctx, "payloads", &request{name: "identity check", path: []string{"v1", "me"}, plain: true})
 }
 
 // OpenAPI reads the server's description of its API. It needs no token.
 func (c *Client) OpenAPI(ctx context.Context) (json.RawMessage, error) {
-	doc, err := get[json.RawMessage](ctx, c, "openapi", &request{name: "OpenAPI description", path: []string{"openapi.json"}, plain: true})
+	doc, err := c.get[json.RawMessage](ctx, "openapi", &request{name: "OpenAPI description", path: []string{"openapi.json"}, plain: true})
 	if err != nil {
 		return nil, err
 	}
@@ -60,17 +60,17 @@ func (c *Client) OpenAPI(ctx context.Context) (json.RawMessage, error) {
 
 // Graph reads the observed routes of envelopes between stages.
 func (c *Client) Graph(ctx context.Context) (*api.Graph, error) {
-	return get[api.Graph](ctx, c, "edges", &request{name: "graph", path: []string{"v1", "graph"}, plain: true})
+	return c.get[api.Graph](ctx, "edges", &request{name: "graph", path: []string{"v1", "graph"}, plain: true})
 }
 
 // Stages reads the statistics of the bus and of all stages.
 func (c *Client) Stages(ctx context.Context) (*api.Stages, error) {
-	return get[api.Stages](ctx, c, "stages", &request{name: "statistics", path: []string{"v1", "stages"}, plain: true})
+	return c.get[api.Stages](ctx, "stages", &request{name: "statistics", path: []string{"v1", "stages"}, plain: true})
 }
 
 // Bus reads statistics and settings of the bus.
 func (c *Client) Bus(ctx context.Context) (*api.BusDetail, error) {
-	return get[api.BusDetail](ctx, c, "settings", &request{name: "bus", path: []string{"v1", "bus"}, plain: true})
+	return c.get[api.BusDetail](ctx, "settings", &request{name: "bus", path: []string{"v1", "bus"}, plain: true})
 }
 
 // Stage reads statistics and settings of one stage.
@@ -79,7 +79,7 @@ func (c *Client) Stage(ctx context.Context, stage string) (*api.StageDetail, err
 	if err != nil {
 		return nil, err
 	}
-	return get[api.StageDetail](ctx, c, "settings", r)
+	return c.get[api.StageDetail](ctx, "settings", r)
 }
 
 // Recent reads the last fifteen minutes' statistics of a stage, or of the bus if stage is "".
@@ -91,7 +91,7 @@ func (c *Client) Recent(ctx context.Context, stage string) (*api.Recent, error) 
 			return nil, err
 		}
 	}
-	return get[api.Recent](ctx, c, "points", r)
+	return c.get[api.Recent](ctx, "points", r)
 }
 
 // Settings reads the settings of a resource by the name that it has in the
@@ -101,7 +101,7 @@ func (c *Client) Settings(ctx context.Context, resource string) (*api.Resource, 
 	if err != nil {
 		return nil, err
 	}
-	return get[api.Resource](ctx, c, "settings", r)
+	return c.get[api.Resource](ctx, "settings", r)
 }
 
 // Write changes settings of a resource, see [Client.Settings] for its name. All
@@ -113,7 +113,7 @@ func (c *Client) Write(ctx context.Context, resource string, version uint64, w *
 		return nil, err
 	}
 	r.method, r.version, r.body, r.tells = http.MethodPatch, version, w, "changes"
-	return ask[api.Written](ctx, c, r)
+	return c.ask[api.Written](ctx, r)
 }
 
 // Pause stops the bus from accepting publishes, and returns all holds on it.
@@ -146,7 +146,7 @@ func (c *Client) ResumeStage(ctx context.Context, stage string, h *api.HoldReque
 
 func (c *Client) hold(ctx context.Context, r *request, h *api.HoldRequest) ([]api.Hold, error) {
 	r.method, r.body = http.MethodPost, h
-	holds, err := ask[[]api.Hold](ctx, c, r)
+	holds, err := c.ask[[]api.Hold](ctx, r)
 	if err != nil {
 		return nil, err
 	}
@@ -159,7 +159,7 @@ func (c *Client) Advice(ctx context.Context, stage string) (*api.Advice, error) 
 	if err != nil {
 		return nil, err
 	}
-	return get[api.Advice](ctx, c, "why", r)
+	return c.get[api.Advice](ctx, "why", r)
 }
 
 // InFlight lists what is in the handlers of a stage, oldest first.
@@ -168,7 +168,7 @@ func (c *Client) InFlight(ctx context.Context, stage string) (*api.Flights, erro
 	if err != nil {
 		return nil, err
 	}
-	return get[api.Flights](ctx, c, "in_flight", r)
+	return c.get[api.Flights](ctx, "in_flight", r)
 }
 
 // Cancel cancels the context of the handler that has the envelope with that id. The server's
@@ -183,7 +183,7 @@ func (c *Client) Cancel(ctx context.Context, stage, id, actor, reason string) er
 		return err
 	}
 	r.method, r.query = http.MethodDelete, url.Values{"actor": {actor}, "reason": {reason}}
-	_, err = ask[struct{}](ctx, c, r)
+	_, err = c.ask[struct{}](ctx, r)
 	return err
 }
 
@@ -205,7 +205,7 @@ func (c *Client) Letters(ctx context.Context, f LettersFilter) (*api.Letters, er
 			q.Set(name, v)
 		}
 	}
-	return get[api.Letters](ctx, c, "letters", &request{name: "list of dead letters", path: []string{"v1", "letters"}, query: q, plain: true})
+	return c.get[api.Letters](ctx, "letters", &request{name: "list of dead letters", path: []string{"v1", "letters"}, query: q, plain: true})
 }
 
 // Letter reads one dead letter, without its content.
@@ -213,7 +213,7 @@ func (c *Client) Letter(ctx context.Context, id string) (*api.Letter, error) {
 	if err := segment("letter", id); err != nil {
 		return nil, err
 	}
-	return get[api.Letter](ctx, c, "attempts", &request{name: "dead letter", path: []string{"v1", "letters", id}})
+	return c.get[api.Letter](ctx, "attempts", &request{name: "dead letter", path: []string{"v1", "letters", id}})
 }
 
 // Content reads the contents of a dead letter, as far as the server's program reveals them. It
@@ -222,17 +222,17 @@ func (c *Client) Content(ctx context.Context, id string) (*api.Content, error) {
 	if err := segment("letter", id); err != nil {
 		return nil, err
 	}
-	return get[api.Content](ctx, c, "redacted", &request{name: "content of dead letters", path: []string{"v1", "letters", id, "content"}})
+	return c.get[api.Content](ctx, "redacted", &request{name: "content of dead letters", path: []string{"v1", "letters", id, "content"}})
 }
 
 // Redrive sends dead letters back to where they failed.
 func (c *Client) Redrive(ctx context.Context, q *api.LettersRequest) (*api.LettersDone, error) {
-	return ask[api.LettersDone](ctx, c, &request{name: "redrive", method: http.MethodPost, path: []string{"v1", "letters", "redrive"}, body: q, plain: true, tells: "redriven"})
+	return c.ask[api.LettersDone](ctx, &request{name: "redrive", method: http.MethodPost, path: []string{"v1", "letters", "redrive"}, body: q, plain: true, tells: "redriven"})
 }
 
 // Purge deletes dead letters.
 func (c *Client) Purge(ctx context.Context, q *api.LettersRequest) (*api.LettersDone, error) {
-	return ask[api.LettersDone](ctx, c, &request{name: "purge", method: http.MethodPost, path: []string{"v1", "letters", "purge"}, body: q, plain: true, tells: "purged"})
+	return c.ask[api.LettersDone](ctx, &request{name: "purge", method: http.MethodPost, path: []string{"v1", "letters", "purge"}, body: q, plain: true, tells: "purged"})
 }
 
 // History reads up to limit entries (1 to 1000; 0 is 100) that follow the one with the sequence
@@ -242,7 +242,7 @@ func (c *Client) History(ctx context.Context, after uint64, limit int) (*api.His
 	if limit != 0 {
 		q.Set("limit", whole(limit))
 	}
-	page, err := get[api.History](ctx, c, "entries", &request{name: "history", path: []string{"v1", "history"}, query: q, plain: true})
+	page, err := c.get[api.History](ctx, "entries", &request{name: "history", path: []string{"v1", "history"}, query: q, plain: true})
 	if err == nil && slices.ContainsFunc(page.Entries, func(e api.Entry) bool { return e.Seq <= after }) { // who reads on would never end
 		return nil, fmt.Errorf("%w: %s answers with entries of the history that are not behind %d; a proxy before it may ignore the query", ErrNotAPI, c.Server(), after)
 	}

@@ -93,7 +93,7 @@ func Write(ctx context.Context, c *client.Client, w io.Writer, o Options) (missi
 	if o.Profiles != nil {
 		b.readProfiles(ctx)
 	}
-	keep(ctx, b, "statistics-later.json", "the same as statistics.json at the end: the difference gives rates", c.Stages)
+	b.keep(ctx, "statistics-later.json", "the same as statistics.json at the end: the difference gives rates", c.Stages)
 	if cut := context.Cause(ctx); cut != nil {
 		return nil, cut
 	}
@@ -164,7 +164,7 @@ func (b *bundle) heard(err error) {
 }
 
 // keep is an operation whose answer is taken in as it came.
-func keep[T any](ctx context.Context, b *bundle, name, about string, get func(context.Context) (T, error)) {
+func (b *bundle) keep[T any](ctx context.Context, name, about string, get func(context.Context) (T, error)) {
 	var a client.Answer
 	if b.ask(name, func() error {
 		v, err := get(client.Keep(ctx, &a))
@@ -179,11 +179,11 @@ func keep[T any](ctx context.Context, b *bundle, name, about string, get func(co
 }
 
 func (b *bundle) readBus(ctx context.Context) {
-	keep(ctx, b, "recent.json", "the last fifteen minutes of the bus, every five seconds", func(ctx context.Context) (*api.Recent, error) { return b.c.Recent(ctx, "") })
-	keep(ctx, b, "ready.json", "whether the bus takes work", b.c.Ready)
-	keep(ctx, b, "bus.json", "settings of the bus and holds on it", b.c.Bus)
-	keep(ctx, b, "graph.json", "the ways between stages, with rates", b.c.Graph)
-	keep(ctx, b, "history.json", "who changed what, when and why, the latest thousand times", func(ctx context.Context) (*api.History, error) {
+	b.keep(ctx, "recent.json", "the last fifteen minutes of the bus, every five seconds", func(ctx context.Context) (*api.Recent, error) { return b.c.Recent(ctx, "") })
+	b.keep(ctx, "ready.json", "whether the bus takes work", b.c.Ready)
+	b.keep(ctx, "bus.json", "settings of the bus and holds on it", b.c.Bus)
+	b.keep(ctx, "graph.json", "the ways between stages, with rates", b.c.Graph)
+	b.keep(ctx, "history.json", "who changed what, when and why, the latest thousand times", func(ctx context.Context) (*api.History, error) {
 		h, err := b.c.History(ctx, 0, 1)
 		if err != nil {
 			return nil, err
@@ -211,12 +211,12 @@ func (b *bundle) readBus(ctx context.Context) {
 
 func (b *bundle) readStage(ctx context.Context, name string) {
 	dir := "stages/" + strings.ReplaceAll(name, "/", "_") + "/"
-	keep(ctx, b, dir+"stage.json", "settings with their owners, and holds", func(ctx context.Context) (*api.StageDetail, error) { return b.c.Stage(ctx, name) })
-	keep(ctx, b, dir+"inflight.json", "what is in handlers, for how long", func(ctx context.Context) (*api.Flights, error) { return b.c.InFlight(ctx, name) })
-	keep(ctx, b, dir+"advice.json", "how busy the handlers are", func(ctx context.Context) (*api.Advice, error) { return b.c.Advice(ctx, name) })
-	keep(ctx, b, dir+"recent.json", "its last fifteen minutes", func(ctx context.Context) (*api.Recent, error) { return b.c.Recent(ctx, name) })
+	b.keep(ctx, dir+"stage.json", "settings with their owners, and holds", func(ctx context.Context) (*api.StageDetail, error) { return b.c.Stage(ctx, name) })
+	b.keep(ctx, dir+"inflight.json", "what is in handlers, for how long", func(ctx context.Context) (*api.Flights, error) { return b.c.InFlight(ctx, name) })
+	b.keep(ctx, dir+"advice.json", "how busy the handlers are", func(ctx context.Context) (*api.Advice, error) { return b.c.Advice(ctx, name) })
+	b.keep(ctx, dir+"recent.json", "its last fifteen minutes", func(ctx context.Context) (*api.Recent, error) { return b.c.Recent(ctx, name) })
 	for _, part := range []string{"credit", "shedder"} {
-		keep(ctx, b, dir+part+".json", "settings", func(ctx context.Context) (*api.Resource, error) {
+		b.keep(ctx, dir+part+".json", "settings", func(ctx context.Context) (*api.Resource, error) {
 			return b.c.Settings(ctx, "stages/"+name+"/"+part)
 		})
 	}
