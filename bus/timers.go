@@ -46,7 +46,7 @@ type timers struct {
 		heap    timer.Heap[task]
 		byID    delayedIndex
 		delayed int // envelopes among the tasks
-		timer   *clock.Timer
+		timer   *time.Timer
 		armed   int64 // when the timer fires; 0 is not
 		running bool  // somebody fires what is due, and arms the timer afterwards
 		stop    bool

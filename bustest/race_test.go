@@ -16,7 +16,7 @@ import (
 )
 
 // TestMuchThatIsDueAtOnceDoesNotCrashTheRaceDetector needs two processors to fail, and then ends the
-// process. See clock.Timer for the cause.
+// process, as timers that were due at once did before Go 1.27 (go.dev/issue/78156).
 func TestMuchThatIsDueAtOnceDoesNotCrashTheRaceDetector(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const buses, rounds, atOnce = 8, 600, 8

@@ -42,7 +42,7 @@ type Gate struct {
 		closed  bool
 		since   time.Duration // of the pause
 		waiters int
-		timer   *clock.Timer // nil while no lease is watched
+		timer   *time.Timer // nil while no lease is watched
 		rings   time.Duration
 
 		acquired bool          // some producer has asked for credits to hold

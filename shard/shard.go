@@ -7,7 +7,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/sedabus/seda/internal/clock"
 	"github.com/sedabus/seda/internal/queue"
 	"github.com/sedabus/seda/internal/spin"
 	"github.com/sedabus/seda/internal/timer"
@@ -64,7 +63,7 @@ type Shard[T any] struct {
 	flushed   int64  // when out was empty last
 	at, left  int    // where the next item without a key goes, and for how many more
 	delayed   timer.Heap[postponed[T]]
-	alarm     *clock.Timer
+	alarm     *time.Timer
 	armed     int64 // when the alarm goes off, 0 for never
 	count     Counters
 	published struct {

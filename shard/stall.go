@@ -14,7 +14,7 @@ type watch struct {
 	off atomic.Bool // it shall run and does not: whoever takes the mark away arms it
 	mu  struct {
 		sync.Mutex
-		timer *clock.Timer
+		timer *time.Timer
 		over  bool
 	}
 }

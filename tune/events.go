@@ -36,11 +36,11 @@ type hub struct {
 		sync.Mutex
 		closed  bool
 		readers map[*reader]struct{}
-		timer   *clock.Timer // of the next reading
-		reads   bool         // one is under way, or its timer runs
-		latest  []byte       // the frame of the last one; nil without readers
-		states  []api.State  // a ring
-		seq     uint64       // of the last state
+		timer   *time.Timer // of the next reading
+		reads   bool        // one is under way, or its timer runs
+		latest  []byte      // the frame of the last one; nil without readers
+		states  []api.State // a ring
+		seq     uint64      // of the last state
 		unwatch func()
 	}
 }

@@ -158,7 +158,7 @@ type API struct {
 		hold   *holdChange // that the history has not been told of yet
 		past   map[string]*answer
 		order  []string // of the keys of past
-		timer  *clock.Timer
+		timer  *time.Timer
 		closed bool
 	}
 }

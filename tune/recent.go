@@ -25,7 +25,7 @@ type recorder struct {
 	api *API
 	mu  struct {
 		sync.Mutex
-		timer   *clock.Timer
+		timer   *time.Timer
 		closed  bool
 		n       uint64 // points taken so far
 		at      [recentPoints]time.Time

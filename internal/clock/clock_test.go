@@ -3,7 +3,6 @@ package clock_test
 import (
 	"math"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -142,24 +141,6 @@ func TestTimers(t *testing.T) {
 		synctest.Wait()
 		assert.Equal(t, int64(time.Second)+1, fired)
 		assert.Equal(t, 2*int64(time.Second)+1, c.Now())
-	})
-}
-
-func TestATimerThatIsDueRunsInsteadOfTheCallThatWasSet(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var calls atomic.Int32
-		timer := clock.AfterFunc(0, func() { calls.Add(1) })
-		assert.False(t, timer.Stop())
-		timer.Reset(time.Second)
-		timer.Reset(-1)
-		assert.False(t, timer.Stop())
-		synctest.Wait()
-		assert.EqualValues(t, 2, calls.Load())
-		time.Sleep(time.Hour)
-		assert.EqualValues(t, 2, calls.Load())
-		timer.Reset(time.Second)
-		time.Sleep(time.Hour)
-		assert.EqualValues(t, 3, calls.Load())
 	})
 }
 
