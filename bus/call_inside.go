@@ -25,6 +25,7 @@ type caller struct {
 	waited time.Duration // at the latest look
 	listed bool          // among the bus's callers
 	host   *executor     // in whose turn it runs, if any, since it is listed
+	serves *call         // the Call that waits for this handler, if that is known, since it is listed
 }
 
 // callWay is what a handler of one stage waits for.
@@ -39,7 +40,7 @@ type callWay struct {
 type callers struct {
 	mu    sync.Mutex // a leaf
 	byWay map[callWay]int
-	stand map[*call][2]*executor // the handler of each, and its host or nil
+	stand map[*call]heldByCall
 }
 
 // callerOf returns who calls s with ctx and e; its ex is nil if that is no handler of the bus.
@@ -116,7 +117,7 @@ func (c *caller) list(waits bool) {
 	}
 	n := -1
 	if c.listed = waits; waits {
-		n, c.host = 1, c.ex.host()
+		n, c.host, c.serves = 1, c.ex.host(), c.ex.served()
 	}
 	b := c.ex.stage.bus
 	c.ex.longCalls.Add(int32(n))

@@ -7,8 +7,8 @@ import (
 )
 
 // With Credit, callers can have all places of a stage whose queue is empty. A copy is then parked there, and
-// unlike a hop it has no time limit. That is a deadlock only if each of these callers waits for such a copy:
-// any other gives its credit back some time.
+// unlike a hop it has no time limit. That is a deadlock only if each of these callers waits for such a copy,
+// or for a handler that does: any other gives its credit back some time.
 
 // filledStage is a stage of which only callers have places.
 type filledStage struct {
@@ -121,29 +121,56 @@ func (e *Envelope) awaitedBy() *call {
 	return e.par.call
 }
 
+// heldByCall is who cannot go on until a Call has returned.
+type heldByCall struct {
+	ex, host *executor // the handler, and its host or nil
+	serves   *call     // that waits for the handler, or nil
+}
+
+// served returns the Call that waits for the envelope in ex's handler, or nil. On a goroutine other than the
+// handler's it returns nil, because the handler may be writing to the envelope.
+func (ex *executor) served() *call {
+	s := ex.stage
+	if w := s.bus.worker(); w == nil || !w.handles || w.ex != ex {
+		return nil
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	w, ok := ex.pinLocked()
+	if !ok {
+		return nil
+	}
+	defer ex.claim.Store(w)
+	if e := ex.handledLocked(w); e != nil {
+		return e.awaitedBy()
+	}
+	return nil
+}
+
 // noteStanding notes who stands for c's Call while c is listed.
 func (cs *callers) noteStanding(c *caller) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
-	switch {
-	case !c.listed:
+	if !c.listed {
 		delete(cs.stand, c.call)
-	case cs.stand == nil:
-		cs.stand = map[*call][2]*executor{c.call: {c.ex, c.host}}
-	default:
-		cs.stand[c.call] = [2]*executor{c.ex, c.host}
+		return
 	}
+	if cs.stand == nil {
+		cs.stand = map[*call]heldByCall{}
+	}
+	cs.stand[c.call] = heldByCall{c.ex, c.host, c.serves}
 }
 
-// waitingIn returns the executors that stand until a copy has got through one of these stages.
+// waitingIn returns the executors that stand until a copy has got through one of these stages: those that have
+// called, those whose Calls they handle, and so on.
 func (cs *callers) waitingIn(filled map[*Stage]filledStage) map[*executor]bool {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 	stuck := map[*executor]bool{}
 	for _, f := range filled {
 		for _, c := range f.parked {
-			for _, ex := range cs.stand[c] {
-				stuck[ex] = true
+			for at := cs.stand[c]; at.ex != nil; at = cs.stand[at.serves] { // ends: each Call is older than the one before
+				stuck[at.ex], stuck[at.host] = true, true
 			}
 		}
 	}

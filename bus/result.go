@@ -194,10 +194,11 @@ func (p *parent) patience(since int64) time.Duration {
 //
 //   - The envelope or a copy is to visit the handler's own stage, or a stage whose handlers
 //     wait in Calls that lead back to it. In addition, work has waited in that stage for that
-//     timeout, and the stage either has all its handlers in Calls or handles each key one at a
-//     time.
+//     timeout, and the stage either handles each key one at a time or has all its running
+//     handlers in Calls, even if it is suspended or waits for MaxHandlers.
 //   - A copy has waited that long for a credit of such a stage, and all of them are with
-//     handlers whose own Calls wait like that.
+//     handlers whose own Calls wait like that, or wait for other handlers whose Calls do. A Call
+//     that one of those others leaves to another goroutine is not followed: give it a deadline.
 //   - Work is waiting for MaxHandlers, and all running handlers have been in a Call for that
 //     timeout.
 //   - With [Config].Pin, the handler has stalled a shard for which work is waiting. Mark its
