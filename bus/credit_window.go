@@ -26,6 +26,9 @@ type CreditConfig struct {
 	// An adaptive window does not grow for handlers that publish to their own stage, as in a
 	// crawler: their publishes are refused after the HopTimeout, unless they are for later.
 	// Give such a stage a fixed window that covers all it may have to hold.
+	//
+	// On each shard, one arriving hop or copy may exceed the window and be handled at once.
+	// To limit calls strictly, use Concurrency.
 	Window int
 	// TargetFactor is the queueing time that an adaptive window aims at, as a multiple of the
 	// mean service time. Default 2, from 0.1 to 1000.
