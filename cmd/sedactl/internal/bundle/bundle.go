@@ -228,6 +228,7 @@ func (b *bundle) readProfiles(ctx context.Context) {
 		takes             time.Duration
 	}{
 		{"goroutines.txt", "stacks of all goroutines", "goroutine?debug=2", 0},
+		{"leaks.txt", "stacks of the goroutines that wait for something which no other can reach", "goroutineleak?debug=1", 0},
 		{"heap.pprof", "memory in use; go tool pprof reads it", "heap", 0},
 		{"cpu.pprof", fmt.Sprintf("use of the processor over %v; go tool pprof reads it", b.o.Profile), fmt.Sprintf("profile?seconds=%d", int(b.o.Profile.Seconds())), b.o.Profile},
 	} {
@@ -289,6 +290,6 @@ func (b *bundle) readme() []byte {
 	if !b.o.Errors {
 		out.WriteString(" and the texts of errors")
 	}
-	out.WriteString(".\nThe history has the names of people and the reasons that they gave; stacks have the names of\nfunctions. Read it before you pass it on.\n")
+	out.WriteString(".\nThe history has the names of people and the reasons that they gave; stacks have the names of\nfunctions and the profile labels of the program. Read it before you pass it on.\n")
 	return out.Bytes()
 }

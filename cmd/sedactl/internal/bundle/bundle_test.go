@@ -187,7 +187,7 @@ func TestAnAPIThatNeverAnswers(t *testing.T) {
 		})
 		files, missing, err := p.collect(Options{})
 		require.NoError(t, err)
-		assert.Len(t, files, 4, "the README and the profiles")
+		assert.Len(t, files, 5, "the README and the profiles")
 		assert.Len(t, missing, 2)
 
 		p.answer(hangs)
@@ -230,7 +230,7 @@ func TestAWebPageIsNoProfile(t *testing.T) {
 		})
 		files, missing, err := p.collect(Options{})
 		require.NoError(t, err)
-		require.Len(t, missing, 3)
+		require.Len(t, missing, 4)
 		assert.Contains(t, missing[0], "goroutines.txt: http://127.0.0.1:7030 answers with a web page for /debug/pprof/goroutine")
 		assert.NotContains(t, files, "heap.pprof")
 	})

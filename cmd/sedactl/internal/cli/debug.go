@@ -36,9 +36,9 @@ func newBundle(env *Env) *cobra.Command {
 		Short: "Puts everything that is known of a running program into one archive",
 		Long: `Puts everything that is known of a running program into one archive: statistics,
 settings, history, what is in flight, dead letters without their content, and where
-the program serves /debug/pprof/ the stacks of its goroutines, its memory and a
-profile of the processor. A README inside says what each file is, and what was left
-out or could not be had.`,
+the program serves /debug/pprof/ the stacks of its goroutines, those that have
+leaked, its memory and a profile of the processor. A README inside says what each
+file is, and what was left out or could not be had.`,
 		Example: "  sedactl debug bundle\n  sedactl debug bundle -f night.tar.gz --pprof http://127.0.0.1:6060",
 		Args:    atMost(0),
 	}
