@@ -109,7 +109,8 @@ type Config struct {
 	// Tracer sees publishes and handler calls; nil is none.
 	Tracer Tracer
 	// ProfileLabels puts the labels bus and stage on the goroutines that run
-	// handlers, so that profiles can be read by stage; see [runtime/pprof.Do].
+	// handlers, so that profiles can be read by stage; see [runtime/pprof.Do]. They also
+	// show in the stacks that a crash or /debug/pprof/goroutine?debug=2 prints.
 	ProfileLabels bool
 	// NewShedder creates the shedder of each stage that is registered without one;
 	// shedder.Default is the usual choice. If it is nil or returns nil, the stage has none. It

@@ -3,6 +3,7 @@ package bus_test
 import (
 	"bytes"
 	"context"
+	"runtime/debug"
 	"runtime/pprof"
 	"testing"
 
@@ -41,4 +42,17 @@ func TestProfileLabelsNameBusAndStage(t *testing.T) {
 			})
 		}
 	}
+}
+
+func TestProfileLabelsShowInStacks(t *testing.T) {
+	bustest.Run(t, bus.Config{Name: "shop", ProfileLabels: true}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "parse", bus.StageConfig{}, func(_ context.Context, e *bus.Envelope) error {
+			e.Reply(string(debug.Stack()))
+			return nil
+		})
+		bustest.Start(t, b)
+		stack, _, err := s.CallAs[string](t.Context(), &bus.Envelope{})
+		require.NoError(t, err)
+		require.Contains(t, stack, "{bus: shop, stage: parse}")
+	})
 }
