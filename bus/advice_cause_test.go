@@ -105,8 +105,7 @@ func TestAStageFullOfLaterPublishesDoesNotBlameWhatWouldStartThem(t *testing.T) 
 					}
 					require.ErrorContains(t, s.TryPublish(&bus.Envelope{}),
 						"8 wait for their time, as retries or later publishes: see Stage.Delayed, or "+c.advice)
-					time.Sleep(2 * time.Minute)
-					synctest.Wait()
+					synctest.Sleep(2 * time.Minute)
 					require.ErrorContains(t, s.TryPublish(&bus.Envelope{}), afterwards)
 					if c.config.Delivery == bus.PubSub {
 						must(s.Subscribe("first", bus.StageConfig{}, bus.LagWait, ack))

@@ -152,8 +152,7 @@ func TestSettleTwice(t *testing.T) {
 		require.NoError(t, lapsed.Extend(math.MaxInt64))
 		require.NoError(t, lapsed.Extend(-1), "without end")
 		require.NoError(t, lapsed.Extend(1))
-		time.Sleep(time.Millisecond)
-		synctest.Wait()
+		synctest.Sleep(time.Millisecond)
 		settleAgain(t, lapsed, bus.ErrLeaseExpired)
 		require.ErrorIs(t, lapsed.Extend(time.Second), bus.ErrLeaseExpired)
 

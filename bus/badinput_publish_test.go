@@ -297,8 +297,7 @@ func TestLaterPublishesAtAbsurdTimes(t *testing.T) {
 		}
 		_, err := s.PublishAfter(t.Context(), math.MinInt64, &bus.Envelope{})
 		require.NoError(t, err)
-		time.Sleep(time.Millisecond)
-		synctest.Wait()
+		synctest.Sleep(time.Millisecond)
 		require.EqualValues(t, 4, bustest.RequireBalanced(t, b).Completed, "what has passed is due at once")
 
 		const most = time.Duration(math.MaxInt64 / 4)

@@ -20,8 +20,7 @@ import (
 func mostHeld(s *bus.Stage) (most int) {
 	var st bus.StageStats
 	for range 100 {
-		time.Sleep(10 * time.Millisecond)
-		synctest.Wait()
+		synctest.Sleep(10 * time.Millisecond)
 		s.ReadStats(&st)
 		most = max(most, st.Depth+st.InFlight)
 	}

@@ -250,8 +250,7 @@ func TestTheEndOfACallIsAPlainFailure(t *testing.T) {
 			bustest.Start(t, b)
 			var got ended
 			require.NoError(t, outer.TryPublish(&bus.Envelope{OnDone: got.add}))
-			time.Sleep(time.Hour)
-			synctest.Wait()
+			synctest.Sleep(time.Hour)
 			require.Len(t, got.results, 1, asked)
 			require.Equal(t, reason.Attempts, got.results[0].Reason, asked)
 			require.Equal(t, 2, got.results[0].Attempts, asked)

@@ -144,8 +144,7 @@ func TestResultCountsTheCalls(t *testing.T) {
 					bustest.Start(t, b)
 					var got ended
 					test.do(t, b, s, &bus.Envelope{OnDone: got.add})
-					time.Sleep(2 * time.Hour)
-					synctest.Wait()
+					synctest.Sleep(2 * time.Hour)
 					require.Len(t, got.results, 1)
 					require.Equal(t, test.why, got.results[0].Reason)
 					require.Equal(t, test.calls, got.results[0].Attempts)

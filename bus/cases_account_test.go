@@ -104,8 +104,7 @@ func TestB027_LapsedLeasesComeBack(t *testing.T) {
 		require.ErrorIs(t, err, bus.ErrEmpty)
 		require.Equal(t, 5, bustest.RequireBalanced(t, b).Stages[0].InFlight)
 
-		time.Sleep(lease)
-		synctest.Wait()
+		synctest.Sleep(lease)
 		require.Zero(t, caseStats(s).InFlight)
 		require.Equal(t, 10, caseStats(s).Depth)
 
@@ -182,8 +181,7 @@ func TestB028_BurstIsSeenLater(t *testing.T) {
 		}
 		require.Equal(t, 990, refused)
 		gate.Open()
-		time.Sleep(15 * time.Second)
-		synctest.Wait()
+		synctest.Sleep(15 * time.Second)
 		st := bustest.RequireBalanced(t, b)
 		require.EqualValues(t, 990, st.Refused[reason.Full])
 		require.EqualValues(t, 990, st.Stages[0].Refused[reason.Full])

@@ -72,8 +72,7 @@ func TestB088_PausedAdmissionStaysPaused(t *testing.T) {
 		require.ErrorIs(t, s.Publish(t.Context(), &bus.Envelope{}), bus.ErrPaused)
 		late := bustest.Stage(t, b, "late", bus.StageConfig{}, caseAck)
 		require.ErrorIs(t, late.Publish(t.Context(), &bus.Envelope{}), bus.ErrPaused, "registered while it is paused")
-		time.Sleep(2 * time.Minute) // flow's hold has ended
-		synctest.Wait()
+		synctest.Sleep(2 * time.Minute) // flow's hold has ended
 		require.Len(t, b.Holds(), 1)
 		require.Equal(t, "operator", b.Holds()[0].By)
 		require.ErrorIs(t, s.Publish(t.Context(), &bus.Envelope{}), bus.ErrPaused)

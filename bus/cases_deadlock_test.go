@@ -92,8 +92,7 @@ func TestB001_PublishFromInsideNeverStalls(t *testing.T) {
 			require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Payload: 0}))
 		}
 		for range 10 {
-			time.Sleep(hop / 3)
-			synctest.Wait()
+			synctest.Sleep(hop / 3)
 			began := time.Now()
 			bustest.RequireBalanced(t, b)
 			require.Zero(t, time.Since(began), "statistics answer at once")
@@ -155,8 +154,7 @@ func TestB001_ShutdownFreesHandlerThatWaitsForItself(t *testing.T) {
 		})
 		bustest.Start(t, b)
 		require.NoError(t, s.Publish(t.Context(), &bus.Envelope{}))
-		time.Sleep(time.Hour)
-		synctest.Wait()
+		synctest.Sleep(time.Hour)
 		st := bustest.RequireBalanced(t, b)
 		require.EqualValues(t, 2, st.Pending)
 		require.Equal(t, 1, st.Stages[0].Waiters)
@@ -219,8 +217,7 @@ func TestB002_RaisingConcurrencyStartsWaitingWork(t *testing.T) {
 				require.NoError(t, c.raise(b, s, 5))
 				synctest.Wait() // no time passes
 				if b.Shards() > 0 && c.stage.Batch > 0 {
-					time.Sleep(5 * time.Millisecond) // a shard's only executor may have claimed two: the watchdog takes one back
-					synctest.Wait()
+					synctest.Sleep(5 * time.Millisecond) // a shard's only executor may have claimed two: the watchdog takes one back
 				}
 				require.Equal(t, 5, gate.Waiting())
 				bustest.RequireBalanced(t, b)
@@ -461,8 +458,7 @@ func TestB006_WaitForRoomIsBounded(t *testing.T) {
 			began := time.Now()
 			result := make(chan error, 1)
 			go func() { result <- s.Publish(context.Background(), &bus.Envelope{Payload: "refused"}) }()
-			time.Sleep(300 * time.Millisecond)
-			synctest.Wait()
+			synctest.Sleep(300 * time.Millisecond)
 			require.Empty(t, result)
 			go func() { _, _ = b.Shutdown(context.Background()) }() // ended by the drain that follows
 			require.ErrorIs(t, <-result, bus.ErrClosed)

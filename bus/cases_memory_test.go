@@ -241,8 +241,7 @@ func TestB056_DeadLettersAreBounded(t *testing.T) {
 				if c.keeps > 0 {
 					require.GreaterOrEqual(t, b.Letters().Stats().Oldest, 30*time.Minute)
 				}
-				time.Sleep(30*time.Minute + time.Second)
-				synctest.Wait()
+				synctest.Sleep(30*time.Minute + time.Second)
 				st = b.Letters().Stats()
 				require.Zero(t, st.Count, "age")
 				require.Zero(t, st.Bytes)
@@ -269,8 +268,7 @@ func TestB058_DelayedWorkCountsInTheCapacity(t *testing.T) {
 				accepted++
 			}
 			if i%100 == 0 {
-				time.Sleep(time.Millisecond)
-				synctest.Wait()
+				synctest.Sleep(time.Millisecond)
 				var st bus.StageStats
 				s.ReadStats(&st)
 				require.LessOrEqual(t, st.Depth, capacity+concurrency)
@@ -282,8 +280,7 @@ func TestB058_DelayedWorkCountsInTheCapacity(t *testing.T) {
 		require.GreaterOrEqual(t, st.Delayed, capacity)
 		require.Equal(t, accepted, st.Delayed)
 		require.EqualValues(t, n-accepted, st.Refused[reason.Full])
-		time.Sleep(2 * time.Hour)
-		synctest.Wait()
+		synctest.Sleep(2 * time.Hour)
 		require.EqualValues(t, accepted, bustest.RequireBalanced(t, b).DeadLettered)
 		require.NoError(t, s.TryPublish(&bus.Envelope{}), "there is room again")
 	})

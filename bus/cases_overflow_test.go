@@ -180,8 +180,7 @@ func TestB052_SuccessStartsTheWaitsAnew(t *testing.T) {
 			bustest.Start(t, b)
 			require.NoError(t, s.TryPublish(&bus.Envelope{}))
 			for i := range 20 {
-				time.Sleep(time.Hour)
-				synctest.Wait()
+				synctest.Sleep(time.Hour)
 				waits := calls.waits()
 				require.Len(t, waits, 10)
 				require.Equal(t, base, waits[0])
@@ -194,8 +193,7 @@ func TestB052_SuccessStartsTheWaitsAnew(t *testing.T) {
 				require.NoError(t, err)
 				require.Equal(t, 1, rep.Redriven)
 			}
-			time.Sleep(time.Hour)
-			synctest.Wait()
+			synctest.Sleep(time.Hour)
 			st := bustest.RequireBalanced(t, b)
 			require.EqualValues(t, 21, st.Accepted)
 			require.EqualValues(t, 20, st.Stages[0].FromRedrive)

@@ -175,8 +175,7 @@ func TestB034_WaitingRetryHoldsNothing(t *testing.T) {
 				for k := 'A'; k <= 'Z'; k++ {
 					require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Key: string(k)}))
 				}
-				time.Sleep(time.Second)
-				synctest.Wait()
+				synctest.Sleep(time.Second)
 				st := bustest.RequireBalanced(t, b)
 				require.Equal(t, 1, st.Stages[0].Delayed)
 				require.Zero(t, st.Stages[0].InFlight)

@@ -69,8 +69,7 @@ func TestAFastStageLetsExecutorsGoWhileTwoWaitForItsLock(t *testing.T) {
 			s.mu.returning.Add(int32(step.line))
 			if assert.Equal(t, step.atWork > 1, s.worthAnotherLocked()) { // else who is let go is started again, without end
 				s.mu.Unlock()
-				time.Sleep(3 * batch * time.Microsecond)
-				synctest.Wait()
+				synctest.Sleep(3 * batch * time.Microsecond)
 				s.mu.Lock()
 			}
 			assert.Equal(t, step.atWork, s.mu.active, "%d in line", step.line)

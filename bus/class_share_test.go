@@ -45,8 +45,7 @@ func TestRetriesCountAsStartsOfTheirClass(t *testing.T) {
 					}
 				}
 				s.Resume("")
-				time.Sleep(time.Second)
-				synctest.Wait()
+				synctest.Sleep(time.Second)
 				require.InDelta(t, 20, percentLow(v.all()[:400]), 2)
 				bustest.Drain(t, b)
 			})

@@ -159,8 +159,7 @@ func TestClassesAreSharedByHandlers(t *testing.T) {
 			require.NoError(t, s.TryPublish(&bus.Envelope{Meta: &bus.Meta{Class: "high"}}))
 		}
 		s.Resume("")
-		time.Sleep(time.Second)
-		synctest.Wait()
+		synctest.Sleep(time.Second)
 		for i, class := range v.all() {
 			require.Equal(t, i < 20, class == "high", "place %d", i)
 		}

@@ -143,8 +143,7 @@ func TestWatchdogRestsBesideAWaitThatItCannotEnd(t *testing.T) {
 				}
 				got := make(chan error, 1)
 				go func() { got <- p.Acquire(t.Context(), want) }()
-				time.Sleep(time.Second)
-				synctest.Wait()
+				synctest.Sleep(time.Second)
 				require.Empty(t, got)
 				require.False(t, b.watching.Load(), "%d shards, suspended: %v", shards, suspended)
 				s.Resume("test")

@@ -24,8 +24,7 @@ func TestATimerThatWasHeldUpShortensNoLeaseOfCredits(t *testing.T) {
 
 			s.LapseAsOf(lease / 2)
 
-			time.Sleep(lease - time.Millisecond)
-			synctest.Wait()
+			synctest.Sleep(lease - time.Millisecond)
 			require.Equal(t, n, p.Credits())
 			time.Sleep(2 * time.Millisecond)
 			require.Zero(t, p.Credits())

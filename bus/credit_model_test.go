@@ -430,8 +430,7 @@ func (r *creditRun) end() {
 			c.Full, c.Capacity, c.Credit = bus.Credit, 100, bus.CreditConfig{Window: 50, Lease: 20 * time.Millisecond, HopReserve: -1}
 		}))
 	}
-	time.Sleep(20 * time.Second)
-	synctest.Wait()
+	synctest.Sleep(20 * time.Second)
 	if left := r.out.Load(); left != 0 {
 		for _, s := range r.stages {
 			r.t.Logf("%s: %+v", s.Name(), checkCredit(r.t, s))
@@ -468,8 +467,7 @@ func (r *creditRun) stop(how int) {
 		r.end()
 		bustest.Drain(r.t, r.b)
 	}
-	time.Sleep(20 * time.Second)
-	synctest.Wait()
+	synctest.Sleep(20 * time.Second)
 	require.Zero(r.t, r.out.Load(), "nobody waits for a bus that has ended")
 	r.m.check(r.t, r.b)
 	require.Len(r.t, r.m.ends, r.m.accepted, "every accepted envelope has ended")

@@ -36,8 +36,7 @@ func acquireInVain(t *testing.T, shards int) {
 		go func() { smallErr = small.Publish(t.Context(), &bus.Envelope{}); ended.Add(1) }()
 		synctest.Wait() // behind the other one, unless it has another shard
 		require.NoError(t, s.Tune(func(c *bus.StageConfig) { c.Capacity = 10 }))
-		time.Sleep(time.Hour) // the first one's credits have lapsed long ago
-		synctest.Wait()
+		synctest.Sleep(time.Hour) // the first one's credits have lapsed long ago
 		require.EqualValues(t, 2, ended.Load())
 		require.ErrorIs(t, largeErr, bus.ErrNoCredit)
 		require.NoError(t, smallErr)

@@ -75,8 +75,7 @@ func TestShutdownEndsTheGoroutinesThatRest(t *testing.T) {
 			for range 500 {
 				require.NoError(t, s.Publish(t.Context(), &bus.Envelope{}))
 			}
-			time.Sleep(time.Second)
-			synctest.Wait()
+			synctest.Sleep(time.Second)
 			began := time.Now()
 			bustest.Drain(t, b)
 			require.Zero(t, time.Since(began))

@@ -126,8 +126,7 @@ func TestFullRingUnderPublishers(t *testing.T) {
 				}()
 			}
 		}
-		time.Sleep(time.Minute)
-		synctest.Wait()
+		synctest.Sleep(time.Minute)
 		require.Equal(t, 120, r.ends.count(bus.Completed))
 		require.Empty(t, b.Letters().List(bus.LetterFilter{}))
 	})

@@ -17,8 +17,7 @@ import (
 func sendVia(t *testing.T, s *bus.Stage, key string, via ...string) {
 	t.Helper()
 	require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Key: key, Slip: bus.Via(via...)}))
-	time.Sleep(5 * time.Millisecond)
-	synctest.Wait()
+	synctest.Sleep(5 * time.Millisecond)
 }
 
 // The long call has the whole egress cap, and nothing is parked by whose leaving the stage would hear of room.

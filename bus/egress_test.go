@@ -186,14 +186,12 @@ func TestTheHopTimeoutBeginsWhenTheHopIsParked(t *testing.T) {
 			publish(t, to, bus.Slip{}, nil, "quick", "quick")
 			publish(t, to, bus.Slip{}, nil, 1, 2)
 			publish(t, from, bus.Slip{}, nil, 3) // takes the place above the capacity
-			time.Sleep(call)
-			synctest.Wait()
+			synctest.Sleep(call)
 			publish(t, from, bus.Slip{}, func(r bus.Result) {
 				assert.Equal(t, reason.HopTimeout, r.Reason)
 				ended = time.Now()
 			}, 4)
-			time.Sleep(2 * timeout)
-			synctest.Wait()
+			synctest.Sleep(2 * timeout)
 			gate.Open()
 			require.Equal(t, timeout, ended.Sub(left))
 		})

@@ -27,8 +27,7 @@ func noteEvicted(v *visits, name, key string) *bus.Envelope {
 func aWhileAfter(t *testing.T, err error) {
 	t.Helper()
 	require.NoError(t, err)
-	time.Sleep(5 * time.Millisecond)
-	synctest.Wait()
+	synctest.Sleep(5 * time.Millisecond)
 }
 
 // retryBehindItsKey returns a stage of one shard with two handlers. One of them is at the gate with

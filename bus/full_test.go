@@ -372,8 +372,7 @@ func TestPublishFromAHandlerWaitsNoLongerThanTheHopTimeout(t *testing.T) {
 		bustest.Start(t, b)
 		publish(t, next, bus.Slip{}, nil, 1, 2)
 		publish(t, a, bus.Slip{}, nil, 1)
-		time.Sleep(3 * time.Second)
-		synctest.Wait()
+		synctest.Sleep(3 * time.Second)
 		require.ErrorIs(t, got, bus.ErrFull)
 		require.Equal(t, 2*time.Second, took)
 		gate.Open()
@@ -512,8 +511,7 @@ func TestRoomInASlowStageIsNotKeptBack(t *testing.T) {
 		}
 		verdict := waitFor(t.Context(), s, &bus.Envelope{})
 		require.Empty(t, verdict, "it waits")
-		time.Sleep(3 * time.Millisecond) // the one place that becomes free is less than a lot
-		synctest.Wait()
+		synctest.Sleep(3 * time.Millisecond) // the one place that becomes free is less than a lot
 		require.Len(t, verdict, 1)
 		require.NoError(t, <-verdict)
 		gate.Open()

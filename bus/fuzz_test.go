@@ -529,8 +529,7 @@ func (o *operator) tearDown(t *testing.T, patience time.Duration) {
 	r, _ := o.b.Shutdown(ctx)
 	require.NoError(t, r.Stats.Check())
 	require.Zero(t, r.Stats.Pending)
-	time.Sleep(time.Minute) // for handlers that were abandoned
-	synctest.Wait()
+	synctest.Sleep(time.Minute) // for handlers that were abandoned
 	require.Zero(t, o.owed.Load(), "each accepted envelope has one result")
 	for _, p := range o.producers {
 		p.Close()

@@ -6,7 +6,6 @@ import (
 	"strconv"
 	"testing"
 	"testing/synctest"
-	"time"
 
 	"github.com/stretchr/testify/require"
 )
@@ -36,8 +35,7 @@ func TestTheWatchdogDoesNotSearchTheRegistry(t *testing.T) {
 		for range 3 {
 			part.watch()
 			part.watch()
-			time.Sleep(2 * watchAfter)
-			synctest.Wait()
+			synctest.Sleep(2 * watchAfter)
 			require.False(t, part.toWatch.Load(), "it was not looked at")
 			require.False(t, b.watching.Load())
 		}

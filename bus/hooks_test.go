@@ -324,8 +324,7 @@ func TestASlowDropHookMissesDrops(t *testing.T) {
 			require.NoError(t, s.TryPublish(&bus.Envelope{}))
 		}
 		require.EqualValues(t, more, bustest.RequireBalanced(t, b).DropsUntold)
-		time.Sleep(time.Minute)
-		synctest.Wait()
+		synctest.Sleep(time.Minute)
 		require.Equal(t, 1+most, told)
 		require.NoError(t, s.Handle(acknowledge))
 	})

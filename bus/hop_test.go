@@ -84,8 +84,7 @@ func readStage(s *bus.Stage) bus.StageStats {
 // settle waits until nothing moves and the watchdog has set free what was
 // claimed behind a handler that is held up.
 func settle() {
-	time.Sleep(5 * time.Millisecond)
-	synctest.Wait()
+	synctest.Sleep(5 * time.Millisecond)
 }
 
 // publish publishes payloads one by one, each when the one before has settled
@@ -192,8 +191,7 @@ func TestHopStartsAttemptsAnew(t *testing.T) {
 		bustest.Start(t, b)
 		var ends endLog
 		publish(t, a, bus.Via("b", "a"), ends.done, 1)
-		time.Sleep(3 * time.Second)
-		synctest.Wait()
+		synctest.Sleep(3 * time.Second)
 		require.Equal(t, []int{1, 2, 3, 1, 2, 3, 1, 2, 3}, seen)
 		require.Equal(t, 3, ends.all()[0].Attempts)
 	})

@@ -67,8 +67,7 @@ func TestOverdueHandlersAreStuck(t *testing.T) {
 		time.Sleep(time.Minute - 1)
 		require.False(t, s.InFlight()[0].Overdue)
 		require.Zero(t, readStage(s).Stuck)
-		time.Sleep(1)
-		synctest.Wait()
+		synctest.Sleep(1)
 		require.True(t, s.InFlight()[0].Overdue)
 		st := bustest.RequireBalanced(t, b).Stages[0]
 		require.Equal(t, 1, st.Stuck)

@@ -179,8 +179,7 @@ func TestAnExpiredHopIsToldAtTheStageThatItWaitedFor(t *testing.T) {
 					e.SetDeadline(time.Now().Add(time.Second))
 					require.NoError(t, first.TryPublish(&e))
 				}
-				time.Sleep(time.Minute)
-				synctest.Wait()
+				synctest.Sleep(time.Minute)
 				require.NotEmpty(t, results)
 				r := <-results
 				require.Equal(t, []any{bus.Dropped, reason.Expired, "first"}, []any{r.End, r.Reason, r.Stage})

@@ -113,8 +113,7 @@ func TestJournalRecordsWhatHappens(t *testing.T) {
 			{"hold", "second", bus.Slip{}, []string{"settle hold first dropped evicted", "accept hold second"}},
 		} {
 			require.NoError(t, b.Publish(t.Context(), c.stage, &bus.Envelope{Payload: c.payload, Slip: c.slip}))
-			time.Sleep(time.Minute)
-			synctest.Wait()
+			synctest.Sleep(time.Minute)
 			require.Equal(t, c.want, l.said(), c.payload)
 		}
 		s.Suspend(bus.Hold{})
@@ -405,8 +404,7 @@ func TestJournalHasWhatADeadLetterStageAndARedriveTakeIn(t *testing.T) {
 		mended = nil
 		l.said()
 		redrive(t, b, bus.RedriveOptions{Delay: time.Second})
-		time.Sleep(time.Second)
-		synctest.Wait()
+		synctest.Sleep(time.Second)
 		require.Equal(t, []string{"accept other 3", "delay other 3 1s", "settle other 3 completed"}, l.said())
 		mended = letterAgain
 		letter(t, other, bus.Envelope{Payload: 4})
@@ -503,8 +501,7 @@ func TestWhatIsEndedWhileItsDelayIsRecorded(t *testing.T) {
 			} else {
 				require.ErrorIs(t, b.Close(), bus.ErrNotDrained)
 			}
-			time.Sleep(time.Minute)
-			synctest.Wait()
+			synctest.Sleep(time.Minute)
 			require.Len(t, got.results, 1)
 			require.Equal(t, why, got.results[0].Reason)
 		})

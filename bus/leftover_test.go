@@ -37,8 +37,7 @@ func TestShutdownKeepsItsDeadlineBesideAJournalThatHangs(t *testing.T) {
 					require.Equal(t, time.Second, time.Since(began))
 					require.ErrorIs(t, err, bus.ErrNotDrained)
 					require.ErrorContains(t, err, "journal")
-					time.Sleep(time.Hour) // the journal returns after all
-					synctest.Wait()
+					synctest.Sleep(time.Hour) // the journal returns after all
 					require.Len(t, got.results, n)
 					for id, ops := range l.byID {
 						require.Equal(t, bus.OpSettle, ops[len(ops)-1], id)

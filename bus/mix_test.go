@@ -390,8 +390,7 @@ func (m *mix) finish() {
 		m.drain()
 	}
 	if m.bubble {
-		time.Sleep(time.Minute)
-		synctest.Wait()
+		synctest.Sleep(time.Minute)
 	}
 	m.out.Wait()
 	m.pulls.Wait()
@@ -428,8 +427,7 @@ func (m *mix) restore() {
 
 // rest waits until nothing is left, without the help of a shutdown.
 func (m *mix) rest() {
-	time.Sleep(time.Hour)
-	synctest.Wait()
+	synctest.Sleep(time.Hour)
 	before := m.state() // a reading may set going what stands still
 	if n := m.late.Load(); n > 0 {
 		m.fail(fmt.Sprintf("%d publishers wait although there is room\n%s", n, before))

@@ -379,8 +379,7 @@ func (r *run) shedding() {
 }
 
 func (r *run) settle() {
-	time.Sleep(time.Duration(r.rnd.IntN(10)) * time.Millisecond)
-	synctest.Wait()
+	synctest.Sleep(time.Duration(r.rnd.IntN(10)) * time.Millisecond)
 	r.m.check(r.t, r.b)
 	if r.rnd.IntN(4) == 0 {
 		r.checkWaiters()

@@ -168,8 +168,7 @@ func TestByKeyOtherKeysPassARetry(t *testing.T) {
 						require.Equal(t, 1, st.Delayed)
 						require.Zero(t, st.InFlight)
 						require.NotContains(t, v.all(), "bad2#1")
-						time.Sleep(2 * delay)
-						synctest.Wait()
+						synctest.Sleep(2 * delay)
 					}
 					var bad []string
 					for _, s := range v.all() {
@@ -227,8 +226,7 @@ func TestInOrderHoldsAllBehindARetry(t *testing.T) {
 						require.Equal(t, want[:2], v.all())
 						require.Equal(t, 9, readStage(s).Depth)
 					}
-					time.Sleep(3 * delay)
-					synctest.Wait()
+					synctest.Sleep(3 * delay)
 					require.Equal(t, want, v.all())
 					require.Empty(t, log.faults)
 				})
@@ -339,13 +337,11 @@ func TestKeysSurviveTheRemovalOfTheHandler(t *testing.T) {
 					publish(t, s, bus.Slip{}, ends.done, 1, 2)
 					if !late { // the retry comes due first and waits in the queue
 						s.Suspend(bus.Hold{})
-						time.Sleep(time.Second)
-						synctest.Wait()
+						synctest.Sleep(time.Second)
 					}
 					require.NoError(t, s.RemoveHandler())
 					s.Resume("")
-					time.Sleep(time.Second)
-					synctest.Wait()
+					synctest.Sleep(time.Second)
 					require.Equal(t, 2, ends.count(bus.DeadLettered))
 					require.NoError(t, s.Handle(ack))
 					publish(t, s, bus.Slip{}, ends.done, 3, 4)
@@ -368,8 +364,7 @@ func TestUnorderedLetsOthersPassARetry(t *testing.T) {
 		})
 		bustest.Start(t, b)
 		publish(t, s, bus.Slip{}, nil, 1, 2, 3)
-		time.Sleep(time.Second)
-		synctest.Wait()
+		synctest.Sleep(time.Second)
 		require.Equal(t, []string{"1", "2", "3", "1"}, v.all())
 	})
 }

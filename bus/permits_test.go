@@ -64,8 +64,7 @@ func TestNoStageStarves(t *testing.T) {
 				for _, s := range others {
 					require.NoError(t, s.TryPublish(&bus.Envelope{OnDone: ends.done}))
 				}
-				time.Sleep(30 * time.Millisecond)
-				synctest.Wait()
+				synctest.Sleep(30 * time.Millisecond)
 				require.Len(t, ends.all(), 4, "each got its turn long before the greedy one was done")
 			})
 		})

@@ -58,8 +58,7 @@ func TestASubscriberThatWaitsForSomethingElseDelaysNoOther(t *testing.T) {
 						settle()
 					}
 				}
-				time.Sleep(5 * time.Millisecond) // two looks of the watchdog, and some
-				synctest.Wait()
+				synctest.Sleep(5 * time.Millisecond) // two looks of the watchdog, and some
 				early := len(v.all())
 				require.EqualValues(t, n, bustest.Drain(t, b).Stats.Completed)
 				require.Equal(t, n, early)

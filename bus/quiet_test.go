@@ -19,8 +19,7 @@ import (
 
 // comeToRest gives the watchdog time for some looks.
 func comeToRest() {
-	time.Sleep(20 * time.Millisecond)
-	synctest.Wait()
+	synctest.Sleep(20 * time.Millisecond)
 }
 
 // publishApart publishes on a goroutine of its own, and says when that was accepted.

@@ -29,8 +29,7 @@ func TestAHandlerDoesNotWaitForThePlacesOfItsOwnClaim(t *testing.T) {
 					for range count {
 						require.NoError(t, tap.Publish(t.Context(), &bus.Envelope{Slip: bus.Via("next")}))
 					}
-					time.Sleep(count*work + 10*time.Millisecond)
-					synctest.Wait()
+					synctest.Sleep(count*work + 10*time.Millisecond)
 					require.EqualValues(t, 2*count, bustest.RequireBalanced(t, b).Completed)
 				})
 			}

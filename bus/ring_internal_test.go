@@ -88,8 +88,7 @@ func (g *toss) tune(change func(*StageConfig)) {
 // every place is accounted for.
 func (g *toss) checkMoves() {
 	g.t.Helper()
-	time.Sleep(time.Minute)
-	synctest.Wait()
+	synctest.Sleep(time.Minute)
 	var st Stats
 	g.b.ReadStats(&st)
 	require.Zero(g.t, st.Pending, "it stands still: %s", g.left(&st))
@@ -214,8 +213,7 @@ func TestRingBesideALineThatStands(t *testing.T) {
 					g.tune(func(c *StageConfig) { c.Capacity = 4 })
 				}
 				g.resume()
-				time.Sleep(time.Minute)
-				synctest.Wait()
+				synctest.Sleep(time.Minute)
 				require.Equal(t, g.n-7, g.ends[Completed], "the ring goes on")
 				first.mu.Lock()
 				require.Equal(t, 2, first.parkedFor(line), "the line keeps its bound")
@@ -348,8 +346,7 @@ func TestShardedRingKeepsItsLoweredCapacity(t *testing.T) {
 				tokenBus(t, Config{Shards: 2}, func(t *testing.T, r *tokenRun) {
 					g := stuckRing(r, n, StageConfig{Concurrency: handlers})
 					g.resume()
-					time.Sleep(time.Minute)
-					synctest.Wait()
+					synctest.Sleep(time.Minute)
 					require.Equal(t, map[End]int{Completed: g.n}, g.ends)
 					for _, s := range g.stages {
 						free := 0

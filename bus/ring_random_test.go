@@ -316,6 +316,5 @@ func (r *randomRings) letGo() {
 	for _, s := range r.stages {
 		s.Resume("")
 	}
-	time.Sleep(time.Minute)
-	synctest.Wait()
+	synctest.Sleep(time.Minute)
 }

@@ -114,8 +114,7 @@ func TestARingMovesOnAfterASubscriberForWhichNothingWaits(t *testing.T) {
 		}
 		resizeWithWindow(few, 1)
 		resizeWithWindow(many, 1)
-		time.Sleep(time.Minute)
-		synctest.Wait()
+		synctest.Sleep(time.Minute)
 		require.EqualValues(t, 17, ended.Load())
 	})
 }

@@ -94,8 +94,7 @@ func TestNobodyIsTurnedAwayForThoseWhoWaitBesideRoom(t *testing.T) {
 							assert.NoError(t, into.Publish(t.Context(), &bus.Envelope{Key: "k"}))
 						}
 					}()
-					time.Sleep(c.after)
-					synctest.Wait()
+					synctest.Sleep(c.after)
 					assert.True(t, try())
 					time.Sleep(time.Second)
 				})

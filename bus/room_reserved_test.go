@@ -32,8 +32,7 @@ func TestAClaimThatGoesSeveralWaysReservesOnlyWhatItBrings(t *testing.T) {
 					}
 					require.NoError(t, up.TryPublish(&e))
 				}
-				time.Sleep(70 * time.Microsecond)
-				synctest.Wait()
+				synctest.Sleep(70 * time.Microsecond)
 				accepted := 0
 				for rare.TryPublish(&bus.Envelope{}) == nil {
 					accepted++
@@ -86,8 +85,7 @@ func TestAPlaceThatIsReservedForALongCallIsFreeAfterTwoMilliseconds(t *testing.T
 		require.Zero(t, readStage(next).Depth)
 		require.ErrorIs(t, next.TryPublish(&bus.Envelope{}), bus.ErrFull)
 
-		time.Sleep(2 * time.Millisecond)
-		synctest.Wait()
+		synctest.Sleep(2 * time.Millisecond)
 		require.NoError(t, next.TryPublish(&bus.Envelope{}))
 		finish(t, b)
 	})

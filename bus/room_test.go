@@ -38,8 +38,7 @@ func TestAwaitRoomTellsOfRoomWithoutPublishing(t *testing.T) {
 			}
 			require.Zero(t, told.Load())
 			gate.Pass(1)
-			time.Sleep(5 * time.Millisecond) // a stage of fast handlers tells with some delay
-			synctest.Wait()
+			synctest.Sleep(5 * time.Millisecond) // a stage of fast handlers tells with some delay
 			require.EqualValues(t, 4, told.Load(), "all look again: it reserves nothing")
 			require.NoError(t, s.TryPublish(&bus.Envelope{}))
 			require.Error(t, s.TryPublish(&bus.Envelope{}))

@@ -28,8 +28,7 @@ func TestWorkWithoutAKeyDoesNotWaitForKeysBesideIt(t *testing.T) {
 						refused++
 					}
 				}
-				time.Sleep(service / 5)
-				synctest.Wait()
+				synctest.Sleep(service / 5)
 			}
 			assert.Zero(t, refused)
 		})

@@ -44,8 +44,7 @@ func twiceTooMuch(s *bus.Stage, slip bus.Slip, key func(*rand.Rand) string) floa
 		_ = s.TryPublish(e) // half of them are shed
 		time.Sleep(time.Duration(rnd.ExpFloat64() * float64(storeTakes) / 2 / workers))
 	}
-	time.Sleep(patience)
-	synctest.Wait()
+	synctest.Sleep(patience)
 	return float64(inTime.Load()) / float64(workers*span/storeTakes)
 }
 

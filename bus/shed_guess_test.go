@@ -41,8 +41,7 @@ func TestTheLastShedderLeavesTimeForTheStagesAfterIt(t *testing.T) {
 					synctest.Wait()
 				}
 				require.NoError(t, a.TryPublish(dueIn(time.Minute, bus.Via(via...))))
-				time.Sleep(2500 * time.Millisecond)
-				synctest.Wait()
+				synctest.Sleep(2500 * time.Millisecond)
 			}
 			r := p.asks[len(p.asks)-1]
 			return time.Minute - (r.Deadline - r.Now)

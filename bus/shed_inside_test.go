@@ -256,8 +256,7 @@ func TestARingMovesAtItsBounds(t *testing.T) {
 					})
 				}
 				wg.Wait()
-				time.Sleep(4 * time.Second) // less than the hop timeout
-				synctest.Wait()
+				synctest.Sleep(4 * time.Second) // less than the hop timeout
 				st := bustest.RequireBalanced(t, b)
 				require.EqualValues(t, 6*n, st.Completed)
 			})
@@ -279,8 +278,7 @@ func TestDoomedWorkIsNotHandled(t *testing.T) {
 		publish(t, s, bus.Slip{}, nil, 2)                                          // until 1 s
 		require.NoError(t, s.TryPublish(due(1500*time.Millisecond, 3, ends.done))) // half a second is not enough
 		require.NoError(t, s.TryPublish(due(2500*time.Millisecond, 4, ends.done)))
-		time.Sleep(3 * time.Second)
-		synctest.Wait()
+		synctest.Sleep(3 * time.Second)
 		require.Equal(t, []string{"1", "2", "4"}, v.all())
 		require.Equal(t, reason.Doomed, ends.all()[0].Reason)
 		st := bustest.RequireBalanced(t, b)
@@ -321,8 +319,7 @@ func TestShedInsideLettersHopsAndRetries(t *testing.T) {
 		require.NoError(t, c.TryPublish(&bus.Envelope{}))
 		synctest.Wait()
 		refuse.Shed()
-		time.Sleep(time.Second)
-		synctest.Wait()
+		synctest.Sleep(time.Second)
 		letters := b.Letters().List(bus.LetterFilter{Reason: reason.Shed})
 		require.Len(t, letters, 1)
 		require.Equal(t, 2, letters[0].Attempts)

@@ -90,8 +90,7 @@ func TestOverloadIsShedAtTheDoor(t *testing.T) {
 			bustest.Start(t, b)
 			var f flood
 			f.run(t, s, 10*time.Second, capacity, always(load), plain)
-			time.Sleep(time.Second)
-			synctest.Wait()
+			synctest.Sleep(time.Second)
 			st := bustest.RequireBalanced(t, b)
 			t.Logf("load %v: offered %d, admitted %d, p50 %v, p99 %v", load, f.offered, f.admitted, f.quantile(0.5), f.quantile(0.99))
 			require.Equal(t, f.completed, f.admitted)
@@ -132,8 +131,7 @@ func TestABottleneckShedsAtTheFirstStage(t *testing.T) {
 			}
 			return bus.Envelope{Slip: slip}
 		})
-		time.Sleep(time.Second)
-		synctest.Wait()
+		synctest.Sleep(time.Second)
 		bustest.RequireBalanced(t, b)
 		t.Logf("completed %.4f of capacity, p50 %v, p99 %v, deepest %v, parked at most %d",
 			float64(f.completed)/capacity/10, f.quantile(0.5), f.quantile(0.99), deepest, parked)
@@ -160,8 +158,7 @@ func TestNothingPilesUpAheadOfABottleneck(t *testing.T) {
 			}
 			return bus.Envelope{Slip: bus.Via("second")}
 		})
-		time.Sleep(time.Second)
-		synctest.Wait()
+		synctest.Sleep(time.Second)
 		bustest.RequireBalanced(t, b)
 		t.Logf("completed %.4f of capacity, p99 %v, deepest %d", float64(f.completed)/capacity/8, f.quantile(0.99), deepest)
 		require.Greater(t, float64(f.completed), 0.985*capacity*8)
@@ -195,8 +192,7 @@ func TestRetriesKeepToTheirBudget(t *testing.T) {
 			shedBefore := st.Refused[reason.Shed]
 			time.Sleep(100 * time.Millisecond)
 			after.run(t, s, 2*time.Second, capacity, always(0.8), plain)
-			time.Sleep(time.Second)
-			synctest.Wait()
+			synctest.Sleep(time.Second)
 			st = readStage(s)
 			t.Logf("budget %v: amplification %.3f, shed %d, then %d", budget, amplification, shedBefore, st.Refused[reason.Shed]-shedBefore)
 			all := bustest.RequireBalanced(t, b)

@@ -83,8 +83,7 @@ func TestOtherFailuresCountBesideADrain(t *testing.T) {
 		}))
 		bustest.Start(t, b)
 		put(t, s, bus.ErrClosed) // of another bus, while this one runs
-		time.Sleep(time.Minute)
-		synctest.Wait()
+		synctest.Sleep(time.Minute)
 		put(t, s, errFails, errors.Join(bus.ErrClosed, bus.DeadLetter("asked for")))
 		require.EqualValues(t, 3, bustest.Drain(t, b).Stats.DeadLettered)
 	})

@@ -73,8 +73,7 @@ func standStill(t *testing.T, b *bus.Bus, deadlines bool, timedOut func(context.
 	burst(nil) // the stage is known to be quick now
 	release := b.HoldTimers()
 	burst("stands still")
-	time.Sleep(3 * limit)
-	synctest.Wait()
+	synctest.Sleep(3 * limit)
 	release()
 
 	bustest.Drain(t, b)

@@ -76,11 +76,9 @@ func TestRetriesStayWithinCapacity(t *testing.T) {
 			return nil
 		})
 		publishAll(t, from, 10*room, &Envelope{Slip: Via("to")})
-		time.Sleep(time.Second)
-		synctest.Wait()
+		synctest.Sleep(time.Second)
 		require.LessOrEqual(t, len(to.Delayed()), room+2, "waiting for their retries")
-		time.Sleep(time.Hour / 2)
-		synctest.Wait()
+		synctest.Sleep(time.Hour / 2)
 		checkTokens(t, r.b)
 	})
 }
@@ -150,8 +148,7 @@ func TestShorterHopTimeoutIsKept(t *testing.T) {
 		publish(3)
 		require.NoError(t, to.Tune(func(c *StageConfig) { c.HopTimeout = time.Second }))
 		publish(1)
-		time.Sleep(2 * time.Second)
-		synctest.Wait()
+		synctest.Sleep(2 * time.Second)
 		require.Len(t, r.b.Letters().List(LetterFilter{Reason: reason.HopTimeout}), 1)
 		to.Resume("")
 		synctest.Wait()

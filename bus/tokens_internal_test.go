@@ -261,8 +261,7 @@ func (r *tokenRun) finish() (st Stats) {
 				s.Cancel(d.ID)
 			}
 		}
-		time.Sleep(10 * time.Millisecond)
-		synctest.Wait()
+		synctest.Sleep(10 * time.Millisecond)
 		now := uint64(0)
 		for i := range st.Stages {
 			now += st.Stages[i].Entered + st.Stages[i].Delivered + st.Stages[i].Hopped
@@ -272,8 +271,7 @@ func (r *tokenRun) finish() (st Stats) {
 		}
 	}
 	require.Zero(r.t, st.Pending, "something was left behind: %s", r.left(&st))
-	time.Sleep(time.Second)
-	synctest.Wait()
+	synctest.Sleep(time.Second)
 	return st
 }
 

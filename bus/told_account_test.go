@@ -36,8 +36,7 @@ func TestTheAccountBalancesWhileTheJournalIsToldOfWhatExpiredInATopic(t *testing
 					require.NoError(t, topic.TryPublish(due(d, nil, nil)))
 				}
 				for range 100 {
-					time.Sleep(time.Second)
-					synctest.Wait()
+					synctest.Sleep(time.Second)
 					bustest.RequireBalanced(t, b)
 				}
 				require.EqualValues(t, 4, bustest.Drain(t, b).Stats.Dropped[reason.Expired])

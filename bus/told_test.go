@@ -136,12 +136,10 @@ func balanceWhile(t *testing.T, where string, shards int, box string) {
 			}
 		}()
 		for range 20 {
-			time.Sleep(7 * time.Millisecond)
-			synctest.Wait()
+			synctest.Sleep(7 * time.Millisecond)
 			bustest.RequireBalanced(t, b)
 		}
-		time.Sleep(time.Hour)
-		synctest.Wait()
+		synctest.Sleep(time.Hour)
 		require.Equal(t, n, ends)
 		bustest.Drain(t, b)
 	})

@@ -393,8 +393,7 @@ func TestShutdownKeepsItsDeadlineBesideATracerThatHangs(t *testing.T) {
 		require.Equal(t, time.Minute+time.Second, r.Took)
 		require.Equal(t, 1, r.Untold)
 		require.ErrorIs(t, context.Cause(l.Context()), bus.ErrClosed)
-		time.Sleep(time.Hour)
-		synctest.Wait()
+		synctest.Sleep(time.Hour)
 		require.Len(t, got.results, 1)
 	})
 }

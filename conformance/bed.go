@@ -103,8 +103,7 @@ func (d *bed) balanced(st *bus.Stats) {
 // rest lets everything come to rest. It is long enough for the bus to see that
 // a handler is held up, and shorter than any bound that a case sets.
 func rest() {
-	time.Sleep(10 * time.Millisecond)
-	synctest.Wait()
+	synctest.Sleep(10 * time.Millisecond)
 }
 
 // stats lets everything come to rest and returns the account, which must

@@ -78,8 +78,7 @@ func itineraryUnderShutdown(d *bed) {
 	synctest.Wait()
 	d.want(errors.Is(a.TryPublish(d.env(9)), bus.ErrClosed), "a bus that shuts down takes a publish from outside")
 	gate.Open()
-	time.Sleep(time.Hour)
-	synctest.Wait()
+	synctest.Sleep(time.Hour)
 	select {
 	case <-ended:
 	default:
@@ -180,8 +179,7 @@ func letterResumesByRedrive(d *bed) {
 	})
 	d.start()
 	d.mustPublish(s, 0, 3, "next")
-	time.Sleep(time.Hour)
-	synctest.Wait()
+	synctest.Sleep(time.Hour)
 	equal(d, "dead letters that went on by themselves", len(d.seen()), 0)
 	broken = false
 	rep, err := d.bus.Letters().Redrive(d.ctx, bus.RedriveOptions{})
@@ -254,8 +252,7 @@ func wedged(d *bed, c bus.StageConfig) {
 			}
 		}
 	})
-	time.Sleep(time.Minute)
-	synctest.Wait()
+	synctest.Sleep(time.Minute)
 	sameOrder(d, "handled, with nothing left behind the wedged handler", sorted(d.seen()), upTo(0, all))
 	st := d.stageStats(s)
 	equal(d, "in flight", st.InFlight, 1)
@@ -350,8 +347,7 @@ func ownStageBlocks(d *bed) {
 	d.start()
 	n := d.fill(s)
 	gate.Open()
-	time.Sleep(time.Minute)
-	synctest.Wait()
+	synctest.Sleep(time.Minute)
 	equal(d, "publishes from inside that have ended a minute after their hop timeout", len(waited), 1)
 	equal(d, "how long a publish from inside waited", <-waited, hopTimeout)
 	d.mustDrain()

@@ -83,8 +83,7 @@ func oneWorker(d *bed) {
 			}
 		}
 	}()
-	time.Sleep(time.Hour)
-	synctest.Wait()
+	synctest.Sleep(time.Hour)
 	equal(d, "handled by the only worker of the bus", len(d.seen()), 25)
 	d.mustDrain()
 }

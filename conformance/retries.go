@@ -186,8 +186,7 @@ func delayedLetsPass(d *bed) {
 	d.queued(s, func() { d.mustPublish(s, 0, 6) })
 	synctest.Wait()
 	sameOrder(d, "order before the retry of 2 is due", d.seen(), []int{0, 1, 2, 3, 4, 5})
-	time.Sleep(2 * time.Second)
-	synctest.Wait()
+	synctest.Sleep(2 * time.Second)
 	sameOrder(d, "order with a delayed retry of 2", d.seen(), []int{0, 1, 2, 3, 4, 5, 2})
 }
 
@@ -203,13 +202,11 @@ func byKeyHolds(d *bed, batch int) {
 			}
 		}
 	})
-	time.Sleep(100 * time.Millisecond) // the retry is not due
-	synctest.Wait()
+	synctest.Sleep(100 * time.Millisecond) // the retry is not due
 	even, odd := split(d.seen())
 	sameOrder(d, "a follower overtook the retry of its key", even, []int{0, 2})
 	sameOrder(d, "the other key waits for a retry that is not its own", odd, []int{1, 3, 5, 7})
-	time.Sleep(2 * time.Second)
-	synctest.Wait()
+	synctest.Sleep(2 * time.Second)
 	even, _ = split(d.seen())
 	sameOrder(d, "order of the key with a retry of 2", even, []int{0, 2, 2, 4, 6})
 }
@@ -229,11 +226,9 @@ func inOrderHolds(d *bed) {
 	s := d.stage("work", bus.StageConfig{Order: bus.InOrder, Concurrency: 4}, d.failOnce(2, bus.RetryAfter(time.Second)))
 	d.start()
 	d.queued(s, func() { d.mustPublish(s, 0, 6) })
-	time.Sleep(100 * time.Millisecond)
-	synctest.Wait()
+	synctest.Sleep(100 * time.Millisecond)
 	sameOrder(d, "a follower overtook the retry in an ordered stage", d.seen(), []int{0, 1, 2})
-	time.Sleep(2 * time.Second)
-	synctest.Wait()
+	synctest.Sleep(2 * time.Second)
 	sameOrder(d, "order with a retry of 2", d.seen(), []int{0, 1, 2, 2, 3, 4, 5})
 }
 

@@ -100,8 +100,7 @@ func use(t *testing.T, b *bus.Bus, n int) {
 		_ = b.Publish(t.Context(), "parse", &bus.Envelope{}) // refused when full: counted
 	}
 	require.Error(t, b.Publish(t.Context(), "nowhere", &bus.Envelope{}))
-	time.Sleep(time.Second)
-	synctest.Wait()
+	synctest.Sleep(time.Second)
 }
 
 func TestAccountBalancesInWhatIsScraped(t *testing.T) {

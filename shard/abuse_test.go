@@ -158,8 +158,7 @@ func TestCallsFromInside(t *testing.T) {
 		prod = rt.Producer()
 		began := time.Now()
 		require.NoError(t, rt.TryPush(1, 1))
-		time.Sleep(10 * time.Millisecond)
-		synctest.Wait()
+		synctest.Sleep(10 * time.Millisecond)
 		require.Equal(t, 10*time.Millisecond, time.Since(began))
 		for i := range 4 {
 			require.ErrorIs(t, errs[i], shard.ErrInside, "call %d", i)
@@ -426,8 +425,7 @@ func TestStallIsTold(t *testing.T) {
 			},
 		})
 		require.NoError(t, rt.Push(t.Context(), hashOf(1), 77))
-		time.Sleep(time.Second)
-		synctest.Wait()
+		synctest.Sleep(time.Second)
 		require.Len(t, told, 4, "at 100, 200, 400 and 800 ms")
 		for i, s := range told {
 			require.Equal(t, shardOfKey1(4), s.Shard)

@@ -54,8 +54,7 @@ func (a *acquirer) start(ctx context.Context, name string, r shedder.Request) {
 func (a *acquirer) sleep(d time.Duration) {
 	a.mu.Lock()
 	a.mu.Unlock() //nolint:staticcheck // it is for the order only
-	time.Sleep(d)
-	synctest.Wait()
+	synctest.Sleep(d)
 }
 
 func (a *acquirer) pass(name string) {

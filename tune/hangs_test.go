@@ -43,8 +43,7 @@ func newHangBed(t *testing.T, j bus.Journal) *hangBed {
 type hangs struct{ journal, callback *time.Time }
 
 func (h *hangBed) hangsAfter(d time.Duration) hangs {
-	time.Sleep(d)
-	synctest.Wait()
+	synctest.Sleep(d)
 	var all api.Stages
 	require.NoError(h.t, json.Unmarshal(do(h.api, "GET", "/v1/stages", "").Body.Bytes(), &all))
 	return hangs{all.Bus.JournalHangs, all.Bus.CallbackHangs}

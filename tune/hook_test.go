@@ -135,8 +135,7 @@ func TestAHoldDoesNotWaitForEverForTheHookOfAnother(t *testing.T) {
 					a.ServeHTTP(w, r)
 					answer <- w
 				}()
-				time.Sleep(waits)
-				synctest.Wait()
+				synctest.Sleep(waits)
 				cancel()
 				require.Len(t, answer, 1)
 				require.Contains(t, problemOf(t, <-answer, 409, api.Conflict).Detail, "State hook")

@@ -55,8 +55,7 @@ func TestLeasesHaveOneOwnerAndEnd(t *testing.T) {
 		require.EqualValues(t, 1, a.Expiries())
 		require.Equal(t, 6, s.Config().Concurrency, "kept")
 		require.Equal(t, 200, set("hpa", "7", `,"lease":"5s","on_expiry":"revert"`).Code)
-		time.Sleep(6 * time.Second)
-		synctest.Wait()
+		synctest.Sleep(6 * time.Second)
 		require.Equal(t, 1, s.Config().Concurrency, "reverted without any request")
 		require.Contains(t, do(a, "GET", "/v1/history", "").Body.String(),
 			`"actor":"hpa","action":"expired","resource":"stages/parse","reason":"the lease ran out","changes":[{"setting":"concurrency","from":7,"to":1}]`)

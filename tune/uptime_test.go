@@ -28,8 +28,7 @@ func TestReadingsGoOnWhenSumsOutgrowADuration(t *testing.T) {
 			for range workers {
 				require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Payload: each}))
 			}
-			time.Sleep(each)
-			synctest.Wait()
+			synctest.Sleep(each)
 		}
 		round()
 		a := newAPI(t, b, tune.Options{})

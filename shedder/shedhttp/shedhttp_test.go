@@ -324,8 +324,7 @@ func TestDeadlines(t *testing.T) {
 				go ask(slow)
 				synctest.Wait()
 				require.Equal(t, 504, ask(within(time.Second/2, slow)), "while it waited")
-				time.Sleep(time.Second)
-				synctest.Wait()
+				synctest.Sleep(time.Second)
 			}
 			require.Zero(t, s.State(s.Now()).Promises.Outstanding)
 		})
