@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -41,6 +42,9 @@ type callers struct {
 	mu    sync.Mutex // a leaf
 	byWay map[callWay]int
 	stand map[*call]heldByCall
+	// retunings counts the beginnings and the ends of applyToParts, so it is odd in between. Bus.tuning
+	// keeps them apart.
+	retunings atomic.Uint32
 }
 
 // callerOf returns who calls s with ctx and e; its ex is nil if that is no handler of the bus.
