@@ -42,9 +42,15 @@ type callers struct {
 	mu    sync.Mutex // a leaf
 	byWay map[callWay]int
 	stand map[*call]heldByCall
-	// retunings counts the beginnings and the ends of applyToParts, so it is odd in between. Bus.tuning
-	// keeps them apart.
-	retunings atomic.Uint32
+	// changes counts the beginnings and the ends of changes to the parts of a stage: it is odd during one.
+	changes atomic.Uint32
+}
+
+// beginChange keeps Calls from being taken for deadlocks until end is called: meanwhile work and credits
+// are on their way between parts. The caller holds bus.tuning, and must not wait for a handler.
+func (cs *callers) beginChange() (end func()) {
+	cs.changes.Add(1)
+	return func() { cs.changes.Add(1) }
 }
 
 // callerOf returns who calls s with ctx and e; its ex is nil if that is no handler of the bus.
@@ -75,7 +81,12 @@ func (c *caller) obstructs(limit time.Duration) error {
 	case b.cfg.Pin != nil && !s.blocking && c.ex.holdsOthersUp(): // else the loop is lent
 		return errHoldsShard
 	}
-	return c.closesRing(b.callers.ways(), limit)
+	changes := b.callers.changes.Load()
+	err := c.closesRing(b.callers.ways(), limit)
+	if changes%2 == 1 || b.callers.changes.Load() != changes { // the next look has to tell
+		return nil
+	}
+	return err
 }
 
 // noteNewSlip adds the stages of the slip that a handler has left e with to those that a Call knows it

@@ -17,10 +17,8 @@ type filledStage struct {
 }
 
 // jammedAt says whether a copy of c's envelope has waited for d for a place at s that none will give up.
-// While parts get new settings, credits are on their way and in none of them: then the next look has to tell.
 func (c *caller) jammedAt(s *Stage, all []callWay, d time.Duration) bool {
-	retunings := s.bus.callers.retunings.Load()
-	if retunings%2 == 1 || s.filledByCallers(d) == nil {
+	if s.filledByCallers(d) == nil {
 		return false
 	}
 	reached := s.reachedByCalls(all)
@@ -32,7 +30,7 @@ func (c *caller) jammedAt(s *Stage, all []callWay, d time.Duration) bool {
 			return slices.ContainsFunc(f.holders, func(ex *executor) bool { return !stuck[ex] })
 		})
 	}
-	return slices.Contains(filled[s].parked, c.call) && s.bus.callers.retunings.Load() == retunings
+	return slices.Contains(filled[s].parked, c.call)
 }
 
 // filledAmong also counts what is parked at a topic for its subscribers: their copies may have its places.

@@ -222,6 +222,7 @@ func (s *Stage) aimParts() {
 func (s *Stage) retune(old, next *StageConfig) error {
 	from := s.place.Load()
 	if next.Pull || (old.Concurrency == next.Concurrency && homesOf(next, from.n) == from.homes) {
+		defer s.bus.callers.beginChange()()
 		s.applyToParts(s.lowerFirst(old, next), next)
 		return nil
 	}

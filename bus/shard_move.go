@@ -45,6 +45,7 @@ func (s *Stage) rehome(to *placement, old, next *StageConfig) {
 	for _, l := range s.locals { // the stage stands; before its parts are emptied, so that nobody waits for the user's function
 		l.move(from, to)
 	}
+	defer s.bus.callers.beginChange()()
 	mv := &move{
 		whole: s, to: to, wider: to.homes > from.homes, bags: make([]bag, len(to.parts)),
 		pool: queue.NewPool[Envelope](s.bus.chunks), apool: queue.NewPool[arrival](s.bus.arrs),

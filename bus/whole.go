@@ -22,8 +22,6 @@ func (s *Stage) inFlightOfParts() (out []InFlight) {
 
 // applyToParts puts settings into force in every part.
 func (s *Stage) applyToParts(old, next *StageConfig) {
-	s.bus.callers.retunings.Add(1)
-	defer s.bus.callers.retunings.Add(1)
 	s.beginRetuning(old, next)
 	s.retuning.Store(false)
 	if next.Full == Credit {
