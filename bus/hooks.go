@@ -263,12 +263,15 @@ func (b *Bus) fireChange(what string, info StateInfo) {
 	}
 }
 
-// fireApart is fireChange for who must not wait for the hooks. A shutdown does.
-func (b *Bus) fireApart(what string, info StateInfo) {
+// fireApart is fireChange for who must not wait for the hooks.
+func (b *Bus) fireApart(what string, info StateInfo) { b.apart(func() { b.fireChange(what, info) }) }
+
+// apart calls tell, and does not wait for it. A shutdown does.
+func (b *Bus) apart(tell func()) {
 	b.untold.Add(1)
-	go func() { // ends with the hooks
+	go func() { // ends with tell
 		defer b.told()
-		b.fireChange(what, info)
+		tell()
 	}()
 }
 
@@ -318,6 +321,7 @@ const (
 	keyBy    = "by"
 	keyWhy   = "why"
 
+	keyEntries = "entries"
 	keyLeftOut = "left_out"
 )
 

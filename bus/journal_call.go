@@ -1,6 +1,7 @@
 package bus
 
 import (
+	"log/slog"
 	"sync/atomic"
 
 	"github.com/sedabus/seda/internal/invariant"
@@ -12,6 +13,10 @@ import (
 type journalUse struct {
 	running  atomic.Int64
 	returned atomic.Uint64
+	log      struct {
+		logLimit
+		writing atomic.Bool
+	}
 }
 
 // journalCall is one call of the journal. It is what aside does, but pooled: there is one for each
@@ -72,9 +77,37 @@ func (j *journalCall) record() {
 		p.inside.Add(1)
 		defer p.leave()
 	}
-	if b, n := j.bus, len(j.entries); j.ask() != nil {
+	b, stage, n := j.bus, j.stage, len(j.entries)
+	if err := j.ask(); err != nil {
 		b.journalErrors.Add(uint64(n))
+		b.logJournalError(stage, n, err)
 	}
+}
+
+// logJournalError writes at most one line a second on entries that were not recorded: nobody else gets
+// that error. No work waits for the line, since what fills the journal's disk may stall the log as well.
+func (b *Bus) logJournalError(stage string, entries int, err error) {
+	log := &b.journalUse.log
+	if silent(b.cfg.Logger) {
+		return
+	}
+	if log.writing.Load() { // or there would be a goroutine for each second of such a stall
+		log.leftOut.Add(1)
+		return
+	}
+	leftOut, ok := log.pass(b.clock.Now())
+	if !ok {
+		return
+	}
+	log.writing.Store(true)
+	b.apart(func() {
+		defer log.writing.Store(false)
+		b.survive(func() {
+			b.cfg.Logger.LogAttrs(b.root, slog.LevelError, "journal failed",
+				slog.String(keyBus, b.cfg.Name), slog.String(keyStage, stage),
+				slog.Int(keyEntries, entries), slog.Any(keyError, err), slog.Uint64(keyLeftOut, leftOut))
+		})
+	})
 }
 
 // record journals something that cannot be refused any more.

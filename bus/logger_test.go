@@ -176,3 +176,72 @@ func TestStallsAreLoggedForEachShard(t *testing.T) {
 		require.ElementsMatch(t, []string{"shard 0", "shard 1", "shard 2"}, shards)
 	})
 }
+
+// failsAfterAccepts is a journal that takes accepts and nothing else.
+func failsAfterAccepts() *logbook {
+	return &logbook{fail: func(op bus.Op) error {
+		if op == bus.OpAccept {
+			return nil
+		}
+		return errFails
+	}}
+}
+
+// The statistics say that entries are missing, and nothing but the log says why.
+func TestJournalErrorsAreLoggedOnceASecond(t *testing.T) {
+	eachMode(t, func(t *testing.T, shards int) {
+		var log lockedBuffer
+		logger := slog.New(slog.NewJSONHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))
+		bustest.Run(t, bus.Config{Name: "orders", Shards: shards, Logger: logger, Journal: failsAfterAccepts()}, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "s", bus.StageConfig{}, acknowledge)
+			bustest.Start(t, b)
+			for _, leftOut := range []float64{0, 9} {
+				for range 10 {
+					require.NoError(t, s.TryPublish(&bus.Envelope{}))
+					synctest.Sleep(100 * time.Millisecond)
+				}
+				require.Equal(t, []map[string]any{{
+					"level": "ERROR", "msg": "journal failed", "bus": "orders", "stage": "s",
+					"entries": 1.0, "error": errFails.Error(), "left_out": leftOut,
+				}}, log.lines(t))
+			}
+			require.EqualValues(t, 20, bustest.Drain(t, b).Stats.JournalErrors, "the statistics are exact")
+		})
+	})
+}
+
+// stalledLog is a log whose reader takes nothing until flows is closed.
+type stalledLog struct {
+	lockedBuffer
+
+	flows chan struct{}
+}
+
+func (l *stalledLog) Write(p []byte) (int, error) {
+	<-l.flows
+	return l.lockedBuffer.Write(p)
+}
+
+func TestNoWorkWaitsForTheLineOnAJournalError(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		log := &stalledLog{flows: make(chan struct{})}
+		logger := slog.New(slog.NewJSONHandler(log, &slog.HandlerOptions{Level: slog.LevelWarn}))
+		b := bustest.New(t, bus.Config{Logger: logger, Journal: failsAfterAccepts()})
+		s := bustest.Stage(t, b, "s", bus.StageConfig{}, acknowledge)
+		bustest.Start(t, b)
+		call := func() {
+			_, err := s.Call(t.Context(), &bus.Envelope{})
+			require.NoError(t, err)
+			synctest.Sleep(time.Second)
+		}
+		for range 5 {
+			call()
+		}
+		close(log.flows)
+		synctest.Wait()
+		require.Len(t, log.lines(t), 1, "no further ones have piled up behind it")
+		call()
+		require.Equal(t, 4.0, log.lines(t)[0]["left_out"])
+		bustest.Drain(t, b)
+	})
+}
