@@ -3,6 +3,7 @@ package tune_test
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -69,6 +70,31 @@ func TestAJournalThatHangsIsSeen(t *testing.T) {
 		require.NoError(t, <-done)
 		require.Zero(t, h.hangsAfter(time.Second), "before the recorder has looked again")
 		require.NotContains(t, h.advice(), "journal")
+		bustest.Drain(t, h.bus)
+	})
+}
+
+// forgetfulJournal records accepts and nothing else.
+type forgetfulJournal struct{}
+
+func (forgetfulJournal) Append(entries []bus.Entry) error {
+	if entries[0].Op == bus.OpAccept {
+		return nil
+	}
+	return errors.New("no space left on device")
+}
+
+// Its work completes, so that all else shows a healthy bus.
+func TestAJournalThatFailsIsSeen(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newHangBed(t, forgetfulJournal{})
+		read := func() string { return do(h.api, "GET", "/v1/bus", "").Body.String() }
+		require.NotContains(t, read(), "journal_errors")
+		for range 3 {
+			require.NoError(t, h.stage.TryPublish(&bus.Envelope{}))
+		}
+		synctest.Sleep(time.Second)
+		require.Contains(t, read(), `"journal_errors":3`)
 		bustest.Drain(t, h.bus)
 	})
 }

@@ -79,7 +79,7 @@ func (a *API) wireBus(s *reading) api.Bus {
 		Dropped: byReason(&s.Dropped), Refused: byReason(&s.Refused),
 		Handlers: s.Handlers, MaxHandlers: s.MaxHandlers, Letters: s.Letters.Count, LatestLetter: s.Letters.Added, SheddingOff: !a.bus.Shedding(),
 		CallbacksBehind: callbacksBehind(s.CallbacksPending), Shards: a.bus.Shards(), Stalled: a.wireStalls(s),
-		JournalHangs: journal, CallbackHangs: callback,
+		JournalHangs: journal, JournalErrors: s.JournalErrors, CallbackHangs: callback,
 	}
 }
 

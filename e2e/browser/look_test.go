@@ -261,3 +261,21 @@ func TestWhatHangsIsTheFirstThingSaid(t *testing.T) {
 	set(33, api.Bus{})
 	p.shows("Healthy")
 }
+
+// All work of such a bus completes.
+func TestAJournalThatFailsIsNotHealthy(t *testing.T) {
+	t.Parallel()
+	address, now := serveScripted(t)
+	set := func(second int64, errors uint64) {
+		now.Store(&api.Stages{At: time.Unix(second, 0), Bus: api.Bus{JournalErrors: errors}, Stages: []api.Stage{}})
+	}
+	set(30, 0)
+	p := openPage(t, address)
+	p.shows("One moment")
+	set(31, 12)
+	p.shows("The journal fails")
+	p.shows("not all recorded")
+	set(60, 12)
+	p.shows("Healthy")
+	p.shows("failed to record since the start: 12")
+}

@@ -113,6 +113,9 @@ type Bus struct {
 	// JournalHangs is set while calls of the journal are under way and none returns. It appears after 5 to
 	// 10 seconds, and is when that was first seen: up to 5 seconds after it began.
 	JournalHangs *time.Time `json:"journal_hangs_since,omitempty"`
+	// JournalErrors is the number of entries that the journal has failed to record for work that was
+	// already accepted. It never decreases. A publish that it fails to record is refused with store instead.
+	JournalErrors uint64 `json:"journal_errors,omitempty"`
 	// CallbackHangs is set while a completion callback does not return and others wait behind it. It
 	// appears after 5 to 10 seconds, and is when that was first seen: up to 5 seconds after it began.
 	CallbackHangs *time.Time `json:"callback_hangs_since,omitempty"`

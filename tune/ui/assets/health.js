@@ -53,7 +53,8 @@ const toldNo = (refused) => `Publishers are told no, ${perSecond(refused.reduce(
 export function untroubled({ now, rates }) {
   if (now.bus.journal_hangs_since) return 'Publishers and finished work wait for the journal.';
   if (now.bus.callback_hangs_since) return 'Results wait for a completion callback.';
-  const { refused } = rates.get('');
+  const { refused, unrecorded } = rates.get('');
+  if (unrecorded > 0) return 'The stages work, but what they do is not all recorded.';
   const n = now.stages.reduce((sum, s) => sum + s.depth, 0);
   if (!refused.length && !n && !now.stages.some((s) => s.waiters)) return 'Nothing is refused, nothing fails, nobody waits.';
   const oldest = Math.max(0, ...now.stages.map((s) => seconds(s.oldest_waiting)));
@@ -170,6 +171,7 @@ function headline(bus, r, troubled, held) {
   if (hung) return { level: 'bad', title: `Handlers of ${hung.s.name} hang` };
   const still = troubled.find((x) => x.health.still && !x.s.parked); // else it waits for a later one
   if (still) return { level: bad.length ? 'bad' : 'warn', title: `${still.s.name} stands still` };
+  if (r.unrecorded > 0) return { level: 'bad', title: 'The journal fails' };
   if (bus.callback_hangs_since) return { level: 'bad', title: 'A callback hangs' };
   const failing = r.letters + r.droppedSum;
   if (failing > 0) return { level: bad.length ? 'bad' : 'warn', title: `${share(failing / (failing + r.out))} of the work fails` };

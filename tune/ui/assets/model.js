@@ -207,5 +207,6 @@ function rateOf(now, old, secs) {
     out: rise((now.hopped ?? 0) + now.completed, (old.hopped ?? 0) + (old.completed ?? 0)),
     refused, dropped, refusedSum: sum(refused), droppedSum: sum(dropped),
     letters: rise(now.dead_lettered, old.dead_lettered), abandoned: rise(now.abandoned, old.abandoned),
+    unrecorded: rise(now.journal_errors, old.journal_errors),
   };
 }

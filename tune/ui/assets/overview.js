@@ -73,6 +73,7 @@ function Verdict({ all }) {
       <div class=${bus.letters ? 'warn' : ''}><dt>dead letters</dt><dd>${bus.letters ? html`<a href="#/letters">${count(bus.letters)}</a>` : 0}</dd></div>
     </dl>
     ${bus.journal_hangs_since && html`<p>No call of the journal has returned for ${lasted(bus.journal_hangs_since)}. Look at what it writes to. More handlers do not help.</p>`}
+    ${bus.journal_errors && html`<p>Entries that the journal has failed to record since the start: ${count(bus.journal_errors)}. After a restart, their work may be done again.</p>`}
     ${bus.callback_hangs_since && html`<p>A completion callback (OnDone) has not returned for ${lasted(bus.callback_hangs_since)}, and others wait behind it.</p>`}
     ${bus.callbacks_behind && html`<p>${count(bus.callbacks_behind)} completion callbacks (OnDone) wait for a slow one. More handlers do not help.</p>`}
     <a href="#/bus">Limits of the bus</a>${bus.shedding_off && html`<span class="owner"> All shedding is off.</span>`}</div>

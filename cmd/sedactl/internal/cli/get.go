@@ -103,6 +103,9 @@ func busLines(b *api.Bus) []table.Line {
 	if b.JournalHangs != nil {
 		lines = append(lines, table.Line{{Text: "no call of the journal has returned since " + moment(*b.JournalHangs), Style: table.Red}})
 	}
+	if b.JournalErrors > 0 { // it may have been long ago
+		lines = append(lines, table.Line{{Text: "entries that the journal has failed to record since the start: " + table.Count(b.JournalErrors), Style: table.Yellow}})
+	}
 	if b.CallbackHangs != nil {
 		lines = append(lines, table.Line{{Text: "a completion callback has not returned since " + moment(*b.CallbackHangs), Style: table.Red}})
 	}

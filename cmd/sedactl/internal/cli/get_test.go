@@ -36,6 +36,7 @@ func TestGetTellsOfShardsOnlyWhereThereAreSome(t *testing.T) {
 	require.Equal(t, []string{
 		"no call of the journal has returned since 2030-01-02 03:04:05", "a completion callback has not returned since 2030-01-02 03:04:05",
 	}, texts(busLines(&api.Bus{JournalHangs: &since, CallbackHangs: &since}))[1:3])
+	require.Equal(t, "entries that the journal has failed to record since the start: 1,200", texts(busLines(&api.Bus{JournalErrors: 1200}))[1])
 	require.Len(t, busLines(&api.Bus{}), 2, "the account and an empty line")
 }
 

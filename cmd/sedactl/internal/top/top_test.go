@@ -114,6 +114,23 @@ func TestWhatHangsIsSaid(t *testing.T) {
 	assert.Contains(t, text(m, 24), "\nno call of the journal has returned for 72.0s\n")
 }
 
+func TestAJournalThatFailsIsSaidWhileItDoes(t *testing.T) {
+	t.Parallel()
+	m, second := &Model{}, uint64(0)
+	read := func(errors uint64) string {
+		second++
+		s := at(second)
+		s.Bus.JournalErrors = errors
+		m.Reading(s)
+		return text(m, 24)
+	}
+	assert.NotContains(t, read(7), "journal", "these may be days old")
+	for range window {
+		assert.Contains(t, read(9), "\nthe journal fails; entries not recorded: 9\n")
+	}
+	assert.NotContains(t, read(9), "journal")
+}
+
 func TestBusyIsOfTheLastSeconds(t *testing.T) {
 	t.Parallel()
 	m := &Model{}

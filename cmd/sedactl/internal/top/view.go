@@ -115,6 +115,8 @@ func (m *Model) head() []table.Line {
 		wrong = table.Line{{Text: table.Clean(text), Style: table.Red}}
 	case s.Bus.CallbackHangs != nil:
 		wrong = table.Line{{Text: "a completion callback has not returned for " + table.Duration(s.At.Sub(*s.Bus.CallbackHangs)), Style: table.Red}}
+	case s.Bus.JournalErrors > m.past[0].Bus.JournalErrors:
+		wrong = table.Line{{Text: "the journal fails; entries not recorded: " + table.Count(s.Bus.JournalErrors), Style: table.Red}}
 	case len(s.Bus.Holds) > 0:
 		wrong = table.Line{{Text: table.Clean("paused by " + s.Bus.Holds[0].By), Style: table.Yellow}}
 	case s.Bus.SheddingOff:
