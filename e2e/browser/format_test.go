@@ -5,8 +5,21 @@ import (
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/tune"
 )
+
+func TestOneHandlerIsNotHandlers(t *testing.T) {
+	t.Parallel()
+	b, err := bus.New(bus.Config{})
+	require.NoError(t, err)
+	t.Cleanup(func() { require.NoError(t, b.Close()) })
+	_, err = b.Stage("s", bus.StageConfig{Capacity: 2})
+	require.NoError(t, err)
+	p := openPage(t, serveUI(t, b, tune.Options{}))
+	p.shows("2 envelopes")
+	require.Equal(t, "1 handler", evaluate[string](p, `document.querySelector("#stages-concurrency").innerText`))
+}
 
 // A handler that only counts takes some 100 ns, which is not nothing.
 func TestShortTimesKeepTheirDigits(t *testing.T) {

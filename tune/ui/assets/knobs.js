@@ -160,11 +160,17 @@ function Knob({ id, kind, name, of, at, value, set }) {
   const text = bounds(of);
   return html`<div class=${'knob' + (changed ? ' changed' : '')}>
     <label for=${id}>${label} <code>${name}</code></label>
-    ${canWrite() ? html`<${Control} id=${id} label=${label} of=${of} least=${least} value=${now} set=${set} />` : html`<output id=${id}>${show(of.value)}${!of.options && of.unit && of.unit !== 'duration' && ' ' + of.unit}</output>`}
+    ${canWrite() ? html`<${Control} id=${id} label=${label} of=${of} least=${least} value=${now} set=${set} />` : html`<output id=${id}>${show(of.value)}${unitOf(of)}</output>`}
     <p class="quiet" id=${id + '-help'}>${help} ${text}${of.note && ` ${of.note[0].toUpperCase()}${of.note.slice(1)}.`}
       ${!same(of.value, of.baseline) && html` The program set ${show(of.baseline)}.${canWrite() && html` <button class="plain" onClick=${() => set(of.baseline)}>Back to it</button>`}`}</p>
     ${of.owner && html`<${Owner} owner=${of.owner} at=${at} />`}
   </div>`;
+}
+
+// unitOf is what follows a value that is only shown. The API has the units of counts in the plural.
+function unitOf({ value, unit, options }) {
+  if (options || !unit || unit === 'duration') return '';
+  return ' ' + (value === 1 && !unit.includes(' ') ? unit.replace(/ies$/, 'y').replace(/s$/, '') : unit);
 }
 
 function bounds({ zero, min, max, max_step: step, min_interval: interval, unit }) {
