@@ -77,7 +77,7 @@ func (c *columns) parse(line string) (row Row, fault string) {
 
 // parseTime accepts any number of digits behind the decimal point, and none.
 func parseTime(s string) (at time.Time, fault string) {
-	for _, layout := range []string{time.DateTime, "2006-01-02 15:04:05Z07:00", time.RFC3339} {
+	for _, layout := range []string{time.DateTime, "2006-01-02 15:04:05Z07:00", "2006-01-02T15:04:05", time.RFC3339} {
 		if at, err := time.Parse(layout, s); err == nil {
 			return at.UTC(), ""
 		}

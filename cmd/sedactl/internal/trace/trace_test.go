@@ -45,6 +45,7 @@ func TestReadGood(t *testing.T) {
 		"other columns":      {"id, generated tokens, Timestamp, \n7, 27, 2023-11-16 18:17:04, \n", []Row{second}},
 		"from a spreadsheet": {header + "\n2023-11-16 18:17:04,110.0,27.0\n", []Row{second}},
 		"zones":              {header + "\n2023-11-16T18:17:04Z,110,27\n2023-11-16 20:17:04+02:00,0,0\n", []Row{second, same}},
+		"T without a zone":   {header + "\n2023-11-16T18:17:03.979960,4808,10\n", []Row{first}},
 		"same time in order": {header + "\n2023-11-16 18:17:04,110,27\n2023-11-16 18:17:04.0,0,0\n", []Row{second, same}},
 	}
 	for name, c := range cases {
