@@ -140,6 +140,9 @@ func readHeader(lines *lineReader, name string) (*columns, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s: line 1: %w", name, err)
 	}
+	if first, _, more := strings.Cut(line, "\r"); more && findColumns(first) != nil {
+		fault = "lines end with CR alone, want LF or CRLF: save the file again with these"
+	}
 	if fault == "" {
 		if c := findColumns(strings.TrimPrefix(line, byteMark)); c != nil {
 			return c, nil
@@ -165,8 +168,8 @@ type lineReader struct {
 }
 
 // next returns the next line without its end. A line beyond maxLine is told as a
-// fault, so that one of them cannot take all the memory, and is read over only
-// when another one is asked for: it may have no end.
+// fault beside its start, so that one of them cannot take all the memory, and is
+// read over only when another one is asked for: it may have no end.
 func (l *lineReader) next() (line, fault string, err error) {
 	for l.long {
 		_, err = l.r.ReadSlice('\n')
@@ -183,7 +186,7 @@ func (l *lineReader) next() (line, fault string, err error) {
 	}
 	l.n++
 	if l.long {
-		return "", fmt.Sprintf("longer than %d bytes", maxLine), nil
+		fault = fmt.Sprintf("longer than %d bytes", maxLine)
 	}
-	return string(bytes.TrimRight(raw, "\r\n")), "", nil
+	return string(bytes.TrimRight(raw, "\r\n")), fault, nil
 }

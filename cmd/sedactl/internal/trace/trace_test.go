@@ -63,7 +63,10 @@ func TestReadGood(t *testing.T) {
 func TestReadErrors(t *testing.T) {
 	t.Parallel()
 	const good = "\n2023-11-16 18:17:04,110,27"
+	const returns = "t.csv:1: lines end with CR alone, want LF or CRLF: save the file again with these"
 	cases := map[string]struct{ in, want string }{
+		"CR alone":         {header + "\r" + good[1:] + "\r", returns},
+		"CR alone, long":   {header + strings.Repeat("\r"+good[1:], maxLine), returns},
 		"empty":            {"", "t.csv: empty file, want a header with the columns TIMESTAMP and GeneratedTokens"},
 		"wrong header":     {"a,b" + good, `t.csv:1: header is "a,b", want one with ` + wanted},
 		"no header":        {good[1:] + "\n", `t.csv:1: header is "2023-11-16 18:17:04,110,27", want one with ` + wanted},
