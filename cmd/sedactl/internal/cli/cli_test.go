@@ -286,6 +286,21 @@ func TestDemoTraceErrors(t *testing.T) {
 	}
 }
 
+func TestDemoTraceSetsTheServiceTime(t *testing.T) {
+	t.Parallel()
+	const first = "2023-11-16 18:17:03,1,10"
+	lasting, instant := writeTrace(t, first, "2023-11-16 18:17:04,1,10"), writeTrace(t, first, first)
+	synctest.Test(t, func(t *testing.T) {
+		got := world{}.call("demo", "--trace", lasting, "--service", "1s")
+		assert.Equal(t, ExitUsage, got.code)
+		assert.Contains(t, got.errors, "--service has no effect with this trace: set --load")
+
+		got = world{}.call("demo", "--trace", instant, "--service", "1s") // which has no rate to go by
+		require.Zero(t, got.code, got.errors)
+		assert.Contains(t, got.out, "100ms of service a generated token")
+	})
+}
+
 func TestManySkippedLines(t *testing.T) {
 	t.Parallel()
 	lines := []string{}

@@ -57,7 +57,7 @@ Everybody who reaches the address may change everything: it must be loopback.
 With --trace the arrivals are those of a recorded trace instead: a CSV file with
 the columns TIMESTAMP (2006-01-02 15:04:05.0000000) and GeneratedTokens among others,
 as in the published traces of language model services. Each row's service time is
-proportional to its tokens.
+proportional to its tokens, and follows from --load, --speed and --concurrency.
 
 An interrupt (Ctrl-C) ends the load, drains what is under way and prints the
 summary; a second one cuts.
@@ -78,6 +78,7 @@ type demoFlags struct {
 	hasLength bool          // --duration was given
 	hasWhole  bool          // --for was given
 	hasReplay bool          // --speed or --load was given
+	hasMean   bool          // --service was given
 }
 
 func newDemo(env *Env) *cobra.Command {
@@ -93,6 +94,7 @@ func newDemo(env *Env) *cobra.Command {
 			}
 			f.hasLength, f.hasWhole = cmd.Flags().Changed("duration"), cmd.Flags().Changed("for")
 			f.hasReplay = cmd.Flags().Changed("speed") || cmd.Flags().Changed("load")
+			f.hasMean = cmd.Flags().Changed("service")
 			return runDemo(env, f)
 		},
 	}
@@ -125,6 +127,9 @@ func runDemo(env *Env, f *demoFlags) error {
 	if f.trace != "" {
 		if err := f.readTrace(env.Stderr); err != nil {
 			return &failure{err, ExitUsage}
+		}
+		if t := f.config.Trace; f.hasMean && t.Span() > 0 && t.Generated() > 0 {
+			return errors.New("--service has no effect with this trace: set --load, from which the service times follow")
 		}
 	}
 	if err := f.config.Check(); err != nil {
