@@ -301,6 +301,20 @@ func TestDemoTraceSetsTheServiceTime(t *testing.T) {
 	})
 }
 
+func TestDemoTraceTooSlowForItsLoad(t *testing.T) {
+	t.Parallel()
+	path := writeTrace(t, "2023-11-16 18:17:03,1,1", "2023-11-16 18:17:13,1,1") // 80 s a token for 16 handlers
+	synctest.Test(t, func(t *testing.T) {
+		got := world{}.call("demo", "--trace", path)
+		assert.Equal(t, ExitUsage, got.code)
+		assert.Contains(t, got.errors, "for --load 1 a token of this trace would take more than 9.2s: raise --speed")
+
+		got = world{}.call("demo", "--trace", path, "--speed", "10")
+		require.Zero(t, got.code, got.errors)
+		assert.Contains(t, got.out, "load 1: 8.00s of service a generated token")
+	})
+}
+
 func TestManySkippedLines(t *testing.T) {
 	t.Parallel()
 	lines := []string{}

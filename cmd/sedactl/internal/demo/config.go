@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/cmd/sedactl/internal/arrivals"
 	"github.com/sedabus/seda/cmd/sedactl/internal/trace"
 )
 
@@ -83,11 +84,15 @@ func (c *Config) Check() error {
 	return errors.Join(errs...)
 }
 
-// checkSpan refuses a trace whose times would not fit into a Duration.
+// checkSpan refuses a trace whose times, or service times, would not fit into a Duration.
 func (c *Config) checkSpan() error {
 	const century = 100 * 365 * 24 * time.Hour
 	if c.Speed >= MinFactor && float64(c.Trace.Span())/c.Speed > float64(century) {
 		return fmt.Errorf("at --speed %v the trace lasts more than a hundred years: is one of its times wrong?", c.Speed)
+	}
+	if c.Speed >= MinFactor && arrivals.PerToken(c.Trace, c.Speed, c.Load, c.Concurrency) == arrivals.MaxPerToken {
+		return fmt.Errorf("for --load %v a token of this trace would take more than %.1fs: raise --speed, or lower --load or --concurrency",
+			c.Load, arrivals.MaxPerToken.Seconds())
 	}
 	return nil
 }
