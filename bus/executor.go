@@ -382,7 +382,7 @@ func (s *Stage) startForHopLocked(p permitSet) *executor {
 		}
 		p.shard.loop.watch.at.Store(ex)
 	}
-	if p.loops() || (s.blocking && s.bus.auto.Load()) {
+	if p.loops() || (s.home != nil && !s.needsLoop() && s.bus.auto.Load()) {
 		s.bus.watchLoops()
 	}
 	ex.index = len(m.execs)

@@ -80,3 +80,25 @@ func TestAutoShardsSetLiveFollowBesideTheLoops(t *testing.T) {
 		require.Equal(t, 5, b.Shards())
 	})
 }
+
+// The call that had the loop has returned, and one beyond the number of shards is all that runs.
+func TestAutoShardsFollowBesideACallOutsideTheLoops(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	bustest.Run(t, bus.Config{Shards: bus.AutoShards}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Concurrency: 8}, bus.Typed(func(_ context.Context, d time.Duration, _ *bus.Envelope) error {
+			time.Sleep(d)
+			return nil
+		}))
+		bustest.Start(t, b)
+		require.NoError(t, s.TryPublish(&bus.Envelope{Payload: 10 * time.Millisecond}))
+		time.Sleep(5 * time.Millisecond)
+		require.NoError(t, s.TryPublish(&bus.Envelope{Payload: time.Minute}))
+		time.Sleep(time.Second)
+		runtime.GOMAXPROCS(3)
+		time.Sleep(b.Config().Stall)
+		shards := b.Shards()
+		time.Sleep(time.Minute)
+		require.EqualValues(t, 2, bustest.Drain(t, b).Stats.Completed)
+		require.Equal(t, 3, shards)
+	})
+}

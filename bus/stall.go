@@ -231,9 +231,9 @@ func (w *loopWatch) judge(now, limit int64, lent bool) bool {
 	return true
 }
 
-// followsBeside says that the shards follow GOMAXPROCS, and handlers are at work beside their loops.
+// followsBeside says that the shards follow GOMAXPROCS, and handlers are at work, if only beside their loops.
 func (b *Bus) followsBeside() bool {
-	return b.auto.Load() && slices.ContainsFunc(b.stagesNow(), func(s *Stage) bool { return s.blocking && !s.idle.Load() })
+	return b.auto.Load() && slices.ContainsFunc(b.stagesNow(), func(s *Stage) bool { return s.home != nil && !s.idle.Load() })
 }
 
 // followProcs gives a bus with AutoShards as many shards as GOMAXPROCS says now.
