@@ -166,8 +166,14 @@ type storedLetter struct {
 
 func (ls *Letters) init(b *Bus, bounds LetterBounds) {
 	ls.bus = b
-	ls.mu.bounds = bounds
+	ls.mu.bounds = bounds.countable()
 	ls.mu.byID = map[uint64]*storedLetter{}
+}
+
+// countable returns b so that the bytes of a full store and of one more letter do not overflow.
+func (b LetterBounds) countable() LetterBounds {
+	b.MaxBytes = min(b.MaxBytes, math.MaxInt64/2)
+	return b
 }
 
 // Letters returns the store of dead letters.
@@ -463,6 +469,7 @@ func (ls *Letters) Stats() LetterStats {
 }
 
 func (ls *Letters) setBounds(b LetterBounds) {
+	b = b.countable()
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
 	if b.MaxBytes < ls.mu.bounds.MaxBytes {

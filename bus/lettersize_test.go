@@ -58,6 +58,15 @@ func TestALetterThatIsTooLargeEvictsNoOther(t *testing.T) {
 	}
 }
 
+func TestTheBytesOfHugeLettersDoNotOverflow(t *testing.T) {
+	letterBus(t, bus.Config{DeadLetters: bus.LetterBounds{MaxBytes: math.MaxInt64}}, func(t *testing.T, b *bus.Bus, s *bus.Stage) {
+		for range 4 {
+			letter(t, s, bus.Envelope{Payload: sized(math.MaxInt / 3)})
+			require.Positive(t, b.Letters().Stats().Bytes)
+		}
+	})
+}
+
 func TestALetterThatIsTooLargeForALoweredBoundEvictsNoOther(t *testing.T) {
 	letterBus(t, bus.Config{}, func(t *testing.T, b *bus.Bus, s *bus.Stage) {
 		ids := []uint64{letter(t, s, bus.Envelope{}), letter(t, s, bus.Envelope{})}
