@@ -14,7 +14,8 @@ type Report struct {
 	// Stats is the final account. Pending is zero, except for envelopes held up by a journal, a
 	// hook, or a method of a payload or error that did not return within a further second. The
 	// shutdown does not wait for workers, so Delivered and the timings may lack their last
-	// claims, even after a full drain.
+	// claims, even after a full drain. Nor does it wait for the publishers that it has woken, so
+	// Refused may lack their refusals.
 	Stats Stats
 	// Abandoned lists the abandoned envelopes, at most 1000 of them. A publish that a topic had
 	// already copied is listed as its copies: they have its TextID, and the IDs that appear in
@@ -31,7 +32,7 @@ type Report struct {
 	StuckCallback *Result
 	// Untold is the number of ends that were still being reported to the journal, the tracer or
 	// a hook. After a crash such a record may be missing, so the envelope would be delivered
-	// again.
+	// again. A line on an error of the journal that the Logger has not taken yet counts as one.
 	Untold int
 	// Took is how long the shutdown waited.
 	Took time.Duration
