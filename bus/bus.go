@@ -139,6 +139,7 @@ func New(c Config) (*Bus, error) {
 	b.tuning.token, b.joining.token = make(chan struct{}, 1), make(chan struct{}, 1)
 	b.tuning.bus, b.joining.bus = b, b
 	b.timers.clock = b.clock
+	b.journalUse.logging = make(chan struct{}, 1)
 	b.callbacks.init(b)
 	b.permits.setLimit(c.MaxHandlers)
 	b.stages.Store(&stageTable{})

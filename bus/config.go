@@ -46,14 +46,14 @@ type Config struct {
 	Grace time.Duration
 	// Hooks report drops, dead letters, panics and changes of state; all are optional.
 	Hooks Hooks
-	// Logger receives changes of state, recovered panics, and the errors of the Journal that no
-	// publisher gets; nil logs nothing. Handler errors, dead letters and other events of single
-	// envelopes are never logged: use Hooks.
+	// Logger receives changes of state, recovered panics, and the errors that
+	// [Stats].JournalErrors counts; nil logs nothing. Handler errors, dead letters and other
+	// events of single envelopes are never logged: use Hooks.
 	//
 	// Each kind of change is logged at most once per second and stage, and so are panics, with
 	// the number of lines left out. If the newest change was left out, it is logged within a
 	// second, so the last line shows the current state. Errors of the Journal get at most one
-	// line per second, for which nothing but a shutdown waits.
+	// line per second. No work waits for that line, but the report of the state "closed" does.
 	//
 	// Other lines are written before the State or Panic hook is called, and waited for like that
 	// hook. So a logger that blocks, as on a full pipe, holds up these hooks, a worker whose

@@ -263,15 +263,12 @@ func (b *Bus) fireChange(what string, info StateInfo) {
 	}
 }
 
-// fireApart is fireChange for who must not wait for the hooks.
-func (b *Bus) fireApart(what string, info StateInfo) { b.apart(func() { b.fireChange(what, info) }) }
-
-// apart calls tell, and does not wait for it. A shutdown does.
-func (b *Bus) apart(tell func()) {
+// fireApart is fireChange for who must not wait for the hooks. A shutdown does.
+func (b *Bus) fireApart(what string, info StateInfo) {
 	b.untold.Add(1)
-	go func() { // ends with tell
+	go func() { // ends with the hooks
 		defer b.told()
-		tell()
+		b.fireChange(what, info)
 	}()
 }
 

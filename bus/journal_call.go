@@ -13,10 +13,8 @@ import (
 type journalUse struct {
 	running  atomic.Int64
 	returned atomic.Uint64
-	log      struct {
-		logLimit
-		writing atomic.Bool
-	}
+	log      logLimit
+	logging  chan struct{} // has a value while a line on an error is being written
 }
 
 // journalCall is one call of the journal. It is what aside does, but pooled: there is one for each
@@ -87,27 +85,35 @@ func (j *journalCall) record() {
 // logJournalError writes at most one line a second on entries that were not recorded: nobody else gets
 // that error. No work waits for the line, since what fills the journal's disk may stall the log as well.
 func (b *Bus) logJournalError(stage string, entries int, err error) {
-	log := &b.journalUse.log
+	use := &b.journalUse
 	if silent(b.cfg.Logger) {
 		return
 	}
-	if log.writing.Load() { // or there would be a goroutine for each second of such a stall
-		log.leftOut.Add(1)
+	select {
+	case use.logging <- struct{}{}:
+	default: // or there would be a goroutine for each second of such a stall
+		use.log.leftOut.Add(1)
 		return
 	}
-	leftOut, ok := log.pass(b.clock.Now())
+	leftOut, ok := use.log.pass(b.clock.Now())
 	if !ok {
+		<-use.logging
 		return
 	}
-	log.writing.Store(true)
-	b.apart(func() {
-		defer log.writing.Store(false)
+	go func() { // ends with the line
+		defer func() { <-use.logging }()
 		b.survive(func() {
 			b.cfg.Logger.LogAttrs(b.root, slog.LevelError, "journal failed",
 				slog.String(keyBus, b.cfg.Name), slog.String(keyStage, stage),
 				slog.Int(keyEntries, entries), slog.Any(keyError, err), slog.Uint64(keyLeftOut, leftOut))
 		})
-	})
+	}()
+}
+
+// awaitLine returns when no such line is being written.
+func (u *journalUse) awaitLine() {
+	u.logging <- struct{}{}
+	<-u.logging
 }
 
 // record journals something that cannot be refused any more.

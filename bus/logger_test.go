@@ -245,3 +245,28 @@ func TestNoWorkWaitsForTheLineOnAJournalError(t *testing.T) {
 		bustest.Drain(t, b)
 	})
 }
+
+// The line is no end of an envelope: a report that counted it would tell of work that may be done again.
+func TestALineOnAJournalErrorDoesNotSpoilTheReport(t *testing.T) {
+	for name, stalls := range map[string]time.Duration{"slow": 10 * time.Second, "stalled": time.Hour} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				log := &stalledLog{flows: make(chan struct{})}
+				logger := slog.New(slog.NewJSONHandler(log, &slog.HandlerOptions{Level: slog.LevelWarn}))
+				b := bustest.New(t, bus.Config{Logger: logger, Journal: failsAfterAccepts()})
+				s := bustest.Stage(t, b, "s", bus.StageConfig{}, acknowledge)
+				bustest.Start(t, b)
+				require.NoError(t, s.TryPublish(&bus.Envelope{}))
+				time.AfterFunc(stalls, func() { close(log.flows) })
+				defer time.Sleep(stalls)
+				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+				defer cancel()
+				r, err := b.Shutdown(ctx)
+				require.NoError(t, err)
+				require.Zero(t, r.Untold)
+				require.NoError(t, r.Stats.Check())
+				require.Equal(t, stalls < time.Minute, len(log.lines(t)) == 1, "the program may exit next")
+			})
+		})
+	}
+}

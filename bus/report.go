@@ -32,7 +32,7 @@ type Report struct {
 	StuckCallback *Result
 	// Untold is the number of ends that were still being reported to the journal, the tracer or
 	// a hook. After a crash such a record may be missing, so the envelope would be delivered
-	// again. A line on an error of the journal that the Logger has not taken yet counts as one.
+	// again.
 	Untold int
 	// Took is how long the shutdown waited.
 	Took time.Duration
