@@ -140,11 +140,12 @@ func readHeader(lines *lineReader, name string) (*columns, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s: line 1: %w", name, err)
 	}
+	line = strings.TrimPrefix(line, byteMark)
 	if first, _, more := strings.Cut(line, "\r"); more && findColumns(first) != nil {
 		fault = "lines end with CR alone, want LF or CRLF: save the file again with these"
 	}
 	if fault == "" {
-		if c := findColumns(strings.TrimPrefix(line, byteMark)); c != nil {
+		if c := findColumns(line); c != nil {
 			return c, nil
 		}
 	}

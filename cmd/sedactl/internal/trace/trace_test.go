@@ -66,6 +66,7 @@ func TestReadErrors(t *testing.T) {
 	const returns = "t.csv:1: lines end with CR alone, want LF or CRLF: save the file again with these"
 	cases := map[string]struct{ in, want string }{
 		"CR alone":         {header + "\r" + good[1:] + "\r", returns},
+		"CR alone, a mark": {byteMark + header + "\r" + good[1:], returns},
 		"CR alone, long":   {header + strings.Repeat("\r"+good[1:], maxLine), returns},
 		"empty":            {"", "t.csv: empty file, want a header with the columns TIMESTAMP and GeneratedTokens"},
 		"wrong header":     {"a,b" + good, `t.csv:1: header is "a,b", want one with ` + wanted},
