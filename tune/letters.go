@@ -117,6 +117,9 @@ func emptyFilters(body []byte, q *api.LettersRequest) (faults []api.Fault) {
 	check("stage", q.Stage == "")
 	check("letter_reason", q.Why == "")
 	check("text", q.Text == "" && !q.Exact)
+	if _, ok := given["through"]; ok && q.Through == 0 { // as latest_letter is before the first
+		faults = append(faults, api.Fault{Field: "through", Bound: "must be the seq of a letter, 1 or more; leave it out to spare none"})
+	}
 	return faults
 }
 

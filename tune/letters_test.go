@@ -260,6 +260,25 @@ func TestAnEmptyFilterDoesNotChooseAllLetters(t *testing.T) {
 	require.Equal(t, 1, b.Letters().Stats().Count)
 }
 
+// The latest_letter of a bus that has had none is 0.
+func TestAThroughOfZeroDoesNotChooseAllLetters(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBus(t)
+		a := newAPI(t, b, tune.Options{})
+		require.Contains(t, do(a, "GET", "/v1/bus", "").Body.String(), `"latest_letter":0`)
+		s, _ := b.Lookup("parse")
+		require.NoError(t, s.Publish(t.Context(), &bus.Envelope{}))
+		synctest.Wait()
+		for _, path := range []string{"/v1/letters/purge", "/v1/letters/redrive"} {
+			for _, empty := range []string{"0", "null"} {
+				p := problemOf(t, do(a, "POST", path, `{"actor":"a","reason":"r","through":`+empty+`}`), 400, api.Invalid)
+				require.Equal(t, "through", p.Faults[0].Field)
+			}
+		}
+		require.Equal(t, 1, b.Letters().Stats().Count)
+	})
+}
+
 func TestAWriteRefusesAQueryThatItWouldIgnore(t *testing.T) {
 	b := newBus(t)
 	a := newAPI(t, b, tune.Options{})

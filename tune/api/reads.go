@@ -189,7 +189,8 @@ type LettersRequest struct {
 	Exact  bool   `json:"exact,omitempty"` // the error must equal text, even if that is empty
 	Limit  int    `json:"limit,omitempty"` // 0 means no limit
 	// Through excludes letters with a higher seq, such as those that arrived after the caller
-	// listed them. 0 excludes none.
+	// listed them. Left out, it excludes none; a 0 that is sent is refused. In Go a 0 is left out,
+	// so send no request if the bus had no letter when you looked.
 	Through uint64 `json:"through,omitempty"`
 	// Delay is how long each redriven letter waits before it starts. Redrive only.
 	Delay string `json:"delay,omitempty"`
