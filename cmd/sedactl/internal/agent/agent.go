@@ -78,6 +78,7 @@ type keeper struct {
 	emptyAt time.Time      // of the latest look that found no work waiting, or of the first
 	written int            // the concurrency that was written last, or would have been; 0 is none
 	renewed time.Time      // when
+	late    []int          // what was written without an answer, and may yet be applied
 	known   uint64         // the latest entry of the history that was looked at
 	behind  bool           // the history was not to be had when it was asked for last
 	credits int            // the number of credits that was told of as a bound
@@ -198,6 +199,9 @@ func (k *keeper) write(ctx context.Context, resource string, to int, why string)
 		Actor: k.agent.Name, Reason: why, Lease: p.Lease.String(), OnExpiry: p.OnExpiry,
 		Settings: map[string]json.RawMessage{"concurrency": strconv.AppendInt(nil, int64(to), 10)},
 	})
+	if errors.Is(err, client.ErrUnreachable) && !errors.Is(err, client.ErrNotSent) && !slices.Contains(k.late, to) {
+		k.late = append(k.late, to)
+	}
 	return err
 }
 
@@ -275,7 +279,14 @@ func (k *keeper) twin(ctx context.Context, of *api.Resource, concurrency int, mi
 			break
 		}
 	}
-	if mine && k.written != 0 && k.written != concurrency && latest == k.agent.Name+" "+strconv.Itoa(concurrency) {
+	if latest != k.agent.Name+" "+strconv.Itoa(concurrency) {
+		return nil
+	}
+	if i := slices.Index(k.late, concurrency); i >= 0 { // its own write may have been applied after later ones
+		k.late = slices.Delete(k.late, i, i+1)
+		return nil
+	}
+	if mine && k.written != 0 && k.written != concurrency {
 		return fmt.Errorf("stage %s: %w", k.stage, ErrTwin)
 	}
 	return nil

@@ -1,6 +1,8 @@
 package agent
 
 import (
+	"context"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -64,4 +66,43 @@ func TestAStageWithStateGetsAllOfItsShards(t *testing.T) {
 			})
 		})
 	}
+}
+
+// overloadWithState lets an agent that looks so often steer an overloaded stage with state in its shards, of which one call takes
+// that long. It returns the stage and the number of its calls.
+func (p *plant) overloadWithState(every, hopTimeout, longCall, length time.Duration) (*bus.Stage, int64) {
+	s, err := p.bus.Stage("counts", bus.StageConfig{Concurrency: 4, Capacity: 50, Full: bus.Reject, HopTimeout: hopTimeout})
+	require.NoError(p.t, err)
+	state := bus.Local[int]{Move: func(*int, func(string) *int) {}}
+	require.NoError(p.t, state.Attach(s))
+	ctx, cancel := context.WithTimeout(p.t.Context(), length)
+	defer cancel()
+	var calls atomic.Int64
+	require.NoError(p.t, s.Handle(func(context.Context, *bus.Envelope) error {
+		takes := 200 * time.Millisecond
+		if calls.Add(1) == 10 {
+			takes = longCall
+		}
+		select {
+		case <-time.After(takes):
+		case <-ctx.Done():
+		}
+		return nil
+	}))
+	a := p.agent("agent", Stage{OfferedLoad: .8, Max: 8})
+	defer a.Client.Close()
+	a.Policy.Every.Duration, a.Policy.Stages = every, map[string]Stage{"counts": a.Policy.Stages["work"]}
+	p.stage = s
+	p.run(a, length, constant(30))
+	return s, calls.Load()
+}
+
+// A raise waits for a long call, beyond the agent's patience. It is made after the agent has renewed its lease at the old number.
+func TestAWriteThatIsAppliedLateMakesNoTwin(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		p := newPlantOn(t, 8, 1, busyFor(0))
+		s, _ := p.overloadWithState(10*time.Second, time.Minute, 27*time.Second, time.Minute)
+		assert.Equal(t, 8, s.Config().Concurrency, "%+v", p.events)
+	})
 }
