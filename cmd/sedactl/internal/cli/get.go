@@ -82,11 +82,11 @@ func resource(arg string) string {
 	return "stages/" + arg
 }
 
-// ofPart does not blame the server's release for a part that this one does not know
-// either. The server is asked first, since a newer one may have it.
+// ofPart does not blame the server's release for a part that this one does not know either, nor
+// its address for a path without settings, such as advice. The server is asked first, since a newer one may have it.
 func ofPart(resource string, err error) error {
 	path := strings.SplitN(resource, "/", 3)
-	if len(path) < 3 || slices.Contains(parts, path[2]) || !errors.Is(err, errors.ErrUnsupported) {
+	if len(path) < 3 || slices.Contains(parts, path[2]) || !errors.Is(err, errors.ErrUnsupported) && !errors.Is(err, client.ErrNotAPI) {
 		return err
 	}
 	return &failure{fmt.Errorf("there is no %q: the parts of a stage are %s", path[1]+"/"+path[2], strings.Join(parts, " and ")), ExitNotFound}
