@@ -79,6 +79,7 @@ type keeper struct {
 	written int            // the concurrency that was written last, or would have been; 0 is none
 	renewed time.Time      // when
 	late    []int          // what was written without an answer, and may yet be applied
+	balked  time.Time      // when a change began that may have waited for a handler in vain
 	known   uint64         // the latest entry of the history that was looked at
 	behind  bool           // the history was not to be had when it was asked for last
 	credits int            // the number of credits that was told of as a bound
@@ -167,6 +168,13 @@ func (k *keeper) carryOut(agent context.Context, of *api.StageDetail, d Decision
 	}
 	ctx, cancel := k.timed(agent) // anew: a write takes two round trips, which the reads may not have left
 	defer cancel()
+	if changes && k.stillBalked(&of.Stage) {
+		if due {
+			k.hold(ctx, resource, from)
+		}
+		return
+	}
+	began := time.Now()
 	err := k.write(ctx, resource, d.Concurrency, why)
 	if pastShards(&of.Stage, d.Concurrency, err) {
 		d.Concurrency = of.Stage.Heat.Shards
@@ -175,8 +183,11 @@ func (k *keeper) carryOut(agent context.Context, of *api.StageDetail, d Decision
 	if k.troubled(agent, &k.unwritten, err) {
 		k.written = 0 // whoever has it may change it
 		p, refused := errors.AsType[*api.Problem](err)
-		if refused && p.Owner == nil && changes && due && k.write(ctx, resource, from, holding) == nil {
-			k.written, k.renewed = from, time.Now()
+		if changes && (refused && p.Reason == api.Conflict || unanswered(err)) {
+			k.balked = began
+		}
+		if refused && p.Owner == nil && changes && due {
+			k.hold(ctx, resource, from)
 		}
 		return
 	}
@@ -184,6 +195,26 @@ func (k *keeper) carryOut(agent context.Context, of *api.StageDetail, d Decision
 	if changes {
 		k.tell(from, d.Concurrency, d.Why)
 	}
+}
+
+// hold renews the lease at the number in force, beside a trouble that was told of.
+func (k *keeper) hold(ctx context.Context, resource string, at int) {
+	if k.write(ctx, resource, at, holding) == nil {
+		k.written, k.renewed = at, time.Now()
+	}
+}
+
+// stillBalked says that a call is under way which a change of the last minute may have waited for. If the stage has
+// state in its shards, another would wait for it too, and stop all of them for much of that time.
+func (k *keeper) stillBalked(s *api.Stage) bool {
+	oldest, _ := time.ParseDuration(s.OldestCall) // 0 from a program that does not tell
+	since := time.Since(k.balked)
+	return s.Heat != nil && since < memory && oldest > since
+}
+
+// unanswered says that a write may have arrived, and may still be applied.
+func unanswered(err error) bool {
+	return errors.Is(err, client.ErrUnreachable) && !errors.Is(err, client.ErrNotSent)
 }
 
 // pastShards says that a raise may have been refused only because it passes the number of shards: a stage with state
@@ -199,7 +230,7 @@ func (k *keeper) write(ctx context.Context, resource string, to int, why string)
 		Actor: k.agent.Name, Reason: why, Lease: p.Lease.String(), OnExpiry: p.OnExpiry,
 		Settings: map[string]json.RawMessage{"concurrency": strconv.AppendInt(nil, int64(to), 10)},
 	})
-	if errors.Is(err, client.ErrUnreachable) && !errors.Is(err, client.ErrNotSent) && !slices.Contains(k.late, to) {
+	if unanswered(err) && !slices.Contains(k.late, to) {
 		k.late = append(k.late, to)
 	}
 	return err

@@ -68,6 +68,8 @@ func TestAStageWithStateGetsAllOfItsShards(t *testing.T) {
 	}
 }
 
+const stateCall = 200 * time.Millisecond
+
 // overloadWithState lets an agent that looks so often steer an overloaded stage with state in its shards, of which one call takes
 // that long. It returns the stage and the number of its calls.
 func (p *plant) overloadWithState(every, hopTimeout, longCall, length time.Duration) (*bus.Stage, int64) {
@@ -79,7 +81,7 @@ func (p *plant) overloadWithState(every, hopTimeout, longCall, length time.Durat
 	defer cancel()
 	var calls atomic.Int64
 	require.NoError(p.t, s.Handle(func(context.Context, *bus.Envelope) error {
-		takes := 200 * time.Millisecond
+		takes := stateCall
 		if calls.Add(1) == 10 {
 			takes = longCall
 		}
@@ -104,5 +106,28 @@ func TestAWriteThatIsAppliedLateMakesNoTwin(t *testing.T) {
 		p := newPlantOn(t, 8, 1, busyFor(0))
 		s, _ := p.overloadWithState(10*time.Second, time.Minute, 27*time.Second, time.Minute)
 		assert.Equal(t, 8, s.Config().Concurrency, "%+v", p.events)
+	})
+}
+
+// Each attempt to change such a stage stops all of its shards while the bus waits for the one that hangs.
+func TestAStageWithStateIsNotStoppedAtEachLookWhileAHandlerHangs(t *testing.T) {
+	t.Parallel()
+	for name, every := range map[string]time.Duration{"no answer in time": 5 * time.Second, "refused": 10 * time.Second} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				const length, others = 5 * time.Minute, 3
+				p := newPlantOn(t, 8, 1, busyFor(0))
+				_, calls := p.overloadWithState(every, 0, time.Hour, length)
+				assert.Greater(t, calls, int64(others*length/stateCall)*9/10)
+				assert.Zero(t, p.api.Expiries(), "it keeps its lease")
+				assert.Len(t, p.events, 1, "it tells once")
+			})
+		})
+	}
+	synctest.Test(t, func(t *testing.T) {
+		p := newPlantOn(t, 8, 1, busyFor(0))
+		s, _ := p.overloadWithState(5*time.Second, 0, 17*time.Second, 30*time.Second)
+		assert.Equal(t, 8, s.Config().Concurrency, "it goes on as soon as the call has returned: %+v", p.events)
 	})
 }

@@ -360,7 +360,7 @@ func (c *Core) up(now time.Time, r *Reading, to int) Decision {
 	if to <= r.Concurrency {
 		return Decision{r.Concurrency, "more are wanted, and not allowed, not known to help, or known not to"}
 	}
-	if c.raised == nil {
+	if c.raised == nil || c.raised.from == r.Concurrency { // one that could not be made has not begun
 		share := min(1, float64(r.Concurrency)/max(r.Load.Busy, 1)) // more were at work if somebody has just taken some away
 		c.raised = &raise{
 			at: now, from: r.Concurrency, done: share * r.done(), retry: now.Before(c.most.fresh), service: r.Load.Service,
