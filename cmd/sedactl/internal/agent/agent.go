@@ -135,10 +135,17 @@ func (k *keeper) look(agent context.Context) error {
 	if o := setting.Owner; o != nil && k.unwritten == ownedBy(o) {
 		return nil // another attempt would look like a fight
 	}
-	if due := !mine || time.Since(k.renewed) >= k.agent.Policy.Lease.Duration/3; due || decision.Concurrency != r.Concurrency {
+	if due := !mine || k.renewalDue(); due || decision.Concurrency != r.Concurrency {
 		k.carryOut(agent, d, decision, due)
 	}
 	return nil
+}
+
+// renewalDue says that this look is the nearest to the end of a third of the lease. A renewal is made a little after
+// its look has begun: waiting for the whole third would leave the shortest lease no look to spare.
+func (k *keeper) renewalDue() bool {
+	p := k.agent.Policy
+	return time.Since(k.renewed) >= p.Lease.Duration/3-p.Every.Duration/2
 }
 
 // timed bounds the reads of a look, or its writes, by the time between two looks.
