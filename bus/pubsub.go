@@ -136,12 +136,12 @@ func (s *Stage) subscribeOwn(name string, c *StageConfig, lag Lag, h Handler) (*
 	if err != nil {
 		return nil, err
 	}
+	t.made[to] = true
 	if h != nil {
 		if err := to.replaceHandler(h); err != nil {
 			return nil, err
 		}
 	}
-	t.made[to] = true
 	return to, s.subscribe(&subscription{from: s, to: to, lag: lag, own: true})
 }
 
