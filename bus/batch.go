@@ -132,6 +132,7 @@ func (b *Batch) publish(ctx context.Context, together bool) (accepted int, err e
 	if err != nil {
 		b.errs = append(b.errs, make([]error, n-len(b.errs))...)
 	}
+	b.acct.unsecure() // also accepted ones may have gone to other parts
 	b.c.Reset()
 	return n - refused, err
 }

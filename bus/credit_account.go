@@ -37,6 +37,7 @@ type account struct {
 	ahead  int           // place in desk.ahead, from 1; 0 is none
 
 	granted uint64 // in sharded mode, Stage.handBacks when it was last granted credits
+	secured int    // at most so many on hold are so for a publish only; its producer may use this without the lock
 
 	led    *credit.Account   // nil until it is needed, and in a stage without Credit
 	index  int               // in desk.accounts
@@ -128,9 +129,17 @@ func (a *account) spentLocked(n int) {
 // mark, and the credit could be called back.
 func (a *account) holdLocked(n int) {
 	a.foldLocked()
-	a.stage.mu.desk.ledger.Hold(a.led, n)
+	a.markLocked(n, true)
 	a.stage.watchUnspentLocked()
 	a.stage.mu.desk.watchHoldersLocked()
+}
+
+// markLocked puts n more on hold: acquired ones, or else only for the publish under way.
+func (a *account) markLocked(n int, acquired bool) {
+	if a.secured = min(a.secured, a.led.Held()); !acquired {
+		a.secured += n
+	}
+	a.stage.mu.desk.ledger.Hold(a.led, n)
 }
 
 // recallLocked gives back what others may have.

@@ -82,9 +82,9 @@ func (s *Stage) HoldAcquirer(begin func()) (release func()) {
 
 // CarryCredit takes a credit along to the part of that key, as a publish does, and stops on the way during between.
 func (p *Producer) CarryCredit(key string, between func()) {
-	if granted, ok := p.parts.acquired.acct.giveUp(); ok {
+	if granted, acquired, ok := p.parts.acquired.acct.giveUp(); ok {
 		between()
-		p.part(p.stage.place.Load().ofKey(key).home.index).acct.takeOver(granted)
+		p.part(p.stage.place.Load().ofKey(key).home.index).acct.takeOver(granted, acquired)
 	}
 }
 

@@ -116,6 +116,9 @@ func (p *Producer) publish(ctx context.Context, e *Envelope, over bool) (err err
 	case !l.putLeased(e):
 		err = l.put(ctx, e)
 	}
+	if err != nil {
+		p.acct.unsecure()
+	}
 	runtime.KeepAlive(p) // or the lane could be closed under way
 	return err
 }

@@ -78,8 +78,8 @@ func (p *Producer) moveCredit(to *Producer, key string) {
 	switch from := p.parts.acquired; {
 	case !has:
 		p.parts.bringAcquired(to)
-	case ahead && from != nil && from != to:
-		from.acct.unhold()
+	case ahead && from != nil && from != to && from.acct.unhold(1):
+		to.acct.secured = 0 // it stands for that acquired one now
 	}
 }
 
@@ -141,55 +141,68 @@ func (a *account) secure() (has, ahead bool) {
 	a.bookOpenLocked() // or what was spent before would be taken from the mark
 	if ahead = a.led.Held() == 0; ahead {
 		d.tellLocked()
-		d.ledger.Hold(a.led, 1)
+		a.markLocked(1, false)
 		d.watchHoldersLocked()
 	}
 	return true, ahead
 }
 
-// unhold lets one of a's acquired credits be called back: another one is spent in its place.
-func (a *account) unhold() {
+// unsecure lets those be called back again that were on hold only for a publish, which has not spent them.
+func (a *account) unsecure() {
+	if a.secured > 0 {
+		a.unhold(a.secured)
+		a.secured = 0
+	}
+}
+
+// unhold lets up to n of a's credits on hold be called back, and reports whether one was acquired.
+func (a *account) unhold(n int) (acquired bool) {
 	s := a.stage
 	s.mu.Lock()
 	defer s.unlockAndStart()
-	if a.led != nil && a.led.Held() > 0 {
-		s.mu.desk.ledger.Unhold(a.led, 1)
-		s.mu.desk.noteAheadLocked(a)
-		s.watchAheadLocked(1)
+	if a.led == nil || a.led.Held() == 0 {
+		return false
 	}
+	a.bookOpenLocked() // what is on hold may have been spent
+	acquired = a.led.Held() > a.secured
+	s.mu.desk.ledger.Unhold(a.led, n)
+	s.mu.desk.noteAheadLocked(a)
+	s.watchAheadLocked(n)
+	return acquired
 }
 
 // carryTo takes one of a's credits to the same producer's account in another part, and reports whether there was one.
 func (a *account) carryTo(to *account) bool {
-	granted, ok := a.giveUp()
+	granted, acquired, ok := a.giveUp()
 	if ok {
-		to.takeOver(granted)
+		to.takeOver(granted, acquired)
 	}
 	return ok
 }
 
 // giveUp takes one credit out of a's hand, and its place out of the part. It returns a.granted.
-func (a *account) giveUp() (granted uint64, ok bool) {
+func (a *account) giveUp() (granted uint64, acquired, ok bool) {
 	s := a.stage
 	s.mu.Lock()
 	defer s.unlockAndStart()
 	if s.mu.desk == nil || a.led == nil {
-		return 0, false
+		return 0, false, false
 	}
 	a.foldLocked()
 	if a.held == 0 {
-		return 0, false
+		return 0, false, false
 	}
 	a.held--
+	acquired = a.led.Held() > a.secured
 	s.mu.desk.ledger.Unhold(a.led, 1)
 	s.mu.desk.ledger.Return(a.led, 1)
 	s.lent.Add(-1)
-	return a.granted, true
+	return a.granted, acquired, true
 }
 
 // takeOver puts a credit, whose place has left another part, into a's hand. Not if this part has
 // taken all back since it was granted: nobody would come for it any more.
-func (a *account) takeOver(granted uint64) {
+func (a *account) takeOver(granted uint64, acquired bool) {
 	s := a.stage
 	s.mu.Lock()
 	defer s.unlockAndStart()
@@ -213,7 +226,7 @@ func (a *account) takeOver(granted uint64) {
 	a.held++
 	a.granted = max(a.granted, granted)
 	d.overtaken = s.mu.waiters.Len()
-	d.ledger.Hold(a.led, 1) // it was acquired, or is as good as spent
+	a.markLocked(1, acquired) // else it is as good as spent
 	a.toldLocked()
 	d.noteAheadLocked(a)
 	d.awaitLapseLocked() // the publish may be refused
