@@ -182,3 +182,27 @@ func TestALumpForASlowBranchClogsItsEdgeAtOnce(t *testing.T) {
 		assert.Equal(t, "slow", refused.At)
 	})
 }
+
+// The publisher is held up for 4 ms in each 30, and then makes up for it.
+func TestGapsInAnOverloadLeaveNoHandlersIdle(t *testing.T) {
+	const handlers, service, gap, every, length = 16, time.Millisecond, 4 * time.Millisecond, 30 * time.Millisecond, 600 * time.Millisecond
+	for name, slip := range map[string][]string{"at the door": {"store"}, "further on": {"parse", "store"}} {
+		sheddingEverywhere(t, name, func(t *testing.T, b *bus.Bus) {
+			var done atomic.Int64
+			bustest.Stage(t, b, "parse", bus.StageConfig{Concurrency: 4 * handlers, Blocking: true}, pause(service/2))
+			bustest.Stage(t, b, "store", bus.StageConfig{Concurrency: handlers, Blocking: true}, func(context.Context, *bus.Envelope) error {
+				time.Sleep(service)
+				done.Add(1)
+				return nil
+			})
+			door, _ := b.Lookup(slip[0])
+			begin := time.Now()
+			time.AfterFunc(length/2, func() { done.Store(0) })
+			for at := time.Duration(0); at < length; at += service / handlers / 2 {
+				time.Sleep(time.Until(begin.Add(max(at, at.Truncate(every)+gap))))
+				_ = door.TryPublish(&bus.Envelope{Slip: bus.Via(slip[1:]...)}) // half are refused
+			}
+			assert.Greater(t, float64(done.Load())/float64(handlers*length/2/service), 0.98)
+		})
+	}
+}

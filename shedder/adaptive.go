@@ -22,6 +22,10 @@ import (
 //     [AdaptiveConfig.FloorJobs].
 //   - A burst may use a much longer queue. Refusals use up this burst budget while demand
 //     exceeds capacity by more than chance explains; idle workers restore it.
+//   - If the arrivals of an overload pause again and again, so that workers idle, the queue may
+//     hold enough to bridge such a gap. That applies to gaps of up to seven service times or
+//     five times [AdaptiveConfig.MinTarget], whichever is more, within a quarter of
+//     [AdaptiveConfig.Budget]. It ends when work in these places would miss its deadline.
 //   - If most callers leave during service after having waited (see [Promise.Done]), the queue
 //     is cut to half a round of the workers until most callers stay ([RuleDeserted]). Adaptive
 //     learns of this when it is used alone or in a [Chain], but not inside another policy. If
@@ -95,6 +99,7 @@ type Adaptive struct {
 	leaving drain.Departures
 	demand  demand
 	habit   habit
+	gaps    gaps
 	spares  spares
 	coming  announced
 	ceiling ceiling
@@ -466,7 +471,7 @@ func (a *Adaptive) Inspect(now time.Duration, st *State) {
 	st.ServiceRatio = a.service.Mean() / max(a.service.Slow, 1) // as in Mean, or among calls that take no time it would grow without end
 	st.DrainRate = a.drain * 1e9
 	if a.drain > 0 {
-		st.Target = toDuration(min(a.low, a.cap) / a.drain)
+		st.Target = toDuration(min(max(a.low, a.gaps.places), a.cap) / a.drain)
 	}
 	st.Bound = a.Bound()
 	if a.congestion.limits(now) {

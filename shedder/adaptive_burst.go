@@ -6,7 +6,12 @@ import (
 )
 
 // bound returns how many may wait now, without Guards.MaxTarget.
-func (a *Adaptive) bound() float64 { return a.low + a.burst*(a.high-a.low) }
+func (a *Adaptive) bound() float64 {
+	if b := a.low + a.burst*(a.high-a.low); b > a.gaps.places {
+		return b
+	}
+	return a.gaps.places
+}
 
 // inLine returns l.Waiting and l.Ahead without those that are as good as in service. It believes in no
 // more workers than get work done at once: the others may wait for a processor for long.
@@ -112,6 +117,9 @@ func (a *Adaptive) spend(n float64) {
 
 // count counts a request.
 func (a *Adaptive) count() {
+	if a.shed && a.load.Waiting == 0 {
+		a.noteGap()
+	}
 	a.habit.asked++
 	a.demand.ask(a.now, a.supply, a.k.demandJobs)
 }

@@ -57,7 +57,7 @@ func (a *Adaptive) late(r *Request, l *Load, v *Verdict, w wait) bool {
 	}
 	a.refused = true
 	if w.ahead >= w.of { // or a deadline below the bound for bursts would keep the queue at its edge for good
-		a.spend(1)
+		a.backOff()
 	}
 	v.Action, v.Rule, v.Reason = Refuse, RuleDeadline, reason.ShedDeadline
 	v.Limit, v.Value = float64(r.Deadline), done
@@ -70,8 +70,14 @@ func (a *Adaptive) late(r *Request, l *Load, v *Verdict, w wait) bool {
 func (a *Adaptive) lateFurtherOn(r *Request) {
 	if a.warm && !r.Full && float64(r.Ahead) >= a.low {
 		a.refused = true
-		a.spend(1)
+		a.backOff()
 	}
+}
+
+// backOff takes the queue back from the edge of the deadlines, towards the standing bound.
+func (a *Adaptive) backOff() {
+	a.spend(1)
+	a.gaps = gaps{}
 }
 
 // enough returns nanoseconds in which late finds no work late: at once, and for each

@@ -25,7 +25,7 @@ func (a *Adaptive) advance(now time.Duration, given *Load) *Load {
 		a.began, a.ends, a.counted = now, now, now
 		a.leaving.Idle()
 		a.shed = a.shed && now >= a.now
-		a.spareAt = now
+		a.spareAt, a.gaps = now, gaps{}
 		a.habit.restart(now)
 	}
 	quiet := time.Duration(0) // of what is beyond the interval under way, without work or calls
@@ -128,6 +128,9 @@ func (a *Adaptive) derive() {
 		a.own = a.ownFloor()
 	}
 	a.deriveBurst(timed)
+	if a.gaps.length > 0 {
+		a.deriveBridge()
+	}
 	a.whole = max(a.k.epochJobs, a.k.epochTargets*a.low)
 	a.span = a.whole * a.each
 	a.perSpan = 1 / a.span

@@ -19,6 +19,7 @@ type sim struct {
 	slow    func(at time.Duration) float64       // factor on service times; nil is 1
 	stall   func(at time.Duration) time.Duration // how long a start at that time is held up; nil is 0
 	burst   func(at time.Duration) int           // extra arrivals with the one at that time; nil is none
+	held    func(at time.Duration) time.Duration // when what arrives at that time is asked for; nil is at once
 	due     func(*rand.Rand) time.Duration       // deadline after arrival, 0 is none; nil is none
 	classes []float64                            // parts of the arrivals, highest class first
 	senders []float64                            // parts of the arrivals
@@ -191,7 +192,11 @@ func (s *sim) run() *simResult {
 	}
 	advance()
 	for {
-		if len(busy) > 0 && busy[0].end <= next {
+		asked := next
+		if s.held != nil {
+			asked = s.held(next)
+		}
+		if len(busy) > 0 && busy[0].end <= asked {
 			j := heap.Pop(&busy).(*simJob)
 			if j.end >= s.until {
 				return res
@@ -210,7 +215,7 @@ func (s *sim) run() *simResult {
 			start(j.end)
 			continue
 		}
-		if next >= s.until {
+		if asked >= s.until {
 			return res
 		}
 		n := 1
@@ -218,7 +223,7 @@ func (s *sim) run() *simResult {
 			n += s.burst(next)
 		}
 		for range n {
-			arrive(next)
+			arrive(asked)
 		}
 		advance()
 	}
