@@ -201,7 +201,7 @@ func (a *Adaptive) Config() AdaptiveConfig { return a.cfg }
 // Admit decides about one unit of work. Wait and Service of the verdict are
 // filled in for every action; RetryAfter is the predicted wait rounded up to a
 // power of two nanoseconds, so that few values exist and errors that carry it
-// can be shared.
+// can be shared. It leaves out the places that bridge gaps in the arrivals.
 //
 // hot: 0 allocs
 func (a *Adaptive) Admit(r *Request) (v Verdict) {
@@ -389,7 +389,7 @@ func (a *Adaptive) decline(v *Verdict, rule Rule, limit, value float64) {
 	a.refused = true
 	v.Action, v.Rule, v.Reason = Refuse, rule, reason.Shed
 	v.Limit, v.Value = limit, value
-	v.RetryAfter = quantise(v.Wait)
+	v.RetryAfter = quantise(a.withoutBridge(v.Wait, rule))
 }
 
 // Undo takes back an admission.

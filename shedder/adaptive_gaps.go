@@ -73,3 +73,12 @@ func (a *Adaptive) deriveBridge() {
 	g.places = min(g.length, a.longestGap()) * a.drain
 	a.firm, a.high = max(a.firm, g.places), max(a.high, g.places)
 }
+
+// withoutBridge is the part of its wait for which work that was refused by that rule is told to stay away. A publisher
+// that obeys makes a gap of that length: if it included the bridge, each would lengthen the other until none is bridged.
+func (a *Adaptive) withoutBridge(wait time.Duration, rule Rule) time.Duration {
+	if b := a.low + a.burst*(a.high-a.low); b < a.gaps.places && rule != RuleKey {
+		return min(wait, toDuration((math.Ceil(b)+1)*a.each))
+	}
+	return wait
+}

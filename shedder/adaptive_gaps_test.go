@@ -97,3 +97,30 @@ func TestAdaptiveGivesABridgeUpThatDeadlinesDoNotAllow(t *testing.T) {
 	r := s.run()
 	assert.Less(t, float64(r.late)/float64(r.done), 0.002)
 }
+
+// obedient is a publisher that asks for nothing until the RetryAfter of its latest refusal is over.
+type obedient struct {
+	shedder.Policy
+	back time.Duration
+}
+
+func (o *obedient) Admit(r *shedder.Request) shedder.Verdict {
+	if r.Now < o.back {
+		return shedder.Verdict{Action: shedder.Refuse}
+	}
+	v := o.Policy.Admit(r)
+	o.back = r.Now + v.RetryAfter
+	return v
+}
+
+// Its gaps are as long as it is told. They must not grow with the bridge, until they are too long for one.
+func TestAdaptiveBridgesTheGapsOfAPublisherThatObeysRetryAfter(t *testing.T) {
+	for _, g := range []gapped{
+		{workers: 2, mean: ms / 10, every: time.Hour, load: 2},
+		{workers: 4, mean: ms / 5, every: time.Hour, load: 3},
+	} {
+		s := g.sim(t)
+		s.policy = &obedient{Policy: s.policy}
+		assert.Greater(t, s.run().used(s), 0.85, "%d x %v", g.workers, g.mean)
+	}
+}
