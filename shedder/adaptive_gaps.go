@@ -67,6 +67,9 @@ func (a *Adaptive) longestGap() float64 {
 // that the margin for deadlines is the full one in them.
 func (a *Adaptive) deriveBridge() {
 	g := &a.gaps
+	if lasts := bridgeLasts * a.gapUnit(); float64(g.until-a.now) > lasts { // the service has got quicker
+		g.until = a.now + toDuration(lasts)
+	}
 	if a.now >= g.until {
 		g.length = 0
 	}

@@ -124,3 +124,19 @@ func TestAdaptiveBridgesTheGapsOfAPublisherThatObeysRetryAfter(t *testing.T) {
 		assert.Greater(t, s.run().used(s), 0.85, "%d x %v", g.workers, g.mean)
 	}
 }
+
+// A bridge lasts for so many service times. These are not the ones of a time when calls took longer.
+func TestAdaptiveGivesABridgeUpSoonerOnceTheServiceIsQuicker(t *testing.T) {
+	const slower, cured = 20, 6 * time.Second
+	s := gapped{workers: 16, mean: ms, gap: slower * 4 * ms, every: slower * 30 * ms}.sim(t)
+	s.slow, s.load = step(1, slower, 0, cured), step(2, 2.0/slower, 0, cured)
+	held := s.held
+	s.held = func(at time.Duration) time.Duration {
+		if at < cured {
+			return held(at)
+		}
+		return at
+	}
+	s.from, s.until = cured+2*time.Second, cured+3*time.Second
+	assert.LessOrEqual(t, s.run().p99(), 2*ms)
+}
