@@ -389,7 +389,11 @@ func (a *Adaptive) decline(v *Verdict, rule Rule, limit, value float64) {
 	a.refused = true
 	v.Action, v.Rule, v.Reason = Refuse, rule, reason.Shed
 	v.Limit, v.Value = limit, value
-	v.RetryAfter = quantise(a.withoutBridge(v.Wait, rule))
+	hint := v.Wait
+	if rule != RuleKey {
+		hint = min(hint, a.longestHint())
+	}
+	v.RetryAfter = quantise(hint)
 }
 
 // Undo takes back an admission.

@@ -7,11 +7,14 @@ import (
 
 // bound returns how many may wait now, without Guards.MaxTarget.
 func (a *Adaptive) bound() float64 {
-	if b := a.low + a.burst*(a.high-a.low); b > a.gaps.places {
+	if b := a.unbridged(); b > a.gaps.places {
 		return b
 	}
 	return a.gaps.places
 }
+
+// unbridged is the bound by the burst budget alone.
+func (a *Adaptive) unbridged() float64 { return a.low + a.burst*(a.high-a.low) }
 
 // inLine returns l.Waiting and l.Ahead without those that are as good as in service. It believes in no
 // more workers than get work done at once: the others may wait for a processor for long.

@@ -30,7 +30,8 @@ type AdaptiveConfig struct {
 	// the long-term one, whichever is shorter. 1 to 1000, default 16. A burst may wait for
 	// twice the target of standing overload in any case, if Budget allows it. If work keeps
 	// arriving in batches and service times are microseconds, a batch may wait for 10 times
-	// MinTarget.
+	// MinTarget. Neither factor limits the queue that bridges gaps in the arrivals (see
+	// [Adaptive]); Budget and [Guards.MaxTarget] do.
 	BurstFactor float64
 	// BurstJobs is the minimum number of units that may wait in a burst that arrives within
 	// half a service time after a worker was idle, or that chance explains. It is less while

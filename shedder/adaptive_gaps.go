@@ -77,11 +77,11 @@ func (a *Adaptive) deriveBridge() {
 	a.firm, a.high = max(a.firm, g.places), max(a.high, g.places)
 }
 
-// withoutBridge is the part of its wait for which work that was refused by that rule is told to stay away. A publisher
-// that obeys makes a gap of that length: if it included the bridge, each would lengthen the other until none is bridged.
-func (a *Adaptive) withoutBridge(wait time.Duration, rule Rule) time.Duration {
-	if b := a.low + a.burst*(a.high-a.low); b < a.gaps.places && rule != RuleKey {
-		return min(wait, toDuration((math.Ceil(b)+1)*a.each))
+// longestHint is the longest wait for which refused work is told to stay away. A publisher that obeys makes
+// a gap of that length: if it included the bridge, each would lengthen the other until none is bridged.
+func (a *Adaptive) longestHint() time.Duration {
+	if b := a.unbridged(); b < a.gaps.places {
+		return toDuration((math.Ceil(b) + 1) * a.each)
 	}
-	return wait
+	return math.MaxInt64
 }

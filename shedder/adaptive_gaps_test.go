@@ -140,3 +140,30 @@ func TestAdaptiveGivesABridgeUpSoonerOnceTheServiceIsQuicker(t *testing.T) {
 	s.from, s.until = cured+2*time.Second, cured+3*time.Second
 	assert.LessOrEqual(t, s.run().p99(), 2*ms)
 }
+
+// hinted notes the longest RetryAfter since a time.
+type hinted struct {
+	shedder.Policy
+	from, longest time.Duration
+}
+
+func (h *hinted) Admit(r *shedder.Request) shedder.Verdict {
+	v := h.Policy.Admit(r)
+	if r.Now >= h.from {
+		h.longest = max(h.longest, v.RetryAfter)
+	}
+	return v
+}
+
+func TestAFloodLeavesTheBridgeOutOfRetryAfterToo(t *testing.T) {
+	longest := func(p shedder.Policy) time.Duration {
+		s := gapped{workers: 2, mean: ms / 10, gap: 4 * ms, every: 100 * ms, load: 5}.sim(t)
+		h := &hinted{Policy: p, from: 510 * ms}
+		s.policy, s.from, s.until = h, h.from, 600*ms
+		assert.Greater(t, s.run().wait(50), 3*ms, "the gaps are bridged")
+		return h.longest
+	}
+	law := longest(newAdaptive(t, shedder.AdaptiveConfig{}))
+	assert.Less(t, law, 3*ms)
+	assert.Equal(t, law, longest(inShell{newShedder(t, shedder.Config{})}))
+}

@@ -25,6 +25,7 @@ type flood struct {
 	own     atomic.Uint64 // the same in the queue of one worker
 	each    atomic.Uint64 // the same: ns that one that waits takes
 	service atomic.Int64
+	hint    atomic.Int64 // see [Adaptive.longestHint]
 	// Bits as well: see [Adaptive.enough].
 	enough, enoughEach atomic.Uint64
 
@@ -63,7 +64,7 @@ func (f *flood) refuses(r *Request, v *Verdict) bool {
 	v.Limit, v.Value = limit, waiting
 	v.Wait = toDuration(float64(r.Ahead+1) * math.Float64frombits(f.each.Load()))
 	v.Service = time.Duration(f.service.Load())
-	v.RetryAfter = quantise(v.Wait)
+	v.RetryAfter = quantise(min(v.Wait, time.Duration(f.hint.Load())))
 	return true
 }
 
@@ -109,6 +110,7 @@ func (s *Shedder) floodLocked(r *Request, v *Verdict) {
 	changeBits(&f.enough, enough)
 	changeBits(&f.enoughEach, each)
 	change(&f.service, int64(v.Service))
+	change(&f.hint, int64(m.adaptive.longestHint()))
 	if m.adaptive.apart {
 		changeBits(&f.own, m.adaptive.ownBound(v.Limit))
 	}
