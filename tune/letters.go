@@ -164,7 +164,7 @@ func (a *API) redrive(c *call) (any, *api.Problem) {
 	if q.Delay != "" {
 		var err error
 		if o.Delay, err = time.ParseDuration(q.Delay); err != nil || o.Delay < 0 {
-			return nil, malformed([]api.Fault{{Field: "delay", Value: clip(q.Delay), Bound: "must be a duration"}})
+			return nil, malformed([]api.Fault{{Field: "delay", Value: clip(q.Delay), Bound: "must be a duration of 0 or more, such as 10s"}})
 		}
 	}
 	if o.Identity, p = redrivenAs(q.As); p != nil {
