@@ -382,6 +382,9 @@ func (a *Adaptive) refuse(v *Verdict, rule Rule, limit, value float64) {
 		a.spend(1)
 	}
 	a.decline(v, rule, limit, value)
+	if a.gaps.places > 0 && rule != RuleKey {
+		v.RetryAfter = quantise(min(v.Wait, a.longestHint()))
+	}
 }
 
 // decline completes v to a refusal that is no sign of a queue at its bound.
@@ -389,11 +392,7 @@ func (a *Adaptive) decline(v *Verdict, rule Rule, limit, value float64) {
 	a.refused = true
 	v.Action, v.Rule, v.Reason = Refuse, rule, reason.Shed
 	v.Limit, v.Value = limit, value
-	hint := v.Wait
-	if rule != RuleKey {
-		hint = min(hint, a.longestHint())
-	}
-	v.RetryAfter = quantise(hint)
+	v.RetryAfter = quantise(v.Wait)
 }
 
 // Undo takes back an admission.

@@ -120,9 +120,6 @@ func (a *Adaptive) spend(n float64) {
 
 // count counts a request.
 func (a *Adaptive) count() {
-	if a.shed && a.load.Waiting == 0 {
-		a.noteGap()
-	}
 	a.habit.asked++
 	a.demand.ask(a.now, a.supply, a.k.demandJobs)
 }

@@ -32,7 +32,7 @@ const (
 
 func (a *Adaptive) gapUnit() float64 { return max(a.mean, float64(a.cfg.MinTarget)) }
 
-// noteGap looks at the time since the request before one that finds nothing waiting, while work is being refused.
+// noteGap looks at the time since the request before one that finds a worker idle, while work is being refused.
 func (a *Adaptive) noteGap() {
 	g, last, bound := &a.gaps, a.demand.last, a.bound()
 	gap := float64(a.now - last)

@@ -194,10 +194,14 @@ type class struct {
 
 // ask counts a request and returns its class, or nil without classes.
 func (a *Adaptive) ask(r *Request, l *Load) *class {
+	idle := l.Waiting == 0 && l.Busy < l.Concurrency
 	if !a.coming.here {
+		if idle && a.shed {
+			a.noteGap()
+		}
 		a.count()
 	}
-	if l.Waiting == 0 && l.Busy < l.Concurrency {
+	if idle {
 		a.spare(l)
 	}
 	if r.Classes <= 1 && r.Sender == "" {

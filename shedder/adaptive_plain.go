@@ -113,6 +113,9 @@ func (a *Adaptive) countSpares() {
 func (a *Adaptive) countSpare(l *Load) {
 	a.least = 0
 	a.leaving.Idle()
+	if a.shed {
+		a.noteGap()
+	}
 	a.count()
 	a.spare(l)
 }
