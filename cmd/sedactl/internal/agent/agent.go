@@ -189,18 +189,25 @@ func (k *keeper) carryOut(agent context.Context, of *api.StageDetail, d Decision
 	}
 	if k.troubled(agent, &k.unwritten, err) {
 		k.written = 0 // whoever has it may change it
-		p, refused := errors.AsType[*api.Problem](err)
-		if changes && (refused && p.Reason == api.Conflict || unanswered(err)) {
-			k.balked = began
-		}
-		if refused && p.Owner == nil && changes && due {
-			k.hold(ctx, resource, from)
+		if changes {
+			k.unchanged(ctx, of, err, began, due)
 		}
 		return
 	}
 	k.written, k.renewed = d.Concurrency, time.Now()
 	if changes {
 		k.tell(from, d.Concurrency, d.Why)
+	}
+}
+
+// unchanged follows up a change that was asked for at began, and has failed with err.
+func (k *keeper) unchanged(ctx context.Context, of *api.StageDetail, err error, began time.Time, due bool) {
+	p, refused := errors.AsType[*api.Problem](err)
+	if refused && p.Reason == api.Conflict || unanswered(err) {
+		k.balked = began
+	}
+	if refused && p.Owner == nil && due {
+		k.hold(ctx, of.Resource.Resource, of.Stage.Concurrency)
 	}
 }
 

@@ -13,13 +13,13 @@ import (
 func TestTheShortestLeaseOutlastsALookThatFails(t *testing.T) {
 	t.Parallel()
 	const every = 10 * time.Second
-	for failing := range time.Duration(3) {
+	for failing := range 3 {
 		synctest.Test(t, func(t *testing.T) {
 			p := newPlant(t, 4, busyFor(service))
 			begin := time.Now()
 			p.handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-				look := time.Since(begin) / every
-				time.Sleep((look + 1) * time.Millisecond)
+				look := int(time.Since(begin) / every)
+				time.Sleep(time.Duration(look+1) * time.Millisecond)
 				if look == failing+1 {
 					w.WriteHeader(http.StatusBadGateway)
 					return
