@@ -30,6 +30,7 @@ type pullState struct {
 	pauses    pauses       // likewise
 	unfilled  atomic.Int32 // likewise; see noteUnfilled
 	left      atomic.Int32 // so many of an ordered stage stayed behind at the last look
+	head      atomic.Int64 // of a part with a shedder: when its next envelope entered, headUnknown or headNone
 
 	// Of a whole, whose parts share MaxOutstanding; used without its lock.
 	held  atomic.Int32  // deliveries that are out

@@ -148,7 +148,7 @@ func TestTryReceiveFindsSomethingInShardsThatAreNeverEmpty(t *testing.T) {
 
 func TestNothingIsReceivedFromShardsThatPush(t *testing.T) {
 	onShards(t, "sharded", 2, func(t *testing.T, b *bus.Bus) {
-		s := bustest.Stage(t, b, "s", bus.StageConfig{}, ack)
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Shedder: shell(t, &asked{})}, ack)
 		_, err := s.Receive(t.Context())
 		require.ErrorIs(t, err, bus.ErrInvalid)
 		_, err = s.TryReceive()

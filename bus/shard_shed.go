@@ -83,6 +83,7 @@ func (s *Stage) noteLoadLocked() {
 	s.setTermLocked(seldomOutOfLine, s.outOfLineLocked())
 	s.setTermLocked(seldomDelayed, s.mu.delayed)
 	s.setTermLocked(seldomStarting, s.startingLocked())
+	s.noteHeadLocked()
 	if s.load.below != nil {
 		s.noteBelowLocked()
 	}

@@ -233,6 +233,11 @@ func (s *Stage) receiveFromParts(ctx context.Context, dst []*Lease) (int, error)
 func (s *Stage) tryReceiveFromParts(ctx context.Context, dst []*Lease) (n int, err error) {
 	place := s.place.Load()
 	first := s.turns.receive.take() % place.homes
+	if p := s.outOfTurn(place, first); p != nil {
+		if n, _ = p.tryReceive(ctx, dst); n == len(dst) { // an error is met again below
+			return n, nil
+		}
+	}
 	for i := range place.homes {
 		got, failed := place.at(first+i).tryReceive(ctx, dst[n:])
 		if i > 0 && n == 0 && got > 0 {

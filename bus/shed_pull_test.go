@@ -1,0 +1,110 @@
+package bus_test
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"strconv"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+)
+
+// pullers gives s so many consumers, each of which takes that long for an envelope.
+func pullers(t *testing.T, s *bus.Stage, n int, service time.Duration) {
+	t.Helper()
+	for range n {
+		go consumeEach(s, func(l *bus.Lease) {
+			time.Sleep(service)
+			assert.NoError(t, l.Ack())
+		})
+	}
+}
+
+// doubleLoad offers twice what so many workers can do, each envelope with a deadline of so many services.
+type doubleLoad struct {
+	workers  int
+	service  time.Duration
+	services int
+	fill     func(*bus.Envelope) // may be nil
+}
+
+// goodput is the share of the workers' time that goes into work which ends in time, once the overload stands.
+func (o doubleLoad) goodput(s *bus.Stage) float64 {
+	const rounds = 40
+	var inTime atomic.Int64
+	allowed := time.Duration(o.services) * o.service
+	for i := range 3 * rounds * 2 * o.workers {
+		began, counts := time.Now(), i >= 2*rounds*2*o.workers
+		e := &bus.Envelope{OnDone: func(r bus.Result) {
+			if counts && r.End == bus.Completed && time.Since(began) <= allowed {
+				inTime.Add(1)
+			}
+		}}
+		if e.SetDeadline(began.Add(allowed)); o.fill != nil {
+			o.fill(e)
+		}
+		_ = s.TryPublish(e)
+		time.Sleep(o.service / time.Duration(2*o.workers))
+	}
+	time.Sleep(allowed)
+	return float64(inTime.Load()) / float64(rounds*o.workers)
+}
+
+// The shedder predicts one wait for the stage. With equal turns, that of a shard with more keys was much longer.
+func TestConsumersOfShardsKeepTheWaitThatIsPredicted(t *testing.T) {
+	const workers, service = 16, 200 * time.Microsecond
+	for _, keys := range []int{7, 500} {
+		sheddingEverywhere(t, fmt.Sprint(keys, " keys"), func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "s", bus.StageConfig{Pull: true}, nil)
+			pullers(t, s, workers, service)
+			r := rand.New(rand.NewPCG(1, 2))
+			got := doubleLoad{workers, service, 5, func(e *bus.Envelope) { e.Key = strconv.Itoa(r.IntN(keys)) }}.goodput(s)
+			t.Logf("goodput %.3f", got)
+			assert.Greater(t, got, 0.95)
+			bustest.Drain(t, b)
+		})
+	}
+}
+
+// A retry is not in the queue by whose first envelope a shard is chosen.
+func TestRetryOnAShardIsNotLeftForTheOlderWorkOfAnother(t *testing.T) {
+	for _, key := range []string{"a", "b", "c"} { // not all are on the shard of the hot one
+		sheddingEverywhere(t, "key "+key, func(t *testing.T, b *bus.Bus) {
+			c := bus.StageConfig{Pull: true}
+			c.Retry.MaxAttempts = 2
+			s := bustest.Stage(t, b, "s", c, nil)
+			var held []*bus.Lease
+			for range 8 {
+				require.NoError(t, s.TryPublish(&bus.Envelope{Key: key}))
+				l, err := s.TryReceive()
+				require.NoError(t, err)
+				held = append(held, l)
+			}
+			for range 40 {
+				require.NoError(t, s.TryPublish(&bus.Envelope{Key: "hot"}))
+			}
+			time.Sleep(time.Millisecond)
+			for _, l := range held {
+				require.NoError(t, l.RetryAfter(0))
+			}
+			retries := 0
+			for range 4 * len(held) {
+				l, err := s.TryReceive()
+				require.NoError(t, err)
+				if l.Envelope().Key != "hot" {
+					retries++
+				}
+				require.NoError(t, l.Ack())
+			}
+			assert.Equal(t, len(held), retries)
+			pullers(t, s, 1, 0)
+			bustest.Drain(t, b)
+		})
+	}
+}
