@@ -206,7 +206,7 @@ func (s *Stage) boundHopsLocked() {
 		}
 		slack = int64(max(0, capacity-bound-m.delayed-m.keyed.paused()-max(0, m.parked)))
 		if m.desk != nil {
-			slack = max(0, slack-int64(m.executed)) // these hold their places, and do not wait
+			slack = max(0, slack-int64(m.executed+s.outLocked())) // these hold their places, and do not wait
 		}
 	}
 	slack = max(slack, s.beyond.Load())

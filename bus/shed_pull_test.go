@@ -108,3 +108,29 @@ func TestRetryOnAShardIsNotLeftForTheOlderWorkOfAnother(t *testing.T) {
 		})
 	}
 }
+
+// With Credit, what consumers hold keeps its place. It does not wait, so it is not in the queue at whose bound hops stop.
+func TestHopsAtTheBoundLeaveNoConsumerOfACreditStageIdle(t *testing.T) {
+	const consumers, bound = 8, 2
+	for _, shards := range []int{0, 4} {
+		bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+			c := bus.StageConfig{Pull: true, Full: bus.Credit, Credit: bus.CreditConfig{Window: 64}, Shedder: shell(t, &asked{bound: bound})}
+			s := bustest.Stage(t, b, "s", c, nil)
+			entry := bustest.Stage(t, b, "entry", bus.StageConfig{}, acknowledge)
+			bustest.Start(t, b)
+			pullers(t, s, consumers, time.Second)
+			for range 100 {
+				require.NoError(t, entry.TryPublish(&bus.Envelope{Slip: bus.Via("s")}))
+				time.Sleep(time.Millisecond)
+			}
+			var st bus.StageStats
+			s.ReadStats(&st)
+			assert.Equal(t, consumers, st.InFlight, "%d shards", shards)
+			if shards == 0 {
+				assert.LessOrEqual(t, st.Depth, bound+1)
+			}
+			pullers(t, s, 100, 0)
+			bustest.Drain(t, b)
+		})
+	}
+}
