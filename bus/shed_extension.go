@@ -155,8 +155,12 @@ func (s *Stage) toBacklog() int32 {
 // noteBacklogLocked is told of what has ended. Its own wait is not enough: that of a high class is short in any queue.
 func (s *Stage) noteBacklogLocked(done *shedder.Done) {
 	stay := done.Waiting - max(1, done.Concurrency-done.Busy) // the others start now
-	queue := float64(stay) * float64(s.mu.pace.mean) / float64(done.Concurrency)
-	if is := done.Waiting > 0 && max(float64(done.Wait), queue) >= float64(backlogFrom); is != s.door.backlog.Load() {
+	parked := s.mu.arrivals.Len()                             // a short queue goes on in the stages before
+	if parked > 0 && s.whole != nil {
+		parked *= s.whole.place.Load().homes // siblings are taken to be alike
+	}
+	queue := float64(stay+parked) * float64(s.mu.pace.mean) / float64(done.Concurrency)
+	if is := done.Waiting+parked > 0 && max(float64(done.Wait), queue) >= float64(backlogFrom); is != s.door.backlog.Load() {
 		s.door.backlog.Store(is)
 	}
 }

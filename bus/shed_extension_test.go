@@ -215,3 +215,20 @@ func TestAQuickBottleneckWithClassesThatHandlersChooseIsShedAtTheDoor(t *testing
 		require.Greater(t, bustest.Drain(t, b).Stats.Completed, uint64(all/2*95/100))
 	})
 }
+
+// A queue that is worked off in less than half a millisecond is no backlog by itself, but what is parked before it is.
+func TestHopsParkedAtAShortQueueAreABacklog(t *testing.T) {
+	const workers, service = 32, 200 * time.Microsecond
+	sheddingEverywhere(t, "pull", func(t *testing.T, b *bus.Bus) {
+		pullers(t, bustest.Stage(t, b, "store", bus.StageConfig{Pull: true, Capacity: 64}, nil), workers, service)
+		entry := bustest.Stage(t, b, "entry", bus.StageConfig{Concurrency: workers, Blocking: true}, func(_ context.Context, e *bus.Envelope) error {
+			time.Sleep(service / 8)
+			e.Push("store")
+			return nil
+		})
+		got := doubleLoad{workers: workers, service: service, services: 10}.goodput(entry)
+		t.Logf("goodput %.3f", got)
+		assert.Greater(t, got, 0.9)
+		bustest.Drain(t, b)
+	})
+}
