@@ -2,8 +2,11 @@ package shedhttp_test
 
 import (
 	"context"
+	"io"
 	"math/rand/v2"
 	"net/http"
+	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -104,4 +107,65 @@ func TestAHangUpAtTheDeadlineCountsAsLate(t *testing.T) {
 		d.offer(usualQuery, 4)
 		require.Greater(t, d.offer(usualQuery, 4), 75)
 	})
+}
+
+// Clients without keep-alive close their connection when they have the answer, however long its handler goes on.
+func TestAClientThatHasItsWholeAnswerHasNotHungUp(t *testing.T) {
+	const large = 64 << 10
+	write := func(w http.ResponseWriter, n int) { _, _ = w.Write(make([]byte, n)) }
+	copies := func(w http.ResponseWriter, n int) {
+		_, _ = io.CopyN(w, strings.NewReader(strings.Repeat("x", n)), int64(n))
+	}
+	flush := func(w http.ResponseWriter, n int) {
+		write(w, n)
+		_ = http.NewResponseController(w).Flush()
+	}
+	for name, c := range map[string]struct {
+		method             string
+		before             time.Duration
+		status, told, size int
+		send               func(http.ResponseWriter, int)
+		learnt, failed     int
+	}{
+		"flushed":          {status: 200, told: 2, size: 2, send: flush, learnt: 1},
+		"large":            {status: 200, told: large, size: large, send: write, learnt: 1},
+		"copied":           {status: 200, told: large, size: large, send: copies, learnt: 1},
+		"empty":            {status: 202, send: flush, learnt: 1},
+		"no content":       {status: 204, told: -1, send: flush, learnt: 1},
+		"not modified":     {status: 304, told: -1, send: flush, learnt: 1},
+		"head":             {method: http.MethodHead, status: 200, told: 2, send: flush, learnt: 1},
+		"an error":         {status: 500, told: 2, size: 2, send: flush, learnt: 1, failed: 1},
+		"a part":           {status: 200, told: 3, size: 2, send: flush},
+		"a stream":         {status: 200, told: -1, size: 2, send: flush},
+		"left in a buffer": {status: 200, told: 2, size: 2, send: write},
+		"after it left":    {before: 2 * patience, status: 200, told: 2, size: 2, send: flush},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				b := newBed(t, shedhttp.Config{}, 1, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+					time.Sleep(c.before)
+					if c.told >= 0 {
+						w.Header().Set("Content-Length", strconv.Itoa(c.told))
+					}
+					w.WriteHeader(c.status)
+					c.send(w, c.size)
+					<-r.Context().Done()
+				}))
+				ctx, cancel := context.WithTimeout(t.Context(), patience)
+				defer cancel()
+				r, err := http.NewRequestWithContext(ctx, c.method, "http://pipe/", http.NoBody)
+				require.NoError(t, err)
+				if res, err := b.client.Do(r); err == nil {
+					_, _ = io.Copy(io.Discard, res.Body)
+					_ = res.Body.Close()
+				}
+				synctest.Wait()
+				b.client.CloseIdleConnections()
+				synctest.Sleep(2 * patience)
+				b.settled()
+				learnt, failed := b.policy.learnt()
+				require.Equal(t, [2]int{c.learnt, c.failed}, [2]int{learnt, failed})
+			})
+		})
+	}
 }

@@ -5,19 +5,26 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"strconv"
 	"sync/atomic"
 
 	"github.com/sedabus/seda/shedder"
 )
 
-// recorder is a ResponseWriter that sees the status and a hijacking. It can do
+// serverBuffer is the size of net/http's buffer for a connection. A write that fits stays there until a flush.
+const serverBuffer = 4 << 10
+
+// recorder is a ResponseWriter that sees the status, the end of the answer and a hijacking. It can do
 // what the one below it can: see as.
 type recorder struct {
 	http.ResponseWriter
 
+	request  *http.Request
 	promise  shedder.Promise
 	released atomic.Bool // the place was given back
 	status   int         // written and read by the handler's goroutine; 0 is none yet
+	written  int64       // bytes of the body; likewise
+	answered bool        // the whole answer was sent while the client was there; likewise
 }
 
 // release gives the place back, once. Nothing is learnt from the request.
@@ -41,7 +48,9 @@ func (w *recorder) WriteHeader(status int) {
 // Write notes that the status is 200 if none was set.
 func (w *recorder) Write(b []byte) (int, error) {
 	w.ok()
-	return w.ResponseWriter.Write(b)
+	n, err := w.ResponseWriter.Write(b)
+	w.wrote(int64(n), err)
+	return n, err
 }
 
 // ReadFrom keeps the quick way from files to connections.
@@ -50,7 +59,29 @@ func (w *recorder) ReadFrom(src io.Reader) (int64, error) {
 	if n > 0 { // else the status is still open
 		w.ok()
 	}
+	w.wrote(n, err)
 	return n, err
+}
+
+func (w *recorder) wrote(n int64, err error) {
+	w.written += n
+	if err == nil && n > serverBuffer {
+		w.sent()
+	}
+}
+
+// sent is told that what was written is on its way. A client can tell that this is all
+// if the answer has no body, or one of a declared length.
+func (w *recorder) sent() {
+	if w.answered || w.request.Context().Err() != nil {
+		return
+	}
+	if w.request.Method == http.MethodHead || w.status == http.StatusNoContent || w.status == http.StatusNotModified {
+		w.answered = true
+	} else if length := w.Header().Get("Content-Length"); length != "" {
+		n, err := strconv.ParseInt(length, 10, 64)
+		w.answered = err == nil && n == w.written
+	}
 }
 
 func (w *recorder) ok() {
@@ -63,7 +94,11 @@ func (w *recorder) ok() {
 
 func (w *recorder) flush() error {
 	w.ok()
-	return http.NewResponseController(w.ResponseWriter).Flush()
+	err := http.NewResponseController(w.ResponseWriter).Flush()
+	if err == nil {
+		w.sent()
+	}
+	return err
 }
 
 func (w *recorder) hijack() (net.Conn, *bufio.ReadWriter, error) {

@@ -43,7 +43,8 @@
 // A client that goes away at its deadline counts as a failure. If it goes away earlier, no
 // service time is learnt, but the queue is shortened while most clients do that; see
 // [shedder.Promise.Done]. As always in net/http, a client's departure is noticed only after the
-// request body has been read.
+// request body has been read. A client that leaves with its whole answer while the handler goes on
+// has not gone away, provided that the answer has a Content-Length or no body.
 //
 // Put an http.TimeoutHandler around the Middleware, not inside it. It returns while its handler
 // is still running, so the place would be given back too early.
@@ -285,7 +286,7 @@ func (c *Config) deadline(timeout time.Duration) time.Duration {
 
 // serve calls the handler and settles p by what becomes of it.
 func (m *Middleware) serve(h http.Handler, w http.ResponseWriter, r *http.Request, p shedder.Promise) {
-	rec := &recorder{ResponseWriter: w, promise: p}
+	rec := &recorder{ResponseWriter: w, request: r, promise: p}
 	returned := false
 	defer func() {
 		if !returned { // a panic, or runtime.Goexit: it goes on
@@ -294,12 +295,14 @@ func (m *Middleware) serve(h http.Handler, w http.ResponseWriter, r *http.Reques
 	}()
 	h.ServeHTTP(rec.as(), r)
 	returned = true
+	ended := r.Context().Err()
+	gone := errors.Is(ended, context.Canceled)
 	switch {
 	case rec.released.Load():
-	case errors.Is(r.Context().Err(), context.Canceled):
+	case gone && !rec.answered:
 		p.Done(context.Canceled)
 	case rec.status >= http.StatusInternalServerError && !m.cfg.ServerErrorsPass,
-		r.Context().Err() != nil: // its time was over
+		ended != nil && !gone: // its time was over
 		p.Fail()
 	default:
 		p.Pass()
