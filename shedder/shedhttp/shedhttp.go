@@ -72,6 +72,10 @@
 // If an HTTP/2 request is refused while its trailers are on their way, net/http may close the connection
 // and fail all requests on it, as after any early answer. Let clients that send trailers use HTTP/1.
 //
+// The bodies of HTTP/3 requests are not read ahead, so uploads that share a connection can deadlock the server.
+// Give a connection room for all of its streams: with quic-go, set InitialConnectionReceiveWindow and
+// MaxConnectionReceiveWindow to MaxIncomingStreams times InitialStreamReceiveWindow or more.
+//
 // Do not let a request pass the same Shedder twice, as with a Wrap inside a Wrap. It would take
 // two places, and once all places are held by requests that wait for their second, the server
 // is deadlocked.
