@@ -27,6 +27,9 @@
 // body of the type application/problem+json (RFC 9457) with the members of [Problem]: the
 // deciding rule, its limit, and the value compared with it.
 //
+// Over HTTP/1, net/http may read up to 256 KiB of the body before it sends a refusal. A client that
+// sends its body slowly then gets the answer late, but holds no place meanwhile.
+//
 // Clients should add a random time of up to a second or more to Retry-After. Otherwise those that
 // are refused together come back together, and each time only a queue or a burst of them gets in.
 // With a rate of 100 a second and a burst of 10, 200 workers that started together got 10 a second
