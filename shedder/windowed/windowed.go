@@ -43,6 +43,12 @@
 // request arrives itself. A request refused although lower classes wait pushes
 // the newest of them out.
 //
+// A cold policy refuses nothing, and learns nothing from callers that leave early
+// without having told a deadline. So if an overload finds it cold and the queue
+// grows until all callers leave, nothing is done until the overload ends. To bound
+// that queue, chain it with a [shedder.Fixed] whose limit is worked off before
+// callers leave.
+//
 // # What importing it does
 //
 // The window is the RollingWindow of go-zero's core/collection. To import that
