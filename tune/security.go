@@ -140,9 +140,7 @@ func (a *API) known(r *http.Request) (id identity) {
 // checkSite refuses requests that a browser was made to send: by a name that
 // leads here although it is not ours, and from pages of elsewhere.
 func (a *API) checkSite(r *http.Request) *api.Problem {
-	addr, _ := r.Context().Value(http.LocalAddrContextKey).(net.Addr)
-	unix := addr != nil && addr.Network() == "unix"
-	if !unix && !a.ourHost(r.Host) {
+	if !a.ourHost(r.Host) { // on a unix socket too: a proxy or a tunnel may lead a browser there
 		return problem(http.StatusForbidden, api.Forbidden, fmt.Sprintf(
 			"this server does not answer to the Host %q: the program has to list the name in Options.Hosts, and a proxy in front has to pass the Host on", clip(r.Host)))
 	}

@@ -1,10 +1,12 @@
 package tune_test
 
 import (
+	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"encoding/json"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -84,6 +86,18 @@ func TestHostsThatAreAnswered(t *testing.T) {
 	}
 	_, err := tune.New(newBus(t), tune.Options{Hosts: []string{"ops.example:7030"}})
 	require.ErrorContains(t, err, `Options.Hosts is "ops.example:7030": must be a name without scheme and port`)
+}
+
+// A proxy or ssh -L leads a browser to a unix socket, and lends its user's role to every page.
+func TestHostsAreCheckedOnAUnixSocket(t *testing.T) {
+	a := newAPI(t, newBus(t), tune.Options{Open: true, Hosts: []string{"ops.example"}})
+	onSocket := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		a.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), http.LocalAddrContextKey, &net.UnixAddr{Net: "unix", Name: "seda.sock"})))
+	})
+	for host, code := range map[string]int{"localhost": 200, "127.0.0.1:7030": 200, "ops.example": 200, "evil.example:7030": 403} {
+		require.Equal(t, code, do(onSocket, "GET", "/v1/letters", "", "Host", host).Code, host)
+		require.Equal(t, code, do(onSocket, "PATCH", "/v1/stages/parse", write("ann", `{"batch":5}`, ""), "Host", host, "Origin", "http://"+host).Code, host)
+	}
 }
 
 func TestARevokedTokenLetsNobodyIn(t *testing.T) {

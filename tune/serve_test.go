@@ -272,7 +272,7 @@ func TestAUserOfTheSocketHasARole(t *testing.T) {
 			}}}
 			defer web.CloseIdleConnections()
 			for i, body := range []string{"", write("ann", `{"batch":5}`, "")} {
-				r, err := http.NewRequestWithContext(ctx, []string{"GET", "PATCH"}[i], "http://socket/v1/stages/parse", strings.NewReader(body))
+				r, err := http.NewRequestWithContext(ctx, []string{"GET", "PATCH"}[i], "http://localhost/v1/stages/parse", strings.NewReader(body))
 				require.NoError(t, err)
 				r.Header.Set("Content-Type", api.TypeJSON)
 				res, err := web.Do(r)
