@@ -8,12 +8,9 @@ const (
 	headNone    = math.MaxInt64 // nothing waits
 )
 
-// noteHeadLocked leaves since when the next envelope of s has waited. s is a part with a shedder.
+// noteHeadLocked leaves since when the next envelope of s has waited. s is a part with Pull and a shedder.
 func (s *Stage) noteHeadLocked() {
 	m := &s.mu
-	if m.pull == nil {
-		return
-	}
 	head := int64(headNone)
 	if m.ready.n > 0 || s.startableLocked() > m.q.Len() {
 		head = headUnknown

@@ -29,6 +29,7 @@ const (
 	seldomOutOfLine
 	seldomDelayed
 	seldomStarting
+	seldomFreeKeys
 	seldoms
 )
 
@@ -83,7 +84,10 @@ func (s *Stage) noteLoadLocked() {
 	s.setTermLocked(seldomOutOfLine, s.outOfLineLocked())
 	s.setTermLocked(seldomDelayed, s.mu.delayed)
 	s.setTermLocked(seldomStarting, s.startingLocked())
-	s.noteHeadLocked()
+	if s.mu.pull != nil {
+		s.noteHeadLocked()
+		s.setTermLocked(seldomFreeKeys, s.freeKeysLocked())
+	}
 	if s.load.below != nil {
 		s.noteBelowLocked()
 	}

@@ -357,12 +357,21 @@ func (s *Stage) freeForLocked(key string, l *shedder.Load) int {
 	return s.lessWantedLocked(free)
 }
 
-// idleLocked is how many of the handlers that s may use have nothing of it, or how many consumers have nothing.
+// idleLocked is how many of the handlers that s may use have nothing of it, or how many consumers
+// have nothing and will find nothing in the other parts.
 func (s *Stage) idleLocked() int {
 	if s.mu.pull != nil {
-		return s.workersLocked() - s.outstandingLocked()
+		return s.workersLocked() - s.outstandingLocked() - s.ofSiblingsLocked(seldomFreeKeys)
 	}
 	return s.mu.cfg.Concurrency - s.mu.executed
+}
+
+// freeKeysLocked is about how many envelopes of an ordered stage wait for a worker, and not for their key.
+func (s *Stage) freeKeysLocked() int {
+	if k := s.mu.keyed; k != nil {
+		return k.ready.n + s.mu.due.Len()
+	}
+	return 0
 }
 
 // waitsForKeysLocked says that a handler is free, and all that waits does so for its key.

@@ -134,3 +134,40 @@ func TestHopsAtTheBoundLeaveNoConsumerOfACreditStageIdle(t *testing.T) {
 		})
 	}
 }
+
+// A consumer that acks its batch one by one seems to have room most of the time. Each shard took that room for its
+// own, so that free keys passed a queue far above the bound, whoever had sent them.
+func TestShardsDoNotCountTheSameFreeConsumerTwice(t *testing.T) {
+	const consumers, service, load = 4, 10 * time.Millisecond, 5
+	sheddingEverywhere(t, "batches", func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Pull: true, Order: bus.ByKey}, nil)
+		for i := range consumers {
+			go func() {
+				r, batch := rand.New(rand.NewPCG(uint64(i), 1)), make([]*bus.Lease, 3)
+				for n, err := s.ReceiveBatch(t.Context(), batch); err == nil; n, err = s.ReceiveBatch(t.Context(), batch) {
+					for _, l := range batch[:n] {
+						time.Sleep(service/2 + time.Duration(r.Int64N(int64(service))))
+						assert.NoError(t, l.Ack())
+					}
+				}
+			}()
+		}
+		r, asked, refused := rand.New(rand.NewPCG(1, 2)), 0, 0
+		for i := range 8000 {
+			sender := "flood"
+			if r.IntN(4*load) == 0 { // a quarter of the capacity
+				sender = "modest"
+			}
+			err := s.TryPublish(&bus.Envelope{Key: strconv.Itoa(i), Meta: &bus.Meta{Sender: sender}})
+			if sender == "modest" && i >= 4000 {
+				if asked++; err != nil {
+					refused++
+				}
+			}
+			time.Sleep(time.Duration(r.ExpFloat64() * float64(service) / consumers / load))
+		}
+		t.Logf("%d of %d refused", refused, asked)
+		assert.Less(t, refused, asked/10)
+		bustest.Drain(t, b)
+	})
+}
