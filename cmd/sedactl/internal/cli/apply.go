@@ -40,8 +40,10 @@ Settings that the file does not name stay. First the server checks everything an
 the differences are shown; nothing is changed if any of it is refused, or with
 --dry-run. If a change fails after that, because somebody else was quicker, those
 before it are taken back; but dead letters that a lower letters_max_* has deleted
-stay gone. The notes of a dry run, such as where a window ends, go by the other
-resources as they are, not as the file would make them.`
+stay gone. The check and the notes of a dry run, such as where a window ends, go
+by the other resources as they are, not as the file would make them. So where a
+stage may have no more handlers than there are shards, change the two one after
+the other, or give it the concurrency 0, which follows the shards.`
 
 // declaration is a file of settings.
 type declaration struct {
