@@ -68,7 +68,7 @@ const stuckLooks = 8
 // ended, nobody knows how long is too long.
 func (s *Stage) watchForStuckLocked() {
 	m, k, r := &s.mu, s.mu.keyed, &s.mu.desk.paused
-	if k == nil || m.executed+k.guests == 0 || m.pace.borne == 0 || m.cfg.Credit.Window != 0 {
+	if k == nil || m.executed+k.guests+s.outLocked() == 0 || m.pace.borne == 0 || m.cfg.Credit.Window != 0 {
 		return
 	}
 	if (!k.onlyFollowers() || k.stuck) && k.aside <= r.most {

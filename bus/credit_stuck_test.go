@@ -23,15 +23,35 @@ func TestACallThatHangsDoesNotStopTheProducerOfOtherKeys(t *testing.T) {
 		"shards":             {Shards: 4},
 		"shards and shedder": {Shards: 4, NewShedder: shedder.Default},
 	} {
-		t.Run(name, func(t *testing.T) { bustest.Run(t, c, feedBesideAHungCall) })
+		for _, pull := range []bool{false, true} {
+			t.Run(fmt.Sprint(name, ", pull ", pull), func(t *testing.T) {
+				bustest.Run(t, c, func(t *testing.T, b *bus.Bus) { feedBesideAHungCall(t, b, pull) })
+			})
+		}
 	}
 }
 
-func feedBesideAHungCall(t *testing.T, b *bus.Bus) {
+// eightWorkers makes a stage with Credit and ByKey, in which eight handlers or eight consumers call h.
+func eightWorkers(t *testing.T, b *bus.Bus, pull bool, h bus.Handler) *bus.Stage {
+	t.Helper()
+	if !pull {
+		return bustest.Stage(t, b, "deliver", bus.StageConfig{Full: bus.Credit, Order: bus.ByKey, Blocking: true, Concurrency: 8}, h)
+	}
+	s := bustest.Stage(t, b, "deliver", bus.StageConfig{Full: bus.Credit, Order: bus.ByKey, Pull: true}, nil)
+	for range 8 {
+		go consumeEach(s, func(l *bus.Lease) {
+			if h(l.Context(), l.Envelope()) == nil {
+				assert.NoError(t, l.Ack())
+			}
+		})
+	}
+	return s
+}
+
+func feedBesideAHungCall(t *testing.T, b *bus.Bus, pull bool) {
 	const envelopes, warm, gap = 1500, 200, 4 * time.Millisecond
 	gate := bustest.NewGate()
-	c := bus.StageConfig{Full: bus.Credit, Order: bus.ByKey, Blocking: true, Concurrency: 8}
-	s := bustest.Stage(t, b, "deliver", c, func(ctx context.Context, e *bus.Envelope) error {
+	s := eightWorkers(t, b, pull, func(ctx context.Context, e *bus.Envelope) error {
 		if time.Sleep(10 * time.Millisecond); e.Key == "hangs" {
 			return gate.Wait(ctx)
 		}

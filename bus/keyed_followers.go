@@ -9,7 +9,7 @@ import (
 type followers struct {
 	fifo
 	delayed bool     // it is held by a retry that waits for its time
-	stuck   bool     // or, with delayed, by a handler that does not return
+	stuck   bool     // or, with delayed, by a handler that does not return or a consumer that does not settle
 	at      int32    // its place in the sideLists, from 1; 0 is none
 	guest   *passage // or by a handler on another shard
 }

@@ -329,6 +329,23 @@ func (s *Stage) findStuckLocked(now int64) {
 			k.began = min(k.began, side.guest.start)
 		}
 	}
+	if m.pull != nil {
+		s.findStuckLeasesLocked(now, limit)
+	}
+}
+
+// findStuckLeasesLocked does the same for the keys that consumers hold.
+func (s *Stage) findStuckLeasesLocked(now, limit int64) {
+	k := s.mu.keyed
+	for _, l := range s.mu.pull.out {
+		switch {
+		case l.slot == nil:
+		case now-l.start > limit:
+			s.stickLocked(l.slot.held[l.key], now-l.start)
+		default:
+			k.began = min(k.began, l.start)
+		}
+	}
 }
 
 // stickLocked pauses the line behind a call that has taken so long. side may be nil.
