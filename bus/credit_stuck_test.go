@@ -262,3 +262,19 @@ func TestAStuckKeyGetsRoomOnANewShard(t *testing.T) {
 		}
 	}
 }
+
+// A consumer that acks all that it has every few seconds is not stuck, although nothing has been measured at first.
+func TestFirstDeliveriesOfSecondsGetNoRoomForTheirLines(t *testing.T) {
+	sheddingEverywhere(t, "pull", func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "deliver", bus.StageConfig{Full: bus.Credit, Order: bus.ByKey, Pull: true}, nil)
+		pullers(t, s, 8, 5*time.Second)
+		first := windowNowOf(s)
+		for range 1000 {
+			_ = s.TryPublish(&bus.Envelope{Key: "k"})
+			time.Sleep(4 * time.Millisecond)
+		}
+		assert.LessOrEqual(t, windowNowOf(s), first)
+		time.Sleep(2 * time.Hour)
+		bustest.Drain(t, b)
+	})
+}

@@ -329,7 +329,7 @@ func (s *Stage) findStuckLocked(now int64) {
 			k.began = min(k.began, side.guest.start)
 		}
 	}
-	if m.pull != nil {
+	if m.pull != nil && m.pace.borne != 0 { // some consumers settle all that they have every few seconds
 		s.findStuckLeasesLocked(now, limit)
 	}
 }
@@ -346,6 +346,8 @@ func (s *Stage) findStuckLeasesLocked(now, limit int64) {
 			k.began = min(k.began, l.start)
 		}
 	}
+	// There may be so many that another one is due at each publish: the next look is put off.
+	k.began = max(k.began, now-limit+limit/stuckLooks-1)
 }
 
 // stickLocked pauses the line behind a call that has taken so long. side may be nil.

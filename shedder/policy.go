@@ -77,10 +77,11 @@ type Request struct {
 	// Inbound work may still take that worker.
 	Passes bool
 	// Paused says that those in Behind are not being worked off: their key is held by a retry
-	// that waits for its time, or by a handler that is stuck. The bus sets it with Aside.
+	// that waits for its time, or by a handler or pull consumer that is stuck. The bus sets it
+	// with Aside.
 	Paused bool
-	// Stuck says that the key is Paused by a stuck handler. The units in Behind are then part
-	// of Waiting, not of Aside.
+	// Stuck says that the key is Paused by a stuck handler or consumer. The units in Behind are
+	// then part of Waiting, not of Aside.
 	Stuck bool
 	// Obstructs says, with Later, that the work would take a place from other branches. The
 	// previous stage has work for those too, and what waits there for room in a next stage,
