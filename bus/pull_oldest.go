@@ -22,17 +22,28 @@ func (s *Stage) noteHeadLocked() {
 	}
 }
 
-// outOfTurn returns the part whose next envelope has waited longer than that of the part in turn, and longest
-// of all, or nil. The shedder's prediction of the wait holds only if the parts are served like one queue.
-func (s *Stage) outOfTurn(place *placement, turn int) (oldest *Stage) {
-	if s.mu.pull == nil || s.shed == nil || !s.shed.Sheds() {
-		return nil
+// byAge says that consumers serve the parts of s like one queue, as the shedder's prediction of the wait assumes.
+func (s *Stage) byAge() bool { return s.mu.pull != nil && s.shed != nil && s.shed.Sheds() }
+
+// passEmptyTurns moves the turn on to a part that has work, if any has. A part whose head is unknown
+// is served only in its turn, and would get none of those that the empty ones leave.
+func (s *Stage) passEmptyTurns(place *placement, turn int) int {
+	for i := range place.homes {
+		if place.at(turn+i).mu.pull.head.Load() != headNone {
+			s.turns.receive.skip(i)
+			return turn + i
+		}
 	}
-	since := place.at(turn).mu.pull.head.Load()
-	for i := 1; i < place.homes && since != headUnknown; i++ {
-		p := place.at(turn + i)
-		if head := p.mu.pull.head.Load(); head != headUnknown && head < since {
-			oldest, since = p, head
+	return turn
+}
+
+// longerWaiting returns the part whose next envelope has waited longest, if that is longer than that of the part in turn, or nil.
+func (p *placement) longerWaiting(turn int) (oldest *Stage) {
+	since := p.at(turn).mu.pull.head.Load()
+	for i := 1; i < p.homes && since != headUnknown; i++ {
+		o := p.at(turn + i)
+		if head := o.mu.pull.head.Load(); head != headUnknown && head < since {
+			oldest, since = o, head
 		}
 	}
 	return oldest

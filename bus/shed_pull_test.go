@@ -72,7 +72,7 @@ func TestConsumersOfShardsKeepTheWaitThatIsPredicted(t *testing.T) {
 	}
 }
 
-// A retry is not in the queue by whose first envelope a shard is chosen.
+// A retry is not in the queue by whose first envelope a shard is chosen. Its shard has every other turn beside one that has work.
 func TestRetryOnAShardIsNotLeftForTheOlderWorkOfAnother(t *testing.T) {
 	for _, key := range []string{"a", "b", "c"} { // not all are on the shard of the hot one
 		sheddingEverywhere(t, "key "+key, func(t *testing.T, b *bus.Bus) {
@@ -94,7 +94,7 @@ func TestRetryOnAShardIsNotLeftForTheOlderWorkOfAnother(t *testing.T) {
 				require.NoError(t, l.RetryAfter(0))
 			}
 			retries := 0
-			for range 4 * len(held) {
+			for range 2 * len(held) {
 				l, err := s.TryReceive()
 				require.NoError(t, err)
 				if l.Envelope().Key != "hot" {

@@ -230,12 +230,16 @@ func (s *Stage) receiveFromParts(ctx context.Context, dst []*Lease) (int, error)
 
 // tryReceiveFromParts passes the turn to the part behind the first that had something. A look in vain
 // uses none up: with one between any two deliveries, every other part would never have its turn.
+// While a shedder is on, a part that has waited longer comes before the one in turn.
 func (s *Stage) tryReceiveFromParts(ctx context.Context, dst []*Lease) (n int, err error) {
 	place := s.place.Load()
 	first := s.turns.receive.take() % place.homes
-	if p := s.outOfTurn(place, first); p != nil {
-		if n, _ = p.tryReceive(ctx, dst); n == len(dst) { // an error is met again below
-			return n, nil
+	if s.byAge() {
+		first = s.passEmptyTurns(place, first)
+		if p := place.longerWaiting(first); p != nil {
+			if n, _ = p.tryReceive(ctx, dst); n == len(dst) { // an error is met again below
+				return n, nil
+			}
 		}
 	}
 	for i := range place.homes {
