@@ -148,10 +148,12 @@ func TestTryReceiveFindsSomethingInShardsThatAreNeverEmpty(t *testing.T) {
 
 func TestNothingIsReceivedFromShardsThatPush(t *testing.T) {
 	onShards(t, "sharded", 2, func(t *testing.T, b *bus.Bus) {
-		s := bustest.Stage(t, b, "s", bus.StageConfig{Shedder: shell(t, &asked{})}, ack)
-		_, err := s.Receive(t.Context())
-		require.ErrorIs(t, err, bus.ErrInvalid)
-		_, err = s.TryReceive()
-		require.ErrorIs(t, err, bus.ErrInvalid)
+		for name, c := range map[string]bus.StageConfig{"plain": {}, "shedding": {Shedder: shell(t, &asked{})}} {
+			s := bustest.Stage(t, b, name, c, ack)
+			_, err := s.Receive(t.Context())
+			require.ErrorIs(t, err, bus.ErrInvalid, name)
+			_, err = s.TryReceive()
+			require.ErrorIs(t, err, bus.ErrInvalid, name)
+		}
 	})
 }
