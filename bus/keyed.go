@@ -41,7 +41,7 @@ type keyed struct {
 	guests int  // keys that are held for handlers on other shards
 
 	// began is the bus clock before which no claim was made but those known to be stuck: there may be
-	// thousands, and each publish beside a shedder asks.
+	// thousands, and each publish beside a shedder asks. For leases it may be later, see findStuckLeasesLocked.
 	began int64
 }
 

@@ -24,7 +24,7 @@ func (slot *keySlot) resumedOf(key string) int {
 	return 0
 }
 
-// paused is how many follow a retry that waits for its time, or a stuck handler. k may be nil.
+// paused is how many follow a retry that waits for its time, or a stuck handler or consumer. k may be nil.
 func (k *keyed) paused() int {
 	if k == nil {
 		return 0
@@ -32,7 +32,7 @@ func (k *keyed) paused() int {
 	return k.aside
 }
 
-// pauses says that key is held by a retry that waits for its time, or by a stuck handler. k may be nil.
+// pauses says that key is held by a retry that waits for its time, or by a stuck handler or consumer. k may be nil.
 func (k *keyed) pauses(key string) bool {
 	if k.paused() == 0 {
 		return false

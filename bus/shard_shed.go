@@ -29,7 +29,7 @@ const (
 	seldomOutOfLine
 	seldomDelayed
 	seldomStarting
-	seldomFreeKeys
+	seldomFreeKeys // not seldom, but only of an ordered pull stage, whose parts share a count of deliveries anyway
 	seldoms
 )
 
