@@ -142,7 +142,7 @@ func (a *API) known(r *http.Request) (id identity) {
 func (a *API) checkSite(r *http.Request) *api.Problem {
 	if !a.ourHost(r.Host) { // on a unix socket too: a proxy or a tunnel may lead a browser there
 		return problem(http.StatusForbidden, api.Forbidden, fmt.Sprintf(
-			"this server does not answer to the Host %q: the program has to list the name in Options.Hosts, and a proxy in front has to pass the Host on", clip(r.Host)))
+			"this server does not answer to the Host %q: use localhost, or the program has to list the name in Options.Hosts, and a proxy in front has to pass the Host on", clip(r.Host)))
 	}
 	if s := r.Header.Get("Sec-Fetch-Site"); s != "" && s != "same-origin" && s != "none" {
 		return problem(http.StatusForbidden, api.Forbidden, "requests from pages of another site are refused")
