@@ -32,6 +32,14 @@ func (k *keyed) paused() int {
 	return k.aside
 }
 
+// inSides is how many are known to follow a key that is held. k may be nil.
+func (k *keyed) inSides() int {
+	if k == nil || k.serial {
+		return 0
+	}
+	return k.n - k.inSlots()
+}
+
 // pauses says that key is held by a retry that waits for its time, or by a stuck handler or consumer. k may be nil.
 func (k *keyed) pauses(key string) bool {
 	if k.paused() == 0 {

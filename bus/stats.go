@@ -106,6 +106,10 @@ type StageStats struct {
 	InFlight  int
 	Delayed   int // of Depth: retries and publishes for later that are not due yet
 	Postponed int // of Delayed: publishes for later, and letters redriven for later
+	// BehindKeys is the part of Depth that is known to wait for its key, which a call, a delivery
+	// or a retry has. That is known of an envelope once a free handler or consumer has passed it
+	// over, and not while fast handlers claim several keys at once. It is 0 with InOrder.
+	BehindKeys int
 	// Parked is the part of Depth that was acknowledged, but whose next stage is full, or at
 	// the bound of its shedder or its credit window.
 	Parked int
@@ -430,6 +434,7 @@ func (s *Stage) readGaugesLocked(dst *StageStats, now int64) {
 	if first := s.oldestLocked(); first != 0 {
 		dst.OldestWaiting = time.Duration(max(0, now-first))
 	}
+	dst.BehindKeys = m.keyed.inSides() + m.locks.Len()
 	s.readInFlightLocked(dst, now)
 	m.maxInFlight = max(m.maxInFlight, dst.InFlight) // no claim counts what waits for the journal or a hook
 	dst.MaxInFlight = m.maxInFlight

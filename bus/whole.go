@@ -149,6 +149,7 @@ func (s *StageStats) setDepth(n int) {
 	s.Delayed = min(s.Delayed, n)
 	s.Postponed = min(s.Postponed, s.Delayed)
 	s.Parked = min(s.Parked, n-s.Delayed)
+	s.BehindKeys = min(s.BehindKeys, n-s.Delayed-s.Parked)
 }
 
 // add adds another part's reading.
@@ -181,10 +182,20 @@ func (s *StageStats) add(o *StageStats) {
 	s.Stalled += o.Stalled
 	s.Stalls += o.Stalls
 	s.Detached += o.Detached
+	s.addGauges(o)
+	s.Wait.h.Merge(&o.Wait.h)
+	s.Service.h.Merge(&o.Service.h)
+	s.Total.h.Merge(&o.Total.h)
+	s.Batch = max(s.Batch, o.Batch)
+	s.addHeat(o)
+}
+
+func (s *StageStats) addGauges(o *StageStats) {
 	s.Depth += o.Depth
 	s.InFlight += o.InFlight
 	s.Delayed += o.Delayed
 	s.Postponed += o.Postponed
+	s.BehindKeys += o.BehindKeys
 	s.Parked += o.Parked
 	s.Lagging += o.Lagging
 	s.Holding += o.Holding
@@ -199,11 +210,6 @@ func (s *StageStats) add(o *StageStats) {
 	s.OldestWaiting = max(s.OldestWaiting, o.OldestWaiting)
 	s.OldestInFlight = max(s.OldestInFlight, o.OldestInFlight)
 	s.InFlightSeconds += o.InFlightSeconds
-	s.Wait.h.Merge(&o.Wait.h)
-	s.Service.h.Merge(&o.Service.h)
-	s.Total.h.Merge(&o.Total.h)
-	s.Batch = max(s.Batch, o.Batch)
-	s.addHeat(o)
 }
 
 // awaitRoomInParts waits for room in the part that a publish from here goes to.
