@@ -183,6 +183,19 @@ func TestEveryChartHasAScale(t *testing.T) {
 	require.Empty(t, evaluate[[]int](p, "without"), "the axis says only 0")
 }
 
+// The second point comes five seconds later, and the page asks every five.
+func TestTheFirstPointOfAChartIsDrawn(t *testing.T) {
+	t.Parallel()
+	p := openPage(t, serveUI(t, newShop(t).bus, tune.Options{Open: true}))
+	p.with("chart.js", `
+		const box = document.body.appendChild(document.createElement("div"));
+		render(html`+"`"+`<${m.Chart} points=${[{ at: "2030-01-02T03:04:05Z", in: 70 }]} series=${[{ name: "in", of: "in", colour: "bad" }]} />`+"`"+`, box);
+		await new Promise((done) => { setTimeout(done); });
+		const canvas = box.querySelector("canvas"), { data } = canvas.getContext("2d").getImageData(0, 0, canvas.width, canvas.height);
+		window.red = data.some((r, i) => i % 4 === 0 && data[i + 3] > 200 && r > data[i + 2] + 60);`)
+	require.True(t, evaluate[bool](p, "red"))
+}
+
 // The share of the time of fewer handlers would ask for yet more.
 func TestAdviceIsOfTheHandlersThatThereAre(t *testing.T) {
 	t.Parallel()

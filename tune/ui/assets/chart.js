@@ -37,7 +37,7 @@ export function Chart({ label, points, series, unit = '', height = 90, beside, p
         { ...axis, size: 22, gap: 4, space: 70, incrs: [60, 120, 300], values: '{HH}:{mm}', grid: { show: false } },
         { ...axis, size: 52, gap: 4, space: 24, values: (u, all) => all.map((v) => (unit === 's' ? time(v) : count(v))) },
       ],
-      series: [{}, ...series.map((s) => ({ label: s.name, stroke: css(s.colour), fill: s.fill ? css(s.colour) + '33' : undefined, width: 1.5, points: { show: false } }))],
+      series: [{}, ...series.map((s) => ({ label: s.name, stroke: css(s.colour), fill: s.fill ? css(s.colour) + '33' : undefined, width: 1.5, points: { show: hasOnePoint, size: 5, fill: css(s.colour) } }))],
       hooks: { setCursor: [(u) => mark(u.cursor.idx)] },
     }, data(points, series, unit), box.current);
     const read = box.current.parentElement.querySelectorAll('[data-value]');
@@ -60,6 +60,9 @@ export function Chart({ label, points, series, unit = '', height = 90, beside, p
 }
 
 const number = (v, unit) => (unit === 's' ? seconds(v) : v);
+
+// hasOnePoint says that series i makes no line yet.
+const hasOnePoint = (plot, i) => plot.data[i].filter((v) => v != null).length === 1;
 
 const spans = [120, 300, 900]; // seconds
 
