@@ -107,6 +107,9 @@ func (a *API) heldUp(s *bus.StageStats) (text string) {
 	if a.journalHangs() {
 		text += "; the journal hangs, and more handlers would wait for it too"
 	}
+	if straggles(s) {
+		text += fmt.Sprintf("; a call has run for %s, far longer than others", s.OldestInFlight.Round(time.Second))
+	}
 	switch a.waitsFor(s) {
 	case api.WaitsForSubscribers:
 		text += "; it waits for a subscriber that is full"
@@ -121,9 +124,16 @@ func (a *API) heldUp(s *bus.StageStats) (text string) {
 	case api.WaitsForDependency:
 		text += "; its handlers are held up by something that they use, so that more of them do not help"
 	case api.WaitsForKeys:
-		text += "; it waits for keys that are being handled, so that more handlers do not help"
+		text += "; it waits for keys that are being handled, so that more " + workersOf(s) + " do not help"
 	}
 	return text
+}
+
+func workersOf(s *bus.StageStats) string {
+	if s.Pull {
+		return "consumers"
+	}
+	return "handlers"
 }
 
 // creditBound names the setting that bounds the credits of a stage, if these bound its handlers,
@@ -178,10 +188,10 @@ func (a *API) waitsFor(s *bus.StageStats) string {
 		return api.WaitsForMaxHandlers
 	case topic || s.OldestWaiting < noChance:
 		return ""
-	case s.Pull:
-		return api.WaitsForConsumers
 	case lacksKeys(s, a.bus.Shards()):
 		return api.WaitsForKeys
+	case s.Pull:
+		return api.WaitsForConsumers
 	}
 	return ""
 }
@@ -205,7 +215,11 @@ func (a *API) lacksCredits(s *bus.StageStats) bool {
 // lacksKeys says of work that waits beside a free handler that its keys are taken. With no more
 // handlers than shards it may wait for its shard instead, beside which further ones would run.
 // An executor that is between two calls is not in flight, and not free either; one that was started in vain is.
+// Whether a consumer is free nobody knows, so that a pull stage goes by what most of its work waits for.
 func lacksKeys(s *bus.StageStats, shards int) bool {
+	if s.Pull {
+		return 2*s.BehindKeys > s.Depth-s.Delayed-s.Parked
+	}
 	taken := s.InFlight > 0 || s.Executors > s.Spare || s.Delayed > s.Postponed // else it has no handler, or no room in a next stage
 	return (s.Order == bus.ByKey || s.HotKeyShare > 0) && taken && s.Concurrency > max(shards, s.Executors-s.Spare)
 }

@@ -74,3 +74,18 @@ func (a *API) journalHangs() (hangs bool) {
 	}
 	return hangs
 }
+
+// A straggler has run for stragglerLeast and for stragglerTimes the 99th percentile of calls. It has also run
+// for twice the longest, or else for stragglerPatience.
+const (
+	stragglerLeast    = 10 * time.Second
+	stragglerTimes    = 10
+	stragglerPatience = 5 * time.Minute
+)
+
+// straggles says that the oldest call or delivery of a stage takes far longer than those that have ended.
+func straggles(s *bus.StageStats) bool {
+	age := s.OldestInFlight
+	return age >= stragglerLeast && s.Service.Count() > 0 && age/stragglerTimes >= s.Service.Quantile(.99) &&
+		(age/2 >= s.Service.Max() || age >= stragglerPatience)
+}

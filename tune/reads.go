@@ -102,6 +102,7 @@ func (a *API) wireStage(s *bus.StageStats) api.Stage {
 		Abandoned: s.Abandoned, Dropped: byReason(&s.Dropped), Refused: byReason(&s.Refused),
 		Delivered: s.Delivered, Nacked: s.Nacked, Retried: s.Retried,
 		OldestWait: s.OldestWaiting.String(), OldestCall: s.OldestInFlight.String(), Wait: wireTiming(&s.Wait), Service: wireTiming(&s.Service),
+		BehindKeys: s.BehindKeys, Straggler: straggles(s),
 	}
 	if n := a.bus.Shards(); n > 0 { // the key itself is data of envelopes, and stays away from here
 		out.Heat = &api.Heat{Shards: n, Shard: s.HotShard, ShardShare: s.HotShardShare, KeyShare: s.HotKeyShare}

@@ -275,6 +275,28 @@ func TestWhatHangsIsTheFirstThingSaid(t *testing.T) {
 	p.shows("Healthy")
 }
 
+// Other keys go on, so that the stage does not stand still.
+func TestACallThatMayHangIsNotHealthy(t *testing.T) {
+	t.Parallel()
+	address, now := serveScripted(t)
+	set := func(second int64, s api.Stage) {
+		s.Name, s.Capacity, s.Concurrency, s.Delivered = "pay", 256, 4, uint64(second)
+		s.Depth, s.BehindKeys, s.OldestCall, s.Service = 12, 12, "42s", api.Timing{Count: 900, Mean: "2ms", P99: "5ms"}
+		now.Store(&api.Stages{At: time.Unix(second, 0), Stages: []api.Stage{s}})
+	}
+	set(30, api.Stage{})
+	p := openPage(t, address)
+	p.shows("One moment")
+	set(31, api.Stage{Straggler: true})
+	p.shows("Work in pay may hang")
+	p.shows("A call has run for 42 s; most take up to 5 ms. 12 envelopes wait for a key that is taken.")
+	set(32, api.Stage{Straggler: true, Pull: true, WaitsFor: api.WaitsForKeys})
+	p.shows("A consumer has held a delivery for 42 s")
+	p.shows("More consumers would not help")
+	set(33, api.Stage{})
+	p.shows("Healthy")
+}
+
 // All work of such a bus completes.
 func TestAJournalThatFailsIsNotHealthy(t *testing.T) {
 	t.Parallel()

@@ -35,7 +35,8 @@ type Stage struct {
 	Depth      int               `json:"depth"`
 	InFlight   int               `json:"in_flight"`
 	Delayed    int               `json:"delayed"`
-	Postponed  int               `json:"postponed,omitempty"` // the part of delayed that was published or redriven for later; the rest are retries
+	Postponed  int               `json:"postponed,omitempty"`   // the part of delayed that was published or redriven for later; the rest are retries
+	BehindKeys int               `json:"behind_keys,omitempty"` // the part of depth that is known to wait for its key, which a call, a delivery or a retry has
 	Parked     int               `json:"parked"`
 	Waiters    int               `json:"waiters"`
 	Stuck      int               `json:"stuck"`
@@ -53,6 +54,7 @@ type Stage struct {
 	OldestWait string            `json:"oldest_waiting"`
 	Running    float64           `json:"in_flight_seconds,omitempty"` // the total age of the calls in progress, which service does not include yet
 	OldestCall string            `json:"oldest_in_flight,omitempty"`  // the age of the oldest call or delivery in progress
+	Straggler  bool              `json:"straggler,omitempty"`         // the oldest call or delivery takes far longer than those that have ended, and may hang
 	Wait       Timing            `json:"wait"`
 	Service    Timing            `json:"service"`
 	Heat       *Heat             `json:"heat,omitempty"` // only if the bus has shards

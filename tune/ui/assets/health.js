@@ -34,6 +34,8 @@ export function judge(s, r, point, held = []) {
   if (s.stuck) note('bad', `${plural(s.stuck, 'handler')} cancelled or over the time limit, and not back.`, 1e6);
   const still = standsStill(s, r);
   if (still) note('warn', `Nothing is started, and work has waited for ${time(s.oldest_waiting)}.${whoHolds(s)}`, 1e5);
+  const straggles = Boolean(s.straggler) && !s.stuck && !still && !held.length; // else it has been said
+  if (straggles) note('warn', straggler(s), 1e4);
   // Hops and publishers wait for a moment in a healthy bus, too: one look does not tell.
   if (s.waiters && !r.newWaiters) note('warn', `${plural(s.waiters, 'publisher')} ${s.waiters === 1 ? 'waits' : 'wait'} for room.`, s.waiters);
   if (!sum && s.depth >= 0.8 * s.capacity && s.capacity > 1) note('warn', `The queue is ${share(Math.min(1, s.depth / s.capacity))} full.`, 1);
@@ -43,7 +45,7 @@ export function judge(s, r, point, held = []) {
   if (s.parked && !r.newlyParked) note('warn', `${plural(s.parked, 'envelope')} done here. The next stage is full, or its shedder or credits let no more in.`, 1);
   if (theirs.length) note('warn', toldNo(theirs), 0);
   notes.sort((a, b) => rank[b.level] - rank[a.level] || b.weight - a.weight);
-  return { level: notes[0]?.level ?? 'ok', notes, still, ...loadOf(s, busyOf(s, point)), refuses: forLoad, weight: notes[0]?.weight ?? 0 };
+  return { level: notes[0]?.level ?? 'ok', notes, still, straggles, ...loadOf(s, busyOf(s, point)), refuses: forLoad, weight: notes[0]?.weight ?? 0 };
 }
 
 const toldNo = (refused) => `Publishers are told no, ${perSecond(refused.reduce((n, x) => n + x.rate, 0))}: ${refused.map((x) => why(x.why)).join('; ')}.`;
@@ -78,6 +80,12 @@ function standsStill(s, r) {
 
 const inFirstCall = (s) => !s.service.count && seconds(s.oldest_in_flight) > 0;
 
+function straggler(s) {
+  const what = s.pull ? `A consumer has held a delivery for ${time(s.oldest_in_flight)}` : `A call has run for ${time(s.oldest_in_flight)}`;
+  const behind = s.behind_keys ? ` ${plural(s.behind_keys, 'envelope')} ${s.behind_keys === 1 ? 'waits' : 'wait'} for a key that is taken.` : '';
+  return `${what}; most take up to ${time(s.service.p99)}.${behind}`;
+}
+
 function whoHolds(s) {
   if (s.parked) return '';
   if (s.pull) return s.in_flight ? ` Its consumers hold ${count(s.in_flight)} and do not come back.` : ' No consumer asks for it.';
@@ -85,11 +93,11 @@ function whoHolds(s) {
 }
 
 // busyOf is the share of the time for which those who do the work are busy. How many
-// consumers there are nobody knows: they have no time left if work waits for them.
+// consumers there are nobody knows: they have no time left if work waits for them, and not for its keys.
 function busyOf(s, point) {
   if (!point) return 0;
   const fewer = point.concurrency < s.concurrency ? point.concurrency / s.concurrency : 1; // the point is from before a raise
-  return s.pull ? Number(s.depth > s.delayed + s.parked && seconds(point.wait_p99) > seconds(point.service)) : point.utilisation * fewer;
+  return s.pull ? Number(s.waits_for !== 'keys' && s.depth > s.delayed + s.parked && seconds(point.wait_p99) > seconds(point.service)) : point.utilisation * fewer;
 }
 
 // loadOf is how busy those are that limit a stage, and who they are. On shards that may be one handler
@@ -175,6 +183,8 @@ function headline(bus, r, troubled, held) {
   if (bus.callback_hangs_since) return { level: 'bad', title: 'A callback hangs' };
   const failing = r.letters + r.droppedSum;
   if (failing > 0) return { level: bad.length ? 'bad' : 'warn', title: `${share(failing / (failing + r.out))} of the work fails` };
+  const slow = troubled.find((x) => x.health.straggles);
+  if (slow) return { level: 'warn', title: `Work in ${slow.s.name} may hang` };
   if (r.refusedSum > 0) return { level: 'warn', title: 'Publishers are told no' };
   if (troubled.length) return { level: 'warn', title: 'Busy, refuses nothing' };
   return { level: 'ok', title: 'Healthy' };

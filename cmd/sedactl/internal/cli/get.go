@@ -185,6 +185,9 @@ func troubleLines(s *api.Stage) (lines []table.Line) {
 		}
 	}
 	say(s.Stuck > 0, "%d of its handlers are cancelled or over their time limit, and not back; sedactl inflight %s lists them", s.Stuck, s.Name)
+	long := reading.Straggler(s)
+	say(long != "", "%s", long)
+	say(s.Straggler && s.BehindKeys > 0, "waiting for a key that is taken: %s", table.Count(s.BehindKeys))
 	say(s.Parked > 0, "%s done here are parked: the next stage is full, or its shedder or credits let no more in; sedactl advice shows which stage is too busy", table.Count(s.Parked))
 	why := reading.HeldUp(s)
 	say(why != "", "%s", why)

@@ -58,6 +58,10 @@ func TestTroubleIsSaidBelowTheTable(t *testing.T) {
 		"parse: 3 publishers wait for room",
 		"parse: the oldest has waited for 9.07s",
 	}, said(api.Stage{Stuck: 4, Parked: 1200, Waiters: 3, OldestWait: "9.07s"}))
+	require.Empty(t, said(api.Stage{OldestCall: "1h", BehindKeys: 3}), "that may be what its calls take")
+	require.Equal(t, []string{
+		"parse: a call has run for 1m12s, far longer than others; see sedactl inflight parse", "parse: waiting for a key that is taken: 1,200",
+	}, said(api.Stage{Straggler: true, OldestCall: "1m12.3s", BehindKeys: 1200}))
 }
 
 // Its bound would read as a thousand handlers that are idle.

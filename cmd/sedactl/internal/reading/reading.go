@@ -2,6 +2,7 @@
 package reading
 
 import (
+	"fmt"
 	"time"
 
 	"github.com/sedabus/seda/internal/offered"
@@ -64,6 +65,19 @@ func HeldUp(s *api.Stage) string {
 		return "all credits are in handlers; its capacity or window lets no more run"
 	}
 	return ""
+}
+
+// Straggler tells of a call that may hang, unless the stage counts some as stuck; else it returns "".
+func Straggler(s *api.Stage) string {
+	age, err := time.ParseDuration(s.OldestCall)
+	if err != nil || !s.Straggler || s.Stuck > 0 {
+		return ""
+	}
+	what := "a call has run"
+	if s.Pull {
+		what = "a consumer has held a delivery"
+	}
+	return fmt.Sprintf("%s for %s, far longer than others; see sedactl inflight %s", what, age.Round(time.Second), s.Name)
 }
 
 // Unsteered says why the setting concurrency does nothing for a stage; "" if it does.

@@ -205,7 +205,7 @@ func rowOf(s, old *api.Stage, since time.Duration) Row {
 		Lost: rate(refused+reading.Total(s.Dropped), reading.Total(old.Refused)+reading.Total(old.Dropped)),
 		Wait: meanSince(&s.Wait, &old.Wait), Service: meanSince(&s.Service, &old.Service),
 		oldestWait: age(s.OldestWait), oldestCall: age(s.OldestCall),
-		measured: since > 0, Letters: s.Lettered, Suspended: s.Suspended, topic: s.Topic, pull: s.Pull, unsteered: reading.Unsteered(s), heldUp: reading.HeldUp(s),
+		measured: since > 0, Letters: s.Lettered, Suspended: s.Suspended, topic: s.Topic, pull: s.Pull, unsteered: reading.Unsteered(s), heldUp: cmp.Or(reading.HeldUp(s), reading.Straggler(s)),
 	}
 }
 
