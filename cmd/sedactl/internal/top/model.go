@@ -68,8 +68,10 @@ const (
 // wish is the concurrency that was last ordered for a stage. It stands in for that of readings
 // which may be older, so that keys count on from it.
 type wish struct {
-	to       int // 0 if it was withdrawn
+	to       int // 0 if it was withdrawn or has failed
+	made     int // by the last order that was carried out, or 0
 	open     int // orders without an outcome
+	void     int // of open: those for another run of the program
 	readings int // since the last outcome
 }
 
@@ -100,7 +102,7 @@ func (m *Model) Reading(s *api.Stages) {
 		m.past = slices.Delete(m.past, 0, 1)
 	}
 	m.trouble, m.silence = "", 0
-	m.layWishesOver(s)
+	m.forgetWishes(s)
 	m.arrange()
 }
 
@@ -109,7 +111,7 @@ func (m *Model) Reading(s *api.Stages) {
 func (m *Model) Switched() {
 	m.past, m.rows = nil, nil
 	for name, w := range m.wishes {
-		m.wishes[name] = wish{open: w.open} // their outcomes are still to come
+		m.wishes[name] = wish{open: w.open, void: w.open} // their outcomes are still to come
 	}
 	if m.mode == entering || m.mode == asking {
 		m.mode = browsing
@@ -117,18 +119,17 @@ func (m *Model) Switched() {
 	m.note = "the program has restarted, or this is another replica"
 }
 
-func (m *Model) layWishesOver(s *api.Stages) {
+// forgetWishes ends those that s has, or is too late to be without.
+func (m *Model) forgetWishes(s *api.Stages) {
 	for name, w := range m.wishes {
-		stage := find(s, name)
-		if w.open == 0 {
-			if stage.Concurrency == w.to || w.readings == behind {
-				delete(m.wishes, name)
-				continue
-			}
+		switch {
+		case w.open > 0:
+		case find(s, name).Concurrency == w.to || w.readings == behind:
+			delete(m.wishes, name)
+		default:
 			w.readings++
 			m.wishes[name] = w
 		}
-		stage.Concurrency = cmp.Or(w.to, stage.Concurrency)
 	}
 }
 
@@ -138,11 +139,16 @@ func (m *Model) Settled(o Order, done bool) {
 		return
 	}
 	w := m.wishes[o.Stage]
-	w.open--
-	m.wishes[o.Stage] = w
-	if w.open == 0 && !done {
-		delete(m.wishes, o.Stage)
+	if w.void > 0 {
+		w.void--
+	} else if done {
+		w.made = o.To
 	}
+	if w.open--; w.open == 0 {
+		w.to = w.made
+	}
+	m.wishes[o.Stage] = w
+	m.arrange()
 }
 
 // Silent says how long ago the last reading came: a server that hangs breaks no
@@ -164,7 +170,9 @@ func (m *Model) arrange() {
 	now, old := m.past[len(m.past)-1], m.past[0]
 	for i := range now.Stages {
 		if s := &now.Stages[i]; strings.Contains(s.Name, m.filter) {
-			m.rows = append(m.rows, rowOf(s, find(old, s.Name), now.At.Sub(old.At)))
+			row := rowOf(s, find(old, s.Name), now.At.Sub(old.At))
+			row.Concurrency = cmp.Or(m.wishes[s.Name].to, row.Concurrency)
+			m.rows = append(m.rows, row)
 		}
 	}
 	by := columns[m.sorted].compare
@@ -320,14 +328,14 @@ func (m *Model) change(k Key) Order {
 	return Order{}
 }
 
-// resize also changes the latest reading, so that the next key counts on from
-// there.
+// resize also changes the row, so that the next key counts on from there.
 func (m *Model) resize(to int) Order {
 	if m.wishes == nil {
 		m.wishes = map[string]wish{}
 	}
-	m.wishes[m.selected] = wish{to: to, open: m.wishes[m.selected].open + 1}
-	find(m.past[len(m.past)-1], m.selected).Concurrency = to
+	w := m.wishes[m.selected]
+	w.to, w.open, w.readings = to, w.open+1, 0
+	m.wishes[m.selected] = w
 	m.arrange()
 	return Order{Resize, m.selected, to}
 }

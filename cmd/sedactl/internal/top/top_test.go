@@ -436,3 +436,26 @@ func TestAStageThatIsStuckIsSortedByItsOldest(t *testing.T) {
 		assert.Regexp(t, title+`▼.*\n  stuck .*\n  work .*\n> parse .*\n  store .*\n  later `, text(m, 24))
 	}
 }
+
+// No reading puts it right while the server hangs, and the next key would order nearly the same.
+func TestAChangeThatFailedIsNotShownOrCountedOnFrom(t *testing.T) {
+	t.Parallel()
+	m := &Model{}
+	m.Reading(at(1))
+	m.Reading(at(2))
+	m.Settled(keys(m, "jc50\r"), false)
+	assert.Regexp(t, `work +9/10 +2/2 +100% `, text(m, 24))
+	o := keys(m, "+")
+	assert.Equal(t, Order{Resize, "work", 3}, o)
+	m.Settled(o, true)
+	m.Settled(keys(m, "c50\r"), false)
+	o = keys(m, "+")
+	assert.Equal(t, Order{Resize, "work", 4}, o, "the change before it was made")
+
+	m.Switched()
+	m.Reading(at(100))
+	next := keys(m, "c50\r")
+	m.Settled(o, true)
+	m.Settled(next, false)
+	assert.Equal(t, Order{Resize, "work", 3}, keys(m, "+"), "but not at this replica")
+}
