@@ -459,3 +459,20 @@ func TestAChangeThatFailedIsNotShownOrCountedOnFrom(t *testing.T) {
 	m.Settled(next, false)
 	assert.Equal(t, Order{Resize, "work", 3}, keys(m, "+"), "but not at this replica")
 }
+
+// The view follows the selection, so the first row that is seen may not be the largest.
+func TestStagesThatDoNotFitAreToldOf(t *testing.T) {
+	t.Parallel()
+	m, s := &Model{}, &api.Stages{At: start}
+	for n := range 100 {
+		s.Stages = append(s.Stages, api.Stage{Name: fmt.Sprint("stage", n), Depth: n})
+	}
+	s.Stages[1].WaitsFor = api.WaitsForCredits
+	m.Reading(s)
+	assert.Contains(t, text(m, 12), "\nstages 1 to 6 of 100\n")
+	keys(m, "s")
+	assert.Contains(t, text(m, 12), "\nstages 95 to 100 of 100\n")
+	keys(m, "k")
+	assert.Contains(t, text(m, 12), "\nstages 94 to 99 of 100  stage1: all credits")
+	assert.NotContains(t, text(m, 106), " of 100")
+}

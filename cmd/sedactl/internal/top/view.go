@@ -61,7 +61,11 @@ func (m *Model) View(height int) []table.Line {
 		lines = append(lines, grid[0])
 		lines = append(lines, grid[1+from:min(len(grid), 1+from+room)]...)
 	}
-	return fit(append(lines, m.hint(), m.foot()), max(1, height-1))
+	hint := m.hint()
+	if len(m.rows) > room { // else the first that is seen would pass for the first
+		hint = slices.Insert(hint, 0, table.Span{Text: fmt.Sprintf("stages %d to %d of %d  ", from+1, from+room, len(m.rows)), Style: table.Bold})
+	}
+	return fit(append(lines, hint, m.foot()), max(1, height-1))
 }
 
 // fit leaves out lines of a view with one stage at most, until it has no more than so many: the hint,
