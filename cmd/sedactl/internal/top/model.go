@@ -23,6 +23,7 @@ const (
 // Row is what is shown of a stage.
 type Row struct {
 	Name                   string
+	place                  int // in the order of the bus
 	Depth, Capacity        int
 	Running, Concurrency   int
 	Busy                   float64       // share of the concurrency, of late
@@ -171,7 +172,7 @@ func (m *Model) arrange() {
 	for i := range now.Stages {
 		if s := &now.Stages[i]; strings.Contains(s.Name, m.filter) {
 			row := rowOf(s, find(old, s.Name), now.At.Sub(old.At))
-			row.Concurrency = cmp.Or(m.wishes[s.Name].to, row.Concurrency)
+			row.place, row.Concurrency = i, cmp.Or(m.wishes[s.Name].to, row.Concurrency)
 			m.rows = append(m.rows, row)
 		}
 	}
@@ -380,7 +381,7 @@ func (m *Model) answered(k Key) Order {
 }
 
 // column is one of the table's, by which it can be sorted: the largest first,
-// names from a on.
+// stages in the order of the bus.
 type column struct {
 	title   string
 	right   bool

@@ -476,3 +476,11 @@ func TestStagesThatDoNotFitAreToldOf(t *testing.T) {
 	assert.Contains(t, text(m, 12), "\nstages 94 to 99 of 100  stage1: all credits")
 	assert.NotContains(t, text(m, 106), " of 100")
 }
+
+func TestTheOrderOfTheBusIsTurnedRoundToo(t *testing.T) {
+	t.Parallel()
+	m := &Model{}
+	m.Reading(at(1))
+	keys(m, "r")
+	assert.Regexp(t, `STAGE▲.*\n  store .*\n  work .*\n> parse `, text(m, 24))
+}

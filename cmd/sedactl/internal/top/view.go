@@ -13,7 +13,7 @@ import (
 // columns in their order. The bus's own order of stages is the way work takes,
 // and it comes first.
 var columns = []column{
-	{"STAGE", false, func(_, _ *Row) int { return 0 }},
+	{"STAGE", false, func(a, b *Row) int { return cmp.Compare(a.place, b.place) }},
 	{"WAITING", true, most(func(r *Row) int { return r.Depth })},
 	{"RUNNING", true, most(func(r *Row) int { return r.Running })},
 	{"BUSY", true, most(func(r *Row) float64 { return r.Busy })},
