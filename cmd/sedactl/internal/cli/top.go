@@ -185,6 +185,9 @@ func (l *live) end() error {
 func (l *live) settle(o outcome) {
 	l.pending--
 	l.model.Settled(o.order, o.err == nil)
+	if o.err != nil && unanswered(o.err) {
+		o.err = fmt.Errorf("%s may have been changed, sedactl history tells: %w", o.order.Stage, o.err)
+	}
 	switch {
 	case l.leaving && o.err != nil:
 		l.refused = append(l.refused, explained(o.err))

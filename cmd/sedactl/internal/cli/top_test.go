@@ -3,9 +3,11 @@ package cli
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
+	"net/http/httptest"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -256,4 +258,30 @@ func TestTopTakesNoPastedTextForKeys(t *testing.T) {
 		assert.NoError(t, err, name)
 		assert.Equal(t, c.changes, changes.Load(), name)
 	}
+}
+
+// settled returns the last line of top after an order for parse has ended with err.
+func settled(err error) string {
+	var l live
+	l.settle(outcome{order: top.Order{Verb: top.Suspend, Stage: "parse"}, err: err})
+	lines := l.model.View(24)
+	return lines[len(lines)-1].String()
+}
+
+func TestTopSaysThatAChangeWithoutAnswerMayHaveBeenMade(t *testing.T) {
+	t.Parallel()
+	concurrency, err := topOf(t, func(w http.ResponseWriter, r *http.Request, a *tune.API) {
+		if r.Method != http.MethodPatch {
+			a.ServeHTTP(w, r)
+			return
+		}
+		a.ServeHTTP(httptest.NewRecorder(), r)
+		w.WriteHeader(http.StatusGatewayTimeout)
+	}, "+q")
+	assert.Equal(t, 2, concurrency)
+	require.ErrorContains(t, err, "parse may have been changed")
+	assert.Equal(t, ExitUnreachable, codeOf(err))
+
+	assert.Regexp(t, "^parse may have been changed", settled(client.ErrUnreachable), "where the edge does not cut it off")
+	assert.NotContains(t, settled(errors.Join(client.ErrUnreachable, client.ErrNotSent)), "may have")
 }
