@@ -193,7 +193,7 @@ func (l *live) settle(o outcome) {
 		l.refused = append(l.refused, explained(o.err))
 	case l.leaving:
 	case o.err != nil:
-		l.model.Told(strings.Join(strings.Fields(explained(o.err).Error()), " "))
+		l.model.Told(strings.Join(strings.Fields(strings.ReplaceAll(explained(o.err).Error(), hintMark, "; ")), " "))
 	default:
 		l.model.Told(o.text)
 	}

@@ -22,6 +22,7 @@ import (
 	"github.com/sedabus/seda/cmd/sedactl/internal/top"
 	"github.com/sedabus/seda/internal/pipes"
 	"github.com/sedabus/seda/tune"
+	"github.com/sedabus/seda/tune/api"
 	"github.com/sedabus/seda/tune/client"
 )
 
@@ -284,4 +285,9 @@ func TestTopSaysThatAChangeWithoutAnswerMayHaveBeenMade(t *testing.T) {
 
 	assert.Regexp(t, "^parse may have been changed", settled(client.ErrUnreachable), "where the edge does not cut it off")
 	assert.NotContains(t, settled(errors.Join(client.ErrUnreachable, client.ErrNotSent)), "may have")
+}
+
+func TestTopKeepsThePartsOfARefusalApart(t *testing.T) {
+	t.Parallel()
+	assert.Equal(t, "it is too soon; try again in 5s", settled(&api.Problem{Reason: api.TooSoon, Detail: "it is too soon", RetryWait: "5s"}))
 }
