@@ -20,6 +20,9 @@ func (a *API) patch(part string) func(*call) (any, *api.Problem) {
 		if p := decodeBody(c.body, &w); p != nil {
 			return nil, p
 		}
+		if faults := emptyDurations(c.body); len(faults) > 0 {
+			return nil, malformed(faults)
+		}
 		waits := false
 		for name := range w.Settings {
 			waits = waits || mayWait(part, name)
@@ -64,7 +67,7 @@ func (a *API) heldBy(c *call) (h api.HoldRequest, on holder, label string, p *ap
 	if p = decodeBody(c.body, &h); p != nil {
 		return h, nil, "", p
 	}
-	faults := signed(h.Actor, h.Reason)
+	faults := append(signed(h.Actor, h.Reason), emptyDurations(c.body)...)
 	if len(h.Holder) > 128 {
 		faults = append(faults, api.Fault{Field: "holder", Value: clip(h.Holder), Bound: "at most 128 bytes"})
 	}

@@ -28,6 +28,19 @@ func decodeBody(body []byte, to any, unused ...string) *api.Problem {
 	return nil
 }
 
+// emptyDurations names those that are "" in a body that was decoded. That is a variable which was not set
+// more often than not, and would make a change last that was meant to end.
+func emptyDurations(body []byte) (faults []api.Fault) {
+	var given map[string]json.RawMessage
+	_ = json.Unmarshal(body, &given)
+	for _, field := range []string{"for", "hold", "lease"} {
+		if string(given[field]) == `""` {
+			faults = append(faults, api.Fault{Field: field, Bound: "is empty: give a duration, or leave it out"})
+		}
+	}
+	return faults
+}
+
 // unique checks that body is one value in which no object names a field twice.
 func unique(body []byte) error {
 	d := json.NewDecoder(bytes.NewReader(body))
