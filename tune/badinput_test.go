@@ -17,9 +17,11 @@ func TestUnusableTokenFileSaysWhy(t *testing.T) {
 	b, dir := newBus(t), t.TempDir()
 	short, missing := filepath.Join(dir, "short"), filepath.Join(dir, "missing")
 	require.NoError(t, os.WriteFile(short, []byte("  s3cr3t\n"), 0o600))
+	two := filepath.Join(dir, "two")
+	require.NoError(t, os.WriteFile(two, []byte("the-old-s3cr3t-1234\nthe-new-s3cr3t-1234\n"), 0o600))
 	_, notThere := os.ReadFile(missing)
 	_, noFile := os.ReadFile(dir)
-	for path, why := range map[string]string{short: "it has 6", missing: notThere.Error(), dir: noFile.Error()} {
+	for path, why := range map[string]string{short: "it has 6", two: "more than one line", missing: notThere.Error(), dir: noFile.Error()} {
 		_, err := tune.New(b, tune.Options{Tokens: []tune.Token{{Name: "ops", Path: path, Role: tune.Read}}})
 		require.ErrorIs(t, err, tune.ErrInvalid)
 		assert.ErrorContains(t, err, why)
@@ -56,5 +58,14 @@ func TestRolesOutOfRangeAreRefused(t *testing.T) {
 		require.ErrorIs(t, err, tune.ErrInvalid, told)
 		assert.ErrorContains(t, err, told+": must be None, Read or Write")
 		assert.Equal(t, 1, strings.Count(err.Error(), "must be None"), err)
+	}
+}
+
+// No client has such a name, so that the right would silently be nobody's.
+func TestAUserWithPayloadsIsNamedByNumber(t *testing.T) {
+	for _, name := range []string{"uid:alice", "uid:", "uid:01000", "uid:4294967296"} {
+		_, err := tune.New(newBus(t), tune.Options{Users: map[uint32]tune.Role{1000: tune.Read}, Payloads: []string{"uid:1000", name}})
+		require.ErrorIs(t, err, tune.ErrInvalid, name)
+		assert.Equal(t, 1, strings.Count(err.Error(), "Payloads"), err)
 	}
 }

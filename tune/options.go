@@ -290,8 +290,8 @@ func (a *API) checkCredentials(o *Options) (errs []error) {
 	errs = slices.Concat(errs, badRoles("Certs[%q]", o.Certs), badRoles("Users[%d]", o.Users), badRoles("Groups[%d]", o.Groups))
 	for _, name := range o.Payloads {
 		_, known := o.Certs[name]
-		known = known || strings.HasPrefix(name, "uid:") || slices.ContainsFunc(o.Tokens, func(t Token) bool { return t.Name == name })
-		fault(!known, "Payloads", strconv.Quote(name), "must be the name of a token, a certificate or a user")
+		known = known || isUserName(name) || slices.ContainsFunc(o.Tokens, func(t Token) bool { return t.Name == name })
+		fault(!known, "Payloads", strconv.Quote(name), `must be the name of a token, a certificate or a user, as in "uid:1000"`)
 	}
 	return errs
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"net"
 	"strconv"
+	"strings"
 )
 
 // peer is who is at the other end of a unix socket, as the system says.
@@ -39,5 +40,15 @@ func (a *API) ofPeer(ctx context.Context) (id identity) {
 	if role == None {
 		return id
 	}
-	return identity{name: "uid:" + strconv.FormatUint(uint64(p.uid), 10), role: role}
+	return identity{name: userName(p.uid), role: role}
+}
+
+const userPrefix = "uid:"
+
+func userName(uid uint32) string { return userPrefix + strconv.FormatUint(uint64(uid), 10) }
+
+// isUserName says whether some user of a socket has that name.
+func isUserName(name string) bool {
+	uid, err := strconv.ParseUint(strings.TrimPrefix(name, userPrefix), 10, 32)
+	return err == nil && name == userName(uint32(uid))
 }

@@ -66,11 +66,21 @@ func (c *credential) readLocked() {
 	raw, err := io.ReadAll(io.LimitReader(f, 4096))
 	_ = f.Close()
 	raw = bytes.TrimSpace(raw)
-	if err == nil && len(raw) < minToken {
-		err = fmt.Errorf("it has %d", len(raw))
+	if err == nil {
+		err = checkToken(raw)
 	}
 	c.mu.ok, c.mu.why = err == nil, err
 	c.mu.sum, c.mu.file = sha256.Sum256(raw), file
+}
+
+func checkToken(token []byte) error {
+	switch {
+	case len(token) < minToken:
+		return fmt.Errorf("it has %d", len(token))
+	case bytes.ContainsAny(token, "\r\n"): // no header can carry it
+		return errors.New("it has more than one line; give each token a file of its own")
+	}
+	return nil
 }
 
 func unchanged(was, is os.FileInfo) bool {
