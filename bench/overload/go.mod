@@ -5,7 +5,7 @@ go 1.27.0
 replace github.com/sedabus/seda => ../..
 
 require (
-	github.com/failsafe-go/failsafe-go v0.9.8
+	github.com/failsafe-go/failsafe-go v0.9.10
 	github.com/go-kratos/aegis v0.2.0
 	github.com/sedabus/seda v0.0.0-00010101000000-000000000000
 	github.com/stretchr/testify v1.12.1
