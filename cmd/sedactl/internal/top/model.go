@@ -214,8 +214,20 @@ func rowOf(s, old *api.Stage, since time.Duration) Row {
 		Lost: rate(refused+reading.Total(s.Dropped), reading.Total(old.Refused)+reading.Total(old.Dropped)),
 		Wait: meanSince(&s.Wait, &old.Wait), Service: meanSince(&s.Service, &old.Service),
 		oldestWait: age(s.OldestWait), oldestCall: age(s.OldestCall),
-		measured: since > 0, Letters: s.Lettered, Suspended: s.Suspended, topic: s.Topic, pull: s.Pull, unsteered: reading.Unsteered(s), heldUp: cmp.Or(reading.HeldUp(s), reading.Straggler(s)),
+		measured: since > 0, Letters: s.Lettered, Suspended: s.Suspended, topic: s.Topic, pull: s.Pull, unsteered: reading.Unsteered(s), heldUp: heldUp(s),
 	}
+}
+
+// heldUp says what the columns do not. What is parked or waits for a key is part of WAITING there.
+func heldUp(s *api.Stage) string {
+	var waits string
+	switch s.WaitsFor {
+	case api.WaitsForNextStage:
+		waits = "it waits for room in the next stage"
+	case api.WaitsForKeys:
+		waits = "it waits for keys that are being handled"
+	}
+	return cmp.Or(reading.HeldUp(s), reading.Straggler(s), waits)
 }
 
 // age reads a duration of the API; one that the server has left out is 0.

@@ -372,6 +372,15 @@ func TestTheSelectedStageSaysWhyMoreHandlersDoNotHelp(t *testing.T) {
 	assert.NotContains(t, text(m, 24), "credits")
 	keys(m, "j")
 	assert.Contains(t, text(m, 24), "\nwork: all credits are in handlers")
+	for says, stage := range map[string]api.Stage{
+		"it waits for room in the next stage": {WaitsFor: api.WaitsForNextStage},
+		"it waits for keys":                   {WaitsFor: api.WaitsForKeys},
+		"a call has run for 42s":              {WaitsFor: api.WaitsForKeys, Straggler: true, OldestCall: "42s"},
+	} {
+		stage.Name = "work"
+		m.Reading(&api.Stages{At: s.At, Stages: []api.Stage{stage}})
+		assert.Contains(t, text(m, 24), "\nwork: "+says)
+	}
 }
 
 // A wait of 0 would clear the very stage in which everything waits.

@@ -40,8 +40,9 @@ var helpLines = []string{
 	"q, Ctrl-C        quit",
 	"",
 	"WAITING is out of the capacity, RUNNING out of the concurrency; of a topic it is",
-	"what subscribers have. BUSY, rates and times are of the last five seconds. LOST",
-	"is refused and dropped. Changes are in force at once: see sedactl history.",
+	"what subscribers have. BUSY, rates and times are of the last five seconds. DONE",
+	"counts calls, failed ones too. LOST is refused and dropped. LETTERS are the dead",
+	"letters since the start. Changes are in force at once: see sedactl history.",
 }
 
 // View draws everything for a terminal of so many lines.
