@@ -467,13 +467,14 @@ func (s *Stage) takeBackLocked() (jobs []job) {
 	if s.mu.topic != nil {
 		return nil // what is being copied is out of the queue for good
 	}
-	// The latest claim first, so that the earliest comes to the very front.
-	byClaim := slices.Clone(s.mu.execs)
-	slices.SortFunc(byClaim, func(a, b *executor) int { return cmp.Compare(b.seq, a.seq) })
-	for _, ex := range byClaim {
-		if !ex.working || ex.single {
-			continue
-		}
+	return s.takeBackFromAll(slices.DeleteFunc(slices.Clone(s.mu.execs), func(ex *executor) bool { return !ex.working || ex.single }))
+}
+
+// takeBackFromAll is takeBackFrom for each of list, which it sorts: the latest claim
+// first, so that the earliest comes to the very front.
+func (s *Stage) takeBackFromAll(list []*executor) (jobs []job) {
+	slices.SortFunc(list, func(a, b *executor) int { return cmp.Compare(b.seq, a.seq) })
+	for _, ex := range list {
 		if j, ok := s.takeBackFrom(ex); ok {
 			jobs = append(jobs, j)
 		}

@@ -6,6 +6,8 @@ import (
 	"runtime"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -47,5 +49,40 @@ func TestARetryThatIsTakenBackKeepsNoKeyForGood(t *testing.T) {
 				require.EqualValues(t, n, bustest.Drain(t, b).Stats.Completed)
 			})
 		}
+	}
+}
+
+// What the handlers depend on hangs, so the watchdog cuts all their claims at one look.
+func TestClaimsThatAreCutTogetherReturnInTheirOrder(t *testing.T) {
+	const handlers, capacity = 3, 200
+	for _, shards := range []int{0, 1} {
+		onShards(t, fmt.Sprint(shards, " shards"), shards, func(t *testing.T, b *bus.Bus) {
+			gate := bustest.NewGate()
+			defer gate.Open()
+			c := bus.StageConfig{Concurrency: handlers, Batch: 8, Capacity: capacity, Full: bus.DropOldest}
+			s := bustest.Stage(t, b, "s", c, gate.Handler(nil))
+			s.Suspend(bus.Hold{})
+			var got ended
+			for range capacity {
+				require.NoError(t, s.TryPublish(&bus.Envelope{OnDone: got.add}))
+				synctest.Sleep(time.Second)
+			}
+			s.Resume("")
+			synctest.Sleep(time.Second)
+			calls := s.InFlight()
+			require.Len(t, calls, handlers)
+			var st bus.StageStats
+			s.ReadStats(&st)
+			require.Equal(t, capacity*time.Second, st.OldestWaiting, "that of the second")
+
+			for range handlers + 1 {
+				require.NoError(t, s.TryPublish(&bus.Envelope{}))
+			}
+			synctest.Wait()
+			require.Len(t, got.results, 1)
+			require.Equal(t, calls[0].ID+1, got.results[0].ID, "the second is evicted")
+			gate.Open()
+			bustest.Drain(t, b)
+		})
 	}
 }

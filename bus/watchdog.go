@@ -89,7 +89,7 @@ func (w *watchdog) fire(now int64) {
 
 // watchClaims reports whether there still are claims to look at.
 func (s *Stage) watchClaims(now int64) (again bool) {
-	var jobs []job
+	var held []*executor
 	s.mu.Lock()
 	if p := s.mu.pull; p != nil {
 		p.run = 0
@@ -115,10 +115,9 @@ func (s *Stage) watchClaims(now int64) (again bool) {
 			continue
 		}
 		s.standsStillLocked()
-		if j, ok := s.takeBackFrom(ex); ok {
-			jobs = append(jobs, j)
-		}
+		held = append(held, ex)
 	}
+	jobs := s.takeBackFromAll(held)
 	s.serveLateLocked(jobs != nil || s.slow.Load())
 	s.offerLateLocked()
 	s.unlockAndStart()
