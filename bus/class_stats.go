@@ -11,7 +11,8 @@ import (
 // counted. ok is false if the name is not one of the stage's Classes.
 //
 // Like [StageStats].OldestWaiting, oldest looks only at the head of each queue. So it is too low
-// while a Producer's envelope is behind a younger one that came another way.
+// while a Producer's envelope is behind a younger one that came another way, and after the
+// claims of several handlers were held up one after the other.
 func (s *Stage) ReadClass(name string) (queued int, oldest time.Duration, ok bool) {
 	i := slices.IndexFunc(s.info.Load().Classes, func(c Class) bool { return c.Name == name })
 	if i < 0 {

@@ -215,7 +215,8 @@ func (d Delivery) String() string { return enumName(d, "point-to-point", "pub/su
 // Retries, publishes for later and parked hops are never evicted, and envelopes that an
 // executor has claimed only if nothing else is waiting. If there is nothing to evict, the
 // publish returns ErrFull. With ByKey, envelopes that have waited for their key move to the
-// front when it becomes free, and may then be evicted before older ones of other keys.
+// front when it becomes free, and may then be evicted before older ones of other keys. So does
+// the rest of a claim that a slow call holds up, even ahead of the rest of an earlier claim.
 type FullPolicy uint8
 
 // Full policies.

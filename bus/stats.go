@@ -162,8 +162,8 @@ type StageStats struct {
 	//
 	// OldestWaiting looks only at the head of each queue, so it is too low while an older
 	// envelope is behind a younger one. That happens among retries, behind envelopes whose key
-	// has become free, where a Producer's work has merged with other work, and after a change
-	// of shards.
+	// has become free, where a Producer's work has merged with other work, after a change
+	// of shards, and after the claims of several handlers were held up one after the other.
 	OldestWaiting, OldestInFlight time.Duration
 	// InFlightSeconds is the sum of the ages of the calls and deliveries in progress. Service
 	// includes a call only once it has ended, so InFlightSeconds + Service.Seconds() is the
