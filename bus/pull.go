@@ -146,6 +146,9 @@ func (s *Stage) TryReceive() (*Lease, error) {
 
 // ReceiveBatch waits like Receive for the first envelope, then fills dst with those that are
 // available: at least one and at most len(dst).
+//
+// Ask for no more than the consumer can use at once. What it holds is beyond the reach of
+// other consumers and of a shedder, and waits there while its deadline runs.
 func (s *Stage) ReceiveBatch(ctx context.Context, dst []*Lease) (int, error) {
 	if ctx == nil {
 		return 0, fault(s.where(), "ctx", "nil", "must not be nil")

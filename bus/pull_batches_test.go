@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -206,4 +207,49 @@ func TestConsumersThatAreAddedDuringATrialSoonGetWork(t *testing.T) {
 		done, _ := k.offer(2000, gap)
 		require.Greater(t, done, 1600)
 	})
+}
+
+// What they hold together wobbles, which must not keep the shedder from measuring how much they get done.
+func TestConsumersThatAckOneByOneKeepTheQueueShortInAnOverload(t *testing.T) {
+	const consumers, batch, each, n = 4, 8, time.Millisecond, 16_000
+	for _, shards := range []int{0, 2} {
+		bustest.Run(t, bus.Config{Shards: shards, NewShedder: shedder.Default}, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "s", bus.StageConfig{Pull: true}, nil)
+			bustest.Start(t, b)
+			var done atomic.Int64
+			for range consumers {
+				go ackOneByOne(t.Context(), s, batch, &done)
+			}
+			r, waiting := rand.New(rand.NewPCG(1, 2)), []int{}
+			var st bus.StageStats
+			for i := range n {
+				time.Sleep(time.Duration(r.ExpFloat64() * float64(each) / consumers / 1.3))
+				_ = s.TryPublish(&bus.Envelope{Payload: time.Duration(r.ExpFloat64() * float64(each))}) // some are shed
+				if i > n/2 && i%100 == 0 {
+					s.ReadStats(&st)
+					waiting = append(waiting, st.Depth)
+				}
+			}
+			slices.Sort(waiting)
+			require.Less(t, waiting[len(waiting)/2], 2*consumers*batch, "the median, with %d shards", shards)
+			require.Greater(t, float64(done.Load()), 0.95*n/1.3)
+			bustest.Drain(t, b)
+		})
+	}
+}
+
+// ackOneByOne is a consumer that takes for each envelope of its batches as long as the payload says.
+func ackOneByOne(ctx context.Context, s *bus.Stage, batch int, done *atomic.Int64) {
+	for dst := make([]*bus.Lease, batch); ; {
+		n, err := s.ReceiveBatch(ctx, dst)
+		if err != nil {
+			return
+		}
+		for _, l := range dst[:n] {
+			time.Sleep(l.Envelope().Payload.(time.Duration))
+			if l.Ack() == nil {
+				done.Add(1)
+			}
+		}
+	}
 }

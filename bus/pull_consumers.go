@@ -35,7 +35,7 @@ func (c *consumers) see(n int, backlog bool) {
 	if most := m.batches.mostHeld(); m.peak > most {
 		m.peak, sure = most, true
 	}
-	if was := int(c.n.Load()); m.peak > was || (sure && m.peak < was-was/8) {
+	if was := int(c.n.Load()); m.peak > was || (sure && m.peak < was-c.wobble(was)) {
 		c.n.Store(int32(m.peak))
 	}
 	if sure || !backlog {
@@ -44,6 +44,15 @@ func (c *consumers) see(n int, backlog bool) {
 	if m.batches.lapses(n) {
 		c.room.Store(0)
 	}
+}
+
+// wobble is how many fewer than n may be seen by chance. Consumers that are in the middle of their batches seldom
+// hold all that they can at once, and at each change a shedder begins anew to measure how much they get done.
+func (c *consumers) wobble(n int) int {
+	if c.size.Load() > 0 {
+		return n / 4
+	}
+	return n / 8
 }
 
 func (s *Stage) consumers() *consumers {
