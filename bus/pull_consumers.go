@@ -25,6 +25,13 @@ const (
 	consumerRun    = 16 // deliveries beyond these rounds
 )
 
+// One in so many may be missing by chance. Consumers that are in the middle of their batches seldom hold all
+// that they can at once, and at each change a shedder begins anew to measure how much they get done.
+const (
+	steadyWobble = 8
+	batchWobble  = 4
+)
+
 // see notes that so many hold a delivery or wait for one, and whether work waits.
 func (c *consumers) see(n int, backlog bool) {
 	m := &c.mu
@@ -32,10 +39,13 @@ func (c *consumers) see(n int, backlog bool) {
 	defer m.Unlock()
 	m.run, m.peak = m.run+1, max(m.peak, n)
 	sure := m.run >= consumerRounds*m.peak+consumerRun
+	wobble := steadyWobble
 	if most := m.batches.mostHeld(); m.peak > most {
 		m.peak, sure = most, true
+	} else if c.size.Load() > 0 {
+		wobble = batchWobble
 	}
-	if was := int(c.n.Load()); m.peak > was || (sure && m.peak < was-c.wobble(was)) {
+	if was := int(c.n.Load()); m.peak > was || (sure && m.peak < was-was/wobble) {
 		c.n.Store(int32(m.peak))
 	}
 	if sure || !backlog {
@@ -44,15 +54,6 @@ func (c *consumers) see(n int, backlog bool) {
 	if m.batches.lapses(n) {
 		c.room.Store(0)
 	}
-}
-
-// wobble is how many fewer than n may be seen by chance. Consumers that are in the middle of their batches seldom
-// hold all that they can at once, and at each change a shedder begins anew to measure how much they get done.
-func (c *consumers) wobble(n int) int {
-	if c.size.Load() > 0 {
-		return n / 4
-	}
-	return n / 8
 }
 
 func (s *Stage) consumers() *consumers {
