@@ -108,7 +108,8 @@ type StageStats struct {
 	Postponed int // of Delayed: publishes for later, and letters redriven for later
 	// BehindKeys is the part of Depth that is known to wait for its key, which a call, a delivery
 	// or a retry has. That is known of an envelope once a free handler or consumer has passed it
-	// over, and not while fast handlers claim several keys at once. It is 0 with InOrder.
+	// over, and not while fast handlers claim several keys at once. It is 0 with InOrder. With
+	// both shards and classes, an envelope counts until it starts, also once its key is free.
 	BehindKeys int
 	// Parked is the part of Depth that was acknowledged, but whose next stage is full, or at
 	// the bound of its shedder or its credit window.
@@ -123,6 +124,8 @@ type StageStats struct {
 	// their own shard is full. With Credit it includes those that wait for a later stage of
 	// their slip.
 	Waiters int
+	// Receivers counts the pull consumers that wait in Receive or ReceiveBatch.
+	Receivers int
 	// Stuck is the part of InFlight that was cancelled or is over its time limit, and has not
 	// returned.
 	Stuck int
@@ -434,7 +437,10 @@ func (s *Stage) readGaugesLocked(dst *StageStats, now int64) {
 	if first := s.oldestLocked(); first != 0 {
 		dst.OldestWaiting = time.Duration(max(0, now-first))
 	}
-	dst.BehindKeys = m.keyed.inSides() + m.locks.Len()
+	dst.BehindKeys, dst.Receivers = m.keyed.inSides()+m.locks.Len(), 0
+	if m.pull != nil {
+		dst.Receivers = m.pull.waiting.Len()
+	}
 	s.readInFlightLocked(dst, now)
 	m.maxInFlight = max(m.maxInFlight, dst.InFlight) // no claim counts what waits for the journal or a hook
 	dst.MaxInFlight = m.maxInFlight

@@ -51,3 +51,21 @@ func TestStatisticsCountWhatWaitsForItsKey(t *testing.T) {
 		})
 	}
 }
+
+func TestStatisticsCountEachConsumerThatWaitsOnce(t *testing.T) {
+	for _, shards := range []int{0, 4} {
+		bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "s", bus.StageConfig{Pull: true}, nil)
+			bustest.Start(t, b)
+			ctx, leave := context.WithCancel(t.Context())
+			for range 3 {
+				go func() { _, _ = s.Receive(ctx) }()
+			}
+			synctest.Wait()
+			assert.Equal(t, 3, readStage(s).Receivers)
+			leave()
+			synctest.Wait()
+			assert.Zero(t, readStage(s).Receivers)
+		})
+	}
+}

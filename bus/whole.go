@@ -200,6 +200,7 @@ func (s *StageStats) addGauges(o *StageStats) {
 	s.Lagging += o.Lagging
 	s.Holding += o.Holding
 	s.Waiters += o.Waiters
+	s.Receivers = max(s.Receivers, o.Receivers) // each waits at all parts
 	s.Stuck += o.Stuck
 	s.Executors += o.Executors
 	s.Spare += o.Spare

@@ -215,10 +215,10 @@ func (a *API) lacksCredits(s *bus.StageStats) bool {
 // lacksKeys says of work that waits beside a free handler that its keys are taken. With no more
 // handlers than shards it may wait for its shard instead, beside which further ones would run.
 // An executor that is between two calls is not in flight, and not free either; one that was started in vain is.
-// Whether a consumer is free nobody knows, so that a pull stage goes by what most of its work waits for.
+// A consumer is free if it waits for work. What is behind keys alone does not tell: one batch may hold them all.
 func lacksKeys(s *bus.StageStats, shards int) bool {
 	if s.Pull {
-		return 2*s.BehindKeys > s.Depth-s.Delayed-s.Parked
+		return s.Receivers > 0 && 2*s.BehindKeys > s.Depth-s.Delayed-s.Parked
 	}
 	taken := s.InFlight > 0 || s.Executors > s.Spare || s.Delayed > s.Postponed // else it has no handler, or no room in a next stage
 	return (s.Order == bus.ByKey || s.HotKeyShare > 0) && taken && s.Concurrency > max(shards, s.Executors-s.Spare)

@@ -108,3 +108,30 @@ func sleepAsTold(_ context.Context, e *bus.Envelope) error {
 	time.Sleep(d)
 	return nil
 }
+
+// It passes over the whole queue to fill its batch, in which the keys then wait for nothing but itself.
+func TestKeysAreNotBlamedWhileOneConsumerHasThemAll(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+			const keys, n = 10, 100
+			s := bustest.Stage(t, b, "out", bus.StageConfig{Pull: true, Order: bus.ByKey}, nil)
+			bustest.Start(t, b)
+			a := newAPI(t, b, tune.Options{})
+			defer a.Close()
+			for i := range n {
+				require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Key: strconv.Itoa(i % keys)}))
+			}
+			for left, dst := n, make([]*bus.Lease, 2*keys); left > 0; {
+				got, err := s.ReceiveBatch(t.Context(), dst)
+				require.NoError(t, err)
+				time.Sleep(time.Second)
+				assert.NotEqual(t, api.WaitsForKeys, fetch[api.StageDetail](t, a, "/v1/stages/out").Stage.WaitsFor)
+				for _, l := range dst[:got] {
+					require.NoError(t, l.Ack())
+				}
+				left -= got
+			}
+			bustest.Drain(t, b)
+		})
+	}
+}

@@ -221,10 +221,10 @@ func rowOf(s, old *api.Stage, since time.Duration) Row {
 // heldUp says what the columns do not. What is parked or waits for a key is part of WAITING there.
 func heldUp(s *api.Stage) string {
 	var waits string
-	switch s.WaitsFor {
-	case api.WaitsForNextStage:
+	switch {
+	case s.WaitsFor == api.WaitsForNextStage:
 		waits = "it waits for room in the next stage"
-	case api.WaitsForKeys:
+	case s.WaitsFor == api.WaitsForKeys && s.BehindKeys > 0: // else it may only lack processors
 		waits = "it waits for keys that are being handled"
 	}
 	return cmp.Or(reading.HeldUp(s), reading.Straggler(s), waits)

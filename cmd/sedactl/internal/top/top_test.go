@@ -374,13 +374,15 @@ func TestTheSelectedStageSaysWhyMoreHandlersDoNotHelp(t *testing.T) {
 	assert.Contains(t, text(m, 24), "\nwork: all credits are in handlers")
 	for says, stage := range map[string]api.Stage{
 		"it waits for room in the next stage": {WaitsFor: api.WaitsForNextStage},
-		"it waits for keys":                   {WaitsFor: api.WaitsForKeys},
+		"it waits for keys":                   {WaitsFor: api.WaitsForKeys, BehindKeys: 3},
 		"a call has run for 42s":              {WaitsFor: api.WaitsForKeys, Straggler: true, OldestCall: "42s"},
 	} {
 		stage.Name = "work"
 		m.Reading(&api.Stages{At: s.At, Stages: []api.Stage{stage}})
 		assert.Contains(t, text(m, 24), "\nwork: "+says)
 	}
+	m.Reading(&api.Stages{At: s.At, Stages: []api.Stage{{Name: "work", WaitsFor: api.WaitsForKeys}}})
+	assert.NotContains(t, text(m, 24), "waits for keys", "none is known to wait for one")
 }
 
 // A wait of 0 would clear the very stage in which everything waits.
