@@ -117,7 +117,7 @@ func (s *Stage) keepsOut(since int64) bool {
 
 // markBatch makes the first and the last of got report on their batch, which had room for size.
 func (s *Stage) markBatch(got []*Lease, size int) {
-	storeChanged(&s.consumers().size, min(size, maxCapacity))
+	s.consumers().asked(size)
 	got[0].leads, got[len(got)-1].batch = true, int32(len(got))
 }
 

@@ -9,10 +9,11 @@ import (
 // and credits have to know and nobody says. More are believed as soon as they are seen. Fewer
 // only after some rounds in which there was work for all: who polls is not seen otherwise.
 type consumers struct {
-	n    atomic.Int32
-	size atomic.Int32 // of the latest batch that was asked for
-	room atomic.Int32 // a copy of mu.batches.room
-	mu   struct {
+	n       atomic.Int32
+	size    atomic.Int32 // of the latest batch that was asked for
+	room    atomic.Int32 // a copy of mu.batches.room
+	batched atomic.Bool  // a batch was asked for since the estimate could last fall
+	mu      struct {
 		sync.Mutex     // a leaf
 		run        int // deliveries in a row after which more waited
 		peak       int // the most that were seen in these
@@ -32,6 +33,14 @@ const (
 	batchWobble  = 4
 )
 
+// asked notes that a consumer has got a batch which had room for size.
+func (c *consumers) asked(size int) {
+	storeChanged(&c.size, min(size, maxCapacity))
+	if !c.batched.Load() {
+		c.batched.Store(true)
+	}
+}
+
 // see notes that so many hold a delivery or wait for one, and whether work waits.
 func (c *consumers) see(n int, backlog bool) {
 	m := &c.mu
@@ -42,7 +51,7 @@ func (c *consumers) see(n int, backlog bool) {
 	wobble := steadyWobble
 	if most := m.batches.mostHeld(); m.peak > most {
 		m.peak, sure = most, true
-	} else if c.size.Load() > 0 {
+	} else if sure && c.batched.Swap(false) {
 		wobble = batchWobble
 	}
 	if was := int(c.n.Load()); m.peak > was || (sure && m.peak < was-was/wobble) {
