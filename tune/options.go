@@ -42,7 +42,7 @@ const (
 )
 
 // Token is a bearer token that is read from a file. The file is read again when it changes. If
-// it is missing, empty, shorter than 16 bytes or a pipe, the token admits nobody.
+// it is missing, empty, shorter than 16 bytes, of several lines or a pipe, the token admits nobody.
 type Token struct {
 	Name string // shown in the history and to the audit hook; required
 	Path string
