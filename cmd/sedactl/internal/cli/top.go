@@ -226,7 +226,7 @@ func (l *live) draw(width, height int) error {
 	if _, err := io.WriteString(l.s.env.Stdout, goHome); err != nil {
 		return err
 	}
-	return l.screen.Draw(l.model.View(height), width, height)
+	return l.screen.Draw(l.model.View(width, height), width, height)
 }
 
 func (l *live) take(n news) {

@@ -265,7 +265,7 @@ func TestTopTakesNoPastedTextForKeys(t *testing.T) {
 func settled(err error) string {
 	var l live
 	l.settle(outcome{order: top.Order{Verb: top.Suspend, Stage: "parse"}, err: err})
-	lines := l.model.View(24)
+	lines := l.model.View(500, 24)
 	return lines[len(lines)-1].String()
 }
 

@@ -124,6 +124,17 @@ func (c *Column) gap() int {
 	return defaultGap
 }
 
+// Width returns how wide [Grid] makes c, without its gap, as column i of the rows.
+func (c *Column) Width(i int, rows [][]Span) int {
+	n := max(c.Min, utf8.RuneCountInString(c.Title))
+	for _, row := range rows {
+		if i < len(row) {
+			n = max(n, row[i].Width())
+		}
+	}
+	return n
+}
+
 // Width returns the number of columns of the widest line.
 func Width(lines []Line) int {
 	n := 0
@@ -139,12 +150,7 @@ func Width(lines []Line) int {
 func Grid(indent int, columns []Column, rows [][]Span) []Line {
 	widths := make([]int, len(columns))
 	for i, c := range columns {
-		widths[i] = max(c.Min, utf8.RuneCountInString(c.Title))
-	}
-	for _, row := range rows {
-		for i, cell := range row[:min(len(row), len(columns))] {
-			widths[i] = max(widths[i], cell.Width())
-		}
+		widths[i] = c.Width(i, rows)
 	}
 	titles := make([]Span, len(columns))
 	for i, c := range columns {

@@ -11,6 +11,10 @@ const (
 	Down
 	Left
 	Right
+	PageUp
+	PageDown
+	Home
+	End
 	Enter
 	Escape
 	Backspace
@@ -68,7 +72,12 @@ func (b *Keyboard) Keys(read []byte, full bool) (keys []Key) {
 	return keys
 }
 
-var arrows = map[byte]Key{'A': Up, 'B': Down, 'C': Right, 'D': Left}
+// Keys by the letter that ends their sequence, and by the number before a ~. Terminals differ in
+// what they send for Home and End.
+var (
+	lettered = map[byte]Key{'A': Up, 'B': Down, 'C': Right, 'D': Left, 'H': Home, 'F': End}
+	numbered = map[string]Key{"1": Home, "7": Home, "4": End, "8": End, "5": PageUp, "6": PageDown}
+)
 
 // key returns the first key, or 0, and how many bytes it took: none if its end is still to come.
 func key(sent string) (Key, int) {
@@ -97,8 +106,10 @@ func sequence(sent string) (Key, int) {
 	}
 	for i := 2; i < len(sent); i++ {
 		switch c := sent[i]; {
-		case c >= '@' && c <= '~':
-			return arrows[c], i + 1
+		case c == '~':
+			return numbered[sent[2:i]], i + 1
+		case c >= '@' && c < '~':
+			return lettered[c], i + 1
 		case c < ' ' || i == longest: // it was none
 			return 0, i
 		}

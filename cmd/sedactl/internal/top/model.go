@@ -84,6 +84,7 @@ type Model struct {
 	reverse  bool
 	filter   string
 	selected string // a stage
+	page     int    // how many rows the last view had room for
 	mode     mode
 	input    string
 	note     string // what came of the last order
@@ -278,10 +279,8 @@ func (m *Model) Key(k Key) Order {
 	case Escape:
 		m.filter = ""
 		m.arrange()
-	case Up, 'k':
-		m.step(-1)
-	case Down, 'j':
-		m.step(1)
+	case Up, 'k', Down, 'j', PageUp, PageDown, Home, 'g', End, 'G':
+		m.step(k)
 	case Left, '<', Right, '>', 's', 'r':
 		m.sort(k)
 	default:
@@ -299,7 +298,19 @@ func (m *Model) paste(k Key) Order {
 	return Order{}
 }
 
-func (m *Model) step(by int) {
+// step moves the selection.
+func (m *Model) step(k Key) {
+	by := 1
+	switch k {
+	case PageUp, PageDown:
+		by = max(1, m.page)
+	case Home, 'g', End, 'G':
+		by = len(m.rows)
+	default:
+	}
+	if slices.Contains([]Key{Up, 'k', PageUp, Home, 'g'}, k) {
+		by = -by
+	}
 	if len(m.rows) > 0 {
 		m.selected = m.rows[min(max(m.at()+by, 0), len(m.rows)-1)].Name
 	}
@@ -390,16 +401,4 @@ func (m *Model) answered(k Key) Order {
 		return Order{Suspend, m.selected, 0}
 	}
 	return Order{}
-}
-
-// column is one of the table's, by which it can be sorted: the largest first,
-// stages in the order of the bus.
-type column struct {
-	title   string
-	right   bool
-	compare func(a, b *Row) int
-}
-
-func most[T cmp.Ordered](of func(*Row) T) func(a, b *Row) int {
-	return func(a, b *Row) int { return cmp.Compare(of(b), of(a)) }
 }

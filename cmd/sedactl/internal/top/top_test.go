@@ -18,7 +18,8 @@ func TestKeys(t *testing.T) {
 	assert.Equal(t, []Key{Escape}, Keys([]byte("\x1b")))
 	assert.Equal(t, []Key{Escape, 'q'}, Keys([]byte("\x1bq")))
 	assert.Equal(t, []Key{Interrupt, Enter, Enter, Backspace, Backspace}, Keys([]byte("\x03\r\n\x7f\b")))
-	assert.Empty(t, Keys([]byte("\x1b[5~\x1b[\x01\xff")), "what means nothing here")
+	assert.Equal(t, []Key{PageUp, PageDown, Home, Home, Home, End, End, End}, Keys([]byte("\x1b[5~\x1b[6~\x1b[H\x1b[1~\x1b[7~\x1bOF\x1b[4~\x1b[8~")))
+	assert.Empty(t, Keys([]byte("\x1b[15~\x1b[\x01\xff")), "what means nothing here")
 }
 
 var start = time.Date(2030, 1, 2, 3, 4, 5, 0, time.Local)
@@ -41,10 +42,12 @@ func at(n uint64) *api.Stages {
 	}
 }
 
-func text(m *Model, height int) string {
+func text(m *Model, height int) string { return textOf(m, 200, height) }
+
+func textOf(m *Model, width, height int) string {
 	var b strings.Builder
-	for _, l := range m.View(height) {
-		b.WriteString(l.String() + "\n")
+	for _, l := range m.View(width, height) {
+		b.WriteString(l.Render(width, false) + "\n")
 	}
 	return b.String()
 }
@@ -290,7 +293,7 @@ func TestManyStagesScroll(t *testing.T) {
 	m.Reading(s)
 	for _, step := range []string{"", strings.Repeat("j", 50), strings.Repeat("j", 80), strings.Repeat("k", 30)} {
 		keys(m, step)
-		lines := m.View(12)
+		lines := m.View(80, 12)
 		require.LessOrEqual(t, len(lines), 11)
 		assert.Contains(t, text(m, 12), "> "+m.selected+" ")
 	}
@@ -420,7 +423,7 @@ func TestALowTerminalShowsWhatIsAskedAndWhatCameOfIt(t *testing.T) {
 	m.Trouble("no answer")
 	keys(m, "jp")
 	for height := range 9 {
-		assert.LessOrEqual(t, len(m.View(height)), max(1, height-1))
+		assert.LessOrEqual(t, len(m.View(20, height)), max(1, height-1))
 		assert.Contains(t, text(m, height), "suspend work?")
 		if height >= 4 {
 			assert.Contains(t, text(m, height), "> work ")

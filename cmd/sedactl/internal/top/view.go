@@ -1,8 +1,8 @@
 package top
 
 import (
-	"cmp"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"time"
@@ -10,28 +10,14 @@ import (
 	"github.com/sedabus/seda/cmd/sedactl/internal/table"
 )
 
-// columns in their order. The bus's own order of stages is the way work takes,
-// and it comes first.
-var columns = []column{
-	{"STAGE", false, func(a, b *Row) int { return cmp.Compare(a.place, b.place) }},
-	{"WAITING", true, most(func(r *Row) int { return r.Depth })},
-	{"RUNNING", true, most(func(r *Row) int { return r.Running })},
-	{"BUSY", true, most(func(r *Row) float64 { return r.Busy })},
-	{"IN/s", true, most(func(r *Row) float64 { return r.In })},
-	{"DONE/s", true, most(func(r *Row) float64 { return r.Done })},
-	{"LOST/s", true, most(func(r *Row) float64 { return r.Lost })},
-	{"WAIT", true, most(func(r *Row) time.Duration { return cmp.Or(r.Wait, r.oldestWait) })},
-	{"SERVICE", true, most(func(r *Row) time.Duration { return cmp.Or(r.Service, r.oldestCall) })},
-	{"LETTERS", true, most(func(r *Row) uint64 { return r.Letters })},
-}
-
 const (
 	keysLine = "? help  q quit  up/down select  c concurrency  p suspend  s r sort  / filter" // in 80 columns
-	around   = 5                                                                              // lines that are no stages
+	around   = 5                                                                              // lines that are no stages, unless some are wrapped
+	fewRows  = 3                                                                              // stages that wrapped lines leave room for
 )
 
 var helpLines = []string{
-	"up, down, j, k   select a stage",
+	"up, down, j, k   select a stage; also PgUp, PgDn, Home or g, End or G",
 	"+, -             one handler more or less at once",
 	"c, Enter         type the concurrency",
 	"p                suspend the stage (asks first), or resume it",
@@ -43,10 +29,12 @@ var helpLines = []string{
 	"what subscribers have. BUSY, rates and times are of the last five seconds. DONE",
 	"counts calls, failed ones too. LOST is refused and dropped. LETTERS are the dead",
 	"letters since the start. Changes are in force at once: see sedactl history.",
+	"A … after the titles stands for columns that do not fit; sorting shows each.",
 }
 
-// View draws everything for a terminal of so many lines.
-func (m *Model) View(height int) []table.Line {
+// View draws everything for a terminal of so many columns and lines. PageUp and PageDown go by
+// as many stages as it has shown last.
+func (m *Model) View(width, height int) []table.Line {
 	if m.mode == helping {
 		var lines []table.Line
 		for _, t := range helpLines {
@@ -54,19 +42,32 @@ func (m *Model) View(height int) []table.Line {
 		}
 		return append(lines, table.Line{}, table.Line{{Text: "any key goes back", Style: table.Dim}})
 	}
-	lines := m.head()
-	grid := m.grid()
-	room := max(1, height-around-1)
-	from := min(max(0, m.at()-room+1), max(0, len(m.rows)-room))
+	grid, shortened := m.grid(width)
+	most := max(1, height-around-1)
+	for m.page = most; m.page >= min(most, fewRows); m.page-- {
+		if lines := m.lines(grid, shortened, width); len(lines) < height {
+			return lines
+		}
+	}
+	m.page = most
+	return fit(m.lines(grid, shortened, 0), max(1, height-1))
+}
+
+// lines puts a page of the grid between texts that are wrapped at width, unless that is 0. What a
+// text says to do is at its end.
+func (m *Model) lines(grid []table.Line, shortened bool, width int) []table.Line {
+	bus, wrong := m.head()
+	lines := append([]table.Line{bus}, wrong.Wrap(width)...)
+	from := min(max(0, m.at()-m.page+1), max(0, len(m.rows)-m.page))
 	if len(m.rows) > 0 {
 		lines = append(lines, grid[0])
-		lines = append(lines, grid[1+from:min(len(grid), 1+from+room)]...)
+		lines = append(lines, grid[1+from:min(len(grid), 1+from+m.page)]...)
 	}
-	hint := m.hint()
-	if len(m.rows) > room { // else the first that is seen would pass for the first
-		hint = slices.Insert(hint, 0, table.Span{Text: fmt.Sprintf("stages %d to %d of %d  ", from+1, from+room, len(m.rows)), Style: table.Bold})
+	hint := m.hint(shortened)
+	if len(m.rows) > m.page { // else the first that is seen would pass for the first
+		hint = slices.Insert(hint, 0, table.Span{Text: fmt.Sprintf("stages %d to %d of %d  ", from+1, from+m.page, len(m.rows)), Style: table.Bold})
 	}
-	return fit(append(lines, hint, m.foot()), max(1, height-1))
+	return slices.Concat(lines, hint.Wrap(width), m.foot().Wrap(width))
 }
 
 // fit leaves out lines of a view with one stage at most, until it has no more than so many: the hint,
@@ -80,28 +81,25 @@ func fit(lines []table.Line, most int) []table.Line {
 	return lines[max(0, len(lines)-most):]
 }
 
-// hint says what holds the selected stage up, before somebody gives it more handlers.
-func (m *Model) hint() table.Line {
-	for i := range m.rows {
-		if r := &m.rows[i]; r.Name == m.selected && r.heldUp != "" {
-			return table.Line{{Text: table.Clean(r.Name + ": " + r.heldUp), Style: table.Yellow}}
-		}
+// hint says what holds the selected stage up, before somebody gives it more handlers; or else its
+// name, if the table has shortened that.
+func (m *Model) hint(shortened bool) table.Line {
+	switch i := m.at(); {
+	case i >= 0 && m.rows[i].heldUp != "":
+		return table.Line{{Text: table.Clean(m.selected + ": " + m.rows[i].heldUp), Style: table.Yellow}}
+	case shortened:
+		return table.Text(table.Clean(m.selected))
 	}
 	return table.Line{}
 }
 
 // head is two lines: the bus, and below it what is wrong with it or with the
 // readings, so that a narrow terminal does not cut that off.
-func (m *Model) head() []table.Line {
+func (m *Model) head() (bus, wrong table.Line) {
 	if len(m.past) == 0 {
-		text := "waiting for the first reading"
-		if m.trouble != "" {
-			text = m.trouble
-		}
-		return []table.Line{table.Text(table.Clean(text)), {}}
+		return table.Text("waiting for the first reading"), table.Line{{Text: table.Clean(m.trouble), Style: table.Red}}
 	}
 	s := m.past[len(m.past)-1]
-	var wrong table.Line
 	switch {
 	case m.trouble != "":
 		wrong = table.Line{{Text: table.Clean(m.trouble), Style: table.Red}}
@@ -127,31 +125,10 @@ func (m *Model) head() []table.Line {
 	case s.Bus.SheddingOff:
 		wrong = table.Line{{Text: "shedding is off", Style: table.Yellow}}
 	}
-	return []table.Line{{
+	return table.Line{
 		{Text: table.Clean(strings.TrimSpace("bus " + s.Bus.Name)), Style: table.Bold},
 		{Text: fmt.Sprintf("  %s  %s  pending %s  dead letters %s", table.Clean(s.Bus.Phase), s.At.Local().Format("15:04:05"), table.Count(s.Bus.Pending), table.Count(s.Bus.Letters))},
-	}, wrong}
-}
-
-func (m *Model) grid() []table.Line {
-	titles := make([]table.Column, 0, len(columns)+1)
-	titles = append(titles, table.Column{})
-	for i, c := range columns {
-		title := c.title
-		if i == m.sorted {
-			title += "▼"
-			if m.reverse {
-				title = c.title + "▲"
-			}
-		}
-		titles = append(titles, table.Column{Title: title, Right: c.right, Gap: 2})
-	}
-	titles[1].Gap = 1
-	var rows [][]table.Span
-	for i := range m.rows {
-		rows = append(rows, m.cells(&m.rows[i]))
-	}
-	return table.Grid(0, titles, rows)
+	}, wrong
 }
 
 func (m *Model) cells(r *Row) []table.Span {
@@ -159,9 +136,8 @@ func (m *Model) cells(r *Row) []table.Span {
 	if r.Name == m.selected {
 		mark, style = ">", table.Bold
 	}
-	name := table.Clean(r.Name)
 	if r.Suspended {
-		name, style = name+" (suspended)", table.Yellow
+		style = table.Yellow
 	}
 	running, busy := table.Count(r.Running), fmt.Sprintf("%.0f%%", r.Busy*100)
 	switch {
@@ -184,7 +160,7 @@ func (m *Model) cells(r *Row) []table.Span {
 	}
 	return []table.Span{
 		{Text: mark, Style: table.Bold},
-		{Text: name, Style: style},
+		{Text: r.shortName(math.MaxInt), Style: style},
 		{Text: table.Count(r.Depth) + "/" + table.Count(r.Capacity), Style: alarm(float64(r.Depth) / float64(max(1, r.Capacity)))},
 		{Text: running},
 		{Text: ofLate(busy)},
