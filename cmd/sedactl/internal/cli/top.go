@@ -78,6 +78,18 @@ type outcome struct {
 	err   error
 }
 
+// refusal is the error in one line. Top has none of the flags that it may advise, so it names the command that has.
+func (o *outcome) refusal() string {
+	text := strings.Join(strings.Fields(strings.ReplaceAll(explained(o.err).Error(), hintMark, "; ")), " ")
+	if !strings.Contains(text, " --hold") { // or --holder
+		return text
+	}
+	if o.order.Verb == top.Resize {
+		return fmt.Sprintf("%s (flags of: sedactl set %s concurrency=%d)", text, o.order.Stage, o.order.To)
+	}
+	return fmt.Sprintf("%s (a flag of: sedactl resume %s)", text, o.order.Stage)
+}
+
 // news is a reading or why there is none.
 type news struct {
 	stats *api.Stages
@@ -193,7 +205,7 @@ func (l *live) settle(o outcome) {
 		l.refused = append(l.refused, explained(o.err))
 	case l.leaving:
 	case o.err != nil:
-		l.model.Told(strings.Join(strings.Fields(strings.ReplaceAll(explained(o.err).Error(), hintMark, "; ")), " "))
+		l.model.Told(o.refusal())
 	default:
 		l.model.Told(o.text)
 	}

@@ -291,3 +291,11 @@ func TestTopKeepsThePartsOfARefusalApart(t *testing.T) {
 	t.Parallel()
 	assert.Equal(t, "it is too soon; try again in 5s", settled(&api.Problem{Reason: api.TooSoon, Detail: "it is too soon", RetryWait: "5s"}))
 }
+
+func TestTopNamesTheCommandWhoseFlagsARefusalAdvises(t *testing.T) {
+	t.Parallel()
+	owned := outcome{order: top.Order{Verb: top.Resize, Stage: "parse", To: 8}, err: &api.Problem{Reason: api.Owned, Owner: &api.Owner{Kind: "lease"}}}
+	assert.Contains(t, owned.refusal(), "with --hold 30m (flags of: sedactl set parse concurrency=8)")
+	held := outcome{order: top.Order{Verb: top.Resume, Stage: "parse"}, err: &api.Problem{Reason: api.Conflict, Detail: "name it as holder"}}
+	assert.Contains(t, held.refusal(), "with --holder (a flag of: sedactl resume parse)")
+}
