@@ -2,6 +2,7 @@ package tune_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strconv"
 	"testing"
@@ -17,10 +18,21 @@ import (
 )
 
 // ackUntil is a consumer that takes a millisecond for each delivery, and for as long as ctx lasts for one that says so.
-func ackUntil(ctx context.Context, t *testing.T, s *bus.Stage) {
+func ackUntil(ctx context.Context, t *testing.T, s *bus.Stage, polls bool) {
 	t.Helper()
+	receive := func() (*bus.Lease, error) { return s.Receive(t.Context()) }
+	if polls {
+		receive = s.TryReceive
+	}
 	for {
-		l, err := s.Receive(t.Context())
+		l, err := receive()
+		if errors.Is(err, bus.ErrEmpty) {
+			select {
+			case <-time.After(70 * time.Millisecond):
+				continue
+			case <-t.Context().Done():
+			}
+		}
 		if err != nil {
 			return
 		}
@@ -34,15 +46,18 @@ func ackUntil(ctx context.Context, t *testing.T, s *bus.Stage) {
 
 // Who is told that consumers are lacking starts more, and they idle like the others.
 func TestConsumersAreNotBlamedForAKeyThatOneOfThemKeeps(t *testing.T) {
-	for _, shards := range []int{0, 2} {
-		bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+	for _, c := range []struct {
+		shards int
+		polls  bool
+	}{{0, false}, {2, false}, {0, true}, {2, true}} {
+		bustest.Run(t, bus.Config{Shards: c.shards}, func(t *testing.T, b *bus.Bus) {
 			s := bustest.Stage(t, b, "out", bus.StageConfig{Pull: true, Order: bus.ByKey}, nil)
 			bustest.Start(t, b)
 			a := newAPI(t, b, tune.Options{})
 			defer a.Close()
 			ctx, letGo := context.WithCancel(t.Context())
 			defer letGo()
-			go ackUntil(ctx, t, s)
+			go ackUntil(ctx, t, s, c.polls)
 			require.NoError(t, s.Publish(ctx, &bus.Envelope{Key: "0", Payload: "hangs"}))
 			for i := range 40 {
 				require.NoError(t, s.Publish(ctx, &bus.Envelope{Key: strconv.Itoa(i % 4)}))
@@ -53,7 +68,7 @@ func TestConsumersAreNotBlamedForAKeyThatOneOfThemKeeps(t *testing.T) {
 			}
 			assert.Equal(t, api.WaitsForConsumers, read().WaitsFor, "the only one hangs")
 
-			go ackUntil(ctx, t, s)
+			go ackUntil(ctx, t, s, c.polls)
 			got := read()
 			assert.Equal(t, api.WaitsForKeys, got.WaitsFor)
 			assert.Equal(t, 10, got.BehindKeys)
