@@ -160,7 +160,7 @@ func (ls *Letters) redriveOne(l *Letter, o *RedriveOptions, delay time.Duration)
 	}
 	taken := false
 	defer func() { ls.end(st, taken) }() // also if the policy calls runtime.Goexit
-	pushOut, why := s.shedRedrive(&e)
+	pushOut, why := s.shedRedrive(&e, delay)
 	if why != reason.None {
 		return s.refusal(why, nil)
 	}
@@ -175,7 +175,7 @@ func (ls *Letters) redriveOne(l *Letter, o *RedriveOptions, delay time.Duration)
 
 // shedRedrive is shedInside for e, which has the slip and key of s already, and does not wait for room as a hop would.
 // Unless pushOut is -1 it is the class for which another envelope is to be pushed out once e has entered, see whenToPushOut.
-func (s *Stage) shedRedrive(e *Envelope) (pushOut int, why reason.Reason) {
+func (s *Stage) shedRedrive(e *Envelope, delay time.Duration) (pushOut int, why reason.Reason) {
 	if gates(s.gates.Load())&gateShedInside == 0 || s.shed == nil {
 		return -1, reason.None
 	}
@@ -187,6 +187,9 @@ func (s *Stage) shedRedrive(e *Envelope) (pushOut int, why reason.Reason) {
 	v, at := a.visit(s, new(e.Clone()), false) // without the key for the next stage
 	if at != nil {
 		return -1, shedReason(&v)
+	}
+	if delay > 0 { // as a retry: it takes no place in the queue yet
+		a.pushOut = -1
 	}
 	first, afterwards := s.whenToPushOut(nil, a) //nolint:staticcheck // as TryPublish: it does not wait
 	if admitted = !first || s.pushOut(a.pushOut); !admitted {

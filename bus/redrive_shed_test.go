@@ -92,6 +92,31 @@ func TestARedrivePushesOutOnlyIfItGetsIn(t *testing.T) {
 	}
 }
 
+// It does not join the queue yet, so it needs nobody's place there.
+func TestARedriveForLaterPushesNothingOut(t *testing.T) {
+	inBothModes(t, func(t *testing.T, b *bus.Bus) {
+		policy := &judge{admit: func(r *shedder.Request) (v shedder.Verdict) {
+			if r.Hop && r.Evictable > 0 {
+				v.Action = shedder.PushOut
+			}
+			return v
+		}}
+		s := bustest.Stage(t, b, "s", bus.StageConfig{
+			Shedder: shell(t, policy), ShedInside: true,
+			Classes: []bus.Class{{Name: "high", Strict: true}, {Name: "low", Strict: true}},
+		}, func(context.Context, *bus.Envelope) error { return bus.DeadLetter("no") })
+		require.NoError(t, s.TryPublish(&bus.Envelope{Meta: &bus.Meta{Class: "high"}}))
+		synctest.Wait()
+		s.Suspend(bus.Hold{})
+		require.NoError(t, s.TryPublish(&bus.Envelope{}))
+		rep, err := b.Letters().Redrive(t.Context(), bus.RedriveOptions{Delay: time.Hour})
+		require.NoError(t, err)
+		require.Equal(t, 1, rep.Redriven)
+		require.True(t, s.Resume(""))
+		require.Zero(t, bustest.Drain(t, b).Stats.Dropped[reason.PushedOut])
+	})
+}
+
 // Redrive goes through a copy of the letters, and another call may have taken or purged them since.
 func TestARedriveOfALetterThatIsGonePushesNothingOut(t *testing.T) {
 	for _, shards := range []int{0, 2} {
