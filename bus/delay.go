@@ -127,8 +127,9 @@ type DelayedInfo struct {
 // returned id, see [Stage.CancelDelayed]. The zero time, or one more than 73 years away,
 // returns ErrInvalid.
 //
-// Such envelopes join the queue in the order of their times, even if those times have already
-// passed. So a later Publish may overtake them, whatever the Order.
+// Such envelopes join the queue in the order of their times. One whose time has already passed
+// joins it a moment after it is accepted, so a later Publish may overtake it, whatever the Order.
+// Times that have passed are not sorted: to keep their order, publish the earliest first.
 //
 // A handler that schedules work for its own stage, such as the end of a window, competes for
 // room with all other publishers. Behind a fast source it may wait for the HopTimeout and then
