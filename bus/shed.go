@@ -27,6 +27,7 @@ type asking struct {
 	postponed int    // what is published for later there, and not in before
 	delayed   bool   // so is this publish
 	later     bool   // it does not arrive now: a delayed publish, or not the first stage
+	dueAt     *Stage // the first stage of a delayed publish, to which no hop brings it
 	at        *Stage // whose shedder is being asked: at its door, but not in asked yet
 	asked     []question
 	n         int
@@ -73,6 +74,7 @@ func (s *Stage) ask(e *Envelope, par *parent, nested bool) (*asking, error) {
 	delayed := par != nil && par.later != nil
 	if delayed {
 		a.transit, a.later, a.delayed = max(0, time.Duration(par.later.when)-a.now), true, true
+		a.dueAt = s
 	}
 	answered := false
 	defer func() {
@@ -117,7 +119,7 @@ func (a *asking) reset() {
 	a.transit, a.before, a.later, a.late, a.n, a.pushOut = 0, 0, false, false, 0, -1
 	a.on, a.inside, a.hop, a.tail, a.gathering, a.guessed, a.inFront = wayOn{}, false, false, 0, 0, 0, 0
 	a.turn, a.doubt, a.tails, a.nested, a.postponed, a.delayed = turnAhead{}, 0, false, false, 0, false
-	a.obstructs, a.inOrder = nil, nil
+	a.obstructs, a.inOrder, a.dueAt = nil, nil, nil
 }
 
 // lookAhead notes what the shedders of st have to know of slip, e's way after it. The queues
@@ -277,6 +279,7 @@ func (s *Stage) describeLoad(a *asking, e *Envelope, own int32, r *shedder.Reque
 	s.mu.Lock()
 	behind := s.behindStuckLocked(key, int64(a.now))
 	*r = shedder.Request{Now: a.now, Transit: a.transit, Later: a.later, Again: own > 0, Hop: a.hop, Key: key, Load: s.loadLocked()}
+	r.Provisional = a.provisionalLocked(s, r)
 	if a.waiting = notAlike; a.noted && !a.later {
 		a.waiting = s.waitingForAnyLocked(&r.Load)
 	}
@@ -331,6 +334,11 @@ func (s *Stage) describeLoad(a *asking, e *Envelope, own int32, r *shedder.Reque
 	if e.Meta != nil && !a.inside {
 		r.Sender = e.Meta.Sender
 	}
+}
+
+// provisionalLocked says whether s will be asked again about r, when a hop brings it.
+func (a *asking) provisionalLocked(s *Stage, r *shedder.Request) bool {
+	return s.mu.cfg.ShedInside && r.Later && (s != a.dueAt || r.Again)
 }
 
 // followsKeyLocked says whether what waits for the key of e matters. A retry comes before that. And while all workers

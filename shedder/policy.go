@@ -72,6 +72,9 @@ type Request struct {
 	// Hop says that the work was accepted earlier and is now arriving from another stage. The
 	// bus asks about hops only with ShedInside, and may have asked before with Later.
 	Hop bool
+	// Provisional says, with Later, that the stage has ShedInside: the same work will be asked
+	// about again when it arrives, with Hop and without a Sender.
+	Provisional bool
 	// Passes says that the work would start at once although other work is waiting: the other
 	// work waits for its key or its shard, while a worker is free for this one. With Later,
 	// Inbound work may still take that worker.

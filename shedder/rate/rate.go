@@ -12,6 +12,10 @@
 // adapts, with shedder.NewChain. Work that passes several stages of a bus counts
 // once at each stage that has such a policy, when it is admitted. What is pushed out
 // or doomed afterwards has counted all the same.
+//
+// In a stage with ShedInside, hops count for the stage and their key when they arrive, and so do
+// retries; the excess becomes dead letters. A publish that leads there is refused only while no token
+// is left. Leave ShedInside off to have all of the excess refused at the publish.
 package rate
 
 import (
@@ -234,16 +238,22 @@ func (p *Policy) Admit(r *shedder.Request) shedder.Verdict {
 	}
 	now := p.mu.time.at()
 	each, rule := p.eachLocked(r, now)
-	if each != nil && !each.take(now) {
+	if each != nil && !each.take(now, p.eachCountsLocked(r)) {
 		return each.refusal(now, rule)
 	}
-	if p.mu.cfg.Rate > 0 && !p.mu.stage.take(now) {
-		if each != nil {
+	if p.mu.cfg.Rate > 0 && !p.mu.stage.take(now, !r.Provisional) {
+		if each != nil && p.eachCountsLocked(r) {
 			each.giveBack(now)
 		}
 		return p.mu.stage.refusal(now, RuleRate)
 	}
 	return shedder.Verdict{}
+}
+
+// eachCountsLocked says whether r takes a token of its key or sender. What is asked about again
+// does so only then, when its key is known for sure. Its sender is known only now.
+func (p *Policy) eachCountsLocked(r *shedder.Request) bool {
+	return !r.Provisional || p.mu.cfg.By == BySender
 }
 
 // eachLocked returns the bucket of the request's key or sender, and the rule
@@ -295,11 +305,11 @@ func (p *Policy) Undo(r *shedder.Request) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	now := p.mu.time.at()
-	if p.mu.cfg.Rate > 0 {
+	if p.mu.cfg.Rate > 0 && !r.Provisional {
 		p.mu.stage.giveBack(now)
 	}
 	name, _ := p.whoLocked(r)
-	if name == "" {
+	if name == "" || !p.eachCountsLocked(r) {
 		return
 	}
 	if e := p.mu.table.find(name); e != nil {
@@ -348,9 +358,15 @@ func (b *bucket) tune(now time.Time, perSecond float64, burst int) {
 	b.lim.SetBurstAt(now, burst)
 }
 
-func (b *bucket) take(now time.Time) bool {
-	b.asked.add(now)
-	return b.lim.AllowN(now, 1)
+// take says whether there is a token, and leaves it there unless the event counts.
+func (b *bucket) take(now time.Time, counts bool) bool {
+	ok := b.lim.AllowN(now, 1)
+	if ok && !counts {
+		b.giveBack(now)
+	} else {
+		b.asked.add(now)
+	}
+	return ok
 }
 
 // giveBack undoes take. A negative number of events adds tokens, which the next
