@@ -41,7 +41,8 @@
 // Work in flight is what is in service, what waits ahead of the request, and
 // what is on its way here, less as many of the latter as W workers end until the
 // request arrives itself. A request refused although lower classes wait pushes
-// the newest of them out.
+// the newest of them out. A stage that is held, as by a suspension, refuses
+// nothing: its queue enforces its own capacity.
 //
 // A cold policy refuses nothing, and learns nothing from callers that leave early
 // without having told a deadline. So if an overload finds it cold and the queue
@@ -202,7 +203,7 @@ func (p *Policy) Config() Config { return p.cfg }
 func (p *Policy) Admit(r *shedder.Request) shedder.Verdict {
 	p.workers, p.guards = max(1, r.Concurrency), r.Guards
 	p.look(r.Now, r.Waiting+r.Busy)
-	if !p.known.warm {
+	if !p.known.warm || r.Held {
 		return shedder.Verdict{}
 	}
 	q := p.queue()
