@@ -34,6 +34,8 @@ const (
 	attemptsHeader = "grpc-previous-rpc-attempts"
 	// maxDoublings is enough for the five tries that gRPC allows by default.
 	maxDoublings = 4
+	// noRetry is the pushback that tells a client not to try again.
+	noRetry = -1
 )
 
 // refusal is a refusal in gRPC's words. It is immutable.
@@ -103,14 +105,16 @@ func (c *refusalCache) refuse(ctx context.Context, e *shedder.RefusedError) erro
 	return r.err
 }
 
-// pause makes a backoff of a pushback of first ms.
+// pause makes a backoff of a pushback of first ms, or noRetry if the call's deadline would come first.
 func pause(ctx context.Context, first int64) int64 {
 	most := 2 * first << doublings(ctx)
 	if t, ok := ctx.Deadline(); ok {
-		// A try that could be in time is not put off until it cannot.
-		if spare := time.Until(t).Milliseconds() - first; spare > 0 { //nolint:forbidigo // a module of its own has no internal/clock
-			most = min(most, first+1+spare/2)
+		spare := time.Until(t).Milliseconds() - first //nolint:forbidigo // a module of its own has no internal/clock
+		if spare <= 0 {
+			return noRetry
 		}
+		// A try that could be in time is not put off until it cannot.
+		most = min(most, first+1+spare/2)
 	}
 	least := max(first, most/2)
 	// Clients add no jitter to a pushback: those refused together would come back together.

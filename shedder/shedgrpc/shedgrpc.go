@@ -29,7 +29,8 @@
 // A pushback takes the place of the backoff in a client's retry policy. So that a client does not
 // spend all its tries within one short spike, it is sent only if RetryInfo is 100 ms or more. It is then
 // doubled for each earlier try of the call, to at most 16 times, and lengthened at random by up to as much again.
-// Together these add at most half of the time that RetryInfo leaves until the call's deadline, if it leaves any.
+// Together these add at most half of the time that RetryInfo leaves until the call's deadline. If it leaves none,
+// the pushback is -1, so that the client reports the refusal at once instead of waiting for its deadline.
 //
 // All methods share the places. An overload of a slow method takes them all, and fast methods with
 // short deadlines are then refused; a higher class helps only in part. Give such methods a Shedder
