@@ -48,7 +48,8 @@ const (
 // CPU is an additional policy, for use in a [Chain] after another one. When the processors that
 // the control group allows are nearly used up, it limits the number of units that are in
 // service or waiting. At the threshold the limit is twice the concurrency, and it falls with
-// the unused part of the quota. At least one unit is always admitted.
+// the unused part of the quota. At least one unit is always admitted. It knows no classes, and
+// refuses the highest as often as the lowest; [Guards].Exempt spares a class.
 //
 // It never sheds while the usage is unknown: without control groups or files, with files that
 // cannot be understood, or at the first sample.
