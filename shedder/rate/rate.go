@@ -194,6 +194,9 @@ func (p *Policy) Config() Config {
 // or no event yet, it begins with its whole burst, as after New. Keys are forgotten
 // when By changes, and the oldest where MaxKeys gets smaller. A key that stays away
 // over several changes of EachRate or EachBurst keeps its old limit until the last of them.
+//
+// The policy has no clock, so a new rate counts from the latest event before the change. [Policy.Config] has the
+// bursts filled in: set them to 0 again if they are to follow a new rate.
 func (p *Policy) Tune(c Config) error {
 	if err := c.validate(); err != nil {
 		return err
