@@ -50,6 +50,28 @@ func TestWorkThatIsAskedAboutTwiceCountsOnce(t *testing.T) {
 	}
 }
 
+func TestWorkThatNoPublishForeseesIsLimitedOnlyWithShedInside(t *testing.T) {
+	const burst, offered = 10, 30
+	for inside, want := range map[bool]int{false: offered, true: burst} {
+		for _, way := range []string{"push", "copy that may be dropped"} {
+			bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+				shell, err := shedder.New(shedder.Config{Policy: policy(t, rate.Config{Rate: 1, Burst: burst})})
+				require.NoError(t, err)
+				var calls atomic.Int64
+				limited := bustest.Stage(t, b, "limited", bus.StageConfig{Shedder: shell, ShedInside: inside},
+					func(context.Context, *bus.Envelope) error { calls.Add(1); return nil })
+				publish := wayTo(t, b, limited, way)
+				bustest.Start(t, b)
+				for range offered {
+					require.NoError(t, publish(&bus.Envelope{}))
+				}
+				bustest.Drain(t, b)
+				require.EqualValues(t, want, calls.Load(), way)
+			})
+		}
+	}
+}
+
 // wayTo returns a function that publishes so that the envelope comes to s in that way.
 func wayTo(t *testing.T, b *bus.Bus, s *bus.Stage, way string) func(*bus.Envelope) error {
 	t.Helper()
@@ -63,6 +85,15 @@ func wayTo(t *testing.T, b *bus.Bus, s *bus.Stage, way string) func(*bus.Envelop
 	case "topic":
 		topic := bustest.Stage(t, b, "topic", bus.StageConfig{Delivery: bus.PubSub}, nil)
 		require.NoError(t, topic.SubscribeStage(s, bus.LagWait))
+		return topic.TryPublish
+	case "push":
+		return bustest.Stage(t, b, "first", bus.StageConfig{}, func(_ context.Context, e *bus.Envelope) error {
+			e.Push(s.Name())
+			return nil
+		}).TryPublish
+	case "copy that may be dropped":
+		topic := bustest.Stage(t, b, "topic", bus.StageConfig{Delivery: bus.PubSub}, nil)
+		require.NoError(t, topic.SubscribeStage(s, bus.LagDrop))
 		return topic.TryPublish
 	default: // no hop follows, so that it has to count at once
 		return func(e *bus.Envelope) error {

@@ -13,9 +13,19 @@
 // once at each stage that has such a policy, when it is admitted. What is pushed out
 // or doomed afterwards has counted all the same.
 //
-// In a stage with ShedInside, hops count for the stage and their key when they arrive, and so do
-// retries; the excess becomes dead letters. A publish that leads there is refused only while no token
-// is left. Leave ShedInside off to have all of the excess refused at the publish.
+// # What is limited in a bus
+//
+// By default, publishes to the stage and those that are known to lead there: by their slip, or through
+// a subscription with LagWait. They count, and are refused, when they are published, with the key that
+// they have then. Retries, redriven letters and copies for a subscription with another Lag are not
+// limited, nor as a rule is work that a handler sends there with Push.
+//
+// With ShedInside all of these are. Work from other stages then counts for the stage and its key when it
+// arrives, and the excess becomes dead letters. A publish that leads there is refused only while no token
+// is left. Retries compete with new work for the tokens, so that in an overload few get one.
+//
+// Either way the limit is on entering the queue. What has gathered there, as during a suspension,
+// starts as fast as the handlers can.
 package rate
 
 import (
