@@ -183,6 +183,9 @@ type StageConfig struct {
 	// and at least three quarters of that work goes on to a backlog. A smaller branch that
 	// handlers choose is not shed at the publish: give it ShedInside. To judge a deadline,
 	// later stages without a shedder are estimated from their queues and recent service times.
+	//
+	// No publish is refused for a subscriber with LagDrop or LagDetach. Its copies fill the
+	// whole Capacity and wait accordingly, unless it has ShedInside.
 	Shedder *shedder.Shedder
 	// ShedInside also asks the Shedder about arriving hops and about retries. Those that it
 	// refuses become dead letters with its reason, such as shed or shed_deadline; hops no
