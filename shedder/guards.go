@@ -99,9 +99,12 @@ func (ra *rails) spare(r *Request) Rule {
 
 // count is told of each decision; shed says that it leaves one unit out, r or one
 // that is pushed out for it.
-func (ra *rails) count(now time.Duration, shed bool) {
+func (ra *rails) count(r *Request, shed bool) {
+	if r.Provisional && !shed { // it counts when it arrives
+		return
+	}
 	if ra.rate > 0 && !shed {
-		ra.tokens = max(0, ra.fill(now)-1)
+		ra.tokens = max(0, ra.fill(r.Now)-1)
 	}
 	if ra.share > 0 {
 		ra.credit = min(ra.cap, ra.credit+ra.share)

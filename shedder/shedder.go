@@ -178,7 +178,7 @@ func (s *Shedder) decideLocked(r *Request, v *Verdict) {
 		s.ebbLocked()
 	}
 	if m.rails.on {
-		m.rails.count(r.Now, pushes)
+		m.rails.count(r, pushes)
 	}
 }
 
@@ -212,7 +212,7 @@ func (s *Shedder) railedLocked(rule Rule, v *Verdict) bool {
 func (s *Shedder) refuseLocked(r *Request, v *Verdict) {
 	s.mu.shed++
 	if s.mu.rails.on {
-		s.mu.rails.count(r.Now, true)
+		s.mu.rails.count(r, true)
 	}
 	v.Action = Refuse
 	if v.Reason == reason.None || int(v.Reason) >= reason.Count {

@@ -1,0 +1,42 @@
+package bus_test
+
+import (
+	"context"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/shedder"
+)
+
+// The shedder is asked at the publish, and again when the hop arrives.
+func TestGuardsCountAHopOnceWithShedInside(t *testing.T) {
+	const offered = 1000 // in a second, of which the stage gets 100 done
+	for _, guards := range []shedder.Guards{{MaxShare: .25}, {FloorRate: 750}} {
+		for _, shards := range []int{0, 4} {
+			bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+				shed, err := shedder.New(shedder.Config{Guards: guards})
+				require.NoError(t, err)
+				var calls atomic.Int64
+				bustest.Stage(t, b, "slow", bus.StageConfig{Shedder: shed, ShedInside: true, Concurrency: 1, Blocking: true},
+					func(context.Context, *bus.Envelope) error {
+						calls.Add(1)
+						time.Sleep(10 * time.Millisecond)
+						return nil
+					})
+				first := bustest.Stage(t, b, "first", bus.StageConfig{}, func(context.Context, *bus.Envelope) error { return nil })
+				bustest.Start(t, b)
+				for range offered {
+					_ = first.TryPublish(&bus.Envelope{Slip: bus.Via("slow")})
+					time.Sleep(time.Second / offered)
+				}
+				bustest.Drain(t, b)
+				require.InDelta(t, 790, calls.Load(), 40, "three quarters, and what the guards' bursts let in: %+v", guards)
+			})
+		}
+	}
+}
