@@ -80,14 +80,3 @@ func (s *Stage) countConsumersLocked() {
 		s.followSizerLocked()
 	}
 }
-
-// receiversLocked is StageStats.Receivers.
-func (s *Stage) receiversLocked() int {
-	if s.mu.pull == nil {
-		return 0
-	}
-	if n := s.mu.pull.waiting.Len(); n > 0 || s.pauses().since.Load() == 0 {
-		return n
-	}
-	return 1
-}

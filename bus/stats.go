@@ -124,8 +124,7 @@ type StageStats struct {
 	// their own shard is full. With Credit it includes those that wait for a later stage of
 	// their slip.
 	Waiters int
-	// Receivers counts the pull consumers that wait in Receive or ReceiveBatch. If none does, it
-	// is 1 from a TryReceive that finds nothing until the next delivery.
+	// Receivers counts the pull consumers that wait in Receive or ReceiveBatch.
 	Receivers int
 	// Stuck is the part of InFlight that was cancelled or is over its time limit, and has not
 	// returned.
@@ -438,7 +437,10 @@ func (s *Stage) readGaugesLocked(dst *StageStats, now int64) {
 	if first := s.oldestLocked(); first != 0 {
 		dst.OldestWaiting = time.Duration(max(0, now-first))
 	}
-	dst.BehindKeys, dst.Receivers = m.keyed.inSides()+m.locks.Len(), s.receiversLocked()
+	dst.BehindKeys, dst.Receivers = m.keyed.inSides()+m.locks.Len(), 0
+	if m.pull != nil {
+		dst.Receivers = m.pull.waiting.Len()
+	}
 	s.readInFlightLocked(dst, now)
 	m.maxInFlight = max(m.maxInFlight, dst.InFlight) // no claim counts what waits for the journal or a hook
 	dst.MaxInFlight = m.maxInFlight

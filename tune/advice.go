@@ -215,10 +215,12 @@ func (a *API) lacksCredits(s *bus.StageStats) bool {
 // lacksKeys says of work that waits beside a free handler that its keys are taken. With no more
 // handlers than shards it may wait for its shard instead, beside which further ones would run.
 // An executor that is between two calls is not in flight, and not free either; one that was started in vain is.
-// A consumer is free if it waits or has polled in vain. What is behind keys alone does not tell: one batch may hold them all.
+// A consumer is free if it waits for work. What is behind keys alone does not tell: one batch may hold them all.
+// Nor does a poll in vain, with which a batch ends. So for those that poll it takes a delivery that hangs, and little else to do.
 func lacksKeys(s *bus.StageStats, shards int) bool {
 	if s.Pull {
-		return s.Receivers > 0 && 2*s.BehindKeys > s.Depth-s.Delayed-s.Parked
+		due := s.Depth - s.Delayed - s.Parked
+		return s.Receivers > 0 && 2*s.BehindKeys > due || straggles(s) && 10*s.BehindKeys > 9*due
 	}
 	taken := s.InFlight > 0 || s.Executors > s.Spare || s.Delayed > s.Postponed // else it has no handler, or no room in a next stage
 	return (s.Order == bus.ByKey || s.HotKeyShare > 0) && taken && s.Concurrency > max(shards, s.Executors-s.Spare)

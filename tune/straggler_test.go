@@ -69,10 +69,19 @@ func TestConsumersAreNotBlamedForAKeyThatOneOfThemKeeps(t *testing.T) {
 			assert.Equal(t, api.WaitsForConsumers, read().WaitsFor, "the only one hangs")
 
 			go ackUntil(ctx, t, s, c.polls)
+			if c.polls {
+				assert.Equal(t, api.WaitsForConsumers, read().WaitsFor, "it may be a batch that has the key")
+				time.Sleep(10 * time.Second)
+			}
 			got := read()
 			assert.Equal(t, api.WaitsForKeys, got.WaitsFor)
 			assert.Equal(t, 10, got.BehindKeys)
 			assert.Contains(t, fetch[api.Advice](t, a, "/v1/stages/out/advice").Why, "more consumers do not help")
+
+			for i := range 30 {
+				require.NoError(t, s.Publish(ctx, &bus.Envelope{Key: fmt.Sprint("new", i), Payload: "hangs"}))
+			}
+			assert.Equal(t, api.WaitsForConsumers, read().WaitsFor, "both hang")
 			letGo()
 			bustest.Drain(t, b)
 		})
