@@ -256,7 +256,7 @@ type State struct {
 	Shed      uint64 // refused, or in Observe what would have been
 	Admitted  uint64
 	Undone    uint64 // of Admitted, and in Observe of Shed: taken back, because something else refused
-	PushedOut uint64 // of Admitted: took the place of one of a lower class
+	PushedOut uint64 // of Admitted: was to take the place of one of a lower class; a retry or a redrive for later takes none
 	Rails     uint64 // of Admitted: by a guard rail although the policy refused
 	Panics    uint64 // of the policy; a decision that ends so admits
 	LastPanic string // text or type of the latest panic

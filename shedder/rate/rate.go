@@ -22,7 +22,8 @@
 //
 // With ShedInside all of these are. Work from other stages then counts for the stage and its key when it
 // arrives, and the excess becomes dead letters. A publish that leads there is refused only while no token
-// is left. Retries compete with new work for the tokens, so that in an overload few get one.
+// is left, so most of a burst is accepted first. Retries, and work that comes back to the stage, compete
+// with new work for the tokens, and in an overload few get one. Such a route is better off without ShedInside.
 //
 // Either way the limit is on entering the queue. What has gathered there, as during a suspension,
 // starts as fast as the handlers can.

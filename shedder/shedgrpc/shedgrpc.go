@@ -31,6 +31,8 @@
 // doubled for each earlier try of the call, to at most 16 times, and lengthened at random by up to as much again.
 // Together these add at most half of the time that RetryInfo leaves until the call's deadline. If it leaves none,
 // the pushback is -1, so that the client reports the refusal at once instead of waiting for its deadline.
+// That is the deadline of the call's context, so put these interceptors before any that shortens it. Behind
+// a proxy that does, a client gives up although it has time left; it still gets the RetryInfo.
 //
 // All methods share the places. An overload of a slow method takes them all, and fast methods with
 // short deadlines are then refused; a higher class helps only in part. Give such methods a Shedder
