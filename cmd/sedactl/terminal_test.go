@@ -93,8 +93,8 @@ func TestTopInARealTerminal(t *testing.T) {
 	assert.Empty(t, store.Holds())
 
 	m.tmux("resize-window", "-x", "60", "-y", "10")
-	m.tmux("send-keys", "?")              // what is on the screen already, the terminal crops by itself
-	m.shows("holds a text; E\nq, Ctrl-C") // cut at the edge, not wrapped
+	m.tmux("send-keys", "?")                                                                 // what is on the screen already, the terminal crops by itself
+	m.shows("q, Ctrl-C        quit\n\nWAITING is out of the capacity, RUNNING out of the\n") // between words, not at the edge
 	m.tmux("send-keys", "Space")
 	m.shows("> store ")
 	m.tmux("send-keys", "q")

@@ -49,6 +49,7 @@ func (m *Model) grid(width int) (lines []table.Line, shortened bool) {
 	for i := range m.rows {
 		rows[i] = m.cells(&m.rows[i])
 	}
+	m.widest.keep(titles, rows, width, m.filter)
 	names := titles[1].Width(1, rows)
 	room := func() int { return width - table.Width(table.Grid(0, titles, rows)) + names } // for the names
 	if room() < min(names, leastName) {
@@ -70,6 +71,25 @@ func (m *Model) grid(width int) (lines []table.Line, shortened bool) {
 		rows[i][1].Text = name
 	}
 	return table.Grid(0, titles, rows), shortened
+}
+
+// widest is how wide the figures of each column have been, at this width of the terminal and with this
+// filter. Were columns to get narrower again, others would come and go with each reading.
+type widest struct {
+	width  int
+	filter string
+	cells  []int // by title
+}
+
+// keep takes the rows in, and makes each column of figures as wide as it has been.
+func (w *widest) keep(titles []table.Column, rows [][]table.Span, width int, filter string) {
+	if w.cells == nil || w.width != width || w.filter != filter {
+		*w = widest{width, filter, make([]int, len(titles))}
+	}
+	for i := 2; i < len(titles); i++ { // after the mark and the name
+		w.cells[i] = (&table.Column{Min: w.cells[i]}).Width(i, rows)
+		titles[i].Min = w.cells[i]
+	}
 }
 
 // titles has the mark of the selection in front of those of columns.

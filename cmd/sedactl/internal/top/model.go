@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/sedabus/seda/cmd/sedactl/internal/reading"
+	"github.com/sedabus/seda/cmd/sedactl/internal/table"
 	"github.com/sedabus/seda/internal/offered"
 	"github.com/sedabus/seda/tune/api"
 )
@@ -19,6 +20,9 @@ const (
 	late   = 4 * time.Second // since the last reading; one is due each second
 	behind = 2               // readings that may come after the answer to a change that they do not have
 )
+
+// longestText is how many characters of an error are kept. A proxy may answer with a whole page.
+const longestText = 600
 
 // Row is what is shown of a stage.
 type Row struct {
@@ -85,6 +89,7 @@ type Model struct {
 	filter   string
 	selected string // a stage
 	page     int    // how many rows the last view had room for
+	widest   widest
 	mode     mode
 	input    string
 	note     string // what came of the last order
@@ -158,10 +163,10 @@ func (m *Model) Settled(o Order, done bool) {
 func (m *Model) Silent(since time.Duration) { m.silence = since }
 
 // Trouble says why readings do not come; the next one ends it.
-func (m *Model) Trouble(why string) { m.trouble = why }
+func (m *Model) Trouble(why string) { m.trouble = table.Short(why, longestText) }
 
 // Told says what came of an order.
-func (m *Model) Told(what string) { m.note = what }
+func (m *Model) Told(what string) { m.note = table.Short(what, longestText) }
 
 // arrange makes the rows anew.
 func (m *Model) arrange() {

@@ -93,3 +93,31 @@ func TestKeysGoByPagesAndToTheEnds(t *testing.T) {
 		assert.Equal(t, c.to, m.selected)
 	}
 }
+
+func TestColumnsDoNotComeAndGoWithTheDigitsOfFigures(t *testing.T) {
+	t.Parallel()
+	for width := 60; width < 100; width++ {
+		m, titles := &Model{}, map[string]bool{}
+		for n := range uint64(8) {
+			s := at(n)
+			s.Stages[2].Depth = int(n % 2 * 1000)
+			m.Reading(s)
+			if grid, _ := m.grid(width); n > 0 {
+				titles[grid[0].String()] = true
+			}
+		}
+		assert.Len(t, titles, 1)
+	}
+}
+
+func TestNoTextIsCutOffWithoutASign(t *testing.T) {
+	t.Parallel()
+	m, s := &Model{}, at(1)
+	s.Bus.Name = strings.Repeat("b", names.MaxLen)
+	m.Reading(s)
+	assert.Contains(t, textOf(m, 80, 24), "b…  running  03:04:06  pending 7  dead letters 1\n")
+	m.Told(strings.Repeat("refused ", 1<<16))
+	assert.True(t, strings.HasSuffix(textOf(m, 80, 24), "…\n"))
+	keys(m, "?")
+	assert.Equal(t, strings.Fields(text(m, 24)), strings.Fields(textOf(m, 60, 24)))
+}

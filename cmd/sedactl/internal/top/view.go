@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/sedabus/seda/cmd/sedactl/internal/table"
+	"github.com/sedabus/seda/tune/api"
 )
 
 const (
@@ -16,20 +17,23 @@ const (
 	fewRows  = 3                                                                              // stages that wrapped lines leave room for
 )
 
+// helpWidth is where the help wraps on a wide terminal. The keys fit in 60 columns.
+const helpWidth = 80
+
 var helpLines = []string{
-	"up, down, j, k   select a stage; also PgUp, PgDn, Home or g, End or G",
+	"up, down, j, k   select a stage; also PgUp, PgDn, Home, End",
 	"+, -             one handler more or less at once",
 	"c, Enter         type the concurrency",
-	"p                suspend the stage (asks first), or resume it",
-	"s, left, right   sort by another column; r the other way round",
-	"/                show only stages whose name holds a text; Esc all again",
+	"p                suspend the stage (asks first), or resume",
+	"s, left, right   sort by another column; r reverses",
+	"/                filter stages by name; Esc shows all",
 	"q, Ctrl-C        quit",
 	"",
-	"WAITING is out of the capacity, RUNNING out of the concurrency; of a topic it is",
-	"what subscribers have. BUSY, rates and times are of the last five seconds. DONE",
-	"counts calls, failed ones too. LOST is refused and dropped. LETTERS are the dead",
-	"letters since the start. Changes are in force at once: see sedactl history.",
-	"A … after the titles stands for columns that do not fit; sorting shows each.",
+	"WAITING is out of the capacity, RUNNING out of the concurrency; of a topic it is " +
+		"what subscribers have. BUSY, rates and times are of the last five seconds. DONE " +
+		"counts calls, failed ones too. LOST is refused and dropped. LETTERS are the dead " +
+		"letters since the start. Changes are in force at once: see sedactl history. " +
+		"A … after the titles stands for columns that do not fit; sorting shows each.",
 }
 
 // View draws everything for a terminal of so many columns and lines. PageUp and PageDown go by
@@ -38,26 +42,26 @@ func (m *Model) View(width, height int) []table.Line {
 	if m.mode == helping {
 		var lines []table.Line
 		for _, t := range helpLines {
-			lines = append(lines, table.Text(t))
+			lines = append(lines, table.Text(t).Wrap(min(width, helpWidth))...)
 		}
 		return append(lines, table.Line{}, table.Line{{Text: "any key goes back", Style: table.Dim}})
 	}
 	grid, shortened := m.grid(width)
 	most := max(1, height-around-1)
 	for m.page = most; m.page >= min(most, fewRows); m.page-- {
-		if lines := m.lines(grid, shortened, width); len(lines) < height {
+		if lines := m.lines(grid, shortened, width, width); len(lines) < height {
 			return lines
 		}
 	}
 	m.page = most
-	return fit(m.lines(grid, shortened, 0), max(1, height-1))
+	return fit(m.lines(grid, shortened, width, 0), max(1, height-1))
 }
 
-// lines puts a page of the grid between texts that are wrapped at width, unless that is 0. What a
+// lines puts a page of the grid between texts that are wrapped at wrap, unless that is 0. What a
 // text says to do is at its end.
-func (m *Model) lines(grid []table.Line, shortened bool, width int) []table.Line {
-	bus, wrong := m.head()
-	lines := append([]table.Line{bus}, wrong.Wrap(width)...)
+func (m *Model) lines(grid []table.Line, shortened bool, width, wrap int) []table.Line {
+	bus, wrong := m.head(width)
+	lines := append([]table.Line{bus}, wrong.Wrap(wrap)...)
 	from := min(max(0, m.at()-m.page+1), max(0, len(m.rows)-m.page))
 	if len(m.rows) > 0 {
 		lines = append(lines, grid[0])
@@ -67,7 +71,7 @@ func (m *Model) lines(grid []table.Line, shortened bool, width int) []table.Line
 	if len(m.rows) > m.page { // else the first that is seen would pass for the first
 		hint = slices.Insert(hint, 0, table.Span{Text: fmt.Sprintf("stages %d to %d of %d  ", from+1, from+m.page, len(m.rows)), Style: table.Bold})
 	}
-	return slices.Concat(lines, hint.Wrap(width), m.foot().Wrap(width))
+	return slices.Concat(lines, hint.Wrap(wrap), m.foot().Wrap(wrap))
 }
 
 // fit leaves out lines of a view with one stage at most, until it has no more than so many: the hint,
@@ -95,7 +99,7 @@ func (m *Model) hint(shortened bool) table.Line {
 
 // head is two lines: the bus, and below it what is wrong with it or with the
 // readings, so that a narrow terminal does not cut that off.
-func (m *Model) head() (bus, wrong table.Line) {
+func (m *Model) head(width int) (bus, wrong table.Line) {
 	if len(m.past) == 0 {
 		return table.Text("waiting for the first reading"), table.Line{{Text: table.Clean(m.trouble), Style: table.Red}}
 	}
@@ -125,10 +129,16 @@ func (m *Model) head() (bus, wrong table.Line) {
 	case s.Bus.SheddingOff:
 		wrong = table.Line{{Text: "shedding is off", Style: table.Yellow}}
 	}
-	return table.Line{
-		{Text: table.Clean(strings.TrimSpace("bus " + s.Bus.Name)), Style: table.Bold},
-		{Text: fmt.Sprintf("  %s  %s  pending %s  dead letters %s", table.Clean(s.Bus.Phase), s.At.Local().Format("15:04:05"), table.Count(s.Bus.Pending), table.Count(s.Bus.Letters))},
-	}, wrong
+	return busLine(s, width), wrong
+}
+
+// busLine shortens the name of the bus rather than lose its figures.
+func busLine(s *api.Stages, width int) table.Line {
+	const least = 8
+	figures := table.Span{Text: fmt.Sprintf("  %s  %s  pending %s  dead letters %s",
+		table.Clean(s.Bus.Phase), s.At.Local().Format("15:04:05"), table.Count(s.Bus.Pending), table.Count(s.Bus.Letters))}
+	name := table.Clean(strings.TrimSpace("bus " + s.Bus.Name))
+	return table.Line{{Text: table.Short(name, max(least, width-figures.Width())), Style: table.Bold}, figures}
 }
 
 func (m *Model) cells(r *Row) []table.Span {
