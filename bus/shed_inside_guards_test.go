@@ -40,3 +40,25 @@ func TestGuardsCountAHopOnceWithShedInside(t *testing.T) {
 		}
 	}
 }
+
+// If only arrivals used it up, it would let everything in until the first of them has come.
+func TestTheFloorDoesNotOpenTheDoorWhileHopsAreOnTheirWay(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		refuse := &judge{admit: func(*shedder.Request) shedder.Verdict { return shedder.Verdict{Action: shedder.Refuse} }}
+		shed, err := shedder.New(shedder.Config{Policy: refuse, Guards: shedder.Guards{FloorRate: 100}})
+		require.NoError(t, err)
+		bustest.Stage(t, b, "last", bus.StageConfig{Shedder: shed, ShedInside: true}, func(context.Context, *bus.Envelope) error { return nil })
+		first := bustest.Stage(t, b, "first", bus.StageConfig{Concurrency: 1000}, func(context.Context, *bus.Envelope) error {
+			time.Sleep(500 * time.Millisecond)
+			return nil
+		})
+		bustest.Start(t, b)
+		for range 2000 {
+			_ = first.TryPublish(&bus.Envelope{Slip: bus.Via("last")})
+			time.Sleep(time.Millisecond)
+		}
+		st := bustest.Drain(t, b).Stats
+		require.InDelta(t, 210, st.Completed, 2, "two seconds' worth, and the burst")
+		require.LessOrEqual(t, st.DeadLettered, uint64(1))
+	})
+}

@@ -49,6 +49,9 @@ type rails struct {
 	// is in it, fewer than rate a second were admitted.
 	rate, tokens, burst float64
 	filled, latest      time.Duration
+	// door is a second such bucket, for Provisional requests; all but hops take from it. Work that is
+	// asked about twice takes one from each, so the floor is used up although nothing has arrived yet.
+	door float64
 
 	// Each request earns share, each shed costs 1.
 	share, credit, cap float64
@@ -63,7 +66,7 @@ func (ra *rails) set(g *Guards) {
 	ra.floor = g.FloorInFlight
 	if g.FloorRate != ra.rate {
 		ra.rate, ra.burst = g.FloorRate, max(1, g.FloorRate/10)
-		ra.tokens = ra.burst
+		ra.tokens, ra.door = ra.burst, ra.burst
 	}
 	if g.MaxShare != ra.share {
 		ra.share, ra.cap, ra.credit = g.MaxShare, max(1, shareSpan*g.MaxShare), 0
@@ -89,7 +92,7 @@ func (ra *rails) spare(r *Request) Rule {
 	switch {
 	case r.Waiting+r.Busy < ra.floor:
 		return RuleFloor
-	case ra.rate > 0 && ra.fill(r.Now) >= 1:
+	case ra.rate > 0 && ra.belowFloor(r):
 		return RuleFloor
 	case ra.share > 0 && ra.credit+ra.share < 1:
 		return RuleShare
@@ -97,16 +100,28 @@ func (ra *rails) spare(r *Request) Rule {
 	return RuleNone
 }
 
+// belowFloor says that FloorRate has a token for r.
+func (ra *rails) belowFloor(r *Request) bool {
+	ra.fill(r.Now)
+	if r.Provisional {
+		return ra.door >= 1
+	}
+	return ra.tokens >= 1
+}
+
 // count is told of each decision; shed says that it leaves one unit out, r or one
 // that is pushed out for it.
 func (ra *rails) count(r *Request, shed bool) {
-	if r.Provisional && !shed { // it counts when it arrives
-		return
-	}
 	if ra.rate > 0 && !shed {
-		ra.tokens = max(0, ra.fill(r.Now)-1)
+		ra.fill(r.Now)
+		if !r.Provisional {
+			ra.tokens = max(0, ra.tokens-1)
+		}
+		if !r.Hop {
+			ra.door = max(0, ra.door-1)
+		}
 	}
-	if ra.share > 0 {
+	if ra.share > 0 && (shed || !r.Provisional) { // else it counts when it arrives
 		ra.credit = min(ra.cap, ra.credit+ra.share)
 		if shed {
 			ra.credit--
@@ -123,17 +138,17 @@ func farBefore(a, b time.Duration) bool { return a < b && uint64(b-a) > uint64(o
 
 // fill adds what the time brought. A clock that jumps back brings nothing, nor does its leap to where it has
 // been: it was not set then, but the process has stood still between a caller's look at it and the call.
-func (ra *rails) fill(now time.Duration) float64 {
+func (ra *rails) fill(now time.Duration) {
 	if farBefore(ra.filled, now) && !farBefore(now, ra.latest) {
 		ra.filled = ra.latest
 	}
 	ra.latest = max(ra.latest, now)
 	if now < ra.filled && !farBefore(now, ra.filled) {
-		return ra.tokens // or the way from there to the latest would count again
+		return // or the way from there to the latest would count again
 	}
 	if now > ra.filled {
-		ra.tokens = min(ra.burst, ra.tokens+ra.rate*(float64(now)-float64(ra.filled))/float64(time.Second))
+		more := ra.rate * (float64(now) - float64(ra.filled)) / float64(time.Second)
+		ra.tokens, ra.door = min(ra.burst, ra.tokens+more), min(ra.burst, ra.door+more)
 	}
 	ra.filled = now
-	return ra.tokens
 }
