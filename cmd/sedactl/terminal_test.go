@@ -97,6 +97,12 @@ func TestTopInARealTerminal(t *testing.T) {
 	m.shows("q, Ctrl-C        quit\n\nWAITING is out of the capacity, RUNNING out of the\n") // between words, not at the edge
 	m.tmux("send-keys", "Space")
 	m.shows("> store ")
+	m.tmux("resize-window", "-x", "30", "-y", "6") // too low to wrap anything
+	m.tmux("send-keys", "c", "abcdefghijkl")
+	m.shows("\nconcurrency of store: abcdefgh\n\n") // cut at the edge, not wrapped by the terminal
+	m.tmux("send-keys", "Enter")
+	m.tmux("resize-window", "-x", "60", "-y", "10")
+	m.shows("> store ")
 	m.tmux("send-keys", "q")
 	screen := m.shows("exit code 0\nready:") // keys that come before the prompt leave it in front of their output
 	assert.NotContains(t, screen, "STAGE", "the screen is as it was before")

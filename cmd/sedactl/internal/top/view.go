@@ -21,7 +21,7 @@ const (
 const helpWidth = 80
 
 var helpLines = []string{
-	"up, down, j, k   select a stage; also PgUp, PgDn, Home, End",
+	"up, down, j, k   select; also PgUp, PgDn, Home, End, g, G",
 	"+, -             one handler more or less at once",
 	"c, Enter         type the concurrency",
 	"p                suspend the stage (asks first), or resume",
