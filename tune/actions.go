@@ -111,6 +111,20 @@ func holdTime(q *api.HoldRequest) (d time.Duration, keep bool, faults []api.Faul
 	return d, q.OnExpiry == keepIt, faults
 }
 
+// tellEnd says in words what ends a hold whose time is d, 0 without one.
+func tellEnd(d time.Duration, lease, keep bool) string {
+	const open = "until somebody resumes"
+	switch {
+	case d == 0:
+		return open
+	case keep:
+		return "lease for " + d.String() + ", then " + open
+	case lease:
+		return "lease for " + d.String()
+	}
+	return "for " + d.String()
+}
+
 // lockHolds takes the lock for a change of holds. It gives up, or the change would be made
 // whenever a hook comes back, long after its sender has gone.
 func (a *API) lockHolds(c *call) *api.Problem {
@@ -224,7 +238,10 @@ func (a *API) pause(c *call) (any, *api.Problem) {
 			}
 			a.armLocked(true)
 			if !renewal {
-				a.recordLocked(api.Entry{Actor: q.Actor, Identity: c.id.name, Action: action, Resource: label, Reason: q.Reason + otherEnd})
+				a.recordLocked(api.Entry{
+					Actor: q.Actor, Identity: c.id.name, Action: action, Resource: label,
+					Reason: q.Reason + otherEnd, Detail: tellEnd(d, q.Lease != "", keep),
+				})
 			}
 		},
 	}, func() bool { hold(h); return true })

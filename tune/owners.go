@@ -234,8 +234,13 @@ func (a *API) endHoldLocked(key heldKey, h heldUntil) {
 	delete(a.mu.held, key)
 	a.expiries.Add(1)
 	e := api.Entry{Actor: key.by, Action: "expired", Resource: key.label, Reason: "the hold ran out"}
-	if h.keep {
+	switch _, stage := h.on.(*bus.Stage); {
+	case h.keep:
 		e.Reason = "the lease ran out, and the hold stays until somebody resumes"
+	case stage:
+		e.Detail = "ends its suspension"
+	default:
+		e.Detail = "ends its pause"
 	}
 	a.recordLocked(e)
 }

@@ -530,18 +530,41 @@ func TestTheHistoryTellsOfOwners(t *testing.T) {
 			require.Equal(t, http.StatusOK, do(a, "PATCH", "/v1/stages/parse", write(c[0], c[1], c[2])).Code)
 		}
 		time.Sleep(2 * time.Minute)
-		var got api.History
-		require.NoError(t, json.Unmarshal(do(a, "GET", "/v1/history", "").Body.Bytes(), &got))
-		var details []string
-		for _, e := range got.Entries {
-			details = append(details, e.Detail)
-		}
 		require.Equal(t, []string{
 			"lease for 1m0s on capacity, concurrency",
 			"",
 			"ends the lease of agent on capacity; hold for 1h0m0s on capacity",
 			"ends the hold of ann on capacity",
 			"lease on concurrency",
-		}, details)
+		}, details(t, a))
 	})
+}
+
+func TestTheHistoryTellsWhatEndsAPauseOrSuspension(t *testing.T) {
+	for path, ended := range map[string]string{"/v1/bus/pause": "ends its pause", "/v1/stages/parse/suspend": "ends its suspension"} {
+		for terms, want := range map[string][]string{
+			``:                                  {"until somebody resumes"},
+			`,"for":"90s"`:                      {"for 1m30s", ended},
+			`,"lease":"30s"`:                    {"lease for 30s", ended},
+			`,"lease":"30s","on_expiry":"keep"`: {"lease for 30s, then until somebody resumes", ""},
+		} {
+			synctest.Test(t, func(t *testing.T) {
+				a := newAPI(t, newBus(t), tune.Options{})
+				require.Equal(t, http.StatusOK, do(a, "POST", path, `{"actor":"ann","reason":"repair"`+terms+`}`).Code)
+				time.Sleep(time.Hour)
+				require.Equal(t, want, details(t, a), path+terms)
+			})
+		}
+	}
+}
+
+// details returns the Detail of each entry in the history.
+func details(t *testing.T, a *tune.API) (all []string) {
+	t.Helper()
+	var h api.History
+	require.NoError(t, json.Unmarshal(do(a, "GET", "/v1/history", "").Body.Bytes(), &h))
+	for _, e := range h.Entries {
+		all = append(all, e.Detail)
+	}
+	return all
 }

@@ -164,8 +164,8 @@ type Entry struct {
 	Resource string   `json:"resource"`
 	Reason   string   `json:"reason"`
 	Changes  []Change `json:"changes,omitempty"`
-	// Detail is text for people: which dead letters a redrive or purge affected and how many, or
-	// which leases and holds began or ended.
+	// Detail is text for people: which dead letters a redrive or purge affected and how many,
+	// which leases and holds began or ended, or what will end a pause or suspension.
 	Detail string `json:"detail,omitempty"`
 }
 

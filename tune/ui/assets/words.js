@@ -101,6 +101,6 @@ export const settings = {
 
 // what an action of the history did.
 export const actions = {
-  set: 'changed', refused: 'was refused a change of', expired: 'no longer holds', pause: 'paused admission', suspend: 'suspended', resume: 'resumed',
+  set: 'changed', refused: 'was refused a change of', expired: 'reached its time limit on', pause: 'paused admission', suspend: 'suspended', resume: 'resumed',
   redrive: 'redrove dead letters', purge: 'purged dead letters', cancel: 'cancelled',
 };
