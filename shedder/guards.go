@@ -13,7 +13,9 @@ import "time"
 // be late. They do not count it as shed.
 type Guards struct {
 	// FloorInFlight admits work, whatever the policy says, while fewer than this many units are
-	// in service or waiting. 0 or more; 0 is none.
+	// in service, waiting, or on their way ([Load].Inbound). As with [Fixed], those on their way
+	// count however far they have to go, so after a slow stage the floor must allow for them.
+	// 0 or more; 0 is none.
 	FloorInFlight int
 	// FloorRate admits work, whatever the policy says, while fewer than this many units per
 	// second are admitted. The rate is measured over a tenth of a second, or over the interval
@@ -90,7 +92,7 @@ func (ra *rails) admit(r *Request) Rule {
 // spare returns the rail by which nothing is shed now, be it r or another.
 func (ra *rails) spare(r *Request) Rule {
 	switch {
-	case r.Waiting+r.Busy < ra.floor:
+	case r.Waiting+r.Busy+r.Inbound < ra.floor:
 		return RuleFloor
 	case ra.rate > 0 && ra.belowFloor(r):
 		return RuleFloor
