@@ -2,6 +2,8 @@ package bus_test
 
 import (
 	"context"
+	"errors"
+	"strconv"
 	"testing"
 	"time"
 
@@ -9,6 +11,7 @@ import (
 
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/retry"
 	"github.com/sedabus/seda/shedder"
 )
 
@@ -40,6 +43,39 @@ func TestFloorInFlightCountsWorkOnItsWay(t *testing.T) {
 				require.InDelta(t, 2000, st.Completed, 100, "ten seconds' worth, and no backlog")
 				require.Less(t, st.DeadLettered, uint64(600), "only what came before the policy was warm")
 			})
+		})
+	}
+}
+
+// What waits behind a retry is not in Load.Waiting, so that the stage looks empty while it fills up.
+func TestFloorInFlightDoesNotLetKeysThatAreDownFillTheStage(t *testing.T) {
+	for _, c := range []struct{ floor, keys, shards int }{{1, 1, 0}, {16, 20, 0}, {16, 20, 4}} {
+		bustest.Run(t, bus.Config{Shards: c.shards}, func(t *testing.T, b *bus.Bus) {
+			shed, err := shedder.New(shedder.Config{Guards: shedder.Guards{FloorInFlight: c.floor}})
+			require.NoError(t, err)
+			back := time.Now().Add(9 * time.Second)
+			s := bustest.Stage(t, b, "keyed", bus.StageConfig{
+				Shedder: shed, Concurrency: 8, Capacity: 200, Order: bus.ByKey,
+				Retry: retry.Policy{MaxAttempts: 2, Kind: retry.Constant, Base: 10 * time.Second, Budget: 1000},
+			}, func(_ context.Context, e *bus.Envelope) error {
+				time.Sleep(5 * time.Millisecond)
+				if e.Payload == "down" && time.Now().Before(back) {
+					return errors.New("down")
+				}
+				return nil
+			})
+			bustest.Start(t, b)
+			refused := 0
+			for i := range 800 {
+				_ = s.TryPublish(&bus.Envelope{Key: "down" + strconv.Itoa(i%c.keys), Payload: "down"})
+				time.Sleep(3 * time.Millisecond)
+				if s.TryPublish(&bus.Envelope{Key: strconv.Itoa(i)}) != nil {
+					refused++
+				}
+				time.Sleep(7 * time.Millisecond)
+			}
+			bustest.Drain(t, b)
+			require.Zero(t, refused, "of the healthy keys: %+v", c)
 		})
 	}
 }

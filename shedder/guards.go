@@ -15,7 +15,8 @@ type Guards struct {
 	// FloorInFlight admits work, whatever the policy says, while fewer than this many units are
 	// in service, waiting, or on their way ([Load].Inbound). As with [Fixed], those on their way
 	// count however far they have to go, so after a slow stage the floor must allow for them.
-	// 0 or more; 0 is none.
+	// For a key that is [Request].Paused, the units that are set aside count too. 0 or more; 0 is
+	// none.
 	FloorInFlight int
 	// FloorRate admits work, whatever the policy says, while fewer than this many units per
 	// second are admitted. The rate is measured over a tenth of a second, or over the interval
@@ -92,7 +93,7 @@ func (ra *rails) admit(r *Request) Rule {
 // spare returns the rail by which nothing is shed now, be it r or another.
 func (ra *rails) spare(r *Request) Rule {
 	switch {
-	case r.Waiting+r.Busy+r.Inbound < ra.floor:
+	case r.inFlight() < ra.floor:
 		return RuleFloor
 	case ra.rate > 0 && ra.belowFloor(r):
 		return RuleFloor
@@ -100,6 +101,16 @@ func (ra *rails) spare(r *Request) Rule {
 		return RuleShare
 	}
 	return RuleNone
+}
+
+// inFlight is what counts against FloorInFlight. What is set aside counts only for a key that
+// pauses: its line could take every place, but the other keys do not wait for it.
+func (r *Request) inFlight() int {
+	n := r.Waiting + r.Busy + r.Inbound
+	if r.Paused {
+		n += r.Aside
+	}
+	return n
 }
 
 // belowFloor says that FloorRate has a token for r.
