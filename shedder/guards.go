@@ -125,13 +125,14 @@ func (ra *rails) belowFloor(r *Request) bool {
 // count is told of each decision; shed says that it leaves one unit out, r or one
 // that is pushed out for it.
 func (ra *rails) count(r *Request, shed bool) {
+	r.took = taken{}
 	if ra.rate > 0 && !shed {
 		ra.fill(r.Now)
 		if !r.Provisional {
-			ra.tokens = max(0, ra.tokens-1)
+			r.took.tokens = takeOne(&ra.tokens)
 		}
 		if !r.Hop {
-			ra.door = max(0, ra.door-1)
+			r.took.door = takeOne(&ra.door)
 		}
 	}
 	if ra.share > 0 && (shed || !r.Provisional) { // else it counts when it arrives
@@ -140,6 +141,23 @@ func (ra *rails) count(r *Request, shed bool) {
 			ra.credit--
 		}
 	}
+}
+
+// taken is what an admission has taken from the buckets of FloorRate.
+type taken struct{ tokens, door float32 }
+
+// takeOne takes a token from the bucket, or as much of one as is left.
+func takeOne(bucket *float64) float32 {
+	n := min(1, *bucket)
+	*bucket -= n
+	return float32(n)
+}
+
+// undo gives back what r has taken from FloorRate. For MaxShare it remains a request.
+func (ra *rails) undo(r *Request) {
+	ra.tokens = min(ra.burst, ra.tokens+float64(r.took.tokens))
+	ra.door = min(ra.burst, ra.door+float64(r.took.door))
+	r.took = taken{}
 }
 
 // overtaken is how far a time may be behind the latest because its caller was held up

@@ -220,3 +220,43 @@ func TestGuardsSpareWhoWouldBePushedOut(t *testing.T) {
 	s = newShedder(t, shedder.Config{Policy: &script{admit: push}, Guards: shedder.Guards{Exempt: []int{0}}})
 	require.Equal(t, shedder.PushOut, s.Decide(&full).Action)
 }
+
+// Work that a later stage refuses is not admitted, and must not use up the floor of the other work.
+func TestGuardFloorRateDoesNotCountWhatIsUndone(t *testing.T) {
+	for name, undone := range map[string]func(*shedder.Request) shedder.Verdict{"by the floor": refuse, "by the policy": nil} {
+		for _, provisional := range []bool{false, true} {
+			p := &script{}
+			s := newShedder(t, shedder.Config{Policy: p, Guards: shedder.Guards{FloorRate: 100}})
+			admitted := 0
+			for i := range 10_000 {
+				r := &shedder.Request{Now: time.Duration(i) * milli, Later: provisional, Provisional: provisional}
+				p.admit = undone
+				if s.Decide(r).Action == shedder.Admit {
+					s.Undo(r)
+				}
+				p.admit = refuse
+				if s.Decide(r).Action == shedder.Admit {
+					admitted++
+				}
+			}
+			require.InDelta(t, 1010, admitted, 2, "admitted %s, provisional: %v", name, provisional)
+		}
+	}
+}
+
+// An admission above the floor takes nothing from it, so there is nothing to give back.
+func TestGuardFloorRateGainsNothingByAnUndo(t *testing.T) {
+	p := &script{}
+	s := newShedder(t, shedder.Config{Policy: p, Guards: shedder.Guards{FloorRate: 100}})
+	for i := range 1000 {
+		p.admit = nil
+		r := &shedder.Request{Now: time.Duration(i) * milli}
+		s.Decide(r)
+		s.Decide(r)
+		s.Undo(r)
+		p.admit = refuse
+		if v := s.Decide(r); i > 20 {
+			require.Equal(t, shedder.Refuse, v.Action, "1000 a second stay admitted")
+		}
+	}
+}

@@ -132,6 +132,7 @@ type Request struct {
 
 	asked  bool   // the policy admitted it, so that it has to hear of an Undo
 	policy uint32 // which one that was: how often the policy had been replaced
+	took   taken  // from Guards.FloorRate, which an Undo gives back
 
 	Load
 }

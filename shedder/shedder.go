@@ -282,6 +282,7 @@ func textOf(x any) string {
 
 // Undo takes back an admission because something else refused the work. r must be the request
 // that was given to Decide. The policy's Undo is called unless the policy was replaced meanwhile.
+// The work no longer counts against [Guards].FloorRate.
 //
 // hot: 0 allocs, one lock, no clock
 func (s *Shedder) Undo(r *Request) {
@@ -290,6 +291,9 @@ func (s *Shedder) Undo(r *Request) {
 	}
 	s.mu.Lock()
 	s.mu.undone++
+	if s.mu.rails.on {
+		s.mu.rails.undo(r)
+	}
 	if s.admittedByPolicyLocked(r) {
 		r.asked = false
 		s.undo(r)
