@@ -197,6 +197,9 @@ type StageConfig struct {
 	// between senders applies at the publish only. A retry is judged while its failed call
 	// still counts as running, and pushes no other work out. If a custom policy panics, the
 	// work is admitted. It must not call runtime.Goexit, which would lose the accepted work.
+	//
+	// In mode Observe, work that would have been refused at the publish still arrives and is
+	// asked about again, so the shedder may count it as shed twice.
 	ShedInside bool
 }
 
