@@ -18,6 +18,10 @@
 //   - If there is no trace yet, the first delivery starts one, and its retries
 //     and redrives are its children.
 //
+// A sampler sees the attributes that all spans of a stage share: the system, the
+// operation, the destination and [KeyBus]. The envelope's id and [KeyAttempt] are
+// added afterwards, and only to spans that are recorded.
+//
 // Each span starts with the event "waited": the time since the envelope entered
 // the stage, or since it became due if it was published for later. For a retry
 // this includes the earlier attempts and the delays between them. A redrive
@@ -48,6 +52,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 	"unicode/utf8"
 
@@ -86,6 +91,7 @@ type Tracer struct {
 	tracer     trace.Tracer
 	propagator propagation.TextMapPropagator
 	common     []attribute.KeyValue
+	starts     sync.Map //nolint:forbidigo // startOptions by stage: written once, read for every delivery
 }
 
 var _ bus.Tracer = (*Tracer)(nil)
@@ -142,14 +148,9 @@ func removeHeader(e *bus.Envelope, name string) {
 // Handle starts the span of a delivery; done ends it.
 func (t *Tracer) Handle(ctx context.Context, stage string, e *bus.Envelope, waited time.Duration) (_ context.Context, done func(error)) {
 	from := t.Context(ctx, e)
-	inner, span := t.tracer.Start(from, stage, trace.WithSpanKind(trace.SpanKindConsumer))
+	inner, span := t.tracer.Start(from, stage, t.startOptions(stage)...)
 	if span.IsRecording() {
-		span.SetAttributes(t.common...)
-		span.SetAttributes(
-			attribute.String("messaging.destination.name", stage),
-			attribute.String("messaging.message.id", idOf(e)),
-			KeyAttempt.Int(e.Attempt()),
-		)
+		span.SetAttributes(attribute.String("messaging.message.id", idOf(e)), KeyAttempt.Int(e.Attempt()))
 		span.AddEvent("waited", trace.WithAttributes(KeyWaited.Float64(waited.Seconds())))
 	}
 	parent := trace.SpanContextFromContext(from)
@@ -170,6 +171,19 @@ func (t *Tracer) Handle(ctx context.Context, stage string, e *bus.Envelope, wait
 			fail(span, err)
 		}
 	}
+}
+
+// startOptions returns what all spans of a stage start with, which is what a sampler can see.
+// They are built once, since a span that is not sampled needs them too.
+func (t *Tracer) startOptions(stage string) []trace.SpanStartOption {
+	known, ok := t.starts.Load(stage)
+	if !ok {
+		all := append(slices.Clip(t.common), attribute.String("messaging.destination.name", stage))
+		known = []trace.SpanStartOption{trace.WithSpanKind(trace.SpanKindConsumer), trace.WithAttributes(all...)}
+		t.starts.Store(stage, known)
+	}
+	options, _ := known.([]trace.SpanStartOption)
+	return options
 }
 
 // hasTrace reports whether e's headers carry a trace, whether or not ctx has one.
