@@ -28,10 +28,12 @@
 // starts the count again.
 //
 // A span has the status Error if its handler panics or returns any error, including
-// those of [bus.RetryAfter] and [bus.Discard]. What happens outside a delivery
-// leaves no mark in the trace: a refused publish, a drop from a queue, a hop that
-// times out, or queued work that is abandoned. Record the error of the publish, or
-// the [bus.Result], in your own span.
+// those of [bus.RetryAfter] and [bus.Discard]. Its attribute error.type is then the
+// error's Go type, or what its method ErrorType returns, see [semconv.ErrorType].
+//
+// What happens outside a delivery leaves no mark in the trace: a refused publish, a
+// drop from a queue, a hop that times out, or queued work that is abandoned. Record
+// the error of the publish, or the [bus.Result], in your own span.
 //
 // Shut the bus down before the provider. A handler that is still running when
 // Shutdown gives up ends its span only when it returns, which may be too late for
@@ -60,6 +62,7 @@ import (
 	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/codes"
 	"go.opentelemetry.io/otel/propagation"
+	semconv "go.opentelemetry.io/otel/semconv/v1.45.0"
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/sedabus/seda/bus"
@@ -105,7 +108,11 @@ func New(o Options) *Tracer {
 		o.Propagator = propagation.NewCompositeTextMapPropagator(propagation.TraceContext{}, propagation.Baggage{})
 	}
 	t := &Tracer{tracer: o.Provider.Tracer("github.com/sedabus/seda/otel"), propagator: o.Propagator}
-	t.common = append(t.common, attribute.String("messaging.system", "seda"), attribute.String("messaging.operation.type", "process"))
+	t.common = []attribute.KeyValue{
+		attribute.String("messaging.system", "seda"),
+		attribute.String("messaging.operation.name", "process"),
+		attribute.String("messaging.operation.type", "process"),
+	}
 	if o.Bus != "" {
 		t.common = append(t.common, KeyBus.String(valid(o.Bus)))
 	}
@@ -196,6 +203,7 @@ func (t *Tracer) hasTrace(ctx context.Context, e *bus.Envelope) bool {
 func fail(span trace.Span, err error) {
 	text := fmt.Sprint(err) // which survives an Error method that panics
 	span.SetStatus(codes.Error, valid(text))
+	span.SetAttributes(semconv.ErrorTypeKey.String(valid(semconv.ErrorType(err).Value.AsString())))
 	if text = err.Error(); utf8.ValidString(text) {
 		span.RecordError(err)
 		return
