@@ -123,7 +123,10 @@ func New(o Options) *Tracer {
 // has no trace, it leaves the headers alone, since the publisher may have set them.
 // Likewise, baggage that e already has, as a Clone does, stays if the context has none.
 // To be rid of it, remove the header "baggage".
-func (t *Tracer) Publish(ctx context.Context, _ string, e *bus.Envelope) {
+func (t *Tracer) Publish(ctx context.Context, _ string, e *bus.Envelope) { t.inject(ctx, e) }
+
+// inject writes the trace of ctx, if it has one, to e's headers.
+func (t *Tracer) inject(ctx context.Context, e *bus.Envelope) {
 	if !trace.SpanContextFromContext(ctx).IsValid() {
 		return
 	}
@@ -133,11 +136,6 @@ func (t *Tracer) Publish(ctx context.Context, _ string, e *bus.Envelope) {
 			removeHeader(e, name)
 		}
 	}
-	t.inject(ctx, e)
-}
-
-// inject writes the trace of ctx to e's headers.
-func (t *Tracer) inject(ctx context.Context, e *bus.Envelope) {
 	// A B3 propagator that writes several headers still prefers the single one when it reads.
 	if _, ok := e.Header("b3"); ok {
 		if fields := t.propagator.Fields(); slices.Contains(fields, "x-b3-traceid") && !slices.Contains(fields, "b3") {
