@@ -1,9 +1,12 @@
 package otel_test
 
 import (
+	"context"
+	"slices"
 	"testing"
 
 	"github.com/stretchr/testify/require"
+	"go.opentelemetry.io/otel/baggage"
 	sdk "go.opentelemetry.io/otel/sdk/trace"
 
 	"github.com/sedabus/seda/bus"
@@ -28,4 +31,54 @@ func TestNewTraceLeavesAStrayTraceStateBehind(t *testing.T) {
 		require.Equal(t, spans[0].SpanContext.SpanID(), spans[1].Parent.SpanID())
 		require.Empty(t, spans[1].SpanContext.TraceState().String())
 	})
+}
+
+func withBaggage(ctx context.Context, t *testing.T, text string) context.Context {
+	t.Helper()
+	bag, err := baggage.Parse(text)
+	require.NoError(t, err)
+	return baggage.ContextWithBaggage(ctx, bag)
+}
+
+// What the next stage gets must not depend on whether the trace is sampled.
+func TestBaggageGoesOnAsTheHeadersHaveIt(t *testing.T) {
+	set := func(e *bus.Envelope) { e.SetHeader("baggage", "tenant=acme") }
+	remove := func(e *bus.Envelope) {
+		e.Headers = slices.DeleteFunc(slices.Clone(e.Headers), func(h bus.Header) bool { return h.Name == "baggage" })
+	}
+	for name, c := range map[string]struct {
+		publisher, consumer string // their baggage
+		change              func(*bus.Envelope)
+		want                string
+	}{
+		"kept":            {"user=ann", "", func(*bus.Envelope) {}, "user=ann"},
+		"set":             {"user=ann", "", set, "tenant=acme"},
+		"removed":         {"user=ann", "", remove, ""},
+		"all replaced":    {"user=ann", "", func(e *bus.Envelope) { e.Headers = nil; set(e) }, "tenant=acme"},
+		"of the consumer": {"", "worker=7", func(*bus.Envelope) {}, ""},
+	} {
+		for _, sampler := range []sdk.Sampler{sdk.AlwaysSample(), sdk.NeverSample()} {
+			t.Run(name+"/"+sampler.Description(), func(t *testing.T) {
+				provider, _ := traced(sampler)
+				bustest.Run(t, bus.Config{Tracer: otel.New(otel.Options{Provider: provider})}, func(t *testing.T, b *bus.Bus) {
+					var got []string
+					pull := bustest.Stage(t, b, "pull", bus.StageConfig{Pull: true}, nil)
+					bustest.Stage(t, b, "store", bus.StageConfig{}, func(ctx context.Context, _ *bus.Envelope) error {
+						got = append(got, baggage.FromContext(ctx).String())
+						return nil
+					})
+					bustest.Start(t, b)
+					ctx, caller := provider.Tracer("test").Start(withBaggage(t.Context(), t, c.publisher), "caller")
+					defer caller.End()
+					require.NoError(t, pull.Publish(ctx, &bus.Envelope{Slip: bus.Via("store")}))
+					l, err := pull.Receive(withBaggage(t.Context(), t, c.consumer))
+					require.NoError(t, err)
+					c.change(l.Envelope())
+					require.NoError(t, l.Ack())
+					bustest.Drain(t, b)
+					require.Equal(t, []string{c.want}, got)
+				})
+			})
+		}
+	}
 }

@@ -45,7 +45,8 @@
 //
 // The trace travels in the envelope's headers, by default in the W3C format. A
 // delivery that is not sampled still costs a look at these headers. A bus
-// without a tracer does none of this work.
+// without a tracer does none of this work. To change the baggage of later stages,
+// a handler sets or removes the header "baggage".
 package otel
 
 import (
@@ -165,17 +166,24 @@ func (t *Tracer) Handle(ctx context.Context, stage string, e *bus.Envelope, wait
 		defer span.End()                                                               // also if the error's Error method panics
 		carried := carried && (slices.Equal(headers, e.Headers) || t.hasTrace(ctx, e)) // the handler may have replaced them
 		switch {
-		case err == nil && e.Slip.Len() > 0 && (span.IsRecording() || !carried):
-			t.inject(inner, e) // the next stage goes on from here
-		case err != nil && !parent.IsValid():
-			t.inject(inner, e) // a retry belongs to the same trace
-		case err != nil && !carried:
-			t.inject(from, e) // whichever consumer gets it
+		case err == nil && e.Slip.Len() == 0: // nothing follows
+		case !carried && (err == nil || !parent.IsValid()):
+			t.passOn(inner, span, e) // the next stage, or a retry, belongs to the same trace
+		case !carried:
+			t.passOn(from, trace.SpanFromContext(from), e) // whichever consumer gets the retry
+		case err == nil && span.IsRecording():
+			t.passOn(context.Background(), span, e) //nolint:contextcheck // the next stage goes on from here, with only what the headers have
 		}
 		if err != nil && span.IsRecording() {
 			fail(span, err)
 		}
 	}
+}
+
+// passOn makes span the parent of e's next delivery. The baggage in e's headers stays, since
+// the handler may have changed it; that of ctx is written only if they have none.
+func (t *Tracer) passOn(ctx context.Context, span trace.Span, e *bus.Envelope) {
+	t.inject(trace.ContextWithSpan(t.Context(ctx, e), span), e)
 }
 
 // startOptions returns what all spans of a stage start with, which is what a sampler can see.
