@@ -395,6 +395,23 @@ func (o *outcome) Error() string {
 	}
 }
 
+// ErrorType names the kind for tracers: OpenTelemetry looks for this method, and would else
+// give all kinds the name of this type.
+func (o *outcome) ErrorType() string {
+	switch o.kind {
+	case outRetry:
+		return "retry_after"
+	case outLetter:
+		return "dead_letter"
+	case outDiscard:
+		return "discard"
+	case outWrongType:
+		return "wrong_type"
+	default:
+		return "nack"
+	}
+}
+
 // Is matches ErrType for a payload that a typed handler does not take.
 func (o *outcome) Is(target error) bool { return o.kind == outWrongType && target == ErrType }
 

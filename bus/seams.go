@@ -2,7 +2,6 @@ package bus
 
 import (
 	"context"
-	"errors"
 	"time"
 
 	"github.com/sedabus/seda/reason"
@@ -441,4 +440,11 @@ func (s *Stage) endSpan(done func(error), err error) {
 
 // errNotReturned is what a tracer is told of a handler that panicked or called
 // Goexit.
-var errNotReturned = errors.New("bus: the handler panicked or called runtime.Goexit")
+var errNotReturned error = notReturnedError{}
+
+type notReturnedError struct{}
+
+func (notReturnedError) Error() string { return "bus: the handler panicked or called runtime.Goexit" }
+
+// ErrorType is for tracers, like that of outcome.
+func (notReturnedError) ErrorType() string { return "panic" }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 	"testing"
+	"time"
 
 	"github.com/stretchr/testify/require"
 	"go.opentelemetry.io/otel/attribute"
@@ -66,5 +67,44 @@ func TestFailedSpanHasAnErrorType(t *testing.T) {
 		require.Equal(t, "*strconv.NumError", attributeOf(t, spans[0].Attributes, "error.type").AsString())
 		completed := attribute.NewSet(spans[1].Attributes...)
 		require.False(t, completed.HasValue("error.type"))
+	})
+}
+
+// One who groups failures by error.type wants to tell these apart, and has no use for the bus's private types.
+func TestErrorTypeTellsTheOutcomesApart(t *testing.T) {
+	for want, first := range map[string]bus.Handler{
+		"retry_after": func(context.Context, *bus.Envelope) error { return bus.RetryAfter(time.Second) },
+		"dead_letter": func(context.Context, *bus.Envelope) error { return fmt.Errorf("order: %w", bus.DeadLetter("unknown")) },
+		"discard":     func(context.Context, *bus.Envelope) error { return bus.Discard("stale") },
+		"nack":        bus.Bool(func(context.Context, *bus.Envelope) bool { return false }),
+		"wrong_type":  bus.Typed(func(context.Context, int, *bus.Envelope) error { return nil }),
+		"panic":       func(context.Context, *bus.Envelope) error { panic("boom") },
+	} {
+		provider, kept := traced(sdk.AlwaysSample())
+		bustest.Run(t, bus.Config{Tracer: otel.New(otel.Options{Provider: provider})}, func(t *testing.T, b *bus.Bus) {
+			h := first
+			s := bustest.Stage(t, b, "s", bus.StageConfig{}, func(ctx context.Context, e *bus.Envelope) error {
+				defer func() { h = acknowledge }()
+				return h(ctx, e)
+			})
+			bustest.Start(t, b)
+			require.NoError(t, s.TryPublish(&bus.Envelope{Payload: "text"}))
+			bustest.Drain(t, b)
+			require.Equal(t, want, attributeOf(t, kept.GetSpans()[0].Attributes, "error.type").AsString())
+		})
+	}
+}
+
+func TestErrorTypeOfALeaseThatRunsOut(t *testing.T) {
+	provider, kept := traced(sdk.AlwaysSample())
+	bustest.Run(t, bus.Config{Tracer: otel.New(otel.Options{Provider: provider})}, func(t *testing.T, b *bus.Bus) {
+		s, err := b.Stage("s", bus.StageConfig{Pull: true, Lease: time.Second})
+		require.NoError(t, err)
+		bustest.Start(t, b)
+		require.NoError(t, s.TryPublish(&bus.Envelope{}))
+		_, err = s.Receive(t.Context())
+		require.NoError(t, err)
+		bustest.Drain(t, b)
+		require.Equal(t, "lease_expired", attributeOf(t, kept.GetSpans()[0].Attributes, "error.type").AsString())
 	})
 }

@@ -20,7 +20,9 @@
 //
 // A sampler sees the attributes that all spans of a stage share: the system, the
 // operation, the destination and [KeyBus]. The envelope's id and [KeyAttempt] are
-// added afterwards, and only to spans that are recorded.
+// added afterwards, and only to spans that are recorded. A parent that is read from the
+// headers counts as remote, so a parent-based sampler applies its rules for remote
+// parents to deliveries.
 //
 // Each span starts with the event "waited": the time since the envelope entered
 // the stage, or since it became due if it was published for later. For a retry
@@ -29,7 +31,9 @@
 //
 // A span has the status Error if its handler panics or returns any error, including
 // those of [bus.RetryAfter] and [bus.Discard]. Its attribute error.type is then the
-// error's Go type, or what its method ErrorType returns, see [semconv.ErrorType].
+// error's Go type, or what its method ErrorType returns, see [semconv.ErrorType]. The
+// bus's own are retry_after, dead_letter, discard, nack, wrong_type, lease_expired and
+// panic. The value and stack of a panic are not in the span: see [bus.Hooks].Panic.
 //
 // What happens outside a delivery leaves no mark in the trace: a refused publish, a
 // drop from a queue, a hop that times out, or queued work that is abandoned. Record
@@ -51,6 +55,7 @@ package otel
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -209,13 +214,20 @@ func (t *Tracer) hasTrace(ctx context.Context, e *bus.Envelope) bool {
 func fail(span trace.Span, err error) {
 	text := fmt.Sprint(err) // which survives an Error method that panics
 	span.SetStatus(codes.Error, valid(text))
-	span.SetAttributes(semconv.ErrorTypeKey.String(valid(semconv.ErrorType(err).Value.AsString())))
+	span.SetAttributes(semconv.ErrorTypeKey.String(errorType(err)))
 	if text = err.Error(); utf8.ValidString(text) {
 		span.RecordError(err)
 		return
 	}
 	span.AddEvent("exception", trace.WithAttributes(
 		attribute.String("exception.type", fmt.Sprintf("%T", err)), attribute.String("exception.message", valid(text))))
+}
+
+func errorType(err error) string {
+	if errors.Is(err, bus.ErrLeaseExpired) {
+		return "lease_expired"
+	}
+	return valid(semconv.ErrorType(err).Value.AsString())
 }
 
 // valid makes text UTF-8: OTLP cannot encode anything else, and would lose the whole batch of spans.
