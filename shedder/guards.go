@@ -19,8 +19,9 @@ type Guards struct {
 	// none.
 	FloorInFlight int
 	// FloorRate admits work, whatever the policy says, while fewer than this many units per
-	// second are admitted. The rate is measured over a tenth of a second, or over the interval
-	// between two admissions at this rate if that is longer. 0 or more and finite; 0 is none.
+	// second are admitted. The rate is measured over a tenth of a second, or over the time of
+	// five admissions at this rate if that is longer, so that many may come at once. 0 or more
+	// and finite; 0 is none.
 	FloorRate float64
 	// MaxTarget caps the queueing time from which the bound is computed. The policy applies it.
 	// 0 or more; 0 is none.
@@ -41,6 +42,10 @@ func (g *Guards) measured() bool { return g != nil && (g.Baseline > 0 || g.MaxTa
 
 // shareSpan is over how many requests MaxShare evens out.
 const shareSpan = 100
+
+// minBurst is the least that a bucket of FloorRate holds. Arrivals are uneven: of random ones at
+// half the floor's rate, a bucket of one would be empty for a third.
+const minBurst = 5
 
 // rails is what the guards that decide remember.
 type rails struct {
@@ -68,7 +73,7 @@ func (ra *rails) set(g *Guards) {
 	}
 	ra.floor = g.FloorInFlight
 	if g.FloorRate != ra.rate {
-		ra.rate, ra.burst = g.FloorRate, max(1, g.FloorRate/10)
+		ra.rate, ra.burst = g.FloorRate, max(minBurst, g.FloorRate/10)
 		ra.tokens, ra.door = ra.burst, ra.burst
 	}
 	if g.MaxShare != ra.share {

@@ -2,9 +2,11 @@ package shedder_test
 
 import (
 	"math"
+	"math/rand/v2"
 	"testing"
 	"time"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/sedabus/seda/reason"
@@ -59,7 +61,26 @@ func TestGuardFloorRate(t *testing.T) {
 			}
 		}
 		want := min(c.rate, c.offered) * seconds
-		require.InDelta(t, want, admitted, max(2, want/50), "rate %v", c.rate)
+		require.InDelta(t, want, admitted, max(5, want/50), "rate %v", c.rate) // five may come at once
+	}
+}
+
+// A low floor is there to keep light traffic from being shed, and that does not come at even intervals.
+func TestGuardFloorRateHoldsAtLowRates(t *testing.T) {
+	for _, rate := range []float64{0.5, 1, 10, 20, 100} {
+		admitted := func(load float64, gap func() float64) (n int) {
+			s := guarded(t, shedder.Guards{FloorRate: rate})
+			now := 0.0
+			for range 10_000 {
+				now += gap() / (load * rate)
+				if s.Decide(&shedder.Request{Now: time.Duration(now * float64(time.Second))}).Action == shedder.Admit {
+					n++
+				}
+			}
+			return n
+		}
+		assert.Greater(t, admitted(0.5, rand.New(rand.NewPCG(1, 2)).ExpFloat64), 9900, "at random, half the floor of %v", rate)
+		assert.InDelta(t, 8000, admitted(1.25, func() float64 { return 1 }), 20, "evenly, a quarter above the floor of %v", rate)
 	}
 }
 
