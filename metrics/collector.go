@@ -242,7 +242,8 @@ func (c *Collector) stage(out *scrape, st *stageReading, from *bus.Stage, labels
 		queued, oldest, _ := from.ReadClass(class.Name)
 		out.samples = append(out.samples, sample{c.classQueued, of, number(queued), false}, sample{c.classOldest, of, seconds(oldest), false})
 	}
-	if st.shed = from.ShedderState(); st.shed.Policy != "" {
+	if from.Shedder() != nil {
+		st.shed = from.ShedderState()
 		figures(out, c.ofShedder, shedFigures, st, labels)
 	}
 	if st.Full == bus.Credit {
