@@ -73,7 +73,7 @@ var stageFigures = []figure[stageReading]{
 	{"executors", "Executors at work.", func(s *stageReading) float64 { return number(s.Executors) }},
 	{"depth_high_water", "The greatest depth since the marks were reset.", func(s *stageReading) float64 { return number(s.MaxDepth) }},
 	{"in_flight_high_water", "The most in flight since the marks were reset.", func(s *stageReading) float64 { return number(s.MaxInFlight) }},
-	{"oldest_waiting_seconds", "Age of the oldest envelope that waits; 0 is none.", func(s *stageReading) float64 { return seconds(s.OldestWaiting) }},
+	{"oldest_waiting_seconds", "Age of the oldest envelope that waits, leaving out the delayed and the parked; 0 is none.", func(s *stageReading) float64 { return seconds(s.OldestWaiting) }},
 	{"oldest_in_flight_seconds", "Time of the longest delivery under way; 0 is none.", func(s *stageReading) float64 { return seconds(s.OldestInFlight) }},
 	{"capacity", "Capacity in force, in envelopes.", func(s *stageReading) float64 { return number(s.Capacity) }},
 	{"concurrency", "Concurrency in force, in handlers; 1 if the stage is in order, else of a pull stage the most that consumers may hold.", func(s *stageReading) float64 { return number(s.Concurrency) }},
@@ -84,7 +84,7 @@ var stageFigures = []figure[stageReading]{
 
 //nolint:gochecknoglobals // the table of what a stage with a shedder has besides
 var shedFigures = []figure[stageReading]{
-	{"shedder_refusals_total", "Publishes that the shedder refused; in mode observe those that it would have refused.", func(s *stageReading) float64 { return number(s.shed.Shed) }},
+	{"shedder_refusals_total", "Publishes that the shedder refused, and with ShedInside also hops and retries; in mode observe those that it would have refused.", func(s *stageReading) float64 { return number(s.shed.Shed) }},
 	{"shedder_enforcing", "1 while the shedder may refuse; 0 if it is off, only observes or was stopped.", func(s *stageReading) float64 { return flag(s.shed.Mode == shedder.On && !s.shed.Killed) }},
 	{"shedder_bound", "How many envelopes the shedder lets wait; 0 is not known yet.", func(s *stageReading) float64 { return number(s.shed.Bound) }},
 	{"shedder_target_seconds", "Wait that the shedder's bound is made for; 0 is not known yet.", func(s *stageReading) float64 { return seconds(s.shed.Target) }},
