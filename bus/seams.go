@@ -138,12 +138,14 @@ type Entry struct {
 	Op    Op
 	Stage string
 	Next  string
-	// NextKey is, for OpAdvance, the key that the envelope has at Next. For OpAccept it is the
-	// key set so far for the next hop. See [Envelope.Rekey].
+	// NextKey is, for OpAdvance, the key that the envelope has at Next. For OpAccept and
+	// OpDeadLetter it is the key set so far for the next hop. See [Envelope.Rekey].
 	NextKey  string
 	Envelope *Envelope
-	End      End
-	Reason   reason.Reason
+	// End and Reason say, for OpSettle and OpDeadLetter, how and why the envelope ended. In
+	// other entries they are zero, so End reads Completed there: look at Op first.
+	End    End
+	Reason reason.Reason
 	// Delay is, for OpDelay, how long the envelope waits, counted from shortly before the call.
 	Delay time.Duration
 	// Due is, for OpDelay, the wall-clock time at which that wait ends. Envelopes that were
@@ -332,7 +334,10 @@ func (s *Stage) journalEnd(e *Envelope, end End, why reason.Reason) {
 // journalLetter records that e has become a dead letter. The journal has not heard of a copy before.
 func (s *Stage) journalLetter(e *Envelope, c letterCause) {
 	shown := forJournal(e)
-	entries := []Entry{acceptOf(c.stage, shown), {Op: OpDeadLetter, Stage: c.stage, Envelope: shown, Reason: c.why}}
+	entries := []Entry{
+		acceptOf(c.stage, shown),
+		{Op: OpDeadLetter, Stage: c.stage, NextKey: shown.nextKey(), Envelope: shown, End: DeadLettered, Reason: c.why},
+	}
 	if e.flags&flagCopy == 0 {
 		entries = entries[1:]
 	}
