@@ -17,6 +17,10 @@ import (
 // returns ErrLeaseExpired after the lease has expired, context.Canceled after [Stage.Cancel],
 // and ErrClosed after the bus has ended. All methods are safe for concurrent use.
 //
+// With a [Journal], each settlement waits for its own call of Append, while the other leases of
+// a batch keep running out. If those calls are slow, settle the leases of a batch concurrently,
+// or give the stage a Lease that covers all of them.
+//
 // Pass it by pointer: settling or extending a copy of a Lease, or nil, returns ErrInvalid.
 type Lease struct {
 	_     [0]sync.Mutex // so that go vet tells of copies

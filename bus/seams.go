@@ -49,7 +49,8 @@ import (
 //
 // If batching saves your journal no time, set [StageConfig].Batch to 1, which turns both off.
 // Whatever the Batch, publishes that wait to travel on from a topic with several subscribers
-// are recorded in one call, and travel on after it.
+// are recorded in one call, and travel on after it. The deliveries of a stage with Pull are
+// recorded one by one, even those of one [Stage.ReceiveBatch]; see [Lease].
 //
 // # Overload
 //
