@@ -67,5 +67,7 @@ beside_the_adapter() {
 # Those that the stages before have no time for. They need no control plane.
 static_checks() {
   check_modules "$(modules | grep -vx -e '\.' -e tools)"
+  step 'go vet with invariants' vet_with_tag invariants
+  step 'go vet with faults' vet_with_tag faults
   build_for_darwin
 }

@@ -206,6 +206,20 @@ check_vet() { # the modules in CHECKED
   step_in "$CHECKED" 'go vet' go -C {} vet ./...
 }
 
+# vet_with_tag vets the packages that have other files with a tag. The rest are the same as without it.
+vet_with_tag() { # tag
+  local files='{{.ImportPath}} {{.GoFiles}} {{.TestGoFiles}} {{.XTestGoFiles}}' plain tagged packages
+  plain=$(go list -f "$files" ./...)
+  tagged=$(go list -tags "$1" -f "$files" ./...)
+  packages=$(comm -13 <(sort <<<"$plain") <(sort <<<"$tagged") | cut -d ' ' -f 1)
+  if [[ -z $packages ]]; then
+    echo "ci: no package has other files with the tag $1; has it been renamed?" >&2
+    return 1
+  fi
+  # shellcheck disable=SC2086 # one word a package
+  go vet -tags "$1" $packages
+}
+
 stage_lint() {
   check_modules 'tools .'
   need_tools deadcode
@@ -261,37 +275,21 @@ web_programs() {
 }
 
 stage_web() {
-  side_by_side beside_the_browser web_tests
-}
-
-web_tests() {
   local dir left
-  step 'browser and Prometheus' web_programs
+  side_by_side build_web_tests install_web_programs
   for dir in $(web_modules); do
     left=$(($(budget_of web) - SECONDS - 10)) # a test that hangs says where, before the stage is killed
-    step "go test in $dir" go -C "$dir" test -count=1 -timeout "$((left < 1 ? 1 : left))s" ./...
+    # Many of the tests mostly wait, so more of them run at once than two processors would start.
+    step "go test in $dir" go -C "$dir" test -count=1 -parallel 4 -timeout "$((left < 1 ? 1 : left))s" ./...
   done
 }
 
-# The browser leaves a processor idle, and the stage lint has none.
-beside_the_browser() {
-  renice -n 10 -p "$BASHPID" >/dev/null || true # the browser comes first, where that is allowed
-  step 'go vet with invariants' vet_with_tag invariants
-  step 'go vet with faults' vet_with_tag faults
+build_web_tests() {
+  step_in "$(web_modules)" 'build the tests' go -C {} test -c -o /dev/null ./...
 }
 
-# vet_with_tag vets the packages that have other files with a tag. The rest are the same as in the stage lint.
-vet_with_tag() { # tag
-  local files='{{.ImportPath}} {{.GoFiles}} {{.TestGoFiles}} {{.XTestGoFiles}}' plain tagged packages
-  plain=$(go list -f "$files" ./...)
-  tagged=$(go list -tags "$1" -f "$files" ./...)
-  packages=$(comm -13 <(sort <<<"$plain") <(sort <<<"$tagged") | cut -d ' ' -f 1)
-  if [[ -z $packages ]]; then
-    echo "ci: no package has other files with the tag $1; has it been renamed?" >&2
-    return 1
-  fi
-  # shellcheck disable=SC2086 # one word a package
-  go vet -tags "$1" $packages
+install_web_programs() {
+  step 'browser and Prometheus' web_programs
 }
 
 # ---- fuzz
