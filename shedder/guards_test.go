@@ -48,7 +48,8 @@ func TestGuardFloorInFlight(t *testing.T) {
 }
 
 func TestGuardFloorRate(t *testing.T) {
-	for _, c := range []struct{ rate, offered float64 }{{100, 1000}, {2, 50}, {0.5, 20}, {100, 50}, {5000, 20000}} {
+	// A low floor starts with five admissions where its rate alone would allow one.
+	for _, c := range []struct{ rate, offered, ahead float64 }{{100, 1000, 0}, {2, 50, 4}, {0.5, 20, 4}, {100, 50, 0}, {5000, 20000, 0}} {
 		s := guarded(t, shedder.Guards{FloorRate: c.rate})
 		const seconds = 20
 		admitted, n := 0, int(c.offered*seconds)
@@ -60,8 +61,8 @@ func TestGuardFloorRate(t *testing.T) {
 				admitted++
 			}
 		}
-		want := min(c.rate, c.offered) * seconds
-		require.InDelta(t, want, admitted, max(5, want/50), "rate %v", c.rate) // five may come at once
+		want := min(c.rate, c.offered)*seconds + c.ahead
+		require.InDelta(t, want, admitted, max(2, want/50), "rate %v", c.rate)
 	}
 }
 
