@@ -20,8 +20,8 @@ type Guards struct {
 	FloorInFlight int
 	// FloorRate admits work, whatever the policy says, while fewer than this many units per
 	// second are admitted. The rate is measured over a tenth of a second, or over the time of
-	// five admissions at this rate if that is longer, so that many may come at once. 0 or more
-	// and finite; 0 is none.
+	// five admissions at this rate if that is longer. So even a low floor admits five at once
+	// after a quiet time. 0 or more and finite; 0 is none.
 	FloorRate float64
 	// MaxTarget caps the queueing time from which the bound is computed. The policy applies it.
 	// 0 or more; 0 is none.
