@@ -19,7 +19,7 @@ func TestEachHoldOfAStageCanBeLifted(t *testing.T) {
 	s := newShop(t)
 	s.pay.Suspend(bus.Hold{By: "migration"})
 	s.pay.Suspend(bus.Hold{By: "ann"})
-	p := openPage(t, serveBriskly(t, s.bus, nil)+"#/stages/pay")
+	p := openTimeless(t, serveBriskly(t, s.bus, nil)+"#/stages/pay")
 	p.until(`[...document.querySelectorAll(".note")].find((e) => e.innerText.includes("by ann")).querySelector("button").click() ?? true`)
 	p.confirm("ann")
 	p.shows("The hold of ann is lifted; others stay.")

@@ -29,6 +29,7 @@ func (p *page) with(module, script string) {
 }
 
 // serveScripted is serveUI with the statistics that the test stores in now, and with edges, if there are any, as the graph.
+// It is for openTimeless.
 func serveScripted(t *testing.T, edges ...api.Edge) (address string, now *atomic.Pointer[api.Stages]) {
 	t.Helper()
 	now = new(atomic.Pointer[api.Stages])
@@ -75,7 +76,7 @@ func TestAWaitAtOneLookIsNoTrouble(t *testing.T) {
 			now.Store(&api.Stages{At: time.Unix(second, 0), Bus: api.Bus{Accepted: uint64(second)}, Stages: []api.Stage{s}})
 		}
 		set(1, api.Stage{})
-		p := openPage(t, address)
+		p := openTimeless(t, address)
 		p.with("model.js", "window.model = m.model;")
 		p.until("model.now")
 		look := func(second int64, s api.Stage) (verdict string) {
@@ -104,7 +105,7 @@ func TestARateIsShownOnceItIsKnown(t *testing.T) {
 		now.Store(&stats)
 	}
 	set(1, "pay")
-	p := openPage(t, address)
+	p := openTimeless(t, address)
 	p.with("model.js", "window.model = m.model;")
 	look := func(second uint64, names ...string) (in []string) {
 		set(second, names...)
@@ -131,7 +132,7 @@ func TestTheArrowIntoAStageSaysWhatItAccepts(t *testing.T) {
 		}})
 	}
 	set(1)
-	p := openPage(t, address)
+	p := openTimeless(t, address)
 	p.with("model.js", "window.model = m.model;")
 	arrows := func(second uint64) []string {
 		set(second)
@@ -153,7 +154,7 @@ func TestTheQuestionBeforeSuspendingNamesOnlyAKnownRate(t *testing.T) {
 		})
 	}
 	set(1)
-	p := openPage(t, address)
+	p := openTimeless(t, address)
 	p.with("model.js", "window.model = m.model;")
 	p.press("pay")
 	p.press("Suspend")
@@ -260,7 +261,7 @@ func TestWhatHangsIsTheFirstThingSaid(t *testing.T) {
 		now.Store(&api.Stages{At: time.Unix(second, 0), Bus: b, Stages: []api.Stage{}})
 	}
 	set(30, api.Bus{})
-	p := openPage(t, address)
+	p := openTimeless(t, address)
 	p.shows("One moment")
 	journal, callback := time.Unix(0, 0), time.Unix(10, 0)
 	set(31, api.Bus{JournalHangs: &journal, CallbackHangs: &callback})
@@ -285,7 +286,7 @@ func TestACallThatMayHangIsNotHealthy(t *testing.T) {
 		now.Store(&api.Stages{At: time.Unix(second, 0), Stages: []api.Stage{s}})
 	}
 	set(30, api.Stage{})
-	p := openPage(t, address)
+	p := openTimeless(t, address)
 	p.shows("One moment")
 	set(31, api.Stage{Straggler: true})
 	p.shows("Work in pay may hang")
@@ -305,7 +306,7 @@ func TestAJournalThatFailsIsNotHealthy(t *testing.T) {
 		now.Store(&api.Stages{At: time.Unix(second, 0), Bus: api.Bus{JournalErrors: errors}, Stages: []api.Stage{}})
 	}
 	set(30, 0)
-	p := openPage(t, address)
+	p := openTimeless(t, address)
 	p.shows("One moment")
 	set(31, 12)
 	p.shows("The journal fails")

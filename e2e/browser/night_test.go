@@ -395,20 +395,12 @@ func TestPurgingAllTakesNoMoreThanItSays(t *testing.T) {
 	s := bustest.Stage(t, b, "pay", bus.StageConfig{}, func(_ context.Context, e *bus.Envelope) error { return bus.DeadLetter(e.Key) })
 	bustest.Start(t, b)
 	require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Key: "seen"}))
-	p := openPage(t, serveBriskly(t, b, nil)+"#/letters")
-	// Every few seconds the page takes serveBriskly's figures for late ones. Enter then does nothing
-	// for a moment, while press waits.
-	purge := func() {
-		t.Helper()
-		p.fill("#ask-reason", "test of the page")
-		p.fill("#ask-name", "ann")
-		p.press("Purge")
-	}
+	p := openTimeless(t, serveBriskly(t, b, nil)+"#/letters")
 	p.press("Purge all")
 	p.shows("Purge all 1 dead letter")
 	require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Key: "never seen"}))
 	p.until(`document.querySelector("nav .badge").innerText === "2"`)
-	purge()
+	p.confirm("ann")
 	p.shows(" purged.")
 	left := b.Letters().List(bus.LetterFilter{})
 	require.Len(t, left, 1)
@@ -430,7 +422,7 @@ func TestPurgingAllTakesNoMoreThanItSays(t *testing.T) {
 		p.press(c.button)
 		p.waitFor("dialog")
 		fail(1)
-		purge()
+		p.confirm("ann")
 		p.until(`!document.querySelector("dialog")`)
 		require.Equal(t, 1, b.Letters().Stats().Count, c.button)
 		p.until(`!document.querySelector(".letters .badge")`)
@@ -449,7 +441,7 @@ func TestPurgingAllTakesNoMoreThanItSays(t *testing.T) {
 	_, err := s.Call(t.Context(), &bus.Envelope{Key: "never seen"})
 	require.NoError(t, err)
 	require.EqualValues(t, 1, b.Letters().Stats().Evicted, "so that a count does not spare the newcomer")
-	purge()
+	p.confirm("ann")
 	p.shows("1,000 letters purged.") // what was said of the purge before may still be there
 	require.Equal(t, 1, b.Letters().Stats().Count)
 	bustest.Drain(t, b)

@@ -114,6 +114,15 @@ func openPage(t *testing.T, address string, expected ...string) *page {
 	return p
 }
 
+// openTimeless is openPage for a server whose time does not keep pace. It stops the page's clock, by
+// which the figures would seem late every five seconds: the page would connect anew, and bar some writes meanwhile.
+func openTimeless(t *testing.T, address string) *page {
+	t.Helper()
+	p := openPage(t, address)
+	p.do(chromedp.Evaluate[chromedp.Void](`{ const now = Date.now(); Date.now = () => now; }`))
+	return p
+}
+
 func containsAny(s string, parts []string) bool {
 	for _, part := range parts {
 		if strings.Contains(s, part) {

@@ -94,7 +94,16 @@ func (p *page) confirm(name string) {
 	if name != "" {
 		p.fill("#ask-name", name)
 	}
-	p.keys(kb.Enter)
+	// Enter does nothing while the page bars the write, as it does for a moment after the machine has stalled.
+	p.do(chromedp.Evaluate[chromedp.Void](`window.submitted = false; document.querySelector("dialog form").addEventListener("submit", () => { submitted = true; })`))
+	for range 5 {
+		p.waitFor("dialog .main:enabled")
+		p.keys(kb.Enter)
+		if evaluate[bool](p, "submitted") {
+			return
+		}
+	}
+	p.Fatal("Enter does not submit the dialog")
 }
 
 func TestAChangeActs(t *testing.T) {
@@ -463,7 +472,7 @@ func TestALostConnectionIsSaidAndComesBack(t *testing.T) {
 
 // serveBriskly is serveUI for a test that cannot wait a second for each reading of the
 // statistics. Their time hardly moves, so that what has happened stays in the page's rates
-// however slow the test is. latest is the last point of each stage.
+// however slow the test is. latest is the last point of each stage. It is for openTimeless.
 func serveBriskly(t *testing.T, b *bus.Bus, latest map[string]api.Point) string {
 	t.Helper()
 	a := newAPI(t, b)
@@ -504,7 +513,7 @@ func (p *page) once(text string) string {
 func TestWhatWaitsOrIsRefusedIsNotDenied(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
-	p := openPage(t, serveBriskly(t, s.bus, nil))
+	p := openTimeless(t, serveBriskly(t, s.bus, nil))
 	p.shows("nobody waits")
 	s.publish(t, 6, "order")
 	p.until(`document.querySelector("td[data-name=waiting]").innerText.trim().startsWith("5 /")`)
@@ -539,7 +548,7 @@ func TestWhatWaitsOrIsRefusedIsNotDenied(t *testing.T) {
 func TestAPauseHasNoBottleneck(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
-	p := openPage(t, serveBriskly(t, s.bus, map[string]api.Point{"pay": {Concurrency: 1, Utilisation: 1, WaitP99: "7s"}}))
+	p := openTimeless(t, serveBriskly(t, s.bus, map[string]api.Point{"pay": {Concurrency: 1, Utilisation: 1, WaitP99: "7s"}}))
 	p.shows("Healthy")
 	p.shows("7 s")
 	s.bus.Pause(bus.Hold{By: "ann"})
@@ -555,7 +564,7 @@ func TestAPauseHasNoBottleneck(t *testing.T) {
 func TestAnEndIsNotExplainedAsARefusal(t *testing.T) {
 	t.Parallel()
 	s := newShop(t)
-	p := openPage(t, serveBriskly(t, s.bus, nil))
+	p := openTimeless(t, serveBriskly(t, s.bus, nil))
 	p.shows("Healthy")
 	s.publish(t, 1, "order")
 	p.press("pay")
