@@ -269,7 +269,7 @@ generate_clean() {
 # The end-to-end tests drive a real browser and a real Prometheus.
 web_programs() {
   local missing=()
-  command -v chromium >/dev/null || missing+=(chromium)
+  command -v chromium-headless-shell >/dev/null || missing+=(chromium-headless-shell)
   command -v prometheus >/dev/null || missing+=(prometheus)
   install_packages "${missing[@]}"
 }

@@ -19,6 +19,7 @@ import (
 
 // A handler has sent them to an empty name. The API refuses that as a filter.
 func TestLettersWithoutAStageArePurgedAsAKind(t *testing.T) {
+	t.Parallel()
 	b := bustest.New(t, bus.Config{})
 	s := bustest.Stage(t, b, "route", bus.StageConfig{}, func(_ context.Context, e *bus.Envelope) error {
 		e.Slip = bus.Via(e.Key)

@@ -24,6 +24,7 @@ import (
 // What follows happens to a page that stays open for long, and that several people use.
 
 func TestPurgingOneKindLeavesThoseWhoseErrorIsLonger(t *testing.T) {
+	t.Parallel()
 	b := bustest.New(t, bus.Config{})
 	s := bustest.Stage(t, b, "pay", bus.StageConfig{}, func(_ context.Context, e *bus.Envelope) error { return bus.DeadLetter(e.Key) })
 	news, err := b.Stage("news", bus.StageConfig{Delivery: bus.PubSub})
@@ -62,6 +63,7 @@ func TestPurgingOneKindLeavesThoseWhoseErrorIsLonger(t *testing.T) {
 
 // A tab in the background gets no animation frames, and its title is all that is seen of it.
 func TestTheTitleOfAHiddenTabFollows(t *testing.T) {
+	t.Parallel()
 	s := newShop(t)
 	address := serveUI(t, s.bus, tune.Options{Open: true})
 	p := openPage(t, address)
@@ -72,6 +74,7 @@ func TestTheTitleOfAHiddenTabFollows(t *testing.T) {
 }
 
 func TestWhoSignsInNextWritesUnderTheirOwnName(t *testing.T) {
+	t.Parallel()
 	s := newShop(t)
 	const ann, eve = "the-token-of-ann-1234", "the-token-of-eve-1234"
 	a, err := tune.New(s.bus, tune.Options{
@@ -132,6 +135,7 @@ func TestWhoSignsInNextWritesUnderTheirOwnName(t *testing.T) {
 }
 
 func TestUndoGoesBackToWhatWasReplaced(t *testing.T) {
+	t.Parallel()
 	s := newShop(t)
 	address := serveUI(t, s.bus, tune.Options{Open: true})
 	p := openPage(t, address, "412")
@@ -215,6 +219,7 @@ func TestARenewedLeaseIsShown(t *testing.T) {
 
 // A proxy that gives up waiting says nothing of whether the write was done.
 func TestAWriteThatAProxyGaveUpIsDoneOnce(t *testing.T) {
+	t.Parallel()
 	s := newShop(t)
 	a := newAPI(t, s.bus)
 	var lost atomic.Bool
@@ -240,6 +245,7 @@ func TestAWriteThatAProxyGaveUpIsDoneOnce(t *testing.T) {
 
 // The second attempt is turned away before anybody looks whether the first was done.
 func TestADoubtOutlastsARefusalAtTheDoor(t *testing.T) {
+	t.Parallel()
 	a := newAPI(t, newShop(t).bus)
 	keys := make(chan string, 3)
 	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -273,6 +279,7 @@ func TestADoubtOutlastsARefusalAtTheDoor(t *testing.T) {
 }
 
 func TestAnAnswerThatComesAfterItsDialogIsTold(t *testing.T) {
+	t.Parallel()
 	for name, said := range map[string]string{"done": "In force: Handlers at once 3.", "lost": "may be in force or not"} {
 		t.Run(name, func(t *testing.T) {
 			a, answer := newAPI(t, newShop(t).bus), make(chan struct{})

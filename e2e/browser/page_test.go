@@ -36,11 +36,12 @@ func TestMain(m *testing.M) {
 	}())
 }
 
-var errNoBrowser = errors.New("no chromium in PATH: the tests of the page are skipped; Debian's package is chromium")
+var errNoBrowser = errors.New("no chromium in PATH: the tests of the page are skipped; Debian's package is chromium-headless-shell")
 
 func startBrowser() (end func(), err error) {
 	path := ""
-	for _, name := range []string{"chromium", "chromium-browser", "google-chrome"} {
+	// The first is the same engine without a window around each page, and needs less of the processors.
+	for _, name := range []string{"chromium-headless-shell", "chromium", "chromium-browser", "google-chrome"} {
 		if path, err = exec.LookPath(name); err == nil {
 			break
 		}

@@ -107,6 +107,7 @@ func (p *page) confirm(name string) {
 }
 
 func TestAChangeActs(t *testing.T) {
+	t.Parallel()
 	s := newShop(t)
 	s.publish(t, 5, "order")
 	address := serveUI(t, s.bus, tune.Options{Open: true, History: 302, WritesPerSecond: 1e6})
@@ -138,6 +139,7 @@ func TestAChangeActs(t *testing.T) {
 
 // The program's own value may be more than its number, as one that follows the shards.
 func TestUndoGoesBackToTheProgramsOwn(t *testing.T) {
+	t.Parallel()
 	s := newShopOf(t, 2)
 	p := openPage(t, serveUI(t, s.bus, tune.Options{Open: true}))
 	p.press("pay")
@@ -154,6 +156,7 @@ func TestUndoGoesBackToTheProgramsOwn(t *testing.T) {
 }
 
 func TestNothingIsShownBeforeSignIn(t *testing.T) {
+	t.Parallel()
 	const token = "a-token-of-enough-length"
 	s := newShop(t)
 	p := openPage(t, serveUI(t, s.bus, tune.Options{Tokens: []tune.Token{{Name: "ann", Path: tokenFile(t, token), Role: tune.Write}}}), "401")
@@ -182,6 +185,7 @@ func TestNothingIsShownBeforeSignIn(t *testing.T) {
 }
 
 func TestAViewerHasNoControls(t *testing.T) {
+	t.Parallel()
 	const token = "a-token-of-enough-length"
 	s := newShop(t)
 	s.gate.Open()
@@ -200,6 +204,7 @@ func TestAViewerHasNoControls(t *testing.T) {
 }
 
 func TestContentsNeedTheirOwnRight(t *testing.T) {
+	t.Parallel()
 	s := newShop(t)
 	s.gate.Open()
 	s.publish(t, 1, "bad")
@@ -227,6 +232,7 @@ func TestContentsNeedTheirOwnRight(t *testing.T) {
 }
 
 func TestALetterIsRedriven(t *testing.T) {
+	t.Parallel()
 	s := newShop(t)
 	s.gate.Open()
 	s.publish(t, 1, "bad")
@@ -241,6 +247,7 @@ func TestALetterIsRedriven(t *testing.T) {
 }
 
 func TestConflictsOfferTheNextStep(t *testing.T) {
+	t.Parallel()
 	s := newShop(t)
 	address := serveUI(t, s.bus, tune.Options{Open: true})
 	p := openPage(t, address, "409", "412")
@@ -267,6 +274,7 @@ func TestConflictsOfferTheNextStep(t *testing.T) {
 
 // The value that is asked for may have come meanwhile, from a controller that is then shut out.
 func TestAChangeOfOwnersAloneIsTold(t *testing.T) {
+	t.Parallel()
 	s := newShop(t)
 	address := serveUI(t, s.bus, tune.Options{Open: true})
 	p := openPage(t, address, "409", "412")
@@ -309,6 +317,7 @@ func write(t *testing.T, method, address, path, body string) {
 }
 
 func TestTheKeyboardIsEnough(t *testing.T) {
+	t.Parallel()
 	s := newShop(t)
 	p := openPage(t, serveUI(t, s.bus, tune.Options{Open: true}))
 	p.shows("Healthy")
@@ -347,6 +356,7 @@ func TestTheKeyboardIsEnough(t *testing.T) {
 }
 
 func TestItFitsANarrowScreenBelowAPrefix(t *testing.T) {
+	t.Parallel()
 	s, err := newScene(192) // 200 stages
 	require.NoError(t, err)
 	require.NoError(t, s.run(50))
@@ -384,6 +394,7 @@ func TestItFitsANarrowScreenBelowAPrefix(t *testing.T) {
 // What is drawn for a wide window must not keep a narrow one wide: a phone that is
 // turned, or a window beside another.
 func TestItFollowsTheWindow(t *testing.T) {
+	t.Parallel()
 	s, err := newScene(0)
 	require.NoError(t, err)
 	require.NoError(t, s.run(50))
@@ -403,6 +414,7 @@ func TestItFollowsTheWindow(t *testing.T) {
 }
 
 func TestASlowCallbackIsTheFirstThingSaid(t *testing.T) {
+	t.Parallel()
 	s := newShop(t)
 	s.gate.Open()
 	slow := make(chan struct{})
@@ -417,6 +429,7 @@ func TestASlowCallbackIsTheFirstThingSaid(t *testing.T) {
 
 // What a stage waits for is gone for all its shards at once.
 func TestManyHeldUpShardsAreSaidOnce(t *testing.T) {
+	t.Parallel()
 	s := newShopOf(t, 16)
 	p := openPage(t, serveUI(t, s.bus, tune.Options{Open: true}))
 	for i := range 200 {
@@ -428,6 +441,7 @@ func TestManyHeldUpShardsAreSaidOnce(t *testing.T) {
 }
 
 func TestAHeldUpShardIsTheFirstThingSaid(t *testing.T) {
+	t.Parallel()
 	s := newShopOf(t, 2)
 	p := openPage(t, serveUI(t, s.bus, tune.Options{Open: true}))
 	p.shows("Healthy")
@@ -444,6 +458,7 @@ func TestAHeldUpShardIsTheFirstThingSaid(t *testing.T) {
 }
 
 func TestALostConnectionIsSaidAndComesBack(t *testing.T) {
+	t.Parallel()
 	s := newShop(t)
 	a := newAPI(t, s.bus)
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
