@@ -63,8 +63,9 @@ func (b *bed) flying(t *testing.T) float64 {
 	return v.Value
 }
 
-// overload works for two seconds, one unit a millisecond, and then lets the
-// backlog grow until go-zero refuses.
+// overload works for two seconds, one unit a millisecond, and then takes a burst, after which
+// go-zero refuses. Its limit is then from 0.1 to 1, by the use of the machine's processors,
+// which no bubble holds still: the burst is far above all of these.
 func (b *bed) overload(t *testing.T) {
 	t.Helper()
 	for range 2000 {
@@ -72,15 +73,12 @@ func (b *bed) overload(t *testing.T) {
 		time.Sleep(time.Millisecond)
 		b.done(1, 0)
 	}
-	for range 1000 {
-		b.ask()
-		if b.ask().Action == shedder.Refuse {
-			return
-		}
-		time.Sleep(time.Millisecond)
-		b.done(1, 0)
+	for range 100 { // it looks at the backlog only when something ends
+		require.Equal(t, shedder.Admit, b.ask().Action)
 	}
-	t.Fatal("go-zero never refuses")
+	time.Sleep(time.Millisecond)
+	b.done(1, 0)
+	require.Equal(t, shedder.Refuse, b.ask().Action)
 }
 
 func TestRefuses(t *testing.T) {
@@ -115,10 +113,9 @@ func TestCancelledWorkIsForgotten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := &bed{p: policy(t, gozero.Config{CPUThreshold: -1}), origin: time.Now()}
 		b.overload(t)
-		before := b.flying(t)
-		require.Greater(t, before, 2.0)
+		require.InDelta(t, 99, b.flying(t), 0)
 		b.held--
-		assert.InDelta(t, before-1, b.flying(t), 0)
+		assert.InDelta(t, 98, b.flying(t), 0)
 		b.held = 0
 		for range 50 {
 			b.ask()
