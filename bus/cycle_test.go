@@ -84,7 +84,7 @@ func TestFullRingsKeepMoving(t *testing.T) {
 			for _, slow := range []bool{false, true} {
 				t.Run(fmt.Sprintf("%d/%s/slow=%v", stages, s.name, slow), func(t *testing.T) {
 					bustest.Run(t, bus.Config{MaxHandlers: s.max}, func(t *testing.T, b *bus.Bus) {
-						const hops = 30
+						hops := max(repeats(30), stages+1) // more than once around
 						work := func() {}
 						if slow {
 							work = func() { time.Sleep(time.Millisecond) }

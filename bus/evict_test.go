@@ -53,7 +53,7 @@ func TestDropOldestRefusesNothingOfAFlood(t *testing.T) {
 				var wg sync.WaitGroup
 				for range 2 {
 					wg.Go(func() {
-						for range 20_000 {
+						for range repeats(20_000) {
 							_ = s.TryPublish(&bus.Envelope{})
 						}
 					})

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
-	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -221,7 +220,7 @@ func (c *cruise) restore(t *testing.T, entries []bus.Entry) {
 }
 
 func TestRandomWorkIsRestoredAfterACrashAtAnyEntry(t *testing.T) {
-	for seed := range map[bool]uint64{false: 15, true: 1000}[os.Getenv("SEDA_LONG") != ""] {
+	for seed := range uint64(scaled(repeats(20), 1000)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			c := &cruise{ordered: seed%3 > 0, failing: seed%5 == 4, rnd: rand.New(rand.NewPCG(seed, 1)), loose: map[int]bool{}}
 			c.takes = anyOf(c, 0, 20*time.Microsecond, 500*time.Microsecond)

@@ -16,7 +16,7 @@ import (
 
 // The call counts against the cap if it was started without a place ahead, and parks nothing by which the ring would be found.
 func TestARingWithALowEgressCapMovesOnBesideALongCall(t *testing.T) {
-	for seed := range scaled(200, 20_000) {
+	for seed := range scaled(repeats(200), 20_000) {
 		t.Run(strconv.Itoa(seed), func(t *testing.T) { runCappedRing(t, uint64(seed)) })
 	}
 }

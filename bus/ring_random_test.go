@@ -25,7 +25,7 @@ import (
 // then run empty by themselves: no hop times out, and nobody reads statistics, which may set a ring going.
 // To see some runs again: SEDA_RINGS=first:count.
 func TestRandomRingsRunEmpty(t *testing.T) {
-	first, n := 0, scaled(100, 20_000)
+	first, n := 0, scaled(repeats(100), 20_000)
 	if some := os.Getenv("SEDA_RINGS"); some != "" {
 		_, err := fmt.Sscanf(some, "%d:%d", &first, &n)
 		require.NoError(t, err)
