@@ -1,8 +1,8 @@
 # shellcheck shell=bash
 # The stage test of .ci/run.
 
-# Others do not look at the tag, or have the same checks under the race detector.
-WITH_INVARIANTS=(./bus ./conformance ./credit ./shard ./internal/invariant)
+# Beside the bus. Others do not look at the tag, or have the same checks under the race detector.
+WITH_INVARIANTS=(./conformance ./credit ./shard ./internal/invariant)
 
 # readme_command prints the command that README.md tells its reader to test
 # with: its first line that is a `go test`. The gate runs that and no other.
@@ -83,7 +83,19 @@ race_part() { # file
   }
 }
 
-race_bus() {
+# The race detector brings the assertions with it. That leaves for the tag, without --long, the tests that do
+# not run under the detector, and those of the files in which some do less there.
+bus_with_invariants() {
+  local names=. shortened
+  if [[ -z ${SEDA_LONG:-} ]]; then
+    shortened=$(grep -lE 'underRace|repeats\(' bus/*_test.go | xargs sed -n 's/^func \(Test[A-Za-z0-9_]*\)(t .*/\1/p' | paste -sd '|')
+    names="$(not_under_race)|^($shortened)\$"
+  fi
+  go test -tags invariants -run "$names" ./bus
+}
+
+bus_with_assertions() {
+  step 'go test -tags invariants in bus' bus_with_invariants
   step 'build the tests of bus with -race' deal_bus
   race_open_parts
 }
@@ -92,7 +104,7 @@ stage_test() {
   export GORACE=atexit_sleep_ms=50 # else each program that is started waits for a second at its end
   PARTS=$(mktemp -d)
   trap 'rm -rf "$PARTS"' EXIT
-  side_by_side race_bus other_tests
+  side_by_side bus_with_assertions other_tests
   step 'no part is left' rmdir "$PARTS/open"
 }
 
@@ -140,5 +152,5 @@ compile_with_race() {
 
 compile_without_race() {
   step_in ". $(nested_modules)" 'compile tests' go -C {} "${COMPILE[@]}" ./...
-  step 'compile tests with invariants' go "${COMPILE[@]}" -tags invariants "${WITH_INVARIANTS[@]}"
+  step 'compile tests with invariants' go "${COMPILE[@]}" -tags invariants ./bus "${WITH_INVARIANTS[@]}"
 }
