@@ -282,6 +282,7 @@ func TestAnAnswerThatComesAfterItsDialogIsTold(t *testing.T) {
 	t.Parallel()
 	for name, said := range map[string]string{"done": "In force: Handlers at once 3.", "lost": "may be in force or not"} {
 		t.Run(name, func(t *testing.T) {
+			t.Parallel()
 			a, answer := newAPI(t, newShop(t).bus), make(chan struct{})
 			srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				if r.Method == http.MethodPatch {
