@@ -5,8 +5,8 @@ go 1.27.0
 replace github.com/sedabus/seda => ../../
 
 require (
-	github.com/chromedp/cdproto v0.162.10
-	github.com/chromedp/chromedp v0.25.2
+	github.com/chromedp/cdproto v0.162.11
+	github.com/chromedp/chromedp v0.25.3
 	github.com/sedabus/seda v0.0.0-00010101000000-000000000000
 	github.com/stretchr/testify v1.12.1
 )

@@ -3,7 +3,7 @@ module github.com/sedabus/seda/e2e/prometheus
 go 1.27.0
 
 require (
-	github.com/prometheus/prometheus v0.317.0
+	github.com/prometheus/prometheus v0.317.1
 	github.com/sedabus/seda v0.0.0
 	github.com/stretchr/testify v1.12.1
 	go.yaml.in/yaml/v3 v3.0.6
