@@ -135,7 +135,7 @@ stage_newest() {
   step_in ". $(nested_modules)" 'go vet' go -C {} vet ./...
 }
 
-# stage_ahead is no gate. It puts what stage_test needs into the build cache, runs nothing, and may
+# stage_ahead is no gate. It puts what the tests need into the build cache, runs nothing, and may
 # be cut off at any time.
 stage_ahead() {
   GOTMPDIR=$(mktemp -d)
@@ -151,6 +151,7 @@ compile_with_race() {
 }
 
 compile_without_race() {
+  step_in "$(web_modules)" 'compile tests' go -C {} "${COMPILE[@]}" ./... # their stage comes first
   step_in ". $(nested_modules)" 'compile tests' go -C {} "${COMPILE[@]}" ./...
   step 'compile tests with invariants' go "${COMPILE[@]}" -tags invariants ./bus "${WITH_INVARIANTS[@]}"
 }
