@@ -88,7 +88,7 @@ race_part() { # file
 bus_with_invariants() {
   local names=. shortened
   if [[ -z ${SEDA_LONG:-} ]]; then
-    shortened=$(grep -lE 'underRace|repeats\(' bus/*_test.go | xargs sed -n 's/^func \(Test[A-Za-z0-9_]*\)(t .*/\1/p' | paste -sd '|')
+    shortened=$(grep -lE '[uU]nderRace|repeats\(' bus/*_test.go | xargs sed -n 's/^func \(Test[A-Za-z0-9_]*\)(t .*/\1/p' | paste -sd '|')
     names="$(not_under_race)|^($shortened)\$"
   fi
   go test -tags invariants -run "$names" ./bus
