@@ -40,10 +40,11 @@ Settings that the file does not name stay. First the server checks everything an
 the differences are shown; nothing is changed if any of it is refused, or with
 --dry-run. If a change fails after that, because somebody else was quicker, those
 before it are taken back; but dead letters that a lower letters_max_* has deleted
-stay gone. The check and the notes of a dry run, such as where a window ends, go
-by the other resources as they are, not as the file would make them. So where a
-stage may have no more handlers than there are shards, change the two one after
-the other, or give it the concurrency 0, which follows the shards.`
+stay gone. If the program restarts meanwhile, apply fails, and the new run gets
+none of the file. The check and the notes of a dry run, such as where a window
+ends, go by the other resources as they are, not as the file would make them. So
+where a stage may have no more handlers than there are shards, change the two one
+after the other, or give it the concurrency 0, which follows the shards.`
 
 // declaration is a file of settings.
 type declaration struct {
@@ -116,6 +117,7 @@ func newApply(env *Env) *cobra.Command {
 type resourceWrite struct {
 	resource string
 	settings map[string]json.RawMessage
+	run      string // of the program that was read
 	version  uint64
 	was      map[string]api.Setting // at that version
 	done     *api.Written           // the dry run's answer until it is done
@@ -192,13 +194,14 @@ func (w *resourceWrite) declare(name string, value any) error {
 	return nil
 }
 
-// apply has everything checked before anything is changed.
+// apply has everything checked before anything is changed. It writes only to the run of the program that
+// answered first: another has the same versions, and would take the rest of the file without its first part.
 func apply(ctx context.Context, s *session, t *terms, writes []*resourceWrite, exitCode bool) error {
 	differs := false
 	var errs []error
 	for _, w := range writes {
-		if err := w.check(ctx, s, t); err != nil {
-			errs = append(errs, &wordedError{w.resource + ": " + explained(err).Error(), err})
+		if err := w.check(client.OnlyAt(ctx, writes[0].run), s, t); err != nil {
+			errs = append(errs, w.refusal(err))
 			continue
 		}
 		differs = differs || len(w.done.Changes) > 0 || slices.ContainsFunc(w.done.Owners, otherOwner)
@@ -208,7 +211,7 @@ func apply(ctx context.Context, s *session, t *terms, writes []*resourceWrite, e
 		return &failure{errors.Join(append(errs, errUnchanged)...), codeOf(errs[0])}
 	}
 	if !t.dryRun {
-		if err := change(ctx, s, t, writes); err != nil {
+		if err := change(client.OnlyAt(ctx, writes[0].run), s, t, writes); err != nil {
 			return err
 		}
 	}
@@ -235,19 +238,25 @@ func (s *session) written(writes []*resourceWrite) error {
 }
 
 func (w *resourceWrite) check(ctx context.Context, s *session, t *terms) error {
-	now, err := s.client.Settings(ctx, w.resource)
+	var read client.Answer
+	now, err := s.client.Settings(client.Keep(ctx, &read), w.resource)
 	if err != nil {
 		return err
 	}
 	dry := t.write(s, w.settings)
 	dry.DryRun = true
-	w.version, w.was = now.Version, now.Settings
+	w.run, w.version, w.was = read.Start, now.Version, now.Settings
 	w.done, err = s.client.Write(client.Keep(ctx, &w.answer), w.resource, now.Version, dry)
 	if err != nil || !w.needless(t) || len(w.done.Owners) == 0 {
 		return err
 	}
 	w.done.Owners = []api.OwnerChange{} // the write that would end them is not made
 	return replace(&w.answer, "owners", w.done.Owners)
+}
+
+// refusal words an error of w. What has become of the whole file is said after it.
+func (w *resourceWrite) refusal(err error) error {
+	return &wordedError{w.resource + ": " + strings.TrimPrefix(explained(err).Error(), errUnchanged.Error()+": "), err}
 }
 
 // needless says that the check has found nothing to write.
@@ -276,7 +285,7 @@ func change(ctx context.Context, s *session, t *terms, writes []*resourceWrite) 
 		case unanswered(err):
 			outcome = "all but " + w.resource + " is as it was"
 		}
-		text := fmt.Sprintf("%s: %v\n%s", w.resource, explained(err), outcome)
+		text := fmt.Sprintf("%v\n%s", w.refusal(err), outcome)
 		return &failure{&wordedError{text, err}, code}
 	}
 	return nil
@@ -310,7 +319,10 @@ func takeBack(ctx context.Context, s *session, writes []*resourceWrite) error {
 			continue
 		}
 		if err := w.undo(ctx, s); err != nil {
-			errs = append(errs, fmt.Errorf("%s: %w", w.resource, explained(err)))
+			if errors.Is(err, client.ErrOtherRun) {
+				err = &wordedError{"only in the run that answered first, if that still runs", err}
+			}
+			errs = append(errs, w.refusal(err))
 			continue
 		}
 		for _, c := range w.done.Changes {

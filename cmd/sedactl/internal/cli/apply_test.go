@@ -280,3 +280,46 @@ func TestAChangeThatWasHeldBackIsNotInDoubt(t *testing.T) {
 	require.Equal(t, ExitUnreachable, got.code)
 	require.NotContains(t, got.errors, "may have been done")
 }
+
+// Versions begin at 1 in each run, so they do not show that the first part of a file has gone with the program.
+func TestApplyDoesNotGoOnInAnotherRun(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		writes, code int // that the first run gets, the two dry ones included
+		want         string
+	}{
+		{1, ExitConflict, "nothing was changed"},
+		{3, ExitFailure, "changed nevertheless: stages/parse: only in the run that answered first"},
+	} {
+		var runs [2]http.Handler
+		var stages []*bus.Stage
+		for i := range runs {
+			b := bustest.New(t, bus.Config{})
+			t.Cleanup(func() { bustest.Drain(t, b) })
+			stages = []*bus.Stage{bustest.Stage(t, b, "parse", bus.StageConfig{Capacity: 100}, nil), bustest.Stage(t, b, "store", bus.StageConfig{Capacity: 100}, nil)}
+			bustest.Start(t, b)
+			a, err := tune.New(b, tune.Options{Open: true})
+			require.NoError(t, err)
+			t.Cleanup(a.Close)
+			runs[i] = a
+		}
+		var writes atomic.Int64
+		srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			run := runs[min(1, int(writes.Load())/c.writes)]
+			if r.Method == http.MethodPatch {
+				writes.Add(1)
+			}
+			run.ServeHTTP(w, r)
+		}))
+		w := world{stdin: strings.NewReader("stages: {parse: {capacity: 9}, store: {capacity: 9}}")}
+		got := w.call("apply", "-f", "-", "-m", "test", "--server", srv.URL)
+		srv.Close()
+		assert.Equal(t, c.code, got.code, c)
+		assert.Contains(t, got.errors, "the program has restarted", c)
+		assert.Contains(t, got.errors, c.want, c)
+		assert.Equal(t, c.code == ExitConflict, strings.Contains(got.errors, "nothing was changed"), got.errors)
+		for _, s := range stages {
+			assert.Equal(t, 100, s.Config().Capacity, "in the second run", c)
+		}
+	}
+}
