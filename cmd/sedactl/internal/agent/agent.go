@@ -125,7 +125,8 @@ func (k *keeper) look(agent context.Context) error {
 	if why := reading.Unsteered(&d.Stage); why != "" {
 		return fmt.Errorf("stage %s: take it out of the policy", why)
 	}
-	mine := setting.Owner != nil && setting.Owner.Actor == k.agent.Name && setting.Owner.Kind == "lease"
+	// A dry run owns nothing, and so is no twin of an agent with its name.
+	mine := !k.agent.DryRun && setting.Owner != nil && setting.Owner.Actor == k.agent.Name && setting.Owner.Kind == "lease"
 	if err := k.twin(ctx, &d.Resource, d.Stage.Concurrency, mine); err != nil {
 		return err
 	}
