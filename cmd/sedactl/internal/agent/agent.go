@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"math"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -84,7 +85,13 @@ type keeper struct {
 	behind  bool           // the history was not to be had when it was asked for last
 	credits int            // the number of credits that was told of as a bound
 
-	unread, unwritten string // troubles that were told of and last
+	unread, unwritten trouble
+}
+
+// trouble is what was told of and lasts; the zero value is none.
+type trouble struct {
+	kind   string   // the latest
+	causes []string // all since the program has last answered: they may take turns by chance
 }
 
 // mark is a reading as it is compared with later ones.
@@ -133,7 +140,7 @@ func (k *keeper) look(agent context.Context) error {
 	r := k.reading(&d.Stage)
 	decision := k.core.Decide(time.Now(), r)
 	decision.Concurrency = k.allowed(&setting, r.Concurrency, k.credited(ctx, d, decision.Concurrency))
-	if o := setting.Owner; o != nil && k.unwritten == ownedBy(o) {
+	if o := setting.Owner; o != nil && k.unwritten.kind == ownedBy(o) {
 		return nil // another attempt would look like a fight
 	}
 	if due := !mine || k.renewalDue(); due || decision.Concurrency != r.Concurrency {
@@ -347,22 +354,27 @@ func (k *keeper) tell(from, to int, text string) {
 // ownedBy is what troubled remembers of a write that o stood against.
 func ownedBy(o *api.Owner) string { return "owned " + o.Kind + " " + o.Actor }
 
+// figures are what differs between two errors of one cause: a port, or the time at which a certificate was found expired.
+var figures = regexp.MustCompile(`\d+`)
+
 // troubled tells of an error when it begins and when it is over, and returns
 // whether there is one. told is what was said of it. What fails because the agent
 // ends is not told.
-func (k *keeper) troubled(agent context.Context, told *string, err error) bool {
+func (k *keeper) troubled(agent context.Context, told *trouble, err error) bool {
 	switch {
 	case agent.Err() != nil:
 		return err != nil
-	case err == nil && *told != "":
-		*told = ""
+	case err == nil && told.kind != "":
+		*told = trouble{}
 		k.tell(0, 0, "goes on")
 		return false
 	case err == nil:
 		return false
 	}
-	kind, text := err.Error(), strings.TrimPrefix(err.Error(), "client: ")
-	if p, ok := errors.AsType[*api.Problem](err); ok {
+	kind, text := figures.ReplaceAllString(err.Error(), ""), strings.TrimPrefix(err.Error(), "client: ")
+	p, answered := errors.AsType[*api.Problem](err)
+	if answered {
+		told.causes = nil
 		kind, text = string(p.Reason), p.Detail // which changes, such as the time left
 		if p.Owner != nil {
 			kind = ownedBy(p.Owner)
@@ -372,10 +384,11 @@ func (k *keeper) troubled(agent context.Context, told *string, err error) bool {
 			text += "; the agent changes nothing until it is let in, and keeps trying"
 		}
 	}
-	if kind != *told {
-		*told = kind
+	if kind != told.kind && !slices.Contains(told.causes, kind) {
+		told.causes = append(told.causes, kind)
 		k.tell(0, 0, text)
 	}
+	told.kind = kind
 	return true
 }
 

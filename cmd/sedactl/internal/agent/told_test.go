@@ -2,12 +2,19 @@ package agent
 
 import (
 	"context"
+	"fmt"
+	"io"
+	"net"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/tune/client"
 )
 
 // Both names default to the user's, and a new policy is tried beside the one in force.
@@ -26,5 +33,32 @@ func TestADryRunIsNoTwin(t *testing.T) {
 		p.run(p.agent("agent", Stage{OfferedLoad: 0.8, Min: 10, Max: 10}), 12*time.Second, constant(1))
 		both.Wait()
 		assert.Equal(t, 10, p.stage.Config().Concurrency)
+	})
+}
+
+// Behind a forwarded port, a program that is down has its connections reset or closed, by chance, and each has a port of its own.
+func TestAnOutageIsToldOnceForEachOfItsCauses(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		p, begin := newPlant(t, 4, busyFor(service)), time.Now()
+		a := p.agent("agent", Stage{OfferedLoad: 0.8, Min: 4, Max: 4})
+		var port atomic.Int64
+		var err error
+		a.Client, err = client.New(client.Config{Attempts: 1, Dial: func(ctx context.Context) (net.Conn, error) {
+			switch n := port.Add(1); {
+			case time.Since(begin) > 27*time.Second:
+				return p.net.Dial(ctx)
+			case n%2 == 0:
+				return nil, io.EOF
+			default:
+				return nil, fmt.Errorf("read tcp 127.0.0.1:%d->127.0.0.1:7030: connection reset by peer", 40000+n)
+			}
+		}})
+		require.NoError(t, err)
+		p.run(a, 32*time.Second, constant(1))
+		require.Len(t, p.events, 3)
+		assert.Contains(t, p.events[0].Text, ":40001->")
+		assert.Contains(t, p.events[1].Text, "EOF")
+		assert.Equal(t, "goes on", p.events[2].Text)
 	})
 }
