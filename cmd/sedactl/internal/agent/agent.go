@@ -354,6 +354,9 @@ func (k *keeper) tell(from, to int, text string) {
 // ownedBy is what troubled remembers of a write that o stood against.
 func ownedBy(o *api.Owner) string { return "owned " + o.Kind + " " + o.Actor }
 
+// onlyReads ends a trouble with reading while one with writing lasts, or the agent stands by.
+const onlyReads = "can read again, and will say when it can write"
+
 // figures are what differs between two errors of one cause: a port, or the time at which a certificate was found expired.
 var figures = regexp.MustCompile(`\d+`)
 
@@ -366,7 +369,11 @@ func (k *keeper) troubled(agent context.Context, told *trouble, err error) bool 
 		return err != nil
 	case err == nil && told.kind != "":
 		*told = trouble{}
-		k.tell(0, 0, "goes on")
+		if k.unwritten.kind != "" {
+			k.tell(0, 0, onlyReads)
+		} else {
+			k.tell(0, 0, "goes on")
+		}
 		return false
 	case err == nil:
 		return false

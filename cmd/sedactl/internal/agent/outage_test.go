@@ -137,7 +137,7 @@ func TestReadingsThatFailChangeNothing(t *testing.T) {
 func (p *plant) troubles() (begun, over int) {
 	for _, e := range p.events {
 		switch {
-		case e.Text == "goes on":
+		case e.Text == "goes on", e.Text == onlyReads:
 			over++
 		case e.To == 0:
 			begun++

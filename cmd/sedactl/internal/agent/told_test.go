@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"net/http"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -14,6 +15,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/sedabus/seda/tune"
 	"github.com/sedabus/seda/tune/client"
 )
 
@@ -60,5 +62,30 @@ func TestAnOutageIsToldOnceForEachOfItsCauses(t *testing.T) {
 		assert.Contains(t, p.events[0].Text, ":40001->")
 		assert.Contains(t, p.events[1].Text, "EOF")
 		assert.Equal(t, "goes on", p.events[2].Text)
+	})
+}
+
+// The last line would else say that all is well, of an agent that changes nothing.
+func TestItDoesNotSayThatItGoesOnWhileItCannotWrite(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		p, begin := newPlant(t, 4, busyFor(service)), time.Now()
+		readOnly, err := tune.New(p.bus, tune.Options{})
+		require.NoError(t, err)
+		defer readOnly.Close()
+		p.handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			switch d := time.Since(begin); {
+			case d > 12*time.Second:
+				p.api.ServeHTTP(w, r)
+			case d > 2*time.Second && d < 7*time.Second:
+				w.WriteHeader(http.StatusBadGateway)
+			default:
+				readOnly.ServeHTTP(w, r)
+			}
+		})
+		p.run(p.agent("agent", Stage{OfferedLoad: 0.8, Min: 4, Max: 4}), 17*time.Second, constant(1))
+		require.Len(t, p.events, 4)
+		assert.Equal(t, "can read again, and will say when it can write", p.events[2].Text)
+		assert.Equal(t, "goes on", p.events[3].Text)
 	})
 }
