@@ -354,6 +354,20 @@ func (k *keeper) tell(from, to int, text string) {
 // ownedBy is what troubled remembers of a write that o stood against.
 func ownedBy(o *api.Owner) string { return "owned " + o.Kind + " " + o.Actor }
 
+// worded puts an error of the client in the terms of the command line.
+var worded = strings.NewReplacer("client: invalid: Config.TokenFile: ", "--token-file: ", "client: ", "")
+
+// withFaults is the detail of p, and the fields and bounds that it leaves out.
+func withFaults(p *api.Problem) string {
+	parts := []string{p.Detail}
+	for _, f := range p.Faults {
+		if !strings.Contains(p.Detail, f.Bound) {
+			parts = append(parts, strings.TrimSpace(strings.TrimPrefix(f.Field, "settings.")+" "+f.Value)+": "+f.Bound)
+		}
+	}
+	return strings.Join(parts, "; ")
+}
+
 // onlyReads ends a trouble with reading while one with writing lasts, or the agent stands by.
 const onlyReads = "can read again, and will say when it can write"
 
@@ -378,11 +392,11 @@ func (k *keeper) troubled(agent context.Context, told *trouble, err error) bool 
 	case err == nil:
 		return false
 	}
-	kind, text := figures.ReplaceAllString(err.Error(), ""), strings.TrimPrefix(err.Error(), "client: ")
+	kind, text := figures.ReplaceAllString(err.Error(), ""), worded.Replace(err.Error())
 	p, answered := errors.AsType[*api.Problem](err)
 	if answered {
 		told.causes = nil
-		kind, text = string(p.Reason), p.Detail // which changes, such as the time left
+		kind, text = string(p.Reason), withFaults(p) // which changes, such as the time left
 		if p.Owner != nil {
 			kind = ownedBy(p.Owner)
 			text += "; standing by"

@@ -6,6 +6,9 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -88,4 +91,41 @@ func TestItDoesNotSayThatItGoesOnWhileItCannotWrite(t *testing.T) {
 		assert.Equal(t, "can read again, and will say when it can write", p.events[2].Text)
 		assert.Equal(t, "goes on", p.events[3].Text)
 	})
+}
+
+func TestARefusalIsToldWithWhatToMend(t *testing.T) {
+	t.Parallel()
+	token := filepath.Join(t.TempDir(), "token")
+	for want, spoil := range map[string]func(*plant, *Agent) error{
+		"outside the bounds that the program allows; concurrency 4: must be at most 2": func(_ *plant, a *Agent) error {
+			a.Policy.Stages["work"] = Stage{OfferedLoad: 0.8, Min: 4, Max: 4}
+			return a.Policy.Complete()
+		},
+		"actor " + strings.Repeat("a", 64) + ": required, at most 128 bytes": func(_ *plant, a *Agent) error {
+			a.Name = strings.Repeat("a", 129)
+			return nil
+		},
+		"--token-file: open " + token: func(p *plant, a *Agent) (err error) {
+			if err := os.WriteFile(token, []byte("one-that-is-gone-later"), 0o600); err != nil {
+				return err
+			}
+			if a.Client, err = client.New(client.Config{Dial: p.net.Dial, TokenFile: token}); err != nil {
+				return err
+			}
+			return os.Remove(token)
+		},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			p := newPlant(t, 3, busyFor(service))
+			bounded, err := tune.New(p.bus, tune.Options{Open: true, Bounds: map[string]tune.Bound{"concurrency": {Max: 2}}})
+			require.NoError(t, err)
+			defer bounded.Close()
+			p.handler = bounded
+			a := p.agent("agent", Stage{OfferedLoad: 0.8, Max: 4})
+			require.NoError(t, spoil(p, a))
+			p.run(a, time.Second, constant(1))
+			require.Len(t, p.events, 1)
+			assert.Contains(t, p.events[0].Text, want)
+		})
+	}
 }
