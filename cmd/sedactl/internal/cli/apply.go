@@ -201,7 +201,9 @@ func apply(ctx context.Context, s *session, t *terms, writes []*resourceWrite, e
 	var errs []error
 	for _, w := range writes {
 		if err := w.check(client.OnlyAt(ctx, writes[0].run), s, t); err != nil {
-			errs = append(errs, w.refusal(err))
+			if errs = append(errs, w.refusal(err)); ofAll(err) {
+				break
+			}
 			continue
 		}
 		differs = differs || len(w.done.Changes) > 0 || slices.ContainsFunc(w.done.Owners, otherOwner)
@@ -222,6 +224,12 @@ func apply(ctx context.Context, s *session, t *terms, writes []*resourceWrite, e
 		return &failure{nil, ExitDifferent}
 	}
 	return nil
+}
+
+// ofAll says that the other resources would get the same error, perhaps each after as long a wait.
+func ofAll(err error) bool {
+	code := codeOf(err)
+	return code == ExitUnreachable || code == ExitForbidden || code == ExitCut || errors.Is(err, client.ErrOtherRun)
 }
 
 // otherOwner says whether more changes than the time that is left, which always does.

@@ -323,3 +323,28 @@ func TestApplyDoesNotGoOnInAnotherRun(t *testing.T) {
 		}
 	}
 }
+
+// A program that is frozen would cost three timeouts for each resource of the file.
+func TestApplyEndsItsCheckAtWhatIsTrueOfAllResources(t *testing.T) {
+	t.Parallel()
+	for reason, want := range map[string]struct{ code, asked int }{
+		"":             {ExitUnreachable, 1},
+		"closed":       {ExitUnreachable, 1},
+		"unauthorized": {ExitForbidden, 1},
+		"not_found":    {ExitNotFound, 3},
+	} {
+		var asked atomic.Int64
+		srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			asked.Add(1)
+			w.Header().Set("Content-Type", "application/problem+json")
+			w.WriteHeader(http.StatusBadRequest)
+			_, _ = io.WriteString(w, `{"reason":"`+reason+`","detail":"no"}`)
+		}))
+		w := world{stdin: strings.NewReader("stages: {a: {capacity: 9}, b: {capacity: 9}, c: {capacity: 9}}")}
+		got := w.call("apply", "-f", "-", "-m", "test", "--server", srv.URL)
+		srv.Close()
+		assert.Equal(t, want.code, got.code, reason)
+		assert.EqualValues(t, want.asked, asked.Load(), reason)
+		assert.Contains(t, got.errors, "nothing was changed", reason)
+	}
+}
