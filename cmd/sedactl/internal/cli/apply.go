@@ -169,7 +169,7 @@ func (v *declaration) writes() (out []*resourceWrite, err error) {
 		settings := v.Stages[stage]
 		inner := map[string]map[string]any{}
 		for _, part := range parts {
-			if its, ok := settings[part].(map[string]any); ok {
+			if its, ok := settings[part].(map[string]any); ok || settings[part] == nil {
 				inner[part] = its
 				delete(settings, part)
 			}

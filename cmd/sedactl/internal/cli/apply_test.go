@@ -90,6 +90,27 @@ func TestApplyRefusesANumberThatYAMLTakesForOctal(t *testing.T) {
 	assert.Contains(t, dry("stages: {0100: {capacity: 9}}").errors, `there is no stage "0100"`)
 }
 
+// Templates leave such files, and so does a person who turns some lines into comments.
+func TestApplyPassesOverWhatIsEmpty(t *testing.T) {
+	t.Parallel()
+	_, _, call := serveTwo(t, 0, false)
+	dry := func(file string) result { return call(file, "apply", "-f", "-", "--dry-run", "-m", "test") }
+	const file = "stages:\n  parse:\n    capacity: 9\n"
+	for _, rest := range []string{"---\n", "---\n# nothing\n---\n", "    shedder:\n    credit:\n    # window: 4\n"} {
+		got := dry(file + rest)
+		assert.Regexp(t, "capacity +100 +9\n", got.out, "%q: %s", rest, got.errors)
+	}
+	for rest, want := range map[string]string{
+		"---\nbus: {shards: 2}\n": "line 4: a second document begins here; the file must hold one",
+		"---\n---\n5\n":           "line 5: a second document",
+		"---\n[\n":                "line 5: did not find expected node content",
+	} {
+		got := dry(file + rest)
+		assert.Equal(t, ExitUsage, got.code, rest)
+		assert.Contains(t, got.errors, want)
+	}
+}
+
 func TestApplyWritesAPartOnceThatIsNamedInTwoWays(t *testing.T) {
 	t.Parallel()
 	_, parse, call := serveTwo(t, 0, false)

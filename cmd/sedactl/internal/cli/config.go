@@ -216,14 +216,26 @@ func decodeYAML(raw []byte, to any) error {
 		}
 		return errors.New(strings.Join(wrong.Errors, ", "))
 	}
-	if err == nil && !errors.Is(d.Decode(new(any)), io.EOF) {
-		err = errors.New("must hold one document")
-	}
 	if err != nil {
 		return err
 	}
 	var doc yaml.Node
-	return errors.Join(yaml.Unmarshal(raw, &doc), nullName(&doc))
+	return errors.Join(secondDocument(d), yaml.Unmarshal(raw, &doc), nullName(&doc))
+}
+
+// secondDocument finds one in what is left of a file. Empty ones do not count: templates often end with ---.
+func secondDocument(d *yaml.Decoder) error {
+	for {
+		var doc yaml.Node
+		switch err := d.Decode(&doc); {
+		case errors.Is(err, io.EOF):
+			return nil
+		case err != nil:
+			return err
+		case len(doc.Content) > 0 && doc.Content[0].ShortTag() != "!!null":
+			return fmt.Errorf("line %d: a second document begins here; the file must hold one", doc.Line)
+		}
+	}
 }
 
 // nullName finds a name, as of a stage that is called null, which the parser passes over with all that is below it.
