@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"os"
 	"slices"
 	"strings"
 
@@ -48,22 +47,22 @@ func newAgent(env *Env) *cobra.Command {
   sedactl agent -f policy.yaml --actor shop-agent -o json`,
 		Args: atMost(0),
 	}
-	cmd.Flags().StringVarP(&file, "file", "f", "", "file with the policy; required")
+	cmd.Flags().StringVarP(&file, "file", "f", "", "file with the policy; - is standard input; required")
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "print what it would do, and change nothing")
 	return remote(env, cmd, func(ctx context.Context, s *session, _ []string) error {
 		if file == "" {
 			return misused("name a file with -f")
 		}
-		raw, err := readInput(ctx, func() ([]byte, error) { return os.ReadFile(file) })
+		raw, name, err := readFile(ctx, env, file)
 		if err != nil {
 			return err
 		}
 		p := &agent.Policy{}
 		if err := decodeYAML(raw, p); err != nil {
-			return misused("%s: %w", file, err)
+			return misused("%s: %w", name, err)
 		}
 		if err := errors.Join(agent.WrittenZeros(raw), p.Complete()); err != nil {
-			return misused("%s: %w", file, err)
+			return misused("%s: %w", name, err)
 		}
 		ctx, cancel := context.WithCancelCause(ctx)
 		defer cancel(nil)
@@ -72,7 +71,7 @@ func newAgent(env *Env) *cobra.Command {
 				cancel(err) // nobody can hear it any more
 			}
 		}}
-		say(env.Stderr, "sedactl: %s holds %s of %s to %s\n", s.actor, strings.Join(slices.Sorted(maps.Keys(p.Stages)), ", "), s.client.Server(), file)
+		say(env.Stderr, "sedactl: %s holds %s of %s to %s\n", s.actor, strings.Join(slices.Sorted(maps.Keys(p.Stages)), ", "), s.client.Server(), name)
 		if err := a.Run(ctx); err != nil {
 			return err
 		}

@@ -6,9 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"maps"
-	"os"
 	"regexp"
 	"slices"
 	"strings"
@@ -105,9 +103,13 @@ func newApply(env *Env) *cobra.Command {
 		if err := needReason(t.reason); err != nil {
 			return err
 		}
-		writes, err := readInput(ctx, func() ([]*resourceWrite, error) { return readDeclaration(env, file) })
+		raw, name, err := readFile(ctx, env, file)
 		if err != nil {
 			return err
+		}
+		writes, err := parseDeclaration(raw)
+		if err != nil {
+			return misused("%s: %w", name, err)
 		}
 		return apply(ctx, s, t, writes, exitCode)
 	})
@@ -125,30 +127,16 @@ type resourceWrite struct {
 	made     bool                   // it was written, if only for a hold
 }
 
-func readDeclaration(env *Env, file string) ([]*resourceWrite, error) {
-	var raw []byte
-	var err error
-	if file == "-" {
-		file = "standard input"
-		raw, err = io.ReadAll(env.Stdin)
-	} else {
-		raw, err = os.ReadFile(file) //nolint:gosec // the user names the file
-	}
-	if err != nil {
-		return nil, err
-	}
+func parseDeclaration(raw []byte) ([]*resourceWrite, error) {
 	var v declaration
 	if err := v.decode(raw); err != nil {
-		return nil, fmt.Errorf("%s: %w", file, err)
+		return nil, err
 	}
 	out, err := v.writes()
 	if err == nil && len(out) == 0 {
 		err = errors.New("declares no settings; it needs bus or stages")
 	}
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w", file, err)
-	}
-	return out, nil
+	return out, err
 }
 
 // writes has one for each resource, also for a part that is named both below its stage and as parse/shedder:

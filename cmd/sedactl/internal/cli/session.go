@@ -6,6 +6,8 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
+	"os"
 	"regexp"
 	"slices"
 	"strings"
@@ -171,10 +173,14 @@ func untilInterrupt(env *Env) (ctx context.Context, release func()) {
 	}
 }
 
-// readInput returns what read does, with its error as a fault of the command line. An
+// readFile reads what -f names, and returns what messages call it. An error is a fault of the command line. An
 // interrupt ends the wait: a terminal or a pipe may stay silent for ever.
-func readInput[T any](ctx context.Context, read func() (T, error)) (none T, _ error) {
-	var got T
+func readFile(ctx context.Context, env *Env, file string) (raw []byte, name string, err error) {
+	read := func() ([]byte, error) { return os.ReadFile(file) } //nolint:gosec // the user names the file
+	if name = file; file == "-" {
+		name, read = "standard input", func() ([]byte, error) { return io.ReadAll(env.Stdin) }
+	}
+	var got []byte
 	done := make(chan error, 1)
 	go func() { // ends with the input, at the latest with the process
 		var err error
@@ -184,11 +190,11 @@ func readInput[T any](ctx context.Context, read func() (T, error)) (none T, _ er
 	select {
 	case err := <-done:
 		if err != nil {
-			return none, &usageError{err}
+			return nil, name, &usageError{err}
 		}
-		return got, nil
+		return got, name, nil
 	case <-ctx.Done():
-		return none, &failure{nil, ExitCut}
+		return nil, name, &failure{nil, ExitCut}
 	}
 }
 
