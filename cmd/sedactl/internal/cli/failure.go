@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/http"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -172,8 +173,8 @@ func advise(p *api.Problem) string {
 	case api.Owned:
 		return ownedHint(p.Owner)
 	case api.TooSoon, api.TooMany:
-		if p.RetryWait != "" {
-			return "try again in " + p.RetryWait
+		if d, err := time.ParseDuration(p.RetryWait); err == nil {
+			return "try again in " + (d + time.Second - 1).Truncate(time.Second).String()
 		}
 	case api.Conflict:
 		if strings.Contains(p.Detail, "as holder") {

@@ -289,7 +289,7 @@ func TestTopSaysThatAChangeWithoutAnswerMayHaveBeenMade(t *testing.T) {
 
 func TestTopKeepsThePartsOfARefusalApart(t *testing.T) {
 	t.Parallel()
-	assert.Equal(t, "it is too soon; try again in 5s", settled(&api.Problem{Reason: api.TooSoon, Detail: "it is too soon", RetryWait: "5s"}))
+	assert.Equal(t, "it is too soon; try again in 5s", settled(&api.Problem{Reason: api.TooSoon, Detail: "it is too soon", RetryWait: "4.058063664s"}))
 }
 
 func TestTopNamesTheCommandWhoseFlagsARefusalAdvises(t *testing.T) {
