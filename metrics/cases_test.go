@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/sedabus/seda/bus"
@@ -525,6 +526,33 @@ func TestACallbackThatHangsIsSeenInLittleTraffic(t *testing.T) {
 			require.InDelta(t, 199, during["seda_bus_callbacks_pending bus=a"], 0)
 			require.InDelta(t, 1, during["seda_bus_callbacks_total bus=a"], 0)
 			require.InDelta(t, 200, scraped(t, reg)["seda_bus_callbacks_total bus=a"], 0)
+			bustest.Drain(t, b)
+		})
+	}
+}
+
+// meanwhile is called in the middle of a scrape, when the statistics have been read.
+type meanwhile func()
+
+func (f meanwhile) Expiries() uint64 { f(); return 0 }
+func (meanwhile) Conflicts() uint64  { return 0 }
+
+// A counter that falls to 0 is a restart to Prometheus, and a window of 0 is a stage that lets nothing in.
+func TestCreditSeriesEndWithThePolicyAndDoNotFallToZero(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		bustest.Run(t, bus.Config{Name: "a", Shards: shards}, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "s", bus.StageConfig{Full: bus.Credit}, func(context.Context, *bus.Envelope) error { return nil })
+			bustest.Start(t, b)
+			require.NoError(t, s.Publish(t.Context(), &bus.Envelope{}))
+			full := bus.Credit
+			change := meanwhile(func() { assert.NoError(t, s.Tune(func(c *bus.StageConfig) { c.Full = full })) })
+			reg := prometheus.NewPedanticRegistry()
+			require.NoError(t, metrics.Register(reg, metrics.Options{Tuning: map[*bus.Bus]metrics.Tuning{b: change}}, b))
+			const granted = "seda_stage_credit_granted_total bus=a stage=s"
+			require.Positive(t, scraped(t, reg)[granted])
+			full = bus.Block
+			n, there := scraped(t, reg)[granted]
+			require.False(t, there, "it is %v", n)
 			bustest.Drain(t, b)
 		})
 	}

@@ -247,8 +247,9 @@ func (c *Collector) stage(out *scrape, st *stageReading, from *bus.Stage, labels
 		figures(out, c.ofShedder, shedFigures, st, labels)
 	}
 	if st.Full == bus.Credit {
-		from.ReadCredit(&st.credit)
-		figures(out, c.ofCredit, creditFigures, st, labels)
+		if from.ReadCredit(&st.credit); st.credit.On { // the policy may have changed since
+			figures(out, c.ofCredit, creditFigures, st, labels)
+		}
 	}
 }
 
