@@ -399,3 +399,22 @@ func TestAPublishThatAPauseOvertakesLeavesNoCreditsInHand(t *testing.T) {
 		require.Zero(t, p.Credits())
 	})
 }
+
+// The sum of the other shards would be counters that have gone down, which Prometheus counts anew from 0.
+func TestAReadingThatTheEndOfCreditOvertakesHasNoCounts(t *testing.T) {
+	onShards(t, "2", 2, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", credit(4), ack)
+		for _, key := range keysApart(2) {
+			require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Key: key}))
+		}
+		synctest.Wait()
+		require.EqualValues(t, 2, checkCredit(t, s).Granted)
+		s.BlockInLastPart()
+		var c bus.CreditState
+		s.ReadCredit(&c)
+		require.False(t, c.On, "%+v", c)
+		require.Zero(t, c.Granted)
+		require.NoError(t, s.Tune(func(c *bus.StageConfig) { c.Full = bus.Block }))
+		bustest.Drain(t, b)
+	})
+}

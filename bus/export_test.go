@@ -131,3 +131,11 @@ func (s *Stage) LapseAsOf(ago time.Duration) {
 // Yielded says whether an executor of s, without shards, has just yielded although nothing arrived.
 // It uses up a turn.
 func (s *Stage) Yielded() bool { return !s.yields.Due(s.bus.clock.Now() + int64(time.Hour)) }
+
+// BlockInLastPart gives the last part the policy Block. So a reading finds it that a change of the policy overtakes.
+func (s *Stage) BlockInLastPart() {
+	p := s.parts()[len(s.parts())-1]
+	old, next := p.Config(), p.Config()
+	next.Full = Block
+	p.apply(&old, &next)
+}

@@ -319,6 +319,7 @@ func (s *Stage) freeOfParts() int {
 }
 
 func (c *CreditState) add(o *CreditState) {
+	c.On = c.On && o.On // else the counts of a part are missing
 	c.Window += o.Window
 	c.InHand += o.InHand
 	c.Used += o.Used
