@@ -165,8 +165,8 @@ type Letter struct {
 	Reason   string    `json:"reason"`
 	Error    string    `json:"error"`
 	Attempts int       `json:"attempts"`
-	First    time.Time `json:"first"`
-	Last     time.Time `json:"last"`
+	First    time.Time `json:"first"` // when it entered the stage
+	Last     time.Time `json:"last"`  // when it was given up
 	Slip     []string  `json:"slip,omitempty"`
 	Redrives int       `json:"redrives"`
 	Payload  string    `json:"payload_type"` // the Go type; see Content

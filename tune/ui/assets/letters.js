@@ -125,7 +125,7 @@ function Detail({ l }) {
     ${row('Why', whyEnded(l.reason))}
     ${row('Error', html`<pre>${l.error || 'none'}</pre>`)}
     ${row('Stage', html`<a href=${linkTo(l.stage)}>${l.stage}</a>${l.from && `, came from ${l.from}`}`)}
-    ${row('Attempts', `${l.attempts}, from ${at(l.first)} to ${at(l.last)}`)}
+    ${row('Attempts', `${l.attempts}; entered the stage ${at(l.first)}, given up ${at(l.last)}`)}
     ${l.redrives > 0 && row('Redriven', plural(l.redrives, 'time'))}
     ${l.slip?.length > 0 && row('Still to visit', l.slip.join(' → '))}
     ${row('Letter', html`${l.id}, ${l.payload_type}`)}

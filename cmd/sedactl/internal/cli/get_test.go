@@ -134,6 +134,15 @@ func TestHeadersOfALetterAreInOrderAndApartFromTheirValues(t *testing.T) {
 	require.Equal(t, "header a        1\nheader b        2\nheader traceparent 00-4b\n", got.out)
 }
 
+// An envelope may have waited for hours before its only attempt.
+func TestTheEntryOfALetterIsNotShownAsAFailure(t *testing.T) {
+	t.Parallel()
+	entered := time.Date(2026, 1, 2, 3, 0, 0, 0, time.UTC)
+	server := answering(t, api.TypeJSON, `{"attempts":1,"first":"2026-01-02T03:00:00Z","last":"2026-01-02T05:00:00Z"}`)
+	got := world{}.call("dlq", "show", "1", "--server", server)
+	require.Contains(t, got.out, "entered stage   "+stamp(entered)+"\ngiven up        "+stamp(entered.Add(2*time.Hour))+"\n")
+}
+
 func TestAHoldNamesDaysOtherThanToday(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

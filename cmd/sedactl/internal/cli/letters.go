@@ -117,7 +117,7 @@ func newLettersShow(env *Env) *cobra.Command {
 		}
 		return s.show(&a, func() []table.Line {
 			return pairs("id", l.ID, "stage", l.Stage, "came from", l.From, "reason", l.Reason, "error", l.Error, "attempts", strconv.Itoa(l.Attempts),
-				"first failed", stamp(l.First), "last failed", stamp(l.Last), "still to visit", strings.Join(l.Slip, ", "), "redrives", strconv.Itoa(l.Redrives), "payload", l.Payload)
+				"entered stage", stamp(l.First), "given up", stamp(l.Last), "still to visit", strings.Join(l.Slip, ", "), "redrives", strconv.Itoa(l.Redrives), "payload", l.Payload)
 		})
 	})
 }
