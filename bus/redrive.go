@@ -50,7 +50,7 @@ type RedriveOptions struct {
 type RedriveReport struct {
 	Redriven int
 	Skipped  int   // redriven MaxRedrives times before
-	Refused  int   // the stage did not take them; they are still in the store, unless another call has removed them
+	Refused  int   // not sent; they are still in the store, unless a bound has evicted or another call removed them
 	Err      error // the first refusal
 }
 

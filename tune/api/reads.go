@@ -209,7 +209,7 @@ type LettersRequest struct {
 // LettersDone is the result of a redrive or purge.
 type LettersDone struct {
 	Redriven int    `json:"redriven"`
-	Refused  int    `json:"refused"`           // refused by their stage, and still in the store
+	Refused  int    `json:"refused"`           // not sent; still in the store, unless evicted or removed meanwhile
 	Skipped  int    `json:"skipped,omitempty"` // already redriven max_redrives times
 	Purged   int    `json:"purged"`
 	Error    string `json:"error,omitempty"` // the first refusal

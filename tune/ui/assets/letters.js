@@ -96,7 +96,7 @@ function redrive(title, which, after, error = '') {
   ask({
     title, verb: 'Redrive', method: 'POST', path: 'v1/letters/redrive', body: which, ids: true, after, speed: !which.id,
     text: error && html`<code>${gist(error)}</code>`, more: 'Each goes back to the stage where it failed, with the rest of its way before it. What a stage does not take stays here.',
-    done: (d) => `${plural(d.redriven, 'letter')} redriven` + (d.refused ? `, ${d.refused} refused and still here: ${d.error}` : '') + '.',
+    done: (d) => `${plural(d.redriven, 'letter')} redriven` + (d.refused ? `, ${d.refused} refused and still here, unless evicted or removed meanwhile: ${d.error}` : '') + '.',
   });
 }
 

@@ -143,6 +143,15 @@ func TestTheEntryOfALetterIsNotShownAsAFailure(t *testing.T) {
 	require.Contains(t, got.out, "entered stage   "+stamp(entered)+"\ngiven up        "+stamp(entered.Add(2*time.Hour))+"\n")
 }
 
+// New letters evict the oldest of a full store, which are those that a redrive is about to send.
+func TestARedriveDoesNotSayThatEvictedLettersAreKept(t *testing.T) {
+	t.Parallel()
+	server := answering(t, api.TypeJSON, `{"redriven":27,"refused":73,"purged":0,"error":"bus: letter 3 is no longer in the store"}`)
+	got := world{}.call("dlq", "redrive", "--all", "-m", "x", "--server", server)
+	require.Equal(t, ExitFailure, got.code)
+	require.Contains(t, got.errors, "73 could not be sent back and are still dead letters, unless evicted or removed meanwhile: bus: letter 3")
+}
+
 func TestAHoldNamesDaysOtherThanToday(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -220,7 +220,7 @@ func lettersWrite(name, short, long, example string, do func(context.Context, *c
 			return err
 		}
 		if done.Refused > 0 {
-			return &failure{fmt.Errorf("%s could not be sent back and are still dead letters: %s", table.Count(done.Refused), done.Error), ExitFailure}
+			return &failure{fmt.Errorf("%s could not be sent back and are still dead letters, unless evicted or removed meanwhile: %s", table.Count(done.Refused), done.Error), ExitFailure}
 		}
 		return nil
 	}
