@@ -211,7 +211,8 @@ func (b *Bus) Holds() []Hold {
 //
 // The HopTimeout keeps running. Once the stage is full, hops to it become dead letters after that
 // time, and so do hops to the stages that fill up before it. To keep that work through a longer
-// suspension, raise the HopTimeout of all these stages.
+// suspension, raise the HopTimeout of all these stages. That does not help with ShedInside: hops
+// that a shedder refuses become dead letters at once.
 func (s *Stage) Suspend(h Hold) {
 	_ = s.together(func(p *Stage) (func(), error) {
 		then := p.suspend(h)
