@@ -77,14 +77,14 @@ func (j *journalCall) record() {
 	}
 	b, stage, n := j.bus, j.stage, len(j.entries)
 	if err := j.ask(); err != nil {
-		b.journalErrors.Add(uint64(n))
-		b.logJournalError(stage, n, err)
+		b.journalFailed(stage, n, err)
 	}
 }
 
-// logJournalError writes at most one line a second on entries that were not recorded: nobody else gets
-// that error. No work waits for the line, since what fills the journal's disk may stall the log as well.
-func (b *Bus) logJournalError(stage string, entries int, err error) {
+// journalFailed counts entries that were not recorded, and writes at most one line a second on them: nobody else
+// gets that error. No work waits for the line, since what fills the journal's disk may stall the log as well.
+func (b *Bus) journalFailed(stage string, entries int, err error) {
+	b.journalErrors.Add(uint64(entries))
 	use := &b.journalUse
 	if silent(b.cfg.Logger) {
 		return

@@ -33,7 +33,9 @@ func TestLetterThatTheJournalRefusesIsStored(t *testing.T) {
 				refuses.Store(false)
 				letter(t, s, bus.Envelope{})
 				require.Equal(t, []uint64{stored}, idsOf(b.Letters().List(bus.LetterFilter{})))
-				require.EqualValues(t, 1, finish(t, b).Stats.Completed)
+				stats := finish(t, b).Stats
+				require.EqualValues(t, 1, stats.Completed)
+				require.EqualValues(t, 1, stats.JournalErrors, "no publisher has got the error")
 			})
 		}
 	})

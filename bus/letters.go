@@ -1,6 +1,7 @@
 package bus
 
 import (
+	"errors"
 	"iter"
 	"math"
 	"reflect"
@@ -122,8 +123,11 @@ func (s *Stage) sendLetter(name string, l *Letter) bool {
 	}
 	e.id = 0
 	e.forgetDeliveries(flagLetter)
-	if to.recordAcceptLocked(&e, 0) != nil {
+	if err := to.recordAcceptLocked(&e, 0); err != nil {
 		to.unlockAndStart()
+		if !errors.Is(err, ErrClosed) {
+			s.bus.journalFailed(to.name, 1, err)
+		}
 		return false
 	}
 	to.mu.count.letters++

@@ -115,9 +115,10 @@ type Journal interface {
 	// Append records entries in order. The slice is valid only during the call.
 	//
 	// An error refuses the publishes whose OpAccept entries were in the call. For all other
-	// entries it is counted in [Stats].JournalErrors, and goes to [Config].Logger. No entry is
-	// repeated or taken back: accepts that were written despite an error get no OpRefuse, and a
-	// publish to a topic still ends if the dead letter of a copy could not be recorded.
+	// entries, even the accept of a letter by a DeadLetterTo stage, it is counted in
+	// [Stats].JournalErrors, and goes to [Config].Logger. No entry is repeated or taken back:
+	// accepts that were written despite an error get no OpRefuse, and a publish to a topic still
+	// ends if the dead letter of a copy could not be recorded.
 	Append(entries []Entry) error
 }
 

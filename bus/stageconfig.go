@@ -124,7 +124,8 @@ type StageConfig struct {
 	// DeadLetterTo names the stage that gets this stage's dead letters, see [Envelope.Letter].
 	// Default "" is the bus's store. That stage must be registered first, and cycles are
 	// refused. A copy that a subscriber gives up follows the subscriber's DeadLetterTo, not
-	// the topic's.
+	// the topic's. A letter never waits for that stage: if it is full, or its ShedInside or the
+	// journal refuses the letter, that goes to the store.
 	DeadLetterTo string
 	// Accepts is the payload type that the stage takes; an interface type accepts all that
 	// implement it, and nil accepts everything. See [TypeOf].
