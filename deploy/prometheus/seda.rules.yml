@@ -111,7 +111,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: 'The dead-letter store of bus {{ $labels.bus }} is full and has thrown {{ $value | humanize }} letters away'
+          summary: 'The dead-letter store of bus {{ $labels.bus }} has thrown {{ $value | humanize }} letters away'
           runbook: https://github.com/sedabus/seda/blob/main/docs/runbook.md#sedadeadletterslost
       - alert: SedaWorkExpires
         expr: 'sum by (bus, stage) (increase(seda_stage_dropped_total{reason=~"expired|doomed"}[5m])) > 30'

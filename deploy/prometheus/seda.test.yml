@@ -370,7 +370,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, bus: shop}
             exp_annotations:
-              summary: 'The dead-letter store of bus shop is full and has thrown 15 letters away'
+              summary: 'The dead-letter store of bus shop has thrown 15 letters away'
               runbook: https://github.com/sedabus/seda/blob/main/docs/runbook.md#sedadeadletterslost
   - name: 'SedaWorkExpires: what a handler discards does not count'
     interval: 1m
