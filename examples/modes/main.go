@@ -137,8 +137,8 @@ func (o *options) check(fs *flag.FlagSet, shards string) error {
 	if o.rate != 0 && !(o.rate >= 1e-3 && o.rate <= 1e7) {
 		errs = append(errs, fmt.Errorf("--rate %v: must be 0, or from 0.001 to 1e7", o.rate))
 	}
-	if o.hot > 0 && o.keys == 0 {
-		errs = append(errs, fmt.Errorf("--hot %d: needs --keys", o.hot))
+	if o.hot > 0 && o.keys < 2 {
+		errs = append(errs, fmt.Errorf("--hot %d: needs --keys 2 or more", o.hot))
 	}
 	return errors.Join(errs...)
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"io"
+	"strconv"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -37,6 +38,24 @@ func TestSaysThatAStageIsNotOnAllShards(t *testing.T) {
 	require.Zero(t, run(t.Context(), strings.Fields("--shards 0,2,8 --concurrency 2 --for 1ms --rounds 1"), &out, io.Discard))
 	require.Contains(t, out.String(), "8 shards: each stage is on 2 of them; --concurrency 8 puts it on all")
 	require.Equal(t, 1, strings.Count(out.String(), "each stage is on"))
+}
+
+func TestTheHotKeyHasItsShareAndTheOthersHaveTheRest(t *testing.T) {
+	for _, o := range []options{{keys: 2, hot: 50}, {keys: 10, hot: 20}, {keys: 100, hot: 90}, {keys: 101, hot: 33}, {keys: 3, hot: 100}} {
+		for i := range o.keys {
+			o.names = append(o.names, strconv.Itoa(i))
+		}
+		for _, producer := range []int{0, 7} {
+			got := map[string]int{}
+			for i := range 100 * (o.keys - 1) {
+				got[o.key(producer, i)]++
+			}
+			require.Equal(t, o.hot*(o.keys-1), got["0"], "%d keys, %d %%", o.keys, o.hot)
+			for _, name := range o.names[1:] {
+				require.Equal(t, 100-o.hot, got[name], "key %s of %d, %d %%", name, o.keys, o.hot)
+			}
+		}
+	}
 }
 
 // With slow handlers, what is queued when a run is over lasts for minutes.
@@ -108,6 +127,7 @@ func TestRefusesWhatItWouldMeasureWrongly(t *testing.T) {
 		"--work 2562047h": {"--work", "2562047h", "--sleep", "2562047h"},
 		"--rate 1e-300":   {"--rate", "1e-300"},
 		"--hot 50: needs": {"--hot", "50"},
+		"--hot 20: needs": {"--hot", "20", "--keys", "1"},
 		`--shards "5000"`: {"--shards", "5000"},
 	} {
 		_, err := parseFlags(args, io.Discard)

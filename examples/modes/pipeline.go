@@ -58,11 +58,15 @@ func (o *options) key(producer, i int) string {
 	switch {
 	case o.keys == 0:
 		return ""
-	case (i*37+producer)%100 < o.hot:
-		return o.names[0]
-	default:
+	case o.hot == 0:
 		return o.names[(i+producer*11)%o.keys]
 	}
+	hotBefore := func(n int) int { return n/100*o.hot + (n%100*o.hot+producer*37%100)/100 }
+	hot := hotBefore(i)
+	if hotBefore(i+1) > hot {
+		return o.names[0]
+	}
+	return o.names[1+(i-hot+producer*11)%(o.keys-1)] // the other keys take turns at the other messages
 }
 
 // work is what a handler does: it computes, and then waits.
