@@ -149,9 +149,8 @@ func (o *options) parseShards(list string) error {
 	for text := range strings.SplitSeq(list, ",") {
 		n, err := strconv.Atoi(text)
 		if text == "auto" {
-			n, err = bus.AutoShards, nil
-		}
-		if err != nil || (n < 0 && n != bus.AutoShards) || n > maxShards {
+			n = bus.AutoShards
+		} else if err != nil || n < 0 || n > maxShards {
 			return fmt.Errorf("--shards %q: must be numbers from 0 to %d, or auto, with commas between them", list, maxShards)
 		}
 		o.shards = append(o.shards, n)

@@ -129,6 +129,7 @@ func TestRefusesWhatItWouldMeasureWrongly(t *testing.T) {
 		"--hot 50: needs": {"--hot", "50"},
 		"--hot 20: needs": {"--hot", "20", "--keys", "1"},
 		`--shards "5000"`: {"--shards", "5000"},
+		`--shards "0,-1"`: {"--shards", "0,-1"},
 	} {
 		_, err := parseFlags(args, io.Discard)
 		assert.ErrorContains(t, err, want)
