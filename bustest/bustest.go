@@ -190,7 +190,7 @@ func awaitStandstill(ctx context.Context, b *bus.Bus) {
 			return
 		}
 		b.ReadStats(&st)
-		moves := 1 + st.Accepted - st.Pending
+		moves := 1 + st.Accepted - st.Pending + st.CallbacksBegun
 		for i := range st.Stages {
 			moves += st.Stages[i].Entered + st.Stages[i].Delivered
 		}

@@ -174,6 +174,19 @@ func TestDrainWaitsAsLongAsWorkGoesOnOrIsDue(t *testing.T) {
 	})
 }
 
+func TestDrainWaitsAsLongAsCallbacksGoOn(t *testing.T) {
+	for _, c := range []bus.Config{{}, {Shards: 4}} {
+		bustest.Run(t, c, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "work", bus.StageConfig{}, func(context.Context, *bus.Envelope) error { return nil })
+			bustest.Start(t, b)
+			for range 100 {
+				require.NoError(t, s.TryPublish(&bus.Envelope{OnDone: func(bus.Result) { time.Sleep(30 * time.Minute) }}))
+			}
+			require.EqualValues(t, 100, bustest.Drain(t, b).Stats.CallbacksBegun)
+		})
+	}
+}
+
 func TestDrainWaitsForTheEndOfATimedSuspension(t *testing.T) {
 	for _, c := range []bus.Config{{}, {Shards: 4}} {
 		bustest.Run(t, c, func(t *testing.T, b *bus.Bus) {
