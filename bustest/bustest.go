@@ -38,7 +38,9 @@ import (
 // Run runs f in a synctest bubble, where time is virtual, with a new bus that is not started.
 // After f returns, Run drains the bus unless f has shut it down, and checks that the account
 // balances. Work that is left after an hour is abandoned and logged, but does not fail the
-// test; end f with [Drain] if it should.
+// test; end f with [Drain] if it should. Virtual time passes only while all goroutines wait. So
+// for a handler that always publishes again and never waits, that hour never ends: close the
+// bus in f.
 //
 // If f fails or skips the test, the bus is closed, so that handlers at a gate end. Handlers,
 // callbacks and hooks that report ends get an hour to return if they outlive the bus; after
@@ -141,7 +143,7 @@ func Start(t testing.TB, b *bus.Bus) {
 // virtual day of such a call takes real time.
 //
 // It never gives up on work that keeps going, such as a handler that always publishes again.
-// Stop such work first, or let [Run] end the bus.
+// Stop such work first, or end the bus with [bus.Bus.Close].
 func Drain(t testing.TB, b *bus.Bus) bus.Report {
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
