@@ -14,8 +14,10 @@ import (
 // NewGate, inside the bubble: with one from outside, synctest.Wait hangs while a handler waits.
 //
 // In sharded mode a handler at the gate holds up its shard, unless its stage is Blocking. The
-// bus keeps checking that shard, so virtual time keeps advancing. A test that waits for room
-// behind that handler therefore never ends, whereas without shards it fails as a deadlock.
+// bus keeps checking that shard, so virtual time keeps advancing. With [bus.AutoShards] that also
+// happens in a Blocking stage, since the bus keeps checking GOMAXPROCS. A test that then waits in
+// vain, as for room or for a reply, never ends, whereas without shards it fails as a deadlock.
+// Give such a wait a context with a timeout.
 type Gate struct {
 	open chan struct{}
 	pass chan struct{}
@@ -86,7 +88,8 @@ func (g *Gate) Passed() int {
 }
 
 // Pass lets n handlers through, one at a time, and waits for each to arrive. At an open gate it
-// does nothing. If fewer arrive, it waits for ever, which package synctest reports as a deadlock.
+// does nothing. If fewer arrive, it waits for ever, which package synctest reports as a deadlock;
+// but see [Gate] for sharded mode, if a handler waits at another gate.
 func (g *Gate) Pass(n int) {
 	for range n {
 		select {
