@@ -10,6 +10,9 @@
 // With it, each has its time, and the table shows the delay from there until its last
 // handler begins.
 //
+// Chance alone makes two equal modes seem to differ in one comparison of eight with the
+// default of 7 rounds, in three of eight with 5, and in about one of a hundred with 20.
+//
 // To measure your own handlers, copy the program and replace pipeline.go.
 //
 // The exit status is 0, 1 when a run failed or its account did not balance, and 2 for

@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"context"
 	"io"
+	"math"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -103,6 +105,25 @@ func TestVerdict(t *testing.T) {
 	require.InDelta(t, 100, median(runs(50, 150), func(f figures) float64 { return f.perSecond }), 0)
 	o.rate = 1 // no message is due in a run
 	require.Contains(t, o.verdict(runs(0), runs(0), "no shards"), "no median delay to compare")
+}
+
+// The figures of the package comment: between equal modes each round is the toss of a coin.
+func TestHowOftenChanceShowsADifference(t *testing.T) {
+	for rounds, want := range map[int]float64{5: 3.0 / 8, 7: 1.0 / 8, 20: 0.012} {
+		base := slices.Repeat([]figures{{perSecond: 100}}, rounds)
+		runs := slices.Repeat([]figures{{perSecond: 99}}, rounds)
+		got, chance := 0.0, math.Pow(0.5, float64(rounds)) // of winning so many rounds
+		for won := range rounds + 1 {
+			if won > 0 {
+				runs[won-1].perSecond = 101
+				chance *= float64(rounds-won+1) / float64(won)
+			}
+			if strings.HasSuffix((&options{}).verdict(runs, base, "no shards"), "]") {
+				got += chance
+			}
+		}
+		assert.InDelta(t, want, got, 0.001, "%d rounds", rounds)
+	}
 }
 
 // Above what the stages can do a delay tells how long the run was, and little of the mode.
