@@ -10,6 +10,9 @@
 // With it, each has its time, and the table shows the delay from there until its last
 // handler begins.
 //
+// Messages a second are counted until the last message is done. So make --for many times
+// as long as a message takes through all stages, or the figure is too low in all modes.
+//
 // Chance alone makes two equal modes seem to differ in one comparison of eight with the
 // default of 7 rounds, in three of eight with 5, and in about one of a hundred with 20.
 //
