@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"math"
 	"runtime"
 	"slices"
 	"strconv"
@@ -92,7 +93,7 @@ func shardsOf(setting int) int {
 	return setting
 }
 
-// verdict says what all rounds but the oddest ones agree on.
+// verdict gives the median of the rounds' ratios, and its confidence interval.
 func (o *options) verdict(runs, first []figures, base string) string {
 	what, of := "messages a second", func(f figures) float64 { return f.perSecond }
 	if o.rate > 0 {
@@ -106,16 +107,28 @@ func (o *options) verdict(runs, first []figures, base string) string {
 		ratios[i] = of(runs[i]) / of(first[i])
 	}
 	slices.Sort(ratios)
-	odd := len(ratios) / 5
+	odd, enough := oddRounds(len(ratios))
 	low, mid, high := ratios[odd], middle(ratios), ratios[len(ratios)-1-odd]
 	text := fmt.Sprintf("%.2f times the %s of %s [%.2f to %.2f]", mid, what, base, low, high)
 	switch {
 	case low <= 1 && high >= 1:
 		text += ": no difference that these rounds could show"
-	case odd == 0:
+	case !enough:
 		text += ": too few rounds to tell that from chance"
 	}
 	return text
+}
+
+// oddRounds is how many of n rounds to leave out at either end, so that the others span a confidence interval of 95 %
+// for the median. That is the sign test: each round falls on either side like a coin. Fewer than six are not enough.
+func oddRounds(n int) (odd int, enough bool) {
+	exactly := math.Pow(0.5, float64(n)) // the chance that so many as k are below the median
+	k := 0
+	for atMost := exactly; atMost <= 0.025; atMost += exactly {
+		k++
+		exactly *= float64(n-k+1) / float64(k)
+	}
+	return max(0, k-1), k > 0
 }
 
 func median(runs []figures, of func(figures) float64) float64 {

@@ -13,8 +13,8 @@
 // Messages a second are counted until the last message is done. So make --for many times
 // as long as a message takes through all stages, or the figure is too low in all modes.
 //
-// Chance alone makes two equal modes seem to differ in one comparison of eight with the
-// default of 7 rounds, in three of eight with 5, and in about one of a hundred with 20.
+// The brackets behind a ratio are its confidence interval of 95 %: chance alone makes two
+// equal modes seem to differ in at most one comparison of twenty. More --rounds narrow it.
 //
 // To measure your own handlers, copy the program and replace pipeline.go.
 //
@@ -95,7 +95,7 @@ func parseFlags(args []string, stdout io.Writer) (o options, err error) {
 	fs.DurationVar(&o.sleep, "sleep", 0, "how long it then waits for something else")
 	fs.Float64Var(&o.rate, "rate", 0, "messages a second; 0 is as many as are taken")
 	fs.DurationVar(&o.length, "for", 300*time.Millisecond, "how long a run publishes; then it waits for what is queued, which takes long with slow handlers")
-	fs.IntVar(&o.rounds, "rounds", 7, "runs of each mode")
+	fs.IntVar(&o.rounds, "rounds", 9, "runs of each mode")
 	if err := fs.Parse(args); errors.Is(err, flag.ErrHelp) {
 		_, _ = fmt.Fprintln(stdout, "usage: modes [flags]\n\nCompares the bus with and without shards under your load.")
 		fs.SetOutput(stdout)

@@ -96,9 +96,9 @@ func TestVerdict(t *testing.T) {
 		}
 		return out
 	}
-	base := runs(100, 100, 100, 100, 100)
+	base := runs(100, 100, 100, 100, 100, 100, 100, 100, 100)
 	o := &options{}
-	require.Equal(t, "1.50 times the messages a second of no shards [1.40 to 1.60]", o.verdict(runs(150, 160, 140, 10, 900), base, "no shards"))
+	require.Equal(t, "1.50 times the messages a second of no shards [1.40 to 1.60]", o.verdict(runs(150, 160, 140, 10, 900, 145, 155, 149, 151), base, "no shards"))
 	require.Contains(t, o.verdict(runs(90, 110, 95, 105, 100), base, "no shards"), "no difference")
 	require.Contains(t, o.verdict(runs(50, 150), base, "no shards"), "1.00 times", "of two rounds the better one is not the median")
 	require.Contains(t, o.verdict(runs(103), base, "no shards"), "too few rounds", "one round agrees with itself")
@@ -107,9 +107,9 @@ func TestVerdict(t *testing.T) {
 	require.Contains(t, o.verdict(runs(0), runs(0), "no shards"), "no median delay to compare")
 }
 
-// The figures of the package comment: between equal modes each round is the toss of a coin.
-func TestHowOftenChanceShowsADifference(t *testing.T) {
-	for rounds, want := range map[int]float64{5: 3.0 / 8, 7: 1.0 / 8, 20: 0.012} {
+// Between equal modes each round is the toss of a coin.
+func TestChanceShowsADifferenceInAtMostOneOfTwenty(t *testing.T) {
+	for rounds, want := range map[int]float64{1: 0, 5: 0, 6: 0.031, 7: 0.016, 9: 0.039, 20: 0.041, 100: 0.035, 1000: 0.046} {
 		base := slices.Repeat([]figures{{perSecond: 100}}, rounds)
 		runs := slices.Repeat([]figures{{perSecond: 99}}, rounds)
 		got, chance := 0.0, math.Pow(0.5, float64(rounds)) // of winning so many rounds
