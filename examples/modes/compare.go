@@ -20,7 +20,7 @@ func compare(ctx context.Context, o *options, stdout io.Writer) error {
 	for i := range o.keys {
 		o.names = append(o.names, "key-"+strconv.Itoa(i))
 	}
-	if _, err := fmt.Fprintf(stdout, "%s, %d processors, %d rounds of %v\n\n", o.describe(), runtime.GOMAXPROCS(0), o.rounds, o.length); err != nil {
+	if _, err := fmt.Fprintf(stdout, "%s\n%s, %s of %v\n\n", o.describe(), count(runtime.GOMAXPROCS(0), "processor"), count(o.rounds, "round"), o.length); err != nil {
 		return err // nobody would see the table either
 	}
 	runs := make([][]figures, len(o.shards))
@@ -63,9 +63,12 @@ func compare(ctx context.Context, o *options, stdout io.Writer) error {
 }
 
 func (o *options) describe() string {
-	text := fmt.Sprintf("%d stages, %d producers, handlers of %v", o.stages, o.producers, o.compute+o.sleep)
+	text := fmt.Sprintf("%s with %s of %v each, %s", count(o.stages, "stage"), count(o.concurrency, "handler"), o.compute+o.sleep, count(o.producers, "producer"))
 	if o.keys > 0 {
-		text += fmt.Sprintf(", %d keys", o.keys)
+		text += ", " + count(o.keys, "key")
+	}
+	if o.hot > 0 {
+		text += fmt.Sprintf(", %d %% on one of them", o.hot)
 	}
 	if o.rate > 0 {
 		text += fmt.Sprintf(", %g messages a second", o.rate)
@@ -73,16 +76,21 @@ func (o *options) describe() string {
 	return text
 }
 
+func count(n int, noun string) string {
+	if n != 1 {
+		noun += "s"
+	}
+	return strconv.Itoa(n) + " " + noun
+}
+
 func mode(shards int) string {
 	switch shards {
 	case 0:
 		return "no shards"
-	case 1:
-		return "1 shard"
 	case bus.AutoShards:
-		return fmt.Sprintf("auto (%d shards)", shardsOf(shards))
+		return "auto (" + count(shardsOf(shards), "shard") + ")"
 	default:
-		return fmt.Sprintf("%d shards", shards)
+		return count(shards, "shard")
 	}
 }
 

@@ -34,6 +34,13 @@ func TestCompares(t *testing.T) {
 	}
 }
 
+// A table that is passed on has to say what was measured.
+func TestDescribesTheWholeLoad(t *testing.T) {
+	o, err := parseFlags(strings.Fields("--stages 1 --concurrency 8 --keys 64 --hot 50 --rate 100"), io.Discard)
+	require.NoError(t, err)
+	require.Equal(t, "1 stage with 8 handlers of 1µs each, 8 producers, 64 keys, 50 % on one of them, 100 messages a second", o.describe())
+}
+
 // Else the row would seem to show what more shards bring.
 func TestSaysThatAStageIsNotOnAllShards(t *testing.T) {
 	var out bytes.Buffer
