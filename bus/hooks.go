@@ -123,8 +123,10 @@ type StateInfo struct {
 	// "window clamped", "detached", "stalled", "unstalled", "shards fixed", "unpinned",
 	// "shedding on" or "shedding off".
 	State string
-	By    string
-	Why   string
+	// By is who caused it. For "resumed" it is the holder of the last hold, even if that ran out
+	// or somebody else has lifted it.
+	By  string
+	Why string
 }
 
 // contain calls f and turns a panic into a report; a Goexit ends the goroutine

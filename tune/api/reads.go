@@ -302,7 +302,7 @@ type State struct {
 	Resource string    `json:"resource"` // "bus" or "stages/{name}"
 	State    string    `json:"state"`    // such as "started", "paused", "suspended", "resumed", "tuned", "draining", "closed"
 	Reason   string    `json:"reason"`
-	By       string    `json:"by,omitempty"`
+	By       string    `json:"by,omitempty"` // for "resumed": whose hold ended last, not who ended it
 }
 
 // Lost is the data of the event "lost": the number of changes that were overwritten before

@@ -195,6 +195,14 @@ func TestWatchTellsOfStatesAndOfWhatItHasMissed(t *testing.T) {
 	assert.Contains(t, got.out, `{"event":"new","data":"no JSON"}`)
 }
 
+// The event names the holder, also if the hold ran out or somebody else has lifted it.
+func TestWatchDoesNotSayThatTheHolderHasResumed(t *testing.T) {
+	t.Parallel()
+	server := answering(t, api.TypeEvents, "event: state\ndata: {\"resource\":\"bus\",\"state\":\"resumed\",\"by\":\"ann\"}\n\n")
+	got := world{}.call("watch", "--limit", "1", "--server", server)
+	assert.Regexp(t, `  bus is resumed  the hold of ann has ended\n$`, got.out)
+}
+
 func TestTheAgentFailsWhereTheConcurrencyDoesNothing(t *testing.T) {
 	t.Parallel()
 	policy := filepath.Join(t.TempDir(), "policy.yaml")

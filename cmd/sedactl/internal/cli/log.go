@@ -192,7 +192,11 @@ func eventLines(e *client.Event) []table.Line {
 		return []table.Line{entryLine(e.Change)}
 	case e.State != nil:
 		why := e.State.Reason
-		if e.State.By != "" {
+		switch {
+		case e.State.By == "":
+		case e.State.State == "resumed": // it may have run out, or somebody else has lifted it
+			why = "the hold of " + e.State.By + " has ended"
+		default:
 			why = "by " + e.State.By + ": " + why
 		}
 		return []table.Line{{{Text: stamp(e.State.At) + "  ", Style: table.Dim}, {Text: table.Clean(e.State.Resource + " is " + e.State.State + "  "), Style: table.Yellow}, {Text: table.Clean(why), Style: table.Dim}}}
