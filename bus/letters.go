@@ -27,7 +27,7 @@ type Letter struct {
 	Reason   reason.Reason
 	Error    string    // the handler's last error
 	Attempts int       // deliveries at the stage that gave it up; 1 (unknown) after a hop timeout
-	First    time.Time // when it entered the stage
+	First    time.Time // when it entered Stage, or From if set; after a hop timeout, when it was parked
 	Last     time.Time // when it was given up
 	Slip     []string  // the stages after Stage
 	Redrives int

@@ -165,7 +165,7 @@ type Letter struct {
 	Reason   string    `json:"reason"`
 	Error    string    `json:"error"`
 	Attempts int       `json:"attempts"`
-	First    time.Time `json:"first"` // when it entered the stage
+	First    time.Time `json:"first"` // when it entered the stage, or the one in from if set; after a hop timeout, when it was parked
 	Last     time.Time `json:"last"`  // when it was given up
 	Slip     []string  `json:"slip,omitempty"`
 	Redrives int       `json:"redrives"`

@@ -143,6 +143,17 @@ func TestTheEntryOfALetterIsNotShownAsAFailure(t *testing.T) {
 	require.Contains(t, got.out, "entered stage   "+stamp(entered)+"\ngiven up        "+stamp(entered.Add(2*time.Hour))+"\n")
 }
 
+// The letter of a failed hop names a stage that it never entered.
+func TestALetterOfAHopIsNotSaidToHaveEnteredItsStage(t *testing.T) {
+	t.Parallel()
+	first := stamp(time.Date(2026, 1, 2, 3, 0, 0, 0, time.UTC))
+	for why, want := range map[string]string{"hop_timeout": "parked          ", "no_stage": "entered parse   ", "shed": "entered parse   "} {
+		server := answering(t, api.TypeJSON, `{"stage":"store","from":"parse","reason":"`+why+`","attempts":1,"first":"2026-01-02T03:00:00Z"}`)
+		got := world{}.call("dlq", "show", "1", "--server", server)
+		assert.Contains(t, got.out, "\n"+want+first+"\n", why)
+	}
+}
+
 // New letters evict the oldest of a full store, which are those that a redrive is about to send.
 func TestARedriveDoesNotSayThatEvictedLettersAreKept(t *testing.T) {
 	t.Parallel()

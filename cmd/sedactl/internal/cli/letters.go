@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/sedabus/seda/cmd/sedactl/internal/table"
+	"github.com/sedabus/seda/reason"
 	"github.com/sedabus/seda/tune/api"
 	"github.com/sedabus/seda/tune/client"
 )
@@ -117,9 +118,20 @@ func newLettersShow(env *Env) *cobra.Command {
 		}
 		return s.show(&a, func() []table.Line {
 			return pairs("id", l.ID, "stage", l.Stage, "came from", l.From, "reason", l.Reason, "error", l.Error, "attempts", strconv.Itoa(l.Attempts),
-				"entered stage", stamp(l.First), "given up", stamp(l.Last), "still to visit", strings.Join(l.Slip, ", "), "redrives", strconv.Itoa(l.Redrives), "payload", l.Payload)
+				began(l), stamp(l.First), "given up", stamp(l.Last), "still to visit", strings.Join(l.Slip, ", "), "redrives", strconv.Itoa(l.Redrives), "payload", l.Payload)
 		})
 	})
+}
+
+// began says what happened at l.First. After a failed hop the letter has never been in its stage.
+func began(l *api.Letter) string {
+	switch {
+	case l.From == "":
+		return "entered stage"
+	case l.Reason == reason.HopTimeout.String():
+		return "parked"
+	}
+	return "entered " + table.Clean(l.From)
 }
 
 func contentLines(c *api.Content) []table.Line {
