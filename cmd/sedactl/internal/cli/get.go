@@ -191,7 +191,11 @@ func troubleLines(s *api.Stage) (lines []table.Line) {
 	say(s.Parked > 0, "%s done here are parked: the next stage is full, or its shedder or credits let no more in; sedactl advice shows which stage is too busy", table.Count(s.Parked))
 	why := reading.HeldUp(s)
 	say(why != "", "%s", why)
-	say(s.Waiters > 0, "%s publishers wait for room", table.Count(s.Waiters))
+	lacking := "room"
+	if s.Full == "credit" {
+		lacking = "credits, or for room in a later stage"
+	}
+	say(s.Waiters > 0, "%s publishers wait for %s", table.Count(s.Waiters), lacking)
 	oldest, err := time.ParseDuration(s.OldestWait)
 	say(err == nil && oldest >= longWait, "the oldest has waited for %s", table.Duration(oldest))
 	return lines

@@ -64,6 +64,14 @@ func TestTroubleIsSaidBelowTheTable(t *testing.T) {
 	}, said(api.Stage{Straggler: true, OldestCall: "1m12.3s", BehindKeys: 1200}))
 }
 
+// A stage that starves is empty: who is told that it lacks room raises the capacity.
+func TestPublishersOfACreditStageWaitForCredits(t *testing.T) {
+	t.Parallel()
+	lines := troubleLines(&api.Stage{Name: "parse", Full: "credit", Capacity: 64, Waiters: 3})
+	require.Len(t, lines, 1)
+	require.Equal(t, "parse: 3 publishers wait for credits, or for room in a later stage", lines[0].String())
+}
+
 // Its bound would read as a thousand handlers that are idle.
 func TestAPullStageIsListedWithoutAConcurrency(t *testing.T) {
 	t.Parallel()
