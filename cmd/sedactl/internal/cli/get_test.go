@@ -72,6 +72,22 @@ func TestPublishersOfACreditStageWaitForCredits(t *testing.T) {
 	require.Equal(t, "parse: 3 publishers wait for credits, or for room in a later stage", lines[0].String())
 }
 
+// sedactl get counts as running in a topic what its subscribers have yet to finish.
+func TestInFlightDoesNotDenyWhatATopicHasInFlight(t *testing.T) {
+	t.Parallel()
+	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Content-Type", api.TypeJSON)
+		body := `{"stage":{"name":"events","topic":true,"in_flight":72},"settings":{}}`
+		if strings.HasSuffix(r.URL.Path, "/inflight") {
+			body = `{"in_flight":[]}`
+		}
+		_, _ = io.WriteString(w, body) // the command misses it
+	}))
+	defer srv.Close()
+	got := world{}.call("inflight", "events", "--server", srv.URL)
+	assert.Equal(t, result{ExitOK, "events is a topic: ask its subscribers, which sedactl graph shows\n", ""}, got)
+}
+
 // Its bound would read as a thousand handlers that are idle.
 func TestAPullStageIsListedWithoutAConcurrency(t *testing.T) {
 	t.Parallel()

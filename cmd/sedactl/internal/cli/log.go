@@ -293,6 +293,9 @@ func newInFlight(env *Env) *cobra.Command {
 			return err
 		}
 		return s.show(&a, func() []table.Line {
+			if len(got.InFlight) == 0 && s.isTopic(ctx, args[0]) {
+				return []table.Line{table.Text(args[0] + " is a topic: ask its subscribers, which sedactl graph shows")}
+			}
 			var rows [][]table.Span
 			for _, f := range got.InFlight {
 				note := ""
@@ -304,6 +307,12 @@ func newInFlight(env *Env) *cobra.Command {
 			return grid([]table.Column{{Title: "ID"}, {Title: "FOR", Right: true}, {Title: "ATTEMPT", Right: true}, {Title: ""}}, rows, "nothing is in flight there")
 		})
 	})
+}
+
+// isTopic says whether a stage is known to be one.
+func (s *session) isTopic(ctx context.Context, stage string) bool {
+	d, err := s.client.Stage(ctx, stage)
+	return err == nil && d.Stage.Topic
 }
 
 func newCancel(env *Env) *cobra.Command {
