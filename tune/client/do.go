@@ -214,7 +214,10 @@ func (c *Client) unreachable(ctx context.Context, err error) error {
 		if errors.Is(cause, ErrUnreachable) {
 			return fmt.Errorf("%w from %s", cause, c.Server())
 		}
-		return cause
+		if !errors.Is(cause, errSilent) {
+			return cause
+		}
+		err = cause
 	}
 	if u, ok := errors.AsType[*url.Error](err); ok {
 		err = u.Err // its text repeats method and address

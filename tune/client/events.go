@@ -85,12 +85,15 @@ func (p *place) header() http.Header {
 // errEnough means that the loop over the events was left.
 var errEnough = errors.New("client: enough")
 
+// errSilent means that a stream is open and brings nothing.
+var errSilent = errors.New("its events stopped")
+
 // stream reads one stream to its end and moves at on. got says whether it
 // brought anything.
 func (c *Client) stream(ctx context.Context, at *place, yield func(Event, error) bool) (got bool, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	silence := time.AfterFunc(c.cfg.Timeout, func() { cancel(fmt.Errorf("%w: its events stopped", ErrUnreachable)) })
+	silence := time.AfterFunc(c.cfg.Timeout, func() { cancel(errSilent) })
 	defer silence.Stop()
 
 	r := &request{name: "stream of events", method: http.MethodGet, path: []string{"v1", "events"}, plain: true}

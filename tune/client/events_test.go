@@ -95,7 +95,7 @@ func TestEventsOfAServerThatFallsSilent(t *testing.T) {
 			if err != nil {
 				require.ErrorIs(t, err, client.ErrUnreachable)
 				if broken++; broken == 2 {
-					require.ErrorContains(t, err, "its events stopped")
+					require.EqualError(t, err, "client: no answer from "+c.Server()+": its events stopped")
 					break
 				}
 			}
