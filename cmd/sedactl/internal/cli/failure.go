@@ -212,7 +212,7 @@ func inDoubt(cmd *cobra.Command, f *failure) string {
 	if dry := cmd.Flags().Lookup("dry-run"); dry != nil && dry.Value.String() == "true" {
 		return ""
 	}
-	return hint("it may have been done all the same; sedactl history tells")
+	return hint("it may have been done all the same; sedactl history tells, unless it comes from a restarted program or another replica")
 }
 
 // unanswered says whether a request may have arrived of which no answer was seen.

@@ -16,6 +16,7 @@ import (
 
 	"github.com/sedabus/seda/cmd/sedactl/internal/table"
 	"github.com/sedabus/seda/tune/api"
+	"github.com/sedabus/seda/tune/client"
 )
 
 func TestGetTellsOfShardsOnlyWhereThereAreSome(t *testing.T) {
@@ -185,6 +186,13 @@ func TestARedriveDoesNotSayThatEvictedLettersAreKept(t *testing.T) {
 	got := world{}.call("dlq", "redrive", "--all", "-m", "x", "--server", server)
 	require.Equal(t, ExitFailure, got.code)
 	require.Contains(t, got.errors, "73 could not be sent back and are still dead letters, unless evicted or removed meanwhile: bus: letter 3")
+}
+
+// The history of the next run is empty, whatever the one that has ended did.
+func TestAWriteInDoubtSaysWhenTheHistoryDoesNotTell(t *testing.T) {
+	t.Parallel()
+	said := inDoubt(newPurge(&Env{}), &failure{client.ErrUnreachable, ExitUnreachable})
+	require.Contains(t, said, "sedactl history tells, unless it comes from a restarted program or another replica")
 }
 
 func TestAHoldNamesDaysOtherThanToday(t *testing.T) {
