@@ -112,8 +112,9 @@ func newWatch(env *Env) *cobra.Command {
 		Long: `Prints changes and changes of state as they happen, until it is interrupted. It
 goes on by itself when the connection breaks, and misses no change that the
 program still remembers. But changes of state are not remembered: it says on
-standard error since when some may be missing. With -o json each event is a line
-of its own, with -o yaml a document that begins with ---.`,
+standard error since when some may be missing, and if the program has restarted.
+With -o json each event is a line of its own, with -o yaml a document that begins
+with ---.`,
 		Example: "  sedactl watch\n  sedactl watch --stats -o json | jq 'select(.event == \"stats\") | .data.bus.pending'",
 		Args:    atMost(0),
 	}
@@ -130,7 +131,7 @@ of its own, with -o yaml a document that begins with ---.`,
 
 // watch prints the events behind the change after, up to limit above 0.
 func (s *session) watch(ctx context.Context, after string, stats bool, limit int) error {
-	printed, trouble := 0, ""
+	printed, trouble, run := 0, "", ""
 	var last error
 	var heard time.Time // by the program's clock: on a slow line, events that were on their way are lost too
 	for e, err := range s.client.Events(ctx, after) {
@@ -145,7 +146,10 @@ func (s *session) watch(ctx context.Context, after string, stats bool, limit int
 			}
 			continue
 		}
-		trouble = ""
+		if run != "" && e.Start != run {
+			say(s.env.Stderr, "sedactl: the program has restarted, or another replica answers: it has none of the changes above\n")
+		}
+		trouble, run = "", e.Start
 		if e.Stats != nil {
 			heard = e.Stats.At
 		}

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"io"
 	"net/http"
 	"strings"
 	"sync/atomic"
@@ -54,5 +55,37 @@ func TestWatchSaysWhenItHasNotSeenChangesOfState(t *testing.T) {
 		assert.Equal(t, 1, strings.Count(errs.String(), "connected again"), errs.String())
 		assert.Contains(t, errs.String(), "changes of state since "+stamp(began.Add(2*time.Second))+" may be missing")
 		bustest.Drain(t, b)
+	})
+}
+
+// The changes that it has printed are no longer in force, and nothing else would show that.
+func TestWatchSaysThatTheProgramHasRestarted(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		bustest.Start(t, b)
+		var runs [2]http.Handler
+		for i := range runs {
+			a, err := tune.New(b, tune.Options{Open: true})
+			require.NoError(t, err)
+			defer a.Close()
+			runs[i] = a
+		}
+		var asked atomic.Int32
+		ln, srv := pipes.Listen(), &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			ctx, cancel := context.WithTimeout(r.Context(), 2500*time.Millisecond)
+			defer cancel()
+			runs[min(1, asked.Add(1)/3)].ServeHTTP(w, r.WithContext(ctx))
+		})}
+		go func() { _ = srv.Serve(ln) }() // ends with the test
+		defer func() { assert.NoError(t, srv.Close()) }()
+		c, err := client.New(client.Config{Dial: ln.Dial})
+		require.NoError(t, err)
+		defer c.Close()
+		var errs strings.Builder
+		s := &session{env: &Env{Stdout: io.Discard, Stderr: &errs}, client: c, form: formTable}
+		ctx, cancel := context.WithTimeout(t.Context(), 15*time.Second)
+		defer cancel()
+		require.Error(t, s.watch(ctx, "", false, 0))
+		assert.Greater(t, asked.Load(), int32(3))
+		assert.Equal(t, 1, strings.Count(errs.String(), "the program has restarted"), errs.String())
 	})
 }
