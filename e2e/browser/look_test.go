@@ -59,11 +59,12 @@ func TestTheBottleneckComesBeforeLesserTroubles(t *testing.T) {
 	t.Parallel()
 	p := openPage(t, serveUI(t, newShop(t).bus, tune.Options{Open: true}))
 	p.with("health.js", `
-		const stages = [{ name: "front" }, { name: "other", waiters: 8 }, { name: "back", parked: 1, depth: 9, capacity: 10 }].map((s) => ({ service: {}, concurrency: 4, ...s }));
+		const stages = [{ name: "front" }, { name: "other", waiters: 8, full: "credit" }, { name: "back", parked: 1, depth: 9, capacity: 10 }].map((s) => ({ service: {}, concurrency: 4, ...s }));
 		const rates = new Map(["", "front", "other", "back"].map((n) => [n, { in: 100, refused: n === "front" ? [{ why: "full", rate: 50 }] : [], dropped: [] }]));
 		window.troubled = m.overall({ now: { bus: {}, stages }, rates, latest: { back: { utilisation: 1 } }, graph: { edges: [{ from: "front", to: "back" }] } }).troubled;`)
 	assert.Equal(t, []string{"front", "back", "other"}, evaluate[[]string](p, `troubled.map((x) => x.s.name)`))
 	assert.Contains(t, evaluate[string](p, `troubled.find((x) => x.s.name === "back").health.notes[0].text`), "The bottleneck")
+	assert.Contains(t, evaluate[string](p, `troubled.find((x) => x.s.name === "other").health.notes[0].text`), "8 publishers wait for credits")
 }
 
 // Hops stop at a shedder's bound, and a publisher waits for its own shard, long before a stage is full.

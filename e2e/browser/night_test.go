@@ -59,6 +59,8 @@ func TestPurgingOneKindLeavesThoseWhoseErrorIsLonger(t *testing.T) {
 	p.until(`document.querySelectorAll(".letters li").length === 1`)
 	p.press("news")
 	require.NotContains(t, p.once("Attempts"), "malformed")
+	p.with("letters.js", `window.began = [{}, { from: "parse", reason: "shed" }, { from: "parse", reason: "hop_timeout" }].map(m.began);`)
+	require.Equal(t, []string{"entered the stage", "entered parse", "parked"}, evaluate[[]string](p, "began"), "a failed hop has not entered its stage")
 }
 
 // A tab in the background gets no animation frames, and its title is all that is seen of it.

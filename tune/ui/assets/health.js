@@ -37,7 +37,7 @@ export function judge(s, r, point, held = []) {
   const straggles = Boolean(s.straggler) && !s.stuck && !still && !held.length; // else it has been said
   if (straggles) note('warn', straggler(s), 1e4);
   // Hops and publishers wait for a moment in a healthy bus, too: one look does not tell.
-  if (s.waiters && !r.newWaiters) note('warn', `${plural(s.waiters, 'publisher')} ${s.waiters === 1 ? 'waits' : 'wait'} for room.`, s.waiters);
+  if (s.waiters && !r.newWaiters) note('warn', `${plural(s.waiters, 'publisher')} ${s.waiters === 1 ? 'waits' : 'wait'} for ${s.full === 'credit' ? 'credits, or for room in a later stage' : 'room'}.`, s.waiters);
   if (!sum && s.depth >= 0.8 * s.capacity && s.capacity > 1) note('warn', `The queue is ${share(Math.min(1, s.depth / s.capacity))} full.`, 1);
   if (s.waits_for === 'max_handlers' && notes.length) note('warn', 'The limit of the bus on handlers holds it back.', 2);
   if (s.waits_for === 'credits' && notes.length) note('warn', `Its credits let no more than ${plural(s.in_flight, 'call')} run at once.`, 2);

@@ -119,13 +119,19 @@ function Letter({ l, after, brief }) {
   </li>`;
 }
 
+// What happened at l.first. After a failed hop the letter has never been in its stage.
+export function began(l) {
+  if (!l.from) return 'entered the stage';
+  return l.reason === 'hop_timeout' ? 'parked' : `entered ${l.from}`;
+}
+
 function Detail({ l }) {
   const row = (name, v) => html`<div><dt>${name}</dt><dd>${v}</dd></div>`;
   return html`<dl class="detail">
     ${row('Why', whyEnded(l.reason))}
     ${row('Error', html`<pre>${l.error || 'none'}</pre>`)}
     ${row('Stage', html`<a href=${linkTo(l.stage)}>${l.stage}</a>${l.from && `, came from ${l.from}`}`)}
-    ${row('Attempts', `${l.attempts}; entered the stage ${at(l.first)}, given up ${at(l.last)}`)}
+    ${row('Attempts', `${l.attempts}; ${began(l)} ${at(l.first)}, given up ${at(l.last)}`)}
     ${l.redrives > 0 && row('Redriven', plural(l.redrives, 'time'))}
     ${l.slip?.length > 0 && row('Still to visit', l.slip.join(' → '))}
     ${row('Letter', html`${l.id}, ${l.payload_type}`)}
