@@ -409,7 +409,7 @@ func TestAReadingThatTheEndOfCreditOvertakesHasNoCounts(t *testing.T) {
 		}
 		synctest.Wait()
 		require.EqualValues(t, 2, checkCredit(t, s).Granted)
-		s.BlockInLastPart()
+		s.BlockInPart(1)
 		var c bus.CreditState
 		s.ReadCredit(&c)
 		require.False(t, c.On, "%+v", c)

@@ -11,8 +11,8 @@ import (
 // only after the window was lowered, or because of retries, hops and copies that must not wait.
 //
 // Shards are read one by one. A credit that one shard lends to another during the reading may
-// be missing from InHand, Used and Free, or be counted twice. A reading that finds only some
-// shards with Credit, during a change of the policy, is that of a stage without.
+// be missing from InHand, Used and Free, or be counted twice. A reading during which some shard
+// is without Credit, because the policy changes, is that of a stage without.
 type CreditState struct {
 	On     bool   // the stage's full policy is Credit
 	Window int    // total number of credits now in effect

@@ -2,6 +2,8 @@ package bus
 
 import (
 	"context"
+	"runtime"
+	"sync"
 	"time"
 )
 
@@ -132,10 +134,28 @@ func (s *Stage) LapseAsOf(ago time.Duration) {
 // It uses up a turn.
 func (s *Stage) Yielded() bool { return !s.yields.Due(s.bus.clock.Now() + int64(time.Hour)) }
 
-// BlockInLastPart gives the last part the policy Block. So a reading finds it that a change of the policy overtakes.
-func (s *Stage) BlockInLastPart() {
-	p := s.parts()[len(s.parts())-1]
+// BlockInPart gives one part the policy Block, as a change of the policy does with one after the other.
+func (s *Stage) BlockInPart(i int) {
+	p := s.parts()[i]
 	old, next := p.Config(), p.Config()
 	next.Full = Block
 	p.apply(&old, &next)
+}
+
+// Overtake stops read behind the first part of s during change, as the scheduler may: that part has something to tell
+// aside, whose lock is held. No other work may be moving, and change must not wait for the bubble.
+func (s *Stage) Overtake(aside *Stage, read, change func()) {
+	var reader sync.WaitGroup
+	defer reader.Wait()
+	aside.mu.Lock()
+	defer aside.mu.Unlock()
+	p := s.parts()[0]
+	p.mu.Lock()
+	p.noteLocked(aside, 0, false)
+	for reader.Go(read); len(p.mu.notes) > 0; p.mu.Lock() {
+		p.mu.Unlock()
+		runtime.Gosched()
+	}
+	p.mu.Unlock()
+	change()
 }

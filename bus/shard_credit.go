@@ -286,7 +286,8 @@ func (p *Producer) blockedOfParts() Blocked {
 
 // readCreditOfParts adds up the readings of the parts.
 func (s *Stage) readCreditOfParts(dst *CreditState) {
-	c := s.info.Load()
+	first := s.parts()[0] // a change of the policy begins there
+	d, c := first.deskNow(), s.info.Load()
 	s.fetchShut()
 	for i, p := range s.parts() {
 		one := CreditState{Producers: dst.Producers}
@@ -298,14 +299,22 @@ func (s *Stage) readCreditOfParts(dst *CreditState) {
 		dst.add(&one)
 		dst.Producers = one.Producers
 	}
-	if !dst.On {
-		*dst = CreditState{Producers: dst.Producers[:0]} // a change of the policy may be under way
+	free := s.freeOfParts()
+	if !dst.On || first.deskNow() != d {
+		*dst = CreditState{Producers: dst.Producers[:0]} // a change of the policy may be under way, or have come between
 		return
 	}
 	// Each has told of its own part of the window: what is lent between two readings would be
 	// in both, or in none. The capacity may change meanwhile.
-	dst.Window, dst.Free = min(dst.Window, c.Capacity), s.freeOfParts()
+	dst.Window, dst.Free = min(dst.Window, c.Capacity), free
 	dst.Asked, dst.Note = c.Credit.Window, s.clampNote()
+}
+
+// deskNow returns the desk, or nil. It is another one each time that the policy becomes Credit.
+func (s *Stage) deskNow() *desk {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.mu.desk
 }
 
 // freeOfParts is how many credits are free. It takes no lock: a part at which somebody waits in vain

@@ -1,0 +1,66 @@
+package bus_test
+
+import (
+	"testing"
+	"testing/synctest"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+)
+
+// overtake makes change while read has seen only the first shard of s.
+func overtake(t *testing.T, s *bus.Stage, read, change func()) {
+	t.Helper()
+	other := must(bus.New(bus.Config{}))
+	synctest.Wait()
+	s.Overtake(must(other.Stage("aside", bus.StageConfig{})), read, change)
+	require.NoError(t, other.Close())
+}
+
+// It would have the old counts of one shard beside the new ones of the other, which is neither the count before nor that after.
+func TestAReadingThatCreditOffAndOnOvertakesHasNoCounts(t *testing.T) {
+	onShards(t, "2", 2, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", credit(4), ack)
+		for _, key := range keysApart(2) {
+			require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Key: key}))
+		}
+		var c bus.CreditState
+		overtake(t, s, func() { s.ReadCredit(&c) }, func() {
+			require.NoError(t, s.Tune(func(c *bus.StageConfig) { c.Full = bus.Block }))
+			require.NoError(t, s.Tune(func(c *bus.StageConfig) { c.Full = bus.Credit }))
+		})
+		require.False(t, c.On, "%+v", c)
+		require.Zero(t, c.Granted)
+		require.Zero(t, checkCredit(t, s).Granted)
+		bustest.Drain(t, b)
+	})
+}
+
+// Without Credit every free place would pass for a free credit.
+func TestAReadingThatTheEndOfCreditFollowsShowsNoPlacesAsCredits(t *testing.T) {
+	onShards(t, "2", 2, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", credit(4), ack)
+		var c bus.CreditState
+		overtake(t, s, func() { s.ReadCredit(&c) }, func() { s.BlockInPart(0) })
+		require.LessOrEqual(t, c.Free, c.Window)
+		require.NoError(t, s.Tune(func(c *bus.StageConfig) { c.Full = bus.Block }))
+		bustest.Drain(t, b)
+	})
+}
+
+// Any other change leaves the series whole.
+func TestAReadingThatAnotherChangeOvertakesKeepsItsCredits(t *testing.T) {
+	onShards(t, "2", 2, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", credit(4), ack)
+		require.NoError(t, s.Publish(t.Context(), &bus.Envelope{}))
+		var c bus.CreditState
+		overtake(t, s, func() { s.ReadCredit(&c) }, func() {
+			require.NoError(t, s.Tune(func(c *bus.StageConfig) { c.Credit.Window = 8 }))
+			require.NoError(t, b.Tune(func(c *bus.Config) { c.Shards = 3 }))
+		})
+		require.EqualValues(t, 1, c.Spent)
+		bustest.Drain(t, b)
+	})
+}
