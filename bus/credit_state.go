@@ -12,7 +12,9 @@ import (
 //
 // Shards are read one by one. A credit that one shard lends to another during the reading may
 // be missing from InHand, Used and Free, or be counted twice. A reading during which some shard
-// is without Credit, because the policy changes, is that of a stage without.
+// is without Credit, because the policy changes, is that of a stage without. While a change of the
+// shards or the Concurrency deals them out anew, Reserve and an adaptive Window may add up old
+// and new shares.
 type CreditState struct {
 	On     bool   // the stage's full policy is Credit
 	Window int    // total number of credits now in effect

@@ -286,7 +286,9 @@ func (p *Producer) blockedOfParts() Blocked {
 
 // readCreditOfParts adds up the readings of the parts.
 func (s *Stage) readCreditOfParts(dst *CreditState) {
-	first := s.parts()[0] // a change of the policy begins there
+	place := s.place.Load()
+	moving := s.moving.Load() != nil
+	first := place.parts[0] // a change of the policy begins there
 	d, c := first.deskNow(), s.info.Load()
 	s.fetchShut()
 	for i, p := range s.parts() {
@@ -303,6 +305,9 @@ func (s *Stage) readCreditOfParts(dst *CreditState) {
 	if !dst.On || first.deskNow() != d {
 		*dst = CreditState{Producers: dst.Producers[:0]} // a change of the policy may be under way, or have come between
 		return
+	}
+	if c.Credit.Window > 0 && (moving || s.place.Load() != place) {
+		dst.Window = c.Credit.Window // the sum is of old shares and new ones
 	}
 	// Each has told of its own part of the window: what is lent between two readings would be
 	// in both, or in none. The capacity may change meanwhile.

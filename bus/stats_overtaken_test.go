@@ -1,6 +1,7 @@
 package bus_test
 
 import (
+	"strconv"
 	"testing"
 	"testing/synctest"
 
@@ -63,4 +64,19 @@ func TestAReadingThatAnotherChangeOvertakesKeepsItsCredits(t *testing.T) {
 		require.EqualValues(t, 1, c.Spent)
 		bustest.Drain(t, b)
 	})
+}
+
+// The shares of the shards are dealt out anew, and an old one beside a new one adds up to more or less.
+func TestAFixedWindowIsReadWholeWhileItsStageMoves(t *testing.T) {
+	for _, shards := range []int{1, 4} {
+		onShards(t, strconv.Itoa(shards), 2, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "s", credit(16), ack)
+			var c bus.CreditState
+			overtake(t, s, func() { s.ReadCredit(&c) }, func() {
+				require.NoError(t, b.Tune(func(c *bus.Config) { c.Shards = shards }))
+			})
+			require.Equal(t, 16, c.Window)
+			bustest.Drain(t, b)
+		})
+	}
 }
