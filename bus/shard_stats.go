@@ -10,7 +10,7 @@ func (b *Bus) Shards() int { return int(b.shards.Load()) }
 // Refusals are counted in the part that refused; those that never reached a part appear only in
 // the stage's own statistics. The counts of all parts add up to those of [Stage.ReadStats]. The
 // account of a single part need not balance, since a place or an end can be counted in another
-// part.
+// part. So after a change of shards, only the stage's own Copies.Pending is exact.
 func (s *Stage) ReadShard(i int, dst *StageStats) bool {
 	exists := i >= 0 && i < len(s.parts())
 	if dst == nil {

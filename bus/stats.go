@@ -414,7 +414,7 @@ func (s *Stage) readCountsLocked(dst *StageStats) {
 		Made: c.copies, Completed: copies.completed, DeadLettered: copies.deadLettered,
 		Abandoned: copies.abandoned, Dropped: copies.dropped,
 	}
-	dst.Copies.Pending = c.copies - copies.total()
+	dst.Copies.Pending = dst.Copies.notEnded()
 	for i := range dst.Dropped {
 		dst.Dropped[i] = own.dropped[i] + copies.dropped[i]
 	}

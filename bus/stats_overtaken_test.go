@@ -1,10 +1,12 @@
 package bus_test
 
 import (
+	"runtime"
 	"strconv"
 	"testing"
 	"testing/synctest"
 
+	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
 	"github.com/sedabus/seda/bus"
@@ -79,4 +81,32 @@ func TestAFixedWindowIsReadWholeWhileItsStageMoves(t *testing.T) {
 			bustest.Drain(t, b)
 		})
 	}
+}
+
+// A copy is counted as made where it entered, and as ended where a change of shards has taken it.
+func TestCopiesThatHaveMovedAreNotPendingBelowZero(t *testing.T) {
+	onShards(t, "2", 2, func(t *testing.T, b *bus.Bus) {
+		reshard := func(n int) { require.NoError(t, b.Tune(func(c *bus.Config) { c.Shards = n })) }
+		topic := bustest.Stage(t, b, "topic", bus.StageConfig{Delivery: bus.PubSub}, nil)
+		s := must(topic.Subscribe("s", bus.StageConfig{}, bus.LagWait, ack))
+		reshard(1)
+		s.Suspend(bus.Hold{})
+		var whole, part bus.StageStats
+		overtake(t, s, func() { s.ReadStats(&whole) }, func() {
+			require.NoError(t, topic.Publish(t.Context(), &bus.Envelope{Key: keysApart(2)[1]}))
+			for s.ReadShard(0, &part) && part.Entered == 0 {
+				runtime.Gosched()
+			}
+			reshard(2)
+			s.Resume("")
+			for s.ReadShard(1, &part) && part.Completed == 0 {
+				runtime.Gosched()
+			}
+		})
+		assert.Zero(t, part.Copies.Pending, "the shard where it has ended")
+		assert.Zero(t, whole.Copies.Pending, "a reading that has missed its entry")
+		s.ReadStats(&whole)
+		assert.Equal(t, bus.CopyStats{Made: 1, Completed: 1}, whole.Copies)
+		bustest.Drain(t, b)
+	})
 }

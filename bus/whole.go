@@ -172,7 +172,7 @@ func (s *StageStats) add(o *StageStats) {
 	s.Copies.Completed += o.Copies.Completed
 	s.Copies.DeadLettered += o.Copies.DeadLettered
 	s.Copies.Abandoned += o.Copies.Abandoned
-	s.Copies.Pending += o.Copies.Pending
+	s.Copies.Pending = s.Copies.notEnded()
 	s.Delivered += o.Delivered
 	s.Nacked += o.Nacked
 	s.Retried += o.Retried
@@ -188,6 +188,12 @@ func (s *StageStats) add(o *StageStats) {
 	s.Total.h.Merge(&o.Total.h)
 	s.Batch = max(s.Batch, o.Batch)
 	s.addHeat(o)
+}
+
+// notEnded is what the counts leave for Pending. They may have an end without its entry: after
+// a change of shards a copy ends in another part than the one that it has entered.
+func (c *CopyStats) notEnded() uint64 {
+	return c.Made - min(c.Made, c.Completed+c.DeadLettered+c.Abandoned+sum(&c.Dropped))
 }
 
 func (s *StageStats) addGauges(o *StageStats) {
