@@ -5,6 +5,8 @@ import (
 	"runtime"
 	"sync"
 	"time"
+
+	"github.com/sedabus/seda/reason"
 )
 
 // Claims is how many the stage has made, on all shards. One costs as much as tens of envelopes
@@ -158,4 +160,10 @@ func (s *Stage) Overtake(aside *Stage, read, change func()) {
 	}
 	p.mu.Unlock()
 	change()
+}
+
+// HoldCancel stops a CancelDelayed that has taken the envelope out of the timers, as the scheduler may.
+func (s *Stage) HoldCancel(id uint64) (release func()) {
+	d := s.bus.timers.takeDelayed(s, id)
+	return func() { d.stage.dropDelayed(d, reason.Canceled) }
 }

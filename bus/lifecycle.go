@@ -496,10 +496,12 @@ func (s *Stage) takeDelayedLocked(take func(*Envelope, bool)) {
 	for {
 		for _, d := range s.bus.timers.takeOf(s) {
 			m.addDelayed(-1)
+			if !d.retry {
+				m.postponed--
+			}
 			take(&d.env, false)
 		}
 		if m.delayed == 0 {
-			m.postponed = 0
 			return
 		}
 		s.mu.Unlock()

@@ -3,8 +3,10 @@ package bus_test
 import (
 	"runtime"
 	"strconv"
+	"sync"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -108,5 +110,22 @@ func TestCopiesThatHaveMovedAreNotPendingBelowZero(t *testing.T) {
 		s.ReadStats(&whole)
 		assert.Equal(t, bus.CopyStats{Made: 1, Completed: 1}, whole.Copies)
 		bustest.Drain(t, b)
+	})
+}
+
+func TestPostponedIsPartOfDelayedWhileCloseWaitsForOne(t *testing.T) {
+	onShards(t, "0", 0, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{}, ack)
+		must(s.PublishAfter(t.Context(), time.Hour, &bus.Envelope{}))
+		release := s.HoldCancel(must(s.PublishAfter(t.Context(), time.Hour, &bus.Envelope{})))
+		var closing sync.WaitGroup
+		closing.Go(func() { assert.ErrorIs(t, b.Close(), bus.ErrNotDrained) })
+		var st bus.StageStats
+		for ; st.Abandoned == 0; runtime.Gosched() {
+			s.ReadStats(&st)
+		}
+		release()
+		closing.Wait()
+		require.Equal(t, [2]int{1, 1}, [2]int{st.Delayed, st.Postponed})
 	})
 }
