@@ -286,10 +286,9 @@ func (p *Producer) blockedOfParts() Blocked {
 
 // readCreditOfParts adds up the readings of the parts.
 func (s *Stage) readCreditOfParts(dst *CreditState) {
-	place := s.place.Load()
-	moving := s.moving.Load() != nil
-	first := place.parts[0] // a change of the policy begins there
+	first := s.parts()[0] // a change of the policy begins there
 	d, c := first.deskNow(), s.info.Load()
+	changing := s.bus.tuning.held.Load() // else all parts have c
 	s.fetchShut()
 	for i, p := range s.parts() {
 		one := CreditState{Producers: dst.Producers}
@@ -306,12 +305,15 @@ func (s *Stage) readCreditOfParts(dst *CreditState) {
 		*dst = CreditState{Producers: dst.Producers[:0]} // a change of the policy may be under way, or have come between
 		return
 	}
-	if c.Credit.Window > 0 && (moving || s.place.Load() != place) {
-		dst.Window = c.Credit.Window // the sum is of old shares and new ones
-	}
 	// Each has told of its own part of the window: what is lent between two readings would be
 	// in both, or in none. The capacity may change meanwhile.
 	dst.Window, dst.Free = min(dst.Window, c.Capacity), free
+	if latest := s.info.Load(); changing || latest != c { // the sums may be of old shares and new ones
+		if c = latest; c.Credit.Window > 0 {
+			dst.Window = min(c.Credit.Window, c.Capacity)
+		}
+		dst.Free = min(free, dst.Window)
+	}
 	dst.Asked, dst.Note = c.Credit.Window, s.clampNote()
 }
 

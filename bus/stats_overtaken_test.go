@@ -49,7 +49,7 @@ func TestAReadingThatTheEndOfCreditFollowsShowsNoPlacesAsCredits(t *testing.T) {
 		s := bustest.Stage(t, b, "s", credit(4), ack)
 		var c bus.CreditState
 		overtake(t, s, func() { s.ReadCredit(&c) }, func() { s.BlockInPart(0) })
-		require.LessOrEqual(t, c.Free, c.Window)
+		require.Zero(t, c.Free)
 		require.NoError(t, s.Tune(func(c *bus.StageConfig) { c.Full = bus.Block }))
 		bustest.Drain(t, b)
 	})
@@ -83,6 +83,20 @@ func TestAFixedWindowIsReadWholeWhileItsStageMoves(t *testing.T) {
 			bustest.Drain(t, b)
 		})
 	}
+}
+
+// The free ones are counted after the window, and without a lock.
+func TestAReadingHasNoMoreFreeCreditsThanItsWindow(t *testing.T) {
+	onShards(t, "2", 2, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Full: bus.Credit, Capacity: 2}, ack)
+		var c bus.CreditState
+		overtake(t, s, func() { s.ReadCredit(&c) }, func() {
+			require.NoError(t, s.Tune(func(c *bus.StageConfig) { c.Capacity = 64 }))
+		})
+		require.Positive(t, c.Free)
+		require.LessOrEqual(t, c.Free, c.Window)
+		bustest.Drain(t, b)
+	})
 }
 
 // A copy is counted as made where it entered, and as ended where a change of shards has taken it.
