@@ -146,9 +146,7 @@ func (s *session) watch(ctx context.Context, after string, stats bool, limit int
 			}
 			continue
 		}
-		if run != "" && e.Start != run {
-			say(s.env.Stderr, "sedactl: the program has restarted, or another replica answers: it has none of the changes above\n")
-		}
+		s.sayIfOtherRun(run, e.Start)
 		trouble, run = "", e.Start
 		if e.Stats != nil {
 			heard = e.Stats.At
@@ -167,6 +165,13 @@ func (s *session) watch(ctx context.Context, after string, stats bool, limit int
 		return &failure{nil, ExitCut}
 	}
 	return last
+}
+
+// sayIfOtherRun compares the run of the program that has sent an event with that of the one before, if any.
+func (s *session) sayIfOtherRun(before, now string) {
+	if before != "" && now != before {
+		say(s.env.Stderr, "sedactl: the program has restarted, or another replica answers: it has none of the changes above\n")
+	}
 }
 
 // goesOn says whether a stream of events is asked for again after err, for as long as that lasts.
