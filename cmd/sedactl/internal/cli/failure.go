@@ -174,7 +174,7 @@ func advise(p *api.Problem) string {
 		return ownedHint(p.Owner)
 	case api.TooSoon, api.TooMany:
 		if d, err := time.ParseDuration(p.RetryWait); err == nil {
-			return "try again in " + (d + time.Second - 1).Truncate(time.Second).String()
+			return "try again in " + max(d, (d+time.Second-1).Truncate(time.Second)).String() // the sum may overflow
 		}
 	case api.Conflict:
 		if strings.Contains(p.Detail, "as holder") {

@@ -290,6 +290,7 @@ func TestTopSaysThatAChangeWithoutAnswerMayHaveBeenMade(t *testing.T) {
 func TestTopKeepsThePartsOfARefusalApart(t *testing.T) {
 	t.Parallel()
 	assert.Equal(t, "it is too soon; try again in 5s", settled(&api.Problem{Reason: api.TooSoon, Detail: "it is too soon", RetryWait: "4.058063664s"}))
+	assert.Contains(t, settled(&api.Problem{Reason: api.TooSoon, RetryWait: "2562047h47m16.8s"}), "try again in 2562047h", "the longest wait is not rounded over the top")
 }
 
 func TestTopNamesTheCommandWhoseFlagsARefusalAdvises(t *testing.T) {
