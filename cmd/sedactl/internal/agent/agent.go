@@ -354,9 +354,6 @@ func (k *keeper) tell(from, to int, text string) {
 // ownedBy is what troubled remembers of a write that o stood against.
 func ownedBy(o *api.Owner) string { return "owned " + o.Kind + " " + o.Actor }
 
-// worded puts an error of the client in the terms of the command line.
-var worded = strings.NewReplacer("client: invalid: Config.TokenFile: ", "--token-file: ", "client: ", "")
-
 // withFaults is the detail of p, and the fields and bounds that it leaves out.
 func withFaults(p *api.Problem) string {
 	parts := []string{p.Detail}
@@ -392,7 +389,7 @@ func (k *keeper) troubled(agent context.Context, told *trouble, err error) bool 
 	case err == nil:
 		return false
 	}
-	kind, text := figures.ReplaceAllString(err.Error(), ""), worded.Replace(err.Error())
+	kind, text := figures.ReplaceAllString(err.Error(), ""), reading.Failure(err)
 	p, answered := errors.AsType[*api.Problem](err)
 	if answered {
 		told.causes = nil

@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/sedabus/seda/cmd/sedactl/internal/reading"
 	"github.com/sedabus/seda/tune/api"
 	"github.com/sedabus/seda/tune/client"
 )
@@ -113,7 +114,7 @@ func codeOf(err error) int {
 func explained(err error) error {
 	p, ok := errors.AsType[*api.Problem](err)
 	if !ok || errors.Is(err, errors.ErrUnsupported) {
-		text := strings.NewReplacer("client: invalid: Config.TokenFile: ", "--token-file: ", "client: invalid: ", "", "client: ", "").Replace(err.Error())
+		text := reading.Failure(err)
 		if errors.Is(err, client.ErrUnreachable) {
 			text += hint(adviseUnreachable(err))
 		}

@@ -1,8 +1,9 @@
-// Package reading compares statistics of the tuning API.
+// Package reading compares statistics of the tuning API, and has the words that several commands use for its answers.
 package reading
 
 import (
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/sedabus/seda/internal/offered"
@@ -91,4 +92,9 @@ func Unsteered(s *api.Stage) string {
 		return s.Name + " is pulled and has no handlers; its bound is max_outstanding"
 	}
 	return ""
+}
+
+// Failure puts an error of the client in the terms of the command line.
+func Failure(err error) string {
+	return strings.NewReplacer("client: invalid: Config.TokenFile: ", "--token-file: ", "client: invalid: ", "", "client: ", "").Replace(err.Error())
 }
