@@ -17,7 +17,8 @@ import (
 // bus keeps checking that shard, so virtual time keeps advancing. With [bus.AutoShards] that also
 // happens in a Blocking stage, since the bus keeps checking GOMAXPROCS. A test that then waits in
 // vain, as for room or for a reply, never ends, whereas without shards it fails as a deadlock.
-// Give such a wait a context with a timeout.
+// In either mode it never ends while a subscriber that has been unsubscribed is at the gate: the
+// bus keeps checking whether that is done. Give such a wait a context with a timeout.
 type Gate struct {
 	open chan struct{}
 	pass chan struct{}
