@@ -123,6 +123,8 @@ func (a *API) heldUp(s *bus.StageStats) (text string) {
 		text += "; it waits for consumers to ask, so that a higher bound does not help"
 	case api.WaitsForDependency:
 		text += "; its handlers are held up by something that they use, so that more of them do not help"
+	case api.WaitsForDelays:
+		text += "; it waits for retries or later publishes to become due, so that more " + workersOf(s) + " do not help"
 	case api.WaitsForKeys:
 		text += "; it waits for keys that are being handled, so that more " + workersOf(s) + " do not help"
 	}
@@ -186,6 +188,8 @@ func (a *API) waitsFor(s *bus.StageStats) string {
 		return api.WaitsForNextStage
 	case s.Capped:
 		return api.WaitsForMaxHandlers
+	case a.delayed(s):
+		return api.WaitsForDelays
 	case topic || s.OldestWaiting < noChance:
 		return ""
 	case lacksKeys(s, a.bus.Shards()):
@@ -194,6 +198,27 @@ func (a *API) waitsFor(s *bus.StageStats) string {
 		return api.WaitsForConsumers
 	}
 	return ""
+}
+
+// delayed says that all that waits in the stage is not due and has most of its room, or stands behind a retry.
+func (a *API) delayed(s *bus.StageStats) bool {
+	switch {
+	case s.Order == bus.InOrder && s.Delayed > s.Postponed:
+		return true
+	case s.Delayed == 0 || s.Depth > s.Delayed:
+		return false
+	case 2*s.Delayed > s.Capacity:
+		return true
+	}
+	at, ok := a.bus.Lookup(s.Name)
+	if !ok || s.Full != bus.Credit {
+		return false
+	}
+	var c bus.CreditState
+	if at.ReadCredit(&c); c.Asked == 0 { // an adaptive window has room for later publishes on top
+		return 2*(s.Delayed-s.Postponed) > max(0, c.Window-s.Postponed)
+	}
+	return 2*s.Delayed > c.Window
 }
 
 // congested says that the shedder of that stage keeps handlers idle, since more at work were late.

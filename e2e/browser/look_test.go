@@ -67,6 +67,17 @@ func TestTheBottleneckComesBeforeLesserTroubles(t *testing.T) {
 	assert.Contains(t, evaluate[string](p, `troubled.find((x) => x.s.name === "other").health.notes[0].text`), "8 publishers wait for credits")
 }
 
+// A busy stage further on is not what holds it up.
+func TestAStageThatIsFullOfRetriesSaysSo(t *testing.T) {
+	t.Parallel()
+	p := openPage(t, serveUI(t, newShop(t).bus, tune.Options{Open: true}))
+	p.with("health.js", `
+		const stages = [{ name: "front", waits_for: "delays", depth: 10, delayed: 10, postponed: 1 }, { name: "back" }].map((s) => ({ service: {}, concurrency: 4, capacity: 10, ...s }));
+		const rates = new Map(["", "front", "back"].map((n) => [n, { in: 100, refused: n === "front" ? [{ why: "full", rate: 50 }] : [], dropped: [] }]));
+		window.troubled = m.overall({ now: { bus: {}, stages }, rates, latest: { back: { utilisation: 1 } }, graph: { edges: [{ from: "front", to: "back" }] } }).troubled;`)
+	assert.Equal(t, []string{"9 envelopes wait for a retry."}, evaluate[[]string](p, `troubled.map((x) => x.health.notes.at(-1).text)`))
+}
+
 // Hops stop at a shedder's bound, and a publisher waits for its own shard, long before a stage is full.
 func TestAWaitAtOneLookIsNoTrouble(t *testing.T) {
 	t.Parallel()

@@ -29,7 +29,7 @@ type Stage struct {
 	InOrder     bool `json:"in_order,omitempty"` // handles one envelope at a time, whatever the concurrency setting
 	Topic       bool `json:"topic,omitempty"`    // copies envelopes to subscribers, and has no handlers
 	// WaitsFor names what delays the stage's work, if that is not a lack of handlers: resume,
-	// subscribers, next_stage, max_handlers, consumers, keys, credits or dependency.
+	// subscribers, next_stage, max_handlers, consumers, keys, credits, dependency or delays.
 	WaitsFor   string            `json:"waits_for,omitempty"`
 	Full       string            `json:"full"`
 	Depth      int               `json:"depth"`
@@ -70,6 +70,7 @@ const (
 	WaitsForKeys        = "keys"         // the keys of the queued envelopes are being handled or retried
 	WaitsForCredits     = "credits"      // running calls hold all credits of the capacity or the fixed window
 	WaitsForDependency  = "dependency"   // handlers miss deadlines, so the shedder lets fewer run (the rule "congested")
+	WaitsForDelays      = "delays"       // retries or later publishes that are not due have most of its room, or hold up a stage that is in order
 )
 
 // Heat says how unevenly a stage's work is spread over the shards. Shares are fractions of the

@@ -41,11 +41,20 @@ export function judge(s, r, point, held = []) {
   if (!sum && s.depth >= 0.8 * s.capacity && s.capacity > 1) note('warn', `The queue is ${share(Math.min(1, s.depth / s.capacity))} full.`, 1);
   if (s.waits_for === 'max_handlers' && notes.length) note('warn', 'The limit of the bus on handlers holds it back.', 2);
   if (s.waits_for === 'credits' && notes.length) note('warn', `Its credits let no more than ${plural(s.in_flight, 'call')} run at once.`, 2);
+  if (s.waits_for === 'delays' && notes.length) note('warn', delays(s), 2);
   if (s.waits_for === 'dependency') note('warn', 'Its handlers are held up by something that they use, such as a database.', 2);
   if (s.parked && !r.newlyParked) note('warn', `${plural(s.parked, 'envelope')} done here. The next stage is full, or its shedder or credits let no more in.`, 1);
   if (theirs.length) note('warn', toldNo(theirs), 0);
   notes.sort((a, b) => rank[b.level] - rank[a.level] || b.weight - a.weight);
   return { level: notes[0]?.level ?? 'ok', notes, still, straggles, ...loadOf(s, busyOf(s, point)), refuses: forLoad, weight: notes[0]?.weight ?? 0 };
+}
+
+// delays says what a stage waits for that is not due.
+function delays(s) {
+  const later = s.postponed ?? 0, retries = s.delayed - later;
+  if (s.in_order && retries) return 'It is in order, and all its work waits for a retry.';
+  const [n, what] = retries > later ? [retries, 'a retry'] : [later, 'a later time'];
+  return `${plural(n, 'envelope')} ${n === 1 ? 'waits' : 'wait'} for ${what}.`;
 }
 
 const toldNo = (refused) => `Publishers are told no, ${perSecond(refused.reduce((n, x) => n + x.rate, 0))}: ${refused.map((x) => why(x.why)).join('; ')}.`;
@@ -144,7 +153,7 @@ export function overall(model) {
     s, r: rates.get(s.name), health: judge(s, rates.get(s.name), latest[s.name], held.filter((h) => h.stage === s.name)),
   }));
   for (const x of stages) {
-    if (!(x.health.refuses > 0) || x.s.waits_for === 'credits') continue; // its notes say why
+    if (!(x.health.refuses > 0) || ['credits', 'delays'].includes(x.s.waits_for)) continue; // its notes say why
     if (x.health.busy < tight) x.cause = bottleneck(x.s.name, model.graph, stages);
     else x.health.notes.splice(1, 0, { level: 'warn', text: `It is the bottleneck: ${x.health.workers}.`, weight: 0 });
     const at = x.cause && stages.find((y) => y.s.name === x.cause);

@@ -59,6 +59,7 @@ function Advice({ advice: a, of: { s, cause, serves = 1 }, set }) {
   if (s.suspended || !a) return null;
   if (isTopic(s.name)) return html`<p class="advice">A topic has no handlers: its subscribers have.${cause && html` <a href=${linkTo(cause)}>${cause}</a> holds it up.`}</p>`;
   if (cause) return html`<p class="advice">More handlers would not help here. <a href=${linkTo(cause)}>${cause}</a> holds it up.</p>`;
+  if (s.waits_for === 'delays') return html`<p class="advice">More ${s.pull ? 'consumers' : 'handlers'} would not help here: its next work is not due yet.</p>`;
   if (s.in_order) return html`<p class="advice">It is in order and does one at a time${a.for_80 > 0 && `, busy ${share(a.utilisation)} of the time with ${time(a.service)} each`}. More handlers would not help.</p>`;
   if (s.waits_for === 'keys' && s.pull) return html`<p class="advice">More consumers would not help here: most of what waits has the keys of deliveries that are under way.</p>`;
   if (s.pull) return html`<p class="advice">Consumers pull its work${a.for_80 > 0 && `, and take ${time(a.service)} for each`}. How many there are, the program decides.</p>`;

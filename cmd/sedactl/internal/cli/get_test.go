@@ -65,6 +65,18 @@ func TestTroubleIsSaidBelowTheTable(t *testing.T) {
 	}, said(api.Stage{Straggler: true, OldestCall: "1m12.3s", BehindKeys: 1200}))
 }
 
+// The table shows such a stage as full, beside idle handlers.
+func TestAStageSaysWhatIsNotDue(t *testing.T) {
+	t.Parallel()
+	said := func(s api.Stage) string {
+		s.WaitsFor = api.WaitsForDelays
+		return troubleLines(&s)[0].String()
+	}
+	require.Contains(t, said(api.Stage{Delayed: 100, Postponed: 10}), "it waits for retries")
+	require.Contains(t, said(api.Stage{Delayed: 100, Postponed: 90}), "published for later")
+	require.Contains(t, said(api.Stage{Delayed: 11, Postponed: 10, InOrder: true}), "it waits for retries")
+}
+
 // A stage that starves is empty: who is told that it lacks room raises the capacity.
 func TestPublishersOfACreditStageWaitForCredits(t *testing.T) {
 	t.Parallel()

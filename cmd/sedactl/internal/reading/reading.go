@@ -64,6 +64,11 @@ func HeldUp(s *api.Stage) string {
 		return "its handlers are held up by something that they use, so the shedder lets fewer run"
 	case api.WaitsForCredits:
 		return "all credits are in handlers; its capacity or window lets no more run"
+	case api.WaitsForDelays:
+		if s.Delayed > 2*s.Postponed || s.InOrder && s.Delayed > s.Postponed {
+			return "it waits for retries to become due, so that more handlers do not help; look at why calls are retried"
+		}
+		return "most of its room is taken by work that was published for later"
 	}
 	return ""
 }
