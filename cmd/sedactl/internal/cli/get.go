@@ -184,21 +184,30 @@ func troubleLines(s *api.Stage) (lines []table.Line) {
 			lines = append(lines, table.Line{{Text: s.Name + ": " + fmt.Sprintf(format, v...), Style: table.Yellow}})
 		}
 	}
-	say(s.Stuck > 0, "%d of its handlers are cancelled or over their time limit, and not back; sedactl inflight %s lists them", s.Stuck, s.Name)
+	say(s.Stuck > 0, "%s, and not back; sedactl inflight %s tells more",
+		counted(s.Stuck, "of its handlers is cancelled or over its time limit", "of its handlers are cancelled or over their time limit"), s.Name)
 	long := reading.Straggler(s)
 	say(long != "", "%s", long)
 	say(s.Straggler && s.BehindKeys > 0, "waiting for a key that is taken: %s", table.Count(s.BehindKeys))
-	say(s.Parked > 0, "%s done here are parked: the next stage is full, or its shedder or credits let no more in; sedactl advice shows which stage is too busy", table.Count(s.Parked))
+	say(s.Parked > 0, "%s parked: the next stage is full, or its shedder or credits let no more in; sedactl advice shows which stage is too busy", counted(s.Parked, "done here is", "done here are"))
 	why := reading.HeldUp(s)
 	say(why != "", "%s", why)
 	lacking := "room"
 	if s.Full == "credit" {
 		lacking = "credits, or for room in a later stage"
 	}
-	say(s.Waiters > 0, "%s publishers wait for %s", table.Count(s.Waiters), lacking)
+	say(s.Waiters > 0, "%s for %s", counted(s.Waiters, "publisher waits", "publishers wait"), lacking)
 	oldest, err := time.ParseDuration(s.OldestWait)
 	say(err == nil && oldest >= longWait, "the oldest has waited for %s", table.Duration(oldest))
 	return lines
+}
+
+// counted is n with the words that go with it.
+func counted(n int, one, several string) string {
+	if n == 1 {
+		return "1 " + one
+	}
+	return table.Count(n) + " " + several
 }
 
 // heatLines says how unevenly the shards do a stage's work, if there are any.

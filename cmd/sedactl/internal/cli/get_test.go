@@ -54,11 +54,12 @@ func TestTroubleIsSaidBelowTheTable(t *testing.T) {
 	}
 	require.Empty(t, said(api.Stage{OldestWait: "4.9s"}))
 	require.Equal(t, []string{
-		"parse: 4 of its handlers are cancelled or over their time limit, and not back; sedactl inflight parse lists them",
+		"parse: 4 of its handlers are cancelled or over their time limit, and not back; sedactl inflight parse tells more",
 		"parse: 1,200 done here are parked: the next stage is full, or its shedder or credits let no more in; sedactl advice shows which stage is too busy",
 		"parse: 3 publishers wait for room",
 		"parse: the oldest has waited for 9.07s",
 	}, said(api.Stage{Stuck: 4, Parked: 1200, Waiters: 3, OldestWait: "9.07s"}))
+	require.Regexp(t, "1 of its handlers is .* 1 done here is .* 1 publisher waits", strings.Join(said(api.Stage{Stuck: 1, Parked: 1, Waiters: 1}), " "))
 	require.Empty(t, said(api.Stage{OldestCall: "1h", BehindKeys: 3}), "that may be what its calls take")
 	require.Equal(t, []string{
 		"parse: a call has run for 1m12s, far longer than others; see sedactl inflight parse", "parse: waiting for a key that is taken: 1,200",
