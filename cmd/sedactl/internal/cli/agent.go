@@ -71,7 +71,11 @@ func newAgent(env *Env) *cobra.Command {
 				cancel(err) // nobody can hear it any more
 			}
 		}}
-		say(env.Stderr, "sedactl: %s holds %s of %s to %s\n", s.actor, strings.Join(slices.Sorted(maps.Keys(p.Stages)), ", "), s.client.Server(), name)
+		does := "holds"
+		if dryRun {
+			does = "changes nothing, and says how it would hold"
+		}
+		say(env.Stderr, "sedactl: %s %s %s of %s to %s\n", s.actor, does, strings.Join(slices.Sorted(maps.Keys(p.Stages)), ", "), s.client.Server(), name)
 		if err := a.Run(ctx); err != nil {
 			return err
 		}
