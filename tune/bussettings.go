@@ -154,7 +154,7 @@ func sameNumber(from, to value) string {
 	case from.kind != integer || from.n != to.n || from.s == to.s:
 		return ""
 	case to.s == follows:
-		return "it follows again"
+		return "it is no longer fixed at this number"
 	}
 	return "it stays at this number now"
 }
