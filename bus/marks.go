@@ -34,6 +34,20 @@ func (s *Stage) sampleLanesLocked() (unread int) {
 // lanesAClaim is how many lanes are looked at for a claim of one, on average; fewer for larger ones.
 const lanesAClaim = 8
 
+// markMoved raises the sum of the marks of the parts to the Depth of their reading. None of them has
+// seen what was on its way between them; the first keeps that, so that the sum does not fall again.
+func (s *Stage) markMoved(dst *StageStats) {
+	unseen := dst.Depth - dst.MaxDepth
+	if unseen <= 0 {
+		return
+	}
+	first := s.parts()[0]
+	first.mu.Lock()
+	defer first.mu.Unlock()
+	first.mu.maxDepth += unseen
+	dst.MaxDepth = dst.Depth
+}
+
 // ResetMarks resets the high-water marks to the current values.
 func (s *Stage) ResetMarks() {
 	var depth, inFlight int

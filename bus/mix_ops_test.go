@@ -74,6 +74,16 @@ func (m *mix) apart(h *mixHand, f func(ctx context.Context)) {
 	})
 }
 
+// steps does n random operations. Few runs are watched meanwhile: a reading helps a stage on, and could hide a lost wake-up.
+func (m *mix) steps(n int) {
+	if m.seed%4 == 2 {
+		defer m.watch()()
+	}
+	for range n {
+		m.step()
+	}
+}
+
 // step does one random operation.
 func (m *mix) step() {
 	st := m.stages[m.rnd.IntN(len(m.stages))]

@@ -559,8 +559,6 @@ func (m *mix) run(steps int) {
 	}()
 	m.build()
 	bustest.Start(m.t, m.b)
-	for range steps {
-		m.step()
-	}
+	m.steps(steps)
 	m.finish()
 }

@@ -308,7 +308,8 @@ func (s *Stage) readCreditOfParts(dst *CreditState) {
 	// Each has told of its own part of the window: what is lent between two readings would be
 	// in both, or in none. The capacity may change meanwhile.
 	dst.Window, dst.Free = min(dst.Window, c.Capacity), free
-	if latest := s.info.Load(); changing || latest != c { // the sums may be of old shares and new ones
+	// The sums may be of old shares and new ones, and an adaptive window may have grown since.
+	if latest := s.info.Load(); changing || latest != c || c.Credit.Window == 0 {
 		if c = latest; c.Credit.Window > 0 {
 			dst.Window = min(c.Credit.Window, c.Capacity)
 		}

@@ -438,6 +438,7 @@ func (s *Stage) readGaugesLocked(dst *StageStats, now int64) {
 		dst.OldestWaiting = time.Duration(max(0, now-first))
 	}
 	dst.BehindKeys, dst.Receivers = m.keyed.inSides()+m.locks.Len(), 0
+	dst.setDepth(dst.Depth) // it is short of a hop that was quicker than its booking
 	if m.pull != nil {
 		dst.Receivers = m.pull.waiting.Len()
 	}

@@ -79,6 +79,7 @@ func (s *Stage) readParts(dst *StageStats) {
 	dst.discountMoved()
 	s.discountEnded(dst)
 	s.discountStarted(dst)
+	s.markMoved(dst)
 	s.mu.Lock()
 	dst.Capacity, dst.Concurrency = s.mu.cfg.Capacity, s.mu.cfg.mostInFlight()
 	s.mu.maxInFlight = max(s.mu.maxInFlight, dst.InFlight)
