@@ -532,3 +532,39 @@ func TestALargeAcquireGetsUpToTwiceItsShareWhereAllCallsEndAtOnce(t *testing.T) 
 	require.Less(t, share, 0.47)
 	require.InDelta(t, 0.25, shareOfALargeAcquire(t, reads, 20*time.Microsecond), 0.06)
 }
+
+// Receivers whose sources are silent acquire credits, wait for input and hand them back. Between
+// them they keep the window full, but one that has work gets its turns.
+func TestCreditHandedBackStarvesNobody(t *testing.T) {
+	const silent, window = 16, 4
+	for _, shards := range []int{0} {
+		for _, n := range []int{1, window} {
+			t.Run(fmt.Sprintf("%d shards, %d at once", shards, n), func(t *testing.T) {
+				bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+					s := bustest.Stage(t, b, "s", credit(window), func(context.Context, *bus.Envelope) error { return nil })
+					require.NoError(t, b.Start())
+					var wg sync.WaitGroup
+					defer wg.Wait()
+					ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+					defer cancel()
+					for range silent {
+						p := s.Producer()
+						wg.Go(func() {
+							defer p.Close()
+							for p.Acquire(ctx, n) == nil {
+								time.Sleep(time.Millisecond)
+								p.Return(n)
+							}
+						})
+					}
+					synctest.Wait()
+					p := s.Producer()
+					defer p.Close()
+					for i := range 20 {
+						require.NoError(t, p.Publish(ctx, &bus.Envelope{}), "publish %d", i)
+					}
+				})
+			})
+		}
+	}
+}

@@ -20,6 +20,7 @@ type Account struct {
 	place   int    // in the class's heap, -1 if it wants nothing
 	virtual uint64 // granted for its weight, in 2^-20 credits
 	seq     uint64 // of the want
+	refund  int    // how many credits are taken off virtual if they are returned
 
 	unspent, held                     int
 	granted, spent, returned, expired uint64

@@ -1,6 +1,7 @@
 package credit_test
 
 import (
+	"context"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -280,4 +281,36 @@ func TestAClassThatIsPassedOverCatchesUpWithLittle(t *testing.T) {
 		serve(l.Next())
 	}
 	require.Less(t, turns, 50)
+}
+
+// Receivers whose sources are silent acquire credits, wait for input and hand them back. Between
+// them they keep the window full, but one that has work gets a credit for each turn of theirs.
+func TestProducersThatHandAllBackStarveNobody(t *testing.T) {
+	const silent, window, rounds = 8, 4, 20
+	for _, n := range []int{1, window} {
+		synctest.Test(t, func(t *testing.T) {
+			g := newGate(t, fixed(window))
+			var wg sync.WaitGroup
+			defer wg.Wait()
+			defer g.Close()
+			for range silent {
+				p := producer(t, g)
+				wg.Go(func() {
+					for p.Acquire(t.Context(), n) == nil {
+						time.Sleep(time.Millisecond)
+						p.Return(n)
+					}
+				})
+			}
+			synctest.Wait()
+			round := time.Duration(silent*n/window) * time.Millisecond
+			ctx, cancel := context.WithTimeout(t.Context(), (rounds+2)*round)
+			defer cancel()
+			p := producer(t, g)
+			for i := range rounds {
+				require.NoError(t, p.Use(ctx), "use %d beside those that acquire %d", i, n)
+				g.Done(1, 0)
+			}
+		})
+	}
 }

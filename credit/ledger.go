@@ -166,10 +166,12 @@ func (l *Ledger) Grant(a *Account, n int, now time.Duration) int {
 		return 0
 	}
 	c, waited := a.class, a.want > 0
+	a.refund = min(a.refund, a.unspent) + n
 	if waited {
 		c.wanting.remove(a)
 		l.waiting--
 		a.want = 0
+		a.refund-- // the price of a turn
 	} else {
 		a.virtual = max(a.virtual, c.virtual)
 	}
@@ -215,9 +217,10 @@ func (l *Ledger) Spend(a *Account, n int) int {
 
 // Return takes back up to n unspent credits of a, and returns how many. Use it when the
 // producer hands them back or they are recalled for others. They no longer count against the
-// account within its class. They do count against the minimum share of the class; otherwise a
-// class that only takes credits and hands them back would keep higher classes waiting again and
-// again.
+// account within its class, except that a grant that it waited for costs at least one credit;
+// otherwise accounts that only take credits and hand them back would always be next. All of
+// them count against the minimum share of the class, or such accounts would keep higher classes
+// waiting again and again.
 //
 // hot: 0 allocs
 func (l *Ledger) Return(a *Account, n int) int {
@@ -230,7 +233,9 @@ func (l *Ledger) Return(a *Account, n int) int {
 	if !faults.On(faults.CreditUnbooked) {
 		a.returned += uint64(n)
 	}
-	a.virtual -= min(a.cost(n), a.virtual)
+	refund := min(n, a.refund)
+	a.refund -= refund
+	a.virtual -= min(a.cost(refund), a.virtual)
 	if a.place >= 0 {
 		a.class.wanting.up(a.place)
 	}

@@ -30,6 +30,7 @@ type modelAccount struct {
 	seq     int
 	unspent int
 	held    int
+	refund  int
 	until   time.Duration
 	counts  credit.Counts
 }
@@ -117,6 +118,7 @@ func (m *model) grant(t require.TestingT, a *modelAccount, n int) {
 		copy(m.virtual, m.latest[:])
 	}
 	a.virtual += uint64(n) << 20 / a.weight
+	a.refund = min(a.refund, a.unspent) + n - min(a.want, 1)
 	a.want = 0
 	a.unspent += n
 	a.counts.Granted += uint64(n)
@@ -128,7 +130,8 @@ func (a *modelAccount) giveBack(n int) int {
 	a.unspent -= n
 	a.held = min(a.held, a.unspent)
 	a.counts.Returned += uint64(n)
-	a.virtual -= min(uint64(n)<<20/a.weight, a.virtual)
+	a.virtual -= min(uint64(min(n, a.refund))<<20/a.weight, a.virtual)
+	a.refund = max(a.refund-n, 0)
 	return n
 }
 
