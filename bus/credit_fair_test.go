@@ -537,7 +537,7 @@ func TestALargeAcquireGetsUpToTwiceItsShareWhereAllCallsEndAtOnce(t *testing.T) 
 // them they keep the window full, but one that has work gets its turns.
 func TestCreditHandedBackStarvesNobody(t *testing.T) {
 	const silent, window = 16, 4
-	for _, shards := range []int{0} {
+	for _, shards := range []int{0, 2} {
 		for _, n := range []int{1, window} {
 			t.Run(fmt.Sprintf("%d shards, %d at once", shards, n), func(t *testing.T) {
 				bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
