@@ -3,7 +3,8 @@ package credit
 import "time"
 
 // Tune changes Config.Exclusive and Config.Lease. For leases that are already running, a
-// shorter lease counts from now. Values outside the bounds of [Config] are clamped.
+// shorter lease counts from the time of the latest [Ledger.Grant] or [Ledger.Expire], since a
+// ledger has no clock. Values outside the bounds of [Config] are clamped.
 func (l *Ledger) Tune(exclusive int, lease time.Duration) {
 	c := Config{Exclusive: min(max(exclusive, -1), maxExclusive), Lease: min(max(lease, 0), maxLease)}
 	c = c.withDefaults()
