@@ -2,6 +2,9 @@ package credit_test
 
 import (
 	"context"
+	"errors"
+	"fmt"
+	"runtime"
 	"testing"
 	"time"
 
@@ -73,6 +76,33 @@ func BenchmarkGate(b *testing.B) {
 				}
 			})
 		})
+	}
+}
+
+// What a full gate does for one producer takes as long beside any number of idle ones.
+func BenchmarkFullGate(b *testing.B) {
+	for _, idle := range []int{100, 100_000} {
+		g := newGate(b, credit.GateConfig{Window: 2, Lease: time.Hour})
+		all := make([]*credit.Producer, idle)
+		for i := range all {
+			all[i] = producer(b, g)
+		}
+		if err := errors.Join(all[0].TryAcquire(1), all[1].TryUse()); err != nil {
+			b.Fatal(err)
+		}
+		b.Run(fmt.Sprintf("%d idle/blocked", idle), func(b *testing.B) {
+			for b.Loop() {
+				all[1].Blocked()
+			}
+		})
+		b.Run(fmt.Sprintf("%d idle/open try close", idle), func(b *testing.B) {
+			for b.Loop() {
+				p := producer(b, g)
+				_ = p.TryUse()
+				p.Close()
+			}
+		})
+		runtime.KeepAlive(all)
 	}
 }
 

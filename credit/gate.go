@@ -190,7 +190,7 @@ func (g *Gate) gatherExclusiveLocked(n int) bool {
 	l := g.mu.ledger
 	if g.outweighsLocked(n) && l.Free() < n && !faults.On(faults.CreditHoarded) {
 		g.mu.ahead = false
-		for a := range l.All() { // exclusive ones may be half of the window
+		for a := range l.leases.holders { // exclusive ones may be half of the window
 			l.Return(a, a.Unspent()-a.Held())
 		}
 	}
@@ -259,7 +259,7 @@ func (g *Gate) gatherLocked(n int, now time.Duration) bool {
 	next := g.expireLocked(now)
 	if m.ledger.Free() < n && m.surplus && !faults.On(faults.CreditHoarded) {
 		m.surplus = false
-		for a := range m.ledger.All() {
+		for a := range m.ledger.leases.holders {
 			m.ledger.Return(a, a.Unspent()-m.ledger.Keep(a, now))
 			if m.ledger.Free() >= n {
 				m.surplus = true // of those not looked at

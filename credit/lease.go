@@ -95,6 +95,20 @@ func (l *leases) renew(a *Account, clock, length time.Duration) {
 	l.all.Push(a, &a.link)
 }
 
+// holders iterates over the accounts that have unspent credits, which may be few of very many,
+// and drops the others from the list. The loop body may return credits, but not grant any.
+func (l *leases) holders(yield func(*Account) bool) {
+	for a := l.all.Front(); a != nil; {
+		next := a.link.Next()
+		if a.unspent == 0 {
+			l.remove(a)
+		} else if !yield(a) {
+			return
+		}
+		a = next
+	}
+}
+
 func (l *leases) remove(a *Account) {
 	if a.link.Listed() {
 		l.all.Remove(&a.link)

@@ -324,7 +324,7 @@ func (g *Gate) withinReachLocked() bool {
 		g.expireLocked(now) // these leave no credit behind
 	}
 	free := l.Window() - l.Used() - l.Unspent()
-	for a := range l.All() {
+	for a := range l.leases.holders {
 		if free > 0 {
 			break
 		}
