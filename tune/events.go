@@ -39,16 +39,19 @@ type hub struct {
 		timer   *time.Timer // of the next reading
 		reads   bool        // one is under way, or its timer runs
 		latest  []byte      // the frame of the last one; nil without readers
+		shows   uint64      // era when that began
+		era     uint64      // counts the times that states may have changed
 		states  []api.State // a ring
 		seq     uint64      // of the last state
 		unwatch func()
 	}
 }
 
-// reader is one stream. Hub.mu guards stats; the rest belongs to its request.
+// reader is one stream. Hub.mu guards stats and rests; the rest belongs to its request.
 type reader struct {
 	wake   chan struct{} // holds one: there is something new
 	stats  []byte        // the newest frame that was not sent
+	rests  int64         // until then it needs no frame, since it has had one of its own
 	change uint64        // seq of the last change sent
 	state  uint64        // seq of the last state sent
 }
@@ -81,6 +84,7 @@ func (h *hub) join(change uint64) (*reader, *api.Problem) {
 	r := &reader{wake: make(chan struct{}, 1), change: change, state: h.mu.seq, stats: h.mu.latest}
 	if len(h.mu.readers) == 0 {
 		h.mu.unwatch = h.api.bus.WatchStates(h.onState)
+		h.outdateLocked() // nobody has watched until now
 	}
 	if !h.mu.reads {
 		h.mu.reads = true
@@ -104,18 +108,31 @@ func (h *hub) leave(r *reader) {
 	}
 }
 
+// outdateLocked notes that the statistics read so far may show states that are over.
+func (h *hub) outdateLocked() {
+	h.mu.era++
+	h.api.readings.writes.Add(1)
+}
+
+func (h *hub) statsFrame() []byte { return eventFrame(api.EventStats, "", h.api.readStages()) }
+
 // gather reads the statistics for all readers and comes again in a second.
 func (h *hub) gather() {
-	frame := eventFrame(api.EventStats, "", h.api.readStages())
+	h.mu.Lock()
+	era, begun := h.mu.era, h.api.clock.Now()
+	h.mu.Unlock()
+	frame := h.statsFrame()
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if len(h.mu.readers) == 0 || h.mu.closed {
 		h.mu.reads = false
 		return
 	}
-	h.mu.latest = frame
+	h.mu.latest, h.mu.shows = frame, era
 	for r := range h.mu.readers {
-		r.stats = frame
+		if begun >= r.rests {
+			r.stats = frame
+		}
 	}
 	h.tellLocked()
 	h.mu.timer = clock.AfterFunc(statsEvery, h.gather)
@@ -128,6 +145,7 @@ func (h *hub) onState(s bus.StateInfo) {
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	h.outdateLocked()
 	h.mu.seq++
 	if len(h.mu.states) < keptStates {
 		h.mu.states = append(h.mu.states, v)
@@ -162,6 +180,10 @@ func (h *hub) next(r *reader) (out []byte, more bool) {
 	h.mu.Lock()
 	stats := r.stats
 	r.stats = nil
+	outdated := stats != nil && h.mu.shows != h.mu.era // it would contradict a state, or hide one from before the stream
+	if outdated {
+		r.rests = h.api.clock.Now() + int64(statsEvery/2)
+	}
 	first := h.mu.seq - min(uint64(len(h.mu.states)), h.mu.seq-r.state)
 	lost += first - r.state
 	var states []api.State
@@ -171,6 +193,9 @@ func (h *hub) next(r *reader) (out []byte, more bool) {
 	r.state = h.mu.seq
 	h.mu.Unlock()
 
+	if outdated {
+		stats = h.statsFrame()
+	}
 	if lost > 0 {
 		out = append(out, eventFrame(api.EventLost, "", api.Lost{Lost: lost})...)
 	}

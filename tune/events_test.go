@@ -174,6 +174,57 @@ func TestReadersGoOnWhereTheyWere(t *testing.T) {
 	})
 }
 
+// A reader takes the states from the first statistics, and from then on only hears of changes.
+func TestTheFirstStatisticsHaveThePresentStates(t *testing.T) {
+	for name, before := range map[string]func(*testing.T, *tune.API){
+		"beside another stream": func(t *testing.T, a *tune.API) {
+			events(t.Context(), a)
+			time.Sleep(990 * time.Millisecond)
+		},
+		"right after a read": func(_ *testing.T, a *tune.API) { do(a, "GET", "/v1/stages", "") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				b := newBus(t)
+				a := newAPI(t, b, tune.Options{})
+				before(t, a)
+				parse, _ := b.Lookup("parse")
+				parse.Suspend(bus.Hold{By: "code"})
+				next := events(t.Context(), a)
+				var got [2]api.Stages
+				for i := range got {
+					e, err := next()
+					require.NoError(t, err)
+					require.NoError(t, json.Unmarshal([]byte(e.data), &got[i]))
+				}
+				require.True(t, got[0].Stages[0].Suspended)
+				require.InDelta(t, 1, got[1].At.Sub(got[0].At).Seconds(), .5, "rates are worked out from them")
+			})
+		})
+	}
+}
+
+func TestStatisticsAreNotOlderThanTheStateBeforeThem(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBus(t)
+		next := events(t.Context(), newAPI(t, b, tune.Options{}))
+		time.Sleep(1500 * time.Millisecond) // the stream is in a write, and statistics wait for it
+		parse, _ := b.Lookup("parse")
+		parse.Suspend(bus.Hold{By: "code"})
+		for told := false; ; {
+			e, err := next()
+			require.NoError(t, err)
+			if told {
+				var s api.Stages
+				require.NoError(t, json.Unmarshal([]byte(e.data), &s))
+				require.True(t, s.Stages[0].Suspended)
+				return
+			}
+			told = e.name == api.EventState
+		}
+	})
+}
+
 func TestNothingIsGatheredWithoutReaders(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a := newAPI(t, newBus(t), tune.Options{})
