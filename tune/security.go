@@ -49,6 +49,16 @@ func (c *credential) hash(now int64) ([sha256.Size]byte, error) {
 	return c.mu.sum, nil
 }
 
+// refresh reads the file ahead of time if it has changed.
+func (c *credential) refresh() {
+	file, _ := os.Stat(c.Path) // nil is like no other
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !unchanged(c.mu.file, file) {
+		c.readLocked()
+	}
+}
+
 // readLocked keeps the token while the program can open no more files, since that is when somebody
 // has to look at it. Stat needs none, so that using them up keeps no token alive whose file was replaced or removed.
 func (c *credential) readLocked() {
@@ -137,14 +147,26 @@ func (a *API) known(r *http.Request) (id identity) {
 		return id
 	}
 	got := sha256.Sum256([]byte(strings.TrimSpace(token)))
+	if !a.matchToken(got, add) { // its holder may have read the file later than we did
+		for _, c := range a.creds {
+			c.refresh()
+		}
+		a.matchToken(got, add)
+	}
+	return id
+}
+
+// matchToken calls add for each token that has the hash got, and says whether there was any.
+func (a *API) matchToken(got [sha256.Size]byte, add func(string, Role)) (found bool) {
 	now := a.clock.Now()
 	for _, c := range a.creds {
 		sum, err := c.hash(now)
 		if subtle.ConstantTimeCompare(got[:], sum[:]) == 1 && err == nil {
 			add(c.Name, c.Role)
+			found = true
 		}
 	}
-	return id
+	return found
 }
 
 // checkSite refuses requests that a browser was made to send: by a name that

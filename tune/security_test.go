@@ -117,6 +117,26 @@ func TestARevokedTokenLetsNobodyIn(t *testing.T) {
 	})
 }
 
+// A sidecar reads the same file as the program, and has the new token at once.
+func TestANewTokenIsGoodAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := filepath.Join(t.TempDir(), "t")
+		require.NoError(t, os.WriteFile(p, []byte("first-0123456789"), 0o600))
+		a := newAPI(t, newBus(t), tune.Options{Tokens: []tune.Token{{Name: "x", Path: p, Role: tune.Read}}})
+		code := func(tok string) int { return do(a, "GET", "/v1/stages", "", "Authorization", "Bearer "+tok).Code }
+		require.NoError(t, os.WriteFile(p+".new", []byte("other-0123456789"), 0o600))
+		require.NoError(t, os.Rename(p+".new", p))
+		require.Equal(t, 200, code("other-0123456789"))
+		require.Equal(t, 401, code("first-0123456789"))
+
+		require.NoError(t, os.Truncate(p, 0)) // it is read while it is written
+		time.Sleep(time.Second)
+		require.Equal(t, 401, code("other-0123456789"))
+		require.NoError(t, os.WriteFile(p, []byte("third-0123456789"), 0o600))
+		require.Equal(t, 200, code("third-0123456789"))
+	})
+}
+
 // With mutual TLS everybody who has a token has a certificate as well.
 func TestOfSeveralCredentialsTheHighestRoleAndEachRightCount(t *testing.T) {
 	o := tune.Options{
