@@ -41,8 +41,9 @@ const (
 //
 // If the stream breaks, the loop gets the error. If the loop continues, Events reconnects
 // without repeating a change or missing one that the server remembers. That works even if the
-// server's program was restarted, so it also continues after [api.Closed]. An error that
-// reconnecting cannot fix ends the loop. So does the end of ctx, for which no error is yielded.
+// server's program was restarted, so it also continues after [api.Closed], as it does after
+// [api.TooMany]. An error that reconnecting cannot fix ends the loop. So does the end of ctx, for
+// which no error is yielded.
 //
 // Events of the kind [api.EventState] are not remembered: those during a break are missed.
 func (c *Client) Events(ctx context.Context, after string) iter.Seq2[Event, error] {
@@ -57,8 +58,8 @@ func (c *Client) Events(ctx context.Context, after string) iter.Seq2[Event, erro
 				return
 			}
 			pause, again := comeAgain(err, wait)
-			if p, ok := errors.AsType[*api.Problem](err); ok && p.Reason == api.Closed {
-				again = true // the program is ending, and another may follow
+			if p, ok := errors.AsType[*api.Problem](err); ok && (p.Reason == api.Closed || p.Reason == api.TooMany) {
+				again = true // another program may follow, another stream may end
 			}
 			if !yield(Event{}, err) || !again || !sleep(ctx, pause) {
 				return

@@ -232,3 +232,31 @@ func TestEventsGoOnAfterAnOrderlyEnd(t *testing.T) {
 		assert.Equal(t, "4", got)
 	})
 }
+
+// Streams that a proxy has cut count until the server notices that.
+func TestEventsWaitForAFreeStream(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, _ := serve(t, newAPI(t, newBus(t), tune.Options{}), client.Config{})
+		others, cancel := contextWithTimeout(t, time.Minute)
+		defer cancel()
+		for range 64 {
+			go func() { // ends with others
+				for _, err := range c.Events(others, "") {
+					assert.NoError(t, err)
+				}
+			}()
+		}
+		synctest.Wait()
+		var reasons []api.Reason
+		for _, err := range c.Events(t.Context(), "") {
+			if err == nil {
+				assert.Contains(t, reasons, api.TooMany)
+				return
+			}
+			if p, ok := errors.AsType[*api.Problem](err); ok {
+				reasons = append(reasons, p.Reason)
+			}
+		}
+		t.Fatal("the loop has ended after", reasons)
+	})
+}

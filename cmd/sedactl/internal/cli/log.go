@@ -176,7 +176,8 @@ func (s *session) sayIfOtherRun(before, now string) {
 
 // goesOn says whether a stream of events is asked for again after err, for as long as that lasts.
 func goesOn(err error) bool {
-	return shutsDown(err) || errors.Is(err, client.ErrUnreachable)
+	p, refused := errors.AsType[*api.Problem](err)
+	return shutsDown(err) || refused && p.Reason == api.TooMany || errors.Is(err, client.ErrUnreachable)
 }
 
 // event prints one event of the stream.
