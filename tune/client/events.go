@@ -121,7 +121,7 @@ func (c *Client) stream(ctx context.Context, at *place, yield func(Event, error)
 		if errors.Is(err, ErrNotAPI) {
 			return got, err
 		}
-		if err != nil {
+		if err = cmp.Or(err, ctx.Err()); err != nil { // the buffer may hold hundreds of events more
 			return got, c.unreachable(ctx, err)
 		}
 		got, e.Start = true, at.start

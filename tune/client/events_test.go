@@ -150,6 +150,21 @@ func TestEventsEndWithTheContext(t *testing.T) {
 	})
 }
 
+func TestEventsThatHaveArrivedAreNotYieldedAfterTheContext(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, _ := serve(t, &streams{texts: []string{fmt.Sprintf(change+change, 1, 1, 2, 2)}, hang: true}, client.Config{})
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		n := 0
+		for _, err := range c.Events(ctx, "") {
+			require.NoError(t, err)
+			cancel()
+			n++
+		}
+		assert.Equal(t, 1, n)
+	})
+}
+
 // Each start of a program counts its changes from 1.
 func TestEventsMissNoChangeOverBreaksAndRestarts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
