@@ -177,6 +177,10 @@ func (h *hub) next(r *reader) (out []byte, more bool) {
 	entries, lost := h.api.mu.log.from(r.change, eventPage)
 	h.api.mu.Unlock()
 	more = len(entries) == eventPage
+	lastLost := ""
+	if lost > 0 { // who resumes from there is not told again
+		lastLost = strconv.FormatUint(r.change+lost, 10)
+	}
 	h.mu.Lock()
 	stats := r.stats
 	r.stats = nil
@@ -197,7 +201,7 @@ func (h *hub) next(r *reader) (out []byte, more bool) {
 		stats = h.statsFrame()
 	}
 	if lost > 0 {
-		out = append(out, eventFrame(api.EventLost, "", api.Lost{Lost: lost})...)
+		out = append(out, eventFrame(api.EventLost, lastLost, api.Lost{Lost: lost})...)
 	}
 	for len(entries)+len(states) > 0 { // in the order of time
 		if len(states) == 0 || len(entries) > 0 && entries[0].At.Before(states[0].At) {

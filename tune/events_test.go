@@ -174,6 +174,22 @@ func TestReadersGoOnWhereTheyWere(t *testing.T) {
 	})
 }
 
+// A stream may be cut between the news of a loss and the change that follows.
+func TestALossIsToldOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a := newAPI(t, newBus(t), tune.Options{History: 2})
+		for range 7 {
+			do(a, "POST", "/v1/letters/purge", `{"actor":"a","reason":"r"}`)
+		}
+		e, err := events(t.Context(), a, "Last-Event-ID", "1")()
+		require.NoError(t, err)
+		require.Equal(t, event{api.EventLost, "5", `{"lost":4}`}, e)
+		e, err = events(t.Context(), a, "Last-Event-ID", e.id)()
+		require.NoError(t, err)
+		require.Equal(t, api.EventChange+" 6", e.name+" "+e.id)
+	})
+}
+
 // A reader takes the states from the first statistics, and from then on only hears of changes.
 func TestTheFirstStatisticsHaveThePresentStates(t *testing.T) {
 	for name, before := range map[string]func(*testing.T, *tune.API){

@@ -307,7 +307,7 @@ type State struct {
 }
 
 // Lost is the data of the event "lost": the number of changes that were overwritten before
-// this client received them.
+// this client received them. It includes changes of state if the client is over 256 of them behind.
 type Lost struct {
 	Lost uint64 `json:"lost"`
 }
@@ -317,7 +317,7 @@ const (
 	EventStats  = "stats"  // Stages, at once and then every second
 	EventChange = "change" // Entry; the id is its Seq
 	EventState  = "state"  // State
-	EventLost   = "lost"   // Lost
+	EventLost   = "lost"   // Lost; the id is the Seq of the last lost Entry, if any
 )
 
 // Point summarises the interval that ends at At, for a stage or for the bus. Rates are per

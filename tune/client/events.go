@@ -20,7 +20,7 @@ import (
 // kind that this release does not know has none.
 type Event struct {
 	Kind   string // api.EventStats, api.EventChange, api.EventState, api.EventLost
-	ID     string // of a change: the position from which to resume
+	ID     string // of a change, or of the last lost one: the position from which to resume
 	Start  string // the run of the program that has sent it, see [OnlyAt]; "" from older servers
 	Data   json.RawMessage
 	Stats  *api.Stages
