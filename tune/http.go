@@ -214,7 +214,7 @@ func (a *API) admit(w http.ResponseWriter, c *call) *api.Problem {
 		return problem(http.StatusRequestEntityTooLarge, api.TooLarge, "a body has at most 65536 bytes")
 	}
 	if err != nil {
-		return problem(http.StatusBadRequest, api.Invalid, "the body could not be read")
+		return problem(http.StatusBadRequest, api.Invalid, "the body could not be read") // the client knows these words
 	}
 	c.body = body
 	return nil

@@ -7,12 +7,15 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/http/httptest"
 	"testing"
+	"testing/iotest"
 	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
 
+	"github.com/sedabus/seda/tune"
 	"github.com/sedabus/seda/tune/api"
 	"github.com/sedabus/seda/tune/client"
 )
@@ -100,6 +103,26 @@ func TestWhatIsAskedAgainAndWhatTheErrorSaysThen(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The server can still answer if only the way to it is cut, or stalls.
+func TestAWriteThatArrivesInPartIsSentAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a := newAPI(t, newBus(t), tune.Options{})
+		answerLost := func(w http.ResponseWriter, r *http.Request) {
+			a.ServeHTTP(httptest.NewRecorder(), r)
+			w.WriteHeader(http.StatusBadGateway)
+		}
+		inPart := func(w http.ResponseWriter, r *http.Request) {
+			r.Body = io.NopCloser(iotest.ErrReader(io.ErrUnexpectedEOF))
+			a.ServeHTTP(w, r)
+		}
+		c, _ := serveAwake(t, &inTurn{answers: []http.HandlerFunc{inPart, a.ServeHTTP, answerLost, inPart}}, client.Config{})
+		_, err := c.Write(t.Context(), "bus", 0, person(`{"max_handlers":4}`))
+		require.NoError(t, err)
+		_, err = c.Write(t.Context(), "bus", 0, person(`{"max_handlers":5}`))
+		require.ErrorIs(t, err, client.ErrUnreachable, "it was applied")
+	})
 }
 
 func TestAFetchThatIsCutShortFails(t *testing.T) {

@@ -234,10 +234,7 @@ func (c *Client) verdict(r *request, res *http.Response, body []byte) error {
 		if err := json.Unmarshal(body, p); err != nil || p.Reason == "" {
 			break
 		}
-		if lacks(r, p) {
-			return &unsupportedError{c.Server(), r, p}
-		}
-		return p
+		return c.refusal(r, p)
 	case (kind == api.TypeJSON || kind == api.TypeEvents) && (res.StatusCode == http.StatusOK || res.StatusCode == r.also):
 		return nil
 	case res.StatusCode == http.StatusBadGateway, res.StatusCode == http.StatusServiceUnavailable, res.StatusCode == http.StatusGatewayTimeout:
@@ -245,6 +242,17 @@ func (c *Client) verdict(r *request, res *http.Response, body []byte) error {
 	}
 	return fmt.Errorf("%w: %s answers %s with %s; %s",
 		ErrNotAPI, c.Server(), res.Status, strconv.Quote(kind), adviceAt(res.StatusCode, body))
+}
+
+// refusal is the error for a problem that the server has answered r with.
+func (c *Client) refusal(r *request, p *api.Problem) error {
+	switch {
+	case lacks(r, p):
+		return &unsupportedError{c.Server(), r, p}
+	case p.Reason == api.Invalid && p.Detail == cutBody: // says nothing of the write, nor of an earlier attempt
+		return fmt.Errorf("%w from %s: the request was cut off on its way", ErrUnreachable, c.Server())
+	}
+	return p
 }
 
 // adviceAt says what to look at after an answer that is not of the API.
@@ -265,6 +273,9 @@ func adviceAt(status int, body []byte) string {
 // noPath is how servers of version 1 tell a path that they do not have from a
 // stage or letter that does not exist.
 const noPath = "there is no such path"
+
+// cutBody is how they tell a request that has arrived in part from one that is malformed.
+const cutBody = "the body could not be read"
 
 func lacks(r *request, p *api.Problem) bool {
 	return p.Reason == api.Method || p.Reason == api.NotFound && (r.plain || p.Detail == noPath)
