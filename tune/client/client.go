@@ -61,8 +61,9 @@ type Config struct {
 	// Writes carry an Idempotency-Key, so a repeated write is applied only once. Each attempt of a
 	// write begins with a read. The write is held back if that gets no answer, or if an earlier
 	// attempt may have reached the program before a restart. Behind one address for several replicas,
-	// it is applied by at most one of them, unless a proxy refuses that read or repeats requests by
-	// itself. A request that another replica turns away does not count as an attempt.
+	// it is applied by at most one of them. But a second run or replica may apply it again if a proxy
+	// refuses or garbles that read, or repeats requests by itself. A request that another replica
+	// turns away does not count as an attempt.
 	Attempts int
 }
 

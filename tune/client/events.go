@@ -38,6 +38,8 @@ const (
 
 // Events streams statistics once per second, and changes as they happen. after is the ID of the
 // last change that the caller knows: "" starts now, and "0" starts with the whole history.
+// An ID holds for one run of the program, so keep [Event.Start] with it. If the first event of a later
+// call has another Start, call again with "0": the stream may have passed over changes of that run.
 //
 // If the stream breaks, the loop gets the error. If the loop continues, Events reconnects
 // without repeating a change or missing one that the server remembers. That works even if the
