@@ -53,7 +53,7 @@ var options = [optCount]option{
 	optCAFile:    {"ca-file", "", "SEDA_CA_FILE", "", "certificates to trust instead of the system's"},
 	optCertFile:  {"cert-file", "", "SEDA_CERT_FILE", "", "client certificate; needs --key-file"},
 	optKeyFile:   {"key-file", "", "SEDA_KEY_FILE", "", "key of the client certificate"},
-	optTimeout:   {"timeout", "", "SEDA_TIMEOUT", "10s", "longest wait for an answer"},
+	optTimeout:   {"timeout", "", "SEDA_TIMEOUT", "10s", "longest wait for an answer, at each of three attempts"},
 	optActor:     {"actor", "", "SEDA_ACTOR", "", "who changes something, for the history; default the user's name"},
 	optOutput:    {"output", "o", "SEDA_OUTPUT", formTable, "form of the output: table, json or yaml"},
 }
