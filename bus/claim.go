@@ -161,7 +161,7 @@ func (ex *executor) pinLocked() (w uint32, ok bool) {
 func (s *Stage) finishLocked(ex *executor, now int64) {
 	m := &s.mu
 	m.count.take(&ex.tally)
-	m.count.delivered += ex.tally.delivered
+	m.count.delivered += ex.tally.delivered - ex.tally.repeated
 	if s.shed != nil && ex.working && ex.tally.delivered > 0 && !faults.On(faults.EndsUntold) {
 		ex.feedLocked(now)
 	}

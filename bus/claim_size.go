@@ -112,6 +112,8 @@ func (s *Stage) sizeClaimsLocked(ex *executor, now int64, started int) {
 func (ex *executor) repeatLocked() {
 	now := ex.stage.bus.clock.Now()
 	ex.begun.Store(now)
+	ex.stage.mu.count.delivered++
+	ex.tally.repeated++
 	switch {
 	case ex.timed:
 	case ex.single:

@@ -129,6 +129,7 @@ type executor struct {
 type tally struct {
 	delivered uint64
 	earned    uint64 // of delivered: those that have earned their retries
+	repeated  uint64 // of delivered: those that were made again at once, and that the stage has counted already
 	failed    uint64
 	hopped    uint64
 	completed [2]uint64

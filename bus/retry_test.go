@@ -232,3 +232,23 @@ func TestEndlessRetriesAtOnceGoOnGivingTheProcessorAway(t *testing.T) {
 		require.Greater(t, others.Load(), int32(rounds/2))
 	})
 }
+
+// Their claim may never end. A stage that made a thousand calls a second showed none, and later all at once.
+func TestRetriesAtOnceAreDeliveredAsTheyGo(t *testing.T) {
+	for _, c := range []bus.StageConfig{{}, {Batch: 8}, {ExactTiming: true}} {
+		bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "poll", c, func(_ context.Context, e *bus.Envelope) error {
+				if time.Sleep(time.Second); e.Attempt() < 100 {
+					return bus.RetryNow()
+				}
+				return nil
+			})
+			bustest.Start(t, b)
+			require.NoError(t, s.Publish(t.Context(), &bus.Envelope{}))
+			time.Sleep(50500 * time.Millisecond)
+			require.Equal(t, uint64(50), readStage(s).Delivered)
+			bustest.Drain(t, b)
+			require.Equal(t, uint64(100), readStage(s).Delivered)
+		})
+	}
+}

@@ -22,7 +22,7 @@ func (ex *executor) goOnLocked(end, now int64) (served *waiter, ok bool) {
 		return nil, false
 	}
 	m.count.hopped += ex.tally.hopped
-	m.count.delivered += ex.tally.delivered
+	m.count.delivered += ex.tally.delivered - ex.tally.repeated
 	m.count.end[0].completed += ex.tally.completed[0]
 	ex.tally = tally{}
 	s.recordLocked(ex, end)

@@ -85,8 +85,8 @@ type StageStats struct {
 	Refused      [reason.Count]uint64 // only publishes and acquires; see [Stats].Refused
 	Copies       CopyStats            // the part of the ends above that were copies
 
-	// Delivered counts handler calls (once their claim has ended), deliveries to pull
-	// consumers, and publishes that a topic has copied.
+	// Delivered counts handler calls (once their claim has ended, or they are retried in it),
+	// deliveries to pull consumers, and publishes that a topic has copied.
 	Delivered uint64
 	// Nacked counts failed attempts, including panics, expired leases and DeadLetter, but not
 	// RetryAfter or Discard.
