@@ -71,6 +71,9 @@ func (a *API) getAdvice(c *call) (any, *api.Problem) {
 	out := advise(&st, load)
 	out.Why += a.heldUp(&st)
 	addCredits(&out, &st, s.Config().Credit.Window)
+	if refused[reason.NoCredit] > 0 || st.Waiters > 0 {
+		out.Why += unspent(wireCredits(s))
+	}
 	if homes := min(a.bus.Shards(), st.Concurrency); homes > 1 && !st.Pull && st.Delivered >= fewCalls && st.HotKeyShare*float64(homes) >= 1 {
 		out.Why += fmt.Sprintf("; one key causes %.0f%% of the work, and more handlers do not speed that up", 100*st.HotKeyShare)
 	}
@@ -126,7 +129,7 @@ func (a *API) heldUp(s *bus.StageStats) (text string) {
 	case api.WaitsForDelays:
 		text += "; it waits for retries or later publishes to become due, so that more " + workersOf(s) + " do not help"
 	case api.WaitsForKeys:
-		text += "; it waits for keys that are being handled, so that more " + workersOf(s) + " do not help"
+		text += "; it waits for keys that are being handled or retried, so that more " + workersOf(s) + " do not help"
 	}
 	return text
 }
@@ -165,6 +168,14 @@ func addCredits(to *api.Advice, s *bus.StageStats, window int) {
 	case most < to.For80:
 		to.Why += fmt.Sprintf(bound+": raise that too", setting, most)
 	}
+}
+
+// unspent is what advice says, while publishes lack credits, if producers keep most of these. c may be nil.
+func unspent(c *api.Credits) string {
+	if c == nil || c.Free > 0 || c.InHand <= c.Used {
+		return ""
+	}
+	return fmt.Sprintf("; producers hold %d of its %d credits unspent: they should acquire fewer, or return them", c.InHand, c.Window)
 }
 
 // noChance is a wait beside a free handler that the scheduler does not explain.
@@ -276,23 +287,32 @@ func (a *API) markedAll(at time.Time) {
 func advise(s *bus.StageStats, l offered.Load) api.Advice {
 	out := api.Advice{
 		Stage: s.Name, Concurrency: s.Concurrency, Service: l.Service.String(), Load: finite(l.Offered),
+		Offered: finite(l.Arrivals), Drain: finite(l.Calls), Utilisation: finite(min(1, l.Busy/float64(max(1, s.Concurrency)))),
 	}
 	if !l.Known {
-		out.Why = "no handler call has ended since the start: ask again in a few seconds"
-		if s.Delivered == 0 && s.InFlight == 0 && s.OldestWaiting >= offered.Least {
-			out.Why = "work waits, and none was ever started"
-			if !s.Pull && !s.Suspended && s.Delivery != bus.PubSub {
-				out.Why += ": has it a handler?"
-			}
-		}
+		out.Why = whyUnknown(s, l)
 		return out
 	}
-	out.Offered, out.Drain = finite(l.Arrivals), finite(l.Calls)
-	out.Utilisation = finite(min(1, l.Busy/float64(max(1, s.Concurrency))))
 	out.For80 = l.Workers(useful)
 	out.Why = "rates and times of the last " + l.Span.Round(time.Second/10).String()
 	if l.Held > 0 {
 		out.Why += fmt.Sprintf(", and handlers that hang: %.0f", l.Held)
 	}
 	return out
+}
+
+// whyUnknown is for a stage in which no call has ended yet. To ask again helps only if one may end soon.
+func whyUnknown(s *bus.StageStats, l offered.Load) string {
+	never := s.Delivered == 0 && s.InFlight == 0
+	switch {
+	case s.OldestInFlight >= offered.Least:
+		return fmt.Sprintf("no handler call has ended since the start, and one has run for %s", s.OldestInFlight.Round(time.Second))
+	case never && s.OldestWaiting >= offered.Least && (s.Pull || s.Suspended || s.Delivery == bus.PubSub):
+		return "work waits, and none was ever started"
+	case never && s.OldestWaiting >= offered.Least:
+		return "work waits, and none was ever started: has it a handler?"
+	case s.Entered == 0 && l.Arrivals > 0:
+		return "all work has been refused since the start"
+	}
+	return "no handler call has ended since the start: ask again in a few seconds"
 }

@@ -188,12 +188,21 @@ func (a *API) getStage(c *call) (any, *api.Problem) {
 		return nil, p
 	}
 	r, p := a.resource(c, "")
-	out := api.StageDetail{Resource: r, Parts: []string{"credit"}}
+	out := api.StageDetail{Resource: r, Parts: []string{"credit"}, Credits: wireCredits(s)}
 	a.readings.lookAt(s, func(st *bus.StageStats) { out.Stage = a.wireStage(st) })
 	if s.Shedder() != nil {
 		out.Parts = append(out.Parts, "shedder")
 	}
 	return out, p
+}
+
+// wireCredits is nil for a stage without. It visits each producer, and is therefore not for the list of all stages.
+func wireCredits(s *bus.Stage) *api.Credits {
+	var c bus.CreditState
+	if s.ReadCredit(&c); !c.On {
+		return nil
+	}
+	return &api.Credits{Window: c.Window, InHand: c.InHand, Used: c.Used, Free: c.Free}
 }
 
 func (a *API) getBus(c *call) (any, *api.Problem) {

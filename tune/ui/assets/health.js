@@ -97,6 +97,7 @@ function straggler(s) {
 
 function whoHolds(s) {
   if (s.parked) return '';
+  if (s.waits_for === 'keys' && !s.in_flight && s.delayed) return ' It waits behind retries of its keys.';
   if (s.pull) return s.in_flight ? ` Its consumers hold ${count(s.in_flight)} and do not come back.` : ' No consumer asks for it.';
   return s.in_flight ? ` ${plural(s.in_flight, 'call')} ${s.in_flight === 1 ? 'has' : 'have'} not come back.` : '';
 }

@@ -65,7 +65,7 @@ function Advice({ advice: a, of: { s, cause, serves = 1 }, set }) {
   if (s.pull) return html`<p class="advice">Consumers pull its work${a.for_80 > 0 && `, and take ${time(a.service)} for each`}. How many there are, the program decides.</p>`;
   if (s.waits_for === 'max_handlers') return html`<p class="advice">More handlers would not help here. <a href="#/bus">The bus</a> allows ${count(model.now.bus.max_handlers)} in all stages.</p>`;
   if (s.waits_for === 'credits') return html`<p class="advice">More handlers alone would not help here: each call holds a credit, and all are taken. The window or the queue capacity, whichever is less, says how many there are.</p>`;
-  if (s.waits_for === 'keys') return html`<p class="advice">More handlers would not help here: what waits has the keys of calls that are under way.</p>`;
+  if (s.waits_for === 'keys') return html`<p class="advice">More handlers would not help here: what waits has the keys of calls that are under way, or of retries.</p>`;
   if (s.waits_for === 'dependency') return html`<p class="advice">More handlers would not help here: the shedder lets fewer run, so that what they use can keep up.</p>`;
   if (!a.for_80) return html`<p class="advice quiet">No handler call has ended recently.</p>`;
   if (a.concurrency !== s.concurrency) return null; // it is being read anew

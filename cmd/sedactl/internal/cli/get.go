@@ -63,6 +63,10 @@ func runGet(ctx context.Context, s *session, args []string) error {
 		}
 		return s.show(&a, func() []table.Line {
 			lines := append(stageLines([]api.Stage{d.Stage}), heatLines(d.Stage.Heat)...)
+			if c := d.Credits; c != nil {
+				lines = append(lines, table.Text(fmt.Sprintf("credits: window %s, in the hands of producers %s, in use %s, free %s",
+					table.Count(c.Window), table.Count(c.InHand), table.Count(c.Used), table.Count(c.Free))))
+			}
 			return append(append(lines, table.Line{}), settingLines(d.Settings)...)
 		})
 	default:
@@ -198,8 +202,21 @@ func troubleLines(s *api.Stage) (lines []table.Line) {
 	}
 	say(s.Waiters > 0, "%s for %s", counted(s.Waiters, "publisher waits", "publishers wait"), lacking)
 	oldest, err := time.ParseDuration(s.OldestWait)
-	say(err == nil && oldest >= longWait, "the oldest has waited for %s", table.Duration(oldest))
+	say(err == nil && oldest >= longWait, "the oldest has waited for %s%s", table.Duration(oldest), longWaitFor(s))
 	return lines
+}
+
+// longWaitFor is the cause of a long wait that no other line tells, since a short one for it is no trouble.
+func longWaitFor(s *api.Stage) string {
+	switch {
+	case s.WaitsFor == api.WaitsForConsumers:
+		return "; consumers do not ask for it"
+	case s.WaitsFor == api.WaitsForKeys && s.InFlight == 0 && s.Delayed > s.Postponed:
+		return "; work stands behind retries of its keys"
+	case s.WaitsFor == api.WaitsForKeys && s.BehindKeys > 0 && !s.Straggler:
+		return "; work stands behind calls of its keys"
+	}
+	return ""
 }
 
 // counted is n with the words that go with it.

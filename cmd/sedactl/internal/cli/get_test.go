@@ -78,6 +78,19 @@ func TestAStageSaysWhatIsNotDue(t *testing.T) {
 	require.Contains(t, said(api.Stage{Delayed: 11, Postponed: 10, InOrder: true}), "it waits for retries")
 }
 
+func TestALongWaitIsToldWithItsCause(t *testing.T) {
+	t.Parallel()
+	for want, s := range map[string]api.Stage{
+		"consumers do not ask":       {WaitsFor: api.WaitsForConsumers},
+		"behind retries of its keys": {WaitsFor: api.WaitsForKeys, Delayed: 1, BehindKeys: 99},
+		"behind calls of its keys":   {WaitsFor: api.WaitsForKeys, InFlight: 1, BehindKeys: 99},
+	} {
+		assert.Empty(t, troubleLines(&s), want)
+		s.OldestWait = "1m"
+		assert.Contains(t, troubleLines(&s)[0].String(), want)
+	}
+}
+
 // A stage that starves is empty: who is told that it lacks room raises the capacity.
 func TestPublishersOfACreditStageWaitForCredits(t *testing.T) {
 	t.Parallel()

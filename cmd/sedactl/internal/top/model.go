@@ -231,7 +231,7 @@ func heldUp(s *api.Stage) string {
 	case s.WaitsFor == api.WaitsForNextStage:
 		waits = "it waits for room in the next stage"
 	case s.WaitsFor == api.WaitsForKeys && s.BehindKeys > 0: // else it may only lack processors
-		waits = "it waits for keys that are being handled"
+		waits = "it waits for keys that are being handled or retried"
 	}
 	return cmp.Or(reading.HeldUp(s), reading.Straggler(s), waits)
 }

@@ -60,3 +60,45 @@ func TestAStageSaysThatItWaitsForDelays(t *testing.T) {
 		}
 	}
 }
+
+// Such a stage is empty and refuses everything.
+func TestAStageSaysWhoHasItsCredits(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "store", bus.StageConfig{Full: bus.Credit, Credit: bus.CreditConfig{Window: 16, Lease: time.Hour}}, tenthOfASecond)
+			bustest.Stage(t, b, "plain", bus.StageConfig{}, tenthOfASecond)
+			bustest.Start(t, b)
+			a := newAPI(t, b, tune.Options{})
+			defer a.Close()
+			p := s.Producer()
+			defer p.Close()
+			require.NoError(t, p.Acquire(t.Context(), 16))
+			require.NotContains(t, fetch[api.Advice](t, a, "/v1/stages/store/advice").Why, "unspent", "nobody lacks them")
+			for range 100 {
+				require.ErrorIs(t, s.TryPublish(&bus.Envelope{}), bus.ErrNoCredit)
+				time.Sleep(time.Second / 10)
+			}
+			require.Equal(t, &api.Credits{Window: 16, InHand: 16}, fetch[api.StageDetail](t, a, "/v1/stages/store").Credits)
+			require.Nil(t, fetch[api.StageDetail](t, a, "/v1/stages/plain").Credits)
+			got := fetch[api.Advice](t, a, "/v1/stages/store/advice")
+			require.Contains(t, got.Why, "all work has been refused since the start; producers hold 16 of its 16 credits unspent")
+			require.InDelta(t, 10, got.Offered, 1)
+		})
+	}
+}
+
+func TestAdviceShowsFirstCallsThatHangAsBusy(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		gate := bustest.NewGate()
+		defer gate.Open()
+		s := bustest.Stage(t, b, "store", bus.StageConfig{Concurrency: 1}, gate.Handler(nil))
+		bustest.Start(t, b)
+		a := newAPI(t, b, tune.Options{})
+		defer a.Close()
+		require.NoError(t, s.Publish(t.Context(), &bus.Envelope{}))
+		time.Sleep(time.Minute)
+		got := fetch[api.Advice](t, a, "/v1/stages/store/advice")
+		require.Contains(t, got.Why, "one has run for 1m0s")
+		require.InDelta(t, 1, got.Utilisation, 0)
+	})
+}
