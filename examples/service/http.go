@@ -85,6 +85,8 @@ type job struct {
 	stuck     bool          // never returns
 	fail      bool          // fails
 	body      int           // bytes of the request's body
+
+	gone <-chan struct{} // closed once the caller waits no more
 }
 
 // done is the reply, and the body of the answer.
@@ -137,6 +139,11 @@ func parseJob(query string) (*job, error) {
 
 // doJob is the handler of the work stage.
 func (s *service) doJob(ctx context.Context, j *job, e *bus.Envelope) error {
+	select {
+	case <-j.gone:
+		return bus.Discard("its caller left while it waited")
+	default:
+	}
 	if j.stuck {
 		select {} // deaf to its context too
 	}
@@ -171,9 +178,9 @@ func given(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// serveWork hands the request to the stage and waits for the end. The bus
-// takes the deadline of the request over, so work that nobody waits for any
-// more is not started.
+// serveWork hands the request to the stage and waits for the end. Work that
+// nobody waits for any more is not started: the bus takes the deadline of the
+// request over, but an envelope outlives a caller who hangs up, so the job must tell.
 func (s *service) serveWork(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeout(r.Context(), s.o.requestTimeout)
 	defer cancel()
@@ -198,7 +205,7 @@ func (s *service) serveWork(w http.ResponseWriter, r *http.Request) {
 		p.write(w)
 		return
 	}
-	j.body = int(body)
+	j.body, j.gone = int(body), ctx.Done()
 	res, err := s.work.Call(ctx, &bus.Envelope{Payload: j})
 	if p, bad := problemOf(res, err, ctx.Err()); bad {
 		p.write(w)

@@ -295,6 +295,26 @@ func TestContextEnds(t *testing.T) {
 	})
 }
 
+func TestWorkWhoseCallerHasHungUpIsNotStarted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := testService(t, bus.StageConfig{})
+		require.NoError(t, s.bus.Start())
+		running := begin(s, t.Context(), "/work?wait=drain")
+		ctx, hangUp := context.WithCancel(t.Context())
+		left := begin(s, ctx, "/work?hold=50s")
+		behind := begin(s, t.Context(), "/work")
+		hangUp()
+		requireProblem(t, <-left.answer, http.StatusGatewayTimeout, "canceled")
+		close(s.draining)
+		require.Equal(t, http.StatusOK, (<-running.answer).Code)
+		require.Equal(t, http.StatusOK, (<-behind.answer).Code)
+		finish(t, s)
+		a := s.account()
+		require.EqualValues(t, 2, a.Completed)
+		require.EqualValues(t, 1, a.Dropped)
+	})
+}
+
 func TestFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := testService(t, bus.StageConfig{})
