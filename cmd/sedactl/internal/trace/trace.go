@@ -141,7 +141,9 @@ func readHeader(lines *lineReader, name string) (*columns, error) {
 		return nil, fmt.Errorf("%s: line 1: %w", name, err)
 	}
 	line = strings.TrimPrefix(line, byteMark)
-	if first, _, more := strings.Cut(line, "\r"); more && findColumns(first) != nil {
+	if narrow := strings.ReplaceAll(line, "\x00", ""); narrow != line && findColumns(narrow) != nil {
+		fault = "the text is UTF-16, want UTF-8: save the file again with that"
+	} else if first, _, more := strings.Cut(line, "\r"); more && findColumns(first) != nil {
 		fault = "lines end with CR alone, want LF or CRLF: save the file again with these"
 	}
 	if fault == "" {

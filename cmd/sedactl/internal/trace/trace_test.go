@@ -64,7 +64,12 @@ func TestReadErrors(t *testing.T) {
 	t.Parallel()
 	const good = "\n2023-11-16 18:17:04,110,27"
 	const returns = "t.csv:1: lines end with CR alone, want LF or CRLF: save the file again with these"
+	const wide = "t.csv:1: the text is UTF-16, want UTF-8: save the file again with that"
+	little := func(s string) string { return strings.Join(strings.Split(s, ""), "\x00") + "\x00" }
 	cases := map[string]struct{ in, want string }{
+		"UTF-16":           {"\xff\xfe" + little(header+"\r"+good), wide},
+		"UTF-16, LF":       {little(header + good), wide},
+		"UTF-16, big":      {"\xfe\xff\x00" + little(`"TIMESTAMP","GeneratedTokens"`+"\r"+good), wide},
 		"CR alone":         {header + "\r" + good[1:] + "\r", returns},
 		"CR alone, a mark": {byteMark + header + "\r" + good[1:], returns},
 		"CR alone, long":   {header + strings.Repeat("\r"+good[1:], maxLine), returns},
