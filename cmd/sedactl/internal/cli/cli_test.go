@@ -308,6 +308,7 @@ func TestDemoTraceTooSlowForItsLoad(t *testing.T) {
 		got := world{}.call("demo", "--trace", path)
 		assert.Equal(t, ExitUsage, got.code)
 		assert.Contains(t, got.errors, "for --load 1 a token of this trace would take more than 9.2s: raise --speed")
+		assert.Contains(t, got.errors, "from 2023-11-16 18:17:03 to 2023-11-16 18:17:13", "one wrong time may be the cause")
 
 		got = world{}.call("demo", "--trace", path, "--speed", "10")
 		require.Zero(t, got.code, got.errors)

@@ -91,8 +91,10 @@ func (c *Config) checkSpan() error {
 		return fmt.Errorf("at --speed %v the trace lasts more than a hundred years: is one of its times wrong?", c.Speed)
 	}
 	if c.Speed >= MinFactor && arrivals.PerToken(c.Trace, c.Speed, c.Load, c.Concurrency) == arrivals.MaxPerToken {
-		return fmt.Errorf("for --load %v a token of this trace would take more than %.1fs: raise --speed, or lower --load or --concurrency",
-			c.Load, arrivals.MaxPerToken.Seconds())
+		rows := c.Trace.Rows
+		return fmt.Errorf("for --load %v a token of this trace would take more than %.1fs: raise --speed, or lower --load or --concurrency, "+
+			"if it is right that its times go from %s to %s",
+			c.Load, arrivals.MaxPerToken.Seconds(), rows[0].At.Format(time.DateTime), rows[len(rows)-1].At.Format(time.DateTime))
 	}
 	return nil
 }
