@@ -24,6 +24,10 @@ const stageWork = "work"
 // some tools, like timeout(1), signal both a process and its group.
 const sameSignal = 250 * time.Millisecond
 
+// answerWait is how long after a request's timeout its answer may still be written. A client
+// that does not read would otherwise keep its connection for ever, and fail the drain.
+const answerWait = 5 * time.Second
+
 // service is one server with its bus. It lives once.
 type service struct {
 	o      options
@@ -60,6 +64,7 @@ func newService(o options, out, errs io.Writer) (*service, error) {
 		Handler:           s.routes(),
 		ReadHeaderTimeout: 5 * time.Second,
 		ReadTimeout:       30 * time.Second,
+		WriteTimeout:      o.requestTimeout + answerWait,
 		IdleTimeout:       time.Minute,
 		MaxHeaderBytes:    16 << 10,
 

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"context"
 	"io"
 	"net"
 	"os"
@@ -13,6 +14,8 @@ import (
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bus"
 )
 
 // unread is an output like a full pipe: a write waits until the test is over.
@@ -103,5 +106,43 @@ func TestOutputKeepsABoundedNumberOfWrites(t *testing.T) {
 		require.NoError(t, o.flush())
 		require.NoError(t, w.Close())
 		assert.Equal(t, strings.Repeat("a", outputMost)+"b", string(<-got))
+	})
+}
+
+// oneConn is a listener that ends after one connection.
+type oneConn struct {
+	net.Listener
+	conn net.Conn
+}
+
+func (*oneConn) Close() error { return nil }
+
+func (l *oneConn) Accept() (conn net.Conn, _ error) {
+	if conn, l.conn = l.conn, nil; conn == nil {
+		return nil, net.ErrClosed
+	}
+	return conn, nil
+}
+
+func TestAnAnswerIsGivenUpOnlyIfNobodyReadsIt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := testService(t, bus.StageConfig{})
+		require.NoError(t, s.bus.Start())
+		send := func(target string) net.Conn {
+			conn, far := net.Pipe()
+			require.ErrorIs(t, s.server.Serve(&oneConn{conn: far}), net.ErrClosed)
+			t.Cleanup(func() { _ = conn.Close() })
+			_, err := io.WriteString(conn, "GET "+target+" HTTP/1.1\r\nHost: x\r\n\r\n")
+			require.NoError(t, err)
+			return conn
+		}
+		send("/metrics")
+		latest, err := io.ReadAll(send("/work?hold=1h"))
+		require.NoError(t, err)
+		assert.Contains(t, string(latest), "504 Gateway Timeout")
+		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+		defer cancel()
+		require.NoError(t, s.server.Shutdown(ctx))
+		finish(t, s)
 	})
 }
