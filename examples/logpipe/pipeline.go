@@ -18,8 +18,7 @@ const (
 	stageCount = "count"
 
 	// capacity bounds the lines that wait before parse and before count. With
-	// the longest lines it is the program's memory: twice 1,024 times
-	// --max-line.
+	// the longest lines they take twice 1,024 times --max-line of memory.
 	capacity = 1024
 
 	// patience is how long a line waits for the next stage. The stages behind
@@ -33,7 +32,8 @@ const (
 
 // pipeline is one run: files enter read, whose handler publishes their lines to
 // parse with a slip that goes on to count. Every stage blocks when it is full,
-// so the slowest one sets the pace and memory stays bounded.
+// so the slowest one sets the pace and the lines in memory are bounded. The tally
+// is not: it has an entry for each component that the input names.
 type pipeline struct {
 	o       options
 	sources []*source
