@@ -37,14 +37,15 @@ type past struct {
 	at      time.Time
 	wait    bus.Timing
 	refused [reason.Count]uint64
+	retried uint64
 }
 
-// since returns the load, the waits and the refusals since the earlier mark.
-func (k *look) since(s *bus.StageStats) (l offered.Load, wait bus.Timing, refused [reason.Count]uint64) {
+// since returns the load since the earlier mark, and what has been added to that mark's past.
+func (k *look) since(s *bus.StageStats) (l offered.Load, added past) {
 	l = k.load.Since(markOf(s))
 	k.pasts = slices.DeleteFunc(k.pasts, func(p past) bool { return !k.load.Keeps(p.at) })
 	if k.load.Keeps(s.At) && !slices.ContainsFunc(k.pasts, func(p past) bool { return p.at.Equal(s.At) }) {
-		k.pasts = append(k.pasts, past{s.At, s.Wait, s.Refused})
+		k.pasts = append(k.pasts, past{s.At, s.Wait, s.Refused, s.Retried})
 	}
 	old := &k.pasts[0]
 	for i := range k.pasts {
@@ -52,11 +53,11 @@ func (k *look) since(s *bus.StageStats) (l offered.Load, wait bus.Timing, refuse
 			old = &k.pasts[i]
 		}
 	}
-	refused = s.Refused
+	added = past{old.at, s.Wait.Since(&old.wait), s.Refused, s.Retried - min(old.retried, s.Retried)}
 	for i, n := range old.refused {
-		refused[i] -= min(n, refused[i])
+		added.refused[i] -= min(n, added.refused[i])
 	}
-	return l, s.Wait.Since(&old.wait), refused
+	return l, added
 }
 
 // getAdvice judges the stage by what has happened in the last ten to twenty seconds, or during a long call or two.
@@ -67,23 +68,32 @@ func (a *API) getAdvice(c *call) (any, *api.Problem) {
 	}
 	var st bus.StageStats
 	a.readings.lookAt(s, func(now *bus.StageStats) { st = *now })
-	load, wait, refused := a.lookBack(&st)
+	load, lately := a.lookBack(&st)
 	out := advise(&st, load)
-	out.Why += a.heldUp(&st)
+	out.Why += mostlyRetries(load, lately.retried) + a.heldUp(&st)
 	addCredits(&out, &st, s.Config().Credit.Window)
-	if refused[reason.NoCredit] > 0 || st.Waiters > 0 {
+	if lately.refused[reason.NoCredit] > 0 || st.Waiters > 0 {
 		out.Why += unspent(wireCredits(s))
 	}
 	if homes := min(a.bus.Shards(), st.Concurrency); homes > 1 && !st.Pull && st.Delivered >= fewCalls && st.HotKeyShare*float64(homes) >= 1 {
 		out.Why += fmt.Sprintf("; one key causes %.0f%% of the work, and more handlers do not speed that up", 100*st.HotKeyShare)
 	}
-	out.WaitP99 = max(wait.Quantile(.99), st.OldestWaiting).String()
-	out.Refused = byReason(&refused)
+	out.WaitP99 = max(lately.wait.Quantile(.99), st.OldestWaiting).String()
+	out.Refused = byReason(&lately.refused)
 	if last := s.ShedderState().Last; last.Rule != "" {
 		out.LastRefused = string(last.Rule)
 		out.RefusedLimit, out.RefusedValue = finite(last.Limit), finite(last.Value)
 	}
 	return out, nil
+}
+
+// mostlyRetries is what advice says if the load is of the stage's own making: more handlers would only fail faster.
+func mostlyRetries(l offered.Load, retried uint64) string {
+	arrivals := l.Arrivals * l.Span.Seconds()
+	if arrivals <= 0 || 2*float64(retried) <= arrivals {
+		return ""
+	}
+	return fmt.Sprintf("; %.0f%% of the arrivals are retries", 100*min(1, float64(retried)/arrivals))
 }
 
 // notByConcurrency says why the setting concurrency does nothing for a stage, if that is so.
@@ -262,7 +272,7 @@ func lacksKeys(s *bus.StageStats, shards int) bool {
 	return (s.Order == bus.ByKey || s.HotKeyShare > 0) && taken && s.Concurrency > max(shards, s.Executors-s.Spare)
 }
 
-func (a *API) lookBack(st *bus.StageStats) (offered.Load, bus.Timing, [reason.Count]uint64) {
+func (a *API) lookBack(st *bus.StageStats) (offered.Load, past) {
 	a.marks.Lock()
 	defer a.marks.Unlock()
 	k := a.marks.of[st.Name]

@@ -102,3 +102,25 @@ func TestAdviceShowsFirstCallsThatHangAsBusy(t *testing.T) {
 		require.InDelta(t, 1, got.Utilisation, 0)
 	})
 }
+
+func TestAdviceSaysThatTheLoadIsRetries(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "store", bus.StageConfig{Retry: retry.Policy{MaxAttempts: 4}}, func(_ context.Context, e *bus.Envelope) error {
+			err, _ := e.Payload.(error)
+			return err
+		})
+		bustest.Start(t, b)
+		a := newAPI(t, b, tune.Options{})
+		defer a.Close()
+		time.Sleep(time.Millisecond) // or a publish would race with each reading of the recorder
+		after := func(payload any) string {
+			for range 30 {
+				require.NoError(t, s.Publish(t.Context(), &bus.Envelope{Payload: payload}))
+				time.Sleep(time.Second)
+			}
+			return fetch[api.Advice](t, a, "/v1/stages/store/advice").Why
+		}
+		require.Contains(t, after(errors.New("down")), "75% of the arrivals are retries")
+		require.NotContains(t, after(nil), "retries")
+	})
+}
