@@ -227,7 +227,9 @@ func (a *account) closeLocked() {
 	}
 	if a.led != nil {
 		a.stage.unstretchLocked()
+		unspent := a.unspentLocked()
 		a.stage.mu.desk.drop(a)
+		a.stage.yieldUnspentLocked(unspent)
 	}
 }
 

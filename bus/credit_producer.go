@@ -292,9 +292,7 @@ func (a *account) handBack(n int, acquired bool) int {
 	s.mu.desk.ledger.Unhold(a.led, n)
 	a.returnLocked(n)
 	s.feedArrivalsLocked()
-	if n > 0 && s.whole != nil {
-		s.yieldLocked() // as after work, or those who acquire here would keep the places among themselves
-	}
+	s.yieldUnspentLocked(n)
 	return n
 }
 

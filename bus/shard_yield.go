@@ -116,6 +116,14 @@ func (s *Stage) yieldLocked() {
 	}
 }
 
+// yieldUnspentLocked is yieldLocked for a producer that has given up n credits. Those who acquire here would else keep
+// the places among themselves, and an Acquire of many at another part would wait for ever for its turn to begin.
+func (s *Stage) yieldUnspentLocked(n int) {
+	if n > 0 && s.whole != nil {
+		s.yieldLocked()
+	}
+}
+
 // relieveEvery is one in how many places that are owed here go to a sibling without any.
 const relieveEvery = 8
 

@@ -1,0 +1,54 @@
+package bus_test
+
+import (
+	"context"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+)
+
+// besideCrowd calls honest while n goroutines call round again and again, at a stage with that window. Their context ends after a second.
+func besideCrowd(t *testing.T, shards, window, n int, round, honest func(context.Context, *bus.Stage)) {
+	t.Helper()
+	bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", credit(window), func(context.Context, *bus.Envelope) error { return nil })
+		bustest.Start(t, b)
+		var wg sync.WaitGroup
+		defer wg.Wait()
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		for i := range n {
+			wg.Go(func() {
+				time.Sleep(time.Duration(i) * time.Millisecond / time.Duration(n))
+				for ctx.Err() == nil {
+					round(ctx, s)
+				}
+			})
+		}
+		time.Sleep(5 * time.Millisecond)
+		honest(ctx, s)
+	})
+}
+
+// Each connection has a producer, which takes a credit if there is one and is closed without a publish.
+func TestCreditsOfClosedProducersComeTogetherForAnAcquire(t *testing.T) {
+	for _, shards := range []int{0, 2, 8} {
+		var err error
+		besideCrowd(t, shards, 8, 24, func(_ context.Context, s *bus.Stage) {
+			p := s.Producer()
+			defer p.Close()
+			_ = p.TryAcquire(1)
+			time.Sleep(time.Millisecond)
+		}, func(ctx context.Context, s *bus.Stage) {
+			p := s.Producer()
+			defer p.Close()
+			err = p.Acquire(ctx, 6)
+		})
+		require.NoError(t, err, "%d shards", shards)
+	}
+}
