@@ -457,6 +457,7 @@ func (s *Stage) serveNextLocked(a *account, w *waiter) (got, all bool) {
 			return false, false
 		}
 		a.holdLocked(w.want)
+		s.endDeferral(w.want)
 	case w.batch != nil:
 		n := s.spendNextLocked(a, w.batch.c.Size())
 		return n > 0, n > 0 && w.batch.feedLocked(n)

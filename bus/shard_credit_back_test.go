@@ -1,6 +1,7 @@
 package bus_test
 
 import (
+	"cmp"
 	"context"
 	"sync"
 	"testing"
@@ -48,6 +49,35 @@ func TestCreditsOfClosedProducersComeTogetherForAnAcquire(t *testing.T) {
 			p := s.Producer()
 			defer p.Close()
 			err = p.Acquire(ctx, 6)
+		})
+		require.NoError(t, err, "%d shards", shards)
+	}
+}
+
+// Receivers wait a short while for over half of the window, and try again. Those of one shard must not have it for good.
+func TestAcquiresThatGiveUpLeaveNoShardWithoutCredits(t *testing.T) {
+	const window, lot = 15, 8
+	for _, shards := range []int{0, 2, 8} {
+		var err error
+		besideCrowd(t, shards, window, 8, func(ctx context.Context, s *bus.Stage) {
+			p := s.Producer()
+			defer p.Close()
+			for ctx.Err() == nil {
+				try, cancel := context.WithTimeout(ctx, 1700*time.Microsecond)
+				if p.Acquire(try, lot) == nil {
+					time.Sleep(time.Millisecond)
+					p.Return(lot)
+				}
+				cancel()
+			}
+		}, func(ctx context.Context, s *bus.Stage) {
+			for range max(1, shards) { // one at each
+				p := s.Producer()
+				for range 8 {
+					err = cmp.Or(err, p.Publish(ctx, &bus.Envelope{}))
+				}
+				p.Close()
+			}
 		})
 		require.NoError(t, err, "%d shards", shards)
 	}

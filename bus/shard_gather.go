@@ -6,18 +6,17 @@ import "sync/atomic"
 // take each credit that comes together for it. The parts at which one waits take turns: first
 // places come back for everybody as often as it wants credits, then they go to its part, and
 // stay there, until that has as many.
+// Giving up ends the turn, but what the part has waited for counts towards its next: callers with short
+// timeouts would else never get to the end of that wait, nor those behind them to a credit.
 type gathering struct {
-	at    atomic.Pointer[Stage] // the part whose turn it is; nil is none
-	grace atomic.Int32          // how often places still come back for everybody
+	at       atomic.Pointer[Stage] // of a whole: the part whose turn it is; nil is none
+	deferred atomic.Int32          // of a part: how often places have come back for everybody in its turns
 }
 
 // begin makes it p's turn, unless it is another's or no such Acquire waits there.
 func (g *gathering) begin(p *Stage) {
-	if n := p.acquires.Load(); n > 1 && g.at.CompareAndSwap(nil, p) {
-		g.grace.Store(n)
-		if p.acquires.Load() <= 1 { // it has left meanwhile
-			g.end(p)
-		}
+	if p.acquires.Load() > 1 && g.at.CompareAndSwap(nil, p) && p.acquires.Load() <= 1 { // it has left meanwhile
+		g.end(p)
 	}
 }
 
@@ -34,15 +33,25 @@ func (g *gathering) end(p *Stage) {
 
 // cameBack counts that some places have.
 func (g *gathering) cameBack() {
-	if g.grace.Load() > 0 {
-		g.grace.Add(-1)
+	if p := g.at.Load(); p != nil && p.defers() {
+		p.gathering.deferred.Add(1)
+	}
+}
+
+// defers says that places still come back for everybody in the part's turn.
+func (s *Stage) defers() bool { return s.gathering.deferred.Load() < s.acquires.Load() }
+
+// endDeferral notes that an Acquire of n has been served: after the largest the wait begins anew.
+func (s *Stage) endDeferral(n int) {
+	if s.whole != nil && n > 1 && n == int(s.acquires.Load()) {
+		s.gathering.deferred.Store(0)
 	}
 }
 
 // due returns the part that places go to now, or nil, and how many it lacks; below zero
 // that is how many it can spare.
 func (g *gathering) due() (p *Stage, lacks int) {
-	if p = g.at.Load(); p == nil || g.grace.Load() > 0 {
+	if p = g.at.Load(); p == nil || p.defers() {
 		return nil, 0
 	}
 	return p, int(p.acquires.Load()) - p.usable()

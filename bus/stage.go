@@ -184,7 +184,7 @@ type Stage struct {
 	feed atomic.Int64
 
 	turns     struct{ publish, producer, receive, await turns } // of a whole
-	gathering gathering                                         // of a whole
+	gathering gathering                                         // with shards
 	ways      ways                                              // with Credit; not of a part
 
 	_ [56]byte // a line with the first word of free
