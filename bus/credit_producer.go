@@ -113,6 +113,7 @@ func (p *Producer) Acquire(ctx context.Context, n int) error {
 	}
 	w, _ := s.bus.waiters.Get().(*waiter)
 	w.want, w.acct, w.reserve, w.inside = n, a, false, s.bus.isInside(ctx)
+	a.bookOpenLocked() // or what it has published would count as in hand, see gathering
 	s.lineUpLocked(w)
 	s.recallForLocked(n)
 	switch {

@@ -82,3 +82,28 @@ func TestAcquiresThatGiveUpLeaveNoShardWithoutCredits(t *testing.T) {
 		require.NoError(t, err, "%d shards", shards)
 	}
 }
+
+// A receiver keeps its credit while its source is silent. Those who acquire on its shard do not wait for that one.
+func TestACreditInHandDoesNotHoldUpTheAcquiresOfItsShard(t *testing.T) {
+	const window, lot = 16, 8
+	for _, shards := range []int{0, 2, 8} {
+		var err error
+		besideCrowd(t, shards, window, 8, func(ctx context.Context, s *bus.Stage) {
+			p := s.Producer()
+			defer p.Close()
+			for p.Acquire(ctx, lot) == nil {
+				time.Sleep(time.Millisecond)
+				p.Return(lot)
+			}
+		}, func(ctx context.Context, s *bus.Stage) {
+			p := s.Producer()
+			defer p.Close()
+			err = p.Acquire(ctx, 1)
+			for range 5 {
+				err = cmp.Or(err, p.Acquire(ctx, lot))
+				p.Return(lot)
+			}
+		})
+		require.NoError(t, err, "%d shards", shards)
+	}
+}

@@ -11,6 +11,7 @@ import "sync/atomic"
 type gathering struct {
 	at       atomic.Pointer[Stage] // of a whole: the part whose turn it is; nil is none
 	deferred atomic.Int32          // of a part: how often places have come back for everybody in its turns
+	inHand   atomic.Int32          // of a part: credits that its producers hold; they may be kept for a whole lease
 }
 
 // begin makes it p's turn, unless it is another's or no such Acquire waits there.
@@ -54,7 +55,7 @@ func (g *gathering) due() (p *Stage, lacks int) {
 	if p = g.at.Load(); p == nil || p.defers() {
 		return nil, 0
 	}
-	return p, int(p.acquires.Load()) - p.usable()
+	return p, int(p.acquires.Load()) - p.usable() + int(p.gathering.inHand.Load())
 }
 
 // contributeLocked sends free places to the sibling whose turn it is.

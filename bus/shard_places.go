@@ -310,6 +310,7 @@ func (s *Stage) noteNeedLocked() {
 		if next := d.ledger.Next(); next != nil {
 			need = next.Wanted()
 		}
+		storeChanged(&s.gathering.inHand, d.ledger.Unspent())
 	}
 	storeChanged(&s.needs, need)
 }
