@@ -16,6 +16,7 @@ import (
 // ProducerConfig configures a producer of a stage whose full policy is Credit. The zero value
 // is valid. In sharded mode the settings apply across all shards, but they do not win the
 // producer credits for a shard that has enough work while another shard would run out of work.
+// While an Acquire of several credits waits, they apply only within each shard.
 type ProducerConfig struct {
 	// Weight is the producer's share of the credits while there are too few for everyone: twice
 	// the weight gives twice the rate. Default 1, at most 1000. It counts only while the
