@@ -124,3 +124,36 @@ func TestAdviceSaysThatTheLoadIsRetries(t *testing.T) {
 		require.NotContains(t, after(nil), "retries")
 	})
 }
+
+// adviceUnder is the advice for a stage with two handlers, after half a minute of 50 publishes a second.
+func adviceUnder(t *testing.T, of bus.Config, c bus.StageConfig, h bus.Handler, deadline time.Duration) (got api.Advice) {
+	t.Helper()
+	bustest.Run(t, of, func(t *testing.T, b *bus.Bus) {
+		c.Concurrency, c.Capacity, c.Blocking = 2, 100, true
+		s := bustest.Stage(t, b, "store", c, h)
+		bustest.Start(t, b)
+		a := newAPI(t, b, tune.Options{})
+		defer a.Close()
+		for range 1500 {
+			e := &bus.Envelope{}
+			if deadline > 0 {
+				e.SetDeadline(time.Now().Add(deadline))
+			}
+			_ = s.TryPublish(e) // it may be overloaded
+			time.Sleep(20 * time.Millisecond)
+		}
+		time.Sleep(7 * time.Millisecond)
+		got = fetch[api.Advice](t, a, "/v1/stages/store/advice")
+		bustest.Drain(t, b)
+	})
+	return got
+}
+
+// In an overload each call begins just before its deadline.
+func TestCallsThatAreLateAndComeBackDoNotHang(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		got := adviceUnder(t, bus.Config{Shards: shards}, bus.StageConfig{}, tenthOfASecond, 505*time.Millisecond)
+		assert.InDelta(t, 5, got.Load, .1)
+		assert.NotContains(t, got.Why, "hang")
+	}
+}

@@ -327,3 +327,15 @@ func TestAJournalThatFailsIsNotHealthy(t *testing.T) {
 	p.shows("Healthy")
 	p.shows("failed to record since the start: 12")
 }
+
+// In an overload each call begins just before its deadline.
+func TestCallsThatAreLateAndComeBackDoNotHang(t *testing.T) {
+	t.Parallel()
+	p := openPage(t, serveUI(t, newShop(t).bus, tune.Options{Open: true}))
+	p.with("health.js", `window.titles = [["80ms", "100ms"], ["3s", "100ms"], ["40s", "60s"]].map(([age, p99]) => {
+		const stages = [{ name: "pay", stuck: 2, oldest_in_flight: age, service: { count: 900, p99 } }];
+		const rates = new Map(["", "pay"].map((n) => [n, { known: true, out: 20, letters: 0, refused: [], dropped: [{ why: "expired" }], droppedSum: 30 }]));
+		return m.overall({ now: { bus: {}, stages }, rates, latest: {} }).title.replace(/\s/g, " ");
+	});`)
+	assert.Equal(t, []string{"60 % of the work fails", "Handlers of pay hang", "Handlers of pay hang"}, evaluate[[]string](p, "titles"))
+}

@@ -125,10 +125,15 @@ func ended(old, now *Mark) (mean time.Duration, n uint64) {
 }
 
 // held is how many calls are known to hang: those over their limit, or all while short ones neither begin nor end.
+// Short calls of the usual age do not, whatever their limit: in an overload each may begin just before its deadline.
 func held(old, now *Mark, service time.Duration) int {
 	n := max(0, min(now.Stuck, now.InFlight))
-	if service < now.At.Sub(old.At)/shortCall && now.Ended == old.Ended && now.Calls == old.Calls {
+	short := service < now.At.Sub(old.At)/shortCall
+	if short && now.Ended == old.Ended && now.Calls == old.Calls {
 		return max(n, min(old.InFlight, now.InFlight)) // the rest may just have begun
+	}
+	if short && now.Running > 0 && now.Running <= 2*service.Seconds()*float64(now.InFlight) {
+		return 0
 	}
 	return n
 }

@@ -31,10 +31,10 @@ export function judge(s, r, point, held = []) {
       ? `A handler has held up shard ${held[0].shard} for ${time(secs)}. All that has its keys there waits, in every stage.`
       : `Handlers have held up ${held.length} shards, one for ${time(secs)}. All that has its keys there waits, in every stage.`, 1e7);
   }
-  if (s.stuck) note('bad', `${plural(s.stuck, 'handler')} cancelled or over the time limit, and not back.`, 1e6);
+  if (hangs(s)) note('bad', `${plural(s.stuck, 'handler')} cancelled or over the time limit, and not back.`, 1e6);
   const still = standsStill(s, r);
   if (still) note('warn', `Nothing is started, and work has waited for ${time(s.oldest_waiting)}.${whoHolds(s)}`, 1e5);
-  const straggles = Boolean(s.straggler) && !s.stuck && !still && !held.length; // else it has been said
+  const straggles = Boolean(s.straggler) && !hangs(s) && !still && !held.length; // else it has been said
   if (straggles) note('warn', straggler(s), 1e4);
   // Hops and publishers wait for a moment in a healthy bus, too: one look does not tell.
   if (s.waiters && !r.newWaiters) note('warn', `${plural(s.waiters, 'publisher')} ${s.waiters === 1 ? 'waits' : 'wait'} for ${s.full === 'credit' ? 'credits, or for room in a later stage' : 'room'}.`, s.waiters);
@@ -48,6 +48,10 @@ export function judge(s, r, point, held = []) {
   notes.sort((a, b) => rank[b.level] - rank[a.level] || b.weight - a.weight);
   return { level: notes[0]?.level ?? 'ok', notes, still, straggles, ...loadOf(s, busyOf(s, point)), refuses: forLoad, weight: notes[0]?.weight ?? 0 };
 }
+
+// hangs leaves out calls that are over their limit and yet short, and of the usual age: in an overload each
+// may begin just before its deadline.
+const hangs = (s) => s.stuck > 0 && !(s.service.count && seconds(s.oldest_in_flight) < Math.min(10, 2 * seconds(s.service.p99)));
 
 // delays says what a stage waits for that is not due.
 function delays(s) {
@@ -185,7 +189,7 @@ function headline(bus, r, troubled, held) {
   if (refused > 0) return { level: 'bad', title: `Refuses ${share(refused / (refused + r.in))} of the load` };
   const off = bad.filter((x) => x.s.suspended);
   if (off.length) return { level: 'bad', title: off.length === 1 ? `${off[0].s.name} is suspended` : `${count(off.length)} stages are suspended` };
-  const hung = bad.find((x) => x.s.stuck);
+  const hung = bad.find((x) => hangs(x.s));
   if (hung) return { level: 'bad', title: `Handlers of ${hung.s.name} hang` };
   const still = troubled.find((x) => x.health.still && !x.s.parked); // else it waits for a later one
   if (still) return { level: bad.length ? 'bad' : 'warn', title: `${still.s.name} stands still` };
