@@ -1,6 +1,7 @@
 package tune
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -37,7 +38,8 @@ type past struct {
 	at      time.Time
 	wait    bus.Timing
 	refused [reason.Count]uint64
-	retried uint64
+
+	retried, failed, lapsed uint64
 }
 
 // since returns the load since the earlier mark, and what has been added to that mark's past.
@@ -45,7 +47,7 @@ func (k *look) since(s *bus.StageStats) (l offered.Load, added past) {
 	l = k.load.Since(markOf(s))
 	k.pasts = slices.DeleteFunc(k.pasts, func(p past) bool { return !k.load.Keeps(p.at) })
 	if k.load.Keeps(s.At) && !slices.ContainsFunc(k.pasts, func(p past) bool { return p.at.Equal(s.At) }) {
-		k.pasts = append(k.pasts, past{s.At, s.Wait, s.Refused, s.Retried})
+		k.pasts = append(k.pasts, past{s.At, s.Wait, s.Refused, s.Retried, s.Nacked, s.Lapsed})
 	}
 	old := &k.pasts[0]
 	for i := range k.pasts {
@@ -53,9 +55,10 @@ func (k *look) since(s *bus.StageStats) (l offered.Load, added past) {
 			old = &k.pasts[i]
 		}
 	}
-	added = past{old.at, s.Wait.Since(&old.wait), s.Refused, s.Retried - min(old.retried, s.Retried)}
+	rise := func(from, to uint64) uint64 { return to - min(from, to) }
+	added = past{old.at, s.Wait.Since(&old.wait), s.Refused, rise(old.retried, s.Retried), rise(old.failed, s.Nacked), rise(old.lapsed, s.Lapsed)}
 	for i, n := range old.refused {
-		added.refused[i] -= min(n, added.refused[i])
+		added.refused[i] = rise(n, s.Refused[i])
 	}
 	return l, added
 }
@@ -70,7 +73,7 @@ func (a *API) getAdvice(c *call) (any, *api.Problem) {
 	a.readings.lookAt(s, func(now *bus.StageStats) { st = *now })
 	load, lately := a.lookBack(&st)
 	out := advise(&st, load)
-	out.Why += mostlyRetries(load, lately.retried) + a.heldUp(&st)
+	out.Why += inVain(load, &lately) + a.heldUp(&st)
 	addCredits(&out, &st, s.Config().Credit.Window)
 	if lately.refused[reason.NoCredit] > 0 || st.Waiters > 0 {
 		out.Why += unspent(wireCredits(s))
@@ -87,13 +90,19 @@ func (a *API) getAdvice(c *call) (any, *api.Problem) {
 	return out, nil
 }
 
-// mostlyRetries is what advice says if the load is of the stage's own making: more handlers would only fail faster.
-func mostlyRetries(l offered.Load, retried uint64) string {
-	arrivals := l.Arrivals * l.Span.Seconds()
-	if arrivals <= 0 || 2*float64(retried) <= arrivals {
+// inVain is what advice says if the load is of the stage's own making, or comes to nothing: more handlers would only fail faster.
+func inVain(l offered.Load, lately *past) string {
+	calls := l.Calls * l.Span.Seconds()
+	return mostOf(lately.retried, l.Arrivals*l.Span.Seconds(), "arrivals are retries") +
+		cmp.Or(mostOf(lately.lapsed, calls, "leases run out before consumers settle them"), mostOf(lately.failed, calls, "calls fail"))
+}
+
+// mostOf tells the share that n has of all, if that is more than half.
+func mostOf(n uint64, all float64, what string) string {
+	if all <= 0 || 2*float64(n) <= all {
 		return ""
 	}
-	return fmt.Sprintf("; %.0f%% of the arrivals are retries", 100*min(1, float64(retried)/arrivals))
+	return fmt.Sprintf("; %.0f%% of the %s", 100*min(1, float64(n)/all), what)
 }
 
 // notByConcurrency says why the setting concurrency does nothing for a stage, if that is so.

@@ -157,3 +157,32 @@ func TestCallsThatAreLateAndComeBackDoNotHang(t *testing.T) {
 		assert.NotContains(t, got.Why, "hang")
 	}
 }
+
+// Handlers that all run into their timeout are as busy as those of a stage that is too small.
+func TestAdviceSaysThatMostCallsFail(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		of := bus.Config{Shards: shards}
+		got := adviceUnder(t, of, bus.StageConfig{HandlerTimeout: time.Second / 10}, func(ctx context.Context, _ *bus.Envelope) error {
+			<-ctx.Done()
+			return ctx.Err()
+		}, 0)
+		assert.Contains(t, got.Why, "100% of the calls fail")
+		assert.NotContains(t, adviceUnder(t, of, bus.StageConfig{}, tenthOfASecond, 0).Why, "fail")
+	}
+}
+
+func TestAdviceSaysThatLeasesRunOut(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "store", bus.StageConfig{Pull: true, Lease: time.Second}, nil)
+		bustest.Start(t, b)
+		a := newAPI(t, b, tune.Options{})
+		defer a.Close()
+		for range 15 {
+			require.NoError(t, s.Publish(t.Context(), &bus.Envelope{}))
+			_, err := s.Receive(t.Context())
+			require.NoError(t, err)
+			time.Sleep(1900 * time.Millisecond)
+		}
+		require.Contains(t, fetch[api.Advice](t, a, "/v1/stages/store/advice").Why, "100% of the leases run out")
+	})
+}
