@@ -9,6 +9,7 @@ import (
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/internal/offered"
 	"github.com/sedabus/seda/reason"
+	"github.com/sedabus/seda/shedder"
 	"github.com/sedabus/seda/tune/api"
 )
 
@@ -73,6 +74,7 @@ func (a *API) getAdvice(c *call) (any, *api.Problem) {
 	a.readings.lookAt(s, func(now *bus.StageStats) { st = *now })
 	load, lately := a.lookBack(&st)
 	out := advise(&st, load)
+	out.Why += mostOf(lately.refused[reason.Rate], load.Arrivals*load.Span.Seconds(), "arrivals are above a rate limit, which more handlers do not raise")
 	out.Why += inVain(load, &lately) + a.heldUp(&st)
 	addCredits(&out, &st, s.Config().Credit.Window)
 	if lately.refused[reason.NoCredit] > 0 || st.Waiters > 0 {
@@ -86,8 +88,20 @@ func (a *API) getAdvice(c *call) (any, *api.Problem) {
 	if last := s.ShedderState().Last; last.Rule != "" {
 		out.LastRefused = string(last.Rule)
 		out.RefusedLimit, out.RefusedValue = finite(last.Limit), finite(last.Value)
+		out.Why += ofShedder(s.Shedder(), &out, lately.refused[reason.Shed] > 0)
 	}
 	return out, nil
+}
+
+// ofShedder is what advice says if the rule that it names for a shedder is not enforced, or does not yield to more handlers.
+func ofShedder(s *shedder.Shedder, a *api.Advice, sheds bool) string {
+	switch {
+	case !s.Sheds():
+		return "; its shedder refuses nothing: it only observes, or is off"
+	case sheds && a.LastRefused == string(shedder.RuleFixed) && a.RefusedLimit <= float64(a.Concurrency):
+		return fmt.Sprintf("; its shedder lets in no more than %.0f at a time, so that more handlers do not help", a.RefusedLimit)
+	}
+	return ""
 }
 
 // inVain is what advice says if the load is of the stage's own making, or comes to nothing: more handlers would only fail faster.

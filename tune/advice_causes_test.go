@@ -12,6 +12,8 @@ import (
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/bustest"
 	"github.com/sedabus/seda/retry"
+	"github.com/sedabus/seda/shedder"
+	"github.com/sedabus/seda/shedder/rate"
 	"github.com/sedabus/seda/tune"
 	"github.com/sedabus/seda/tune/api"
 )
@@ -126,10 +128,15 @@ func TestAdviceSaysThatTheLoadIsRetries(t *testing.T) {
 }
 
 // adviceUnder is the advice for a stage with two handlers, after half a minute of 50 publishes a second.
-func adviceUnder(t *testing.T, of bus.Config, c bus.StageConfig, h bus.Handler, deadline time.Duration) (got api.Advice) {
+func adviceUnder(t *testing.T, of bus.Config, c bus.StageConfig, h bus.Handler, deadline time.Duration, shed ...shedder.Config) (got api.Advice) {
 	t.Helper()
 	bustest.Run(t, of, func(t *testing.T, b *bus.Bus) {
 		c.Concurrency, c.Capacity, c.Blocking = 2, 100, true
+		if len(shed) > 0 {
+			var err error
+			c.Shedder, err = shedder.New(shed[0])
+			require.NoError(t, err)
+		}
 		s := bustest.Stage(t, b, "store", c, h)
 		bustest.Start(t, b)
 		a := newAPI(t, b, tune.Options{})
@@ -185,4 +192,24 @@ func TestAdviceSaysThatLeasesRunOut(t *testing.T) {
 		}
 		require.Contains(t, fetch[api.Advice](t, a, "/v1/stages/store/advice").Why, "100% of the leases run out")
 	})
+}
+
+func TestAdviceSaysWhatTheShedderHasToDoWithIt(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		why := func(c shedder.Config) string {
+			return adviceUnder(t, bus.Config{Shards: shards}, bus.StageConfig{}, tenthOfASecond, 0, c).Why
+		}
+		fixed := func(limit int) shedder.Config {
+			p, err := shedder.NewFixed(limit)
+			require.NoError(t, err)
+			return shedder.Config{Policy: p}
+		}
+		five, err := rate.New(rate.Config{Rate: 5, Burst: 2})
+		require.NoError(t, err)
+		assert.Contains(t, why(shedder.Config{Policy: five}), "90% of the arrivals are above a rate limit")
+		assert.Contains(t, why(fixed(2)), "its shedder lets in no more than 2 at a time")
+		assert.Contains(t, why(shedder.Config{Mode: shedder.Observe}), "its shedder refuses nothing")
+		assert.NotContains(t, why(fixed(20)), "shedder")
+		assert.NotContains(t, why(shedder.Config{}), "shedder")
+	}
 }
