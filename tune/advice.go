@@ -76,6 +76,10 @@ func (a *API) getAdvice(c *call) (any, *api.Problem) {
 	out := advise(&st, load)
 	out.Why += mostOf(lately.refused[reason.Rate], load.Arrivals*load.Span.Seconds(), "arrivals are above a rate limit, which more handlers do not raise")
 	out.Why += inVain(load, &lately) + a.heldUp(&st)
+	if call := a.hangs.journalCall().Round(time.Microsecond); call > 0 && load.Calls > 0 && 2*call >= load.Service {
+		out.Journal = call.String()
+		out.Why += "; the journal is always busy and takes about " + out.Journal + " a call: the wait for it counts as service"
+	}
 	addCredits(&out, &st, s.Config().Credit.Window)
 	if lately.refused[reason.NoCredit] > 0 || st.Waiters > 0 {
 		out.Why += unspent(wireCredits(s))

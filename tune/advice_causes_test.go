@@ -213,3 +213,23 @@ func TestAdviceSaysWhatTheShedderHasToDoWithIt(t *testing.T) {
 		assert.NotContains(t, why(shedder.Config{}), "shedder")
 	}
 }
+
+// The wait for the journal counts as time of the handlers, which then look slow.
+func TestAdviceSaysThatTheJournalIsSlow(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		with := func(journal, handler time.Duration) api.Advice {
+			of := bus.Config{Shards: shards, Journal: &waitingJournal{func() { time.Sleep(journal) }}}
+			return adviceUnder(t, of, bus.StageConfig{Batch: 1}, func(context.Context, *bus.Envelope) error {
+				time.Sleep(handler)
+				return nil
+			}, 0)
+		}
+		got := with(70*time.Millisecond, 2*time.Millisecond)
+		assert.Contains(t, got.Why, "the journal is always busy")
+		call, err := time.ParseDuration(got.Journal)
+		require.NoError(t, err)
+		assert.InDelta(t, .07, call.Seconds(), .02)
+		assert.NotContains(t, with(21*time.Millisecond, 200*time.Millisecond).Why, "journal")
+		assert.NotContains(t, with(0, 2*time.Millisecond).Why, "journal")
+	}
+}

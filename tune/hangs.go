@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/internal/offered"
 )
 
 // hangsAfter is how long a standstill has been seen before it is reported.
@@ -16,7 +17,17 @@ type hangWatch struct {
 	mu struct {
 		sync.Mutex
 		journal, callback standstill
+		busy              []journalLook // the latest readings in a row that found a call of the journal
 	}
+}
+
+// busyLooks is how many readings in a row must find a call of the journal for that to be no chance.
+const busyLooks = 4
+
+type journalLook struct {
+	at       time.Time
+	returned uint64
+	running  int
 }
 
 // standstill is a count that has not moved although work waits. Its zero value is none.
@@ -48,6 +59,28 @@ func (w *hangWatch) note(s *bus.Stats) {
 	defer w.mu.Unlock()
 	w.mu.journal.note(s.At, s.JournalCalls, s.JournalRunning)
 	w.mu.callback.note(s.At, s.CallbacksBegun, s.CallbacksPending)
+	if s.JournalRunning == 0 {
+		w.mu.busy = nil
+		return
+	}
+	w.mu.busy = append(w.mu.busy[max(0, len(w.mu.busy)+1-busyLooks):], journalLook{s.At, s.JournalCalls, s.JournalRunning})
+}
+
+// journalCall returns the mean time of a call of a journal that is always busy and does not hang; else 0.
+// Nothing times these calls, so it goes by Little's law.
+func (w *hangWatch) journalCall() time.Duration {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	looks := w.mu.busy
+	if len(looks) < busyLooks || looks[busyLooks-1].returned == looks[busyLooks-2].returned {
+		return 0
+	}
+	running := 0
+	for _, l := range looks {
+		running += l.running
+	}
+	first, last := looks[0], looks[busyLooks-1]
+	return offered.Mean(float64(running)/busyLooks*last.at.Sub(first.at).Seconds(), last.returned-first.returned)
 }
 
 // in returns since when each hangs in a reading; nil for one that does not.

@@ -247,6 +247,10 @@ type Advice struct {
 	// fixed window lets run. for_80 may be higher.
 	Credits int `json:"credits,omitempty"`
 
+	// Journal is roughly how long a call of the journal takes, if that is half of service or more and the
+	// journal has been busy at each look for 15 seconds. The wait for it counts as time of the handlers.
+	Journal string `json:"journal,omitempty"`
+
 	Refused     map[string]uint64 `json:"refused,omitempty"` // refused publishes, by reason
 	LastRefused string            `json:"last_refused"`      // the rule behind the shedder's latest refusal, however old
 	// RefusedLimit is that rule's limit: a number of envelopes, or envelopes a second for fair_share and the rate

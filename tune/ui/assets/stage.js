@@ -73,6 +73,7 @@ function Advice({ advice: a, of: { s, cause, serves = 1 }, set }) {
   const better = want > s.concurrency && a.utilisation > 0.85;
   const most = Math.min(want, a.credits ?? want);
   return html`<p class="advice">${plural(s.concurrency, 'handler')}, busy ${share(a.utilisation)} of the time with ${time(a.service)} a call.
+    ${a.journal && ` That includes the wait for the journal, which is always busy and takes about ${time(a.journal)}.`}
     ${better && html` For all that is offered${serves > 1 && ', with what is refused before it'}, <b>${want}</b> would be busy 80 %.`}
     ${better && most < want && ` Each call holds a credit, so no more than ${most} run until the window or the queue capacity is raised.`}
     ${better && most > s.concurrency && canWrite() && html` <button onClick=${() => set(most)}>Try ${most}</button>`}</p>`;
