@@ -339,3 +339,18 @@ func TestCallsThatAreLateAndComeBackDoNotHang(t *testing.T) {
 	});`)
 	assert.Equal(t, []string{"60 % of the work fails", "Handlers of pay hang", "Handlers of pay hang"}, evaluate[[]string](p, "titles"))
 }
+
+// No handler is busy then, and those that wait for it have the greater troubles.
+func TestAStageThatStartsNothingIsNamedAsWhatHoldsOthersUp(t *testing.T) {
+	t.Parallel()
+	p := openPage(t, serveUI(t, newShop(t).bus, tune.Options{Open: true}))
+	p.with("health.js", `window.causes = [
+		["next_stage", { waits_for: "delays", depth: 10, delayed: 10 }], ["subscribers", { waits_for: "resume", suspended: true, depth: 10 }],
+		["next_stage", { waits_for: "resume", suspended: true, depth: 0 }], ["max_handlers", { waits_for: "delays", depth: 10, delayed: 10 }],
+	].map(([waits_for, back]) => {
+		const stages = [{ name: "front", waits_for }, { name: "middle" }, { name: "back", ...back }].map((s) => ({ service: {}, concurrency: 4, capacity: 10, ...s }));
+		const rates = new Map(["", "front", "middle", "back"].map((n) => [n, { in: 0, refused: n === "front" ? [{ why: "full", rate: 50 }] : [], dropped: [] }]));
+		return m.overall({ now: { bus: {}, stages }, rates, latest: {}, graph: { edges: [{ from: "front", to: "middle" }, { from: "middle", to: "back" }] } }).stages[0].cause;
+	});`)
+	assert.Equal(t, []string{"back", "back", "", ""}, evaluate[[]string](p, "causes"))
+}

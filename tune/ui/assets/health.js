@@ -129,14 +129,17 @@ function loadOf(s, busy) {
 const enough = 1000; // calls, for shares of shards and keys to mean something
 
 // bottleneck finds what holds a refusing stage up when its own handlers have time:
-// the busiest stage that gets its work.
-function bottleneck(name, graph, stages) {
-  const seen = new Set([name]);
+// the busiest stage that gets its work, or else one in which work is stopped.
+function bottleneck(s, graph, stages) {
+  const seen = new Set([s.name]);
   for (const from of seen) for (const e of graph.edges) if (e.from === from && e.kind !== 'letter') seen.add(e.to);
   let worst = null;
   for (const x of stages) if (seen.has(x.s.name) && x.health.busy > (worst?.health.busy ?? tight)) worst = x;
+  if (['next_stage', 'subscribers'].includes(s.waits_for)) worst ??= stages.find((x) => seen.has(x.s.name) && x.s.depth && stopped(x.s));
   return worst?.s.name ?? '';
 }
+
+const stopped = (s) => ['resume', 'delays'].includes(s.waits_for);
 
 const long = 2; // seconds for which a shard may stand still before that is the first thing to say
 
@@ -159,14 +162,14 @@ export function overall(model) {
   }));
   for (const x of stages) {
     if (!(x.health.refuses > 0) || ['credits', 'delays'].includes(x.s.waits_for)) continue; // its notes say why
-    if (x.health.busy < tight) x.cause = bottleneck(x.s.name, model.graph, stages);
+    if (x.health.busy < tight) x.cause = bottleneck(x.s, model.graph, stages);
     else x.health.notes.splice(1, 0, { level: 'warn', text: `It is the bottleneck: ${x.health.workers}.`, weight: 0 });
     const at = x.cause && stages.find((y) => y.s.name === x.cause);
     if (!at) continue;
     at.serves = Math.max(at.serves ?? 1, 1 + x.health.refuses / Math.max(x.r.in, 0.1));
     if (at.health.level === 'ok') at.health.level = 'warn';
     at.health.weight = Math.max(at.health.weight, x.health.refuses); // it is what has to be mended, and only the first are shown
-    if (at.health.notes.some((n) => n.bottleneck)) continue;
+    if (at.health.busy < tight || at.health.notes.some((n) => n.bottleneck)) continue; // of one that is stopped its notes say why
     at.health.notes.splice(at.health.level === 'bad' ? 1 : 0, 0, { bottleneck: true, level: 'warn', text: `The bottleneck: ${at.health.workers}.`, weight: 0 });
   }
   const troubled = stages.filter((x) => x.health.level !== 'ok')
