@@ -233,3 +233,22 @@ func TestAdviceSaysThatTheJournalIsSlow(t *testing.T) {
 		assert.NotContains(t, with(0, 2*time.Millisecond).Why, "journal")
 	}
 }
+
+// The subscriber is idle from then on, and the topic completes all its work.
+func TestATopicSaysThatItHasDetachedASubscriber(t *testing.T) {
+	for _, shards := range []int{0, 2} {
+		bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+			news := bustest.Stage(t, b, "news", bus.StageConfig{Delivery: bus.PubSub}, nil)
+			_, err := news.Subscribe("mail", bus.StageConfig{Capacity: 2, Blocking: true}, bus.LagDetach, tenthOfASecond)
+			require.NoError(t, err)
+			bustest.Start(t, b)
+			a := newAPI(t, b, tune.Options{})
+			defer a.Close()
+			for range 20 {
+				require.NoError(t, news.Publish(t.Context(), &bus.Envelope{}))
+			}
+			time.Sleep(time.Second)
+			require.EqualValues(t, 1, fetch[api.StageDetail](t, a, "/v1/stages/news").Stage.Detached)
+		})
+	}
+}

@@ -100,7 +100,7 @@ func (a *API) wireStage(s *bus.StageStats) api.Stage {
 		Depth: s.Depth, InFlight: s.InFlight, Delayed: s.Delayed, Postponed: s.Postponed, Parked: s.Parked, Waiters: s.Waiters, Stuck: s.Stuck, Running: s.InFlightSeconds,
 		Accepted: s.Accepted, Entered: s.Entered, Hopped: s.Hopped, Completed: s.Completed, Lettered: s.DeadLettered,
 		Abandoned: s.Abandoned, Dropped: byReason(&s.Dropped), Refused: byReason(&s.Refused),
-		Delivered: s.Delivered, Nacked: s.Nacked, Retried: s.Retried,
+		Delivered: s.Delivered, Nacked: s.Nacked, Retried: s.Retried, Detached: s.Detached,
 		OldestWait: s.OldestWaiting.String(), OldestCall: s.OldestInFlight.String(), Wait: wireTiming(&s.Wait), Service: wireTiming(&s.Service),
 		BehindKeys: s.BehindKeys, Straggler: straggles(s),
 	}

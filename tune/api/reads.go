@@ -51,6 +51,7 @@ type Stage struct {
 	Delivered  uint64            `json:"delivered"`
 	Nacked     uint64            `json:"nacked"`
 	Retried    uint64            `json:"retried"`
+	Detached   uint64            `json:"detached,omitempty"` // subscribers that this topic has detached because they were full
 	OldestWait string            `json:"oldest_waiting"`
 	Running    float64           `json:"in_flight_seconds,omitempty"` // the total age of the calls in progress, which service does not include yet
 	OldestCall string            `json:"oldest_in_flight,omitempty"`  // the age of the oldest call or delivery in progress

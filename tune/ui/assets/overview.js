@@ -61,6 +61,7 @@ function Verdict({ all }) {
   const r = model.rates.get('');
   const old = !model.link.up; // nobody knows what is now
   const lasted = (since) => time((Date.parse(model.now.at) - Date.parse(since)) / 1000);
+  const detaching = model.now.stages.filter((s) => s.detached).map((s) => s.name);
   const busy = bus.max_handlers ? `${count(bus.handlers)} of ${count(bus.max_handlers)}` : count(bus.handlers);
   return html`<section class=${'verdict ' + (old ? '' : all.level)} aria-label="Verdict">
     <div><h2>${old ? 'Last known: ' : all.level && html`<${Mark} level=${all.level} />`}${all.title}</h2>
@@ -74,6 +75,7 @@ function Verdict({ all }) {
     </dl>
     ${bus.journal_hangs_since && html`<p>No call of the journal has returned for ${lasted(bus.journal_hangs_since)}. Look at what it writes to. More handlers do not help.</p>`}
     ${bus.journal_errors && html`<p>Entries that the journal has failed to record since the start: ${count(bus.journal_errors)}. After a restart, their work may be done again.</p>`}
+    ${detaching.length > 0 && html`<p>Topics that have detached a subscriber since the start: ${detaching.join(', ')}. It gets no more copies unless it subscribes again.</p>`}
     ${bus.callback_hangs_since && html`<p>A completion callback (OnDone) has not returned for ${lasted(bus.callback_hangs_since)}, and others wait behind it.</p>`}
     ${bus.callbacks_behind && html`<p>${count(bus.callbacks_behind)} completion callbacks (OnDone) wait for a slow one. More handlers do not help.</p>`}
     <a href="#/bus">Limits of the bus</a>${bus.shedding_off && html`<span class="owner"> All shedding is off.</span>`}</div>

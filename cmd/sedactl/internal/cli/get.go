@@ -196,6 +196,7 @@ func troubleLines(s *api.Stage) (lines []table.Line) {
 	say(s.Parked > 0, "%s parked: the next stage is full, or its shedder or credits let no more in; sedactl advice shows which stage is too busy", counted(s.Parked, "done here is", "done here are"))
 	why := reading.HeldUp(s)
 	say(why != "", "%s", why)
+	say(s.Detached > 0, "%s detached for lagging since the start; sedactl graph shows who gets no more copies", counted(int(s.Detached), "subscriber was", "subscribers were"))
 	lacking := "room"
 	if s.Full == "credit" {
 		lacking = "credits, or for room in a later stage"

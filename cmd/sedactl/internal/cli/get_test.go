@@ -283,3 +283,10 @@ func TestTheAgentFailsWhereTheConcurrencyDoesNothing(t *testing.T) {
 		assert.Contains(t, got.errors, "take it out of the policy", kind)
 	}
 }
+
+func TestADetachedSubscriberIsTold(t *testing.T) {
+	t.Parallel()
+	lines := troubleLines(&api.Stage{Name: "news", Detached: 1})
+	require.Len(t, lines, 1)
+	require.Contains(t, lines[0].String(), "news: 1 subscriber was detached")
+}
