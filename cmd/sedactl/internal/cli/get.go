@@ -211,7 +211,7 @@ func troubleLines(s *api.Stage) (lines []table.Line) {
 func longWaitFor(s *api.Stage) string {
 	switch {
 	case s.WaitsFor == api.WaitsForConsumers:
-		return "; consumers do not ask for it"
+		return "; its consumers do not keep up, or there are none"
 	case s.WaitsFor == api.WaitsForKeys && s.InFlight == 0 && s.Delayed > s.Postponed:
 		return "; work stands behind retries of its keys"
 	case s.WaitsFor == api.WaitsForKeys && s.BehindKeys > 0 && !s.Straggler:

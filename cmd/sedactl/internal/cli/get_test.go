@@ -81,7 +81,7 @@ func TestAStageSaysWhatIsNotDue(t *testing.T) {
 func TestALongWaitIsToldWithItsCause(t *testing.T) {
 	t.Parallel()
 	for want, s := range map[string]api.Stage{
-		"consumers do not ask":       {WaitsFor: api.WaitsForConsumers},
+		"consumers do not keep up":   {WaitsFor: api.WaitsForConsumers},
 		"behind retries of its keys": {WaitsFor: api.WaitsForKeys, Delayed: 1, BehindKeys: 99},
 		"behind calls of its keys":   {WaitsFor: api.WaitsForKeys, InFlight: 1, BehindKeys: 99},
 	} {
