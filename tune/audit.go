@@ -2,12 +2,14 @@ package tune
 
 import (
 	"fmt"
+	"log/slog"
 	"net/http"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/internal/clock"
 	"github.com/sedabus/seda/tune/api"
 )
@@ -19,6 +21,7 @@ const maxUnaudited = 1000
 // log that hangs must not hold the kill switch up.
 type auditor struct {
 	audit  func(api.Entry)
+	bus    *bus.Bus
 	clock  *clock.Clock
 	closed atomic.Bool // the API is: no flush is to come
 
@@ -55,7 +58,6 @@ func (u *auditor) add(e api.Entry) {
 // tell starts its successor however Audit ends.
 func (u *auditor) tell(first *unaudited) {
 	defer func() {
-		_ = recover() // an audit hook that panics undoes nothing
 		u.mu.Lock()
 		defer u.mu.Unlock()
 		close(first.done)
@@ -64,7 +66,7 @@ func (u *auditor) tell(first *unaudited) {
 			go u.tell(u.mu.queue[0]) // ends with Audit
 		}
 	}()
-	u.audit(first.entry)
+	contain(u.bus, "audit", slog.Uint64("seq", first.entry.Seq), func() { u.audit(first.entry) })
 }
 
 // waiting returns how many entries Audit has not returned from, and the oldest and the latest of them.

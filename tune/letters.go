@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"log/slog"
 	"net/http"
 	"strconv"
 	"strings"
@@ -230,17 +231,15 @@ func (a *API) getContent(c *call) (any, *api.Problem) {
 // reveal asks the embedder; if that panics, or what it returns does when it is to be
 // JSON, nothing is shown.
 func (a *API) reveal(l bus.Letter) (payload json.RawMessage, headers map[string]string) {
-	defer func() {
-		if recover() != nil {
-			payload, headers = nil, nil
+	contain(a.bus, "reveal", slog.Uint64("id", l.ID), func() {
+		shown, with := a.opt.Reveal(l)
+		raw, err := json.Marshal(shown)
+		if shown == nil || err != nil || len(raw) > maxContent {
+			raw = nil
 		}
-	}()
-	shown, headers := a.opt.Reveal(l)
-	raw, err := json.Marshal(shown)
-	if shown == nil || err != nil || len(raw) > maxContent {
-		raw = nil
-	}
-	return raw, headers
+		payload, headers = raw, with
+	})
+	return payload, headers
 }
 
 // sizeOf is the size in bytes of a payload that has one, else -1.

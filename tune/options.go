@@ -84,7 +84,7 @@ type Options struct {
 	Payloads []string
 	// Reveal returns what may be shown of a dead letter: a payload that can be encoded as JSON
 	// (nil for none), and headers. If Reveal is nil or panics, only the payload's type and size
-	// are shown. It may be called concurrently.
+	// are shown; a panic goes to the bus's Logger. It may be called concurrently.
 	Reveal func(bus.Letter) (payload any, headers map[string]string)
 	// Open lets everybody write, and see what Reveal shows. It is meant for a unix socket or a
 	// single-user machine, and cannot be combined with any credentials.
@@ -102,8 +102,9 @@ type Options struct {
 	// the others; default 100, with bursts of twice as many.
 	WritesPerSecond float64
 	// Audit is called with each entry of the history, after the change that it describes. The
-	// calls are made one at a time and in order, on a separate goroutine, and panics are
-	// recovered. A write is answered after Audit has returned, unless Audit is a second behind.
+	// calls are made one at a time and in order, on a separate goroutine. Each panic is
+	// recovered and goes to the bus's Logger with the entry's Seq; the call is not repeated.
+	// A write is answered after Audit has returned, unless Audit is a second behind.
 	// While 1,000 entries are waiting for it, all writes are refused except those of the kill
 	// switch, renewals that change nothing, and resumptions.
 	Audit func(api.Entry)
@@ -175,7 +176,7 @@ func New(b *bus.Bus, o Options) (*API, error) {
 	if err := a.prepare(o); err != nil {
 		return nil, err
 	}
-	a.auditor.audit, a.auditor.clock, a.recorded = o.Audit, a.clock, a.auditor.add
+	a.auditor.audit, a.auditor.bus, a.auditor.clock, a.recorded = o.Audit, b, a.clock, a.auditor.add
 	a.mu.res = map[string]*state{}
 	a.mu.held = map[heldKey]heldUntil{}
 	a.mu.writes = map[string]*rate.Limiter{}
