@@ -48,3 +48,24 @@ func TestAShedderIsSeenWhateverItsPolicyReports(t *testing.T) {
 		})
 	}
 }
+
+// undecided is a policy that panics when it is asked about work.
+type undecided struct{ shedder.Passive }
+
+func (undecided) Admit(*shedder.Request) shedder.Verdict { panic("no answer") }
+
+func TestAPolicyThatLetsEverythingInByPanickingIsSeen(t *testing.T) {
+	bustest.Run(t, bus.Config{Name: "a"}, func(t *testing.T, b *bus.Bus) {
+		sh, err := shedder.New(shedder.Config{Policy: undecided{}})
+		require.NoError(t, err)
+		s, err := b.Stage("s", bus.StageConfig{Shedder: sh})
+		require.NoError(t, err)
+		bustest.Start(t, b)
+		reg := prometheus.NewPedanticRegistry()
+		require.NoError(t, metrics.Register(reg, metrics.Options{}, b))
+		for range 3 {
+			require.NoError(t, s.TryPublish(&bus.Envelope{}))
+		}
+		require.InDelta(t, 3, scraped(t, reg)["seda_stage_shedder_panics_total bus=a stage=s"], 0)
+	})
+}

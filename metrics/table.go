@@ -85,6 +85,7 @@ var stageFigures = []figure[stageReading]{
 //nolint:gochecknoglobals // the table of what a stage with a shedder has besides
 var shedFigures = []figure[stageReading]{
 	{"shedder_refusals_total", "Publishes that the shedder refused, and with ShedInside also hops and retries; in mode observe those that it would have refused.", func(s *stageReading) float64 { return number(s.shed.Shed) }},
+	{"shedder_panics_total", "Panics of the shedder's policy that were recovered; work is admitted if its decision ends so.", func(s *stageReading) float64 { return number(s.shed.Panics) }},
 	{"shedder_enforcing", "1 while the shedder may refuse; 0 if it is off, only observes or was stopped.", func(s *stageReading) float64 { return flag(s.shed.Mode == shedder.On && !s.shed.Killed) }},
 	{"shedder_bound", "How many envelopes the shedder lets wait; 0 is not known yet.", func(s *stageReading) float64 { return number(s.shed.Bound) }},
 	{"shedder_target_seconds", "Wait that the shedder's bound is made for; 0 is not known yet.", func(s *stageReading) float64 { return seconds(s.shed.Target) }},
@@ -114,7 +115,7 @@ var busFigures = []figure[busReading]{
 	{"completed_total", "Envelopes completed; copies are not counted.", func(s *busReading) float64 { return number(s.Completed) }},
 	{"dead_lettered_total", "Envelopes that became dead letters; copies are not counted.", func(s *busReading) float64 { return number(s.DeadLettered) }},
 	{"abandoned_total", "Envelopes left when the bus ended; copies are not counted.", func(s *busReading) float64 { return number(s.Abandoned) }},
-	{"panics_total", "Panics recovered in callbacks, hooks and other code of the program that the bus calls.", func(s *busReading) float64 { return number(s.Panics) }},
+	{"panics_total", "Panics recovered in callbacks, hooks and other code of the program that the bus calls, except for handlers and shedders' policies.", func(s *busReading) float64 { return number(s.Panics) }},
 	{"drops_untold_total", "Dropped envelopes that the drop hook was not told of, because it was too slow.", func(s *busReading) float64 { return number(s.DropsUntold) }},
 	{"callbacks_total", "Completion callbacks that have begun.", func(s *busReading) float64 { return number(s.CallbacksBegun) }},
 	{"journal_calls_total", "Calls of the journal that have returned.", func(s *busReading) float64 { return number(s.JournalCalls) }},
