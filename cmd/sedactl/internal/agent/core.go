@@ -2,6 +2,7 @@ package agent
 
 import (
 	"math"
+	"slices"
 	"time"
 
 	"github.com/sedabus/seda/internal/offered"
@@ -18,6 +19,7 @@ type Reading struct {
 	WaitsElse   bool          // work waits mostly for its keys, or for the limit of the bus
 	HeldUp      bool          // it waits for something else, with handlers free, or has often done so of late
 	Failing     float64       // share of the calls of that time that failed, 0 to 1
+	Stopped     bool          // it is suspended, or retries that are not due have taken its room
 }
 
 // Decision is what the core makes of a reading.
@@ -140,6 +142,7 @@ func (c *Core) Decide(now time.Time, r *Reading) Decision {
 	c.most.verify(now, r)
 	w := c.wish(now, r)
 	w.at, w.backlog = now, c.backlog(r)
+	w.most = max(w.most, c.beforeOutage(now, r))
 	c.past = append(c.past, w)
 	w = c.stable(now, float64(r.Concurrency))
 	switch most := int(math.Ceil(w.most)); {
@@ -163,6 +166,21 @@ func (c *Core) begin(now time.Time, r *Reading) {
 	case r.Load.Span == 0:
 		c.past = append(c.past, wish{at: now, least: math.Inf(1), want: math.Inf(1), most: have})
 	}
+}
+
+// beforeOutage is how many handlers were justified before calls began to fail or the stage stopped; 0 without such an outage.
+// Calls that fail at once or are not made need next to none, which says nothing of what the work needs when that ends.
+// Each reading hands the number on to the next. The first looks back by a span, since those within it saw the outage begin.
+func (c *Core) beforeOutage(now time.Time, r *Reading) (most float64) {
+	if r.Failing <= mostFails && !r.Stopped {
+		return 0
+	}
+	for _, w := range slices.Backward(c.past) {
+		if most = max(most, w.most); now.Sub(w.at) >= span {
+			break
+		}
+	}
+	return most
 }
 
 // backlog says that a reading does not speak against more handlers, however few have arrived in it by chance.
