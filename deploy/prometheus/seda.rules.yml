@@ -20,6 +20,7 @@ groups:
           runbook: https://github.com/sedabus/seda/blob/main/docs/runbook.md#sedastagerefuses
       - alert: SedaStageStandsStill
         # The oldest that waits stays young in a stage that evicts it, and a retry has no age during its pause.
+        # Retries may take hours to fill a stage, and never do behind a window of credits.
         expr: |
           clamp_min(seda_stage_oldest_waiting_seconds, 300)
           and (
@@ -29,7 +30,18 @@ groups:
           or
             (
               (rate(seda_stage_nacked_total[5m]) > 0)
-              and ((seda_stage_depth offset 5m > 0.9 * seda_stage_capacity) or (seda_stage_waiters offset 5m > 0))
+              and (
+                (seda_stage_depth offset 5m > 0.9 * seda_stage_capacity)
+                or (seda_stage_waiters offset 5m > 0)
+                or (
+                  (seda_stage_depth offset 5m > 0)
+                  and (increase(seda_stage_nacked_total[5m]) >= increase(seda_stage_entered_total[5m]))
+                  and (
+                    increase(seda_stage_entered_total[5m])
+                    + sum without (reason) (increase(seda_stage_refused_total{reason=~"full|newest|no_credit|shed.*"}[5m])) > 30
+                  )
+                )
+              )
             )
           )
           and (

@@ -159,7 +159,7 @@ func checkMetrics(t *testing.T, text []byte) {
 }
 
 func TestAlertRules(t *testing.T) {
-	for _, args := range [][]string{{"check", "rules", "seda.rules.yml"}, {"test", "rules", "seda.test.yml"}} {
+	for _, args := range [][]string{{"check", "rules", "seda.rules.yml"}, {"test", "rules", "seda.test.yml", "seda.outage.test.yml"}} {
 		cmd := exec.CommandContext(t.Context(), program(t, "promtool"), args...)
 		cmd.Dir = deploy + "prometheus"
 		out, err := cmd.CombinedOutput()
