@@ -82,7 +82,7 @@ func (a *API) getAdvice(c *call) (any, *api.Problem) {
 	}
 	addCredits(&out, &st, s.Config().Credit.Window)
 	if lately.refused[reason.NoCredit] > 0 || st.Waiters > 0 {
-		out.Why += unspent(wireCredits(s))
+		out.Why += unspent(creditsOf(s))
 	}
 	if homes := min(a.bus.Shards(), st.Concurrency); homes > 1 && !st.Pull && st.Delivered >= fewCalls && st.HotKeyShare*float64(homes) >= 1 {
 		out.Why += fmt.Sprintf("; one key causes %.0f%% of the work, and more handlers do not speed that up", 100*st.HotKeyShare)
@@ -207,9 +207,9 @@ func addCredits(to *api.Advice, s *bus.StageStats, window int) {
 	}
 }
 
-// unspent is what advice says, while publishes lack credits, if producers keep most of these. c may be nil.
-func unspent(c *api.Credits) string {
-	if c == nil || c.Free > 0 || c.InHand <= c.Used {
+// unspent is what advice says, while publishes lack credits, if producers keep most of these.
+func unspent(c *bus.CreditState) string {
+	if c.Free > 0 || c.InHand <= c.Used {
 		return ""
 	}
 	return fmt.Sprintf("; producers hold %d of its %d credits unspent: they should acquire fewer, or return them", c.InHand, c.Window)
@@ -262,11 +262,11 @@ func (a *API) delayed(s *bus.StageStats) bool {
 	if !ok || s.Full != bus.Credit {
 		return false
 	}
-	var c bus.CreditState
-	if at.ReadCredit(&c); c.Asked == 0 { // an adaptive window has room for later publishes on top
-		return 2*(s.Delayed-s.Postponed) > max(0, c.Window-s.Postponed)
+	if window := at.Config().Credit.Window; window != 0 {
+		return 2*s.Delayed > window
 	}
-	return 2*s.Delayed > c.Window
+	retries := s.Delayed - s.Postponed // an adaptive window has room for later publishes on top
+	return retries > 0 && 2*retries > creditsOf(at).Window-s.Postponed
 }
 
 // congested says that the shedder of that stage keeps handlers idle, since more at work were late.

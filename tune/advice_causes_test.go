@@ -80,8 +80,9 @@ func TestAStageSaysWhoHasItsCredits(t *testing.T) {
 				require.ErrorIs(t, s.TryPublish(&bus.Envelope{}), bus.ErrNoCredit)
 				time.Sleep(time.Second / 10)
 			}
-			require.Equal(t, &api.Credits{Window: 16, InHand: 16}, fetch[api.StageDetail](t, a, "/v1/stages/store").Credits)
-			require.Nil(t, fetch[api.StageDetail](t, a, "/v1/stages/plain").Credits)
+			d := fetch[api.StageDetail](t, a, "/v1/stages/store")
+			require.Equal(t, []any{new(16), 16, 0, 0}, []any{d.CreditWindow, d.CreditsInHand, d.CreditsUsed, d.CreditsFree})
+			require.Nil(t, fetch[api.StageDetail](t, a, "/v1/stages/plain").CreditWindow)
 			got := fetch[api.Advice](t, a, "/v1/stages/store/advice")
 			require.Contains(t, got.Why, "all work has been refused since the start; producers hold 16 of its 16 credits unspent")
 			require.InDelta(t, 10, got.Offered, 1)

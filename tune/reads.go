@@ -188,7 +188,10 @@ func (a *API) getStage(c *call) (any, *api.Problem) {
 		return nil, p
 	}
 	r, p := a.resource(c, "")
-	out := api.StageDetail{Resource: r, Parts: []string{"credit"}, Credits: wireCredits(s)}
+	out := api.StageDetail{Resource: r, Parts: []string{"credit"}}
+	if cr := creditsOf(s); cr.On {
+		out.CreditWindow, out.CreditsInHand, out.CreditsUsed, out.CreditsFree = new(cr.Window), cr.InHand, cr.Used, cr.Free
+	}
 	a.readings.lookAt(s, func(st *bus.StageStats) { out.Stage = a.wireStage(st) })
 	if s.Shedder() != nil {
 		out.Parts = append(out.Parts, "shedder")
@@ -196,13 +199,11 @@ func (a *API) getStage(c *call) (any, *api.Problem) {
 	return out, p
 }
 
-// wireCredits is nil for a stage without. It visits each producer, and is therefore not for the list of all stages.
-func wireCredits(s *bus.Stage) *api.Credits {
+// creditsOf visits each producer, so the list of all stages asks for it only where retries are all that waits.
+func creditsOf(s *bus.Stage) *bus.CreditState {
 	var c bus.CreditState
-	if s.ReadCredit(&c); !c.On {
-		return nil
-	}
-	return &api.Credits{Window: c.Window, InHand: c.InHand, Used: c.Used, Free: c.Free}
+	s.ReadCredit(&c)
+	return &c
 }
 
 func (a *API) getBus(c *call) (any, *api.Problem) {

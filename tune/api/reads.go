@@ -137,17 +137,14 @@ type StageDetail struct {
 	Resource
 	Stage Stage    `json:"stage"`
 	Parts []string `json:"parts"` // the stage's sub-resources: "credit", "shedder"
-	// Credits is there only while the full policy is credit.
-	Credits *Credits `json:"credits,omitempty"`
-}
 
-// Credits says where the credits of a stage are. Those in hand and in use exceed the window
-// after it has shrunk, and with retries and hops that must not wait.
-type Credits struct {
-	Window int `json:"window"`  // in effect now, also if the setting lets it adapt
-	InHand int `json:"in_hand"` // granted to producers, and not spent
-	Used   int `json:"used"`    // by envelopes that are queued, delayed, parked or in handlers
-	Free   int `json:"free"`
+	// CreditWindow is the window in effect now, also if the setting lets it adapt. It is there
+	// only while the full policy is credit. The credits in hand and in use exceed it after it
+	// has shrunk, and with retries and hops that must not wait.
+	CreditWindow  *int `json:"credit_window,omitempty"`
+	CreditsInHand int  `json:"credits_in_hand,omitempty"` // granted to producers, and not spent
+	CreditsUsed   int  `json:"credits_used,omitempty"`    // by envelopes that are queued, delayed, parked or in handlers
+	CreditsFree   int  `json:"credits_free,omitempty"`    // available to be granted
 }
 
 // BusDetail is the response to GET /v1/bus.

@@ -63,9 +63,9 @@ func runGet(ctx context.Context, s *session, args []string) error {
 		}
 		return s.show(&a, func() []table.Line {
 			lines := append(stageLines([]api.Stage{d.Stage}), heatLines(d.Stage.Heat)...)
-			if c := d.Credits; c != nil {
+			if d.CreditWindow != nil {
 				lines = append(lines, table.Text(fmt.Sprintf("credits: window %s, in the hands of producers %s, in use %s, free %s",
-					table.Count(c.Window), table.Count(c.InHand), table.Count(c.Used), table.Count(c.Free))))
+					table.Count(*d.CreditWindow), table.Count(d.CreditsInHand), table.Count(d.CreditsUsed), table.Count(d.CreditsFree))))
 			}
 			return append(append(lines, table.Line{}), settingLines(d.Settings)...)
 		})
