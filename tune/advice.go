@@ -163,7 +163,7 @@ func (a *API) heldUp(s *bus.StageStats) (text string) {
 		text += "; it waits for consumers to ask, so that a higher bound does not help"
 	case api.WaitsForDependency:
 		text += "; its handlers are held up by something that they use, so that more of them do not help"
-	case api.WaitsForDelays:
+	case waitsForDelays:
 		text += "; it waits for retries or later publishes to become due, so that more " + workersOf(s) + " do not help"
 	case api.WaitsForKeys:
 		text += "; it waits for keys that are being handled or retried, so that more " + workersOf(s) + " do not help"
@@ -215,6 +215,9 @@ func unspent(c *bus.CreditState) string {
 	return fmt.Sprintf("; producers hold %d of its %d credits unspent: they should acquire fewer, or return them", c.InHand, c.Window)
 }
 
+// waitsForDelays is the value of [api.Stage].WaitsFor for which package api has no constant.
+const waitsForDelays = "delays"
+
 // noChance is a wait beside a free handler that the scheduler does not explain.
 const noChance = 10 * time.Millisecond
 
@@ -237,7 +240,7 @@ func (a *API) waitsFor(s *bus.StageStats) string {
 	case s.Capped:
 		return api.WaitsForMaxHandlers
 	case a.delayed(s):
-		return api.WaitsForDelays
+		return waitsForDelays
 	case topic || s.OldestWaiting < noChance:
 		return ""
 	case lacksKeys(s, a.bus.Shards()):

@@ -25,13 +25,13 @@ func TestAStageSaysThatItWaitsForDelays(t *testing.T) {
 		failing, later int
 		want           string
 	}{
-		"full of retries":            {bus.StageConfig{}, 100, 0, api.WaitsForDelays},
+		"full of retries":            {bus.StageConfig{}, 100, 0, "delays"},
 		"a few retries":              {bus.StageConfig{}, 3, 0, ""},
-		"full of later publishes":    {bus.StageConfig{}, 0, 100, api.WaitsForDelays},
-		"in order behind a retry":    {bus.StageConfig{Order: bus.InOrder}, 3, 0, api.WaitsForDelays},
+		"full of later publishes":    {bus.StageConfig{}, 0, 100, "delays"},
+		"in order behind a retry":    {bus.StageConfig{Order: bus.InOrder}, 3, 0, "delays"},
 		"in order beside later ones": {bus.StageConfig{Order: bus.InOrder}, 0, 3, ""},
-		"a fixed window of retries":  {bus.StageConfig{Full: bus.Credit, Credit: bus.CreditConfig{Window: 8}}, 8, 0, api.WaitsForDelays},
-		"an adaptive one of retries": {bus.StageConfig{Full: bus.Credit, Capacity: 10000}, 1000, 0, api.WaitsForDelays},
+		"a fixed window of retries":  {bus.StageConfig{Full: bus.Credit, Credit: bus.CreditConfig{Window: 8}}, 8, 0, "delays"},
+		"an adaptive one of retries": {bus.StageConfig{Full: bus.Credit, Capacity: 10000}, 1000, 0, "delays"},
 		"later ones on top of it":    {bus.StageConfig{Full: bus.Credit, Capacity: 10000}, 0, 1000, ""},
 	} {
 		for _, shards := range []int{0, 2} {

@@ -29,7 +29,9 @@ type Stage struct {
 	InOrder     bool `json:"in_order,omitempty"` // handles one envelope at a time, whatever the concurrency setting
 	Topic       bool `json:"topic,omitempty"`    // copies envelopes to subscribers, and has no handlers
 	// WaitsFor names what delays the stage's work, if that is not a lack of handlers: resume,
-	// subscribers, next_stage, max_handlers, consumers, keys, credits, dependency or delays.
+	// subscribers, next_stage, max_handlers, consumers, keys, credits, dependency or delays. With delays,
+	// retries or later publishes that are not due have most of its room, or hold up a stage that
+	// is in order.
 	WaitsFor   string            `json:"waits_for,omitempty"`
 	Full       string            `json:"full"`
 	Depth      int               `json:"depth"`
@@ -61,7 +63,7 @@ type Stage struct {
 	Heat       *Heat             `json:"heat,omitempty"` // only if the bus has shards
 }
 
-// Values of [Stage].WaitsFor; later releases may add more.
+// Values of [Stage].WaitsFor, besides "delays"; later releases may add more.
 const (
 	WaitsForResume      = "resume"       // the stage is suspended
 	WaitsForSubscribers = "subscribers"  // a subscriber of the topic is full
@@ -71,7 +73,6 @@ const (
 	WaitsForKeys        = "keys"         // the keys of the queued envelopes are being handled or retried
 	WaitsForCredits     = "credits"      // running calls hold all credits of the capacity or the fixed window
 	WaitsForDependency  = "dependency"   // handlers miss deadlines, so the shedder lets fewer run (the rule "congested")
-	WaitsForDelays      = "delays"       // retries or later publishes that are not due have most of its room, or hold up a stage that is in order
 )
 
 // Heat says how unevenly a stage's work is spread over the shards. Shares are fractions of the

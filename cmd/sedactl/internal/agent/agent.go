@@ -425,7 +425,7 @@ func (k *keeper) reading(s *api.Stage) *Reading {
 	hasMore := now.load.Behind || s.Waiters > 0 || now.refused > old.refused
 	r := &Reading{Concurrency: s.Concurrency, Depth: max(0, s.Depth-s.Delayed-s.Parked), HeldUp: k.heldUp(now.load.At, s.WaitsFor, hasMore), Load: offered.Between(old.load, now.load)}
 	r.HeldUp = k.queued.besideIdle(now.load.At, s) || r.HeldUp
-	r.Stopped = s.WaitsFor == api.WaitsForResume || s.WaitsFor == api.WaitsForDelays && now.pausing > s.Postponed
+	r.Stopped = s.WaitsFor == api.WaitsForResume || s.WaitsFor == reading.WaitsForDelays && now.pausing > s.Postponed
 	if !now.load.Behind || len(k.marks) == 1 {
 		k.emptyAt = now.load.At
 	}

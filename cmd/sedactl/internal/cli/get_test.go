@@ -70,7 +70,7 @@ func TestTroubleIsSaidBelowTheTable(t *testing.T) {
 func TestAStageSaysWhatIsNotDue(t *testing.T) {
 	t.Parallel()
 	said := func(s api.Stage) string {
-		s.WaitsFor = api.WaitsForDelays
+		s.WaitsFor = "delays"
 		return troubleLines(&s)[0].String()
 	}
 	require.Contains(t, said(api.Stage{Delayed: 100, Postponed: 10}), "it waits for retries")

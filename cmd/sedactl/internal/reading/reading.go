@@ -53,6 +53,9 @@ func Load(at time.Time, s *api.Stage) offered.Mark {
 	return m
 }
 
+// WaitsForDelays is the value of [api.Stage].WaitsFor for which package api has no constant.
+const WaitsForDelays = "delays"
+
 // HeldUp says what keeps a stage from starting more, where its figures do not show that; else "".
 func HeldUp(s *api.Stage) string {
 	switch s.WaitsFor {
@@ -64,7 +67,7 @@ func HeldUp(s *api.Stage) string {
 		return "its handlers are held up by something that they use, so the shedder lets fewer run"
 	case api.WaitsForCredits:
 		return "all credits are in handlers; its capacity or window lets no more run"
-	case api.WaitsForDelays:
+	case WaitsForDelays:
 		if s.Delayed > 2*s.Postponed || s.InOrder && s.Delayed > s.Postponed {
 			return "it waits for retries to become due, so that more handlers do not help; look at why calls are retried"
 		}
