@@ -331,7 +331,7 @@ func (b *Bus) shedderFor(name string, c *StageConfig) (*shedder.Shedder, error) 
 	default:
 		return nil, nil //nolint:nilnil // none is wanted
 	}
-	switch err := sh.Attach(); {
+	switch err := sh.Attach(b.policyPanicked(name)); {
 	case errors.Is(err, shedder.ErrInvalid):
 		return nil, fault(fmt.Sprintf("stage %q", name), "Shedder", "a zero value", "must be made by shedder.New or shedder.Default")
 	case err != nil:

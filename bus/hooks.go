@@ -39,7 +39,10 @@ type Hooks struct {
 	//   - The stage that a failed hop comes from. A change of its shards or Concurrency stops
 	//     it until the hook returns.
 	DeadLetter func(LetterInfo)
-	// Panic is called after a handler, callback or hook panicked.
+	// Panic is called after a handler, callback or hook panicked, or other code that the bus
+	// calls; see [PanicInfo]. For a shedder's policy nothing waits for the call, not even
+	// Shutdown, and further panics of that policy during the call are only counted, in
+	// [Stage.ShedderState].
 	Panic func(PanicInfo)
 	// State is called after the bus or a stage has changed state, before the call that made the
 	// change returns. There are exceptions to that wait. Once its context and its other waits
@@ -204,6 +207,22 @@ func (b *Bus) reportPanic(info PanicInfo) {
 	b.survive(func() { b.logPanic(info) })
 	if f := b.cfg.Hooks.Panic; f != nil {
 		b.survive(func() { f(info) })
+	}
+}
+
+// policyPanicked returns what reports the panics of the policy of a stage's shedder. That has its lock held, and
+// may be asked at each publish: so one goroutine reports, and what comes meanwhile is left out.
+func (b *Bus) policyPanicked(stage string) func(value any) {
+	var reporting atomic.Bool
+	return func(value any) {
+		if reporting.Swap(true) {
+			return
+		}
+		info := PanicInfo{Stage: stage, Where: "shedder", Err: &PanicError{Value: value, Stack: debug.Stack()}}
+		go func() { // ends with the report
+			defer reporting.Store(false)
+			b.reportPanic(info)
+		}()
 	}
 }
 

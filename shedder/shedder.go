@@ -67,7 +67,8 @@ type Shedder struct {
 		slots slots
 		errs  refusals
 
-		replaced uint32 // how often the policy was
+		replaced uint32    // how often the policy was
+		panicked func(any) // of Attach
 	}
 
 	mostWaiting atomic.Int64 // up to which BoundWith raises bound
@@ -95,13 +96,19 @@ func New(c Config) (*Shedder, error) {
 
 // Attach claims the shedder for one stage. A second call returns [ErrAttached]. If the shedder
 // was not created by [New], the error matches [ErrInvalid].
-func (s *Shedder) Attach() error {
+//
+// If panicked is not nil, it gets the value of each panic of the policy. It is called on top of
+// the stack that panicked, with the shedder locked: it must not wait, panic or use the shedder.
+func (s *Shedder) Attach(panicked func(value any)) error {
 	if s.clock == nil {
 		return fmt.Errorf("%w: a Shedder is made by New or Default", ErrInvalid)
 	}
 	if s.attached.Swap(true) {
 		return ErrAttached
 	}
+	s.mu.Lock()
+	s.mu.panicked = panicked
+	s.mu.Unlock()
 	return nil
 }
 
@@ -262,6 +269,9 @@ func (s *Shedder) contain() {
 	if x := recover(); x != nil {
 		s.mu.panics++
 		s.mu.lastPanic = textOf(x)
+		if s.mu.panicked != nil {
+			s.mu.panicked(x)
+		}
 		return
 	}
 	// runtime.Goexit: the caller will not come to these.

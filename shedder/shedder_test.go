@@ -31,8 +31,8 @@ func TestNewReturnsAllFaultsAtOnce(t *testing.T) {
 
 func TestAttachOnce(t *testing.T) {
 	s := newShedder(t, shedder.Config{Concurrency: 1})
-	require.NoError(t, s.Attach())
-	require.ErrorIs(t, s.Attach(), shedder.ErrAttached)
+	require.NoError(t, s.Attach(nil))
+	require.ErrorIs(t, s.Attach(nil), shedder.ErrAttached)
 	_, err := s.Allow()
 	require.ErrorIs(t, err, shedder.ErrAttached)
 }

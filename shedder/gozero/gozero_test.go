@@ -195,7 +195,7 @@ func TestTheShedderOfAStageIsAFault(t *testing.T) {
 	for _, concurrency := range []int{0, 4} {
 		s, err := shedder.New(shedder.Config{Concurrency: concurrency})
 		require.NoError(t, err)
-		require.NoError(t, s.Attach())
+		require.NoError(t, s.Attach(nil))
 		_, err = gozero.Wrap(s)
 		require.ErrorContains(t, err, "serves a stage of a bus")
 		require.NotContains(t, err.Error(), "Concurrency of 0")

@@ -557,7 +557,7 @@ func TestNoDecision(t *testing.T) {
 	require.ErrorIs(t, <-told, shedder.ErrConcurrency)
 
 	b = newBed(t, shedgrpc.Config{}, 1, &service{})
-	require.NoError(t, b.s.Attach())
+	require.NoError(t, b.s.Attach(nil))
 	require.NoError(t, b.check(t.Context()))
 }
 
@@ -566,7 +566,7 @@ func TestTheShedderOfAStageIsAFault(t *testing.T) {
 	for _, concurrency := range []int{0, 4} {
 		s, err := shedder.New(shedder.Config{Concurrency: concurrency})
 		require.NoError(t, err)
-		require.NoError(t, s.Attach())
+		require.NoError(t, s.Attach(nil))
 		_, err = shedgrpc.New(shedgrpc.Config{Shedder: s})
 		require.ErrorContains(t, err, "serves a stage of a bus")
 		require.NotContains(t, err.Error(), "Concurrency of 0")

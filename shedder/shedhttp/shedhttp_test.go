@@ -382,7 +382,7 @@ func TestNoDecision(t *testing.T) {
 	})
 	synctest.Test(t, func(t *testing.T) {
 		b := newBed(t, shedhttp.Config{}, 1, nil)
-		require.NoError(t, b.s.Attach())
+		require.NoError(t, b.s.Attach(nil))
 		require.Equal(t, 404, b.must().status)
 	})
 }
@@ -392,7 +392,7 @@ func TestTheShedderOfAStageIsAFault(t *testing.T) {
 	for _, concurrency := range []int{0, 4} {
 		s, err := shedder.New(shedder.Config{Concurrency: concurrency})
 		require.NoError(t, err)
-		require.NoError(t, s.Attach())
+		require.NoError(t, s.Attach(nil))
 		_, err = shedhttp.New(shedhttp.Config{Shedder: s})
 		require.ErrorContains(t, err, "serves a stage of a bus")
 		require.NotContains(t, err.Error(), "Concurrency of 0")
