@@ -3,6 +3,7 @@ package tune
 import (
 	"cmp"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -75,7 +76,7 @@ func (a *API) getAdvice(c *call) (any, *api.Problem) {
 	load, lately := a.lookBack(&st)
 	out := advise(&st, load)
 	out.Why += mostOf(lately.refused[reason.Rate], load.Arrivals*load.Span.Seconds(), "arrivals are above a rate limit, which more handlers do not raise")
-	out.Why += inVain(load, &lately) + a.heldUp(&st)
+	out.Why += inVain(load, &lately) + cmp.Or(a.heldUp(&st), heldBack(load, st.Concurrency))
 	if call := a.hangs.journalCall().Round(time.Microsecond); call > 0 && load.Calls > 0 && 2*call >= load.Service {
 		out.Journal = call.String()
 		out.Why += "; the journal is always busy and takes about " + out.Journal + " a call: the wait for it counts as service"
@@ -113,6 +114,19 @@ func inVain(l offered.Load, lately *past) string {
 	calls := l.Calls * l.Span.Seconds()
 	return mostOf(lately.retried, l.Arrivals*l.Span.Seconds(), "arrivals are retries") +
 		cmp.Or(mostOf(lately.lapsed, calls, "leases run out before consumers settle them"), mostOf(lately.failed, calls, "calls fail"))
+}
+
+// saturated is by which share the load and the busy handlers may differ from the concurrency behind back-pressure.
+const saturated = 0.05
+
+// heldBack is what advice says if the handlers do all they can and no more arrives. That is hardly ever chance:
+// publishers wait, or an earlier stage does, and what they have is no arrival yet.
+func heldBack(l offered.Load, handlers int) string {
+	all := func(workers float64) bool { return math.Abs(workers/float64(max(1, handlers))-1) <= saturated }
+	if !l.Known || l.Held > 0 || !all(l.Busy) || !all(l.Offered) {
+		return ""
+	}
+	return "; its handlers are always busy, and work that waits or is refused before it is not counted: it may need more than this load asks for"
 }
 
 // mostOf tells the share that n has of all, if that is more than half.

@@ -102,6 +102,7 @@ func TestAdviceShowsFirstCallsThatHangAsBusy(t *testing.T) {
 		time.Sleep(time.Minute)
 		got := fetch[api.Advice](t, a, "/v1/stages/store/advice")
 		require.Contains(t, got.Why, "one has run for 1m0s")
+		require.NotContains(t, got.Why, "may need more")
 		require.InDelta(t, 1, got.Utilisation, 0)
 	})
 }
@@ -251,5 +252,33 @@ func TestATopicSaysThatItHasDetachedASubscriber(t *testing.T) {
 			time.Sleep(time.Second)
 			require.EqualValues(t, 1, fetch[api.StageDetail](t, a, "/v1/stages/news").Stage.Detached)
 		})
+	}
+}
+
+// Both stages get 50 a second and need five handlers. What the second one cannot take is refused by the first.
+func TestAdviceSaysThatWorkHeldBackIsNotInTheLoad(t *testing.T) {
+	const hint = "may need more"
+	for _, shards := range []int{0, 2} {
+		behind := func(handlers int) (got api.Advice) {
+			bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+				first := bustest.Stage(t, b, "parse", bus.StageConfig{Capacity: 10}, func(context.Context, *bus.Envelope) error { return nil })
+				bustest.Stage(t, b, "store", bus.StageConfig{Concurrency: handlers, Capacity: 10, Blocking: true}, tenthOfASecond)
+				bustest.Start(t, b)
+				a := newAPI(t, b, tune.Options{})
+				defer a.Close()
+				for range 1500 {
+					_ = first.TryPublish(&bus.Envelope{Slip: bus.Via("store")}) // it may be overloaded
+					time.Sleep(20 * time.Millisecond)
+				}
+				got = fetch[api.Advice](t, a, "/v1/stages/store/advice")
+				bustest.Drain(t, b)
+			})
+			return got
+		}
+		short := behind(2)
+		assert.Less(t, short.For80, 5)
+		assert.Contains(t, short.Why, hint)
+		assert.NotContains(t, behind(7).Why, hint)
+		assert.NotContains(t, adviceUnder(t, bus.Config{Shards: shards}, bus.StageConfig{}, tenthOfASecond, 0).Why, hint, "it sees what it refuses")
 	}
 }
