@@ -259,7 +259,7 @@ func TestDemoTrace(t *testing.T) {
 		got := world{}.call("demo", "--trace", path, "--speed", "2", "--concurrency", "4", "--shed", "off")
 		require.Zero(t, got.code, got.errors)
 		assert.Equal(t, "sedactl: skipped: "+path+":4: 1 fields, want 3 at least\n", got.errors)
-		assert.Contains(t, got.out, "trace "+path+": 4 arrivals, 1 bad lines skipped\n")
+		assert.Contains(t, got.out, "trace "+path+": 4 arrivals, 1 bad line skipped\n")
 		// 4 servers for 10 s are 40 s of work, for 50 tokens.
 		assert.Contains(t, got.out, "2x speed: 10.0s, load 1: 800ms of service a generated token\n")
 		assert.Contains(t, got.out, "balanced\n")

@@ -189,19 +189,19 @@ func troubleLines(s *api.Stage) (lines []table.Line) {
 		}
 	}
 	say(s.Stuck > 0, "%s, and not back; sedactl inflight %s tells more",
-		counted(s.Stuck, "of its handlers is cancelled or over its time limit", "of its handlers are cancelled or over their time limit"), s.Name)
+		table.Counted(s.Stuck, "of its handlers is cancelled or over its time limit", "of its handlers are cancelled or over their time limit"), s.Name)
 	long := reading.Straggler(s)
 	say(long != "", "%s", long)
 	say(s.Straggler && s.BehindKeys > 0, "waiting for a key that is taken: %s", table.Count(s.BehindKeys))
-	say(s.Parked > 0, "%s parked: the next stage is full, or its shedder or credits let no more in; sedactl advice shows which stage is too busy", counted(s.Parked, "done here is", "done here are"))
+	say(s.Parked > 0, "%s parked: the next stage is full, or its shedder or credits let no more in; sedactl advice shows which stage is too busy", table.Counted(s.Parked, "done here is", "done here are"))
 	why := reading.HeldUp(s)
 	say(why != "", "%s", why)
-	say(s.Detached > 0, "%s detached for lagging since the start; sedactl graph shows who gets no more copies", counted(int(s.Detached), "subscriber was", "subscribers were"))
+	say(s.Detached > 0, "%s detached for lagging since the start; sedactl graph shows who gets no more copies", table.Counted(int(s.Detached), "subscriber was", "subscribers were"))
 	lacking := "room"
 	if s.Full == "credit" {
 		lacking = "credits, or for room in a later stage"
 	}
-	say(s.Waiters > 0, "%s for %s", counted(s.Waiters, "publisher waits", "publishers wait"), lacking)
+	say(s.Waiters > 0, "%s for %s", table.Counted(s.Waiters, "publisher waits", "publishers wait"), lacking)
 	oldest, err := time.ParseDuration(s.OldestWait)
 	say(err == nil && oldest >= longWait, "the oldest has waited for %s%s", table.Duration(oldest), longWaitFor(s))
 	return lines
@@ -218,14 +218,6 @@ func longWaitFor(s *api.Stage) string {
 		return "; work stands behind calls of its keys"
 	}
 	return ""
-}
-
-// counted is n with the words that go with it.
-func counted(n int, one, several string) string {
-	if n == 1 {
-		return "1 " + one
-	}
-	return table.Count(n) + " " + several
 }
 
 // heatLines says how unevenly the shards do a stage's work, if there are any.

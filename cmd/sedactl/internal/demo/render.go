@@ -63,9 +63,9 @@ func (s *Settings) Promise() string {
 
 // Texts says how the trace is played.
 func (r *Replay) Texts() []string {
-	first := fmt.Sprintf("trace %s: %s arrivals", r.File, table.Count(r.Rows))
+	first := fmt.Sprintf("trace %s: %s", r.File, table.Counted(r.Rows, "arrival", "arrivals"))
 	if r.Skipped > 0 {
-		first += fmt.Sprintf(", %s bad lines skipped", table.Count(r.Skipped))
+		first += fmt.Sprintf(", %s skipped", table.Counted(r.Skipped, "bad line", "bad lines"))
 	}
 	return []string{first, fmt.Sprintf(
 		"%gx speed: %s, load %g: %s of service a generated token",

@@ -27,6 +27,14 @@ func Count[N int | int64 | uint64](n N) string {
 	return b.String()
 }
 
+// Counted returns n with the words that go with it.
+func Counted(n int, one, several string) string {
+	if n == 1 {
+		return "1 " + one
+	}
+	return Count(n) + " " + several
+}
+
 // Rate returns a number per second: whole from 100 on, with a decimal below.
 // What is not a number, or negative, counts as 0.
 func Rate(perSecond float64) string {
