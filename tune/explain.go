@@ -1,9 +1,9 @@
 package tune
 
 import (
-	"bytes"
 	"cmp"
-	"encoding/json"
+	"encoding/json/jsontext"
+	"encoding/json/v2"
 	"errors"
 	"fmt"
 	"io"
@@ -12,32 +12,27 @@ import (
 	"strings"
 )
 
-// explainBody says why body could not be read into the struct that to points to, for somebody who knows JSON and not Go.
-func explainBody(err error, body []byte, to any, unused []string) string {
-	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
+// explainBody says why a body could not be read into the struct that to points to, for somebody who knows JSON and not Go.
+func explainBody(err error, to any, unused []string) string {
+	hint := "; send an object with actor, reason and what you need of " + strings.Join(otherFields(to, unused), ", ")
+	if wrong, ok := errors.AsType[*json.SemanticError](err); ok {
+		if errors.Is(wrong, json.ErrUnknownName) {
+			return fmt.Sprintf("there is no field %q%s", clip(wrong.JSONPointer.LastToken()), hint)
+		}
 		return explainType(wrong)
 	}
-	var why string
-	switch name, unknown := strings.CutPrefix(err.Error(), "json: unknown field "); { // that error has no type
-	case len(bytes.TrimSpace(body)) == 0:
-		why = "it is empty"
-	case cutShort(body):
-		return "it ends in the middle of its JSON"
-	case unknown:
-		why = "there is no field " + clip(name)
-	default:
-		// The offset in an error of a Decoder's Token is not that in the body.
-		if bad, ok := errors.AsType[*json.SyntaxError](json.Unmarshal(body, new(json.RawMessage))); ok {
-			return fmt.Sprintf("it is not JSON at byte %d: %v", bad.Offset, bad)
-		}
+	switch bad, syntactic := errors.AsType[*jsontext.SyntacticError](err); {
+	case errors.Is(err, io.EOF):
+		return "it is empty" + hint
+	case !syntactic:
 		return err.Error()
+	case errors.Is(bad, io.ErrUnexpectedEOF):
+		return "it ends in the middle of its JSON"
+	case errors.Is(bad, jsontext.ErrDuplicateName):
+		return fmt.Sprintf("the field %q stands there twice", clip(bad.JSONPointer.LastToken()))
+	default:
+		return fmt.Sprintf("it is not JSON at byte %d: %v", bad.ByteOffset+1, bad.Err)
 	}
-	return why + "; send an object with actor, reason and what you need of " + strings.Join(otherFields(to, unused), ", ")
-}
-
-// cutShort says that body is the beginning of a JSON value. What a Decoder's Token makes of that depends on the version of Go.
-func cutShort(body []byte) bool {
-	return errors.Is(json.NewDecoder(bytes.NewReader(body)).Decode(new(json.RawMessage)), io.ErrUnexpectedEOF)
 }
 
 // otherFields lists the fields of the struct that to points to, but for the two that every write has and the unused.
@@ -50,20 +45,22 @@ func otherFields(to any, unused []string) (names []string) {
 	return names
 }
 
-func explainType(wrong *json.UnmarshalTypeError) string {
+func explainType(wrong *json.SemanticError) string {
 	wantedFor := map[reflect.Kind]string{
 		reflect.String: "a text in quotes", reflect.Bool: "true or false", reflect.Float64: "a number",
 		reflect.Int: "an integer", reflect.Uint64: "an integer of 0 or more",
 	}
-	givenAs := map[string]string{
-		"string": "a text", "bool": "true or false", "number": "a number", "array": "an array", "object": "an object",
+	givenAs := map[jsontext.Kind]string{
+		jsontext.KindString: "a text", jsontext.KindTrue: "true or false", jsontext.KindFalse: "true or false",
+		jsontext.KindNumber: "a number", jsontext.KindBeginArray: "an array", jsontext.KindBeginObject: "an object",
 	}
-	wanted, given := cmp.Or(wantedFor[wrong.Type.Kind()], "an object"), givenAs[wrong.Value]
-	if number, ok := strings.CutPrefix(wrong.Value, "number "); ok {
-		wanted, given = wanted+" in its range", clip(number)
+	wanted, given := cmp.Or(wantedFor[wrong.GoType.Kind()], "an object"), givenAs[wrong.JSONKind]
+	if wrong.JSONKind == jsontext.KindNumber && wrong.JSONValue != nil { // the kind is right
+		wanted, given = wanted+" in its range", clip(string(wrong.JSONValue))
 	}
-	if slices.Contains([]string{"lease", "hold", "for", "delay"}, wrong.Field) {
+	field := wrong.JSONPointer.LastToken()
+	if slices.Contains([]string{"lease", "hold", "for", "delay"}, field) {
 		wanted += ` (a duration with its unit, such as "1m30s")`
 	}
-	return fmt.Sprintf("%s must be %s, not %s", cmp.Or(wrong.Field, "it"), wanted, cmp.Or(given, wrong.Value))
+	return fmt.Sprintf("%s must be %s, not %s", cmp.Or(field, "it"), wanted, given)
 }
