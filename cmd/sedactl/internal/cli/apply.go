@@ -2,6 +2,7 @@ package cli
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -119,7 +120,7 @@ func newApply(env *Env) *cobra.Command {
 type resourceWrite struct {
 	resource string
 	settings map[string]json.RawMessage
-	run      string // of the program that was read
+	run      string // of the program that is read and written; "" until one has answered
 	version  uint64
 	was      map[string]api.Setting // at that version
 	done     *api.Written           // the dry run's answer until it is done
@@ -188,7 +189,8 @@ func apply(ctx context.Context, s *session, t *terms, writes []*resourceWrite, e
 	differs := false
 	var errs []error
 	for _, w := range writes {
-		if err := w.check(client.OnlyAt(ctx, writes[0].run), s, t); err != nil {
+		w.run = writes[0].run
+		if err := w.check(ctx, s, t); err != nil {
 			if errs = append(errs, w.refusal(err)); ofAll(err) {
 				break
 			}
@@ -233,16 +235,34 @@ func (s *session) written(writes []*resourceWrite) error {
 	return s.showAll(answers, func() []table.Line { return writtenLines(all) })
 }
 
+// seeks is how often a read is sent to find its run, as the client does with a write.
+const seeks = 16
+
+// read asks until the run of w answers: another replica has versions and values of its own.
+func (w *resourceWrite) read(ctx context.Context, s *session) error {
+	for range seeks {
+		var a client.Answer
+		now, err := s.client.Settings(client.Keep(ctx, &a), w.resource)
+		if w.run = cmp.Or(w.run, a.Start); a.Start != "" && a.Start != w.run {
+			s.client.Close() // a balancer of connections keeps each at its replica
+			continue
+		}
+		if err == nil {
+			w.version, w.was = now.Version, now.Settings
+		}
+		return err
+	}
+	return client.ErrOtherRun
+}
+
 func (w *resourceWrite) check(ctx context.Context, s *session, t *terms) error {
-	var read client.Answer
-	now, err := s.client.Settings(client.Keep(ctx, &read), w.resource)
+	err := w.read(ctx, s)
 	if err != nil {
 		return err
 	}
 	dry := t.write(s, w.settings)
 	dry.DryRun = true
-	w.run, w.version, w.was = read.Start, now.Version, now.Settings
-	w.done, err = s.client.Write(client.Keep(ctx, &w.answer), w.resource, now.Version, dry)
+	w.done, err = s.client.Write(client.Keep(client.OnlyAt(ctx, w.run), &w.answer), w.resource, w.version, dry)
 	if err != nil || !w.needless(t) || len(w.done.Owners) == 0 {
 		return err
 	}

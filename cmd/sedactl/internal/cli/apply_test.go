@@ -369,3 +369,37 @@ func TestApplyEndsItsCheckAtWhatIsTrueOfAllResources(t *testing.T) {
 		assert.Contains(t, got.errors, "nothing was changed", reason)
 	}
 }
+
+// What one replica has in force says nothing of the other, and the versions of both may be the same.
+func TestApplyBehindABalancerGivesOneReplicaTheWholeFile(t *testing.T) {
+	t.Parallel()
+	for name, order := range map[string][]int{"by turns": {0, 1}, "unevenly": {0, 1, 1}} {
+		var runs [2]http.Handler
+		var stages [2][2]*bus.Stage
+		for i, capacities := range [2][2]int{{100, 100}, {9, 100}} {
+			b := bustest.New(t, bus.Config{})
+			t.Cleanup(func() { bustest.Drain(t, b) })
+			for j, name := range []string{"parse", "store"} {
+				stages[i][j] = bustest.Stage(t, b, name, bus.StageConfig{Capacity: capacities[j]}, nil)
+			}
+			bustest.Start(t, b)
+			a, err := tune.New(b, tune.Options{Open: true})
+			require.NoError(t, err)
+			t.Cleanup(a.Close)
+			runs[i] = a
+		}
+		if name == "unevenly" { // the versions of store differ
+			runs[1].ServeHTTP(httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, "http://localhost/v1/stages/store", nil))
+			require.NoError(t, stages[1][1].Tune(func(c *bus.StageConfig) { c.Batch = 7 }))
+		}
+		var asked atomic.Int64
+		srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			runs[order[int(asked.Add(1)-1)%len(order)]].ServeHTTP(w, r)
+		}))
+		w := world{stdin: strings.NewReader("stages: {parse: {capacity: 9}, store: {capacity: 9}}")}
+		got := w.call("apply", "-f", "-", "-m", "test", "--server", srv.URL)
+		srv.Close()
+		assert.Zero(t, got.code, "%s: %s", name, got.errors)
+		assert.Equal(t, [3]int{9, 9, 100}, [3]int{stages[0][0].Config().Capacity, stages[0][1].Config().Capacity, stages[1][1].Config().Capacity}, name)
+	}
+}
