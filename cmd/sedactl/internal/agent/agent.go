@@ -84,6 +84,9 @@ type keeper struct {
 	known   uint64         // the latest entry of the history that was looked at
 	behind  bool           // the history was not to be had when it was asked for last
 	credits int            // the number of credits that was told of as a bound
+	run     string         // of the program that answered last; "" if it does not say
+	before  []string       // the latest runs before that
+	several bool           // one of them has answered again, which was told
 
 	unread, unwritten trouble
 }
@@ -121,10 +124,12 @@ func (m *mark) below(old *mark) bool {
 func (k *keeper) look(agent context.Context) error {
 	ctx, cancel := k.timed(agent)
 	defer cancel()
-	d, err := k.agent.Client.Stage(ctx, k.stage)
+	var answer client.Answer
+	d, err := k.agent.Client.Stage(client.Keep(ctx, &answer), k.stage)
 	if k.troubled(agent, &k.unread, err) {
 		return nil
 	}
+	k.follow(answer.Start)
 	setting, ok := d.Settings["concurrency"]
 	if !ok {
 		return fmt.Errorf("stage %s has no setting concurrency", k.stage)
@@ -147,6 +152,28 @@ func (k *keeper) look(agent context.Context) error {
 		k.carryOut(agent, d, decision, due)
 	}
 	return nil
+}
+
+// keptRuns is how many earlier runs are known again.
+const keptRuns = 64
+
+// follow begins anew if another run of the program has answered: its counts and its history do not continue
+// those of the last one. A run that comes back was not restarted, so the address is that of a balancer.
+func (k *keeper) follow(run string) {
+	if run == k.run {
+		return
+	}
+	if !k.several && run != "" && slices.Contains(k.before, run) {
+		k.several = true
+		k.tell(0, 0, "the address leads to several replicas, so the load cannot be followed: give each its own address and agent")
+	}
+	k.before = append(k.before[max(0, len(k.before)-keptRuns+1):], k.run)
+	k.run, k.written, k.known = run, 0, 0
+	k.forgetReadings()
+}
+
+func (k *keeper) forgetReadings() {
+	k.marks, k.stops, k.queued, k.other, k.long = nil, nil, nil, otherWait{}, offered.Window{}
 }
 
 // renewalDue says that this look is the nearest to the end of a third of the lease. A renewal is made a little after
@@ -248,7 +275,7 @@ func pastShards(s *api.Stage, to int, err error) bool {
 
 func (k *keeper) write(ctx context.Context, resource string, to int, why string) error {
 	p := k.agent.Policy
-	_, err := k.agent.Client.Write(ctx, resource, 0, &api.Write{
+	_, err := k.agent.Client.Write(client.OnlyAt(ctx, k.run), resource, 0, &api.Write{
 		Actor: k.agent.Name, Reason: why, Lease: p.Lease.String(), OnExpiry: p.OnExpiry,
 		Settings: map[string]json.RawMessage{"concurrency": strconv.AppendInt(nil, int64(to), 10)},
 	})
@@ -314,8 +341,8 @@ func (k *keeper) twin(ctx context.Context, of *api.Resource, concurrency int, mi
 	}
 	latest := ""
 	for {
-		page, err := k.agent.Client.History(ctx, k.known, historyPage)
-		if k.behind = err != nil; k.behind {
+		page, ok := k.history(ctx)
+		if k.behind = !ok; k.behind {
 			return nil // the next look asks again
 		}
 		k.known = min(k.known, page.Latest) // the program may have been started anew
@@ -346,6 +373,13 @@ func (k *keeper) twin(ctx context.Context, of *api.Resource, concurrency int, mi
 }
 
 const historyPage = 1000
+
+// history reads the entries that are not known yet. Those of another replica are of no use.
+func (k *keeper) history(ctx context.Context) (page *api.History, ok bool) {
+	var answer client.Answer
+	page, err := k.agent.Client.History(client.Keep(ctx, &answer), k.known, historyPage)
+	return page, err == nil && answer.Start == k.run
+}
 
 func (k *keeper) tell(from, to int, text string) {
 	k.agent.Tell(Event{At: time.Now(), Stage: k.stage, From: from, To: to, Text: text})
@@ -418,7 +452,7 @@ func (k *keeper) reading(s *api.Stage) *Reading {
 		k.marks = k.marks[1:]
 	}
 	if len(k.marks) > 0 && now.below(&k.marks[len(k.marks)-1]) {
-		k.marks, k.stops, k.queued, k.other, k.long = nil, nil, nil, otherWait{}, offered.Window{} // the program was started anew
+		k.forgetReadings() // the program was started anew, and is too old to say so
 	}
 	k.marks = append(k.marks, now)
 	old := &k.marks[0]
