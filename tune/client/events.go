@@ -44,8 +44,9 @@ const (
 // If the stream breaks, the loop gets the error. If the loop continues, Events reconnects
 // without repeating a change or missing one that the server remembers. That works even if the
 // server's program was restarted, so it also continues after [api.Closed], as it does after
-// [api.TooMany]. An error that reconnecting cannot fix ends the loop. So does the end of ctx, for
-// which no error is yielded.
+// [api.TooMany]. Once there has been a stream, a proxy's page in its place matches [ErrUnreachable]
+// too, unless it refuses the credentials. An error that reconnecting cannot fix ends the loop. So
+// does the end of ctx, for which no error is yielded.
 //
 // Events of the kind [api.EventState] are not remembered: those during a break are missed.
 func (c *Client) Events(ctx context.Context, after string) iter.Seq2[Event, error] {
@@ -71,7 +72,10 @@ func (c *Client) Events(ctx context.Context, after string) iter.Seq2[Event, erro
 }
 
 // place is where a reader is: behind a change of one start of the program.
-type place struct{ start, after string }
+type place struct {
+	start, after string
+	found        bool // the address has led to a stream before
+}
 
 func (p *place) header() http.Header {
 	// Nothing may follow on this connection of HTTP/2: on a slow line it would wait behind the readings on their way.
@@ -84,6 +88,21 @@ func (p *place) header() http.Header {
 	}
 	return h
 }
+
+// passing marks an answer that is not the API's as an outage if the address is known to be right: while
+// the program restarts, a proxy may have no route to it, or show a page of its own with any status.
+func (p *place) passing(status int, err error) error {
+	refused := status == http.StatusUnauthorized || status == http.StatusForbidden || status == http.StatusProxyAuthRequired
+	if !p.found || refused || !errors.Is(err, ErrNotAPI) {
+		return err
+	}
+	return outageError{err}
+}
+
+// outageError is an error that also matches ErrUnreachable.
+type outageError struct{ error }
+
+func (e outageError) Unwrap() []error { return []error{e.error, ErrUnreachable} }
 
 // errEnough means that the loop over the events was left.
 var errEnough = errors.New("client: enough")
@@ -113,10 +132,10 @@ func (c *Client) stream(ctx context.Context, at *place, yield func(Event, error)
 			return false, c.unreachable(ctx, err)
 		}
 		if err := c.verdict(r, res, body); err != nil {
-			return false, err
+			return false, at.passing(res.StatusCode, err)
 		}
 	}
-	*at = place{res.Header.Get(api.HeaderStart), cmp.Or(res.Header.Get(api.HeaderAfter), at.after)} // older servers send neither
+	*at = place{res.Header.Get(api.HeaderStart), cmp.Or(res.Header.Get(api.HeaderAfter), at.after), true} // older servers send neither
 	events := &eventReader{lines: bufio.NewReaderSize(res.Body, readSize), alive: func() { silence.Reset(max(streamSilence, c.cfg.Timeout)) }}
 	for {
 		e, err := events.next()

@@ -275,3 +275,33 @@ func TestEventsWaitForAFreeStream(t *testing.T) {
 		t.Fatal("the loop has ended after", reasons)
 	})
 }
+
+// While the program restarts, a proxy may have no route to it, or show a page of its own.
+func TestEventsOutlastThePageOfAProxy(t *testing.T) {
+	for status, goesOn := range map[int]bool{
+		http.StatusOK: true, http.StatusFound: true, http.StatusNotFound: true, http.StatusTooManyRequests: true, http.StatusInternalServerError: true,
+		http.StatusUnauthorized: false, http.StatusForbidden: false,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			s := &streams{texts: []string{fmt.Sprintf(change, 1, 1), fmt.Sprintf(change, 2, 2)}}
+			var asked atomic.Int32
+			c, _ := serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				if n := asked.Add(1); n == 2 || n == 3 {
+					http.Error(w, "back soon", status)
+					return
+				}
+				s.ServeHTTP(w, r)
+			}), client.Config{})
+			last, pages := "", 0
+			for e, err := range c.Events(t.Context(), "") {
+				if errors.Is(err, client.ErrNotAPI) {
+					pages++
+					assert.Equal(t, goesOn, errors.Is(err, client.ErrUnreachable), status)
+				}
+				last = max(last, e.ID)
+			}
+			assert.Equal(t, goesOn, last == "2", status)
+			assert.Equal(t, goesOn, pages == 2, status)
+		})
+	}
+}
