@@ -84,3 +84,42 @@ func TestJSONThatTellsNothingIsNoReading(t *testing.T) {
 		})
 	}
 }
+
+// The texts are those of nginx. With all but the redirects, the address and its prefix are right.
+func TestThePageOfAProxyIsToldWithWhatToMend(t *testing.T) {
+	for _, c := range []struct {
+		status         int
+		page, to, want string
+	}{
+		{http.StatusBadRequest, "No required SSL certificate was sent", "", "wants a client certificate"},
+		{http.StatusBadRequest, "The SSL certificate error", "", "wants a client certificate"},
+		{http.StatusConflict, "sorry", "", "pages of its own"},
+		{http.StatusPreconditionFailed, "sorry", "", "pages of its own"},
+		{http.StatusUnprocessableEntity, "sorry", "", "pages of its own"},
+		{http.StatusMovedPermanently, "", "https://ann:secret@ops.example/seda/v1/bus?secret#secret", `redirects to "https://ops.example/seda/v1/bus", which is not followed`},
+		{http.StatusFound, "", "https://login.example/?secret", `redirects to "https://login.example/"`},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			cl, _ := serve(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+				w.Header().Set("Location", c.to)
+				http.Error(w, c.page, c.status)
+			}), client.Config{})
+			_, err := cl.Write(t.Context(), "bus", 0, person(`{"max_handlers":4}`))
+			require.ErrorIs(t, err, client.ErrNotAPI)
+			assert.Contains(t, err.Error(), c.want)
+			assert.NotContains(t, err.Error(), "secret")
+		})
+	}
+}
+
+// A proxy that buffers holds back the headers too if it compresses.
+func TestEventsThatNeverBeginAreNotSaidToHaveStopped(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, _ := serve(t, http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }), client.Config{})
+		for _, err := range c.Events(t.Context(), "") {
+			require.ErrorIs(t, err, client.ErrUnreachable)
+			require.ErrorContains(t, err, "no event has come; if other requests are answered, a proxy before it may buffer")
+			break
+		}
+	})
+}

@@ -214,7 +214,7 @@ func (c *Client) unreachable(ctx context.Context, err error) error {
 		if errors.Is(cause, ErrUnreachable) {
 			return fmt.Errorf("%w from %s", cause, c.Server())
 		}
-		if !errors.Is(cause, errSilent) {
+		if !errors.Is(cause, errSilent) && !errors.Is(cause, errNoEvents) {
 			return cause
 		}
 		err = cause
@@ -241,7 +241,7 @@ func (c *Client) verdict(r *request, res *http.Response, body []byte) error {
 		return fmt.Errorf("%w from %s: something before it says %s", ErrUnreachable, c.Server(), res.Status)
 	}
 	return fmt.Errorf("%w: %s answers %s with %s; %s",
-		ErrNotAPI, c.Server(), res.Status, strconv.Quote(kind), adviceAt(res.StatusCode, body))
+		ErrNotAPI, c.Server(), res.Status, strconv.Quote(kind), redirect(res)+adviceAt(res.StatusCode, body))
 }
 
 // refusal is the error for a problem that the server has answered r with.
@@ -255,6 +255,15 @@ func (c *Client) refusal(r *request, p *api.Problem) error {
 	return p
 }
 
+// redirect says where an answer leads, if anywhere, without the parts that may be secret.
+func redirect(res *http.Response) string {
+	to, err := res.Location()
+	if err != nil || res.StatusCode < http.StatusMultipleChoices || res.StatusCode >= http.StatusBadRequest {
+		return ""
+	}
+	return fmt.Sprintf("it redirects to %.200q, which is not followed; ", (&url.URL{Scheme: to.Scheme, Host: to.Host, Path: to.Path}).String())
+}
+
 // adviceAt says what to look at after an answer that is not of the API.
 func adviceAt(status int, body []byte) string {
 	switch status {
@@ -262,6 +271,11 @@ func adviceAt(status int, body []byte) string {
 		if bytes.Contains(body, []byte("HTTP request")) && bytes.Contains(body, []byte("HTTPS")) { // net/http, nginx
 			return "that server has TLS: its address would begin with https://"
 		}
+		if bytes.Contains(body, []byte("SSL certificate")) { // nginx, after the handshake
+			return "a proxy before it wants a client certificate that has not expired, from an authority that it trusts"
+		}
+	case http.StatusConflict, http.StatusPreconditionFailed, http.StatusUnprocessableEntity:
+		return "a proxy before it may replace the API's refusals with pages of its own"
 	case http.StatusUnauthorized, http.StatusForbidden, http.StatusProxyAuthRequired, http.StatusTooManyRequests:
 		return "if the address is right, a proxy before it refuses"
 	case http.StatusFound, http.StatusSeeOther, http.StatusTemporaryRedirect:

@@ -11,6 +11,7 @@ import (
 	"io"
 	"iter"
 	"net/http"
+	"sync/atomic"
 	"time"
 
 	"github.com/sedabus/seda/tune/api"
@@ -110,12 +111,22 @@ var errEnough = errors.New("client: enough")
 // errSilent means that a stream is open and brings nothing.
 var errSilent = errors.New("its events stopped")
 
+// errNoEvents means that a stream has not even begun.
+var errNoEvents = errors.New("no event has come; if other requests are answered, a proxy before it may buffer them")
+
 // stream reads one stream to its end and moves at on. got says whether it
 // brought anything.
 func (c *Client) stream(ctx context.Context, at *place, yield func(Event, error) bool) (got bool, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	silence := time.AfterFunc(c.cfg.Timeout, func() { cancel(errSilent) })
+	var begun atomic.Bool
+	silence := time.AfterFunc(c.cfg.Timeout, func() {
+		if begun.Load() {
+			cancel(errSilent)
+		} else {
+			cancel(errNoEvents)
+		}
+	})
 	defer silence.Stop()
 
 	r := &request{name: "stream of events", method: http.MethodGet, path: []string{"v1", "events"}, plain: true}
@@ -136,7 +147,10 @@ func (c *Client) stream(ctx context.Context, at *place, yield func(Event, error)
 		}
 	}
 	*at = place{res.Header.Get(api.HeaderStart), cmp.Or(res.Header.Get(api.HeaderAfter), at.after), true} // older servers send neither
-	events := &eventReader{lines: bufio.NewReaderSize(res.Body, readSize), alive: func() { silence.Reset(max(streamSilence, c.cfg.Timeout)) }}
+	events := &eventReader{lines: bufio.NewReaderSize(res.Body, readSize), alive: func() {
+		begun.Store(true)
+		silence.Reset(max(streamSilence, c.cfg.Timeout))
+	}}
 	for {
 		e, err := events.next()
 		if errors.Is(err, ErrNotAPI) {
