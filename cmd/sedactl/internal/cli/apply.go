@@ -134,7 +134,7 @@ func parseDeclaration(raw []byte) ([]*resourceWrite, error) {
 		return nil, err
 	}
 	out, err := v.writes()
-	if err == nil && len(out) == 0 {
+	if err == nil && !slices.ContainsFunc(out, (*resourceWrite).declares) {
 		err = errors.New("declares no settings; it needs bus or stages")
 	}
 	return out, err
@@ -155,7 +155,7 @@ func (v *declaration) writes() (out []*resourceWrite, err error) {
 	}
 	add("bus", v.Bus)
 	for _, stage := range slices.Sorted(maps.Keys(v.Stages)) {
-		settings := v.Stages[stage]
+		settings, before := v.Stages[stage], len(out)
 		inner := map[string]map[string]any{}
 		for _, part := range parts {
 			if its, ok := settings[part].(map[string]any); ok || settings[part] == nil {
@@ -167,9 +167,15 @@ func (v *declaration) writes() (out []*resourceWrite, err error) {
 		for _, part := range parts {
 			add("stages/"+stage+"/"+part, inner[part])
 		}
+		if len(out) == before && of["stages/"+stage] == nil {
+			out = append(out, &resourceWrite{resource: "stages/" + stage})
+		}
 	}
 	return out, err
 }
+
+// declares is false for a stage that is named without settings. It is only read, since its name may be misspelt.
+func (w *resourceWrite) declares() bool { return len(w.settings) > 0 }
 
 func (w *resourceWrite) declare(name string, value any) error {
 	b, err := json.Marshal(value)
@@ -196,12 +202,13 @@ func apply(ctx context.Context, s *session, t *terms, writes []*resourceWrite, e
 			}
 			continue
 		}
-		differs = differs || len(w.done.Changes) > 0 || slices.ContainsFunc(w.done.Owners, otherOwner)
+		differs = differs || w.declares() && (len(w.done.Changes) > 0 || slices.ContainsFunc(w.done.Owners, otherOwner))
 	}
 	if len(errs) > 0 {
 		// The first decides the exit code.
 		return &failure{errors.Join(append(errs, errUnchanged)...), codeOf(errs[0])}
 	}
+	writes = slices.DeleteFunc(writes, func(w *resourceWrite) bool { return !w.declares() })
 	if !t.dryRun {
 		if err := change(client.OnlyAt(ctx, writes[0].run), s, t, writes); err != nil {
 			return err
@@ -257,7 +264,7 @@ func (w *resourceWrite) read(ctx context.Context, s *session) error {
 
 func (w *resourceWrite) check(ctx context.Context, s *session, t *terms) error {
 	err := w.read(ctx, s)
-	if err != nil {
+	if err != nil || !w.declares() {
 		return err
 	}
 	dry := t.write(s, w.settings)

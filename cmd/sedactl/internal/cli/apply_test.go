@@ -403,3 +403,17 @@ func TestApplyBehindABalancerGivesOneReplicaTheWholeFile(t *testing.T) {
 		assert.Equal(t, [3]int{9, 9, 100}, [3]int{stages[0][0].Config().Capacity, stages[0][1].Config().Capacity, stages[1][1].Config().Capacity}, name)
 	}
 }
+
+// A template may leave a stage without settings in some places, and its name would be found wrong only in the others.
+func TestApplyKnowsAMisspeltStageWithoutSettings(t *testing.T) {
+	t.Parallel()
+	for stage, code := range map[string]int{
+		"stoer: {}": ExitNotFound, "stoer: null": ExitNotFound, "stoer: {credit: {}}": ExitNotFound, "a: {}": ExitNotFound,
+		"store: {}": ExitOK, "store: {shedder: null}": ExitOK,
+	} {
+		_, parse, got := applyTo(t, 0, "stages: {parse: {capacity: 9}, "+stage+"}", false)
+		assert.Equal(t, code, got.code, "%s: %s", stage, got.errors)
+		assert.Equal(t, code == ExitOK, parse.Config().Capacity == 9, stage)
+		assert.NotContains(t, got.out, "store")
+	}
+}
