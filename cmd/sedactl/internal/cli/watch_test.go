@@ -4,9 +4,11 @@ import (
 	"context"
 	"io"
 	"net/http"
+	"net/http/httptest"
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/assert"
@@ -87,5 +89,31 @@ func TestWatchSaysThatTheProgramHasRestarted(t *testing.T) {
 		require.Error(t, s.watch(ctx, "", false, 0))
 		assert.Greater(t, asked.Load(), int32(3))
 		assert.Equal(t, 1, strings.Count(errs.String(), "the program has restarted"), errs.String())
+	})
+}
+
+func TestWatchWaitsForAStreamToBecomeFree(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		bustest.Start(t, b)
+		a, err := tune.New(b, tune.Options{Open: true})
+		require.NoError(t, err)
+		defer a.Close()
+		ln, srv := pipes.Listen(), &http.Server{Handler: a}
+		go func() { _ = srv.Serve(ln) }() // ends with the test
+		defer func() { assert.NoError(t, srv.Close()) }()
+		c, err := client.New(client.Config{Dial: ln.Dial})
+		require.NoError(t, err)
+		defer c.Close()
+		others, leave := context.WithTimeout(t.Context(), 3*time.Second)
+		defer leave()
+		for range 64 {
+			go a.ServeHTTP(httptest.NewRecorder(), httptest.NewRequestWithContext(others, http.MethodGet, "http://localhost/v1/events", nil)) // ends with others
+		}
+		synctest.Wait()
+		var out, errs strings.Builder
+		s := &session{env: &Env{Stdout: &out, Stderr: &errs}, client: c, form: formJSON}
+		require.NoError(t, s.watch(t.Context(), "", true, 1))
+		assert.Equal(t, "sedactl: at most 64 streams of events at a time; trying again\n", errs.String())
+		assert.Contains(t, out.String(), `{"event":"stats"`)
 	})
 }
