@@ -114,7 +114,10 @@ goes on by itself when the connection breaks, and misses no change that the
 program still remembers. But changes of state are not remembered: it says on
 standard error since when some may be missing, and if the program has restarted.
 With -o json each event is a line of its own, with -o yaml a document that begins
-with ---.`,
+with ---.
+
+Changes are numbered anew when the program restarts. A number for --after from
+before that passes over changes of the new run, and watch cannot tell: use 0 then.`,
 		Example: "  sedactl watch\n  sedactl watch --stats -o json | jq 'select(.event == \"stats\") | .data.bus.pending'",
 		Args:    atMost(0),
 	}
