@@ -8,10 +8,12 @@ import (
 	"github.com/stretchr/testify/require"
 	"go.opentelemetry.io/otel/baggage"
 	sdk "go.opentelemetry.io/otel/sdk/trace"
+	"go.opentelemetry.io/otel/trace"
 
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/bustest"
 	"github.com/sedabus/seda/otel"
+	"github.com/sedabus/seda/retry"
 )
 
 // A tracestate means nothing without a valid traceparent, and must not get the one of a new trace.
@@ -77,6 +79,48 @@ func TestBaggageGoesOnAsTheHeadersHaveIt(t *testing.T) {
 					require.NoError(t, l.Ack())
 					bustest.Drain(t, b)
 					require.Equal(t, []string{c.want}, got)
+				})
+			})
+		}
+	}
+}
+
+// A first stage that strips what came from outside must be rid of the baggage, also where the trace has to be written.
+func TestRemovedBaggageDoesNotComeBackWithTheTrace(t *testing.T) {
+	bag := bus.Header{Name: "baggage", Value: "role=admin"}
+	parent := bus.Header{Name: "traceparent", Value: "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"}
+	for name, c := range map[string]struct {
+		headers        []bus.Header
+		consumer, want string // baggage
+		err            error
+	}{
+		"a hop that begins the trace":     {[]bus.Header{bag}, "", "", nil},
+		"a retry that begins the trace":   {[]bus.Header{bag}, "", "", errFails},
+		"a hop that restores the trace":   {[]bus.Header{bag, parent}, "", "", nil},
+		"a retry that restores the trace": {[]bus.Header{bag, parent}, "", "", errFails},
+		"nor that of the consumer":        {[]bus.Header{parent}, "worker=7", "", nil},
+		"unless its trace is joined":      {nil, "worker=7", "worker=7", nil},
+	} {
+		for _, sampler := range []sdk.Sampler{sdk.AlwaysSample(), sdk.NeverSample()} {
+			t.Run(name+"/"+sampler.Description(), func(t *testing.T) {
+				provider, _ := traced(sampler)
+				bustest.Run(t, bus.Config{Tracer: otel.New(otel.Options{Provider: provider})}, func(t *testing.T, b *bus.Bus) {
+					s := bustest.Stage(t, b, "s", bus.StageConfig{Pull: true, Retry: retry.Policy{MaxAttempts: 2}}, nil)
+					bustest.Start(t, b)
+					require.NoError(t, s.TryPublish(&bus.Envelope{Slip: bus.Via("s"), Headers: c.headers}))
+					first, err := s.Receive(withBaggage(t.Context(), t, c.consumer))
+					require.NoError(t, err)
+					first.Envelope().Headers = nil
+					if c.err == nil {
+						require.NoError(t, first.Ack())
+					} else {
+						require.NoError(t, first.Nack(c.err))
+					}
+					next, err := s.Receive(t.Context())
+					require.NoError(t, err)
+					require.NoError(t, next.DeadLetter("enough"))
+					require.Equal(t, c.want, baggage.FromContext(next.Context()).String())
+					require.Equal(t, trace.SpanContextFromContext(first.Context()).TraceID(), trace.SpanContextFromContext(next.Context()).TraceID())
 				})
 			})
 		}

@@ -66,6 +66,7 @@ import (
 
 	"go.opentelemetry.io/otel"
 	"go.opentelemetry.io/otel/attribute"
+	"go.opentelemetry.io/otel/baggage"
 	"go.opentelemetry.io/otel/codes"
 	"go.opentelemetry.io/otel/propagation"
 	semconv "go.opentelemetry.io/otel/semconv/v1.45.0"
@@ -165,17 +166,17 @@ func (t *Tracer) Handle(ctx context.Context, stage string, e *bus.Envelope, wait
 		span.AddEvent("waited", trace.WithAttributes(KeyWaited.Float64(waited.Seconds())))
 	}
 	parent := trace.SpanContextFromContext(from)
-	carried := parent.IsValid() && !parent.Equal(trace.SpanContextFromContext(ctx)) // else it is a consumer's, or none
+	brought := parent.IsValid() && !parent.Equal(trace.SpanContextFromContext(ctx)) // else it is a consumer's, or none
 	headers := e.Headers
 	return inner, func(err error) {
 		defer span.End()                                                               // also if the error's Error method panics
-		carried := carried && (slices.Equal(headers, e.Headers) || t.hasTrace(ctx, e)) // the handler may have replaced them
+		carried := brought && (slices.Equal(headers, e.Headers) || t.hasTrace(ctx, e)) // the handler may have replaced them
 		switch {
 		case err == nil && e.Slip.Len() == 0: // nothing follows
 		case !carried && (err == nil || !parent.IsValid()):
-			t.passOn(inner, span, e) // the next stage, or a retry, belongs to the same trace
+			t.passOn(ownBaggage(inner, ctx, brought), span, e) // the next stage, or a retry, belongs to the same trace
 		case !carried:
-			t.passOn(from, trace.SpanFromContext(from), e) // whichever consumer gets the retry
+			t.passOn(ownBaggage(from, ctx, brought), trace.SpanFromContext(from), e) // whichever consumer gets the retry
 		case err == nil && span.IsRecording():
 			t.passOn(context.Background(), span, e) //nolint:contextcheck // the next stage goes on from here, with only what the headers have
 		}
@@ -189,6 +190,15 @@ func (t *Tracer) Handle(ctx context.Context, stage string, e *bus.Envelope, wait
 // the handler may have changed it; that of ctx is written only if they have none.
 func (t *Tracer) passOn(ctx context.Context, span trace.Span, e *bus.Envelope) {
 	t.inject(trace.ContextWithSpan(t.Context(ctx, e), span), e)
+}
+
+// ownBaggage returns read without the baggage that was read from the headers, or what a handler has removed would
+// come back. That of ctx, as of a consumer, takes its place, unless the envelope has brought a trace.
+func ownBaggage(read, ctx context.Context, brought bool) context.Context {
+	if brought {
+		return baggage.ContextWithoutBaggage(read)
+	}
+	return baggage.ContextWithBaggage(read, baggage.FromContext(ctx))
 }
 
 // startOptions returns what all spans of a stage start with, which is what a sampler can see.
