@@ -198,13 +198,13 @@ var (
 	errHandlerTimeout = &causeError{"bus: handler timeout or deadline passed", context.DeadlineExceeded}
 	errExpiredAtStart = &causeError{"bus: deadline passed before the start", ErrExpired}
 	errDoomed         = &causeError{"bus: the deadline cannot be met any more", ErrExpired}
-	errCanceledByID   = &causeError{"bus: delivery cancelled by id", context.Canceled}
+	errCanceledByID   = &takenError{causeError{"bus: delivery cancelled by id", context.Canceled}, "canceled"}
 	errHoldsPermit    = &causeError{"all handlers that may run wait in a Call; raise Config.MaxHandlers", context.DeadlineExceeded}
 	errHoldsPlace     = &causeError{"the handler that calls keeps a place or a key that the envelope needs in its own stage; publish instead, or Push", context.DeadlineExceeded}
 	errHoldsShard     = &causeError{"the handler that calls holds up its shard; see StageConfig.Blocking", context.DeadlineExceeded}
 	errSwamped        = &causeError{"an OnDone blocks or is too slow, see Stats.CallbacksPending", ErrFull}
 	errSwampedPull    = &causeError{"bus: nothing is handed out: " + errSwamped.Error(), ErrEmpty}
-	errBusClosed      = &causeError{"bus: closed", ErrClosed}
+	errBusClosed      = &takenError{causeError{"bus: closed", ErrClosed}, "closed"}
 	errNilContext     = &causeError{"the context must not be nil", ErrInvalid}
 	errNilEnvelope    = &causeError{"the envelope must not be nil", ErrInvalid}
 	errZeroTime       = &causeError{"the time must not be zero", ErrInvalid}
@@ -230,6 +230,16 @@ type causeError struct {
 
 func (e *causeError) Error() string { return e.text }
 func (e *causeError) Unwrap() error { return e.is }
+
+// takenError is why a delivery was taken from its handler or consumer.
+type takenError struct {
+	causeError
+
+	kind string
+}
+
+// ErrorType is for tracers, like that of outcome.
+func (e *takenError) ErrorType() string { return e.kind }
 
 // overBecause returns why ctx has ended: its error, with the cause that it was
 // given if that is another one.

@@ -527,7 +527,7 @@ func faultAsCause(field string, value any, bound string) error {
 // asCause returns err as it reads at the end of another error of the bus: its own without their prefix.
 func asCause(err error) error {
 	switch err.(type) { //nolint:errorlint // what the program has wrapped is in the program's words
-	case *causeError, *typeError, *outcome, *HopError, *PanicError:
+	case *causeError, *takenError, *typeError, *outcome, *HopError, *PanicError:
 		return &causeError{strings.TrimPrefix(fmt.Sprint(err), "bus: "), err}
 	}
 	return err

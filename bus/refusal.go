@@ -67,7 +67,7 @@ func comesAgain(why reason.Reason, cause error) bool {
 		return false
 	}
 	switch cause.(type) { //nolint:errorlint // the very value is shared
-	case *causeError, *typeError:
+	case *causeError, *takenError, *typeError:
 		return true
 	}
 	return cause == context.Canceled || cause == context.DeadlineExceeded //nolint:errorlint // the same

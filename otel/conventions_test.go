@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -107,4 +108,25 @@ func TestErrorTypeOfALeaseThatRunsOut(t *testing.T) {
 		bustest.Drain(t, b)
 		require.Equal(t, "lease_expired", attributeOf(t, kept.GetSpans()[0].Attributes, "error.type").AsString())
 	})
+}
+
+func TestErrorTypeOfALeaseThatIsTakenAway(t *testing.T) {
+	for want, take := range map[string]func(*bus.Bus, *bus.Stage, uint64){
+		"canceled": func(_ *bus.Bus, s *bus.Stage, id uint64) { s.Cancel(id) },
+		"closed":   func(b *bus.Bus, _ *bus.Stage, _ uint64) { _ = b.Close() },
+	} {
+		t.Run(want, func(t *testing.T) {
+			provider, kept := traced(sdk.AlwaysSample())
+			bustest.Run(t, bus.Config{Tracer: otel.New(otel.Options{Provider: provider})}, func(t *testing.T, b *bus.Bus) {
+				s := bustest.Stage(t, b, "s", bus.StageConfig{Pull: true}, nil)
+				bustest.Start(t, b)
+				require.NoError(t, s.TryPublish(&bus.Envelope{}))
+				l, err := s.Receive(t.Context())
+				require.NoError(t, err)
+				take(b, s, l.Envelope().ID())
+				synctest.Wait()
+				require.Equal(t, want, attributeOf(t, kept.GetSpans()[0].Attributes, "error.type").AsString())
+			})
+		})
+	}
 }

@@ -32,8 +32,9 @@
 // A span has the status Error if its handler panics or returns any error, including
 // those of [bus.RetryAfter] and [bus.Discard]. Its attribute error.type is then the
 // error's Go type, or what its method ErrorType returns, see [semconv.ErrorType]. The
-// bus's own are retry_after, dead_letter, discard, nack, wrong_type, lease_expired and
-// panic. The value and stack of a panic are not in the span: see [bus.Hooks].Panic.
+// bus's own are retry_after, dead_letter, discard, nack, wrong_type, lease_expired,
+// canceled (by [bus.Stage.Cancel]), closed and panic. The value and stack of a panic are
+// not in the span: see [bus.Hooks].Panic.
 //
 // What happens outside a delivery leaves no mark in the trace: a refused publish, a
 // drop from a queue, a hop that times out, or queued work that is abandoned. Record
