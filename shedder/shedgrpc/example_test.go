@@ -11,7 +11,8 @@ import (
 	"github.com/sedabus/seda/shedder/shedgrpc"
 )
 
-// A server that works on 32 calls at once. Health checks always get through.
+// A server that works on 32 calls at once. Health checks and reflection, whose streams
+// stay open, take no places and always get through.
 func Example() {
 	s, err := shedder.New(shedder.Config{Concurrency: 32})
 	if err != nil {
@@ -20,7 +21,9 @@ func Example() {
 	}
 	i, err := shedgrpc.New(shedgrpc.Config{
 		Shedder: s,
-		Skip:    func(_ context.Context, method string) bool { return strings.HasPrefix(method, "/grpc.health.") },
+		Skip: func(_ context.Context, method string) bool {
+			return strings.HasPrefix(method, "/grpc.health.") || strings.HasPrefix(method, "/grpc.reflection.")
+		},
 	})
 	if err != nil {
 		fmt.Println(err)

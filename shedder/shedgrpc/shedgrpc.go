@@ -42,9 +42,16 @@
 // panics; the panic goes on. If an interceptor behind these recovers, its error counts
 // as the handler's. A client that goes away counts as
 // [shedder.Promise.Done] says of context.Canceled, and a call that outlasts its
-// deadline as failed, whatever its handler returns. A stream takes a
-// place until its handler returns: leave long-lived ones to [Config.Skip]. A client that streams
+// deadline as failed, whatever its handler returns.
+//
+// A stream takes a place until its handler returns: leave long-lived ones, as of health checks and
+// reflection, to [Config.Skip]. It has the place before its first message is read, even if only the
+// server streams. So a client that opens Concurrency streams and sends nothing holds up all other calls:
+// where clients are not trusted, give streams a Shedder of their own. A client that streams
 // gets io.EOF from Send when it was refused, and the refusal from Recv or CloseAndRecv.
+//
+// Calls beyond grpc.MaxConcurrentStreams wait in the client, where no shedder sees them, and use up
+// their deadlines there. Keep that limit well above Concurrency.
 //
 // Let no call pass the same Shedder twice, as by a gateway in front or a handler that calls its own
 // server. It takes two places, and when all are held by calls that wait for their second, none goes on.
