@@ -59,9 +59,12 @@ const (
 // cpuset. An affinity, as set by taskset, is not detected. A cgroup v1 quota is detected only
 // if the process is also in a cpuacct group of the same path. The groups are looked for under
 // /sys/fs/cgroup, which in a cgroup namespace must be the namespace's own mount; a v2 hierarchy
-// at /sys/fs/cgroup/unified is not read. Of nested quotas only the smallest counts. A change of
-// it is seen with the next sample. A quota at another level, or where there was none, and a
-// change of the cpuset, also of one that caps the quota, are seen only after up to 64 samples.
+// at /sys/fs/cgroup/unified is not read. In a container without such a namespace that has only
+// its own group mounted, the quotas of groups below that one are not detected.
+//
+// Of nested quotas only the smallest counts. A change of it is seen with the next sample. A quota
+// at another level, or where there was none, and a change of the cpuset, also of one that caps
+// the quota, are seen only after up to 64 samples.
 //
 // It takes a sample during a decision, at most every 100 ms, and averages over 300 ms. A sample
 // reads two small files, or /proc/stat if there is no quota. That takes some tens of
