@@ -54,7 +54,8 @@ import (
 // Classes and senders:
 //
 //   - Until the bound is reached there is room for every class. After that, low classes are
-//     refused first, and may be pushed out.
+//     refused first, and may be pushed out. A backlog of them that cannot be pushed out does not
+//     keep a higher class out, but see [Guards].Exempt.
 //   - If the queue is full before the bound is reached, and so refuses work itself in an
 //     overload, classes and senders are told apart below the length at which it was full.
 //   - While work is being refused, the senders of a class get equal shares of the work done for
@@ -340,10 +341,16 @@ func (a *Adaptive) decide(r *Request, l *Load, c *class, v *Verdict, queue, ahea
 	case queue < room:
 	case a.mayPushOut(r, l, c):
 		a.pushOut(v, bound, queue)
-	case queue < own:
+	case queue < own, c.passesBacklog(r, served, queue-ahead >= room):
 	default:
 		a.turnAway(v, a.rule(queue), bound, queue)
 	}
+}
+
+// passesBacklog says that r gets in although lower classes, which cannot be pushed out, make the queue too long:
+// their hops may keep it so for ever. With filled they reach the bound by themselves. c may be nil.
+func (c *class) passesBacklog(r *Request, served, filled bool) bool {
+	return c != nil && (served || filled) && !r.Guards.exemptsBelow(r.Class)
 }
 
 // pushOut completes v to an admission in place of another.

@@ -1,6 +1,9 @@
 package shedder
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
 // Guards are guard rails: limits on a policy's decisions. The zero value sets none, and all can
 // be changed live with [Shedder.Tune]. If a guard admits work that the policy refused,
@@ -33,12 +36,19 @@ type Guards struct {
 	// policy applies it. 0 or more; 0 is none.
 	Baseline time.Duration
 	// Exempt lists classes, from 0 (the highest) to 7, that are never shed, pushed out or
-	// dropped as doomed. A deadline that has passed still applies to them.
+	// dropped as doomed. A deadline that has passed still applies to them. Under overload all other
+	// classes, even higher ones, get only what these leave, which may be nothing.
 	Exempt []int
 }
 
 // measured says that g changes what a policy measures. g may be nil.
 func (g *Guards) measured() bool { return g != nil && (g.Baseline > 0 || g.MaxTarget > 0) }
+
+// exemptsBelow says that a class lower than that one is exempt. Only refusals of the others keep
+// the queue short then. g may be nil.
+func (g *Guards) exemptsBelow(class int) bool {
+	return g != nil && slices.ContainsFunc(g.Exempt, func(c int) bool { return c > class })
+}
 
 // shareSpan is over how many requests MaxShare evens out.
 const shareSpan = 100

@@ -1,0 +1,96 @@
+package bus_test
+
+import (
+	"context"
+	"fmt"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/stretchr/testify/require"
+
+	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/shedder"
+)
+
+// twoClassStage is a stage "s" with a shedder that has seen enough calls, of a millisecond on each of two handlers.
+type twoClassStage struct {
+	*bus.Stage
+	high, low *bus.Meta
+	fails     atomic.Bool
+}
+
+func startTwoClassStage(t *testing.T, b *bus.Bus, capacity int) *twoClassStage {
+	t.Helper()
+	s := &twoClassStage{high: &bus.Meta{Class: "high"}, low: &bus.Meta{Class: "low"}}
+	c := bus.StageConfig{Capacity: capacity, Concurrency: 2, Classes: []bus.Class{{Name: "high"}, {Name: "low"}}, Shedder: shedder.Default("s")}
+	s.Stage = bustest.Stage(t, b, "s", c, func(context.Context, *bus.Envelope) error {
+		time.Sleep(time.Millisecond)
+		if s.fails.Load() {
+			return bus.DeadLetter("down")
+		}
+		return nil
+	})
+	bustest.Start(t, b)
+	require.Zero(t, s.refusedOf(50, 2*time.Millisecond, s.high, false))
+	return s
+}
+
+// refusedOf publishes n, one in each gap, and returns how many were refused.
+func (s *twoClassStage) refusedOf(n int, gap time.Duration, class *bus.Meta, keys bool) (refused int) {
+	for i := range n {
+		if s.TryPublish(&bus.Envelope{Meta: class, Key: keyIf(keys, i)}) != nil {
+			refused++
+		}
+		time.Sleep(gap)
+	}
+	return refused
+}
+
+func keyIf(keys bool, i int) string {
+	if !keys {
+		return ""
+	}
+	return fmt.Sprint(i)
+}
+
+// Letters of a low class that are redriven cannot be pushed out, but a high class does not wait for them.
+func TestAHighClassIsNotShedForABacklogThatItPasses(t *testing.T) {
+	for _, shards := range []int{0, 2, 8} {
+		for _, gap := range []time.Duration{2 * time.Millisecond, 250 * time.Microsecond} {
+			t.Run(fmt.Sprintf("%d shards, every %v", shards, gap), func(t *testing.T) {
+				bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+					const letters = 200
+					s := startTwoClassStage(t, b, 0)
+					s.fails.Store(true)
+					require.Zero(t, s.refusedOf(letters, time.Millisecond, s.low, false))
+					time.Sleep(10 * time.Millisecond)
+					s.fails.Store(false)
+					report, err := b.Letters().Redrive(t.Context(), bus.RedriveOptions{})
+					require.NoError(t, err)
+					require.Equal(t, letters, report.Redriven)
+
+					n := int(60 * time.Millisecond / gap)
+					const calls = 120 // in that time
+					require.GreaterOrEqual(t, n-s.refusedOf(n, gap, s.high, false), min(n, calls*3/4))
+					require.Greater(t, s.refusedOf(20, 0, s.low, false), 15, "the low class gets only its share")
+				})
+			})
+		}
+	}
+}
+
+// A low class that is exempt gets all that it asks for, and a short queue, at the cost of a higher one.
+func TestAHighClassIsShedForAnExemptOne(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		s := startTwoClassStage(t, b, 64)
+		require.NoError(t, s.Shedder().Tune(func(c *shedder.Config) { c.Guards.Exempt = []int{1} }))
+		refused := 0
+		for range 300 {
+			require.Zero(t, s.refusedOf(1, 0, s.low, false))
+			refused += s.refusedOf(1, 750*time.Microsecond, s.high, false)
+		}
+		require.Positive(t, refused)
+	})
+}
