@@ -381,7 +381,7 @@ func (s *Stage) releaseLocked(n int) {
 			return
 		}
 	}
-	if s.mu.escape {
+	if s.mu.escape && (s.mu.passers == 0 || !s.paysForPassersLocked(n)) {
 		s.mu.escape = false
 		n--
 	}

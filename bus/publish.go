@@ -154,7 +154,7 @@ func (s *Stage) takeOneLocked(ctx context.Context, e *Envelope, par *parent) boo
 
 // takeFreeLocked takes a free place unless others wait for it.
 func (s *Stage) takeFreeLocked() bool {
-	if s.mu.waiters.Len() > 0 || (s.mu.arrivals.Len() > 0 && !s.passesParkedLocked()) {
+	if s.mu.waiters.Len() > 0 || (s.mu.arrivals.Len() > 0 && !s.passParkedLocked()) {
 		return false
 	}
 	for s.free.Add(-1) < s.mu.shut { // a sibling may borrow it back

@@ -233,6 +233,31 @@ func (s *Stage) passesParkedLocked() bool {
 	return time.Duration(s.bus.clock.Coarse()-m.arrivals.Front().env.entered) < m.cfg.HopTimeout/2
 }
 
+// passParkedLocked is passesParkedLocked for a publish that is about to take the place.
+func (s *Stage) passParkedLocked() bool {
+	passes := s.passesParkedLocked()
+	if m := &s.mu; passes && m.classes != nil && int64(m.passers) < s.slack.Load() {
+		m.passers++
+	}
+	return passes
+}
+
+// paysForPassersLocked says whether n places that come back make up for such publishes, instead of going to the
+// hop above the bound. Else each would let another hop in, and the queue would grow by every such publish until
+// it is full, and has no place for a high class.
+func (s *Stage) paysForPassersLocked(n int) bool {
+	m := &s.mu
+	if n > int(m.passers) || s.hopRoom()+int64(n) > 0 {
+		m.passers = 0
+		return false
+	}
+	if m.arrivals.Len() == 0 || !s.passesParkedLocked() { // later then: no hop is to time out for it
+		return false
+	}
+	m.passers -= int32(n)
+	return true
+}
+
 // pace is the service time of late, for the shedders on the way of a stage that has none. They may
 // refuse all work because of it, so it is believed only while services bear it out.
 type pace struct {

@@ -3,6 +3,7 @@ package bus_test
 import (
 	"context"
 	"fmt"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -92,5 +93,36 @@ func TestAHighClassIsShedForAnExemptOne(t *testing.T) {
 			refused += s.refusedOf(1, 750*time.Microsecond, s.high, false)
 		}
 		require.Positive(t, refused)
+	})
+}
+
+// floodByHops has the handler of another stage push work of the low class to s, as fast as there is room.
+func (s *twoClassStage) floodByHops(t *testing.T, b *bus.Bus, backlog int, keys bool) (stop func()) {
+	t.Helper()
+	before := bustest.Stage(t, b, "before", bus.StageConfig{Capacity: backlog}, func(_ context.Context, e *bus.Envelope) error {
+		e.Push("s")
+		return nil
+	})
+	ctx, cancel := context.WithCancel(t.Context())
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		for i := 0; before.Publish(ctx, &bus.Envelope{Meta: s.low, Key: keyIf(keys, i)}) == nil; {
+			i++
+		}
+	})
+	time.Sleep(20 * time.Millisecond)
+	return func() {
+		cancel()
+		wg.Wait()
+	}
+}
+
+// The places beyond the shedder's bound stay free for a high class, however often it has passed the hops that are parked.
+func TestHopsDoNotInheritThePlacesOfAHighClass(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		s := startTwoClassStage(t, b, 64)
+		defer s.floodByHops(t, b, 64, false)()
+		require.Zero(t, s.refusedOf(100, 2*time.Millisecond, s.high, false))
+		require.LessOrEqual(t, readStage(s.Stage).Depth, s.Shedder().Bound()+2)
 	})
 }

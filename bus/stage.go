@@ -264,6 +264,7 @@ type stageMu struct {
 	ids         idBlock
 	leased      bool         // some lane has got places since they were last called back
 	laneTurn    bool         // the next claim is from a lane
+	passers     int32        // publishes that have passed parked hops, see paysForPassersLocked
 	escape      bool         // a hop uses the place above capacity
 	stalled     bool         // nothing in the queue starts until a next stage tells of room
 	returning   atomic.Int32 // executors that wait for the lock after a claim; changed without it
