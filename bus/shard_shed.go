@@ -308,11 +308,14 @@ func (s *Stage) takesTurnsLocked(now int64) bool {
 // one lump until the next. With a half their waits grow, and little more gets done.
 const gatheredSpare = 4
 
-// placeLocked is Request.Place for work with that key.
-func (s *Stage) placeLocked(key string, l *shedder.Load) int {
+// placeLocked is the Place of r.
+func (s *Stage) placeLocked(r *shedder.Request) int {
 	c := &s.mu.cfg
-	if s.whole == nil || key == "" || c.Concurrency > 1 || c.Spread || c.Pull || l.Concurrency < max(2, s.whole.place.Load().homes) {
+	if s.whole == nil || r.Key == "" || c.Concurrency > 1 || c.Spread || c.Pull || r.Concurrency < max(2, s.whole.place.Load().homes) {
 		return 0
+	}
+	if r.Class < r.Classes-1 && !r.Later && !r.Hop && s.mu.desk == nil { // it passes parked hops, as without shards
+		return 1 + s.startableLocked()
 	}
 	return 1 + s.startableLocked() + max(0, int(s.lastHop.Load()))
 }

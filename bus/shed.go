@@ -289,7 +289,7 @@ func (s *Stage) describeLoad(a *asking, e *Envelope, own int32, r *shedder.Reque
 	if a.followsKeyLocked(s, e, r, behind) {
 		s.describeKeyLocked(r, behind)
 	}
-	if r.Place = s.placeLocked(key, &r.Load); r.Place == 0 { // else only those in its own queue count
+	if r.Place = s.placeLocked(r); r.Place == 0 { // else only those in its own queue count
 		r.Ahead -= s.belowInSiblings(r.Class)
 	}
 	r.Obstructs = s.obstructsLocked(a, r)

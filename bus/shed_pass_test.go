@@ -126,3 +126,16 @@ func TestHopsDoNotInheritThePlacesOfAHighClass(t *testing.T) {
 		require.LessOrEqual(t, readStage(s.Stage).Depth, s.Shedder().Bound()+2)
 	})
 }
+
+// Hops that are parked at the shard of its key are not ahead of a high class.
+func TestAHighClassWithKeysPassesParkedHops(t *testing.T) {
+	for _, shards := range []int{0, 2, 8} {
+		t.Run(fmt.Sprint(shards, " shards"), func(t *testing.T) {
+			bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+				s := startTwoClassStage(t, b, 0)
+				defer s.floodByHops(t, b, 1024, true)()
+				require.Zero(t, s.refusedOf(50, 2*time.Millisecond, s.high, true))
+			})
+		})
+	}
+}
