@@ -117,6 +117,9 @@ func (p *pullState) awake(r *receiver) {
 // Receive returns the next envelope of a stage with Pull. It waits until there is one,
 // MaxOutstanding allows another delivery, and the stage is not suspended. It returns ctx's
 // error if ctx ends first, and ErrClosed once the bus is closed or a shutdown has drained it.
+//
+// Consumers do not take turns. One that comes straight back may pass those that wait, so where
+// MaxOutstanding or the keys allow fewer deliveries than there are consumers, some may get none.
 func (s *Stage) Receive(ctx context.Context) (*Lease, error) {
 	var one [1]*Lease
 	_, err := s.ReceiveBatch(ctx, one[:])

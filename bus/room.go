@@ -11,7 +11,8 @@ import (
 // AwaitRoom waits until a publish would find room, whatever the full policy, and then returns
 // nil. A producer can use it to wait before it reads from its source. It reserves nothing, so
 // another publisher may take the room first; with Credit, use Producer.Acquire to reserve it.
-// In a stage with fast handlers it may return up to two milliseconds late.
+// In a stage with fast handlers it may return up to two milliseconds late, and not at all while
+// others keep the stage full, even with TryPublish.
 //
 // It returns ctx's error if ctx ends first, ErrPaused while the bus is paused, and ErrClosed
 // once the bus accepts no more work. With a handler's context it keeps working during a pause
