@@ -12,6 +12,7 @@ import (
 
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/reason"
 	"github.com/sedabus/seda/shedder"
 )
 
@@ -134,7 +135,9 @@ func TestAHighClassWithKeysPassesParkedHops(t *testing.T) {
 			bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
 				s := startTwoClassStage(t, b, 0)
 				defer s.floodByHops(t, b, 1024, true)()
-				require.Zero(t, s.refusedOf(50, 2*time.Millisecond, s.high, true))
+				refused := s.refusedOf(50, 2*time.Millisecond, s.high, true)
+				require.EqualValues(t, refused, readStage(s.Stage).Refused[reason.Full], "none is shed")
+				require.LessOrEqual(t, refused, 2, "the shard of a key is rarely out of places")
 			})
 		})
 	}
