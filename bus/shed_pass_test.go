@@ -12,7 +12,6 @@ import (
 
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/bustest"
-	"github.com/sedabus/seda/reason"
 	"github.com/sedabus/seda/shedder"
 )
 
@@ -135,9 +134,8 @@ func TestAHighClassWithKeysPassesParkedHops(t *testing.T) {
 			bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
 				s := startTwoClassStage(t, b, 0)
 				defer s.floodByHops(t, b, 1024, true)()
-				refused := s.refusedOf(50, 2*time.Millisecond, s.high, true)
-				require.EqualValues(t, refused, readStage(s.Stage).Refused[reason.Full], "none is shed")
-				require.LessOrEqual(t, refused, 2, "the shard of a key is rarely out of places")
+				time.Sleep(time.Millisecond / 2) // or each publish would race for places with the hops that the end of a call lets in
+				require.Zero(t, s.refusedOf(50, 2*time.Millisecond, s.high, true))
 			})
 		})
 	}
