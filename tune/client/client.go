@@ -31,8 +31,8 @@ var (
 	ErrUnreachable = errors.New("client: no answer")
 	// ErrNotSent means that a write was never sent, because the server had not answered before it.
 	ErrNotSent = errors.New("client: the write was not sent")
-	// ErrOtherRun means that a write under [OnlyAt] has reached only other runs of the program, and was not applied.
-	ErrOtherRun = errors.New("client: nothing was changed: the program has restarted, or another replica answers")
+	// ErrOtherRun means that a request under [OnlyAt] has reached only other runs of the program. A write was not applied.
+	ErrOtherRun = errors.New("client: nothing was changed: " + otherRun)
 	// ErrNotAPI means that the server that answered is not a tuning API.
 	ErrNotAPI = errors.New("client: not a tuning API")
 )

@@ -131,7 +131,7 @@ func (c *Client) timed(ctx context.Context) (context.Context, context.CancelFunc
 // once sends r a single time and returns the body of the answer. maybeDone says that an earlier attempt may have been applied.
 func (c *Client) once(ctx context.Context, r *request, header http.Header, body []byte, maybeDone bool) ([]byte, error) {
 	if r.method == http.MethodGet {
-		return c.exchange(ctx, r, header, body)
+		return c.seek(ctx, r, only(wantedRun(ctx), header), body)
 	}
 	if err := c.knock(ctx, r, maybeDone); err != nil {
 		return nil, err
@@ -164,7 +164,7 @@ func (c *Client) exchange(ctx context.Context, r *request, header http.Header, b
 		return nil, c.unreachable(ctx, err)
 	case len(answer) > maxBody:
 		return nil, fmt.Errorf("%w: %s sent more than %d bytes", ErrNotAPI, c.Server(), maxBody)
-	case res.StatusCode == http.StatusConflict && differ(header.Get(api.HeaderStart), res.Header.Get(api.HeaderStart)):
+	case (r.method == http.MethodGet || res.StatusCode == http.StatusConflict) && differ(header.Get(api.HeaderStart), res.Header.Get(api.HeaderStart)):
 		return nil, errTurnedAway
 	}
 	if k, ok := ctx.Value(keepKey{}).(*Answer); ok && r.method == http.MethodGet {

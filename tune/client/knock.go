@@ -58,7 +58,7 @@ func (c *Client) knock(ctx context.Context, r *request, maybeDone bool) error {
 // differ says whether two runs are known to be different ones.
 func differ(a, b string) bool { return a != "" && b != "" && a != b }
 
-// only returns the header of a write that no other run applies: a balancer may lead it elsewhere than the knock.
+// only returns the header of a request that is for no other run: a balancer may lead it elsewhere than the one before.
 func only(run string, h http.Header) http.Header {
 	if run != "" {
 		h = h.Clone()

@@ -242,24 +242,14 @@ func (s *session) written(writes []*resourceWrite) error {
 	return s.showAll(answers, func() []table.Line { return writtenLines(all) })
 }
 
-// seeks is how often a read is sent to find its run, as the client does with a write.
-const seeks = 16
-
-// read asks until the run of w answers: another replica has versions and values of its own.
+// read asks the run of w, once that is known: another replica has versions and values of its own.
 func (w *resourceWrite) read(ctx context.Context, s *session) error {
-	for range seeks {
-		var a client.Answer
-		now, err := s.client.Settings(client.Keep(ctx, &a), w.resource)
-		if w.run = cmp.Or(w.run, a.Start); a.Start != "" && a.Start != w.run {
-			s.client.Close() // a balancer of connections keeps each at its replica
-			continue
-		}
-		if err == nil {
-			w.version, w.was = now.Version, now.Settings
-		}
-		return err
+	var a client.Answer
+	now, err := s.client.Settings(client.Keep(client.OnlyAt(ctx, w.run), &a), w.resource)
+	if w.run = cmp.Or(w.run, a.Start); err == nil {
+		w.version, w.was = now.Version, now.Settings
 	}
-	return client.ErrOtherRun
+	return err
 }
 
 func (w *resourceWrite) check(ctx context.Context, s *session, t *terms) error {

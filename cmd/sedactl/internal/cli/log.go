@@ -55,7 +55,7 @@ func wholeHistory(ctx context.Context, c *client.Client, limit int) (*client.Ans
 	a := &client.Answer{}
 	entries, sent := []api.Entry{}, []json.RawMessage{}
 	for after := uint64(0); ; {
-		page, err := c.History(client.Keep(ctx, a), after, historyPage)
+		page, err := c.History(client.Keep(client.OnlyAt(ctx, a.Start), a), after, historyPage) // each run numbers its own
 		if err != nil {
 			return nil, nil, err
 		}
@@ -242,10 +242,12 @@ the time. It changes nothing.`,
 		ValidArgsFunction: completeStage(env),
 	}, func(ctx context.Context, s *session, args []string) error {
 		if len(args) == 0 {
-			all, err := s.client.Stages(ctx)
+			var a client.Answer
+			all, err := s.client.Stages(client.Keep(ctx, &a))
 			if err != nil {
 				return err
 			}
+			ctx = client.OnlyAt(ctx, a.Start) // the stages of several replicas make no pipeline
 			for i := range all.Stages {
 				args = append(args, all.Stages[i].Name)
 			}
