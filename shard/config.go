@@ -30,7 +30,8 @@ const (
 // Config holds the settings of a [Runtime]. Only Handle is required.
 //
 // Handle, Turn and OnPanic are called by the shards' loops, one call at a time per shard. A
-// panic in any function of Config is recovered.
+// panic in any function of Config is recovered. One in OnPanic or OnStall is neither counted
+// nor reported, so to end the program from there, call os.Exit.
 type Config[T any] struct {
 	// Shards is the initial number of shards: 1 to [MaxShards]. 0 is four times the current
 	// GOMAXPROCS, so that while a hot key keeps one shard busy, the other shards can use the
