@@ -37,7 +37,8 @@ func (s *Stage) Publish(ctx context.Context, e *Envelope) error {
 }
 
 // TryPublish is like Publish but never waits, except for a [Journal] or a [Tracer]. If a stage
-// with Block is full, the envelope is refused at once.
+// with Block is full, the envelope is refused at once. A caller that polls may get nothing while
+// others keep the stage full and wait for each place, in Publish or in [Stage.AwaitRoom].
 func (s *Stage) TryPublish(e *Envelope) error {
 	if e == nil {
 		if faults.On(faults.NilAccepted) {
