@@ -51,7 +51,9 @@
 // The trace travels in the envelope's headers, by default in the W3C format. A
 // delivery that is not sampled still costs a look at these headers. A bus
 // without a tracer does none of this work. To change the baggage of later stages,
-// a handler sets or removes the header "baggage".
+// a handler sets or removes the header "baggage". Of several headers with one name
+// only the first is read or written. So if you copy those of a request or message to an
+// envelope, join its values of "baggage" with commas, and those of "tracestate" too.
 package otel
 
 import (
