@@ -268,6 +268,9 @@ func (s *Stage) giveUp(w *waiter) reason.Reason {
 	if queued {
 		s.leaveLineLocked(w)
 		s.unstretchLocked()
+		if w.want > 1 && s.whole != nil { // else what was gathered from all goes to whichever part borrows first
+			s.yieldToPoorerLocked()
+		}
 		if faults.On(faults.CreditCancelKeeps) && s.mu.desk != nil {
 			s.free.Add(-1)
 		}

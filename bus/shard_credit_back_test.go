@@ -5,6 +5,7 @@ import (
 	"context"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/stretchr/testify/require"
@@ -106,4 +107,43 @@ func TestACreditInHandDoesNotHoldUpTheAcquiresOfItsShard(t *testing.T) {
 		})
 		require.NoError(t, err, "%d shards", shards)
 	}
+}
+
+// A slow key has most of the window, and a receiver gives up each time before its credits have come together.
+// These are not all to go to that key, or each turn would drain the other shards.
+func TestWhatAnAcquireGivesUpDoesNotAllGoToASlowKey(t *testing.T) {
+	bustest.Run(t, bus.Config{Shards: 4}, func(t *testing.T, b *bus.Bus) {
+		c := credit(32)
+		c.Concurrency, c.Blocking = 8, true
+		s := bustest.Stage(t, b, "s", c, func(_ context.Context, e *bus.Envelope) error {
+			time.Sleep(time.Millisecond + time.Duration(e.ID()%7)*10*time.Microsecond)
+			return nil
+		})
+		bustest.Start(t, b)
+		ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
+		defer cancel()
+		var wg sync.WaitGroup
+		var published [2]int
+		for i, key := range []string{"k2", ""} {
+			p := s.Producer()
+			wg.Go(func() {
+				defer p.Close()
+				for p.Publish(ctx, &bus.Envelope{Key: key}) == nil {
+					published[i]++
+				}
+			})
+			synctest.Wait()
+		}
+		p := s.Producer()
+		defer p.Close()
+		for ctx.Err() == nil {
+			try, cancel := context.WithTimeout(ctx, 700*time.Microsecond)
+			if p.Acquire(try, 8) == nil {
+				p.Return(8)
+			}
+			cancel()
+		}
+		wg.Wait()
+		require.Greater(t, published[1], published[0]/3)
+	})
 }

@@ -111,6 +111,10 @@ func (s *Stage) yieldLocked() {
 			return
 		}
 	}
+	s.yieldToPoorerLocked()
+}
+
+func (s *Stage) yieldToPoorerLocked() {
 	if to, n := s.poorerLocked(); to != nil {
 		s.sendLocked(to, s.takeLeaving(s.mu.shut, 1, s.spare(n)))
 	}
