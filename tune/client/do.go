@@ -34,6 +34,7 @@ type request struct {
 	body    any
 	version uint64 // for If-Match; 0 is any
 	plain   bool   // 404 can only mean that the server has no such operation
+	streams bool   // JSON is no answer to it
 	also    int    // a status besides 200 with which the answer may come
 	tells   string // a field without which the answer is not of this operation
 
@@ -235,7 +236,7 @@ func (c *Client) verdict(r *request, res *http.Response, body []byte) error {
 			break
 		}
 		return c.refusal(r, p)
-	case (kind == api.TypeJSON || kind == api.TypeEvents) && (res.StatusCode == http.StatusOK || res.StatusCode == r.also):
+	case (kind == api.TypeJSON && !r.streams || kind == api.TypeEvents) && (res.StatusCode == http.StatusOK || res.StatusCode == r.also):
 		return nil
 	case res.StatusCode == http.StatusBadGateway, res.StatusCode == http.StatusServiceUnavailable, res.StatusCode == http.StatusGatewayTimeout:
 		return fmt.Errorf("%w from %s: something before it says %s", ErrUnreachable, c.Server(), res.Status)

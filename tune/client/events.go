@@ -129,7 +129,7 @@ func (c *Client) stream(ctx context.Context, at *place, yield func(Event, error)
 	})
 	defer silence.Stop()
 
-	r := &request{name: "stream of events", method: http.MethodGet, path: []string{"v1", "events"}, plain: true}
+	r := &request{name: "stream of events", method: http.MethodGet, path: []string{"v1", "events"}, plain: true, streams: true}
 	res, err := c.send(ctx, r, at.header(), nil)
 	if err != nil {
 		return false, err

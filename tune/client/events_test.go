@@ -305,3 +305,34 @@ func TestEventsOutlastThePageOfAProxy(t *testing.T) {
 		})
 	}
 }
+
+// A page in JSON is no stream either. Taken for one, it would make the reader forget which run its ID is of,
+// and the next run would pass over its own first changes.
+func TestEventsKeepTheirRunOverAPageInJSON(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &streams{texts: []string{fmt.Sprintf(change, 1, 1), fmt.Sprintf(change, 2, 2)}}
+		var asked atomic.Int32
+		c, _ := serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			n := asked.Add(1)
+			if n > 1 {
+				assert.Equal(t, "first", r.Header.Get(api.HeaderStart), "request %d", n)
+			}
+			if n == 2 {
+				w.Header().Set("Content-Type", api.TypeJSON)
+				_, _ = io.WriteString(w, `{"message":"back soon"}`+"\n")
+				return
+			}
+			w.Header().Set(api.HeaderStart, "first")
+			s.ServeHTTP(w, r)
+		}), client.Config{})
+		last, pages := "", 0
+		for e, err := range c.Events(t.Context(), "") {
+			if errors.Is(err, client.ErrNotAPI) {
+				pages++
+			}
+			last = max(last, e.ID)
+		}
+		assert.Equal(t, "2", last)
+		assert.Equal(t, 1, pages)
+	})
+}
