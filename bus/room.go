@@ -96,7 +96,7 @@ func (s *Stage) insistLocked(n int, take func() bool) bool {
 // makeRoomLocked lets what is parked enter if n places are free besides, here or in other parts, and
 // reports whether there were.
 func (s *Stage) makeRoomLocked(p purpose, n int) bool {
-	if !s.fetch(p, n+s.mu.arrivals.Len()) {
+	if !s.fetch(p, n+s.parkedForPlacesLocked()) {
 		return false
 	}
 	if s.shed != nil {

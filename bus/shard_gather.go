@@ -107,7 +107,7 @@ func (s *Stage) borrowFirst(n int) int {
 	}
 	k := int64(o.takeLeaving(o.beyond.Load(), 1, n-got))
 	o.lent.Add(-k)
-	s.lent.Add(k)
+	s.keepFromHops(s.lent.Add(k))
 	s.free.Add(k)
 	return got + int(k)
 }

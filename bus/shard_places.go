@@ -98,7 +98,7 @@ func (s *Stage) borrowFrom(l lenders, p purpose, n int) (got int) {
 		}
 	}
 	if got > 0 {
-		s.lent.Add(int64(got))
+		s.keepFromHops(s.lent.Add(int64(got)))
 		s.free.Add(int64(got))
 	}
 	return got
@@ -220,7 +220,7 @@ func (s *Stage) shareRoomLocked() {
 	case s.whole.hungry.Load() == 0 && s.whole.wanting.Load() == 0:
 	case hungry:
 		free := s.free.Load() // below 0 that has to be made up for as well: nobody tells of the same room twice
-		short := max(1, m.arrivals.Len()) - int(max(0, free-m.shut)+min(0, free))
+		short := max(1, s.parkedForPlacesLocked()) - int(max(0, free-m.shut)+min(0, free))
 		borrowed := short > 0 && s.borrow(s.purposeLocked(), short) > 0
 		s.feedArrivalsLocked() // also into the escape place, which copies do not ask for
 		s.serveWaitingLocked()

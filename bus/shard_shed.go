@@ -300,8 +300,13 @@ func (a *asking) allowForTurnsLocked(s *Stage, e *Envelope, r *shedder.Request) 
 
 // takesTurnsLocked says whether a slow handler of another stage has the loop that s needs, or s makes up for that now.
 func (s *Stage) takesTurnsLocked(now int64) bool {
+	return now < s.mu.feedsUntil || s.loopIsSlowLocked()
+}
+
+// loopIsSlowLocked is the first of these.
+func (s *Stage) loopIsSlowLocked() bool {
 	ex := s.home.watch.at.Load()
-	return now < s.mu.feedsUntil || (!s.blocking && ex != nil && ex.stage.whole != s.whole && ex.stage.slow.Load())
+	return !s.blocking && ex != nil && ex.stage.whole != s.whole && ex.stage.slow.Load()
 }
 
 // gatheredSpare is the part of what is gathered that is no queue to later stages either: they have to do with
@@ -335,4 +340,26 @@ func (s *Stage) partAsked(to *Stage, e *Envelope) *Stage {
 func (s *Stage) boundOfPart(bound int) int {
 	waiting, _ := s.door.loads.beside(s.home.index)
 	return max(1, bound-waiting)
+}
+
+// keepFromHops is told what a part has beyond its Capacity, before borrowed places become free: they
+// must not raise the shedder's bound. It needs no lock, and only raises the slack: who lowers it has to serve those who wait.
+func (s *Stage) keepFromHops(lent int64) {
+	places := s.hopPlaces.Load()
+	if places == 0 {
+		return
+	}
+	slack := int64(s.info.Load().Capacity) + lent - int64(places)
+	for old := s.slack.Load(); old < slack && !s.slack.CompareAndSwap(old, slack); {
+		old = s.slack.Load()
+	}
+}
+
+// parkedForPlacesLocked is how many of the arrivals would enter if there were places. The others wait at the
+// shedder's bound: parts that borrowed for these would take the free places from each other, and from a high class.
+func (s *Stage) parkedForPlacesLocked() int {
+	if places := int(s.hopPlaces.Load()); places > 0 {
+		return min(s.mu.arrivals.Len(), max(0, places-s.taken()))
+	}
+	return s.mu.arrivals.Len()
 }

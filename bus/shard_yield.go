@@ -180,7 +180,7 @@ func (s *Stage) sendLocked(to *Stage, n int) {
 // the last one could go round without serving anybody.
 func (s *Stage) receiveLocked(n int) {
 	s.mu.given = true
-	s.releaseAsideLocked(n)
+	s.releaseBesideLocked(n)
 	s.mu.given = false
 }
 

@@ -201,3 +201,22 @@ func TestShedInsideKnowsThatARetryComesBeforeItsFollowers(t *testing.T) {
 		require.EqualValues(t, 61, bustest.Drain(t, b).Stats.Completed)
 	})
 }
+
+// The store's calls run in the turn of the stage before, whose backlog does not move meanwhile, although the store has room.
+func TestNothingPilesUpBeforeAStageThatRunsAlong(t *testing.T) {
+	onShards(t, "", 2, func(t *testing.T, b *bus.Bus) {
+		c := bus.StageConfig{Order: bus.ByKey, Shedder: shedder.Default("store")}
+		bustest.Stage(t, b, "store", c, aboutAsLong(time.Millisecond))
+		entry := bustest.Stage(t, b, "entry", bus.StageConfig{}, acknowledge)
+		const all, settled = 6_000, 3_000
+		sum := 0
+		for i := range all {
+			_ = entry.TryPublish(&bus.Envelope{Key: fmt.Sprint(i), Slip: bus.Via("store")})
+			time.Sleep(time.Millisecond / 6)
+			if i >= settled && i%10 == 0 {
+				sum += readStage(entry).Depth
+			}
+		}
+		require.Less(t, sum/((all-settled)/10), 15, "the mean depth of the stage before")
+	})
+}

@@ -37,7 +37,12 @@ func (a *asking) leaveLocked(s *Stage, e *Envelope, l *shedder.Load) {
 	all, inFront := s.goOnLocked(e, l)
 	a.before, a.inFront = a.before+all, a.inFront+inFront
 	a.postponed += s.postponedOfAll()
-	a.late = a.late || s.behindSlowLocked()
+	a.late = a.late || s.behindSlowLocked() || s.hostsSlowLocked()
+}
+
+// hostsSlowLocked says that work waits in s, a part, for a slow call of a next stage that runs in the turn of its executor.
+func (s *Stage) hostsSlowLocked() bool {
+	return s.home != nil && s.mu.active > 0 && s.loopIsSlowLocked() && s.backlogLocked() > 0
 }
 
 // goOnLocked is how many those are, and how many of them are neither delayed nor of a lower class than e.

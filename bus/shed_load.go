@@ -187,6 +187,7 @@ func (s *Stage) roomBeyondBound(n int) int { return max(0, min(n, s.shed.BoundWi
 func (s *Stage) boundHopsLocked() {
 	m := &s.mu
 	var slack int64
+	places := 0
 	if bound := min(s.shed.Bound(), mostBound); bound > 0 && s.runnableLocked() && !m.cfg.ShedInside && !s.door.unbounded.Load() {
 		if s.door.forks.Load() {
 			bound += min(bound, s.asideOfAllLocked()) // room for those that go to other branches
@@ -204,10 +205,14 @@ func (s *Stage) boundHopsLocked() {
 			capacity = s.capacityNow()
 			bound = s.boundOfPart(bound) + s.turnRoomLocked()
 		}
-		slack = int64(max(0, capacity-bound-m.delayed-m.keyed.paused()-max(0, m.parked)))
+		places = bound + m.delayed + m.keyed.paused() + max(0, m.parked)
 		if m.desk != nil {
-			slack = max(0, slack-int64(m.executed+s.outLocked())) // these hold their places, and do not wait
+			places += m.executed + s.outLocked() // these hold their places, and do not wait
 		}
+		slack = int64(max(0, capacity-places))
+	}
+	if s.whole != nil {
+		storeChanged(&s.hopPlaces, min(places, maxCapacity))
 	}
 	slack = max(slack, s.beyond.Load())
 	old := s.slack.Load() // others only read it, and often
@@ -238,6 +243,9 @@ func (s *Stage) passParkedLocked() bool {
 	passes := s.passesParkedLocked()
 	if m := &s.mu; passes && m.classes != nil && int64(m.passers) < s.slack.Load() {
 		m.passers++
+		if s.whole != nil { // parts that fill at the same time each take what the others seem to leave of the bound
+			m.passers = max(m.passers, int32(min(1-s.hopRoom(), s.slack.Load())))
+		}
 	}
 	return passes
 }

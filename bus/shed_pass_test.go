@@ -119,12 +119,33 @@ func (s *twoClassStage) floodByHops(t *testing.T, b *bus.Bus, backlog int, keys 
 
 // The places beyond the shedder's bound stay free for a high class, however often it has passed the hops that are parked.
 func TestHopsDoNotInheritThePlacesOfAHighClass(t *testing.T) {
-	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
-		s := startTwoClassStage(t, b, 64)
-		defer s.floodByHops(t, b, 64, false)()
-		require.Zero(t, s.refusedOf(100, 2*time.Millisecond, s.high, false))
-		require.LessOrEqual(t, readStage(s.Stage).Depth, s.Shedder().Bound()+2)
-	})
+	for _, shards := range []int{0, 2, 4, 8} {
+		t.Run(fmt.Sprint(shards, " shards"), func(t *testing.T) {
+			bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+				s := startTwoClassStage(t, b, 64)
+				defer s.floodByHops(t, b, 64, false)()
+				require.Zero(t, s.refusedOf(100, 2*time.Millisecond, s.high, false))
+				parts := max(1, min(shards, 2)) // one for each handler
+				require.LessOrEqual(t, readStage(s.Stage).Depth, s.Shedder().Bound()+2*parts)
+			})
+		})
+	}
+}
+
+// The places that a part borrows from its siblings do not raise the bound.
+func TestHopsStopAtTheBoundOnShards(t *testing.T) {
+	for _, shards := range []int{2, 8} {
+		for _, keys := range []bool{false, true} {
+			t.Run(fmt.Sprint(shards, " shards, keys ", keys), func(t *testing.T) {
+				bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+					s := startTwoClassStage(t, b, 1024)
+					defer s.floodByHops(t, b, 1024, keys)()
+					time.Sleep(150 * time.Millisecond)
+					require.LessOrEqual(t, readStage(s.Stage).Depth, 2*(s.Shedder().Bound()+2), "both parts may have filled at once")
+				})
+			})
+		}
+	}
 }
 
 // Hops that are parked at the shard of its key are not ahead of a high class.

@@ -117,10 +117,12 @@ type Stage struct {
 	stretched   atomic.Bool                   // of a whole: some window is larger than usual for an Acquire
 	keeps       atomic.Int32                  // of a part with Spread: what stays on its shard, see noteBriefLocked
 
-	_ [60]byte // a line with the word before
+	_ [56]byte // a line with the word before
 
 	// Written when room runs out or comes back, and read by neighbours and siblings.
 
+	// hopPlaces is, of a part, how many of its places may be taken before hops stop at the shedder's bound; 0 is all.
+	hopPlaces atomic.Int32
 	// tied is, of a part that starves, what tiedLocked says.
 	tied atomic.Int32
 	// needs is, of such a part, how many free places it takes at least to serve anybody there.
