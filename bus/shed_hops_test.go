@@ -202,6 +202,39 @@ func TestShedInsideKnowsThatARetryComesBeforeItsFollowers(t *testing.T) {
 	})
 }
 
+// The retries of a flood hold nearly all credits. They do not count against that flood, which is published to the stage itself.
+func TestAModestSenderThatHopsIsNotRefusedForRetriesThatPause(t *testing.T) {
+	for _, shards := range []int{0, 8} {
+		onShards(t, fmt.Sprint(shards, " shards"), shards, func(t *testing.T, b *bus.Bus) {
+			c := bus.StageConfig{
+				Capacity: 32, Concurrency: 8, Blocking: true, Full: bus.Credit, Shedder: shedder.Default("store"),
+				Retry: retry.Policy{MaxAttempts: 3, Kind: retry.Constant, Base: 50 * time.Millisecond},
+			}
+			work := aboutAsLong(time.Millisecond)
+			store := bustest.Stage(t, b, "store", c, func(ctx context.Context, e *bus.Envelope) error {
+				if err := work(ctx, e); e.Meta.Sender == "modest" {
+					return err
+				}
+				return errors.New("down")
+			})
+			entry := bustest.Stage(t, b, "entry", bus.StageConfig{}, acknowledge)
+			flood, modest := &bus.Envelope{Meta: &bus.Meta{Sender: "flood"}}, &bus.Meta{Sender: "modest"}
+			const all = 400
+			refused := 0
+			for i := range all {
+				for range 15 {
+					_ = store.TryPublish(flood)
+					time.Sleep(time.Millisecond / 24)
+				}
+				if entry.TryPublish(&bus.Envelope{Meta: modest, Key: fmt.Sprint(i), Slip: bus.Via("store")}) != nil {
+					refused++
+				}
+			}
+			require.Less(t, refused, all/3)
+		})
+	}
+}
+
 // The store's calls run in the turn of the stage before, whose backlog does not move meanwhile, although the store has room.
 func TestNothingPilesUpBeforeAStageThatRunsAlong(t *testing.T) {
 	onShards(t, "", 2, func(t *testing.T, b *bus.Bus) {

@@ -317,6 +317,7 @@ func (a *Adaptive) decide(r *Request, l *Load, c *class, v *Verdict, queue, ahea
 	if queue >= a.still {
 		bound = a.room(r, queue, bound)
 	}
+	usual := min(bound, a.cap)
 	bound = min(a.belowCeiling(bound), a.cap)
 	room, own, served := bound, bound, false
 	if c != nil {
@@ -328,6 +329,7 @@ func (a *Adaptive) decide(r *Request, l *Load, c *class, v *Verdict, queue, ahea
 		if room, ok = a.share(r, v, bound, queue, served); !ok {
 			return
 		}
+		room += a.ceiling.leavesOut(r, l, room > bound, usual-bound)
 	}
 	if c == nil || queue < room && !a.shed { // there is room for every class
 		own = room

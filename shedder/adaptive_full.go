@@ -10,6 +10,16 @@ import "time"
 type ceiling struct {
 	waiting float64
 	until   time.Duration
+	later   bool // that work was for later, so waiting includes what was Inbound
+}
+
+// leavesOut is the room, up to most, that a modest sender has for what was not counted when the ceiling was found. The
+// retries of a flood that comes directly would else keep out all that comes by a hop, and nothing of that flood.
+func (c *ceiling) leavesOut(r *Request, l *Load, modest bool, most float64) float64 {
+	if !modest || c.later || !r.Later {
+		return 0
+	}
+	return min(float64(l.Inbound), most)
 }
 
 // ceilingEpochs is how long it is believed: each time it is found anew, one of any class is refused.
@@ -28,7 +38,7 @@ func (a *Adaptive) foundFull(r *Request) {
 		meets, _, _ := a.later(r, &r.Load)
 		waiting = max(waiting, meets)
 	}
-	a.ceiling = ceiling{waiting, a.now + toDuration(ceilingEpochs*a.span)}
+	a.ceiling = ceiling{waiting, a.now + toDuration(ceilingEpochs*a.span), r.Later}
 	a.refused, a.shed, a.shedAt = true, true, a.now
 }
 
