@@ -53,6 +53,9 @@ func (g *Guards) exemptsBelow(class int) bool {
 // shareSpan is over how many requests MaxShare evens out.
 const shareSpan = 100
 
+// earnedSpare is how many may be on their way unseen: Inbound is 0 until the time of that way is known.
+const earnedSpare = 1000
+
 // minBurst is the least that a bucket of FloorRate holds. Arrivals are uneven: of random ones at
 // half the floor's rate, a bucket of one would be empty for a third.
 const minBurst = 5
@@ -73,6 +76,8 @@ type rails struct {
 
 	// Each request earns share, each shed costs 1.
 	share, credit, cap float64
+	// earned is how many Provisional admissions have earned their share, and have not arrived yet.
+	earned int
 }
 
 // set takes g over and forgets what is no longer asked for.
@@ -87,7 +92,7 @@ func (ra *rails) set(g *Guards) {
 		ra.tokens, ra.door = ra.burst, ra.burst
 	}
 	if g.MaxShare != ra.share {
-		ra.share, ra.cap, ra.credit = g.MaxShare, max(1, shareSpan*g.MaxShare), 0
+		ra.share, ra.cap, ra.credit, ra.earned = g.MaxShare, max(1, shareSpan*g.MaxShare), 0, 0
 	}
 	ra.on = ra.exempt != 0 || ra.floor > 0 || ra.rate > 0 || ra.share > 0
 }
@@ -112,7 +117,7 @@ func (ra *rails) spare(r *Request) Rule {
 		return RuleFloor
 	case ra.rate > 0 && ra.belowFloor(r):
 		return RuleFloor
-	case ra.share > 0 && ra.credit+ra.share < 1:
+	case ra.share > 0 && ra.credit+ra.shareOf(r) < 1:
 		return RuleShare
 	}
 	return RuleNone
@@ -150,11 +155,35 @@ func (ra *rails) count(r *Request, shed bool) {
 			r.took.door = takeOne(&ra.door)
 		}
 	}
-	if ra.share > 0 && (shed || !r.Provisional) { // else it counts when it arrives
-		ra.credit = min(ra.cap, ra.credit+ra.share)
-		if shed {
-			ra.credit--
+	if ra.share > 0 {
+		ra.countShare(r, shed)
+	}
+}
+
+// shareOf is what r earns for MaxShare: nothing if it is taken for one that has done so at the door.
+func (ra *rails) shareOf(r *Request) float64 {
+	if r.Hop && ra.earned > 0 {
+		return 0
+	}
+	return ra.share
+}
+
+// countShare lets work that is asked about twice earn once, and at the door if it can. Else hops would
+// spend the share before the door could, and accepted work would be lost in place of refusals.
+func (ra *rails) countShare(r *Request, shed bool) {
+	share := ra.shareOf(r)
+	switch {
+	case share == 0:
+		ra.earned--
+	case r.Provisional && !shed:
+		if ra.credit+share > ra.cap { // it would be lost now
+			return
 		}
+		ra.earned = min(ra.earned+1, 2*max(0, r.Inbound)+earnedSpare) // some end on their way
+	}
+	ra.credit = min(ra.cap, ra.credit+share)
+	if shed {
+		ra.credit--
 	}
 }
 
