@@ -303,7 +303,7 @@ func (s *Stage) takesTurnsLocked(now int64) bool {
 	return now < s.mu.feedsUntil || s.loopIsSlowLocked()
 }
 
-// loopIsSlowLocked is the first of these.
+// loopIsSlowLocked says whether a slow handler of another stage has the loop that s needs.
 func (s *Stage) loopIsSlowLocked() bool {
 	ex := s.home.watch.at.Load()
 	return !s.blocking && ex != nil && ex.stage.whole != s.whole && ex.stage.slow.Load()

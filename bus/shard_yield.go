@@ -114,6 +114,7 @@ func (s *Stage) yieldLocked() {
 	s.yieldToPoorerLocked()
 }
 
+// yieldToPoorerLocked sends spare places to the sibling that poorerLocked names, if any.
 func (s *Stage) yieldToPoorerLocked() {
 	if to, n := s.poorerLocked(); to != nil {
 		s.sendLocked(to, s.takeLeaving(s.mu.shut, 1, s.spare(n)))
