@@ -49,12 +49,16 @@ type Local[T any] struct {
 //   - a stage whose Concurrency is above the number of shards (above 1 without shards), unless
 //     it is InOrder.
 //
-// A change that moves keys waits for the stage's running handlers, for at most the HopTimeout.
+// A change that moves keys tries to stop the stage between calls, for about the HopTimeout.
 // After that it is refused with an ErrConflict that names the shard that did not finish, and
-// nothing is changed. So a handler of s cannot make such a change, and should not wait for a
-// handler that makes one. A bus also makes one change at a time: if a handler calls any Tune
-// while such a change is waiting for that handler, it blocks until the change is refused. Let
-// it call Tune on a goroutine that it does not wait for.
+// nothing is changed. The stage goes on between the tries, so under a backlog the HopTimeout
+// should be well over twice the longest call. The last try may end 0.2 s late, and later by
+// about one call for each further stage with a Local, since they stop one after the other.
+//
+// So a handler of s cannot make such a change, and should not wait for a handler that makes
+// one. A bus also makes one change at a time: if a handler calls any Tune while such a change
+// is waiting for that handler, it blocks until the change is refused. Let it call Tune on a
+// goroutine that it does not wait for.
 func (l *Local[T]) Attach(s *Stage) error {
 	if s == nil {
 		return fault("local", "stage", "nil", "must not be nil")
