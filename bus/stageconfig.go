@@ -279,6 +279,8 @@ func (o Order) String() string { return enumName(o, "unordered", "by-key", "in-o
 // NoHandlerReject and ignore ErrNoHandler, or each publish leaves a dead letter. What is queued
 // when the last subscriber leaves then waits for the next one, and holds up a shutdown. To
 // avoid both, keep one subscriber whose handler only returns nil.
+//
+// A hop cannot be refused, so it becomes a dead letter with NoHandlerReject too.
 type NoHandler uint8
 
 // No-handler policies.
