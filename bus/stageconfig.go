@@ -78,7 +78,8 @@ type StageConfig struct {
 	// Delivery is PointToPoint (default) or PubSub, which makes the stage a topic; see
 	// [Stage.Subscribe]. A topic cannot have Pull, ByKey, Classes or a Concurrency above 1:
 	// set these on its subscribers. In sharded mode subscribers get the copies of each key in
-	// publish order; for one order over all keys, give the topic InOrder.
+	// publish order; for one order over all keys, or among envelopes without a key, give the
+	// topic InOrder.
 	Delivery Delivery
 	// Full is what a publish does when the stage is full. Default Block. Live.
 	Full FullPolicy
