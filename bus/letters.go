@@ -25,9 +25,11 @@ type Letter struct {
 	Stage    string // where a redrive resumes
 	From     string // the stage that it came from, if a hop failed
 	Reason   reason.Reason
-	Error    string    // the handler's last error
-	Attempts int       // deliveries at the stage that gave it up; 1 (unknown) after a hop timeout
-	First    time.Time // when it entered Stage, or From if set; after a hop timeout, when it was parked
+	Error    string // the handler's last error
+	Attempts int    // deliveries at the stage that gave it up; 1 (unknown) after a hop timeout
+	// First is when it entered Stage, or From if that is set. For a publish for later it is when
+	// it became due, and after a hop timeout when it was parked.
+	First    time.Time
 	Last     time.Time // when it was given up
 	Slip     []string  // the stages after Stage
 	Redrives int

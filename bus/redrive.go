@@ -27,7 +27,8 @@ func (r RedriveIdentity) String() string { return enumName(r, "keep-id", "new-id
 
 // RedriveOptions says which letters are redriven, and how.
 type RedriveOptions struct {
-	// Filter selects the letters; its Limit is the most that are redriven.
+	// Filter selects the letters; its Limit is the most that are redriven, and must not be
+	// negative.
 	Filter LetterFilter
 	// Identity says whether they keep their ids and idempotency keys.
 	Identity RedriveIdentity

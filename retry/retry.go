@@ -60,8 +60,9 @@ type Policy struct {
 	// Jitter spreads the waits. The default, NoJitter, makes them exact.
 	Jitter Jitter
 	// MaxElapsed limits the total time for retries, counted from when the work entered the
-	// stage. No retry becomes due after that, though one that is due may still wait for a
-	// handler; a deadline limits that wait too. 0 means no limit.
+	// stage, or became due if it was published for later. No retry becomes due after that,
+	// though one that is due may still wait for a handler; a deadline limits that wait too. 0
+	// means no limit.
 	MaxElapsed time.Duration
 	// Budget limits retries while a stage is overloaded, so that they do not keep it so. It
 	// applies only in a stage whose shedder is on. It is the number of retries allowed per
