@@ -10,6 +10,10 @@ type door struct {
 	shedAt atomic.Int64 // bus clock, about when its shedder has refused last
 	pace   atomic.Int64 // with a journal: the service time of all parts, for one that is refused all would never learn
 
+	// used is the part of the handlers that was busy at the latest failures, as the bits of a float32. It is one for
+	// all parts: with only its own failures each would be late to notice an overload, and let retries take all places.
+	used atomic.Uint32
+
 	sums [seldoms]atomic.Int32 // over all parts
 
 	_ [64]byte // publishers of lots read this one only

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/stretchr/testify/assert"
+	"github.com/stretchr/testify/require"
 
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/bustest"
@@ -60,5 +61,33 @@ func TestKeysThatAreDownLeaveRetriesForTheOthers(t *testing.T) {
 				})
 			})
 		}
+	}
+}
+
+// Retries that pause shorten the queue of a small stage, so that it does not look overloaded. Were the budget
+// waived for that while the handlers are busy, they would take all places, and leave the handlers without work.
+func TestRetriesDoNotTakeAllPlacesOfABusyStageOnShards(t *testing.T) {
+	for _, shards := range []int{0, 8} {
+		onShards(t, fmt.Sprint(shards, " shards"), shards, func(t *testing.T, b *bus.Bus) {
+			c := bus.StageConfig{
+				Capacity: 64, Concurrency: 8, Blocking: true, Full: bus.DropOldest, Order: bus.ByKey, Shedder: shedder.Default("s"),
+				Retry: retry.Policy{MaxAttempts: 5, Kind: retry.Constant, Base: 50 * time.Millisecond},
+			}
+			s := bustest.Stage(t, b, "s", c, bus.Typed(func(_ context.Context, fails bool, _ *bus.Envelope) error {
+				if time.Sleep(time.Millisecond); fails {
+					return errFails
+				}
+				return nil
+			}))
+			const calls = 1600 // that the handlers have time for
+			r := rand.New(rand.NewPCG(1, 2))
+			for i := range 2 * calls {
+				_ = s.TryPublish(&bus.Envelope{Key: fmt.Sprint(i), Payload: r.IntN(10) < 3})
+				if i%16 == 15 {
+					time.Sleep(time.Millisecond)
+				}
+			}
+			require.Greater(t, readStage(s).Delivered, uint64(calls*9/10))
+		})
 	}
 }

@@ -82,13 +82,12 @@ const retriesAtMost = 16
 // slack says whether a stage can afford retries beyond its budget: its handlers have time to spare, and most calls
 // go well. Where many fail, it may be the retries that keep a dependency down, however few handlers that takes.
 type slack struct {
-	used float32 // the part of the handlers that was busy at the latest failures
 	well float32 // rises while less than failingAtMost of the calls fail, else falls
 }
 
 const (
 	usedAtMost    = 0.7
-	usedSpan      = 64 // failures over which used moves
+	usedSpan      = 64 // failures over which door.used moves
 	failingAtMost = 0.4
 	wellAtMost    = 16 // failures, either way
 )
@@ -96,13 +95,17 @@ const (
 func (k *slack) called(n float64) { k.well = min(k.well+float32(n*failingAtMost), wellAtMost) }
 
 // failed notes a failure under that load. What a call leaves behind is what one finds that comes.
-func (k *slack) failed(l *shedder.Load) {
+// Of two parts that do so at once one may go unnoted in the mean.
+func (k *slack) failed(d *door, l *shedder.Load) {
 	others := min(max(0, l.Busy+l.Waiting-1), l.Concurrency)
-	k.used += (float32(others)/float32(max(1, l.Concurrency)) - k.used) / usedSpan
+	used := math.Float32frombits(d.used.Load())
+	d.used.Store(math.Float32bits(used + (float32(others)/float32(max(1, l.Concurrency))-used)/usedSpan))
 	k.well = max(k.well-1, -wellAtMost)
 }
 
-func (k *slack) affords() bool { return k.used < usedAtMost && k.well > 0 }
+func (k *slack) affords(d *door) bool {
+	return math.Float32frombits(d.used.Load()) < usedAtMost && k.well > 0
+}
 
 // earnRetries books n calls, and saves up to most retries.
 func (m *stageMu) earnRetries(n float64, most int) {
@@ -125,14 +128,14 @@ func (s *Stage) mayRetryLocked(e *Envelope, now int64) bool {
 	}
 	l := s.loadLocked()
 	l.Waiting = max(0, l.Waiting-product(s.turnRoomLocked(), l.Concurrency)) // these wait for a slower stage, however little s has to do
-	m.slack.failed(&l)
+	m.slack.failed(s.door, &l)
 	batch := s.atLeisureLocked(&l, now) && (!m.sparing || m.again >= retriesAtMost)
 	over := (l.Waiting > 2*l.Concurrency && !batch) || s.shed.Overloaded(time.Duration(now))
 	if !over && (!m.sparing || m.again >= retriesAtMost) {
 		m.sparing, s.failing = false, nil
 		return true
 	}
-	if !over && (m.slack.affords() || 2*(l.Busy+l.Waiting) < l.Concurrency) {
+	if !over && (m.slack.affords(s.door) || 2*(l.Busy+l.Waiting) < l.Concurrency) {
 		return true
 	}
 	m.sparing = true
