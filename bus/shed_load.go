@@ -232,10 +232,13 @@ func (s *Stage) boundHopsLocked() {
 // passesParkedLocked says whether a publish may take a place although hops are parked. These wait
 // at the shedder's bound, and not for the places beyond it, which are for those that it lets in
 // all the same: a high class, a free key. But that must not keep the hops out until they time out,
-// nor fill a ring that has stood still.
+// nor fill a ring that has stood still: half of those places are left for it to move by.
 func (s *Stage) passesParkedLocked() bool {
 	m := &s.mu
-	if m.desk != nil || m.round.ring != nil || s.slack.Load() <= 0 || s.hopRoom() > 0 {
+	if m.desk != nil || s.slack.Load() <= 0 || s.hopRoom() > 0 {
+		return false
+	}
+	if m.round.ring != nil && 2*s.free.Load() <= s.slack.Load() {
 		return false
 	}
 	return time.Duration(s.bus.clock.Coarse()-m.arrivals.Front().env.entered) < m.cfg.HopTimeout/2

@@ -20,14 +20,19 @@ type twoClassStage struct {
 	*bus.Stage
 	high, low *bus.Meta
 	fails     atomic.Bool
+	circles   atomic.Bool // every second call sends its envelope back to the stage of floodByHops
 }
 
 func startTwoClassStage(t *testing.T, b *bus.Bus, capacity int) *twoClassStage {
 	t.Helper()
 	s := &twoClassStage{high: &bus.Meta{Class: "high"}, low: &bus.Meta{Class: "low"}}
 	c := bus.StageConfig{Capacity: capacity, Concurrency: 2, Classes: []bus.Class{{Name: "high"}, {Name: "low"}}, Shedder: shedder.Default("s")}
-	s.Stage = bustest.Stage(t, b, "s", c, func(context.Context, *bus.Envelope) error {
+	var calls atomic.Int64
+	s.Stage = bustest.Stage(t, b, "s", c, func(_ context.Context, e *bus.Envelope) error {
 		time.Sleep(time.Millisecond)
+		if s.circles.Load() && calls.Add(1)%2 == 0 {
+			e.Push("before")
+		}
 		if s.fails.Load() {
 			return bus.DeadLetter("down")
 		}
@@ -157,6 +162,21 @@ func TestAHighClassWithKeysPassesParkedHops(t *testing.T) {
 				defer s.floodByHops(t, b, 1024, true)()
 				time.Sleep(time.Millisecond / 2) // or each publish would race for places with the hops that the end of a call lets in
 				require.Zero(t, s.refusedOf(50, 2*time.Millisecond, s.high, true))
+			})
+		})
+	}
+}
+
+// That a ring has stood still is no reason to refuse a high class as full while most places are free.
+func TestAHighClassPassesParkedHopsInARing(t *testing.T) {
+	for _, shards := range []int{0, 2, 8} {
+		t.Run(fmt.Sprint(shards, " shards"), func(t *testing.T) {
+			bustest.Run(t, bus.Config{Shards: shards}, func(t *testing.T, b *bus.Bus) {
+				s := startTwoClassStage(t, b, 0)
+				s.circles.Store(true)
+				defer s.floodByHops(t, b, 16, true)()
+				time.Sleep(time.Millisecond / 2)
+				require.Zero(t, s.refusedOf(50, 4*time.Millisecond, s.high, true))
 			})
 		})
 	}
