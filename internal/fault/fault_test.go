@@ -15,32 +15,38 @@ func TestFaultsAreOffByThemselves(t *testing.T) {
 	}
 }
 
-// TestShippedCodeHasNoTrace reads what the compiler makes of the bus: no call
-// of this package and none of the names may be left.
+// TestShippedCodeHasNoTrace reads what the compiler makes of the packages that
+// have faults: no call of this package and none of the names may be left.
 func TestShippedCodeHasNoTrace(t *testing.T) {
-	asm := compile(t)
-	if !strings.Contains(asm, "bus.(*Stage).Publish") {
-		t.Fatal("the compiler's listing does not show the bus: the check would pass on nothing")
+	asm := compile(t, "../../bus", "../../credit")
+	for _, function := range []string{"bus.(*Stage).Publish STEXT", "credit.(*Gate).Close STEXT"} {
+		if !strings.Contains(asm, function) {
+			t.Fatalf("the compiler's listing has no %q: the check would pass on nothing", function)
+		}
 	}
 	for line := range strings.Lines(asm) {
-		if strings.Contains(line, "internal/fault.") || strings.Contains(line, string(fault.ExecutorStays)) {
+		if isTrace(line) {
 			t.Errorf("a trace of faults in shipped code: %s", strings.TrimSpace(line))
 		}
 	}
 }
 
-// TestFaultsLeaveATrace shows that the check above can fail.
+// TestFaultsLeaveATrace shows that the check above can fail, on the package that is quick to compile.
 func TestFaultsLeaveATrace(t *testing.T) {
-	if asm := compile(t, "-tags", "faults"); !strings.Contains(asm, "internal/fault.") {
+	if !isTrace(compile(t, "-tags", "faults", "../../credit")) {
 		t.Error("no trace of faults with the tag faults")
 	}
 }
 
-// compile returns the compiler's listing of package bus.
-func compile(t *testing.T, flags ...string) string {
+func isTrace(asm string) bool {
+	return strings.Contains(asm, "internal/fault.") ||
+		strings.Contains(asm, string(fault.ExecutorStays)) || strings.Contains(asm, string(fault.CreditKept))
+}
+
+// compile returns the compiler's listing for the flags and packages of a go build.
+func compile(t *testing.T, args ...string) string {
 	t.Helper()
-	args := append([]string{"build", "-gcflags=-S -dwarf=false"}, flags...)
-	cmd := exec.CommandContext(t.Context(), "go", append(args, "../../bus")...)
+	cmd := exec.CommandContext(t.Context(), "go", append([]string{"build", "-gcflags=-S -dwarf=false"}, args...)...)
 	var out bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &out
 	if err := cmd.Run(); err != nil {
