@@ -220,7 +220,9 @@ func (g *Gate) serveLocked(a *Account, now time.Duration) {
 		m.ledger.Grant(a, w.n, now)
 	}
 	if w.spend {
+		held := a.Held() // by an Acquire that was served while this call waited; Spend takes those first
 		m.ledger.Spend(a, 1)
+		m.ledger.Hold(a, held-a.Held())
 	} else {
 		m.ledger.Hold(a, w.n)
 	}

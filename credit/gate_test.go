@@ -514,6 +514,29 @@ func TestCallsOfOneProducerGetTheWholeWindow(t *testing.T) {
 	})
 }
 
+// A Use that has waited spends the credit that it was granted, not one that its producer has acquired.
+func TestAcquiredCreditsStaySafeBesideUsesThatWaited(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newGate(t, fixed(8))
+		defer g.Close()
+		p, q := producer(t, g), producer(t, g)
+		g.Pause()
+		calls := []func() error{waiting(t, func() error { return p.Acquire(t.Context(), 4) })}
+		for range 4 {
+			calls = append(calls, waiting(t, func() error { return p.Use(t.Context()) }))
+		}
+		g.Resume()
+		for _, call := range calls {
+			require.NoError(t, call())
+		}
+		_, blocked := q.Blocked()
+		require.ErrorIs(t, q.TryUse(), credit.ErrNoCredit)
+		require.True(t, blocked)
+		require.Equal(t, 4, p.Credits())
+		require.Equal(t, 4, balanced(t, g).Used)
+	})
+}
+
 // TryAcquire gets what Acquire would get without waiting: the exclusive credits of others, too.
 func TestTryAcquireOfMostOfTheWindow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
