@@ -57,7 +57,9 @@ func Run(t *testing.T, c bus.Config, f func(t *testing.T, b *bus.Bus)) {
 			synctest.Wait()
 		}()
 		f(t, b)
-		end(t, b)
+		if !t.Failed() {
+			end(t, b)
+		}
 	})
 }
 

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"os/exec"
 	"runtime"
 	"sync"
 	"testing"
@@ -66,6 +68,30 @@ func TestRunEndsTheBusOfASkippedTest(t *testing.T) {
 		synctest.Wait()
 		bustest.RequireBalanced(t, b)
 		t.Skip("a handler that is left at its gate would be a deadlock of the bubble")
+	})
+}
+
+// A failure of the real testing.T cannot be taken back, so it happens in a process of its own.
+func TestRunClosesTheBusOfAFailedTest(t *testing.T) {
+	const child = "SEDA_FAIL_ON_PURPOSE"
+	if os.Getenv(child) == "" {
+		cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestRunClosesTheBusOfAFailedTest$")
+		cmd.Env = append(os.Environ(), child+"=1")
+		out, err := cmd.CombinedOutput()
+		require.Error(t, err)
+		require.Contains(t, string(out), "closed after 0s")
+		return
+	}
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "work", bus.StageConfig{}, bustest.NewGate().Handler(nil))
+		bustest.Start(t, b)
+		require.NoError(t, s.TryPublish(&bus.Envelope{}))
+		began := time.Now()
+		t.Cleanup(func() {
+			bustest.RequireBalanced(t, b)
+			t.Log(b.Phase(), "after", time.Since(began))
+		})
+		t.Error("on purpose, and f returns")
 	})
 }
 
