@@ -537,7 +537,8 @@ func shedReason(v *shedder.Verdict) reason.Reason {
 	return v.Reason
 }
 
-// Shedder returns the stage's shedder, or nil.
+// Shedder returns the stage's shedder, or nil. If its Tune or Kill lifts the bound at which hops are parked,
+// they enter when the stage next gets or finishes work, and at the latest when their HopTimeout is over.
 func (s *Stage) Shedder() *shedder.Shedder { return s.shed }
 
 // ShedderState returns the measurements of the stage's shedder and why it refuses work, or the

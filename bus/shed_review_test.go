@@ -206,6 +206,34 @@ func TestTheKillSwitchLetsParkedHopsIn(t *testing.T) {
 	})
 }
 
+// A shedder does not tell its stage of a change, and a stage whose handler takes long does not look.
+func TestHopsDoNotTimeOutAtABoundThatIsGone(t *testing.T) {
+	for name, lift := range map[string]func(*shedder.Config){
+		"off":     func(c *shedder.Config) { c.Mode = shedder.Off },
+		"observe": func(c *shedder.Config) { c.Mode = shedder.Observe },
+		"policy":  func(c *shedder.Config) { c.Policy = nil },
+	} {
+		for _, shards := range []int{0, 2} {
+			onShards(t, name, shards, func(t *testing.T, b *bus.Bus) {
+				gate, next := bustest.NewGate(), waitsAtMost(1<<20)
+				defer gate.Open()
+				next.bound = 5
+				a := bustest.Stage(t, b, "a", bus.StageConfig{EgressCap: 100}, acknowledge)
+				c := bustest.Stage(t, b, "c", bus.StageConfig{Shedder: shell(t, next), Blocking: true}, gate.Handler(nil))
+				for range 20 {
+					require.NoError(t, a.TryPublish(&bus.Envelope{Slip: bus.Via("c")}))
+				}
+				time.Sleep(time.Second)
+				require.Positive(t, readStage(a).Parked)
+				require.NoError(t, c.Shedder().Tune(lift))
+				time.Sleep(c.Config().HopTimeout)
+				gate.Open()
+				require.EqualValues(t, 20, bustest.Drain(t, b).Stats.Completed)
+			})
+		}
+	}
+}
+
 // Classes that are exempt from shedding are not pushed out.
 func TestExemptClassesAreNotPushedOut(t *testing.T) {
 	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
