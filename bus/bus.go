@@ -337,7 +337,9 @@ func (b *Bus) shedderFor(name string, c *StageConfig) (*shedder.Shedder, error) 
 	case err != nil:
 		return nil, fmt.Errorf("%w: stage %q: its Shedder must be its own: %w", ErrConflict, name, err)
 	}
-	sh.Kill(b.mu.shedOff)
+	if b.mu.shedOff {
+		sh.Kill(true)
+	}
 	return sh, nil
 }
 

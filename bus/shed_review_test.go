@@ -234,6 +234,19 @@ func TestHopsDoNotTimeOutAtABoundThatIsGone(t *testing.T) {
 	}
 }
 
+func TestAKilledShedderStaysSoInItsStage(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		sh := shell(t, waitsAtMost(1))
+		sh.Kill(true)
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Shedder: sh}, pause(time.Second))
+		bustest.Start(t, b)
+		for range 5 {
+			require.NoError(t, s.TryPublish(&bus.Envelope{}))
+		}
+		require.EqualValues(t, 5, bustest.Drain(t, b).Stats.Completed)
+	})
+}
+
 // Classes that are exempt from shedding are not pushed out.
 func TestExemptClassesAreNotPushedOut(t *testing.T) {
 	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {

@@ -437,7 +437,8 @@ func (s *Shedder) Exempts(class int) bool {
 func (s *Shedder) Unit() time.Duration { return time.Duration(s.unit.Load()) }
 
 // Kill is the kill switch. Kill(true) stops all shedding at once, and Kill(false) lets the mode
-// apply again. While killed, the policy is not asked, but keeps learning.
+// apply again. While killed, the policy is not asked, but keeps learning. A bus's SetShedding
+// calls it for every stage.
 func (s *Shedder) Kill(on bool) {
 	if on {
 		s.gate.Or(uint32(killed))
