@@ -6,6 +6,8 @@ import (
 	"crypto/x509/pkix"
 	"net/http/httptest"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
@@ -36,4 +38,26 @@ func TestOptionsMayBeUsedAgainAfterNew(t *testing.T) {
 	assert.Contains(t, ask("localhost", "bob", "/v1/stages/parse"), `"max":8`)
 	clear(o.Certs) // no credentials would let everybody read
 	assert.Contains(t, ask("localhost", "eve", "/v1/me"), `"unauthorized"`)
+}
+
+// The bus makes one change after the other, so that one of the program can come between the check of a write and the write.
+func TestAWriteDoesNotUndoWhatTheProgramSetsBehindItsCheck(t *testing.T) {
+	for _, value := range []string{"null", "7", ""} { // the last is the end of the lease
+		synctest.Test(t, func(t *testing.T) {
+			b := newBus(t)
+			a := newAPI(t, b, tune.Options{})
+			require.Equal(t, 200, patchBus(a, `{"letters_max_count":9}`, `,"lease":"10s","on_expiry":"revert"`).Code)
+			first := programTunes(t, b, 9)
+			if value != "" {
+				begin(a, `{"letters_max_count":`+value+`}`, `,"lease":"10s","on_expiry":"revert"`)
+			}
+			time.Sleep(11 * time.Second)
+			second := programTunes(t, b, 5)
+			first()
+			synctest.Wait()
+			second()
+			time.Sleep(11 * time.Second)
+			require.Equal(t, 5, b.Config().DeadLetters.MaxCount, value)
+		})
+	}
 }

@@ -1,6 +1,7 @@
 package tune
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -195,7 +196,8 @@ type resource interface {
 	read() []value
 	// check returns all values as they would be in force.
 	check(asks []ask) ([]value, error)
-	apply(asks []ask) error
+	// apply leaves alone what is no longer as in was, the values that asks were checked with.
+	apply(asks []ask, was []value) error
 }
 
 type settings[C any] struct {
@@ -203,6 +205,7 @@ type settings[C any] struct {
 	config   func() C
 	checkFor func(func(*C)) (C, error)
 	tune     func(func(*C)) error
+	shown    func(C) C // what config makes of that which tune hands out; nil is the same
 }
 
 func (s *settings[C]) len() int { return len(s.table) }
@@ -264,13 +267,21 @@ func (s *settings[C]) check(asks []ask) ([]value, error) {
 	return s.of(&c), nil
 }
 
-// apply is called with what check has taken.
-func (s *settings[C]) apply(asks []ask) error {
+// apply is called with what check has taken. What the embedder has set since then counts as set just after the
+// write: overwritten, it would never be seen, and so not become the embedder's value.
+func (s *settings[C]) apply(asks []ask, was []value) error {
 	var bad error
-	if err := s.tune(s.change(asks, &bad)); err != nil {
-		return err
-	}
-	return bad
+	err := s.tune(func(c *C) {
+		found := *c
+		if s.shown != nil {
+			found = s.shown(found)
+		}
+		s.change(slices.DeleteFunc(slices.Clone(asks), func(k ask) bool {
+			v := s.table[k.i].get(&found)
+			return v != was[k.i] && (v.s != follows || was[k.i].s != follows) // that moves by itself
+		}), &bad)(c)
+	})
+	return cmp.Or(err, bad)
 }
 
 // isSetting says whether a key of Options.Bounds can match anything. Its stage may come later.
@@ -307,7 +318,7 @@ func has[C any](table []setting[C], name string) bool {
 func (a *API) find(name, part string) resource {
 	if name == "" {
 		b := busSettings{a.bus}
-		return &settings[busConfig]{busTable(), b.config, b.check, b.tune}
+		return &settings[busConfig]{busTable(), b.config, b.check, b.tune, nil}
 	}
 	s, ok := a.bus.Lookup(name)
 	if !ok {
@@ -315,13 +326,13 @@ func (a *API) find(name, part string) resource {
 	}
 	switch part {
 	case "":
-		return &settings[bus.StageConfig]{stageTable(), s.Config, s.CheckTune, s.Tune}
+		return &settings[bus.StageConfig]{stageTable(), s.Config, s.CheckTune, s.Tune, nil}
 	case creditPart:
-		return &settings[bus.StageConfig]{creditTable(), s.Config, s.CheckTune, s.Tune}
+		return &settings[bus.StageConfig]{creditTable(), s.Config, s.CheckTune, s.Tune, nil}
 	}
 	if sh := s.Shedder(); sh != nil {
 		of := shedderSettings{sh}
-		return &settings[shedder.Config]{shedderTable(), of.config, of.check, sh.Tune}
+		return &settings[shedder.Config]{shedderTable(), of.config, of.check, sh.Tune, inForce}
 	}
 	return nil
 }

@@ -194,7 +194,7 @@ func (a *API) takeBackLocked(st *state, asks []ask, was []value, owners []owner,
 // applyLocked puts into force what checkLocked has made next of.
 func (a *API) applyLocked(st *state, asks []ask, next []value, waits bool) error {
 	was := slices.Clone(st.seen)
-	if err := a.lendLocked(st, waits, func() error { return st.r.apply(asks) }); err != nil {
+	if err := a.lendLocked(st, waits, func() error { return st.r.apply(asks, was) }); err != nil {
 		return err
 	}
 	now := a.clock.Now()
