@@ -234,7 +234,7 @@ func (a *API) pause(c *call) (any, *api.Problem) {
 		shows: func() bool { return hasHold(on.Holds(), q.Actor) || d > 0 && a.clock.Now() >= until },
 		note: func() {
 			if d > 0 {
-				a.mu.held[key] = heldUntil{on, until, keep, q.Lease != ""}
+				a.mu.held[key] = heldUntil{on, until, h.For, keep, q.Lease != ""}
 			}
 			a.armLocked(true)
 			if !renewal {

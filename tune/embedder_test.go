@@ -12,6 +12,7 @@ import (
 	"github.com/stretchr/testify/assert"
 	"github.com/stretchr/testify/require"
 
+	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/tune"
 )
 
@@ -58,6 +59,24 @@ func TestAWriteDoesNotUndoWhatTheProgramSetsBehindItsCheck(t *testing.T) {
 			second()
 			time.Sleep(11 * time.Second)
 			require.Equal(t, 5, b.Config().DeadLetters.MaxCount, value)
+		})
+	}
+}
+
+func TestTheHistoryDoesNotEndAPauseThatStays(t *testing.T) {
+	for why, keep := range map[string]func(*bus.Bus){
+		"the bus is closed":           func(b *bus.Bus) { require.NoError(t, b.Close()) },
+		"the program has replaced it": func(b *bus.Bus) { b.Pause(bus.Hold{By: "ann"}) },
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			b := newBus(t)
+			a := newAPI(t, b, tune.Options{})
+			require.Equal(t, 200, do(a, "POST", "/v1/bus/pause", `{"actor":"ann","reason":"night","for":"30s"}`).Code)
+			keep(b)
+			time.Sleep(time.Minute)
+			require.Len(t, b.Holds(), 1)
+			require.Equal(t, []string{"for 30s", ""}, details(t, a))
+			require.Equal(t, "ann expired bus: the hold ran out, and stays: "+why, story(t, a)[1])
 		})
 	}
 }

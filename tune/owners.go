@@ -29,9 +29,10 @@ type (
 	heldKey   struct{ label, by string }
 	heldUntil struct {
 		on    holder
-		until int64 // not later than the bus ends it
-		keep  bool  // it stays then
-		lease bool  // another lease renews it
+		until int64         // not later than the bus ends it
+		lasts time.Duration // as the bus was told
+		keep  bool          // it stays then
+		lease bool          // another lease renews it
 	}
 )
 
@@ -234,9 +235,15 @@ func (a *API) endHoldLocked(key heldKey, h heldUntil) {
 	delete(a.mu.held, key)
 	a.expiries.Add(1)
 	e := api.Entry{Actor: key.by, Action: "expired", Resource: key.label, Reason: "the hold ran out"}
+	holds := h.on.Holds()
+	i := slices.IndexFunc(holds, func(v bus.Hold) bool { return v.By == key.by })
 	switch _, stage := h.on.(*bus.Stage); {
 	case h.keep:
 		e.Reason = "the lease ran out, and the hold stays until somebody resumes"
+	case i >= 0 && holds[i].For != h.lasts:
+		e.Reason += ", and stays: the program has replaced it"
+	case i >= 0 && a.bus.Phase() == "closed":
+		e.Reason += ", and stays: the bus is closed"
 	case stage:
 		e.Detail = "ends its suspension"
 	default:
