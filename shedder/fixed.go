@@ -26,8 +26,8 @@ func NewFixed(limit int) (*Fixed, error) {
 	return f, nil
 }
 
-// SetLimit changes the limit, from the next decision on. It may be called concurrently with any
-// other method.
+// SetLimit changes the limit, from the next decision on. The bound for hops follows when work next
+// ends. It may be called concurrently with any other method.
 func (f *Fixed) SetLimit(limit int) error {
 	if limit < 1 {
 		return fmt.Errorf("%w: limit of Fixed is %d: 1 or more", ErrInvalid, limit)
