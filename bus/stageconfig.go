@@ -281,7 +281,7 @@ func (o Order) String() string { return enumName(o, "unordered", "by-key", "in-o
 // when the last subscriber leaves then waits for the next one, and holds up a shutdown. To
 // avoid both, keep one subscriber whose handler only returns nil.
 //
-// A hop cannot be refused, so it becomes a dead letter with NoHandlerReject too.
+// A hop has been accepted already, so it becomes a dead letter with NoHandlerReject too.
 type NoHandler uint8
 
 // No-handler policies.
