@@ -381,6 +381,23 @@ func TestNamesCannotLeadElsewhere(t *testing.T) {
 	})
 }
 
+// Both may have been kept in a file, and come with the end of their line.
+func TestAnIDOrARunThatNoHeaderCanCarryIsNoOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, _ := serve(t, newAPI(t, newBus(t), tune.Options{}), client.Config{})
+		_, err := c.Write(client.OnlyAt(t.Context(), "RUN\n"), "stages/parse", 0, person(`{"concurrency":2}`))
+		require.NotErrorIs(t, err, client.ErrUnreachable, "the write is not in doubt")
+		require.ErrorIs(t, err, client.ErrInvalid)
+		n := 0
+		for _, err := range c.Events(t.Context(), "3\n") {
+			require.ErrorIs(t, err, client.ErrInvalid)
+			n++
+			require.Equal(t, 1, n, "a new stream would be no better")
+		}
+		assert.Equal(t, 1, n)
+	})
+}
+
 func TestFetchReadsBesideTheAPI(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		mux := http.NewServeMux()

@@ -15,6 +15,7 @@ import (
 	"strconv"
 	"strings"
 	"time"
+	"unicode"
 
 	"github.com/sedabus/seda/tune/api"
 )
@@ -185,6 +186,11 @@ func (c *Client) sendTo(ctx context.Context, method string, u *url.URL, header h
 	req, err := http.NewRequestWithContext(ctx, method, u.String(), bytes.NewReader(body))
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrInvalid, err)
+	}
+	for name := range header { // the transport would refuse it, too, but as if no answer had come
+		if v := header.Get(name); strings.ContainsFunc(v, unicode.IsControl) {
+			return nil, fmt.Errorf("%w: %s is %.200q: must have no line break or other control character", ErrInvalid, name, v)
+		}
 	}
 	req.Header = header.Clone()
 	token, err := c.token(ctx)
