@@ -78,16 +78,20 @@ import (
 // Also note:
 //
 //   - A restored envelope is published like any other. It may be refused, or evict one that was
-//     restored before it, and its attempts are counted from the start. A shedder takes a
-//     backlog for overload, so restore with [Bus.SetShedding] off. Publishes for later need a
-//     place each: with too small a Capacity, Block makes the restore wait until they are due.
+//     restored before it, and its attempts are counted from the start. Publishes for later need
+//     a place each: with too small a Capacity, Block makes the restore wait until they are due.
+//   - A shedder takes a backlog for overload. So restore with [Bus.SetShedding] off, and leave
+//     it off until the backlog is worked off. Otherwise restored work may be denied its retries,
+//     be pushed out by a higher class, or become dead letters at a stage with ShedInside.
 //   - Finish the restore before you take new work, which would overtake it. A crash during the
 //     restore leaves work in two journals: restore that of the newer bus first, then what had
 //     not been published to it yet. An envelope may be in both; Meta.ID can identify it.
 //   - A restored retry starts at once, even one that a handler put off with [RetryAfter]. If you
 //     publish it for the Due of its OpDelay instead, later envelopes with its key overtake it.
 //     To keep both the wait and the order, pass Due to the handler, for example in a header,
-//     and let it return RetryAfter for the time that is left.
+//     and let it return RetryAfter for the time that is left. Retries keep their credits, so
+//     give a stage with Credit a fixed Window that holds them all. An adaptive one makes the
+//     restore wait for them, and hops to the stage time out meanwhile.
 //   - Dead letters are kept in memory only, and OpDeadLetter is an end. For them to outlast the
 //     process, keep these entries. Healthy work whose hop has timed out is among them, even in
 //     a shutdown that drains. A DeadLetterTo stage accepts them anew, before that end is
