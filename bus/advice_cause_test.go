@@ -11,6 +11,7 @@ import (
 
 	"github.com/sedabus/seda/bus"
 	"github.com/sedabus/seda/bustest"
+	"github.com/sedabus/seda/shedder"
 )
 
 // Nothing waits for a start there, so no claim has found the next stage in its way.
@@ -209,6 +210,18 @@ func TestAHandlerBehindAFastSourceIsToldToComeBackByAHop(t *testing.T) {
 			require.NoError(t, byHop)
 			require.ErrorContains(t, direct, "if other publishers keep it full, publish to another stage with a slip that leads back")
 			require.Zero(t, bustest.Drain(t, b).Stats.DeadLettered)
+		})
+	}
+}
+
+func TestAFixedLimitThatLeavesNoQueueDoesNotAskForMoreHandlers(t *testing.T) {
+	for limit, want := range map[int]string{2: "raise the shedder's limit", 4: "raise the shedder's limit", 5: "raise Concurrency"} {
+		inBothModes(t, func(t *testing.T, b *bus.Bus) {
+			gate := bustest.NewGate()
+			defer gate.Open()
+			fixed := must(shedder.New(shedder.Config{Policy: must(shedder.NewFixed(limit))}))
+			s := bustest.Stage(t, b, "s", bus.StageConfig{Concurrency: 4, Blocking: true, Shedder: fixed}, gate.Handler(nil))
+			require.ErrorContains(t, lastRefusal(s, &bus.Envelope{}), "publish less or "+want)
 		})
 	}
 }

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"slices"
+
+	"github.com/sedabus/seda/shedder"
 )
 
 // remedy is what makes a stage get on, for the texts of refusals.
@@ -17,6 +19,7 @@ const (
 	morePlaces
 	moreCredits
 	moreOfBoth
+	higherLimit
 	lessOrder
 	quickerSubscribers
 	noHold
@@ -33,6 +36,7 @@ func (r remedy) String() string {
 		morePlaces:         "raise Capacity, which with Credit bounds the handlers at work too",
 		moreCredits:        "raise Credit.Window, which bounds the handlers at work too",
 		moreOfBoth:         "raise both Capacity and Credit.Window, which bound the handlers at work too",
+		higherLimit:        "raise the shedder's limit, which bounds the handlers at work too",
 		lessOrder:          "order ByKey instead of InOrder",
 		quickerSubscribers: "look for a slow subscriber (StageStats.Lagging)",
 		noHold:             "end the suspension (Stage.Holds, Resume)",
@@ -71,6 +75,15 @@ func (s *Stage) remedy() remedy {
 		return creditRemedy(info.Credit.Window, info.Capacity, info.Concurrency, more)
 	}
 	return more
+}
+
+// shedRemedy is remedy for what the shedder of s has refused with v. A fixed limit counts the calls, too.
+func (s *Stage) shedRemedy(v *shedder.Verdict) remedy {
+	r := s.remedy()
+	if (r == moreHandlers || r == moreForKeys) && v.Rule == shedder.RuleFixed && v.Limit <= float64(cmp.Or(s.whole, s).info.Load().Concurrency) {
+		return higherLimit
+	}
+	return r
 }
 
 // capped says that the stage of s would start more, but for Config.MaxHandlers.

@@ -523,7 +523,7 @@ func (s *Stage) refuseShed(v *shedder.Verdict, at *Stage) *RejectedError {
 	s.bus.accepting.probe.wanted.Store(true) // here it costs a flood nothing
 	e = s.describe(why)
 	e.At, e.Rule, e.Limit, e.Value, e.RetryAfter = at.name, v.Rule, v.Limit, v.Value, v.RetryAfter
-	e.remedy = at.remedy()
+	e.remedy = at.shedRemedy(v)
 	snap.at.Store(now)
 	snap.err.Store(e)
 	return e
