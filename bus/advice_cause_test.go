@@ -225,3 +225,23 @@ func TestAFixedLimitThatLeavesNoQueueDoesNotAskForMoreHandlers(t *testing.T) {
 		})
 	}
 }
+
+// A delivery keeps its credit, so that consumers hold no more than there are credits.
+func TestAPullStageWithFewCreditsDoesNotBlameMaxOutstanding(t *testing.T) {
+	for _, c := range []struct {
+		capacity, window, outstanding int
+		want                          string
+	}{
+		{100, 4, 0, "if they hold all credits"},
+		{4, 0, 100, "if they hold all credits"},
+		{100, 8, 4, "raise MaxOutstanding"},
+	} {
+		inBothModes(t, func(t *testing.T, b *bus.Bus) {
+			s := must(b.Stage("s", bus.StageConfig{
+				Pull: true, Full: bus.Credit, Capacity: c.capacity, MaxOutstanding: c.outstanding, Credit: bus.CreditConfig{Window: c.window},
+			}))
+			require.ErrorContains(t, lastRefusal(s, &bus.Envelope{}), c.want)
+			_ = b.Close()
+		})
+	}
+}

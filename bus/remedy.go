@@ -16,6 +16,7 @@ const (
 	moreForKeys
 	morePermits
 	moreConsumers
+	moreToHold
 	morePlaces
 	moreCredits
 	moreOfBoth
@@ -33,6 +34,7 @@ func (r remedy) String() string {
 		moreForKeys:        "raise Concurrency if more keys than that have work",
 		morePermits:        "raise Config.MaxHandlers",
 		moreConsumers:      "add consumers or raise MaxOutstanding",
+		moreToHold:         "add consumers or, if they hold all credits, raise Credit.Window or Capacity",
 		morePlaces:         "raise Capacity, which with Credit bounds the handlers at work too",
 		moreCredits:        "raise Credit.Window, which bounds the handlers at work too",
 		moreOfBoth:         "raise both Capacity and Credit.Window, which bound the handlers at work too",
@@ -68,7 +70,7 @@ func (s *Stage) remedy() remedy {
 	case info.Order == InOrder:
 		return lessOrder
 	case info.Pull:
-		return moreConsumers
+		return pullRemedy(info)
 	case s.capped():
 		return morePermits
 	case info.Full == Credit:
@@ -102,6 +104,14 @@ func creditRemedy(window, capacity, concurrency int, more remedy) remedy {
 		return moreOfBoth
 	}
 	return morePlaces
+}
+
+// pullRemedy names what bounds the deliveries of a pull stage. With Credit, each of them holds one.
+func pullRemedy(c *StageConfig) remedy {
+	if c.Full == Credit && creditRemedy(c.Credit.Window, c.Capacity, c.MaxOutstanding, moreConsumers) != moreConsumers {
+		return moreToHold
+	}
+	return moreConsumers
 }
 
 // jam is the line of full stages in which a stage's work stands. Only its head can help.
