@@ -211,8 +211,9 @@ func (b *Bus) Holds() []Hold {
 //
 // The HopTimeout keeps running. Once the stage is full, hops to it become dead letters after that
 // time, and so do hops to the stages that fill up before it. To keep that work through a longer
-// suspension, raise the HopTimeout of all these stages. That does not help with ShedInside: hops
-// that a shedder refuses become dead letters at once.
+// suspension, raise the HopTimeout of all these stages, and leave it so until the backlog is gone.
+// That does not help with ShedInside: hops that a shedder refuses become dead letters at once. See
+// also [Stage.Resume].
 func (s *Stage) Suspend(h Hold) {
 	_ = s.together(func(p *Stage) (func(), error) {
 		then := p.suspend(h)
@@ -248,6 +249,10 @@ func (s *Stage) suspend(h Hold) (then func()) {
 
 // Resume lifts the hold of that holder ("" is "operator") and reports whether
 // there was one. Handlers start again when no holder is left.
+//
+// A shedder, here or further on, takes a backlog for overload, and that can cost accepted work:
+// see [Bus.SetShedding]. To keep all of it, switch shedding off until the backlog is gone. Give
+// later stages a HopTimeout that covers it, too.
 func (s *Stage) Resume(by string) (lifted bool) {
 	by = holderOf(by)
 	_ = s.together(func(p *Stage) (func(), error) {

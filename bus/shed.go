@@ -560,6 +560,10 @@ func (b *Bus) Shedding() bool {
 // SetShedding turns all shedding of the bus off or back on, for existing and future stages. The
 // shedders keep learning while it is off. If another call changes the setting while the State
 // hook runs, the hook is called again, so its last call shows the current setting.
+//
+// A shedder that is on takes a backlog for overload. It may push out work of low classes and deny
+// retries. Hops wait at its bound and may time out, or become dead letters at once with
+// ShedInside. So let long queues drain before you turn it back on; [Bus.Pause] helps.
 func (b *Bus) SetShedding(on bool) {
 	b.mu.Lock()
 	b.mu.shedOff = !on
