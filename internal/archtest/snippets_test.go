@@ -19,7 +19,7 @@ var known = map[string]string{
 }
 
 // around is what a snippet without functions stands in: what a reader has by then.
-const around = `func _(ctx context.Context, b *bus.Bus, mux *http.ServeMux, reg *prometheus.Registry, api *tune.API, source interface{ Read() (string, error) }) error {
+const around = `func _(ctx context.Context, b *bus.Bus, mux *http.ServeMux, reg *prometheus.Registry, api *tune.API, source interface{ Read() (string, error); Unread(string) }) error {
 {
 %s
 }
