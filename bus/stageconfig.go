@@ -105,10 +105,13 @@ type StageConfig struct {
 	Retry retry.Policy
 	// HopTimeout limits how long an envelope from another stage stays parked waiting for room
 	// in this one. It then becomes a dead letter with the reason hop_timeout, even with the
-	// full policy Block or Credit. It also limits how long a publish to this stage waits if it
-	// is made from inside a handler, that is, on the handler's goroutine or with its context.
-	// Default 5 s. Live: raising it gives parked envelopes more time, lowering it takes none
-	// away, and a publish that is already waiting keeps its limit.
+	// full policy Block or Credit. With a shedder, the room for hops ends at its bound, which
+	// may be far below the Capacity.
+	//
+	// HopTimeout also limits how long a publish to this stage waits if it is made from inside a
+	// handler, that is, on the handler's goroutine or with its context. Default 5 s. Live:
+	// raising it gives parked envelopes more time, lowering it takes none away, and a publish
+	// that is already waiting keeps its limit.
 	HopTimeout time.Duration
 	// HandlerTimeout cancels a handler's context after that time, or up to 1 % earlier. The
 	// delivery is settled only when the handler returns. Default none. Live, for calls that
