@@ -418,11 +418,12 @@ func (t parkTimeout) fire(now int64) {
 	s := t.s
 	var late []arrival
 	next := int64(forever)
-	s.displaceApart() // there may be something to evict by now, such as a publish that was for later
-	s.mu.Lock()
-	if s.shed != nil { // its bound may have been lifted, of which it tells nobody
-		s.boundHopsLocked()
+	s.displaceApart()  // there may be something to evict by now, such as a publish that was for later
+	if s.shed != nil { // its bound may have been lifted, of which it tells nobody, and the places may be on other shards
+		s.mu.Lock()
+		s.unlockAndStart()
 	}
+	s.mu.Lock()
 	s.mu.arrivals.RemoveIf(&s.mu.arrPool, func(a *arrival) bool {
 		until := a.limit(s.mu.cfg.HopTimeout)
 		if until > now {

@@ -219,16 +219,17 @@ func TestHopsDoNotTimeOutAtABoundThatIsGone(t *testing.T) {
 				defer gate.Open()
 				next.bound = 5
 				a := bustest.Stage(t, b, "a", bus.StageConfig{EgressCap: 100}, acknowledge)
-				c := bustest.Stage(t, b, "c", bus.StageConfig{Shedder: shell(t, next), Blocking: true}, gate.Handler(nil))
-				for range 20 {
-					require.NoError(t, a.TryPublish(&bus.Envelope{Slip: bus.Via("c")}))
+				const capacity = 20 // one shard needs places of the other
+				c := bustest.Stage(t, b, "c", bus.StageConfig{Capacity: capacity, Shedder: shell(t, next), Blocking: true}, gate.Handler(nil))
+				for i := range capacity {
+					require.NoError(t, a.TryPublish(&bus.Envelope{Key: keyIf(true, i), Slip: bus.Via("c")}))
 				}
 				time.Sleep(time.Second)
 				require.Positive(t, readStage(a).Parked)
 				require.NoError(t, c.Shedder().Tune(lift))
 				time.Sleep(c.Config().HopTimeout)
 				gate.Open()
-				require.EqualValues(t, 20, bustest.Drain(t, b).Stats.Completed)
+				require.EqualValues(t, capacity, bustest.Drain(t, b).Stats.Completed)
 			})
 		}
 	}
