@@ -234,7 +234,7 @@ func (a *API) pause(c *call) (any, *api.Problem) {
 		shows: func() bool { return hasHold(on.Holds(), q.Actor) || d > 0 && a.clock.Now() >= until },
 		note: func() {
 			if d > 0 {
-				a.mu.held[key] = heldUntil{on, until, h.For, keep, q.Lease != ""}
+				a.mu.held[key] = heldUntil{on: on, until: until, lasts: h.For, keep: keep, lease: q.Lease != ""}
 			}
 			a.armLocked(true)
 			if !renewal {
@@ -245,7 +245,17 @@ func (a *API) pause(c *call) (any, *api.Problem) {
 			}
 		},
 	}, func() bool { hold(h); return true })
-	return wireHolds(on.Holds()), nil
+	return wireHolds(a.dateHoldLocked(key, on.Holds())), nil
+}
+
+// dateHoldLocked notes when the hold of key has begun, to tell it from a later one, and returns holds.
+func (a *API) dateHoldLocked(key heldKey, holds []bus.Hold) []bus.Hold {
+	if h, timed := a.mu.held[key]; timed {
+		made, _ := holdBy(holds, key.by)
+		h.since = made.Since
+		a.mu.held[key] = h
+	}
+	return holds
 }
 
 // resume lifts one hold; the others stay and are listed.

@@ -64,19 +64,25 @@ func TestAWriteDoesNotUndoWhatTheProgramSetsBehindItsCheck(t *testing.T) {
 }
 
 func TestTheHistoryDoesNotEndAPauseThatStays(t *testing.T) {
-	for why, keep := range map[string]func(*bus.Bus){
-		"the bus is closed":           func(b *bus.Bus) { require.NoError(t, b.Close()) },
-		"the program has replaced it": func(b *bus.Bus) { b.Pause(bus.Hold{By: "ann"}) },
+	const replaced = "the program has replaced it"
+	for _, c := range []struct {
+		why  string
+		keep func(*bus.Bus)
+	}{
+		{"the bus is closed", func(b *bus.Bus) { require.NoError(t, b.Close()) }},
+		{replaced, func(b *bus.Bus) { b.Pause(bus.Hold{By: "ann"}) }},
+		{replaced, func(b *bus.Bus) { b.Pause(bus.Hold{By: "ann", For: 30 * time.Second}) }},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			b := newBus(t)
 			a := newAPI(t, b, tune.Options{})
 			require.Equal(t, 200, do(a, "POST", "/v1/bus/pause", `{"actor":"ann","reason":"night","for":"30s"}`).Code)
-			keep(b)
-			time.Sleep(time.Minute)
+			time.Sleep(20 * time.Second)
+			c.keep(b)
+			time.Sleep(20 * time.Second)
 			require.Len(t, b.Holds(), 1)
 			require.Equal(t, []string{"for 30s", ""}, details(t, a))
-			require.Equal(t, "ann expired bus: the hold ran out, and stays: "+why, story(t, a)[1])
+			require.Equal(t, "ann expired bus: the hold ran out, and stays: "+c.why, story(t, a)[1])
 		})
 	}
 }

@@ -31,6 +31,7 @@ type (
 		on    holder
 		until int64         // not later than the bus ends it
 		lasts time.Duration // as the bus was told
+		since time.Time     // as the bus has told; zero while that waits for hooks
 		keep  bool          // it stays then
 		lease bool          // another lease renews it
 	}
@@ -52,8 +53,16 @@ func (h heldUntil) renewedBy(lease, keep bool) (renewal bool, otherEnd string) {
 	return h.lease && lease, ""
 }
 
+func holdBy(holds []bus.Hold, by string) (_ bus.Hold, found bool) {
+	if i := slices.IndexFunc(holds, func(h bus.Hold) bool { return h.By == by }); i >= 0 {
+		return holds[i], true
+	}
+	return bus.Hold{}, false
+}
+
 func hasHold(holds []bus.Hold, by string) bool {
-	return slices.ContainsFunc(holds, func(h bus.Hold) bool { return h.By == by })
+	_, found := holdBy(holds, by)
+	return found
 }
 
 // owner holds one setting; the zero owner is nobody.
@@ -235,14 +244,13 @@ func (a *API) endHoldLocked(key heldKey, h heldUntil) {
 	delete(a.mu.held, key)
 	a.expiries.Add(1)
 	e := api.Entry{Actor: key.by, Action: "expired", Resource: key.label, Reason: "the hold ran out"}
-	holds := h.on.Holds()
-	i := slices.IndexFunc(holds, func(v bus.Hold) bool { return v.By == key.by })
+	found, stays := holdBy(h.on.Holds(), key.by)
 	switch _, stage := h.on.(*bus.Stage); {
 	case h.keep:
 		e.Reason = "the lease ran out, and the hold stays until somebody resumes"
-	case i >= 0 && holds[i].For != h.lasts:
+	case stays && (found.For != h.lasts || !h.since.IsZero() && found.Since.After(h.since)):
 		e.Reason += ", and stays: the program has replaced it"
-	case i >= 0 && a.bus.Phase() == "closed":
+	case stays && a.bus.Phase() == "closed":
 		e.Reason += ", and stays: the bus is closed"
 	case stage:
 		e.Detail = "ends its suspension"
