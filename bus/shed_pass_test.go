@@ -181,3 +181,34 @@ func TestAHighClassPassesParkedHopsInARing(t *testing.T) {
 		})
 	}
 }
+
+// A high class that goes round itself must not take all places of a ring: they would fill with hops that are parked
+// at the small stage, for longer than these may wait.
+func TestAHighClassLeavesARingRoomToMove(t *testing.T) {
+	bustest.Run(t, bus.Config{Shards: 2}, func(t *testing.T, b *bus.Bus) {
+		s := &twoClassStage{high: &bus.Meta{Class: "high"}, low: &bus.Meta{Class: "low"}}
+		c := bus.StageConfig{Capacity: 128, Concurrency: 1, Classes: []bus.Class{{Name: "high"}, {Name: "low"}}, Shedder: shedder.Default("s")}
+		require.NoError(t, c.Shedder.Tune(func(c *shedder.Config) { c.Guards.Exempt = []int{0} }))
+		s.Stage = bustest.Stage(t, b, "s", c, func(_ context.Context, e *bus.Envelope) error {
+			if time.Sleep(time.Millisecond); s.circles.Load() && e.Payload == nil {
+				e.Payload = "has been round"
+				e.Push("before")
+			}
+			return nil
+		})
+		bustest.Start(t, b)
+		require.Zero(t, s.refusedOf(50, 2*time.Millisecond, s.high, false))
+		s.circles.Store(true)
+		stop := s.floodByHops(t, b, 8, true)
+		for _, st := range b.Stages() {
+			require.NoError(t, st.Tune(func(c *bus.StageConfig) { c.HopTimeout = 85 * time.Millisecond }))
+		}
+		time.Sleep(30*time.Millisecond + time.Millisecond/8) // the ring stands still
+		for range 40 {
+			s.refusedOf(16, 0, s.high, true)
+			time.Sleep(8 * time.Millisecond)
+		}
+		stop()
+		require.Zero(t, bustest.Drain(t, b).Stats.DeadLettered)
+	})
+}
