@@ -33,7 +33,8 @@ type StageConfig struct {
 	// handler to be retried or parked may exceed it by the Concurrency, or by the handlers'
 	// claims if fast handlers change slips. A topic parks everything that travels on after its
 	// subscribers. The stages of a ring that has been full take a few more per handler, to
-	// keep it moving.
+	// keep it moving. On shards a full ring can also shift work from a large stage to a small
+	// one, which then has several times its Capacity parked.
 	//
 	// In a topic, each copy that waits for a subscriber with LagWait also takes a place, see
 	// [StageStats].Lagging. An accepted envelope is copied even if no place is free. So each
