@@ -231,3 +231,52 @@ func TestAHighClassPushesOutAndPassesHopsThatAreParked(t *testing.T) {
 		})
 	}
 }
+
+// Classes that are exempt from shedding are not pushed out.
+func TestExemptClassesAreNotPushedOut(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		gate := bustest.NewGate()
+		sh, err := shedder.New(shedder.Config{Policy: waitsAtMost(2), Guards: shedder.Guards{Exempt: []int{2}}})
+		require.NoError(t, err)
+		classes := []bus.Class{{Name: "high"}, {Name: "mid"}, {Name: "low"}}
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Classes: classes, Shedder: sh}, gate.Handler(nil))
+		bustest.Start(t, b)
+		var ends endLog
+		put := func(class string, n int) error {
+			return s.TryPublish(&bus.Envelope{Payload: n, OnDone: ends.done, Meta: &bus.Meta{Class: class}})
+		}
+		require.NoError(t, put("low", 0)) // goes into the handler
+		synctest.Wait()
+		require.NoError(t, put("mid", 1))
+		require.NoError(t, put("low", 2))
+		require.NoError(t, put("high", 3), "takes the place of 1, not of 2")
+		require.ErrorIs(t, put("high", 4), bus.ErrShed, "nothing can be pushed out any more")
+		synctest.Wait()
+		st := readStage(s)
+		require.EqualValues(t, 1, st.Dropped[reason.PushedOut])
+		gate.Open()
+		synctest.Wait()
+		require.EqualValues(t, 3, bustest.RequireBalanced(t, b).Completed)
+	})
+}
+
+// Classes that are exempt get in where those below them cannot be pushed out.
+func TestExemptClassesNeedNobodyToGo(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		gate := bustest.NewGate()
+		sh, err := shedder.New(shedder.Config{Policy: waitsAtMost(2), Guards: shedder.Guards{Exempt: []int{0}}})
+		require.NoError(t, err)
+		classes := []bus.Class{{Name: "high"}, {Name: "low"}}
+		entry := bustest.Stage(t, b, "entry", bus.StageConfig{}, acknowledge)
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Classes: classes, Shedder: sh}, gate.Handler(nil))
+		bustest.Start(t, b)
+		for range 3 { // what comes by a hop is not pushed out
+			require.NoError(t, entry.TryPublish(&bus.Envelope{Slip: bus.Via("s"), Meta: &bus.Meta{Class: "low"}}))
+			synctest.Wait()
+		}
+		require.NoError(t, s.TryPublish(&bus.Envelope{Meta: &bus.Meta{Class: "high"}}))
+		gate.Open()
+		synctest.Wait()
+		require.EqualValues(t, 4, bustest.RequireBalanced(t, b).Completed)
+	})
+}

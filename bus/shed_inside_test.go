@@ -515,3 +515,43 @@ func TestRetryAfterIsShedInside(t *testing.T) {
 		require.Equal(t, reason.Shed, got.results[0].Reason)
 	})
 }
+
+// Work that was dropped at its start did not fail.
+func TestDoomedWorkDoesNotCountAsFailed(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		a := &asked{}
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Shedder: shell(t, a), Batch: 8}, acknowledge)
+		bustest.Start(t, b)
+		s.Suspend(bus.Hold{})
+		for i := range 8 {
+			e := &bus.Envelope{}
+			if i%2 == 0 {
+				e.SetDeadline(time.Now().Add(time.Second))
+			}
+			require.NoError(t, s.TryPublish(e))
+		}
+		time.Sleep(2 * time.Second)
+		s.Resume("")
+		synctest.Wait()
+		n := 0
+		for _, d := range a.done {
+			n += d.N
+			require.Zero(t, d.Failed)
+		}
+		require.Equal(t, 4, n)
+	})
+}
+
+// A failure that is not retried asks nobody for leave.
+func TestShedInsideIsNotAskedForTheLastFailure(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		a := &asked{}
+		c := bus.StageConfig{Shedder: shell(t, a), ShedInside: true, Retry: retry.Policy{MaxAttempts: 3}}
+		s := bustest.Stage(t, b, "s", c, func(context.Context, *bus.Envelope) error { return errFails })
+		bustest.Start(t, b)
+		require.NoError(t, s.TryPublish(&bus.Envelope{}))
+		synctest.Wait()
+		require.Len(t, a.asks, 3, "at the door and for two retries")
+		require.EqualValues(t, 1, bustest.RequireBalanced(t, b).DeadLettered)
+	})
+}

@@ -371,3 +371,88 @@ func TestABranchFullOfRetriesIsNotOverloaded(t *testing.T) {
 		require.Zero(t, st.DeadLettered)
 	})
 }
+
+// Publishers that wait for room in the first stage are not at the door of the
+// stages behind it.
+func TestWhoWaitsForRoomIsNotAtTheDoorOfLaterStages(t *testing.T) {
+	for _, journal := range []bool{false, true} {
+		c := bus.Config{}
+		if journal {
+			c.Journal = &logbook{}
+		}
+		bustest.Run(t, c, func(t *testing.T, b *bus.Bus) {
+			gate := bustest.NewGate()
+			policy := &asked{}
+			a := bustest.Stage(t, b, "a", bus.StageConfig{Capacity: 1}, gate.Handler(nil))
+			s := bustest.Stage(t, b, "s", bus.StageConfig{Shedder: shell(t, policy)}, acknowledge)
+			bustest.Start(t, b)
+			for range 12 {
+				go func() { _ = a.Publish(context.Background(), &bus.Envelope{Slip: bus.Via("s")}) }()
+				synctest.Wait()
+			}
+			require.Equal(t, 10, readStage(a).Waiters)
+			require.NoError(t, s.TryPublish(&bus.Envelope{}))
+			last := policy.asks[len(policy.asks)-1]
+			require.Zero(t, last.Waiting, "s is idle, and will be for as long as a stands still")
+			gate.Open()
+			synctest.Wait()
+			require.Zero(t, policy.undone)
+			require.EqualValues(t, 13, bustest.RequireBalanced(t, b).Completed)
+		})
+	}
+}
+
+// An itinerary that comes to a stage twice is not in its own way.
+func TestAnItineraryDoesNotCountItself(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Shedder: shell(t, waitsAtMost(1))}, acknowledge)
+		bustest.Start(t, b)
+		require.NoError(t, s.TryPublish(&bus.Envelope{Slip: bus.Via("s", "s")}))
+		synctest.Wait()
+		require.EqualValues(t, 1, bustest.RequireBalanced(t, b).Completed)
+	})
+}
+
+// Predictions without sense do not break the sum along the way.
+func TestAbsurdPredictionsStayInBounds(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		first, last := &asked{}, &asked{}
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Shedder: shell(t, first)}, acknowledge)
+		bustest.Stage(t, b, "t", bus.StageConfig{Shedder: shell(t, last)}, acknowledge)
+		bustest.Start(t, b)
+		for _, d := range []time.Duration{1<<63 - 1, 1 << 62, -1 << 63, -1} {
+			first.verdict = shedder.Verdict{Wait: d, Service: d}
+			require.NoError(t, s.TryPublish(&bus.Envelope{Slip: bus.Via("s", "s", "t")}))
+			require.GreaterOrEqual(t, last.asks[len(last.asks)-1].Transit, time.Duration(0), "%d", d)
+		}
+		first.verdict = shedder.Verdict{}
+		require.NoError(t, s.TryPublish(&bus.Envelope{Slip: bus.Via("t")}))
+		r := last.asks[len(last.asks)-1]
+		require.LessOrEqual(t, r.Inbound, 2)
+	})
+}
+
+// Nobody is refused for work that is expected and has long arrived: after a moment
+// in which nothing ran, such as a throttled processor, a stage believes that the
+// way to the next one is long.
+func TestWhatCameEarlyIsNotExpected(t *testing.T) {
+	bustest.Run(t, bus.Config{NewShedder: shedder.Default}, func(t *testing.T, b *bus.Bus) {
+		stalls := func() bus.Handler {
+			n := 0
+			return func(context.Context, *bus.Envelope) error {
+				if n++; n%200 == 100 {
+					time.Sleep(100 * time.Millisecond)
+				}
+				time.Sleep(10 * time.Microsecond)
+				return nil
+			}
+		}
+		a := bustest.Stage(t, b, "a", bus.StageConfig{}, stalls())
+		bustest.Stage(t, b, "c", bus.StageConfig{}, stalls())
+		bustest.Start(t, b)
+		for i := range 5000 {
+			_, err := a.Call(t.Context(), &bus.Envelope{Slip: bus.Via("c")})
+			require.NoError(t, err, "call %d, alone in the bus", i)
+		}
+	})
+}

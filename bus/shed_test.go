@@ -161,3 +161,119 @@ func TestVerdictReachesTheCaller(t *testing.T) {
 		require.EqualValues(t, 2, st.Refused[reason.ShedDeadline])
 	})
 }
+
+// A refusal says what to do, and shows no figures that it does not have.
+func TestShedErrorsSayWhatToDo(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		a := &asked{}
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Shedder: shell(t, a)}, acknowledge)
+		bustest.Start(t, b)
+		a.verdict = shedder.Verdict{Action: shedder.Refuse, Rule: "mine"}
+		require.EqualError(t, s.TryPublish(&bus.Envelope{}), `bus: stage "s" refused (shed) by rule "mine"; publish less or raise Concurrency, see Stage.ShedderState`)
+		a.verdict = shedder.Verdict{Action: shedder.Refuse, Rule: "late", Reason: reason.ShedDeadline, Limit: 10, Value: 20, RetryAfter: time.Second}
+		require.EqualError(t, s.TryPublish(&bus.Envelope{}),
+			`bus: stage "s" refused (shed_deadline) by rule "late": 20 against the limit 10, retry after 1s; allow more time, publish less or raise Concurrency, see Stage.ShedderState`)
+		a.verdict = shedder.Verdict{Action: shedder.Refuse, Rule: "other", Reason: reason.NoCredit, Limit: 10, Value: 20}
+		var r *bus.RejectedError
+		err := s.TryPublish(&bus.Envelope{})
+		require.True(t, errors.As(err, &r))
+		require.Contains(t, err.Error(), `rule "other": 20 against the limit 10`)
+	})
+}
+
+// Starting the high-water marks anew does not tell the shedder that fewer
+// consume.
+func TestResetMarksDoesNotReachTheShedder(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		a := &asked{}
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Shedder: shell(t, a), Pull: true}, nil)
+		bustest.Start(t, b)
+		for range 4 {
+			require.NoError(t, s.TryPublish(&bus.Envelope{}))
+		}
+		var out [4]*bus.Lease
+		n, err := s.ReceiveBatch(t.Context(), out[:])
+		require.NoError(t, err)
+		require.Equal(t, 4, n)
+		for _, l := range out {
+			require.NoError(t, l.Ack())
+		}
+		s.ResetMarks()
+		require.NoError(t, s.TryPublish(&bus.Envelope{}))
+		require.Equal(t, 4, a.asks[4].Concurrency)
+		l, err := s.TryReceive()
+		require.NoError(t, err)
+		require.NoError(t, l.Ack())
+	})
+}
+
+// What follows a retry of its key waits for that, not for a handler: it does not
+// keep other keys out.
+func TestFollowersOfARetryDoNotCountAsWaiting(t *testing.T) {
+	for _, pull := range []bool{false, true} {
+		bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+			a := &asked{}
+			c := bus.StageConfig{
+				Shedder: shell(t, a), Order: bus.ByKey, Pull: pull, Concurrency: 4,
+				Retry: retry.Policy{MaxAttempts: 3, Kind: retry.Constant, Base: time.Hour, Budget: 1000},
+			}
+			h := func(_ context.Context, e *bus.Envelope) error {
+				if e.Key == "bad" && e.Attempt() == 1 {
+					return errFails
+				}
+				return nil
+			}
+			if pull {
+				h = nil
+			}
+			s := bustest.Stage(t, b, "s", c, h)
+			bustest.Start(t, b)
+			work := func() {
+				for pull {
+					l, err := s.TryReceive()
+					if err != nil {
+						break
+					}
+					if e := l.Envelope(); e.Key == "bad" && e.Attempt() == 1 {
+						require.NoError(t, l.Nack(nil))
+					} else {
+						require.NoError(t, l.Ack())
+					}
+				}
+				synctest.Wait()
+			}
+			for range 20 {
+				require.NoError(t, s.TryPublish(&bus.Envelope{Key: "bad"}))
+				work()
+			}
+			require.NoError(t, s.TryPublish(&bus.Envelope{Key: "good"}))
+			work()
+			require.Zero(t, a.asks[20].Waiting)
+			require.EqualValues(t, 1, readStage(s).Completed)
+			for range 21 { // each of them fails once and waits an hour
+				time.Sleep(2 * time.Hour)
+				work()
+				require.NoError(t, s.TryPublish(&bus.Envelope{Key: "good"}))
+				require.Zero(t, a.asks[len(a.asks)-1].Waiting)
+				work()
+			}
+			require.EqualValues(t, 42, bustest.RequireBalanced(t, b).Completed)
+		})
+	}
+}
+
+// The bus's limit of handlers bounds what a stage can do, too.
+func TestShedderIsToldOfTheBusLimit(t *testing.T) {
+	bustest.Run(t, bus.Config{MaxHandlers: 4}, func(t *testing.T, b *bus.Bus) {
+		a := &asked{}
+		s := bustest.Stage(t, b, "s", bus.StageConfig{Shedder: shell(t, a), Concurrency: 64}, acknowledge)
+		bustest.Start(t, b)
+		for i, limit := range []int{4, 100, 2, 0} {
+			if i > 0 {
+				require.NoError(t, b.Tune(func(c *bus.Config) { c.MaxHandlers = limit }))
+			}
+			require.NoError(t, s.TryPublish(&bus.Envelope{}))
+			require.Equal(t, map[int]int{4: 4, 100: 64, 2: 2, 0: 64}[limit], a.asks[i].Concurrency)
+		}
+	})
+}
