@@ -245,3 +245,29 @@ func TestAPullStageWithFewCreditsDoesNotBlameMaxOutstanding(t *testing.T) {
 		})
 	}
 }
+
+// A Local allows one handler for each shard, and Tune refuses more.
+func TestAStageWithALocalAsksForMoreHandlersOnlyWhereItMayHaveThem(t *testing.T) {
+	const shorter = "raise Capacity, make the calls shorter"
+	for _, c := range []struct {
+		shards, concurrency int
+		advice              string
+		tuned               error
+	}{
+		{0, 1, shorter, bus.ErrConflict},
+		{2, 0, shorter, bus.ErrConflict},
+		{2, 1, "raise Capacity or Concurrency", nil},
+	} {
+		onShards(t, fmt.Sprint(c.shards, c.concurrency), c.shards, func(t *testing.T, b *bus.Bus) {
+			gate := bustest.NewGate()
+			defer gate.Open()
+			s := bustest.Stage(t, b, "s", bus.StageConfig{Capacity: 4, Concurrency: c.concurrency}, gate.Handler(nil))
+			l := bus.Local[int]{Move: func(*int, func(string) *int) {}}
+			require.NoError(t, l.Attach(s))
+			require.ErrorContains(t, lastRefusal(s, &bus.Envelope{}), c.advice)
+			gate.Open()
+			require.ErrorIs(t, s.Tune(func(c *bus.StageConfig) { c.Concurrency++ }), c.tuned)
+			bustest.Drain(t, b)
+		})
+	}
+}

@@ -75,6 +75,7 @@ func (l *Local[T]) Attach(s *Stage) error {
 	l.stage = s
 	l.grow(max(1, len(s.parts())))
 	s.locals = append(s.locals, l)
+	s.hasLocal.Store(true)
 	return nil
 }
 

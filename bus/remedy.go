@@ -14,6 +14,7 @@ type remedy uint8
 const (
 	moreHandlers remedy = iota
 	moreForKeys
+	shorterCalls
 	morePermits
 	moreConsumers
 	moreToHold
@@ -32,6 +33,7 @@ func (r remedy) String() string {
 	return [...]string{
 		moreHandlers:       "raise Concurrency",
 		moreForKeys:        "raise Concurrency if more keys than that have work",
+		shorterCalls:       "make the calls shorter (its Local allows one at a time on each shard)",
 		morePermits:        "raise Config.MaxHandlers",
 		moreConsumers:      "add consumers or raise MaxOutstanding",
 		moreToHold:         "add consumers or, if they hold all credits, raise Credit.Window or Capacity",
@@ -52,10 +54,9 @@ func (s *Stage) remedy() remedy {
 	if parts := s.parts(); parts != nil {
 		return parts[0].remedy() // holds and the handler are theirs
 	}
-	more, info := moreHandlers, cmp.Or(s.whole, s).info.Load()
-	if info.Order == ByKey {
-		more = moreForKeys
-	}
+	whole := cmp.Or(s.whole, s)
+	info := whole.info.Load()
+	more := whole.handlerRemedy(info)
 	switch stopped := stoppage(s.stopped.Load()); {
 	case stopped == stoppedByHold:
 		return noHold
@@ -79,10 +80,21 @@ func (s *Stage) remedy() remedy {
 	return more
 }
 
+// handlerRemedy is remedy for a stage, not a part, that lacks nothing but handlers.
+func (s *Stage) handlerRemedy(c *StageConfig) remedy {
+	switch {
+	case s.hasLocal.Load() && c.Concurrency >= s.bus.Shards():
+		return shorterCalls
+	case c.Order == ByKey:
+		return moreForKeys
+	}
+	return moreHandlers
+}
+
 // shedRemedy is remedy for what the shedder of s has refused with v. A fixed limit counts the calls, too.
 func (s *Stage) shedRemedy(v *shedder.Verdict) remedy {
 	r := s.remedy()
-	if (r == moreHandlers || r == moreForKeys) && v.Rule == shedder.RuleFixed && v.Limit <= float64(cmp.Or(s.whole, s).info.Load().Concurrency) {
+	if (r == moreHandlers || r == moreForKeys || r == shorterCalls) && v.Rule == shedder.RuleFixed && v.Limit <= float64(cmp.Or(s.whole, s).info.Load().Concurrency) {
 		return higherLimit
 	}
 	return r

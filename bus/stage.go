@@ -227,6 +227,7 @@ type Stage struct {
 	sharing sharing // with a journal; guarded by mu
 
 	forPaused  atomic.Int32 // not of a part: the pausedRoom of all its desks
+	hasLocal   atomic.Bool  // not of a part: there are locals, for who has no lock
 	pacedUntil atomic.Int64 // not of a part: bus clock, see pacedByNextLocked; not 0 while its timer is set
 	failing    *failingKeys // nil unless the retry budget is in force; guarded by mu
 
