@@ -52,9 +52,13 @@ func (b *Bus) changing() bool { return b.tuning.held.Load() || b.joining.held.Lo
 // either error lists every such field.
 //
 // Raising the concurrency starts waiting work at once. Lowering the concurrency or the capacity
-// cancels and discards nothing. A change of the full policy gives an answer to the publishers
-// that are waiting under the old one. A publish that overlaps with Tune may go by the old
-// settings, and so evict an envelope after Tune has returned.
+// cancels and discards nothing. But hops find no room until the depth is below the new capacity,
+// and become dead letters if that takes longer than the HopTimeout. So under a backlog, lower
+// the capacity in steps, or raise the HopTimeout with it.
+//
+// A change of the full policy gives an answer to the publishers that are waiting under the old
+// one. A publish that overlaps with Tune may go by the old settings, and so evict an envelope
+// after Tune has returned.
 //
 // change must not call the bus. Every other Tune of the bus and its stages waits for it.
 func (s *Stage) Tune(change func(*StageConfig)) error {

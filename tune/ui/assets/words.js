@@ -55,7 +55,7 @@ export const whyEnded = (reason) => ends[reason] ?? why(reason);
 export const settings = {
   stages: {
     concurrency: ['Handlers at once', 'Raising it starts waiting work at once; lowering it interrupts nothing.', 1],
-    capacity: ['Queue capacity', 'How many may wait. Lowering it throws nothing away.', 1],
+    capacity: ['Queue capacity', 'How many may wait. Lowering it keeps what waits here. Under a backlog, lower it in steps: work from other stages may time out.', 1],
     full: ['When the queue is full', 'block: publishers wait. reject, drop-newest: they are refused. drop-oldest: the oldest goes. credit: they need credit.'],
     batch: ['Batch', 'How many are claimed at a time.'],
     egress_cap: ['Parked for one next stage', 'At most so many, before the stage starts no more that go there.'],
