@@ -85,9 +85,7 @@ func (a *API) getAdvice(c *call) (any, *api.Problem) {
 	if lately.refused[reason.NoCredit] > 0 || st.Waiters > 0 {
 		out.Why += unspent(creditsOf(s))
 	}
-	if homes := min(a.bus.Shards(), st.Concurrency); homes > 1 && !st.Pull && st.Delivered >= fewCalls && st.HotKeyShare*float64(homes) >= 1 {
-		out.Why += fmt.Sprintf("; one key causes %.0f%% of the work, and more handlers do not speed that up", 100*st.HotKeyShare)
-	}
+	out.Why += a.ofShards(&st, out.For80)
 	out.WaitP99 = max(lately.wait.Quantile(.99), st.OldestWaiting).String()
 	out.Refused = byReason(&lately.refused)
 	if last := s.ShedderState().Last; last.Rule != "" {
@@ -96,6 +94,21 @@ func (a *API) getAdvice(c *call) (any, *api.Problem) {
 		out.Why += ofShedder(s.Shedder(), &out, lately.refused[reason.Shed] > 0)
 	}
 	return out, nil
+}
+
+// ofShards is what advice says if shards make more handlers useless, or the fewer that the load asks for harmful.
+func (a *API) ofShards(s *bus.StageStats, for80 int) (text string) {
+	homes := min(a.bus.Shards(), s.Concurrency)
+	if homes < 2 || s.Pull {
+		return ""
+	}
+	if s.Delivered >= fewCalls && s.HotKeyShare*float64(homes) >= 1 {
+		text = fmt.Sprintf("; one key causes %.0f%% of the work, and more handlers do not speed that up", 100*s.HotKeyShare)
+	}
+	if 0 < for80 && for80 < homes && notByConcurrency(s.Delivery, s.Order, s.Pull) == "" && a.onShards(s) {
+		text += fmt.Sprintf("; keep %d handlers: fewer would use fewer shards", homes)
+	}
+	return text
 }
 
 // ofShedder is what advice says if the rule that it names for a shedder is not enforced, or does not yield to more handlers.

@@ -105,12 +105,18 @@ func (a *API) wireStage(s *bus.StageStats) api.Stage {
 		BehindKeys: s.BehindKeys, Straggler: straggles(s),
 	}
 	if n := a.bus.Shards(); n > 0 { // the key itself is data of envelopes, and stays away from here
-		out.Heat = &api.Heat{Shards: n, Shard: s.HotShard, ShardShare: s.HotShardShare, KeyShare: s.HotKeyShare}
+		out.Heat = &api.Heat{Shards: n, Shard: s.HotShard, ShardShare: s.HotShardShare, KeyShare: s.HotKeyShare, OnShards: a.onShards(s)}
 	}
 	if at, ok := a.bus.Lookup(s.Name); ok && s.Suspended {
 		out.Holds = wireHolds(at.Holds())
 	}
 	return out
+}
+
+// onShards says that the handlers of a stage run in the loops of shards.
+func (a *API) onShards(s *bus.StageStats) bool {
+	at, ok := a.bus.Lookup(s.Name)
+	return ok && a.bus.Shards() > 0 && !s.Pull && !at.Config().Blocking
 }
 
 func wireTiming(t *bus.Timing) api.Timing {

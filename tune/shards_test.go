@@ -7,6 +7,7 @@ import (
 	"net/http/httptest"
 	"runtime"
 	"strconv"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -92,6 +93,37 @@ func TestAdviceKnowsAHotKey(t *testing.T) {
 		require.Contains(t, why(1), "one key causes ")
 		bustest.Drain(t, b)
 	})
+}
+
+func TestAdviceDoesNotTakeShardsFromAStageThatRunsOnThem(t *testing.T) {
+	for _, c := range []struct {
+		shards   int
+		stage    bus.StageConfig
+		onShards bool
+	}{
+		{4, bus.StageConfig{}, true},
+		{4, bus.StageConfig{Blocking: true}, false},
+		{4, bus.StageConfig{Pull: true}, false},
+		{0, bus.StageConfig{Concurrency: 4}, false},
+	} {
+		bustest.Run(t, bus.Config{Shards: c.shards}, func(t *testing.T, b *bus.Bus) {
+			s := bustest.Stage(t, b, "parse", c.stage, nil)
+			bustest.Start(t, b)
+			a := newAPI(t, b, tune.Options{})
+			defer a.Close()
+			if !c.stage.Pull {
+				require.NoError(t, s.Handle(func(context.Context, *bus.Envelope) error { time.Sleep(time.Millisecond); return nil }))
+				require.NoError(t, s.TryPublish(&bus.Envelope{}))
+			}
+			time.Sleep(time.Second)
+			var one api.StageDetail
+			require.NoError(t, json.Unmarshal(do(a, "GET", "/v1/stages/parse", "").Body.Bytes(), &one))
+			require.Equal(t, c.onShards, one.Stage.Heat != nil && one.Stage.Heat.OnShards)
+			why := do(a, "GET", "/v1/stages/parse/advice", "").Body.String()
+			require.Equal(t, c.onShards, strings.Contains(why, "keep 4 handlers"), why)
+			bustest.Drain(t, b)
+		})
+	}
 }
 
 func TestAdviceKnowsTheLimitOfTheBus(t *testing.T) {

@@ -82,6 +82,10 @@ type Heat struct {
 	Shard      int     `json:"shard"`       // the index of the busiest shard
 	ShardShare float64 `json:"shard_share"` // the busiest shard's share
 	KeyShare   float64 `json:"key_share"`   // the hottest key's share, or 0; a key below 0.1 may be missed
+	// OnShards is true if the stage's handlers run on the shards and share their time with other
+	// stages: it is neither Blocking nor a pull stage. With fewer handlers than shards, it uses
+	// only that many of them.
+	OnShards bool `json:"on_shards,omitempty"`
 }
 
 // Stall is a shard that is blocked by one handler.

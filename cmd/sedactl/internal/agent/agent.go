@@ -460,6 +460,7 @@ func (k *keeper) reading(s *api.Stage) *Reading {
 	r := &Reading{Concurrency: s.Concurrency, Depth: max(0, s.Depth-s.Delayed-s.Parked), HeldUp: k.heldUp(now.load.At, s.WaitsFor, hasMore), Load: offered.Between(old.load, now.load)}
 	r.HeldUp = k.queued.besideIdle(now.load.At, s) || r.HeldUp
 	r.Stopped = s.WaitsFor == api.WaitsForResume || s.WaitsFor == reading.WaitsForDelays && now.pausing > s.Postponed
+	r.Shards = shardsUnder(s)
 	if !now.load.Behind || len(k.marks) == 1 {
 		k.emptyAt = now.load.At
 	}
@@ -478,6 +479,14 @@ func (k *keeper) reading(s *api.Stage) *Reading {
 		r.Lately = k.lately()
 	}
 	return r
+}
+
+// shardsUnder is the number of shards, if the handlers of s run on them; else 0.
+func shardsUnder(s *api.Stage) int {
+	if s.Heat == nil || !s.Heat.OnShards {
+		return 0
+	}
+	return s.Heat.Shards
 }
 
 // lately is by how much the concurrency was below the present one between the marks, in the mean. A change follows its look.

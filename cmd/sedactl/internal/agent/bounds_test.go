@@ -11,6 +11,7 @@ import (
 	"github.com/stretchr/testify/require"
 
 	"github.com/sedabus/seda/bus"
+	"github.com/sedabus/seda/bustest"
 	"github.com/sedabus/seda/tune"
 )
 
@@ -38,6 +39,34 @@ func TestTheBoundsOfTheProgramLeadNoStageOutOfThePolicy(t *testing.T) {
 				assert.Equal(t, c.to, p.stage.Config().Concurrency, p.events)
 				begun, _ := p.troubles()
 				assert.Equal(t, c.told, begun == 1, p.events)
+			})
+		})
+	}
+}
+
+// Stages that were each lowered to what their own calls need would crowd on some shards, and fall behind for good.
+func TestAStageThatRunsOnTheShardsKeepsAllOfThem(t *testing.T) {
+	t.Parallel()
+	const shards = 4
+	for name, c := range map[string]struct {
+		stage  bus.StageConfig
+		policy Stage
+		want   int
+	}{
+		"one for each shard": {bus.StageConfig{}, Stage{Utilisation: .8, Max: 64}, shards},
+		"more than that":     {bus.StageConfig{Concurrency: 7}, Stage{OfferedLoad: .8, Max: 64}, shards},
+		"fewer already":      {bus.StageConfig{Concurrency: 3}, Stage{OfferedLoad: .8, Max: 64}, 3},
+		"a lower max":        {bus.StageConfig{}, Stage{OfferedLoad: .8, Max: 2}, 2},
+		"blocking":           {bus.StageConfig{Blocking: true}, Stage{OfferedLoad: .8, Max: 64}, 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				p := newPlantOn(t, shards, 1, busyFor(0))
+				s := bustest.Stage(t, p.bus, "parse", c.stage, sleeping(time.Millisecond))
+				c.policy.DownAfter = Duration{10 * time.Second}
+				p.steer("parse", c.policy, time.Minute, time.Second, func() { assert.NoError(t, s.TryPublish(&bus.Envelope{})) })
+				assert.Equal(t, c.want, s.Config().Concurrency, "%+v", p.events)
 			})
 		})
 	}

@@ -20,6 +20,7 @@ type Reading struct {
 	HeldUp      bool          // it waits for something else, with handlers free, or has often done so of late
 	Failing     float64       // share of the calls of that time that failed, 0 to 1
 	Stopped     bool          // it is suspended, or retries that are not due have taken its room
+	Shards      int           // of the bus, if the handlers run on them; else 0
 }
 
 // Decision is what the core makes of a reading.
@@ -145,7 +146,8 @@ func (c *Core) Decide(now time.Time, r *Reading) Decision {
 	w.most = max(w.most, c.beforeOutage(now, r))
 	c.past = append(c.past, w)
 	w = c.stable(now, float64(r.Concurrency))
-	switch most := int(math.Ceil(w.most)); {
+	// To leave shards saves nothing. The stages would crowd on some of them, and each would still look half idle.
+	switch most := max(int(math.Ceil(w.most)), r.Shards); {
 	case w.least > float64(r.Concurrency):
 		if target := p.Wait.Seconds(); c.wait >= target {
 			c.wait = ample * target // what is started next has waited for the old handlers
