@@ -284,6 +284,7 @@ func (b *Bus) newStage(name string, c StageConfig, index int) (*Stage, error) {
 	}
 	m := &s.mu
 	m.cfg = c
+	m.again = retriesAtFirst
 	m.pool = queue.NewPool[Envelope](b.chunks)
 	m.arrPool = queue.NewPool[arrival](b.arrs)
 	m.arrPool.Sparing = true

@@ -93,6 +93,7 @@ func (b *Bus) newPart(s *Stage, place *placement, c *StageConfig, i int) (*Stage
 	}
 	part.shareShedder(s)
 	part.mu.stint = firstStint(i)
+	part.mu.again /= float64(min(place.homes, retriesAtFirst))
 	if part.ordered {
 		part.quota.Store(1) // as good as its share, until its work tells
 	} else {

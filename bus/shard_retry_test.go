@@ -103,3 +103,31 @@ func TestARetryBehindAStuckHandlerIsInTheWayOfNoOtherKey(t *testing.T) {
 		require.Equal(t, []any{"stuck", "fails", "third", "fourth"}, handled)
 	})
 }
+
+// A stage that has just started, or has just got more shards, has earned no retries there. A short queue in which a
+// few fail must not cost their work.
+func TestANewStageOrShardHasRetriesSavedUp(t *testing.T) {
+	const handlers, queued = 4, 16
+	for _, c := range []struct{ shards, before int }{{0, 0}, {1, 200}} {
+		bustest.Run(t, bus.Config{Shards: c.shards, NewShedder: shedder.Default}, func(t *testing.T, b *bus.Bus) {
+			cfg := bus.StageConfig{Concurrency: handlers, Blocking: true, Retry: retry.Policy{MaxAttempts: 2}}
+			s := bustest.Stage(t, b, "s", cfg, func(_ context.Context, e *bus.Envelope) error {
+				if time.Sleep(time.Millisecond); e.Payload == true && e.Attempt() == 1 {
+					return io.ErrUnexpectedEOF
+				}
+				return nil
+			})
+			bustest.Start(t, b)
+			for range c.before {
+				require.NoError(t, s.TryPublish(&bus.Envelope{}))
+				time.Sleep(2 * time.Millisecond / handlers)
+			}
+			s.Suspend(bus.Hold{For: 5 * time.Millisecond})
+			require.NoError(t, b.Tune(func(c *bus.Config) { c.Shards *= handlers }))
+			for i := range queued {
+				require.NoError(t, s.TryPublish(&bus.Envelope{Key: fmt.Sprint(i), Payload: i < handlers}))
+			}
+			require.Zero(t, bustest.Drain(t, b).Stats.DeadLettered, "%+v", c)
+		})
+	}
+}

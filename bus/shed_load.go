@@ -79,6 +79,9 @@ var donePool = sync.Pool{New: func() any { return new(shedder.Done) }} //nolint:
 // retriesAtMost bounds the retries that are saved up, unless pull consumers hold more deliveries at once.
 const retriesAtMost = 16
 
+// retriesAtFirst is how many a new stage has, for the first failures in a short queue.
+const retriesAtFirst = 4
+
 // slack says whether a stage can afford retries beyond its budget: its handlers have time to spare, and most calls
 // go well. Where many fail, it may be the retries that keep a dependency down, however few handlers that takes.
 type slack struct {
