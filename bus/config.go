@@ -32,6 +32,9 @@ type Config struct {
 	// return give nothing back, and may leave other stages only their one handler: set a
 	// HandlerTimeout, or a Concurrency well below the limit.
 	//
+	// A reserved share is never lent to a stage that has a handler running, not even that of an
+	// idle stage or a topic. So a limit equal to the number of stages runs one handler in each.
+	//
 	// A handler that waits in Publish or Call still counts. If handlers do that, allow at
 	// least one per stage, or they may starve the stage that they wait for until its
 	// HopTimeout. The bus cannot see handlers that wait for a lock which another handler holds
