@@ -98,14 +98,16 @@ func (a *API) getAdvice(c *call) (any, *api.Problem) {
 
 // ofShards is what advice says if shards make more handlers useless, or the fewer that the load asks for harmful.
 func (a *API) ofShards(s *bus.StageStats, for80 int) (text string) {
-	homes := min(a.bus.Shards(), s.Concurrency)
-	if homes < 2 || s.Pull {
-		return ""
-	}
-	if s.Delivered >= fewCalls && s.HotKeyShare*float64(homes) >= 1 {
+	shards := a.bus.Shards()
+	homes := min(shards, s.Concurrency)
+	if homes > 1 && !s.Pull && s.Delivered >= fewCalls && s.HotKeyShare*float64(homes) >= 1 {
 		text = fmt.Sprintf("; one key causes %.0f%% of the work, and more handlers do not speed that up", 100*s.HotKeyShare)
 	}
-	if 0 < for80 && for80 < homes && notByConcurrency(s.Delivery, s.Order, s.Pull) == "" && a.onShards(s) {
+	switch {
+	case for80 == 0 || notByConcurrency(s.Delivery, s.Order, s.Pull) != "" || !a.onShards(s):
+	case for80 <= shards && shards < s.Concurrency:
+		text += fmt.Sprintf("; keep %d handlers: with fewer, all calls would share the shards with other stages", shards+1)
+	case for80 < homes:
 		text += fmt.Sprintf("; keep %d handlers: fewer would use fewer shards", homes)
 	}
 	return text

@@ -5,9 +5,9 @@ import (
 	"context"
 	"encoding/json"
 	"net/http/httptest"
+	"regexp"
 	"runtime"
 	"strconv"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -97,14 +97,15 @@ func TestAdviceKnowsAHotKey(t *testing.T) {
 
 func TestAdviceDoesNotTakeShardsFromAStageThatRunsOnThem(t *testing.T) {
 	for _, c := range []struct {
-		shards   int
-		stage    bus.StageConfig
-		onShards bool
+		shards int
+		stage  bus.StageConfig
+		keep   string // "" unless it runs on the shards
 	}{
-		{4, bus.StageConfig{}, true},
-		{4, bus.StageConfig{Blocking: true}, false},
-		{4, bus.StageConfig{Pull: true}, false},
-		{0, bus.StageConfig{Concurrency: 4}, false},
+		{4, bus.StageConfig{}, "keep 4 handlers"},
+		{4, bus.StageConfig{Concurrency: 8}, "keep 5 handlers"},
+		{4, bus.StageConfig{Blocking: true}, ""},
+		{4, bus.StageConfig{Pull: true}, ""},
+		{0, bus.StageConfig{Concurrency: 4}, ""},
 	} {
 		bustest.Run(t, bus.Config{Shards: c.shards}, func(t *testing.T, b *bus.Bus) {
 			s := bustest.Stage(t, b, "parse", c.stage, nil)
@@ -118,9 +119,9 @@ func TestAdviceDoesNotTakeShardsFromAStageThatRunsOnThem(t *testing.T) {
 			time.Sleep(time.Second)
 			var one api.StageDetail
 			require.NoError(t, json.Unmarshal(do(a, "GET", "/v1/stages/parse", "").Body.Bytes(), &one))
-			require.Equal(t, c.onShards, one.Stage.Heat != nil && one.Stage.Heat.OnShards)
+			require.Equal(t, c.keep != "", one.Stage.Heat != nil && one.Stage.Heat.OnShards)
 			why := do(a, "GET", "/v1/stages/parse/advice", "").Body.String()
-			require.Equal(t, c.onShards, strings.Contains(why, "keep 4 handlers"), why)
+			require.Equal(t, c.keep, regexp.MustCompile(`keep \d+ handlers`).FindString(why), why)
 			bustest.Drain(t, b)
 		})
 	}

@@ -143,6 +143,7 @@ func (k *keeper) look(agent context.Context) error {
 		return err
 	}
 	r := k.reading(&d.Stage)
+	r.ForShards = forShards(&d.Stage, &setting)
 	decision := k.core.Decide(time.Now(), r)
 	decision.Concurrency = k.allowed(&setting, r.Concurrency, k.credited(ctx, d, decision.Concurrency))
 	if o := setting.Owner; o != nil && k.unwritten.kind == ownedBy(o) {
@@ -460,7 +461,6 @@ func (k *keeper) reading(s *api.Stage) *Reading {
 	r := &Reading{Concurrency: s.Concurrency, Depth: max(0, s.Depth-s.Delayed-s.Parked), HeldUp: k.heldUp(now.load.At, s.WaitsFor, hasMore), Load: offered.Between(old.load, now.load)}
 	r.HeldUp = k.queued.besideIdle(now.load.At, s) || r.HeldUp
 	r.Stopped = s.WaitsFor == api.WaitsForResume || s.WaitsFor == reading.WaitsForDelays && now.pausing > s.Postponed
-	r.Shards = shardsUnder(s)
 	if !now.load.Behind || len(k.marks) == 1 {
 		k.emptyAt = now.load.At
 	}
@@ -481,10 +481,15 @@ func (k *keeper) reading(s *api.Stage) *Reading {
 	return r
 }
 
-// shardsUnder is the number of shards, if the handlers of s run on them; else 0.
-func shardsUnder(s *api.Stage) int {
+// forShards is the number of shards, if the handlers of s run on them; else 0. It is one more if the
+// program has given the stage more: only then may its calls run beside the loops, which all stages share.
+func forShards(s *api.Stage, concurrency *api.Setting) int {
 	if s.Heat == nil || !s.Heat.OnShards {
 		return 0
+	}
+	var own int
+	if json.Unmarshal(concurrency.Baseline, &own) == nil && own > s.Heat.Shards {
+		return s.Heat.Shards + 1
 	}
 	return s.Heat.Shards
 }

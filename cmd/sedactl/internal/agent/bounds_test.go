@@ -45,6 +45,7 @@ func TestTheBoundsOfTheProgramLeadNoStageOutOfThePolicy(t *testing.T) {
 }
 
 // Stages that were each lowered to what their own calls need would crowd on some shards, and fall behind for good.
+// So would those that the program has given more handlers than shards, once all their calls had to run in the loops.
 func TestAStageThatRunsOnTheShardsKeepsAllOfThem(t *testing.T) {
 	t.Parallel()
 	const shards = 4
@@ -54,7 +55,7 @@ func TestAStageThatRunsOnTheShardsKeepsAllOfThem(t *testing.T) {
 		want   int
 	}{
 		"one for each shard": {bus.StageConfig{}, Stage{Utilisation: .8, Max: 64}, shards},
-		"more than that":     {bus.StageConfig{Concurrency: 7}, Stage{OfferedLoad: .8, Max: 64}, shards},
+		"more than that":     {bus.StageConfig{Concurrency: 7}, Stage{OfferedLoad: .8, Max: 64}, shards + 1},
 		"fewer already":      {bus.StageConfig{Concurrency: 3}, Stage{OfferedLoad: .8, Max: 64}, 3},
 		"a lower max":        {bus.StageConfig{}, Stage{OfferedLoad: .8, Max: 2}, 2},
 		"blocking":           {bus.StageConfig{Blocking: true}, Stage{OfferedLoad: .8, Max: 64}, 1},

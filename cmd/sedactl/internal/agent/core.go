@@ -20,7 +20,7 @@ type Reading struct {
 	HeldUp      bool          // it waits for something else, with handlers free, or has often done so of late
 	Failing     float64       // share of the calls of that time that failed, 0 to 1
 	Stopped     bool          // it is suspended, or retries that are not due have taken its room
-	Shards      int           // of the bus, if the handlers run on them; else 0
+	ForShards   int           // handlers that it keeps at any load, since it runs on the shards; else 0
 }
 
 // Decision is what the core makes of a reading.
@@ -147,7 +147,7 @@ func (c *Core) Decide(now time.Time, r *Reading) Decision {
 	c.past = append(c.past, w)
 	w = c.stable(now, float64(r.Concurrency))
 	// To leave shards saves nothing. The stages would crowd on some of them, and each would still look half idle.
-	switch most := max(int(math.Ceil(w.most)), r.Shards); {
+	switch most := max(int(math.Ceil(w.most)), r.ForShards); {
 	case w.least > float64(r.Concurrency):
 		if target := p.Wait.Seconds(); c.wait >= target {
 			c.wait = ample * target // what is started next has waited for the old handlers
