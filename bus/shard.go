@@ -93,7 +93,7 @@ func (b *Bus) newPart(s *Stage, place *placement, c *StageConfig, i int) (*Stage
 	}
 	part.shareShedder(s)
 	part.mu.stint = firstStint(i)
-	part.mu.again /= float64(min(place.homes, retriesAtFirst))
+	part.mu.again /= float64(place.homes)
 	if part.ordered {
 		part.quota.Store(1) // as good as its share, until its work tells
 	} else {
