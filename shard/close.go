@@ -107,12 +107,12 @@ func (rt *Runtime[T]) drain() {
 		if !rt.still(w) {
 			continue
 		}
-		// All seem to sleep; while they stand it can be proven.
+		// All seem to sleep; while they stand it can be proven. One that has woken since may have more for Turn.
 		f := rt.stop(w, lastPatience, rt.cut, nil)
 		if f == nil {
 			continue
 		}
-		if rt.pending(0) == 0 {
+		if rt.pending(0) == 0 && !slices.ContainsFunc(w.shards, func(s *Shard[T]) bool { return s.stirred }) {
 			rt.finish(w, f, 0)
 			return
 		}

@@ -14,6 +14,7 @@ func (s *Shard[T]) rest() {
 		s.now = s.rt.clk.Now() // no run has begun yet
 		s.rt.keepWatch()
 	}()
+	s.stirred = false
 	s.busy.Store(0)
 	s.intake(true)
 	s.dropLanes(0)

@@ -106,6 +106,7 @@ func (s *Shard[T]) pin() {
 
 // turn does some of everything there is and tells whether there was anything.
 func (s *Shard[T]) turn() bool {
+	s.stirred = true
 	if s.unsettled { // what was moved here is older than all the rest
 		s.end(s.drain(&s.moved, s.moved.Len()))
 		if s.moved.Len() == 0 {

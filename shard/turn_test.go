@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/stretchr/testify/require"
 
@@ -66,6 +67,37 @@ func TestCloseHandlesWhatTurnHasMadeDue(t *testing.T) {
 			last.Store(true)
 			closeAll(t, rt)
 			require.Equal(t, 1, handled)
+		}
+	})
+}
+
+// An alarm may wake a loop just after Close has seen it sleep. That happens in a few rounds of a thousand.
+func TestCloseWaitsForTheTurnsAfterADelayedItem(t *testing.T) {
+	const shards = 4
+	synctest.Test(t, func(t *testing.T) {
+		for range 800 {
+			var begun [shards]bool
+			var turns [shards]int // that the item needs
+			rt := start(t, shard.Config[int]{
+				Shards: shards,
+				Handle: func(s *shard.Shard[int], _ *int) { turns[s.Index()] = 2 },
+				Turn: func(s *shard.Shard[int]) bool {
+					i := s.Index()
+					switch {
+					case turns[i] > 0:
+						time.Sleep(time.Millisecond)
+						turns[i]--
+					case !begun[i] && i == 0:
+						s.After(time.Millisecond, 0, 0)
+					case !begun[i] && i == shards-1:
+						time.Sleep(time.Millisecond) // it is the last to park, as the alarm goes off
+					}
+					begun[i] = true
+					return turns[i] > 0
+				},
+			})
+			closeAll(t, rt)
+			require.Zero(t, turns)
 		}
 	})
 }
