@@ -21,8 +21,8 @@ import (
 // against an Acquire of more than half of the window.
 //
 // Credits from [Producer.Acquire] are not recalled before their lease is over, and even then
-// only if somebody is waiting for credits. An adaptive window makes room for them while workers
-// are idle.
+// only if a call finds too few free, whether it waits or not. [Gate.Pause] takes them back at
+// once. An adaptive window makes room for them while workers are idle.
 type Gate struct {
 	now     func() time.Duration
 	size    Sizing
@@ -356,12 +356,14 @@ func (g *Gate) Resume() {
 }
 
 // SetWindow sets the total number of credits, and turns adaptation off until [Gate.Adapt]. With
-// 0 every caller waits. The error matches [ErrInvalid] if n is negative or above 1073741824. An
-// n above Sizing.Capacity is reduced to that, which [GateState.Note] reports.
+// 0 every caller that needs a new credit waits. The error matches [ErrInvalid] if n is negative
+// or above 1073741824. An n above Sizing.Capacity is reduced to that, which [GateState.Note]
+// reports.
 //
-// A smaller window takes no credits back: nothing is granted until enough have come back. A
-// caller that is waiting for more than the new total gets a [LimitError]. A closed gate returns
-// [ErrClosed].
+// A smaller window takes no credits back: nothing is granted until enough have come back.
+// Producers can still spend what they hold, also what was granted ahead; to stop them at once,
+// use [Gate.Pause]. A caller that is waiting for more than the new total gets a [LimitError],
+// unless that is 0. A closed gate returns [ErrClosed].
 func (g *Gate) SetWindow(n int) error {
 	if n < 0 || n > maxWindow {
 		return fmt.Errorf("%w: a window of %d: 0 to %d", ErrInvalid, n, maxWindow)
