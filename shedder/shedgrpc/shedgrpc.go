@@ -50,6 +50,9 @@
 // where clients are not trusted, give streams a Shedder of their own. A client that streams
 // gets io.EOF from Send when it was refused, and the refusal from Recv or CloseAndRecv.
 //
+// The whole life of a stream is learnt as one service time. After long streams have ended, calls with
+// short deadlines may therefore be refused for some seconds, even while most places are free.
+//
 // Calls beyond grpc.MaxConcurrentStreams wait in the client, where no shedder sees them, and use up
 // their deadlines there. Keep that limit well above Concurrency.
 //
