@@ -143,7 +143,7 @@ func (k *keeper) look(agent context.Context) error {
 		return err
 	}
 	r := k.reading(&d.Stage)
-	r.ForShards = forShards(&d.Stage, &setting)
+	r.ForShards, r.own = forShards(&d.Stage, &setting)
 	decision := k.core.Decide(time.Now(), r)
 	decision.Concurrency = k.allowed(&setting, r.Concurrency, k.credited(ctx, d, decision.Concurrency))
 	if o := setting.Owner; o != nil && k.unwritten.kind == ownedBy(o) {
@@ -483,15 +483,15 @@ func (k *keeper) reading(s *api.Stage) *Reading {
 
 // forShards is the number of shards, if the handlers of s run on them; else 0. It is one more if the
 // program has given the stage more: only then may its calls run beside the loops, which all stages share.
-func forShards(s *api.Stage, concurrency *api.Setting) int {
+// own is what the program has given such a stage.
+func forShards(s *api.Stage, concurrency *api.Setting) (keeps, own int) {
 	if s.Heat == nil || !s.Heat.OnShards {
-		return 0
+		return 0, 0
 	}
-	var own int
 	if json.Unmarshal(concurrency.Baseline, &own) == nil && own > s.Heat.Shards {
-		return s.Heat.Shards + 1
+		return s.Heat.Shards + 1, own
 	}
-	return s.Heat.Shards
+	return s.Heat.Shards, own
 }
 
 // lately is by how much the concurrency was below the present one between the marks, in the mean. A change follows its look.

@@ -73,6 +73,36 @@ func TestAStageThatRunsOnTheShardsKeepsAllOfThem(t *testing.T) {
 	}
 }
 
+// What the agent has kept for the old shards would use only some of the new ones, and run in their loops.
+func TestMoreShardsBringBackTheHandlersThatTheAgentHasTaken(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		own, shards int
+		policy      Stage
+		want        int
+	}{
+		"still more than shards": {8, 6, Stage{Max: 64}, 7},
+		"no more than its own":   {8, 12, Stage{Max: 64}, 8},
+		"one for each shard":     {0, 6, Stage{Max: 64}, 6},
+		"a lower max":            {8, 12, Stage{Max: 7, Step: 1}, 7},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				p := newPlantOn(t, 4, 1, busyFor(0))
+				s := bustest.Stage(t, p.bus, "parse", bus.StageConfig{Concurrency: c.own}, sleeping(time.Millisecond))
+				c.policy.OfferedLoad, c.policy.DownAfter = .8, Duration{10 * time.Second}
+				time.AfterFunc(32*time.Second, func() {
+					assert.Less(t, s.Config().Concurrency, c.want)
+					assert.NoError(t, p.bus.Tune(func(k *bus.Config) { k.Shards = c.shards }))
+				})
+				p.steer("parse", c.policy, time.Minute, time.Second, func() { assert.NoError(t, s.TryPublish(&bus.Envelope{})) })
+				assert.Equal(t, c.want, s.Config().Concurrency, "%+v", p.events)
+			})
+		})
+	}
+}
+
 // The bus refuses such a stage more handlers than shards, and the setting declares no bound for that.
 func TestAStageWithStateGetsAllOfItsShards(t *testing.T) {
 	t.Parallel()

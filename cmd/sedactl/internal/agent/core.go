@@ -21,6 +21,7 @@ type Reading struct {
 	Failing     float64       // share of the calls of that time that failed, 0 to 1
 	Stopped     bool          // it is suspended, or retries that are not due have taken its room
 	ForShards   int           // handlers that it keeps at any load, since it runs on the shards; else 0
+	own         int           // the program's concurrency for such a stage
 }
 
 // Decision is what the core makes of a reading.
@@ -146,6 +147,9 @@ func (c *Core) Decide(now time.Time, r *Reading) Decision {
 	w.most = max(w.most, c.beforeOutage(now, r))
 	c.past = append(c.past, w)
 	w = c.stable(now, float64(r.Concurrency))
+	if to := c.backToShards(now, r); to > r.Concurrency {
+		return Decision{to, "the shards need as many at any load"}
+	}
 	// To leave shards saves nothing. The stages would crowd on some of them, and each would still look half idle.
 	switch most := max(int(math.Ceil(w.most)), r.ForShards); {
 	case w.least > float64(r.Concurrency):
@@ -157,6 +161,19 @@ func (c *Core) Decide(now time.Time, r *Reading) Decision {
 		return Decision{c.stepDown(r, max(most, (r.Concurrency+1)/2, int(p.Min))), "fewer would do for " + p.DownAfter.String()}
 	}
 	return Decision{r.Concurrency, "as it should be"}
+}
+
+// backToShards is how many handlers a stage gets back if the shards have become more, up to the program's own number.
+// No load would ask for them: the stages look half idle while they crowd on some of the shards.
+func (c *Core) backToShards(now time.Time, r *Reading) int {
+	to := min(r.ForShards, r.own, int(c.policy.Max))
+	if c.policy.Step > 0 {
+		to = min(to, r.Concurrency+int(c.policy.Step))
+	}
+	if c.most.holds(now, r) {
+		to = min(to, c.most.bound)
+	}
+	return to
 }
 
 // begin lets what is in force at the first reading of a program count as wished for until now.
