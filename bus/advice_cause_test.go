@@ -226,6 +226,35 @@ func TestAFixedLimitThatLeavesNoQueueDoesNotAskForMoreHandlers(t *testing.T) {
 	}
 }
 
+// Nor do more credits or deliveries help, of which the limit lets fewer be used than there are.
+func TestAFixedLimitIsNamedBeforeBoundsThatAreHigher(t *testing.T) {
+	const limit, forConsumers = "publish less or raise the shedder's limit", "add consumers or, if they hold all that it lets in, raise the shedder's limit"
+	for _, c := range []struct {
+		stage bus.StageConfig
+		want  string
+	}{
+		{bus.StageConfig{Concurrency: 8, Full: bus.Credit, Capacity: 4}, limit},
+		{bus.StageConfig{Concurrency: 8, Full: bus.Credit, Credit: bus.CreditConfig{Window: 4}}, limit},
+		{bus.StageConfig{Order: bus.InOrder, Concurrency: 8}, "order ByKey"},
+		{bus.StageConfig{Pull: true}, forConsumers},
+		{bus.StageConfig{Pull: true, Full: bus.Credit}, forConsumers},
+		{bus.StageConfig{Pull: true, MaxOutstanding: 1}, "raise MaxOutstanding"},
+	} {
+		inBothModes(t, func(t *testing.T, b *bus.Bus) {
+			gate := bustest.NewGate()
+			defer gate.Open()
+			c.stage.Shedder = must(shedder.New(shedder.Config{Policy: must(shedder.NewFixed(2))}))
+			s := must(b.Stage("s", c.stage))
+			if !c.stage.Pull {
+				require.NoError(t, s.Handle(gate.Handler(nil)))
+			}
+			require.ErrorContains(t, lastRefusal(s, &bus.Envelope{}), c.want)
+			gate.Open()
+			_ = b.Close()
+		})
+	}
+}
+
 // A delivery keeps its credit, so that consumers hold no more than there are credits.
 func TestAPullStageWithFewCreditsDoesNotBlameMaxOutstanding(t *testing.T) {
 	for _, c := range []struct {

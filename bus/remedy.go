@@ -22,6 +22,7 @@ const (
 	moreCredits
 	moreOfBoth
 	higherLimit
+	moreToLetIn
 	lessOrder
 	quickerSubscribers
 	noHold
@@ -41,6 +42,7 @@ func (r remedy) String() string {
 		moreCredits:        "raise Credit.Window, which bounds the handlers at work too",
 		moreOfBoth:         "raise both Capacity and Credit.Window, which bound the handlers at work too",
 		higherLimit:        "raise the shedder's limit, which bounds the handlers at work too",
+		moreToLetIn:        "add consumers or, if they hold all that it lets in, raise the shedder's limit",
 		lessOrder:          "order ByKey instead of InOrder",
 		quickerSubscribers: "look for a slow subscriber (StageStats.Lagging)",
 		noHold:             "end the suspension (Stage.Holds, Resume)",
@@ -93,8 +95,16 @@ func (s *Stage) handlerRemedy(c *StageConfig) remedy {
 
 // shedRemedy is remedy for what the shedder of s has refused with v. A fixed limit counts the calls, too.
 func (s *Stage) shedRemedy(v *shedder.Verdict) remedy {
-	r := s.remedy()
-	if (r == moreHandlers || r == moreForKeys || r == shorterCalls) && v.Rule == shedder.RuleFixed && v.Limit <= float64(cmp.Or(s.whole, s).info.Load().Concurrency) {
+	r, c := s.remedy(), cmp.Or(s.whole, s).info.Load()
+	most := c.mostInFlight()
+	if c.Full == Credit {
+		most = min(most, c.Capacity, cmp.Or(c.Credit.Window, most))
+	}
+	switch {
+	case v.Rule != shedder.RuleFixed || v.Limit > float64(most):
+	case r == moreConsumers || r == moreToHold:
+		return moreToLetIn
+	case slices.Contains([]remedy{moreHandlers, moreForKeys, shorterCalls, morePlaces, moreCredits, moreOfBoth, lessOrder}, r):
 		return higherLimit
 	}
 	return r
