@@ -63,6 +63,19 @@ func TestAWriteDoesNotUndoWhatTheProgramSetsBehindItsCheck(t *testing.T) {
 	}
 }
 
+// The program's hold ends by itself, although the lease that it has replaced would have waited for a resume.
+func TestTheHistoryDoesNotKeepAPauseThatTheProgramHasReplaced(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newBus(t)
+		a := newAPI(t, b, tune.Options{})
+		require.Equal(t, 200, do(a, "POST", "/v1/bus/pause", `{"actor":"ann","reason":"night","lease":"30s","on_expiry":"keep"}`).Code)
+		b.Pause(bus.Hold{By: "ann", For: 40 * time.Second})
+		time.Sleep(time.Minute)
+		require.Empty(t, b.Holds())
+		require.Equal(t, "ann expired bus: the hold ran out, and stays: the program has replaced it", story(t, a)[1])
+	})
+}
+
 func TestTheHistoryDoesNotEndAPauseThatStays(t *testing.T) {
 	const replaced = "the program has replaced it"
 	for _, c := range []struct {

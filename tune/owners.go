@@ -246,10 +246,10 @@ func (a *API) endHoldLocked(key heldKey, h heldUntil) {
 	e := api.Entry{Actor: key.by, Action: "expired", Resource: key.label, Reason: "the hold ran out"}
 	found, stays := holdBy(h.on.Holds(), key.by)
 	switch _, stage := h.on.(*bus.Stage); {
-	case h.keep:
-		e.Reason = "the lease ran out, and the hold stays until somebody resumes"
 	case stays && (found.For != h.lasts || !h.since.IsZero() && found.Since.After(h.since)):
 		e.Reason += ", and stays: the program has replaced it"
+	case h.keep:
+		e.Reason = "the lease ran out, and the hold stays until somebody resumes"
 	case stays && a.bus.Phase() == "closed":
 		e.Reason += ", and stays: the bus is closed"
 	case stage:
