@@ -29,9 +29,9 @@
 //     served in order. Weights and classes apply to calls that wait: producers that only poll
 //     with [Producer.TryUse] or [Producer.TryAcquire] are served as they come. If many credits
 //     come back at once, as from a worker that ends a batch, a waiting [Producer.Use] has a
-//     claim to only one of them. The rest go to whoever asks first, which may mostly be the
-//     lightest producer or the lowest class. To keep its share then, a producer should acquire
-//     that many.
+//     claim to only one of them. The rest go to whoever asks first. That is mostly the producer
+//     whose turn it was, but the shares may be far from what is due. To keep its share then, a
+//     producer should acquire that many.
 //   - A producer that stops while holding credits delays the others by at most one lease, and
 //     one that is closed not at all. The garbage collection of a forgotten producer wakes
 //     nobody: its credits go back when the gate next looks for some.

@@ -314,3 +314,37 @@ func TestProducersThatHandAllBackStarveNobody(t *testing.T) {
 		})
 	}
 }
+
+// A worker ends eight units at once. Each producer that waits has a claim to one, and who runs first takes most of the rest.
+// The race detector makes that order random, so that both get half.
+func TestTheRestOfABatchDoesNotFavourWhoIsDueLess(t *testing.T) {
+	for name, accounts := range map[string][2]credit.AccountConfig{"weights": {{Weight: 3}, {}}, "classes": {{}, {Class: 1}}} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				const batch, rounds = 8, 1000
+				g := newGate(t, credit.GateConfig{Window: 2 * batch, Classes: make([]credit.Class, 2)})
+				queue := make(chan int, 2*batch)
+				for i, c := range accounts {
+					p, err := g.Producer(c)
+					require.NoError(t, err)
+					go func() {
+						for p.Use(t.Context()) == nil {
+							queue <- i
+						}
+					}()
+				}
+				var got [2]int
+				for range rounds {
+					for range batch {
+						got[<-queue]++
+					}
+					synctest.Wait()
+					g.Done(batch, time.Millisecond)
+				}
+				g.Close()
+				balanced(t, g)
+				require.Greater(t, got[0], batch*rounds*2/5)
+			})
+		})
+	}
+}

@@ -160,19 +160,30 @@ func (g *Gate) pumpLocked() {
 	if m.paused || m.closed {
 		return
 	}
-	for {
-		a := m.ledger.Next()
-		if a == nil {
-			return
-		}
-		need, now := a.Wanted(), g.now()
-		next := g.lookLocked(now, true)
-		if !g.findLocked(need, now) {
-			g.watchLocked(next, now)
-			return
-		}
-		g.serveLocked(a, now)
+	first := g.serveNextLocked()
+	if first == nil {
+		return
 	}
+	for w := g.serveNextLocked(); w != nil; w = g.serveNextLocked() {
+		w.ready <- nil
+	}
+	// The goroutine that is woken last runs first, and may take all credits that are left.
+	first.ready <- nil
+}
+
+// serveNextLocked serves the call whose turn it is, if there are credits for it. The caller wakes it.
+func (g *Gate) serveNextLocked() *waiter {
+	a := g.mu.ledger.Next()
+	if a == nil {
+		return nil
+	}
+	need, now := a.Wanted(), g.now()
+	next := g.lookLocked(now, true)
+	if !g.findLocked(need, now) {
+		g.watchLocked(next, now)
+		return nil
+	}
+	return g.serveLocked(a, now)
 }
 
 // findLocked tries to get n credits free for the one whose turn it is.
@@ -210,7 +221,7 @@ func (g *Gate) stretchLocked(n int) {
 }
 
 // serveLocked grants the next account what its first waiter waits for.
-func (g *Gate) serveLocked(a *Account, now time.Duration) {
+func (g *Gate) serveLocked(a *Account, now time.Duration) *waiter {
 	m := &g.mu
 	b := a.Tag.(*member) //nolint:forcetypeassert,errcheck // the gate has set it
 	w := b.queue.Front()
@@ -227,7 +238,7 @@ func (g *Gate) serveLocked(a *Account, now time.Duration) {
 		m.ledger.Hold(a, w.n)
 	}
 	g.leaveLocked(b, w)
-	w.ready <- nil
+	return w
 }
 
 // grantLocked grants a n credits, which are free, and some ahead.
