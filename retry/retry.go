@@ -72,6 +72,9 @@ type Policy struct {
 	// its retry, can count as an overload although handlers are idle. Keys whose retries have
 	// recently failed or been refused leave the last of the budget to the other keys.
 	//
+	// A new stage has four retries saved up. Its shards divide them, so that on more than four
+	// the first failures behind a queue may be beyond the budget.
+	//
 	// After an overload it stays in force until fewer calls fail than it allows for. It is
 	// waived meanwhile if most handlers are idle, or if recently they were busy for less than
 	// 70 % of the time and fewer than 40 % of the calls failed with an attempt left.
