@@ -35,6 +35,7 @@ func (s *Stage) handOffLocked(w *waiter) {
 		return
 	}
 	d.handoffs--
+	s.handBatonLocked(w)
 	if w.waker = s.bus.worker(); w.waker != nil {
 		w.waker.woke = true
 		w.waker.woken.Add(1)
@@ -47,6 +48,10 @@ func (w *waiter) awake() {
 	if w.waker != nil {
 		w.waker.woken.Done()
 		w.waker = nil
+	}
+	if w.baton != nil {
+		w.baton.drop()
+		w.baton = nil
 	}
 }
 

@@ -32,6 +32,7 @@ type waiter struct {
 	served  *waiter           // the next one to be woken with it
 	asleep  atomic.Bool       // it waits for nothing but ready
 	waker   *worker           // see handOffLocked
+	baton   *baton            // likewise
 }
 
 // newWaiters returns a pool of waiters. Each bus has its own: a channel that
@@ -278,6 +279,7 @@ func (s *Stage) giveUp(w *waiter) reason.Reason {
 			s.admitLocked(&w.env, w.par, s.bus.clock.Coarse())
 		}
 	}
+	w.awake() // nobody is to wait for what the unlock may call
 	s.unlockAndStart()
 	if !queued {
 		return <-w.ready

@@ -21,6 +21,9 @@ import (
 // a batch keep running out. If those calls are slow, settle the leases of a batch concurrently,
 // or give the stage a Lease that covers all of them.
 //
+// With Credit, and producers that differ in weight or class, a settlement may yield the processor
+// to the producer that gets its credit; see docs/policies.md.
+//
 // Pass it by pointer: settling or extending a copy of a Lease, or nil, returns ErrInvalid.
 type Lease struct {
 	_     [0]sync.Mutex // so that go vet tells of copies
@@ -149,6 +152,7 @@ func (l *Lease) settle(err error) error {
 		s.mu.Lock()
 		return l.lateLocked() // unlocks
 	}
+	l.awaitBaton()
 	return nil
 }
 

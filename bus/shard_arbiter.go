@@ -137,6 +137,9 @@ func (s *Stage) arbitrateLocked() {
 func (s *Stage) receiveForLocked(a *account) {
 	if d := s.mu.desk; d != nil {
 		d.called = a
+		if s.mu.pull != nil { // producers differ, though the arbiter may list only one by now
+			d.handoffs = handoffLasts
+		}
 		defer func() { d.called = nil }()
 	}
 	s.receiveLocked(1)

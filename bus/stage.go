@@ -232,6 +232,7 @@ type Stage struct {
 	failing    *failingKeys // nil unless the retry budget is in force; guarded by mu
 
 	yields yield.Pacer // of executors without a loop
+	baton  baton       // not of a part
 }
 
 // stageMu is what Stage.mu guards. Lock order: Bus.mu, Stage.mu, then the
