@@ -91,7 +91,7 @@ func (rt *Runtime[T]) closedReport() (Report, error) {
 // drain waits until everything is handled, then ends the loops.
 func (rt *Runtime[T]) drain() {
 	rt.admin <- struct{}{} // for ever: nobody changes the world any more
-	w := rt.cur.Load()
+	w, began := rt.cur.Load(), rt.clk.Now()
 	for _, s := range w.shards {
 		s.seal()
 		s.kick()
@@ -107,17 +107,25 @@ func (rt *Runtime[T]) drain() {
 		if !rt.still(w) {
 			continue
 		}
-		// All seem to sleep; while they stand it can be proven. One that has woken since may have more for Turn.
+		// All seem to sleep; while they stand it can be proven.
 		f := rt.stop(w, lastPatience, rt.cut, nil)
 		if f == nil {
 			continue
 		}
-		if rt.pending(0) == 0 && !slices.ContainsFunc(w.shards, func(s *Shard[T]) bool { return s.stirred }) {
+		if rt.pending(0) == 0 && !slices.ContainsFunc(w.shards, func(s *Shard[T]) bool { return s.unfinished(began) }) {
 			rt.finish(w, f, 0)
 			return
 		}
 		rt.lower(f, false)
 	}
+}
+
+// unfinished tells whether a loop that seemed to sleep, and stands now, has to go on. If it has woken since, it may
+// have more for Turn. If it was held up on its way to sleep, its alarm may be late for what was due when Close began.
+// What is due later does not count: repeating items would leave fewer moments to end.
+func (s *Shard[T]) unfinished(began int64) bool {
+	when, ok := s.delayed.Peek()
+	return s.stirred || ok && when <= began
 }
 
 // still tells whether all loops sleep, with nothing under way between them.

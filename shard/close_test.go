@@ -63,6 +63,26 @@ func TestACutLeavesWhatIsDue(t *testing.T) {
 	})
 }
 
+func TestCloseHandlesWhatWasDueBeforeItIfTheAlarmIsLate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		hold := make(chan struct{})
+		var handled atomic.Int64
+		rt := start(t, shard.Config[int]{Shards: 2, Handle: func(*shard.Shard[int], *int) {
+			<-hold
+			handled.Add(1)
+		}})
+		require.NoError(t, rt.TryPush(hashAmong(2, 1), 0))
+		go func() {
+			time.Sleep(time.Millisecond) // Close waits for the second shard
+			synctest.Wait()
+			shard.Overlook(rt, 0)
+			close(hold)
+		}()
+		closeAll(t, rt)
+		require.EqualValues(t, 2, handled.Load())
+	})
+}
+
 func TestEachCloseHasAReportOfItsOwn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		hold := make(chan struct{})

@@ -18,3 +18,9 @@ func FindsByLooking[T any](rt *Runtime[T]) bool {
 	s.in.pending.Store(true)
 	return s.look()
 }
+
+// Overlook leaves v with the first loop, which is parked, as if that had been held up between its last look at the
+// clock and its sleep: v is overdue, and the alarm is yet to go off. In a bubble no time passes there.
+func Overlook[T any](rt *Runtime[T], v T) {
+	rt.cur.Load().shards[0].delayed.Push(1, postponed[T]{v: v})
+}
