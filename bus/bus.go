@@ -87,6 +87,7 @@ type Bus struct {
 	late    atomic.Int32  // how often something has come since the last look; see abandonLate
 	cutNow  chan struct{} // closed when a second shutdown has less time
 	cutOnce sync.Once
+	noTime  atomic.Bool  // Close was called, or a Shutdown whose context had ended, first or not
 	cutBy   atomic.Int64 // bus clock: the earliest deadline of those who call Shutdown; 0 is none; written under mu
 
 	mu struct {

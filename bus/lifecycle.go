@@ -107,6 +107,8 @@ func (b *Bus) shutdown(ctx context.Context, started <-chan struct{}) (Report, er
 	first := b.beginShutdown()
 	if ctx.Err() == nil {
 		defer b.heldBy(ctx).lendLoop().resume() // what is to be drained may need the caller's shard
+	} else {
+		b.noTime.Store(true)
 	}
 	if !first && faults.On(faults.ReportAgain) {
 		return Report{}, nil
@@ -335,7 +337,7 @@ func (b *Bus) conclude(ctx context.Context, began int64, cuts bool, why string) 
 	b.mu.Lock()
 	abandons := len(r.Abandoned)+len(b.mu.givenUp) > 0
 	b.mu.Unlock()
-	toldAll := b.callbacks.wait(ctx, b.cutNow) || ((cuts || abandons || endedLate) && b.callbacks.waitBriefly(ctx))
+	toldAll := b.callbacks.wait(ctx, b.cutNow) || ((cuts || b.noTime.Load() || abandons || endedLate) && b.callbacks.waitBriefly(ctx))
 	r.Callbacks, r.calling = b.callbacks.pending(), !toldAll
 	if r.calling {
 		r.StuckCallback = b.callbacks.current()

@@ -506,13 +506,18 @@ func TestCloseWaitsForTheDropHook(t *testing.T) {
 }
 
 func TestCloseWaitsForTheCallbacksOfWhatHadEnded(t *testing.T) {
-	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
-		defer time.Sleep(time.Second) // after a failure the callback is still at work
-		s := bustest.Stage(t, b, "s", bus.StageConfig{}, acknowledge)
-		bustest.Start(t, b)
-		require.NoError(t, s.TryPublish(&bus.Envelope{OnDone: func(bus.Result) { time.Sleep(time.Millisecond) }}))
-		synctest.Wait()
-		require.NoError(t, b.Close())
-		require.Equal(t, time.Millisecond, finish(t, b).Took)
-	})
+	for _, draining := range []bool{false, true} {
+		bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+			defer time.Sleep(time.Second) // after a failure the callback is still at work
+			s := bustest.Stage(t, b, "s", bus.StageConfig{}, acknowledge)
+			bustest.Start(t, b)
+			require.NoError(t, s.TryPublish(&bus.Envelope{OnDone: func(bus.Result) { time.Sleep(time.Millisecond) }}))
+			if draining {
+				go func() { _, _ = b.Shutdown(context.Background()) }()
+			}
+			synctest.Wait()
+			require.NoError(t, b.Close())
+			require.Equal(t, time.Millisecond, finish(t, b).Took)
+		})
+	}
 }
