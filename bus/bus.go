@@ -104,6 +104,7 @@ type Bus struct {
 	turns   permitClock
 	tenants tenants
 
+	byTimers   sync.WaitGroup // see changeByTimer
 	watchList  watchList
 	journalUse journalUse
 }

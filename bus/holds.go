@@ -180,7 +180,7 @@ func (b *Bus) Resume(by string) bool {
 }
 
 func (b *Bus) endHold(t *holdEnd) {
-	b.liftPause(t.by, t, func(h *holds) bool { return h.ends(t) })
+	b.changeByTimer(func() { b.liftPause(t.by, t, func(h *holds) bool { return h.ends(t) }) })
 }
 
 func (b *Bus) liftPause(by string, t *holdEnd, lift func(*holds) bool) bool {
@@ -264,8 +264,10 @@ func (s *Stage) Resume(by string) (lifted bool) {
 }
 
 func (s *Stage) endHold(t *holdEnd) {
-	_, then := s.liftHold(t.by, t, func(h *holds) bool { return h.ends(t) })
-	then()
+	s.bus.changeByTimer(func() {
+		_, then := s.liftHold(t.by, t, func(h *holds) bool { return h.ends(t) })
+		then()
+	})
 }
 
 func (s *Stage) liftHold(by string, t *holdEnd, lift func(*holds) bool) (ok bool, then func()) {

@@ -234,6 +234,41 @@ func TestTheEndOfAShortHoldIsToldAfterItsBeginning(t *testing.T) {
 	}
 }
 
+// No call of the program waits for these, so it could not tell when its hook is done.
+func TestClosedIsToldAfterWhatATimerHasChanged(t *testing.T) {
+	for _, c := range []struct {
+		state string
+		begin func(*bus.Bus, *bus.Stage)
+	}{
+		{"resumed", func(b *bus.Bus, _ *bus.Stage) { b.Pause(bus.Hold{For: time.Millisecond}) }},
+		{"resumed", func(_ *bus.Bus, s *bus.Stage) { s.Suspend(bus.Hold{For: time.Millisecond}) }},
+		{"stalled", func(_ *bus.Bus, s *bus.Stage) { _ = s.TryPublish(&bus.Envelope{}) }},
+	} {
+		bustest.Run(t, bus.Config{Shards: 2, Stall: time.Millisecond}, func(t *testing.T, b *bus.Bus) {
+			defer time.Sleep(time.Second) // after a failure the hook is still at work
+			s := bustest.Stage(t, b, "s", bus.StageConfig{}, func(context.Context, *bus.Envelope) error {
+				time.Sleep(10 * time.Millisecond)
+				return nil
+			})
+			bustest.Start(t, b)
+			told := make(chan string, 2)
+			b.WatchStates(func(i bus.StateInfo) {
+				if i.State == c.state {
+					time.Sleep(100 * time.Millisecond)
+				} else if i.State != "closed" {
+					return
+				}
+				told <- i.State
+			})
+			c.begin(b, s)
+			time.Sleep(20 * time.Millisecond)
+			bustest.Drain(t, b)
+			require.Len(t, told, 2)
+			require.Equal(t, []string{c.state, "closed"}, []string{<-told, <-told})
+		})
+	}
+}
+
 // The end of the hold may be due on a new shard while that is being made.
 func TestAHoldEndsWhileShardsAreAdded(t *testing.T) {
 	for range 100 {

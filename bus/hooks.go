@@ -293,6 +293,20 @@ func (b *Bus) fireApart(what string, info StateInfo) {
 	}()
 }
 
+// changeByTimer calls f, in which a timer tells of changes of state, unless the bus has ended. No call of the
+// program waits for these, so the report of "closed" does.
+func (b *Bus) changeByTimer(f func()) {
+	b.mu.Lock()
+	if b.mu.report != nil {
+		b.mu.Unlock()
+		return
+	}
+	b.byTimers.Add(1)
+	b.mu.Unlock()
+	defer b.byTimers.Done()
+	f()
+}
+
 // WatchStates calls f after every change of state, like [Hooks].State, until stop is called. A
 // call that is in progress may end after stop has returned. Use it in code that attaches to an
 // existing bus, such as an API that displays it.

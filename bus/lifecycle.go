@@ -179,6 +179,7 @@ func (b *Bus) tellClosed(ctx context.Context, draining <-chan struct{}, left str
 	go func() { // ends with the hooks
 		defer close(told)
 		<-draining
+		b.byTimers.Wait()
 		b.journalUse.awaitLine()
 		b.changes.flush()
 		b.fireState(StateInfo{State: "closed", Why: left})

@@ -166,7 +166,7 @@ func (d *detector) fire(now int64) {
 		b.seekThieves()
 	}
 	for _, s := range news {
-		s.tell(b)
+		b.changeByTimer(func() { s.tell(b) })
 	}
 	b.followProcs()
 }
