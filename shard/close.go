@@ -32,9 +32,9 @@ type Report struct {
 // repeating items of [Shard.After] that leave no moment at which all shards are idle. On many
 // shards a light load is enough for that, so stop repeating them before Close.
 //
-// If ctx ends first, each loop ends after its current item. If any item is then left or any
-// shard stuck, the error matches [ErrCut] and the context's cause. With a handler that does not
-// return, this takes up to 0.2 s longer.
+// If ctx ends first, each loop ends after its current item. If any item is then left, any
+// shard stuck, or Config.Turn not finished, the error matches [ErrCut] and the context's cause.
+// With a handler that does not return, this takes up to 0.2 s longer.
 //
 // Close may be called repeatedly and concurrently; all calls get the same report. The exception
 // is a call that gives up before the loops have ended, as while OnResize runs: it returns
@@ -83,6 +83,8 @@ func (rt *Runtime[T]) closedReport() (Report, error) {
 		return r, fmt.Errorf("%w: items left: %d, shards stuck in a handler: %v: %w", ErrCut, r.Left, r.Stuck, rt.why)
 	case r.Left > 0:
 		return r, fmt.Errorf("%w: items left: %d: %w", ErrCut, r.Left, rt.why)
+	case len(rt.turning) > 0:
+		return r, fmt.Errorf("%w: Config.Turn had not finished on shards %v: %w", ErrCut, rt.turning, rt.why)
 	default:
 		return r, nil
 	}
@@ -167,6 +169,9 @@ func (rt *Runtime[T]) finish(w *world[T], f *fence, cutAt int64) {
 			added++
 		}
 		rt.report.Delayed += s.delayed.Len()
+		if s.turning {
+			rt.turning = append(rt.turning, s.index)
+		}
 	}
 	rt.report.Left = rt.pending(added)
 	rt.watch.stop()

@@ -22,7 +22,7 @@ var (
 	ErrStalled = errors.New("shard: stalled")
 	// ErrAffinity: a shard cannot be bound to the processors asked for.
 	ErrAffinity = errors.New("shard: no affinity")
-	// ErrCut: Close ended before all items were handled.
+	// ErrCut: Close ended before all work was done.
 	ErrCut = errors.New("shard: cut")
 )
 

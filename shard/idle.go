@@ -14,7 +14,7 @@ func (s *Shard[T]) rest() {
 		s.now = s.rt.clk.Now() // no run has begun yet
 		s.rt.keepWatch()
 	}()
-	s.stirred = false
+	s.stirred, s.turning = false, false
 	s.busy.Store(0)
 	s.intake(true)
 	s.dropLanes(0)

@@ -130,7 +130,12 @@ func (s *Shard[T]) turn() bool {
 	}
 	if s.rt.cfg.Turn != nil {
 		// Left out for a fence it may have more, and the fence be gone before the loop would sleep.
-		worked = s.rt.fence.Load() != nil || s.callTurn() || worked
+		if s.rt.fence.Load() != nil {
+			s.turning, worked = s.turning || worked, true
+		} else {
+			s.turning = s.callTurn()
+			worked = worked || s.turning
+		}
 	}
 	s.end(worked)
 	return worked

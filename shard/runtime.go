@@ -54,6 +54,7 @@ type Runtime[T any] struct {
 	why     error         // the cause of the cut; written before cut is closed
 	done    chan struct{} // closed when the last loop was told to end
 	report  Report        // written before done is closed
+	turning []int         // shards whose Turn a cut has left unfinished; written with report
 	loops   sync.WaitGroup
 
 	totals struct {

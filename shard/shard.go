@@ -56,6 +56,7 @@ type Shard[T any] struct {
 	free      bool   // the item in hand may still pass its place on
 	exited    bool   // a call has ended the goroutine of the loop before
 	stirred   bool   // a turn has begun since the loop last came to rest
+	turning   bool   // Turn has asked for more, or was left out after other work
 	key       uint64 // hash of the item in hand
 	delta     int64  // what inside does not know yet
 	spent     uint64 // 1 + lifts when items from outside last sent something

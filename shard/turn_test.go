@@ -101,3 +101,26 @@ func TestCloseWaitsForTheTurnsAfterADelayedItem(t *testing.T) {
 		}
 	})
 }
+
+func TestACutSaysThatTurnHadMore(t *testing.T) {
+	for _, more := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			rt := start(t, shard.Config[int]{
+				Shards: 2,
+				Handle: func(*shard.Shard[int], *int) {},
+				Turn:   func(s *shard.Shard[int]) bool { time.Sleep(3 * time.Millisecond); return more && s.Index() == 1 },
+			})
+			ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
+			defer cancel()
+			report, err := rt.Close(ctx)
+			require.Zero(t, report)
+			if !more {
+				require.NoError(t, err)
+				return
+			}
+			require.ErrorIs(t, err, shard.ErrCut)
+			require.ErrorIs(t, err, context.DeadlineExceeded)
+			require.ErrorContains(t, err, "Turn had not finished on shards [1]")
+		})
+	}
+}
