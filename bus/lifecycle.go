@@ -84,7 +84,8 @@ func (b *Bus) Run(ctx context.Context) error {
 // It returns a report. The error matches ErrNotDrained if work was abandoned, or if an
 // envelope's end could not be reported in time. Later and concurrent calls return the same
 // report. Among concurrent calls the earliest deadline applies to all, and the first ctx that
-// ends, or a Close, ends the drain for all.
+// ends, or a Close, ends the drain for all. Only the first call waits until the State hook has
+// been told "closed".
 //
 // When called from a handler, hook or callback, Shutdown also waits for its own caller. So if
 // ctx has no deadline, Config.Grace is used as one; that applies inside any function called by
