@@ -269,6 +269,32 @@ func TestClosedIsToldAfterWhatATimerHasChanged(t *testing.T) {
 	}
 }
 
+// The timer waits for the hook, also for that of the beginning.
+func TestAStateHookThatEndsTheBusDoesNotWaitForItsTimer(t *testing.T) {
+	for _, state := range []string{"paused", "resumed"} {
+		bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+			bustest.Start(t, b)
+			var closed atomic.Bool
+			took := make(chan time.Duration)
+			b.WatchStates(func(i bus.StateInfo) {
+				switch i.State {
+				case "closed":
+					closed.Store(true)
+				case state:
+					time.Sleep(2 * time.Millisecond)
+					began := time.Now()
+					_, _ = b.Shutdown(context.Background()) // Drain gets the same report
+					took <- time.Since(began)
+				}
+			})
+			go b.Pause(bus.Hold{For: time.Millisecond})
+			require.Zero(t, <-took, state)
+			require.True(t, closed.Load())
+			bustest.Drain(t, b)
+		})
+	}
+}
+
 // The end of the hold may be due on a new shard while that is being made.
 func TestAHoldEndsWhileShardsAreAdded(t *testing.T) {
 	for range 100 {

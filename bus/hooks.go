@@ -294,7 +294,7 @@ func (b *Bus) fireApart(what string, info StateInfo) {
 }
 
 // changeByTimer calls f, in which a timer tells of changes of state, unless the bus has ended. No call of the
-// program waits for these, so the report of "closed" does.
+// program waits for these, so the report of "closed" does, unless a hook or handler ends the bus.
 func (b *Bus) changeByTimer(f func()) {
 	b.mu.Lock()
 	if b.mu.report != nil {

@@ -176,11 +176,14 @@ func (b *Bus) tellDraining(ctx context.Context, started <-chan struct{}) (told c
 // tellClosed tells the hooks once they are told of the draining, and waits for them until
 // settleTime after ctx has ended.
 func (b *Bus) tellClosed(ctx context.Context, draining <-chan struct{}, left string) {
+	outside := !calledBack() // else a timer may be waiting for the caller
 	told := make(chan struct{})
 	go func() { // ends with the hooks
 		defer close(told)
 		<-draining
-		b.byTimers.Wait()
+		if outside {
+			b.byTimers.Wait()
+		}
 		b.journalUse.awaitLine()
 		b.changes.flush()
 		b.fireState(StateInfo{State: "closed", Why: left})
