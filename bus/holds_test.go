@@ -2,6 +2,7 @@ package bus_test
 
 import (
 	"context"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -392,4 +393,24 @@ func TestTheLastStateToldIsTheCurrentOneIfAChangeOfHoldsOvertakesASlowHook(t *te
 			}
 		})
 	}
+}
+
+// On another goroutine the bus cannot tell that the hook is the caller.
+func TestAShutdownThatAStateHookWaitsForEnds(t *testing.T) {
+	bustest.Run(t, bus.Config{}, func(t *testing.T, b *bus.Bus) {
+		bustest.Start(t, b)
+		took := make(chan time.Duration)
+		b.WatchStates(func(i bus.StateInfo) {
+			if i.State == "resumed" {
+				began := time.Now()
+				var wg sync.WaitGroup
+				wg.Go(func() { _, _ = b.Shutdown(context.Background()) }) // Drain gets the same report
+				wg.Wait()
+				took <- time.Since(began)
+			}
+		})
+		b.Pause(bus.Hold{For: time.Millisecond})
+		require.Equal(t, time.Second, <-took)
+		bustest.Drain(t, b)
+	})
 }

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/sedabus/seda/internal/clock"
 	faults "github.com/sedabus/seda/internal/fault"
 	"github.com/sedabus/seda/internal/invariant"
 	"github.com/sedabus/seda/reason"
@@ -305,6 +306,22 @@ func (b *Bus) changeByTimer(f func()) {
 	b.mu.Unlock()
 	defer b.byTimers.Done()
 	f()
+}
+
+// awaitChangesByTimers waits for those that are under way, but only for settleTime: their hooks may be
+// waiting for the end of the bus.
+func (b *Bus) awaitChangesByTimers() {
+	done := make(chan struct{})
+	go func() { // ends with the hooks
+		defer close(done)
+		b.byTimers.Wait()
+	}()
+	limit := clock.NewTimer(settleTime)
+	defer limit.Stop()
+	select {
+	case <-done:
+	case <-limit.C:
+	}
 }
 
 // WatchStates calls f after every change of state, like [Hooks].State, until stop is called. A

@@ -182,7 +182,7 @@ func (b *Bus) tellClosed(ctx context.Context, draining <-chan struct{}, left str
 		defer close(told)
 		<-draining
 		if outside {
-			b.byTimers.Wait()
+			b.awaitChangesByTimers()
 		}
 		b.journalUse.awaitLine()
 		b.changes.flush()
