@@ -84,24 +84,25 @@ func (u *auditor) await() {
 	if u.closed.Load() {
 		u.flush()
 	} else if n, first, last := u.waiting(); n > 0 {
-		last.await(hookTimeout - time.Duration(u.clock.Now()-first.at))
+		awaitFor(last.done, hookTimeout-time.Duration(u.clock.Now()-first.at))
 	}
 }
 
 // flush gives Audit a last while for the entries that there are: one, although Close follows Serve.
-func (u *auditor) flush() {
+func (u *auditor) flush() { u.flushBy(u.clock.Now() + int64(turnTimeout)) }
+
+func (u *auditor) flushBy(by int64) {
 	if n, _, last := u.waiting(); n > 0 {
-		now := u.clock.Now()
-		last.by.CompareAndSwap(0, now+int64(turnTimeout))
-		last.await(time.Duration(last.by.Load() - now))
+		last.by.CompareAndSwap(0, by)
+		awaitFor(last.done, time.Duration(last.by.Load()-u.clock.Now()))
 	}
 }
 
-func (e *unaudited) await(d time.Duration) {
+func awaitFor(done <-chan struct{}, d time.Duration) {
 	t := clock.NewTimer(max(0, d))
 	defer t.Stop()
 	select {
-	case <-e.done:
+	case <-done:
 	case <-t.C:
 	}
 }

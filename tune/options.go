@@ -160,6 +160,7 @@ type API struct {
 		past   map[string]*answer
 		order  []string // of the keys of past
 		timer  *time.Timer
+		ending chan struct{} // closed when who had the turn last has ended what had run out
 		closed bool
 	}
 }
@@ -215,18 +216,24 @@ func (a *API) now() time.Time { return a.clock.Date(a.clock.Now()) }
 // has stopped reading, takes up to ten seconds to end; the server's Close ends it at once.
 //
 // Close waits up to five seconds for [Options].Audit to catch up, and so does the answer to
-// each later write.
+// each later write. Within the same five seconds it waits for a lease that is just ending: only
+// if the bus takes longer over that, as for a handler that hangs, can its change come after Close.
 func (a *API) Close() {
 	a.hub.close()
 	a.recent.close()
 	a.auditor.closed.Store(true)
-	defer a.auditor.flush()
 	a.mu.Lock()
-	defer a.mu.Unlock()
 	a.mu.closed = true
 	if a.mu.timer != nil {
 		a.mu.timer.Stop()
 	}
+	ending := a.mu.ending
+	a.mu.Unlock()
+	by := a.clock.Now() + int64(turnTimeout)
+	if ending != nil {
+		awaitFor(ending, turnTimeout)
+	}
+	a.auditor.flushBy(by)
 }
 
 // Expiries is how many leases and holds of settings have run out.

@@ -176,6 +176,10 @@ func (a *API) expireLocked(waits bool) {
 	if a.mu.closed {
 		return
 	}
+	if waits { // the lock may be lent
+		a.mu.ending = make(chan struct{})
+		defer close(a.mu.ending)
+	}
 	now := a.clock.Now()
 	for _, st := range a.mu.res {
 		a.expireInLocked(st, now, waits)

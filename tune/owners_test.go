@@ -7,6 +7,7 @@ import (
 	"net/http/httptest"
 	"runtime"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -441,6 +442,29 @@ func TestTheRestOfALeaseStaysIfTheAPIIsClosedWhileTheShardsWait(t *testing.T) {
 		require.Equal(t, 9, b.Config().MaxHandlers)
 		require.Contains(t, story(t, a)[1], "max_handlers stays: the API is closed")
 	})
+}
+
+func TestCloseWaitsForALeaseThatIsEnding(t *testing.T) {
+	for _, takes := range []time.Duration{time.Second, time.Minute} {
+		synctest.Test(t, func(t *testing.T) {
+			b := newBus(t)
+			var audited atomic.Int32
+			a := newAPI(t, b, tune.Options{Audit: func(api.Entry) { audited.Add(1); time.Sleep(takes / 2) }})
+			require.Equal(t, 200, patchBus(a, `{"max_handlers":9}`, `,"lease":"5s","on_expiry":"revert"`).Code)
+			defer b.WatchStates(func(bus.StateInfo) { time.Sleep(takes) })()
+			time.Sleep(5 * time.Second)
+			synctest.Wait()
+			begun := time.Now()
+			a.Close()
+			if takes == time.Second {
+				require.EqualValues(t, 2, audited.Load())
+				require.Zero(t, b.Config().MaxHandlers)
+			} else {
+				require.Equal(t, 5*time.Second, time.Since(begun), "for the change and Audit together")
+			}
+			time.Sleep(2 * takes)
+		})
+	}
 }
 
 // The stage stands still while a change waits for its handler, and so do all other changes.
