@@ -429,7 +429,9 @@ preempting_overlay() {
 
 stage_preempt() {
   # With the counts of the short form, which take several times as long here.
-  local held=(env -u SEDA_LONG go test -overlay "$(preempting_overlay)" -shuffle=on)
+  # The test that is skipped is about producers that get back into line without being held up.
+  local held=(env -u SEDA_LONG go test -overlay "$(preempting_overlay)" -shuffle=on
+    -skip '^TestAConsumerThatAcksBatchesLeavesProducersTheirShares$')
   step 'go test with goroutines held up' "${held[@]}" -tags invariants -count=3 ./bus ./conformance ./credit ./shard ./shedder ./internal/spin
   # The assertion build leaves the short ways out.
   step 'and without assertions' "${held[@]}" -count=2 ./bus ./conformance
