@@ -348,3 +348,32 @@ func TestTheRestOfABatchDoesNotFavourWhoIsDueLess(t *testing.T) {
 		})
 	}
 }
+
+// It is woken after the others, and must not be forgotten if it does not come to that.
+func TestWhoWasServedIsWokenAlthoughTheClockPanics(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var left atomic.Int64 // readings until the panic
+		g := newGate(t, credit.GateConfig{Window: 2, Now: func() time.Duration {
+			if left.Add(-1) == 0 {
+				panic("no time")
+			}
+			return 0
+		}})
+		p := producer(t, g)
+		require.NoError(t, p.TryUse())
+		require.NoError(t, p.TryUse())
+		ended := make(chan error, 2)
+		for range 2 {
+			go func() { ended <- p.Use(t.Context()) }()
+		}
+		synctest.Wait()
+		left.Store(2)
+		require.Panics(t, func() { g.Done(2, 0) })
+		synctest.Wait()
+		require.Len(t, ended, 1)
+		require.NoError(t, <-ended)
+		g.Close()
+		require.ErrorIs(t, <-ended, credit.ErrClosed)
+		balanced(t, g)
+	})
+}

@@ -164,11 +164,11 @@ func (g *Gate) pumpLocked() {
 	if first == nil {
 		return
 	}
+	// The goroutine that is woken last runs first, and may take all credits that are left.
+	defer func() { first.ready <- nil }() // also if the clock panics
 	for w := g.serveNextLocked(); w != nil; w = g.serveNextLocked() {
 		w.ready <- nil
 	}
-	// The goroutine that is woken last runs first, and may take all credits that are left.
-	first.ready <- nil
 }
 
 // serveNextLocked serves the call whose turn it is, if there are credits for it. The caller wakes it.
